@@ -4,8 +4,32 @@ use crate::harness::{Cluster, SOON, tools};
 use crate::users::{addresses, ask};
 use std::process::Command;
 
-/// Seconds after which it makes no further requests.
-const TIME_S: &str = "60";
+/// Schemathesis keeps each answer in memory, and it creates images of terabytes. So it downloads before it changes
+/// anything, and not afterwards.
+const DOWNLOADS: &str = "^GET .*/data$";
+
+/// Runs schemathesis with further arguments, and returns its report.
+fn try_api(cluster: &Cluster, address: &str, bearer: &str, arguments: &[&str]) -> String {
+    let program = tools::cached("CAIRN_SCHEMATHESIS", "schemathesis").join("bin/schemathesis");
+    let url = format!("https://{address}/api/openapi.json");
+    let output = Command::new(program)
+        // It leaves files there.
+        .current_dir(cluster.path(""))
+        .args(["run", &url, "--header", bearer, "--tls-verify", "false"])
+        .args(["--request-timeout", "30", "--seed", "1", "--warnings", "off", "--continue-on-failure"])
+        .args(["--phases", "examples,coverage,fuzzing"])
+        .args([
+            "--checks",
+            "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance",
+        ])
+        .args(arguments)
+        .output()
+        .unwrap();
+    let report = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "schemathesis ended with {}\n{report}{errors}", output.status);
+    report
+}
 
 #[test]
 fn every_answer_is_as_the_description_says() {
@@ -18,25 +42,17 @@ fn every_answer_is_as_the_description_says() {
     cluster.wait_for("the mgr serves the page", SOON, |_| {
         ask(address, "/api/v1/me", &["--header", &bearer], None).0 == 200
     });
-    let program = tools::cached("CAIRN_SCHEMATHESIS", "schemathesis").join("bin/schemathesis");
-    let url = format!("https://{address}/api/openapi.json");
-    let output = Command::new(program)
-        // It leaves files there.
-        .current_dir(cluster.path(""))
-        .args(["run", &url, "--header", &bearer, "--tls-verify", "false", "--max-time", TIME_S])
-        .args(["--request-timeout", "30", "--seed", "1", "--warnings", "off", "--continue-on-failure"])
-        .args(["--phases", "examples,coverage,fuzzing"])
-        .args([
-            "--checks",
-            "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance",
-        ])
-        // It could remove its own token.
-        .args(["--exclude-path", "/api/v1/tokens/{name}"])
-        .output()
-        .unwrap();
-    let told = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
+
+    // "0" is the first name that it tries.
+    cluster.ok(&["image", "create", "vms/0", "--size", "1MiB"]);
+    cluster.ok(&["image", "snap", "create", "vms/0@0"]);
+    let report = try_api(&cluster, address, &bearer, &["--include-name-regex", DOWNLOADS]);
+    assert!(report.contains("2 selected"), "{report}");
+
+    // It could remove its own token.
+    let others = ["--exclude-name-regex", DOWNLOADS, "--exclude-path", "/api/v1/tokens/{name}"];
+    let report = try_api(&cluster, address, &bearer, &[&others[..], &["--max-time", "60"]].concat());
     // Its changes were made, not refused.
     assert_eq!(ask(address, "/api/v1/tokens", &["--header", &bearer], None).0, 200);
-    assert!(cluster.json(&["user", "log"]).as_array().is_some_and(|log| log.len() > 10), "{told}");
+    assert!(cluster.json(&["user", "log"]).as_array().is_some_and(|log| log.len() > 10), "{report}");
 }
