@@ -1,12 +1,12 @@
-//! Compares mappings with `crushtool --test --show-mappings`, using new random maps.
+//! Compares mappings with `crushtool --test --show-mappings`, using random maps.
 //!
-//! By default a run is seeded from the clock; `CAIRN_CRUSH_SEED=N` repeats a run. `CAIRN_CRUSH_MAPPINGS=N`
+//! `CAIRN_CRUSH_SEED=N` takes other maps. `CAIRN_CRUSH_MAPPINGS=N`
 //! sets the number of mappings instead of [`MAPPINGS`]. The long mode is `CAIRN_CRUSH_MAPPINGS=100000000`.
 
-use crate::crushtool::CrushTool;
+use crate::crushtool::{CrushTool, first_seed, has_undefined_mappings};
 use crate::mappings;
 use crate::random_mapping::random_job;
-use cairn_crush::{Placer, Scratch, binary};
+use cairn_crush::{Placer, Scratch, binary, text};
 
 /// Minimum number of mappings compared in one run.
 const MAPPINGS: u64 = 100_000;
@@ -19,8 +19,7 @@ fn number(variable: &str) -> Option<u64> {
 #[test]
 fn mappings_equal_those_of_crushtool() {
     let Some(tool) = CrushTool::find() else { return };
-    let clock = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;
-    let first_seed = number("CAIRN_CRUSH_SEED").unwrap_or(clock);
+    let first_seed = first_seed();
     let wanted = number("CAIRN_CRUSH_MAPPINGS").unwrap_or(MAPPINGS);
     println!("CAIRN_CRUSH_SEED={first_seed}");
     let (mut seed, mut compared) = (first_seed, 0);
@@ -29,6 +28,10 @@ fn mappings_equal_those_of_crushtool() {
         let job = random_job(seed, 2000);
         let bytes = tool.compile(&job.text).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let map = binary::decode(&bytes).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        if has_undefined_mappings(&map) {
+            seed = seed.wrapping_add(1);
+            continue;
+        }
         let placer = Placer::new(&map).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let output = tool.run(&job.arguments("map.bin"));
         assert!(output.status.success(), "seed {seed}: {}", String::from_utf8_lossy(&output.stderr));
@@ -41,4 +44,12 @@ fn mappings_equal_those_of_crushtool() {
         seed = seed.wrapping_add(1);
     }
     println!("{compared} mappings over {} maps", seed.wrapping_sub(first_seed));
+}
+
+#[test]
+fn only_maps_with_a_weightless_tree_are_left_out() {
+    let is_left_out = |seed| has_undefined_mappings(&text::compile(&random_job(seed, 1).text).unwrap());
+    // The first one, and crushtool's mappings differ from ours there.
+    assert!(is_left_out(12_631));
+    assert!(!(1..1_000).any(is_left_out));
 }

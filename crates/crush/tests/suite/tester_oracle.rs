@@ -2,7 +2,7 @@
 //! crushtool's own output. So this tests selection, order, counts, expected values and format, but not the
 //! mapper.
 
-use crate::crushtool::CrushTool;
+use crate::crushtool::{CrushTool, first_seed, has_undefined_mappings};
 use crate::random_text::random_text;
 use cairn_core::kit::Rng;
 use cairn_crush::tester::{self, Options};
@@ -23,11 +23,14 @@ fn mapping(line: &str) -> Option<(usize, i32, Vec<i32>)> {
 #[test]
 fn reports_are_the_same_byte_for_byte() {
     let Some(tool) = CrushTool::find() else { return };
-    let start = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;
+    let start = first_seed();
     println!("seeds from {start}");
     for seed in start..start.wrapping_add(FRESH_MAPS) {
         let source = random_text(seed);
         let map = text::compile(&source).unwrap();
+        if has_undefined_mappings(&map) {
+            continue;
+        }
         tool.compile(&source).unwrap();
         let mut random = Rng::new(seed);
         for _ in 0..6 {

@@ -1,7 +1,7 @@
 //! Compares text and binary maps with those of `crushtool` 16.2.15, byte for byte. Recorded maps are always
 //! compared, new random ones only if the tool is installed.
 
-use crate::crushtool::CrushTool;
+use crate::crushtool::{CrushTool, first_seed};
 use crate::random_text::random_text;
 use cairn_crush::{binary, text};
 
@@ -45,7 +45,7 @@ fn recorded_maps_are_the_same_byte_for_byte() {
 fn fresh_random_maps_are_the_same_byte_for_byte() {
     let Some(tool) = CrushTool::find() else { return };
     let maps = std::env::var("CAIRN_CRUSH_MAPS").map_or(FRESH_MAPS, |maps| maps.parse().unwrap());
-    let start = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos() as u64;
+    let start = first_seed();
     println!("seeds from {start}");
     for seed in start..start.wrapping_add(maps) {
         let source = random_text(seed);
