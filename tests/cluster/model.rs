@@ -1,8 +1,9 @@
 //! Random operations on images, snapshots and clones through the public client, compared with a model, while OSDs
 //! are killed one after the other.
 //!
-//! `CAIRN_MODEL_STEPS=62500 CAIRN_MODEL_WORLDS=16` makes it a million operations, with up to 100 snapshots in each of the
-//! worlds. `CAIRN_MODEL_MINUTES=n` ends it after that time, and `CAIRN_MODEL_SEED=n` is the first seed.
+//! `CAIRN_MODEL_STEPS=125000 CAIRN_MODEL_WORLDS=8` makes it a million operations, with up to 100 snapshots in each of the
+//! worlds. `CAIRN_MODEL_IO=n` puts n more reads, writes and discards between two other operations, as a guest would.
+//! `CAIRN_MODEL_MINUTES=n` ends it after that time, and `CAIRN_MODEL_SEED=n` is the first seed.
 
 #[path = "../../crates/osd/tests/images/model.rs"]
 mod images;
@@ -36,6 +37,7 @@ fn images_are_as_a_model_says_while_osds_are_killed() {
     let worlds = number("CAIRN_MODEL_WORLDS").unwrap_or(4);
     let steps = number("CAIRN_MODEL_STEPS").unwrap_or(150);
     let first = number("CAIRN_MODEL_SEED").unwrap_or(0);
+    let steps_of_io = number("CAIRN_MODEL_IO").unwrap_or(0);
     let longest = number("CAIRN_MODEL_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
     let cluster = Cluster::up("4GiB");
     let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
@@ -57,8 +59,11 @@ fn images_are_as_a_model_says_while_osds_are_killed() {
                     steps,
                     steps_between_checks: (steps / 4).clamp(1, 5_000),
                     images_max: 6,
-                    snaps_max: 17,
-                    steps_of_client: 32,
+                    snaps_max: 25,
+                    // A short run would remove none.
+                    snaps_peak: if steps >= 10_000 { 100 } else { 0 },
+                    steps_of_io,
+                    steps_of_client: 32 * (1 + steps_of_io),
                 };
                 let goes_on = |_| {
                     done.fetch_add(1, Ordering::Relaxed);
@@ -90,7 +95,7 @@ fn images_are_as_a_model_says_while_osds_are_killed() {
         }
         for world in all {
             let Done { steps, snaps_max } = world.join().unwrap();
-            all_done.snaps_max += snaps_max;
+            all_done.snaps_max = all_done.snaps_max.max(snaps_max);
             steps.into_iter().for_each(|(step, count)| *all_done.steps.entry(step).or_default() += count);
         }
     });

@@ -103,6 +103,8 @@ fn images_snapshots_and_clones_are_as_a_model_says() {
                 steps_between_checks,
                 images_max,
                 snaps_max,
+                snaps_peak: 0,
+                steps_of_io: 0,
                 steps_of_client,
             };
             let done = model::compare(pools.clone(), scale, |_| true).await;

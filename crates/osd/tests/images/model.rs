@@ -52,6 +52,10 @@ pub struct Scale {
     pub images_max: usize,
     /// Snapshots of each image.
     pub snaps_max: usize,
+    /// No snapshot is removed until all images together have this many, and again when they have fewer than half.
+    pub snaps_peak: usize,
+    /// Reads, writes and discards, on average, before each operation of any kind.
+    pub steps_of_io: u64,
     /// Operations, on average, after which another client goes on. It takes the locks of the images over.
     pub steps_of_client: u64,
 }
@@ -60,7 +64,9 @@ pub struct Scale {
 #[derive(Clone, Default)]
 struct Disk {
     now: Vec<u8>,
-    snaps: BTreeMap<String, Vec<u8>>,
+    snaps: BTreeMap<String, Bytes>,
+    /// It was made as a clone, and never flattened.
+    is_clone: bool,
 }
 
 /// An operation. Names are those of the model.
@@ -90,6 +96,8 @@ struct World<C: Clients> {
     disks: BTreeMap<String, Disk>,
     /// Image that is to be removed, so that there is room for another clone.
     leaving: Option<String>,
+    /// Snapshots are on their way to [`Scale::snaps_peak`].
+    is_growing: bool,
     done: Done,
     rng: Rng,
     last_name: u64,
@@ -186,13 +194,18 @@ impl<C: Clients> World<C> {
         format!("{}{}", self.scale.prefix, self.last_name)
     }
 
+    /// Number of snapshots of all images.
+    fn snaps(&self) -> usize {
+        self.disks.values().map(|disk| disk.snaps.len()).sum()
+    }
+
     /// The next operation that removes an image with its snapshots.
     fn draw_of_leaving(&mut self, disk: &Disk) -> Step {
         let snaps: Vec<String> = disk.snaps.keys().cloned().collect();
         self.rng.choose(&snaps).cloned().map_or(Step::Remove, Step::RemoveSnap)
     }
 
-    fn draw(&mut self, disk: &Disk) -> Step {
+    fn draw(&mut self, disk: &Disk, is_io: bool) -> Step {
         let size = disk.now.len();
         let at = self.rng.below(size as u64) as usize;
         // Many ranges are whole blocks or objects.
@@ -201,7 +214,7 @@ impl<C: Clients> World<C> {
         let len = (1 + self.rng.below(3 * OBJECT as u64) as usize).next_multiple_of(align).min(size - at);
         let snaps: Vec<String> = disk.snaps.keys().cloned().collect();
         let snap = self.rng.choose(&snaps).cloned();
-        match (self.rng.below(100), snap) {
+        match (self.rng.below(if is_io { 56 } else { 100 }), snap) {
             (0..=29, _) => {
                 let byte = 1 + self.rng.below(255) as u8;
                 Step::Write { at, data: vec![byte; len].into() }
@@ -209,7 +222,7 @@ impl<C: Clients> World<C> {
             (30..=41, _) => Step::Discard { at, len },
             (42..=55, _) => Step::Read { at, len },
             (56..=67, _) if disk.snaps.len() < self.scale.snaps_max => Step::Snap(self.name()),
-            (68..=75, Some(snap)) => Step::RemoveSnap(snap),
+            (68..=75, Some(snap)) if !self.is_growing => Step::RemoveSnap(snap),
             (76..=81, Some(snap)) => Step::Rollback(snap),
             (82..=87, Some(snap)) if self.disks.len() < self.scale.images_max => {
                 Step::Clone { snap, to: self.name() }
@@ -239,14 +252,19 @@ impl<C: Clients> World<C> {
         let names: Vec<String> = self.disks.keys().cloned().collect();
         // It may have got another name.
         self.leaving.take_if(|name| !self.disks.contains_key(name));
-        if self.leaving.is_none() && names.len() >= self.scale.images_max && self.rng.one_in(16) {
+        let peak = self.scale.snaps_peak;
+        self.is_growing = self.snaps() < if self.is_growing { peak } else { peak / 2 };
+        let is_io = self.scale.steps_of_io > 0 && !self.rng.one_in(self.scale.steps_of_io + 1);
+        let may_leave = !is_io && !self.is_growing;
+        if may_leave && self.leaving.is_none() && names.len() >= self.scale.images_max && self.rng.one_in(16)
+        {
             self.leaving = self.rng.choose(&names).cloned();
         }
-        let is_leaving = self.leaving.is_some() && self.rng.one_in(4);
+        let is_leaving = may_leave && self.leaving.is_some() && self.rng.one_in(4);
         let leaving = self.leaving.clone().filter(|_| is_leaving);
         let name = leaving.unwrap_or_else(|| self.rng.choose(&names).unwrap().clone());
         let disk = self.disks[&name].clone();
-        let step = if is_leaving { self.draw_of_leaving(&disk) } else { self.draw(&disk) };
+        let step = if is_leaving { self.draw_of_leaving(&disk) } else { self.draw(&disk, is_io) };
         if matches!(step, Step::Rollback(_) | Step::Rename(_) | Step::Remove) {
             self.close_all(&name).await;
         }
@@ -309,14 +327,15 @@ impl<C: Clients> World<C> {
             Step::Write { at, data } => disk.now[at..at + data.len()].copy_from_slice(&data),
             Step::Discard { at, len } => disk.now[at..at + len].fill(0),
             Step::Read { at, len } => assert!(read == disk.now[at..at + len], "{name} is read wrong at {at}"),
-            Step::Snap(snap) => _ = disk.snaps.insert(snap, disk.now.clone()),
+            Step::Snap(snap) => _ = disk.snaps.insert(snap, disk.now.clone().into()),
             Step::RemoveSnap(snap) => _ = disk.snaps.remove(&snap),
-            Step::Rollback(snap) => disk.now = disk.snaps[&snap].clone(),
+            Step::Rollback(snap) => disk.now = disk.snaps[&snap].to_vec(),
             Step::Clone { snap, to } => {
-                let now = disk.snaps[&snap].clone();
-                self.disks.insert(to, Disk { now, ..Disk::default() });
+                *self.done.steps.entry("clones of clones").or_default() += u64::from(disk.is_clone);
+                let now = disk.snaps[&snap].to_vec();
+                self.disks.insert(to, Disk { now, is_clone: true, ..Disk::default() });
             }
-            Step::Flatten => {}
+            Step::Flatten => disk.is_clone = false,
             Step::Resize(size) => disk.now.resize(size, 0),
             Step::Rename(to) => {
                 self.disks.remove(name);
@@ -329,8 +348,7 @@ impl<C: Clients> World<C> {
             }
         }
         self.disks.insert(name.to_owned(), disk);
-        let snaps = self.disks.values().map(|disk| disk.snaps.len()).sum();
-        self.done.snaps_max = self.done.snaps_max.max(snaps);
+        self.done.snaps_max = self.done.snaps_max.max(self.snaps());
     }
 
     /// Looks at what a dead client has left: the operation is done, not begun, or can be repeated.
@@ -359,7 +377,7 @@ impl<C: Clients> World<C> {
             }
             Step::Snap(snap) => {
                 if snapshots(&io, name).await.unwrap().iter().any(|found| found.name == *snap) {
-                    disk.snaps.insert(snap.clone(), disk.now.clone());
+                    disk.snaps.insert(snap.clone(), disk.now.clone().into());
                 }
             }
             Step::RemoveSnap(snap) => {
@@ -374,14 +392,14 @@ impl<C: Clients> World<C> {
                 }
                 Err(ImageError::RolledBackInPart { .. }) => {
                     rollback(&io, name, snap, |_, _| {}).await.unwrap();
-                    disk.now = disk.snaps[snap].clone();
+                    disk.now = disk.snaps[snap].to_vec();
                 }
                 Err(error) => panic!("{name} after a rollback: {error}"),
             },
             Step::Clone { snap, to } => match read(to).await {
                 Ok(found) => {
                     assert!(found == disk.snaps[snap], "{to} is not its parent");
-                    self.disks.insert(to.clone(), Disk { now: found, ..Disk::default() });
+                    self.disks.insert(to.clone(), Disk { now: found, is_clone: true, ..Disk::default() });
                 }
                 // The name may have been taken already.
                 Err(ImageError::NotFound { .. } | ImageError::Unfinished { .. }) => {
@@ -444,11 +462,11 @@ impl<C: Clients> World<C> {
     /// Applies the changes between two versions of an image to the older one. `snaps` are ordered by age. These are all
     /// pairs, or of many versions only each one with the one before it and with the oldest.
     async fn check_changes(&self, name: &str, disk: &Disk, snaps: &[String]) {
-        let snaps = snaps.iter().map(|snap| (Some(&**snap), &disk.snaps[snap]));
-        let versions: Vec<(Option<&str>, &Vec<u8>)> = snaps.chain([(None, &disk.now)]).collect();
+        let snaps = snaps.iter().map(|snap| (Some(&**snap), &disk.snaps[snap][..]));
+        let versions: Vec<(Option<&str>, &[u8])> = snaps.chain([(None, &disk.now[..])]).collect();
         for (n, (to, after)) in versions.iter().enumerate() {
             let is_asked = |older: &usize| versions.len() <= 8 || *older == 0 || older + 1 == n;
-            let older = (0..n).filter(is_asked).map(|older| (versions[older].0, versions[older].1.clone()));
+            let older = (0..n).filter(is_asked).map(|older| (versions[older].0, versions[older].1.to_vec()));
             for (from, mut found) in [(None, Vec::new())].into_iter().chain(older) {
                 found.resize(after.len(), 0);
                 let comparison = Comparison::open(&self.clients[0], name, from, *to).await.unwrap();
@@ -459,7 +477,7 @@ impl<C: Clients> World<C> {
                         false => found[range].fill(0),
                     }
                 }
-                assert!(found == **after, "changes of {name} from {from:?} to {to:?} are incomplete");
+                assert!(found == *after, "changes of {name} from {from:?} to {to:?} are incomplete");
             }
         }
     }
@@ -509,8 +527,9 @@ pub async fn compare(place: impl Clients, scale: Scale, goes_on: impl Fn(u64) ->
     let disk = Disk { now: vec![0; SMALL.size as usize], ..Disk::default() };
     let disks = BTreeMap::from([(first, disk)]);
     let (open, rng) = (BTreeMap::new(), Rng::new(scale.seed + 1_000));
-    let (leaving, done) = (None, Done::default());
-    let mut world = World { place, scale, clients, client: 0, open, disks, leaving, done, rng, last_name: 0 };
+    let (leaving, is_growing, done) = (None, false, Done::default());
+    let mut world =
+        World { place, scale, clients, client: 0, open, disks, leaving, is_growing, done, rng, last_name: 0 };
     for n in 1..=world.scale.steps {
         world.step().await;
         if n % world.scale.steps_between_checks == 0 {
