@@ -79,6 +79,15 @@ pub struct Header {
     pub links: Links,
 }
 
+/// What of a header only the owner of the lock changes, and all clients need.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Shape {
+    /// Size of the image in bytes.
+    pub size: u64,
+    /// As in [`Links`].
+    pub parent: Option<Parent>,
+}
+
 /// Snapshots and parent of an image.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Links {
@@ -177,6 +186,30 @@ pub fn header_ops() -> Vec<Op> {
     ]
 }
 
+/// Returns the operations that read only the size and the parent. They take the same time however many snapshots the
+/// image has.
+pub fn shape_ops() -> Vec<Op> {
+    vec![
+        call("rbd", "get_size", |out| _ = out.u64(HEAD)),
+        call("rbd", "parent_get", |_| {}),
+        call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
+    ]
+}
+
+/// Decodes the result of [`shape_ops`].
+pub fn read_shape(answer: &OpAnswer) -> Result<Shape, Malformed> {
+    let mut size = Reader::new(output(answer, 0)?);
+    let (_order, size) = (size.u8()?, size.u64()?);
+    Ok(Shape { size, parent: read_parent(answer, 1)? })
+}
+
+/// Decodes the results of `parent_get` at `at` and of `parent_overlap_get` after it.
+fn read_parent(answer: &OpAnswer, at: usize) -> Result<Option<Parent>, Malformed> {
+    let spec = ParentSpec::decode(&mut Reader::new(output(answer, at)?))?;
+    let overlap = optional(&mut Reader::new(output(answer, at + 1)?))?;
+    Ok(spec.exists().then_some(Parent { spec, overlap }))
+}
+
 /// Reads numbers of snapshots that are to be given back to the pool.
 pub fn left_snaps() -> Op {
     let (after, prefix) = (Bytes::new(), LEFT_SNAP_PREFIX.into());
@@ -198,8 +231,6 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
     let seq = context.u64()?;
     let ids: Result<Vec<SnapId>, Malformed> =
         (0..context.count(8)?).map(|_| Ok(SnapId(context.u64()?))).collect();
-    let spec = ParentSpec::decode(&mut Reader::new(output(answer, 4)?))?;
-    let overlap = optional(&mut Reader::new(output(answer, 5)?))?;
     let notes = entries(answer, 6)?;
     let note = |key: &str| {
         notes.iter().find(|(found, _)| found == key.as_bytes()).map(|(_, value)| Reader::new(value))
@@ -207,7 +238,7 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
     let rollback = note(ROLLBACK).map(|mut from| from.u64()).transpose()?;
     let links = Links {
         snaps: SnapContext { seq, ids: ids?.into(), since: 0 },
-        parent: spec.exists().then_some(Parent { spec, overlap }),
+        parent: read_parent(answer, 4)?,
         rollback: rollback.map(SnapId),
         left: read_left_snaps(answer, 7)?,
         mirror: note(MIRROR).map(|mut from| Mirror::decode(&mut from)).transpose()?,

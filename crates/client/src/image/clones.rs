@@ -12,7 +12,7 @@ use super::notice::{Part, Task};
 use super::object_map::Mark;
 use super::snapshots::{self, full_name};
 use super::trash::name_in_trash;
-use super::{Image, Inner, OBJECTS_AT_A_TIME, header_of, id_of, unfinished};
+use super::{Image, Inner, OBJECTS_AT_A_TIME, header_of, id_of, shape_of, unfinished};
 use crate::io::{At, ObjectIo, OpError};
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::Reader;
@@ -203,7 +203,7 @@ pub async fn children<I: ObjectIo>(
 /// Returns the names of a clone's snapshots that need its parent, if the clone itself no longer does.
 pub async fn snaps_with_parent<I: ObjectIo>(io: &I, clone: &Child) -> Result<Vec<String>, ImageError> {
     let (io, id) = (io.in_pool(clone.pool)?, &clone.image);
-    let parent = header_of(&io, id, id).await?.links.parent;
+    let parent = shape_of(&io, id, id).await?.parent;
     if parent.is_none_or(|parent| parent.overlap.is_some()) {
         return Ok(Vec::new());
     }
@@ -320,7 +320,7 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Ends the dependence on a parent, unless the header still has it: snapshots may need it.
     pub async fn leave_parent(&self, parent: &ParentSpec) -> Result<(), ImageError> {
-        if header_of(&self.io, &self.name, &self.id).await?.links.parent.is_none() {
+        if shape_of(&self.io, &self.name, &self.id).await?.parent.is_none() {
             leave(&self.io, &self.id, parent).await?;
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::clones::ParentLink;
 use super::layout::{Extent, data_ranges, is_zero};
 use super::names::data_object;
 use super::object_map::Mark;
-use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, header_of};
+use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
 use bytes::{Bytes, BytesMut};
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
@@ -74,8 +74,8 @@ impl<I: ObjectIo> Inner<I> {
         if self.snap.is_some() || !matches!(error, ImageError::SnapRemoved { .. }) {
             return Ok(false);
         }
-        let header = header_of(&self.io, &self.name, &self.id).await?;
-        self.use_parent(header.links.parent.as_ref()).await?;
+        let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
+        self.use_parent(parent.as_ref()).await?;
         Ok(true)
     }
 

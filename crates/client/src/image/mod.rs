@@ -79,7 +79,7 @@ use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::ErrorCode;
 use cairn_wire::rbd::object_map::ObjectMap;
-use call::{Header, Links, well_formed};
+use call::{Header, Links, Shape, well_formed};
 use clones::ParentLink;
 use data::Edit;
 use filling::Filling;
@@ -230,6 +230,19 @@ async fn header_of(io: &impl ObjectIo, name: &str, id: &str) -> Result<Header, I
         return Err(ImageError::BadOrder { order: header.order });
     }
     Ok(header)
+}
+
+/// Returns size and parent of an image, whose list of snapshots may be long.
+async fn shape_of(io: &impl ObjectIo, name: &str, id: &str) -> Result<Shape, ImageError> {
+    let object = header_object(id);
+    match call::run(io, &object, call::shape_ops()).await {
+        Ok(answer) => well_formed(call::read_shape(&answer), name, "header", &object),
+        Err(error) if error.is_not_found() => {
+            let Header { size, links, .. } = unfinished_header_of(io, name, &object).await?;
+            Ok(Shape { size, parent: links.parent })
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 async fn unfinished_header_of(io: &impl ObjectIo, name: &str, object: &str) -> Result<Header, ImageError> {
@@ -637,9 +650,9 @@ impl<I: ObjectIo> Inner<I> {
     /// Reads size and parent from the header again.
     async fn refresh(&self) -> Result<(), ImageError> {
         let _refreshing = self.refreshing.lock().await;
-        let header = header_of(&self.io, &self.name, &self.id).await?;
-        self.size.store(header.size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
-        self.use_parent(header.links.parent.as_ref()).await
+        let Shape { size, parent } = shape_of(&self.io, &self.name, &self.id).await?;
+        self.size.store(size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
+        self.use_parent(parent.as_ref()).await
     }
 }
 

@@ -12,7 +12,7 @@ use super::catalog::delete;
 use super::layout::data_ranges;
 use super::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
 use super::writes::Write;
-use super::{ImageError, Inner, OBJECTS_AT_A_TIME, header_of, snapshots};
+use super::{ImageError, Inner, OBJECTS_AT_A_TIME, snapshots};
 use crate::io::{ObjectIo, OpAnswer};
 use bytes::Bytes;
 use cairn_types::SnapId;
@@ -452,17 +452,14 @@ impl<I: ObjectIo> Inner<I> {
             return Ok(());
         }
         // Writes may preserve objects for more snapshots than the image has.
-        let snaps = header_of(&self.io, &self.name, &self.id).await?.links.snaps.ids;
-        let Some(at) = snaps.iter().position(|id| *id == snap) else { return Ok(()) };
+        let next = snapshots::next_newer(&self.io, &self.name, &self.id, snap).await?;
         let changes = existing(&self.io, &self.id, Some(snap)).await?;
         let join = |map: &mut ObjectMap| match &changes {
             Some(changes) => map.join(changes),
             None => any_changed(map),
         };
-        if at == 0 {
-            return self.add_changes(join).await;
-        }
-        let next = snap_map_object(&self.id, snaps[at - 1]);
+        let Some(next) = next else { return self.add_changes(join).await };
+        let next = snap_map_object(&self.id, next);
         loop {
             let Some((before, version)) = read_map(&self.io, &next).await? else { return Ok(()) };
             let mut map = before.clone();

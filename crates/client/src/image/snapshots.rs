@@ -11,7 +11,7 @@ use super::lock::{self, LockPolicy};
 use super::names::{NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
 use super::notice::{Notice, Task};
 use super::writes::{with, without};
-use super::{Image, Inner, OpenMode, header_of, id_of};
+use super::{Image, Inner, OpenMode, header_of, id_of, shape_of};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
@@ -97,6 +97,24 @@ pub async fn by_id(io: &impl ObjectIo, name: &str, id: &str, snap: SnapId) -> Re
         Some((_, value)) => well_formed(Snapshot::decode(&mut Reader::new(value)), name, "snapshot", &object),
         None => Err(ImageError::NoSnap { image: full_name(io, name), snap: format!("{:#x}", snap.0) }),
     }
+}
+
+/// Returns the next newer snapshot of an image.
+pub async fn next_newer(
+    io: &impl ObjectIo,
+    name: &str,
+    id: &str,
+    snap: SnapId,
+) -> Result<Option<SnapId>, ImageError> {
+    let object = header_object(id);
+    let (after, prefix) = (Bytes::from(snapshot_key(snap)), Bytes::from_static(SNAPSHOT_PREFIX.as_bytes()));
+    let answer = run(io, &object, vec![OpKind::OmapGetVals { after, prefix, max: 1 }.into()]).await?;
+    let Some((_, value)) = well_formed(entries(&answer, 0), name, "list of snapshots", &object)?.first()
+    else {
+        return Ok(None);
+    };
+    let next = Snapshot::decode(&mut Reader::new(value));
+    Ok(Some(well_formed(next, name, "list of snapshots", &object)?.id))
 }
 
 /// Tells the clients of an image that its header has changed.
@@ -335,7 +353,7 @@ impl<I: ObjectIo> Inner<I> {
         let (snap, parent) = loop {
             let snap = self.removable(name).await?;
             let parent = match snap.parent_overlap {
-                Some(_) => header_of(&self.io, &self.name, &self.id).await?.links.parent,
+                Some(_) => shape_of(&self.io, &self.name, &self.id).await?.parent,
                 None => None,
             };
             self.pass_changes_on(snap.id).await?;

@@ -6,7 +6,7 @@ use super::catalog::delete;
 use super::lock::{self, Subject};
 use super::names::{HEADER_PREFIX, left_snap_key, snap_map_object};
 use super::notice::{AskId, Notice, Part, Task, decode_outcome, encode_outcome};
-use super::{Image, ImageError, Inner, header_of, snapshots};
+use super::{Image, ImageError, Inner, shape_of, snapshots};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
@@ -99,7 +99,7 @@ impl<I: ObjectIo> Inner<I> {
             Task::CreateSnap { name } => (name, true),
             Task::RemoveSnap { name } => (name, false),
             Task::Flatten => {
-                let parent = header_of(&self.io, &self.name, &self.id).await?.links.parent;
+                let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
                 return Ok(parent.is_none_or(|parent| parent.overlap.is_none()));
             }
             Task::Quiesce | Task::Unquiesce => return Ok(false),

@@ -42,6 +42,8 @@ struct State {
     dead: BTreeSet<u64>,
     last_number: u64,
     is_full: bool,
+    /// Executed calls to methods of classes.
+    calls: BTreeMap<String, u64>,
     rng: Rng,
 }
 
@@ -73,6 +75,7 @@ impl Pools {
             dead: BTreeSet::new(),
             last_number: 0,
             is_full: false,
+            calls: BTreeMap::new(),
             rng: Rng::new(seed),
         })))
     }
@@ -112,6 +115,11 @@ impl Pools {
     /// Number of requests so far.
     pub fn requests(&self) -> u64 {
         self.state().version
+    }
+
+    /// Number of calls to a method of the object classes so far.
+    pub fn calls(&self, method: &str) -> u64 {
+        self.state().calls.get(method).copied().unwrap_or(0)
     }
 
     /// Number of snapshots that were given back.
@@ -159,6 +167,11 @@ impl State {
             assert!(!self.removed_snaps.contains(&snap), "{object} is rolled back to a removed snapshot");
         }
         self.version += 1;
+        for op in &ops {
+            if let OpKind::Call { method, .. } = &op.kind {
+                *self.calls.entry(method.to_string()).or_default() += 1;
+            }
+        }
         let request = OpRequest {
             request: RequestId { client, incarnation: 1, tid: self.version },
             answered_below: 1,
