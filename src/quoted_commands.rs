@@ -1,8 +1,8 @@
 //! Checks that the command line accepts every `cairn …` command that the sources and the documents name.
 
 use crate::Cli;
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{Command, CommandFactory};
 use std::path::{Path, PathBuf};
 
 /// Values for placeholders. One of them must be valid in each place.
@@ -143,7 +143,7 @@ fn is_hole(word: &str) -> bool {
 }
 
 /// Checks that the command line accepts a command, or only misses arguments that the text omits.
-fn is_taken(words: &[String]) -> Result<(), String> {
+fn is_taken(cli: &mut Command, words: &[String]) -> Result<(), String> {
     let holes: Vec<usize> = (0..words.len()).filter(|at| is_hole(&words[*at])).collect();
     assert!(holes.len() <= HOLES_MAX, "{words:?}");
     let mut first = None;
@@ -153,7 +153,7 @@ fn is_taken(words: &[String]) -> Result<(), String> {
             words[*hole] = VALUES[choice % VALUES.len()].to_owned();
             choice /= VALUES.len();
         }
-        match Cli::try_parse_from(&words) {
+        match cli.try_get_matches_from_mut(&words) {
             Ok(_) => return Ok(()),
             Err(error) => match error.kind() {
                 ErrorKind::DisplayHelp
@@ -179,6 +179,8 @@ fn every_quoted_command_exists() {
     for dir in ["src", "crates", "docs"] {
         files(&root.join(dir), &mut paths);
     }
+    // Building it takes far longer than parsing a command.
+    let mut cli = Cli::command();
     let (mut wrong, mut count) = (Vec::new(), 0);
     for path in paths {
         let source = std::fs::read_to_string(&path).unwrap();
@@ -195,7 +197,7 @@ fn every_quoted_command_exists() {
         for command in commands {
             for words in expand(&command) {
                 count += 1;
-                if let Err(why) = is_taken(&words) {
+                if let Err(why) = is_taken(&mut cli, &words) {
                     let why = why.lines().next().unwrap_or_default().to_owned();
                     wrong.push(format!(
                         "{}: {}: {why}",
