@@ -388,7 +388,9 @@ impl Drop for Hosts {
 
 /// Starts a process that removes the namespaces and their processes when the test ends, however it ends.
 fn spawn_guard(dir: &Path, namespaces: &[String]) -> Child {
-    let script = "cat >/dev/null; dir=$1; shift; for ns; do ip netns pids $ns | xargs -r kill -9; ip netns del $ns; done; \
+    // An agent may start a daemon between the listing and its own end.
+    let script = "cat >/dev/null; dir=$1; shift; for ns; do for round in 1 2 3; do ip netns pids $ns | xargs -r kill -9; done; \
+                  ip netns del $ns; done; \
                   for disk in \"$dir\"/*/disk; do losetup -j \"$disk\" | cut -d: -f1 | xargs -r losetup -d; done; rm -rf \"$dir\"";
     super::guard(Command::new("sh").args(["-c", script, "guard"]).arg(dir).args(namespaces))
 }
