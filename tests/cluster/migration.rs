@@ -6,6 +6,7 @@ use crate::harness::vm::{console, processes, why};
 use crate::harness::{SOON, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
@@ -37,15 +38,19 @@ impl Pings {
         Pings(ping.stdout(Stdio::piped()).spawn().unwrap())
     }
 
-    /// Prints how many were answered, and the longest time that one took. Both depend on what else the machine does.
+    /// Prints how many were lost, and the longest time that one took. Both depend on what else the machine does.
     /// Returns that time in milliseconds.
     fn stop(self) -> f64 {
+        // The last ones are still on their way when it ends, and are not lost. They are to be later than the move.
+        std::thread::sleep(Duration::from_millis(500));
         kill_process(Pid::from_child(&self.0), Signal::INT).unwrap();
         let output = String::from_utf8(self.0.wait_with_output().unwrap().stdout).unwrap();
         let time = |line: &str| line.rsplit_once("time=")?.1.split(' ').next()?.parse().ok();
         let slowest = output.lines().filter_map(time).fold(0.0, f64::max);
-        let summary = output.lines().find(|line| line.contains("packets transmitted")).expect("a summary");
-        println!("{summary}; the slowest took {slowest:.0} ms");
+        let number = |line: &str| line.split_once("seq=")?.1.split(' ').next()?.parse().ok();
+        let answered: BTreeSet<usize> = output.lines().filter_map(number).collect();
+        let sent = answered.last().expect("an answer") + 1;
+        println!("{} of {sent} pings were lost; the slowest took {slowest:.0} ms", sent - answered.len());
         slowest
     }
 }
