@@ -170,8 +170,12 @@ fn rm(context: &Context, args: &Rm) -> anyhow::Result<()> {
         };
         let image = shared(context, name).await?;
         let removed = async {
-            for snap in &snaps {
-                image.remove_snapshot(snap).await?;
+            for (done, snap) in snaps.iter().enumerate() {
+                match image.remove_snapshot(snap).await {
+                    Ok(()) => {}
+                    Err(error) if done == 0 => return Err(error.into()),
+                    Err(error) => bail!("removed {done} of {} snapshots, oldest first; {error}", snaps.len()),
+                }
             }
             Ok(snaps)
         };
@@ -211,7 +215,7 @@ fn protect(context: &Context, name: &SnapName, is_protected: bool) -> anyhow::Re
     })?;
     let line = match is_protected {
         true => format!("Snapshot {name} cannot be removed now."),
-        false => format!("Snapshot {name} can be removed now."),
+        false => format!("Snapshot {name} is not protected any more."),
     };
     told(context, &line, name)
 }
