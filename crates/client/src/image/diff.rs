@@ -8,7 +8,7 @@ use super::names::data_object;
 use super::snapshots::{self, full_name};
 use super::transfer::CHUNK_LEN;
 use super::{
-    Image, ImageError, Inner, OBJECTS_AT_A_TIME, OpenMode, header_of, id_of, object_map, unfinished,
+    Image, ImageError, Inner, OBJECTS_AT_A_TIME, OpenMode, Piece, header_of, id_of, object_map, unfinished,
 };
 use crate::io::{At, ObjectIo, OpError};
 use cairn_types::{SnapId, subtract};
@@ -88,6 +88,20 @@ impl<I: ObjectIo> Comparison<I> {
         self.changes_from(0)
     }
 
+    /// Returns whether both versions have the same size and bytes. What was written again may be the same.
+    pub(super) async fn is_same(&self) -> Result<bool, ImageError> {
+        let Some((_, from)) = self.from.as_ref().filter(|(_, from)| from.size() == self.size()) else {
+            return Ok(false);
+        };
+        let mut parts = std::pin::pin!(self.parts(0));
+        while let Some(Change { offset, len, .. }) = parts.try_next().await? {
+            if joined(from.read(offset, len).await?) != joined(self.to.read(offset, len).await?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     /// As [`Comparison::changes`], in parts of which each can be read at once. Leaves objects out that end before an
     /// offset.
     pub(super) fn parts(&self, offset: u64) -> impl Stream<Item = Result<Change, ImageError>> + '_ {
@@ -115,6 +129,17 @@ impl<I: ObjectIo> Comparison<I> {
             .map_ok(|changes| stream::iter(changes.into_iter().map(Ok)))
             .try_flatten()
     }
+}
+
+fn joined(pieces: Vec<Piece>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for piece in pieces {
+        match piece {
+            Piece::Data(data) => bytes.extend_from_slice(&data),
+            Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
+        }
+    }
+    bytes
 }
 
 /// Comparison of two versions in which an object does not exist.

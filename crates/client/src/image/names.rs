@@ -27,6 +27,8 @@ pub const LEFT_SNAP_PREFIX: &str = "cairn.snap.";
 /// Omap key in the header of an image that is being rolled back; an extension by cairn. Its value is the number
 /// of the snapshot (`u64`). The image can be opened again when a rollback has ended.
 pub const ROLLBACK: &str = "cairn.rollback";
+/// Omap key in the header of an image that has a part of a diff; an extension by cairn. Its value says which diff.
+pub const IMPORT: &str = "cairn.import";
 
 /// Omap key in the header of a copy of an image in another cluster; an extension by cairn. Such an image is not
 /// written by clients. `mirror` has the encoding.

@@ -430,3 +430,41 @@ fn a_diff_names_the_block_that_no_disk_has() {
         export(&io, "disk", Some("s"), None).await;
     });
 }
+
+/// The diff names only what differs from its start, so any other change would stay.
+#[test]
+fn a_diff_is_refused_by_an_image_that_has_changed_since_its_start() {
+    run(async {
+        let io = Pools::new(1).client();
+        create(&io, "copy", crate::SMALL).await.unwrap();
+        import(&io, "copy", ONE).await.unwrap();
+        let is_refused = async |diff| {
+            let before = now(&io, "copy").await;
+            let refused = import(&io, "copy", diff).await;
+            matches!(refused, Err(StreamError::ChangedSinceStart { .. })) && now(&io, "copy").await == before
+        };
+        let write = async || {
+            let image = Image::open(&io, "copy", ALONE).await.unwrap();
+            image.write(0, block(0xee)).await.unwrap();
+            image.close().await.unwrap();
+        };
+        let back = async || rollback(&io, "copy", "one", |_, _| {}).await.unwrap();
+
+        // By a part of another diff, by all of it, and by a write.
+        let cut = import(&io, "copy", &ONE_TWO[..ONE_TWO.len() - 1]).await;
+        assert!(matches!(cut, Err(StreamError::InPart { .. })), "{cut:?}");
+        // So short a diff ends before its first write.
+        assert!(now(&io, "copy").await == states()[0]);
+        write().await;
+        assert!(is_refused(ONE_THREE).await);
+        import(&io, "copy", ONE_TWO).await.unwrap();
+        assert!(is_refused(ONE_THREE).await);
+        back().await;
+        write().await;
+        assert!(is_refused(ONE_THREE).await);
+
+        back().await;
+        import(&io, "copy", ONE_THREE).await.unwrap();
+        assert!(at_snapshot(&io, "copy", "three").await == states()[2]);
+    });
+}

@@ -1,15 +1,18 @@
 //! Import of differences, and of images with their snapshots.
 
+use super::super::call::{entries, run_even_full, well_formed};
 use super::super::catalog;
 use super::super::filling::SNAPS_MAX;
 use super::super::layout::data_ranges;
-use super::super::names::{ORDER_DEFAULT, ORDER_MAX, ORDER_MIN};
+use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN};
 use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
 use super::read::{DiffReader, Stream};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, StreamError, Version, tag};
-use crate::image::{Image, ImageError, Progress, snapshots};
+use crate::image::{Comparison, Image, ImageError, Progress, snapshots};
 use crate::io::ObjectIo;
 use bytes::Bytes;
+use cairn_wire::ceph::Writer;
+use cairn_wire::op::OpKind;
 use cairn_wire::rbd::Snapshot;
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use std::ops::Range;
@@ -22,8 +25,8 @@ const HOLE_MIN: usize = 64 << 10;
 /// is interrupted, it can be repeated.
 ///
 /// # Errors
-/// [`StreamError::NoStart`] or [`StreamError::EndExists`] if the diff does not fit the image;
-/// [`StreamError::InPart`] if the image has been changed.
+/// [`StreamError::NoStart`], [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
+/// does not fit the image; [`StreamError::InPart`] if the image has been changed.
 pub async fn import_diff<I: ObjectIo>(
     image: &Image<I>,
     source: impl AsyncRead + Unpin + Send,
@@ -46,6 +49,7 @@ pub async fn import_diff<I: ObjectIo>(
             return Err(StreamError::EndExists { image: inner.full_name(), snap: snap.clone() });
         }
     }
+    begin(image, &header).await?;
     let changed = async {
         if header.size != image.size() {
             image.resize(header.size, true).await?;
@@ -61,9 +65,38 @@ pub async fn import_diff<I: ObjectIo>(
         Ok(())
     };
     match changed.await {
-        Ok(()) => Ok(header),
+        Ok(()) => {
+            let forget = OpKind::OmapRemove { keys: vec![IMPORT.into()].into() };
+            run_even_full(&inner.io, &inner.header, vec![forget.into()]).await.map_err(ImageError::from)?;
+            Ok(header)
+        }
         Err(why) => Err(StreamError::InPart { image: inner.full_name(), why: Box::new(why) }),
     }
+}
+
+/// Checks that the image is as it was at the snapshot from which a diff starts, or has only a part of the same diff.
+/// The diff would leave other changes in it. Notes in the header which diff it gets.
+async fn begin<I: ObjectIo>(image: &Image<I>, diff: &DiffHeader) -> Result<(), StreamError> {
+    let inner = &*image.inner;
+    let run = async |op: OpKind| {
+        run_even_full(&inner.io, &inner.header, vec![op.into()]).await.map_err(ImageError::from)
+    };
+    let [from, to] = [&diff.from, &diff.to].map(|snap| snap.as_deref().unwrap_or_default());
+    let mut note = Writer::default();
+    note.string(from).string(to).u64(diff.size);
+    let note = note.finish();
+    if diff.from.is_some() {
+        let answer = run(OpKind::OmapGetValsByKeys { keys: vec![IMPORT.into()].into() }).await?;
+        let found = well_formed(entries(&answer, 0), &inner.name, "header", &inner.header)?;
+        let is_repeated = found.iter().any(|(_, found)| *found == note);
+        if !is_repeated
+            && !Comparison::open(&inner.io, &inner.name, Some(from), None).await?.is_same().await?
+        {
+            return Err(StreamError::ChangedSinceStart { image: inner.full_name(), snap: from.into() });
+        }
+    }
+    run(OpKind::OmapSet { entries: vec![(IMPORT.into(), note)].into() }).await?;
+    Ok(())
 }
 
 /// Writes the ranges of a diff. An image that `is_empty` already has its zeros.

@@ -20,6 +20,7 @@ pub use merge::merge_diffs;
 pub use read::check_diff;
 
 use super::ImageError;
+use cairn_types::ShellWord;
 use cairn_wire::ceph::Writer;
 use std::io;
 
@@ -116,6 +117,11 @@ pub enum StreamError {
     Malformed { at: u64, why: String },
     #[error("image '{image}' has no snapshot '{snap}', from which the diff starts")]
     NoStart { image: String, snap: String },
+    #[error(
+        "image '{image}' has changed since snapshot '{snap}', from which the diff starts; \
+         `cairn image snap rollback {}` undoes that", ShellWord(&format!("{image}@{snap}"))
+    )]
+    ChangedSinceStart { image: String, snap: String },
     #[error("image '{image}' already has snapshot '{snap}', with which the diff ends")]
     EndExists { image: String, snap: String },
     #[error("the second diff starts from {second}, but the first one ends with {first}")]
