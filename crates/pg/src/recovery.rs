@@ -167,6 +167,12 @@ impl Pg {
         matches!(self.recovery.moving.get(object), Some(Moving::Storing))
     }
 
+    /// Objects that were pulled and are not durable here yet. They are no longer missing, but a query of the store
+    /// may not find them.
+    pub fn arriving(&self) -> impl Iterator<Item = &ObjectKey> {
+        self.recovery.moving.keys().filter(|object| self.is_arriving(object))
+    }
+
     /// Returns whether nothing is missing on any copy.
     pub(crate) fn is_recovered(&self) -> bool {
         self.missing.is_empty() && self.degraded_copies() == 0 && self.recovery.moving.is_empty()

@@ -1,10 +1,11 @@
 //! Execution of operations. A group releases an operation, the store is asked for the data it needs, and the
-//! outcome goes back to the group. [`Group`](super::group::Group) explains why the store's answers are
+//! outcome goes back to the group. [`Group`] explains why the store's answers are
 //! consistent.
 
 use super::client::{Answer, Remembered, is_listing, no_output};
 use super::effect::Query;
 use super::event::QueryAnswer;
+use super::group::Group;
 use super::trim::is_trim;
 use super::{Effect, Osd, QueryToken};
 use crate::object::{Executed, ObjectState, ReadNeeded, ReadResult, Stamp, View, execute};
@@ -22,12 +23,16 @@ use smallvec::{SmallVec, smallvec};
 const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
 
 /// Purpose of a query to the store.
+///
+/// The store knows nothing of missing objects, and recovery goes on while it answers. So a query that looks for
+/// objects keeps those that were `missing` when it was asked.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// Data that an execution needs.
-    Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]> },
+    /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
+    /// is looked for.
+    Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]>, missing: Vec<(SnapId, ObjectKey)> },
     /// Objects for a client, at most `max`.
-    Listing { op: OpId, max: usize },
+    Listing { op: OpId, max: usize, missing: Vec<ObjectKey> },
     /// An object for another copy.
     Object { pgid: PgId, token: ReadToken },
     /// Objects for a backfill.
@@ -38,6 +43,11 @@ pub(super) enum Asked {
     Clones { pgid: PgId },
 }
 
+/// A clone of an object, or its head.
+fn version(head: &ObjectKey, snap: SnapId) -> ObjectKey {
+    ObjectKey::new(ObjectId { snap, ..ObjectId::clone(head) })
+}
+
 /// Clone that takes the place of its object in a rollback, once it is known. Each copy takes its own.
 fn replacement(request: &OpRequest, view: &View, head: &ObjectKey) -> Option<ObjectKey> {
     let snap = request.ops.iter().find_map(|op| match op.kind {
@@ -45,7 +55,7 @@ fn replacement(request: &OpRequest, view: &View, head: &ObjectKey) -> Option<Obj
         _ => None,
     })?;
     let at = view.version(snap).map(|known| known.at).filter(|at| *at != SnapId::HEAD)?;
-    Some(ObjectKey::new(ObjectId { snap: at, ..ObjectId::clone(head) }))
+    Some(version(head, at))
 }
 
 /// Snapshots that a request reads, or to which it rolls the object back; otherwise [`SnapId::HEAD`].
@@ -172,7 +182,7 @@ impl Osd {
                 let mut changes = SmallVec::new();
                 if let Some(snap) = clone {
                     // Its size does not count, since it shares most of its data.
-                    let object = ObjectKey::new(ObjectId { snap, ..ObjectId::clone(&change_of.object) });
+                    let object = version(&change_of.object, snap);
                     let (len_before, len_after) = (None, Some(0));
                     changes.push(ObjectChange {
                         object,
@@ -236,15 +246,23 @@ impl Osd {
             group.wait(&op.object, id);
             return;
         }
+        let first_missing = |need: &ReadNeeded| {
+            let &ReadNeeded::Version { snap } = need else { return None };
+            let before = version(&op.object, SnapId(snap.0.saturating_sub(1)));
+            Some((snap, group.pg.missing().after(Some(&before)).next()?.0.clone()))
+        };
+        let missing = needed.iter().filter_map(first_missing).collect();
         let (pgid, object) = (op.pgid, op.view.version_read(&op.object));
         let query = Query::Reads { object, needed: needed.clone() };
-        self.ask(pgid, query, Asked::Reads { op: id, needed });
+        self.ask(pgid, query, Asked::Reads { op: id, needed, missing });
     }
 
     pub(super) fn queried(&mut self, token: QueryToken, answer: QueryAnswer) {
         match (self.store_waits.answered(token), answer) {
-            (Some(Asked::Reads { op, needed }), answer) => self.read_results(op, &needed, answer),
-            (Some(Asked::Listing { op, max }), answer) => self.listed(op, max, answer),
+            (Some(Asked::Reads { op, needed, missing }), answer) => {
+                self.read_results(op, &needed, &missing, answer);
+            }
+            (Some(Asked::Listing { op, max, missing }), answer) => self.listed(op, max, missing, answer),
             (Some(Asked::Object { pgid, token }), answer) => {
                 let object = if let QueryAnswer::Object(object) = answer { object } else { None };
                 self.tell(pgid, PgEvent::ObjectRead { token, object });
@@ -261,7 +279,13 @@ impl Osd {
         }
     }
 
-    fn read_results(&mut self, id: OpId, needed: &[ReadNeeded], answer: QueryAnswer) {
+    fn read_results(
+        &mut self,
+        id: OpId,
+        needed: &[ReadNeeded],
+        missing: &[(SnapId, ObjectKey)],
+        answer: QueryAnswer,
+    ) {
         // After a new interval the operation was answered, or is being executed anew with another query.
         let Some(op) = self.ops.get_mut(&id) else { return };
         let QueryAnswer::Reads(results) = answer else {
@@ -269,32 +293,25 @@ impl Osd {
             return self.step(id);
         };
         let had_state = op.view.state().is_some();
-        let mut found = None;
+        let mut lacking = None;
         for (need, got) in needed.iter().zip(results) {
             if let (ReadNeeded::Version { snap }, ReadResult::Version { at, .. }) = (need, &got) {
-                found = Some((*snap, *at));
+                // A missing clone between the snapshot and the version that the store has found is the right one.
+                let found = version(&op.object, *at);
+                lacking = lacking.or(missing.iter().find(|(of, first)| of == snap && *first < found));
             }
             op.view.supply(need, got);
         }
-        let (pgid, object) = (op.pgid, op.object.clone());
-        if let Some(lacking) = found.and_then(|(snap, at)| self.missing_version(pgid, &object, snap, at)) {
-            return self.executed(id, Outcome::Lacks(lacking));
+        if let Some((_, lacking)) = lacking {
+            return self.executed(id, Outcome::Lacks(lacking.clone()));
         }
-        let Some(op) = self.ops.get(&id) else { return };
+        let (pgid, object) = (op.pgid, op.object.clone());
         let is_of_head = op.request.object.snap == SnapId::HEAD;
         if let Some(state) = op.view.state().filter(|_| !had_state && is_of_head).cloned() {
             self.sync_watches(pgid, &object, &state);
             self.remember(pgid, &object, state);
         }
         self.step(id);
-    }
-
-    /// Missing clone between a snapshot and the version that the store has for it: the right one.
-    fn missing_version(&self, pgid: PgId, head: &ObjectKey, snap: SnapId, at: SnapId) -> Option<ObjectKey> {
-        let version = |snap| ObjectKey::new(ObjectId { snap, ..ObjectId::clone(head) });
-        let missing = self.groups.get(&pgid)?.pg.missing();
-        let (first, _) = missing.after(Some(&version(SnapId(snap.0.saturating_sub(1))))).next()?;
-        (*first < version(at)).then(|| first.clone())
     }
 
     /// Caches the state of an object.
@@ -333,28 +350,28 @@ impl Osd {
             return;
         };
         let max = (*max).clamp(1, LISTED_MAX) as usize;
-        let begin =
-            after.as_ref().map_or(Position::Min, |after| Position::At(ObjectKey::new((**after).clone())));
-        let range = ListRange { begin, end: Position::Max, limit: max };
-        self.ask(op.pgid, Query::List { range }, Asked::Listing { op: id, max });
+        let Some(Group { pg, .. }) = self.groups.get(&op.pgid) else { return };
+        let after = after.as_ref().map(|after| ObjectKey::new((**after).clone()));
+        // Objects that are not recovered yet exist all the same.
+        let missing = pg.missing().after(after.as_ref()).map(|(object, _)| object).take(max + 1);
+        let arriving = pg.arriving().filter(|object| Some(*object) > after.as_ref());
+        let missing = missing.chain(arriving).cloned().collect();
+        let range =
+            ListRange { begin: after.map_or(Position::Min, Position::At), end: Position::Max, limit: max };
+        self.ask(op.pgid, Query::List { range }, Asked::Listing { op: id, max, missing });
     }
 
-    fn listed(&mut self, id: OpId, max: usize, answer: QueryAnswer) {
-        let Some(op) = self.ops.get(&id) else { return };
+    fn listed(&mut self, id: OpId, max: usize, missing: Vec<ObjectKey>, answer: QueryAnswer) {
+        if !self.ops.contains_key(&id) {
+            return;
+        }
         let QueryAnswer::Listed(objects) = answer else {
             return self.executed_without_change(id, ErrorCode::IO, vec![no_output(ErrorCode::IO)]);
         };
-        let Some(group) = self.groups.get(&op.pgid) else { return };
-        let Some(OpKind::ListObjects { after, .. }) = op.request.ops.first().map(|op| &op.kind) else {
-            return;
-        };
-        let after = after.as_ref().map(|after| ObjectKey::new((**after).clone()));
-        // Objects that are not recovered yet exist all the same.
-        let missing = group.pg.missing().after(after.as_ref()).map(|(object, _)| object).take(max + 1);
         let is_all = objects.len() < max;
         let end = objects.last().map(|(object, _)| object.clone()).filter(|_| !is_all);
         let mut all: Vec<ObjectKey> = objects.into_iter().map(|(object, _)| object).collect();
-        all.extend(missing.take_while(|object| end.as_ref().is_none_or(|end| *object <= end)).cloned());
+        all.extend(missing.into_iter().filter(|object| end.as_ref().is_none_or(|end| object <= end)));
         all.sort_unstable();
         all.dedup();
         let more = !is_all || all.len() > max;

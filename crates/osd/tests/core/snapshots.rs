@@ -1,9 +1,9 @@
 //! Snapshots on several OSDs: clones are the same everywhere, and are deleted with their last snapshot.
 
-use crate::world::{POOL, SECOND, World};
-use cairn_types::{OsdId, SnapId};
-use cairn_wire::op::{OpKind, SnapContext};
-use cairn_wire::{ErrorCode, Payload};
+use crate::world::{MS, POOL, SECOND, World};
+use cairn_types::{ObjectId, OsdId, SnapId};
+use cairn_wire::op::{OpKind, OpOutput, SnapContext};
+use cairn_wire::{ErrorCode, Lane, Payload};
 
 impl World {
     /// Takes a snapshot of all objects: clients name it with each request from now on.
@@ -62,6 +62,82 @@ fn a_rollback_waits_until_every_copy_has_the_clone() {
         world.kill(OsdId(0), 4);
         assert!(world.run_until(5, |world| !world.map().is_up(OsdId(0))));
         assert_eq!(world.read(1, "a").1, b"old and long");
+    }
+}
+
+/// A primary that is about to recover 20 objects of one group, and their clones. Returns their names.
+fn with_recovering_primary(seed: u64) -> (World, Vec<String>, SnapId) {
+    let mut world = World::started(seed, 3);
+    let names = (0..).map(|n| format!("o{n}")).filter(|name| world.pg_of(&world.object(name)).seed == 3);
+    let names: Vec<String> = names.take(20).collect();
+    let away = world.primary(&world.object(&names[0])).expect("a primary");
+    world.kill(away, 4);
+    assert!(world.run_until(5, |world| !world.map().is_up(away)));
+    names.iter().for_each(|name| drop(world.write(1, name, 0, b"old")));
+    let snap = world.take_snapshot();
+    names.iter().for_each(|name| drop(world.write(1, name, 0, b"new")));
+    (world.has_late_answers, world.slow_lane) = (true, Some(Lane::Recovery));
+    world.start(away);
+    while world.primary(&world.object(&names[0])) != Some(away) {
+        world.run(MS);
+    }
+    (world, names, snap)
+}
+
+/// Sends requests during the recovery, and waits for all answers.
+fn during_recovery(world: &mut World, mut call: impl FnMut(&mut World, usize) -> u64) -> Vec<u64> {
+    let mut calls = Vec::new();
+    for n in 0..20 {
+        calls.push(call(world, n));
+        world.run(MS);
+    }
+    assert!(world.run_until(60, |world| calls.iter().all(|tid| world.calls[tid].answer.is_some())));
+    calls
+}
+
+/// The store has not found the clone, and the clone is no longer missing when its answer arrives.
+#[test]
+fn a_clone_that_is_recovered_during_a_read_is_read() {
+    for seed in 0..5 {
+        let (mut world, names, snap) = with_recovering_primary(seed);
+        let reads = during_recovery(&mut world, |world, n| {
+            let object = ObjectId { snap, ..world.object(&names[19 - n]) };
+            world.call_object(1, object, vec![OpKind::Read { offset: 0, len: 3 }], Payload::none())
+        });
+        for tid in reads {
+            let (reply, data) = world.calls[&tid].answer.as_ref().expect("an answer");
+            assert_eq!(reply.code, ErrorCode::OK, "seed {seed}");
+            assert_eq!(data.segments()[0].data(), &b"old"[..], "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_clone_that_is_recovered_during_a_rollback_replaces_its_object() {
+    for seed in 0..5 {
+        let (mut world, names, snap) = with_recovering_primary(seed);
+        during_recovery(&mut world, |world, n| {
+            world.call(1, &names[19 - n], vec![OpKind::Rollback { snap }], Payload::none())
+        });
+        world.has_late_answers = false;
+        for name in &names {
+            assert_eq!(world.read(1, name), (ErrorCode::OK, b"old".to_vec()), "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn objects_that_are_recovered_during_a_listing_are_listed() {
+    for seed in 0..5 {
+        let (mut world, names, _) = with_recovering_primary(seed);
+        let listings = during_recovery(&mut world, |world, n| {
+            world.call(1, &names[n], vec![OpKind::ListObjects { after: None, max: 100 }], Payload::none())
+        });
+        for tid in listings {
+            let (reply, _) = world.calls[&tid].answer.as_ref().expect("an answer");
+            let OpOutput::Listed { objects, .. } = &reply.results[0].output else { panic!("{reply:?}") };
+            assert_eq!(objects.len(), names.len(), "seed {seed}");
+        }
     }
 }
 

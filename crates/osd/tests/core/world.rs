@@ -152,6 +152,8 @@ pub struct World {
     pub disk_bytes_per_ms: Option<u64>,
     /// Messages between OSDs on this lane take a second longer.
     pub slow_lane: Option<Lane>,
+    /// What a store answers for clients takes up to 3 s to arrive, so recovery overtakes it.
+    pub has_late_answers: bool,
     /// The public addresses of the OSDs are on another network than their cluster addresses.
     pub has_public_network: bool,
     is_public_network_cut: bool,
@@ -240,6 +242,7 @@ impl World {
             oldest: Epoch(1),
             disk_bytes_per_ms: None,
             slow_lane: None,
+            has_late_answers: false,
             has_public_network: false,
             is_public_network_cut: false,
             hostile: None,
@@ -616,7 +619,8 @@ impl World {
                 if self.is_alive(osd, life) {
                     let answer = self.nodes[&osd].store.query(pgid, &query);
                     let event = Box::new(Event::Queried { token, answer });
-                    self.after(20, 300, Ev::Osd { osd, life, event });
+                    let is_late = self.has_late_answers && !matches!(query, Query::Object { .. });
+                    self.after(20, if is_late { 3 * SECOND } else { 300 }, Ev::Osd { osd, life, event });
                 }
             }
             Ev::Connect { from, life, attempt, peer, addr } => self.connect(from, life, attempt, peer, addr),
@@ -833,8 +837,12 @@ impl World {
 
     /// Sends a client's request, and resends it until it is answered. Returns its number.
     pub fn call(&mut self, client: u64, name: &str, ops: Vec<OpKind>, data: Payload) -> u64 {
+        self.call_object(client, self.object(name), ops, data)
+    }
+
+    /// As [`World::call`], for any version of an object.
+    pub fn call_object(&mut self, client: u64, object: ObjectId, ops: Vec<OpKind>, data: Payload) -> u64 {
         let tid = self.calls.len() as u64 + 1;
-        let object = self.object(name);
         let pg = self.pg_of(&object);
         let call = Call {
             client,
