@@ -537,15 +537,21 @@ impl<I: ObjectIo> Image<I> {
             shrinking = Some(Shrinking::begin(&inner.size_max, size));
             inner.size.store(size, Ordering::Release);
             drop(refreshing);
-            // Writes that have begun may still create objects there.
-            if !inner.writes.switch(inner.writes.snaps()).await {
+            let earlier_writes = async || {
+                if inner.writes.switch(inner.writes.snaps()).await {
+                    return Ok(());
+                }
                 inner.size.store(old, Ordering::Release);
-                return Err(ImageError::WriteLost { image: inner.full_name() });
-            }
+                Err(ImageError::WriteLost { image: inner.full_name() })
+            };
+            // They may still create objects there.
+            earlier_writes().await?;
             if inner.parent.read().is_some() {
                 let cut = vec![call::set_size(size), call::set_size(old)];
                 call::run_even_full(&inner.io, &inner.header, cut).await?;
                 inner.refresh().await?;
+                // They may still copy the whole of the last object from the parent.
+                earlier_writes().await?;
             }
             inner.trim(size, old, |_, _| {}).await?;
         }

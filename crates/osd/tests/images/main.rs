@@ -441,6 +441,35 @@ fn no_write_reaches_beyond_the_new_end_of_an_image() {
     }
 }
 
+/// A write copies the whole object from the parent, also the part that is being cut off.
+#[test]
+fn no_write_brings_the_parent_back_behind_the_new_end_of_a_clone() {
+    for seed in 0..200 {
+        run(async {
+            let io = Pools::new(seed).client();
+            create(&io, "disk", SMALL).await.unwrap();
+            let disk = Image::open(&io, "disk", SHARED).await.unwrap();
+            disk.write(5 * BLOCK, block(7)).await.unwrap();
+            disk.create_snapshot("s").await.unwrap();
+            clone(&io, "disk", "s", &io, "web").await.unwrap();
+            let web = Image::open(&io, "web", SHARED).await.unwrap();
+            web.acquire_lock().await.unwrap();
+            let write = async {
+                for _ in 0..seed / 4 {
+                    tokio::task::yield_now().await;
+                }
+                web.write(4 * BLOCK, block(8)).await
+            };
+            let (written, shrunk) = join(write, web.resize(5 * BLOCK, true)).await;
+            written.and(shrunk).unwrap();
+            web.resize(SMALL.size, false).await.unwrap();
+            let content = content(&web).await;
+            let (kept, cut) = content[4 * BLOCK as usize..].split_at(BLOCK as usize);
+            assert!(kept == block(8) && is_zero(cut), "seed {seed}");
+        });
+    }
+}
+
 /// The removal has found no clone, but there is one when it changes the header.
 #[test]
 fn a_snapshot_that_is_cloned_during_its_removal_stays_and_names_the_clone() {
