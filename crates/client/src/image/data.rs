@@ -6,7 +6,7 @@ use super::names::data_object;
 use super::object_map::Mark;
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::{NONE, ObjectMap};
 use cairn_wire::{ErrorCode, Payload, Segment};
@@ -254,15 +254,9 @@ impl<I: ObjectIo> Inner<I> {
     ) -> Result<bool, ImageError> {
         let edited = edit.map_or(0..0, |(extent, _)| extent.offset..extent.offset + extent.len);
         // The parent is not read if the edit replaces all of it.
-        let mut content = BytesMut::new();
+        let mut content = Vec::new();
         if edited.start > 0 || edited.end < covered {
-            content.reserve(covered.max(edited.end) as usize);
-            for piece in parent.read(object * self.layout.object_len(), covered).await? {
-                match piece {
-                    Piece::Data(data) => content.extend_from_slice(&data),
-                    Piece::Zero(len) => content.resize(content.len() + len as usize, 0),
-                }
-            }
+            content = Piece::concat(parent.read(object * self.layout.object_len(), covered).await?);
         }
         let (from, to) = (edited.start as usize, edited.end as usize);
         match edit {
@@ -283,7 +277,7 @@ impl<I: ObjectIo> Inner<I> {
             None if is_zero(&content) => return Ok(true),
             None => {}
         }
-        let content = content.freeze();
+        let content = Bytes::from(content);
         let mut ranges = data_ranges(&content);
         if let (true, Some(first), Some(last)) = (ranges.len() >= OPS_MAX, ranges.first(), ranges.last()) {
             let all = first.start..last.end;

@@ -95,7 +95,8 @@ impl<I: ObjectIo> Comparison<I> {
         };
         let mut parts = std::pin::pin!(self.parts(0));
         while let Some(Change { offset, len, .. }) = parts.try_next().await? {
-            if joined(from.read(offset, len).await?) != joined(self.to.read(offset, len).await?) {
+            if Piece::concat(from.read(offset, len).await?) != Piece::concat(self.to.read(offset, len).await?)
+            {
                 return Ok(false);
             }
         }
@@ -129,17 +130,6 @@ impl<I: ObjectIo> Comparison<I> {
             .map_ok(|changes| stream::iter(changes.into_iter().map(Ok)))
             .try_flatten()
     }
-}
-
-fn joined(pieces: Vec<Piece>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for piece in pieces {
-        match piece {
-            Piece::Data(data) => bytes.extend_from_slice(&data),
-            Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
-        }
-    }
-    bytes
 }
 
 /// Comparison of two versions in which an object does not exist.

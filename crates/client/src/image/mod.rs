@@ -151,6 +151,18 @@ impl Piece {
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
+
+    /// Returns the bytes of all pieces, with their zeros.
+    pub fn concat(pieces: Vec<Piece>) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(pieces.iter().map(Piece::len).sum::<u64>() as usize);
+        for piece in pieces {
+            match piece {
+                Piece::Data(data) => bytes.extend_from_slice(&data),
+                Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
+            }
+        }
+        bytes
+    }
 }
 
 /// An open image. Clones are handles of the same image. [`Image::close`] releases the lock.

@@ -39,14 +39,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 async fn content(image: &Image<MemPool>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for piece in image.read(0, image.size()).await.unwrap() {
-        match piece {
-            Piece::Data(data) => bytes.extend_from_slice(&data),
-            Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
-        }
-    }
-    bytes
+    Piece::concat(image.read(0, image.size()).await.unwrap())
 }
 
 fn block(byte: u8) -> Bytes {

@@ -116,14 +116,7 @@ async fn content(image: &Image<impl ObjectIo>) -> Vec<u8> {
 }
 
 async fn read(image: &Image<impl ObjectIo>, at: u64, len: u64) -> Result<Vec<u8>, ImageError> {
-    let mut bytes = Vec::with_capacity(len as usize);
-    for piece in image.read(at, len).await? {
-        match piece {
-            Piece::Data(data) => bytes.extend_from_slice(&data),
-            Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
-        }
-    }
-    Ok(bytes)
+    image.read(at, len).await.map(Piece::concat)
 }
 
 /// The image as a client has it open.

@@ -38,24 +38,12 @@ impl Notes {
     }
 }
 
-/// Joins what was read.
-pub fn joined(pieces: Vec<Piece>) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    for piece in pieces {
-        match piece {
-            Piece::Data(data) => bytes.extend_from_slice(&data),
-            Piece::Zero(len) => bytes.resize(bytes.len() + len as usize, 0),
-        }
-    }
-    bytes
-}
-
 fn pick(snaps: &[Snapshot], drawn: u64) -> Option<&Snapshot> {
     snaps.get((drawn % snaps.len().max(1) as u64) as usize)
 }
 
 async fn content(image: &Image<SimIo>) -> Result<Vec<u8>, ImageError> {
-    image.read(0, image.size()).await.map(joined)
+    image.read(0, image.size()).await.map(Piece::concat)
 }
 
 /// Reads an image, or one of its snapshots.

@@ -315,7 +315,7 @@ impl World {
             }
             Done::CleanedUp(Err(error)) => self.image_failed(n, "cleaning up", error),
             Done::Read { image, first, sent, result: Ok(pieces) } => {
-                self.image_read(n, &image, first, sent, &versions::joined(pieces));
+                self.image_read(n, &image, first, sent, &Piece::concat(pieces));
             }
             Done::Read { result: Err(error), .. } => self.image_failed(n, "read", error),
         }
