@@ -345,7 +345,10 @@ impl<I: ObjectIo> Inner<I> {
         self.flattened.store(done, Ordering::Release);
         if done == total {
             run_even_full(&self.io, &self.header, vec![call("rbd", "parent_detach", |_| {})]).await?;
+            // A reading of the header that began before must not bring the parent back.
+            let refreshing = self.refreshing.lock().await;
             *self.parent.write() = None;
+            drop(refreshing);
             self.leave_parent(&parent.spec).await?;
             self.tell_of_change().await;
         }

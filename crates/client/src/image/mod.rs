@@ -182,8 +182,10 @@ struct Inner<I: ObjectIo> {
     size: AtomicU64,
     /// Size to which the image is being shrunk, or the largest number. The header may still have the old one.
     size_max: AtomicU64,
-    /// Held while the header is read again, so that the last reading counts.
-    refreshing: tokio::sync::Mutex<()>,
+    /// Number of times that the header was to be read again.
+    refreshes: AtomicU64,
+    /// How many of these are done. Locked while the header is read and used, so that the last reading counts.
+    refreshing: tokio::sync::Mutex<u64>,
     mode: OpenMode,
     /// Snapshot that is read; `None` for the current version.
     snap: Option<SnapId>,
@@ -341,6 +343,7 @@ impl<I: ObjectIo> Image<I> {
                 features,
                 size: AtomicU64::new(size),
                 size_max: AtomicU64::new(u64::MAX),
+                refreshes: AtomicU64::new(0),
                 refreshing: tokio::sync::Mutex::default(),
                 mode,
                 snap: match purpose {
@@ -632,10 +635,12 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Reads what other owners of the lock have changed, before anything is written under it.
     async fn acquired(&self) -> Result<(), ImageError> {
+        let refreshing = self.refreshing.lock().await;
         let Header { size, links, .. } = header_of(&self.io, &self.name, &self.id).await?;
         self.check_links(&links).await?;
         self.size.store(size, Ordering::Release);
         self.use_parent(links.parent.as_ref()).await?;
+        drop(refreshing);
         self.flattened.store(0, Ordering::Release);
         // There is no write to wait for, because all need the lock.
         drop(self.writes.switch(links.snaps));
@@ -665,12 +670,19 @@ impl<I: ObjectIo> Inner<I> {
         Err(ImageError::RolledBackInPart { image: self.full_name(), snap })
     }
 
-    /// Reads size and parent from the header again.
+    /// Reads size and parent from the header again. All who wait for a reading in progress share the next one.
     async fn refresh(&self) -> Result<(), ImageError> {
-        let _refreshing = self.refreshing.lock().await;
+        let number = self.refreshes.fetch_add(1, Ordering::AcqRel) + 1;
+        let mut done = self.refreshing.lock().await;
+        if *done >= number {
+            return Ok(());
+        }
+        let wanted = self.refreshes.load(Ordering::Acquire);
         let Shape { size, parent } = shape_of(&self.io, &self.name, &self.id).await?;
         self.size.store(size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
-        self.use_parent(parent.as_ref()).await
+        self.use_parent(parent.as_ref()).await?;
+        *done = wanted;
+        Ok(())
     }
 }
 
