@@ -8,7 +8,7 @@ use super::call::{self, Header, call, entries, run, run_even_full, well_formed};
 use super::clones::snaps_with_parent;
 use super::error::ImageError;
 use super::lock::{self, LockPolicy};
-use super::names::{NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
+use super::names::{IMPORT, NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
 use super::notice::{Notice, Task};
 use super::writes::{with, without};
 use super::{Image, Inner, OpenMode, header_of, id_of, shape_of};
@@ -409,7 +409,8 @@ impl<I: ObjectIo> Inner<I> {
             }
             _ => {}
         }
-        end.push(OpKind::OmapRemove { keys: vec![ROLLBACK.into()].into() }.into());
+        // A part of a diff is gone, too, so later changes must not be taken for it.
+        end.push(OpKind::OmapRemove { keys: vec![ROLLBACK.into(), IMPORT.into()].into() }.into());
         run_even_full(&self.io, &self.header, end).await?;
         drop((held, alone));
         // Others must know the new size and parent before the user goes on.
