@@ -76,7 +76,7 @@ pub enum ImageError {
     SnapProtected { image: String, snap: String },
     /// `needed_by` names snapshots of the clone, if only they still need the parent.
     #[error(
-        "snapshot '{image}@{snap}' has {count} clones, such as {clone}; {}", advice(.clone, .needed_by)
+        "snapshot '{image}@{snap}' has {}; {}", clones(*.count, .clone), advice(.clone, .needed_by)
     )]
     SnapCloned { image: String, snap: String, count: usize, clone: Box<ImageRef>, needed_by: Vec<String> },
     #[error("snapshot '{image}@{snap}' has as many clones as it can have; clone another snapshot")]
@@ -187,13 +187,17 @@ fn advice(clone: &ImageRef, needed_by: &[String]) -> String {
         return format!("`cairn image trash rm {}` deletes it", word(&clone.pool, &clone.image));
     }
     match needed_by {
-        [] => format!("remove them, or make them independent with `cairn image flatten {clone}`"),
+        [] => format!("remove {clone}, or make it independent with `cairn image flatten {clone}`"),
         [first, ..] => format!(
             "its older snapshots still need the parent ({}); `cairn image snap rm {}` removes one",
             needed_by.join(", "),
             ShellWord(&format!("{clone}@{first}"))
         ),
     }
+}
+
+fn clones(count: usize, first: &ImageRef) -> String {
+    if count == 1 { format!("the clone {first}") } else { format!("{count} clones, such as {first}") }
 }
 
 /// Returns the image's name, quoted for a command line.

@@ -306,7 +306,7 @@ fn a_clone_shows_its_parent_until_it_is_written() {
         let cloned = base.remove_snapshot("12").await.unwrap_err();
         assert_eq!(
             cloned.to_string(),
-            "snapshot 'golden/debian@12' has 1 clones, such as vms/web; remove them, or make them independent with \
+            "snapshot 'golden/debian@12' has the clone vms/web; remove vms/web, or make it independent with \
              `cairn image flatten vms/web`"
         );
         let reader = Image::open(&io, "web", OpenMode::ReadOnly).await.unwrap();

@@ -305,7 +305,7 @@ impl<C: Clients> World<C> {
                 return;
             }
             Err(ImageError::Refused { why, .. })
-                if matches!(step, Step::RemoveSnap(_)) && why.contains("clones") =>
+                if matches!(step, Step::RemoveSnap(_)) && why.contains(" clone") =>
             {
                 self.leaving = None;
                 return;
