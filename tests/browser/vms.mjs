@@ -29,18 +29,21 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
 
 test('a thousand VMs take little of the processor', (t) => visit('/vms', async (page) => {
   const now = Date.now();
-  let change_ms = 0;
-  await page.route('**/api/v1/vms', (route) => route.fulfill({
-    json: Array.from({ length: 1000 }, (_, at) => ({ name: `vm-${at}`, state: 'started', node: 'n1', since_ms: now - 1000 * (at + (change_ms += 1)), reason: 'it runs' })),
-  }));
+  let answers = 0;
+  await page.route('**/api/v1/vms', (route) => {
+    // Each answer changes every row.
+    const since_ms = now - 60_000 * (answers += 1);
+    return route.fulfill({ json: Array.from({ length: 1000 }, (_, at) => ({ name: `vm-${at}`, state: 'started', node: 'n1', since_ms: since_ms - 1000 * at, reason: 'it runs' })) });
+  });
   await page.getByRole('cell', { name: 'vm-999', exact: true }).waitFor();
   const devtools = await page.context().newCDPSession(page);
   // Time of the processor: others may use it as well.
   await devtools.send('Performance.enable', { timeDomain: 'threadTicks' });
   const busy = async () => (await devtools.send('Performance.getMetrics')).metrics.find(({ name }) => name === 'TaskDuration')?.value ?? 0;
-  const [before, begun] = [await busy(), performance.now()];
+  const [before, answered] = [await busy(), answers];
   await page.waitForTimeout(6000);
-  const share = (await busy() - before) / ((performance.now() - begun) / 1000);
+  // The page asks less often than each second. This is its share if it did.
+  const share = (await busy() - before) / (answers - answered);
   t.diagnostic(`${Math.round(share * 100)} % of a processor`);
   assert.ok(share <= 0.15, `${share}`);
 }));

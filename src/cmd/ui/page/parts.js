@@ -36,16 +36,18 @@ const plain = (cell) => (cell === null || typeof cell !== 'object' ? String(cell
 
 /** Rows from which on a table can be filtered. */
 const FILTERED_ROWS_MIN = 10;
+/** Rows from which on the layout of a table takes too long if its columns fit their content. */
+const LONG_ROWS_MIN = 200;
 /** What was typed, by table. @type {Record<string, string>} */
 const filters = {};
 
 /** A table. Names of columns with numbers begin with `>`. The first cell of a row identifies it.
  * @param {string} caption @param {string[]} columns @param {any[][]} rows @param {string} empty */
 export function table(caption, columns, rows, empty) {
-  const kind = (/** @type {number} */ at) => (columns[at].startsWith('>') ? 'number' : null);
+  const kinds = columns.map((name) => (name.startsWith('>') ? { class: 'number' } : null));
   if (!rows.length) return h('section', { key: caption }, h('h2', null, caption), h('p', { class: 'dim' }, words(empty)));
   const wanted = filters[caption] ?? '';
-  const shown = rows.filter((row) => row.some((cell) => plain(cell).includes(wanted)));
+  const shown = wanted ? rows.filter((row) => row.some((cell) => plain(cell).includes(wanted))) : rows;
   // On a narrow screen it scrolls, also by keyboard.
   return h('section', { key: caption }, h('h2', null, caption),
     (rows.length >= FILTERED_ROWS_MIN || wanted) && h('p', { key: 'filter' }, h('label', null, 'Filter ', h('input', {
@@ -56,9 +58,9 @@ export function table(caption, columns, rows, empty) {
         window.dispatchEvent(new Event('paint'));
       },
     })), ` ${shown.length} of ${rows.length}`),
-    h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption }, h('table', { 'aria-label': caption },
-      h('thead', null, h('tr', null, columns.map((name, at) => h('th', { scope: 'col', class: kind(at) }, name.replace('>', ''))))),
-      h('tbody', null, shown.map((row) => h('tr', { key: plain(row[0]) }, row.map((cell, at) => h('td', { class: kind(at) }, cell ?? '–'))))))));
+    h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption }, h('table', { 'aria-label': caption, class: rows.length >= LONG_ROWS_MIN && 'long' },
+      h('thead', null, h('tr', null, columns.map((name, at) => h('th', { scope: 'col', ...kinds[at] }, name.replace('>', ''))))),
+      h('tbody', null, shown.map((row) => h('tr', { key: plain(row[0]) }, row.map((cell, at) => h('td', kinds[at], cell ?? '–'))))))));
 }
 
 /** A word with a colour, for those who see it. @param {string | null} word @param {boolean} isGood */
