@@ -30,16 +30,21 @@ impl<D: Device> Engine<D> {
                 due = self.state.pending.next_in_background(RUN_MAX, durable);
             }
             let Some(first) = due.first().map(|due| due.unit) else { return };
-            let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
-            for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
-                block.copy_from_slice(&due.data);
-            }
+            let buf = if let [only] = &due[..] {
+                self.write_buf(&only.data)
+            } else {
+                let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
+                for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
+                    block.copy_from_slice(&due.data);
+                }
+                buf.into()
+            };
             self.state.pending.begin_write(&due);
             self.counters.writeback_bytes += buf.len() as u64;
             self.writebacks += 1;
             self.queue_io(
                 Purpose::WriteBack(due),
-                Io::Write { offset: first * BLOCK_BYTES, buf: buf.into(), durable: false },
+                Io::Write { offset: first * BLOCK_BYTES, buf, durable: false },
             );
         }
     }
@@ -49,6 +54,19 @@ impl<D: Device> Engine<D> {
 mod tests {
     use crate::device::Wait;
     use crate::engine::fixture;
+    use crate::txn::Op;
+    use bytes::Bytes;
+
+    #[test]
+    fn what_is_not_in_place_yet_keeps_no_buffer_of_the_caller() {
+        let (mut engine, _) = fixture::store(16 << 20);
+        let received = Bytes::from(vec![1; 64 << 10]);
+        let entry = (received.slice(..8), received.slice(8..100));
+        let set = Op::OmapSet(fixture::PG, fixture::object("object"), vec![entry]);
+        fixture::commit(&mut engine, vec![fixture::write("object", 0, received.slice(100..4196)), set]);
+        assert_eq!(engine.state.pending.bytes(), 4096);
+        assert!(received.is_unique());
+    }
 
     #[test]
     fn logged_data_is_written_in_place_when_the_store_is_idle() {

@@ -35,6 +35,9 @@ impl From<StoreError> for Misfit {
 
 impl State {
     /// Applies one mutation of transaction `seq`.
+    ///
+    /// Data and omap entries are copied. They stay for seconds, and each would keep the whole buffer in which it
+    /// has arrived: many times its size, and beyond all bounds of the store.
     pub fn apply(&mut self, mutation: &Mutation, seq: u64) -> Result<(), Misfit> {
         match mutation {
             Mutation::PutCollection(pg) => {
@@ -75,7 +78,7 @@ impl State {
             }
             Mutation::PutOmap { omap, key, value } => {
                 self.added_bytes += (8 + key.len() + value.len()) as u64;
-                self.put_omap(*omap, key, Some(value.clone()));
+                self.put_omap(*omap, key, Some(Bytes::copy_from_slice(value)));
             }
             Mutation::DropOmapKey { omap, key } => self.put_omap(*omap, key, None),
             Mutation::DropOmap { omap } => {
@@ -95,7 +98,7 @@ impl State {
 
     fn put_omap(&mut self, omap: u64, key: &Bytes, value: Option<Bytes>) {
         self.spent_omap.by_ref().take(SPENT_STEP).for_each(drop);
-        self.omap.insert((omap, key.clone()), value);
+        self.omap.insert((omap, Bytes::copy_from_slice(key)), value);
     }
 
     fn map(
@@ -125,9 +128,8 @@ impl State {
             self.pending.free_run(unit, slots.len() as u64);
             return Ok(());
         };
-        for (at, slot) in slots.iter().enumerate() {
-            let at = at * BLOCK_BYTES as usize;
-            self.pending.insert(slot.unit, payload.slice(at..at + BLOCK_BYTES as usize), seq);
+        for (slot, content) in slots.iter().zip(payload.chunks_exact(BLOCK_BYTES as usize)) {
+            self.pending.insert(slot.unit, Bytes::copy_from_slice(content), seq);
         }
         Ok(())
     }
