@@ -3,7 +3,7 @@
 use crate::codec::{CodecError, VALUE_LEN_MAX};
 use crate::lane::Lane;
 use crate::message::{self, Kind, Message, MessageError};
-use crate::payload::{Payload, PayloadError, Segment, block_count};
+use crate::payload::{BLOCK_LEN, Payload, PayloadError, Segment, block_count};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// Length of the header of every frame, in bytes.
@@ -16,6 +16,10 @@ pub const PAYLOAD_LEN_MAX: usize = 16 << 20;
 /// Maximum number of segments in a payload. A sparse read of a 4 MiB object with every other block stored has
 /// 512.
 pub const SEGMENTS_MAX: usize = 1024;
+
+/// Length from which a payload is aligned in memory, in bytes. From this length on, stores write data from where
+/// it is, if they can.
+const ALIGNED_LEN_MIN: usize = 64 << 10;
 
 const MAGIC: [u8; 4] = *b"CRNF";
 const FORMAT: u8 = 1;
@@ -321,6 +325,16 @@ impl Header {
     }
 }
 
+/// Moves the content of `buf` to a new buffer for `len` bytes, in which byte number `at` begins a block of memory.
+fn move_to_align(buf: &mut BytesMut, at: usize, len: usize) {
+    let mut new = BytesMut::with_capacity(len + BLOCK_LEN);
+    let gap = (new.as_ptr().addr() + at).wrapping_neg() % BLOCK_LEN;
+    new.put_bytes(0, gap);
+    new.advance(gap);
+    new.put_slice(buf);
+    *buf = new;
+}
+
 /// Extracts the frames of one lane and direction from a stream of bytes.
 ///
 /// After an error the position of the next frame is unknown: the lane must be closed.
@@ -356,12 +370,15 @@ impl FrameDecoder {
     ///
     /// Message and payload share the memory of `buf`. As soon as the header has arrived, this reserves space
     /// in `buf` for the rest of the frame. A large payload is therefore read directly into its final place,
-    /// and the part that had already arrived is moved at most once.
+    /// and the part that had already arrived is moved at most once. That place is aligned for direct I/O.
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         self.head(buf)?;
         let Some(header) = self.header else { return Ok(None) };
         let rest = header.body_len + header.payload_len;
         if buf.len() < rest {
+            if header.payload_len >= ALIGNED_LEN_MIN && buf.capacity() < rest {
+                move_to_align(buf, header.body_len, rest);
+            }
             buf.reserve(rest - buf.len());
             return Ok(None);
         }

@@ -51,7 +51,13 @@ fn space_for_a_large_frame_is_reserved_at_once() {
     let place = buf.as_ptr();
     buf.extend_from_slice(&bytes[1000..]);
     assert_eq!(buf.as_ptr(), place, "no second move");
-    assert_eq!(decoder.next(&mut buf).unwrap(), Some(frame));
+    let decoded = decoder.next(&mut buf).unwrap().unwrap();
+    assert_eq!(decoded, frame);
+    assert_eq!(
+        decoded.payload().segments()[0].data().as_ptr().addr() % 4096,
+        0,
+        "a store can write it as it is"
+    );
 }
 
 #[test]
