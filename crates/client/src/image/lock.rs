@@ -175,12 +175,12 @@ impl ImageLock {
 
     /// Checks whether this image still holds the lock, after its watch was interrupted.
     pub async fn verify<I: ObjectIo>(&self, subject: Subject<'_, I>) {
-        let cookie = match &*self.state.read().await {
-            State::Held { cookie } => cookie.clone(),
-            _ => return,
-        };
+        // Held until the answer is there, so that this client does not release the lock meanwhile.
+        let state = self.state.read().await;
+        let State::Held { cookie } = &*state else { return };
         let Ok((owner, _)) = owner(&subject).await else { return };
-        if owner.is_none_or(|owner| owner.client != subject.io.client_id() || owner.cookie != cookie) {
+        if owner.is_none_or(|owner| owner.client != subject.io.client_id() || owner.cookie != *cookie) {
+            drop(state);
             self.lose("another client broke its lock while the connection was lost".into()).await;
         }
     }

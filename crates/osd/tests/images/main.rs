@@ -463,6 +463,25 @@ fn no_write_brings_the_parent_back_behind_the_new_end_of_a_clone() {
     }
 }
 
+/// A client checks its lock after a lost connection, and another one asks for the lock at the same time.
+#[test]
+fn a_lock_that_is_released_during_its_check_is_not_taken_for_broken() {
+    for seed in 0..40 {
+        run(async {
+            let pools = Pools::new(seed);
+            let io = pools.client();
+            create(&io, "disk", SMALL).await.unwrap();
+            let disk = Image::open(&io, "disk", SHARED).await.unwrap();
+            disk.acquire_lock().await.unwrap();
+            pools.renew_watches();
+            tokio::task::yield_now().await;
+            disk.release_lock().await.unwrap();
+            io.sleep(Duration::ZERO).await;
+            disk.write(0, block(7)).await.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        });
+    }
+}
+
 /// The removal has found no clone, but there is one when it changes the header.
 #[test]
 fn a_snapshot_that_is_cloned_during_its_removal_stays_and_names_the_clone() {

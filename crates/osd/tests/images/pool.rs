@@ -112,6 +112,13 @@ impl Pools {
         self.state().is_full = true;
     }
 
+    /// Tells all watchers that their watch was interrupted.
+    pub fn renew_watches(&self) {
+        let handlers: Vec<_> =
+            self.state().watching.iter().map(|watching| watching.handler.clone()).collect();
+        handlers.iter().for_each(|handler| handler.renewed());
+    }
+
     /// Number of requests so far.
     pub fn requests(&self) -> u64 {
         self.state().version
