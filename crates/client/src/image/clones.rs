@@ -294,7 +294,7 @@ impl<I: ObjectIo> Inner<I> {
     /// Uses the parent that a header names.
     pub async fn use_parent(&self, parent: Option<&Parent>) -> Result<(), ImageError> {
         let Some((spec, overlap)) = parent.and_then(|parent| Some((&parent.spec, parent.overlap?))) else {
-            *self.parent.write() = None;
+            self.set_parent(None);
             return Ok(());
         };
         let known = self.parent.read().clone().filter(|known| known.spec == *spec);
@@ -303,8 +303,17 @@ impl<I: ObjectIo> Inner<I> {
             Some(known) => known.image.clone(),
             None => open_parent(&self.io, spec).await?,
         };
-        *self.parent.write() = Some(Arc::new(ParentLink { spec: spec.clone(), image, overlap }));
+        self.set_parent(Some(ParentLink { spec: spec.clone(), image, overlap }));
         Ok(())
+    }
+
+    pub fn set_parent(&self, new: Option<ParentLink<I>>) {
+        let mut parent = self.parent.write();
+        if parent.is_some() || new.is_some() {
+            // Counted first: whoever finds the new parent finds the change, too.
+            self.parent_changes.fetch_add(1, Ordering::AcqRel);
+            *parent = new.map(Arc::new);
+        }
     }
 
     /// Returns the clones of a snapshot with their entries, and forgets those that no longer exist.
@@ -344,10 +353,14 @@ impl<I: ObjectIo> Inner<I> {
         copied?;
         self.flattened.store(done, Ordering::Release);
         if done == total {
+            // A write that has found no object would create it again after a discard has deleted it.
+            if !self.writes.switch(self.writes.snaps()).await {
+                return Err(ImageError::WriteLost { image: self.full_name() });
+            }
             run_even_full(&self.io, &self.header, vec![call("rbd", "parent_detach", |_| {})]).await?;
             // A reading of the header that began before must not bring the parent back.
             let refreshing = self.refreshing.lock().await;
-            *self.parent.write() = None;
+            self.set_parent(None);
             drop(refreshing);
             self.leave_parent(&parent.spec).await?;
             self.tell_of_change().await;

@@ -3,12 +3,12 @@
 use super::clones::ParentLink;
 use super::layout::{Extent, data_ranges, is_zero};
 use super::names::data_object;
-use super::object_map::Mark;
+use super::object_map::{Mark, ReadMap};
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
-use cairn_wire::rbd::object_map::{NONE, ObjectMap};
+use cairn_wire::rbd::object_map::NONE;
 use cairn_wire::{ErrorCode, Payload, Segment};
 use futures_util::stream::{self, Stream, StreamExt};
 use std::pin::Pin;
@@ -68,22 +68,40 @@ impl<I: ObjectIo> Inner<I> {
         (covered > 0).then(|| parent.clone()).flatten().map(|parent| (parent, covered))
     }
 
-    /// Returns whether a read that failed can be repeated. Another client may have flattened the image, so
-    /// that the parent's snapshot could be removed. Clients that only read are not told.
-    pub async fn has_left_parent(&self, error: &ImageError) -> Result<bool, ImageError> {
+    /// Returns whether a request that failed can be repeated. The image may have been flattened, so that the
+    /// parent's snapshot could be removed. Clients that only read are not told.
+    async fn has_left_parent(&self, error: &ImageError) -> Result<bool, ImageError> {
         if self.snap.is_some() || !matches!(error, ImageError::SnapRemoved { .. }) {
             return Ok(false);
         }
         let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
-        self.use_parent(parent.as_ref()).await?;
-        Ok(true)
+        let has_left = parent.is_none_or(|parent| parent.overlap.is_none());
+        if has_left {
+            self.set_parent(None);
+        }
+        Ok(has_left)
+    }
+
+    /// Reads something, and again if the parent has changed meanwhile. An object that was not found may have been
+    /// copied from the parent since.
+    pub async fn with_one_parent<T, F>(&self, read: impl Fn() -> F) -> Result<T, ImageError>
+    where
+        F: Future<Output = Result<T, ImageError>>,
+    {
+        loop {
+            let before = self.parent_changes.load(Ordering::Acquire);
+            let read = read().await;
+            if let Err(error) = &read {
+                self.has_left_parent(error).await?;
+            }
+            if self.parent_changes.load(Ordering::Acquire) == before {
+                return read;
+            }
+        }
     }
 
     pub async fn read_extent(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
-        match self.read_extent_once(extent).await {
-            Err(error) if self.has_left_parent(&error).await? => self.read_extent_once(extent).await,
-            read => read,
-        }
+        self.with_one_parent(|| self.read_extent_once(extent)).await
     }
 
     async fn read_extent_once(&self, extent: Extent) -> Result<Vec<Piece>, ImageError> {
@@ -124,22 +142,19 @@ impl<I: ObjectIo> Inner<I> {
     pub async fn allocated(
         &self,
         extent: Extent,
-        known: Option<&ObjectMap>,
+        known: Option<&ReadMap>,
     ) -> Result<Vec<(u64, bool)>, ImageError> {
-        match self.allocated_once(extent, known).await {
-            Err(error) if self.has_left_parent(&error).await? => self.allocated_once(extent, known).await,
-            parts => parts,
-        }
+        self.with_one_parent(|| self.allocated_once(extent, known)).await
     }
 
     async fn allocated_once(
         &self,
         extent: Extent,
-        known: Option<&ObjectMap>,
+        known: Option<&ReadMap>,
     ) -> Result<Vec<(u64, bool)>, ImageError> {
         let object = data_object(&self.object_prefix, extent.object);
-        let found = match known {
-            Some(known) if known.get(extent.object) == NONE => None,
+        let found = match self.state_in(known, extent.object) {
+            NONE => None,
             _ => self.read_object(&object, OpKind::Stat).await?,
         };
         match found {
@@ -193,7 +208,10 @@ impl<I: ObjectIo> Inner<I> {
 
     async fn edit(&self, extent: Extent, edit: Edit, at: At) -> Result<(), ImageError> {
         if let Some((parent, covered)) = self.parent_of(extent.object) {
-            return self.edit_clone(extent, &edit, at, &parent, covered).await;
+            match self.edit_clone(extent, &edit, at.clone(), &parent, covered).await {
+                Err(error) if self.has_left_parent(&error).await? => {}
+                edited => return edited,
+            }
         }
         if matches!(edit, Edit::Discard) && !self.marks.may_exist(extent.object) {
             return Ok(());

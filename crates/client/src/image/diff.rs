@@ -5,6 +5,7 @@
 use super::call::Header;
 use super::data::Nested;
 use super::names::data_object;
+use super::object_map::ReadMap;
 use super::snapshots::{self, full_name};
 use super::transfer::CHUNK_LEN;
 use super::{
@@ -37,7 +38,7 @@ pub struct Comparison<I: ObjectIo> {
     pub(super) at: Option<Snapshot>,
     pub(super) to: Image<I>,
     /// Objects that may differ; `None` if any may.
-    differing: Option<ObjectMap>,
+    differing: Option<ReadMap>,
 }
 
 impl<I: ObjectIo> Comparison<I> {
@@ -73,7 +74,8 @@ impl<I: ObjectIo> Comparison<I> {
             Some(snap) => open(snap).await?,
             None => Image::open(io, name, OpenMode::ReadOnly).await?,
         };
-        let differing = differing(io, name, &id, from.as_ref(), at.as_ref(), &header).await?;
+        let differing =
+            to.inner.read_once(differing(io, name, &id, from.as_ref(), at.as_ref(), &header)).await?;
         Ok(Comparison { from, at, to, differing })
     }
 
@@ -124,8 +126,9 @@ impl<I: ObjectIo> Comparison<I> {
         let to = &*self.to.inner;
         let from = self.from.as_ref().map(|(_, from)| &*from.inner);
         let objects = offset / to.layout.object_len()..to.layout.object_count(self.size());
-        let state = |object| self.differing.as_ref().map_or(EXISTS, |map| map.get(object));
-        stream::iter(objects.map(move |object| to.changes(object, from, state(object))))
+        let changes =
+            move |object| to.with_one_parent(move || to.changes(object, from, self.differing.as_ref()));
+        stream::iter(objects.map(changes))
             .buffered(OBJECTS_AT_A_TIME)
             .map_ok(|changes| stream::iter(changes.into_iter().map(Ok)))
             .try_flatten()
@@ -236,20 +239,9 @@ impl<I: ObjectIo> Inner<I> {
         &self,
         object: u64,
         from: Option<&Inner<I>>,
-        state: u8,
+        differing: Option<&ReadMap>,
     ) -> Result<Vec<Change>, ImageError> {
-        match self.changes_once(object, from, state).await {
-            Err(error) if self.has_left_parent(&error).await? => self.changes_once(object, from, state).await,
-            changes => changes,
-        }
-    }
-
-    async fn changes_once(
-        &self,
-        object: u64,
-        from: Option<&Inner<I>>,
-        state: u8,
-    ) -> Result<Vec<Change>, ImageError> {
+        let state = self.state_in(differing, object);
         let covered = |image: &Inner<I>| image.parent_of(object).map_or(0, |(_, covered)| covered);
         if state != EXISTS && from.is_some_and(|from| covered(from) == covered(self)) {
             return Ok(Vec::new());

@@ -78,7 +78,6 @@ use crate::io::{Ack, Notice, ObjectIo, OpError, Watch, WatchHandler};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::ErrorCode;
-use cairn_wire::rbd::object_map::ObjectMap;
 use call::{Header, Links, Shape, well_formed};
 use clones::ParentLink;
 use data::Edit;
@@ -88,7 +87,7 @@ use layout::Layout;
 use lock::{ImageLock, Subject};
 use names::{FEATURES_WRITABLE, header_object, id_object};
 use notice::{AskId, Task};
-use object_map::Marks;
+use object_map::{Marks, ReadMap};
 use parking_lot::RwLock;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -191,6 +190,8 @@ struct Inner<I: ObjectIo> {
     snap: Option<SnapId>,
     purpose: Purpose,
     parent: RwLock<Option<Arc<ParentLink<I>>>>,
+    /// Number of changes of `parent`. That an object does not exist has a meaning only with the parent of that time.
+    parent_changes: AtomicU64,
     writes: Writes,
     marks: Marks,
     filling: tokio::sync::Mutex<Filling>,
@@ -352,6 +353,7 @@ impl<I: ObjectIo> Image<I> {
                 },
                 purpose,
                 parent: RwLock::new(None),
+                parent_changes: AtomicU64::new(0),
                 writes: Writes::new(links.snaps.clone()),
                 marks: Marks::new(features),
                 filling: tokio::sync::Mutex::default(),
@@ -509,7 +511,7 @@ impl<I: ObjectIo> Image<I> {
         offset: u64,
         len: u64,
         objects_max: usize,
-        known: Option<&ObjectMap>,
+        known: Option<&ReadMap>,
     ) -> Result<Vec<(u64, bool)>, ImageError> {
         let inner = &*self.inner;
         inner.check_range(offset, len)?;

@@ -64,6 +64,14 @@ impl Known {
     }
 }
 
+/// A map that a reader of an image has read once.
+#[derive(Debug)]
+pub struct ReadMap {
+    map: ObjectMap,
+    /// Changes of the image's parent before that.
+    parent_changes: u64,
+}
+
 /// Objects that are to change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mark {
@@ -231,6 +239,21 @@ pub async fn changed(
 }
 
 impl<I: ObjectIo> Inner<I> {
+    /// Reads a map of this image, for [`Inner::state_in`].
+    pub async fn read_once(
+        &self,
+        read: impl Future<Output = Result<Option<ObjectMap>, ImageError>>,
+    ) -> Result<Option<ReadMap>, ImageError> {
+        let parent_changes = self.parent_changes.load(Ordering::Acquire);
+        Ok(read.await?.map(|map| ReadMap { map, parent_changes }))
+    }
+
+    /// State of an object. Once the image was flattened, any object may exist that the map does not have.
+    pub fn state_in(&self, read: Option<&ReadMap>, object: u64) -> u8 {
+        read.filter(|read| read.parent_changes == self.parent_changes.load(Ordering::Acquire))
+            .map_or(EXISTS, |read| read.map.get(object))
+    }
+
     /// Reads the map for a new owner of the lock.
     pub async fn load_map(&self) -> Result<(), ImageError> {
         let mut keeper = self.marks.keeper.lock().await;

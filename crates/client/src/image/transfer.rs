@@ -166,7 +166,8 @@ pub async fn export<I: ObjectIo>(
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
     let size = image.size();
-    let known = object_map::existing(&image.inner.io, &image.inner.id, image.inner.snap).await?;
+    let inner = &*image.inner;
+    let known = inner.read_once(object_map::existing(&inner.io, &inner.id, inner.snap)).await?;
     let mut offset = 0;
     let failed = |offset, error: io::Error| ImageError::Destination { offset, why: error.to_string() };
     while offset < size {

@@ -5,6 +5,7 @@
 //! `CAIRN_IMAGE_STEPS=n` makes each longer.
 
 mod filling;
+mod flatten;
 mod header;
 mod mirror;
 mod model;
