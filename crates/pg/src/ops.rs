@@ -332,8 +332,15 @@ impl Pg {
                 (again, *otherwise)
             }
             Outcome::Lacks(lacking) => {
+                // A read waits only for this copy, so it would be executed again at once. It may be a write that has
+                // waited for the lease, and needs all copies.
+                let is_here = !self.missing.contains(&lacking) && !self.is_arriving(&lacking);
+                let needs_others = op.kind == OpKind::Read && is_here && !self.is_everywhere(&lacking);
                 self.ops.lacking.insert(id, lacking);
-                (Some(Again::Recovered), Outcome::Answer(Bytes::new()))
+                (
+                    Some(if needs_others { Again::AtRest } else { Again::Recovered }),
+                    Outcome::Answer(Bytes::new()),
+                )
             }
             outcome => (None, outcome),
         };

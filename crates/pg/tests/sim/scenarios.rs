@@ -6,9 +6,11 @@ use crate::world::{MS, PG, Setup, Violation, World, sim_config};
 use bytes::Bytes;
 use cairn_core::{Core, Now};
 use cairn_pg::{
-    Body, Canary, Config, Effect, Event, Message, Pg, PgTransaction, Position, RequestLimits, State, Witness,
+    Body, Canary, ClientOp, Config, Effect, Event, Message, OpId, OpKind, Outcome, Pg, PgTransaction,
+    Position, RequestLimits, State, Witness,
 };
 use cairn_types::{Epoch, OsdId};
+use cairn_wire::RequestId;
 
 const SECOND: u64 = 1_000 * MS;
 
@@ -113,6 +115,36 @@ fn what_is_called_clean_is_durable() {
     let acting = &world.authority.latest().acting;
     let stored = |osd: &OsdId| &world.nodes[osd].store.durable.objects;
     assert!(acting.iter().all(|osd| stored(osd) == stored(&old)), "clean, and not yet in every store");
+}
+
+/// The check of a clone that had to wait for the lease is ordered as a read, and needs the clone on all copies. The
+/// driver would execute it again and again, and handle nothing else.
+#[test]
+fn a_read_that_lacks_an_object_on_another_copy_waits_for_it() {
+    let mut world = cluster(3, sim_config());
+    let (away, primary) = (replicas(&world)[0], primary(&world));
+    world.crash(away, 50);
+    (1..8).for_each(|object| drop(done(&mut world, object, Action::Set(1))));
+    world.restart(away);
+    let [read, lacking] = [0, 7].map(|object| world.keys[object].clone());
+    for _ in 0..50_000 {
+        world.request(1, 0, Action::Read);
+        world.run_until(world.now + MS / 10);
+        let node = &world.nodes[&primary];
+        let Some(mut pg) = node.pg.clone().filter(|pg| pg.is_degraded(&lacking)) else { continue };
+        let mut executes = |event| {
+            let mut effects = Vec::new();
+            pg.handle(node.clock(world.now), event, &mut effects);
+            effects.iter().any(|effect| matches!(effect, Effect::Execute(op) if op.id == OpId(u64::MAX)))
+        };
+        let (id, request) = (OpId(u64::MAX), RequestId { client: 9, incarnation: 0, tid: 1 });
+        let (epoch, object, kind) = (world.authority.epoch(), read.clone(), OpKind::Read);
+        if executes(Event::Op(ClientOp { id, epoch, request, answered_below: 1, age_ms: 0, object, kind })) {
+            assert!(!executes(Event::Executed { op: id, outcome: Outcome::Lacks(lacking) }));
+            return;
+        }
+    }
+    panic!("no read ran during the recovery: {}", world.state());
 }
 
 #[test]

@@ -74,7 +74,7 @@ pub struct Node {
 }
 
 impl Node {
-    fn clock(&self, now_us: u64) -> Now {
+    pub fn clock(&self, now_us: u64) -> Now {
         let steady = Steady(self.offset_us + now_us * self.rate / 1_000);
         Now { steady, ..Now::default() }
     }
@@ -123,7 +123,7 @@ pub struct World {
     clients: Vec<Client>,
     requests: BTreeMap<u64, Request>,
     pub history: Vec<Vec<Operation>>,
-    keys: Vec<ObjectKey>,
+    pub keys: Vec<ObjectKey>,
     /// Objects that an operator has given up, with the position of that in their histories.
     given_up: Vec<(usize, usize)>,
     /// Newest snapshot.
