@@ -212,8 +212,10 @@ impl Osd {
     pub(super) fn executed(&mut self, id: OpId, outcome: Outcome) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let outcome = if op.view.is_unreadable {
-            let stored_version = op.view.state().map(ObjectState::stored_version);
-            let object = op.view.version_read(&op.object);
+            let (object, stored_version) = match op.view.unreadable_at {
+                Some(snap) => (version(&op.object, snap), None),
+                None => (op.view.version_read(&op.object), op.view.state().map(ObjectState::stored_version)),
+            };
             Outcome::Unreadable { object, stored_version, otherwise: Box::new(outcome) }
         } else {
             outcome
@@ -296,9 +298,10 @@ impl Osd {
         let mut lacking = None;
         for (need, got) in needed.iter().zip(results) {
             if let (ReadNeeded::Version { snap }, ReadResult::Version { at, .. }) = (need, &got) {
-                // A missing clone between the snapshot and the version that the store has found is the right one.
+                // A missing clone before the version that the store has found is the right one. If that version
+                // itself is missing, the store has a wrong copy.
                 let found = version(&op.object, *at);
-                lacking = lacking.or(missing.iter().find(|(of, first)| of == snap && *first < found));
+                lacking = lacking.or(missing.iter().find(|(of, first)| of == snap && *first <= found));
             }
             op.view.supply(need, got);
         }

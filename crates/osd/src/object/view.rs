@@ -81,6 +81,11 @@ pub enum ReadResult {
         /// State of this version; that of an absent object if there is none.
         state: ObjectState,
     },
+    /// The version exists, but its state cannot be read or used.
+    UnreadableVersion {
+        /// Number of the clone, or [`SnapId::HEAD`].
+        at: SnapId,
+    },
     /// Differences between two versions.
     Changes(Changes),
     /// The data cannot be read: an operation that needs it fails with IO.
@@ -138,6 +143,8 @@ pub struct View {
     versions: Vec<KnownVersion>,
     changes: Option<Changes>,
     pub(crate) is_unreadable: bool,
+    /// Version whose state is what cannot be read.
+    pub(crate) unreadable_at: Option<SnapId>,
 }
 
 /// Answer to [`ReadNeeded::Version`].
@@ -243,6 +250,9 @@ impl View {
                 self.versions.push(KnownVersion { snap, at, state });
             }
             (ReadNeeded::Changes { .. }, ReadResult::Changes(changes)) => self.changes = Some(changes),
+            (_, ReadResult::UnreadableVersion { at }) => {
+                (self.is_unreadable, self.unreadable_at) = (true, Some(at))
+            }
             _ => self.is_unreadable = true,
         }
     }

@@ -253,7 +253,10 @@ fn answer_version<D: Device>(
             Some(found) => {
                 let at = found.snap;
                 let state = state_of(engine, pgid, &ObjectKey::new(found))?;
-                return Ok(state.map_or(ReadResult::Unreadable, |state| ReadResult::Version { at, state }));
+                return Ok(state.map_or(ReadResult::UnreadableVersion { at }, |state| ReadResult::Version {
+                    at,
+                    state,
+                }));
             }
             None => return Ok(ReadResult::Version { at: SnapId::HEAD, state: ObjectState::absent() }),
         }

@@ -1,7 +1,8 @@
 //! Snapshots on several OSDs: clones are the same everywhere, and are deleted with their last snapshot.
 
 use crate::world::{MS, POOL, SECOND, World};
-use cairn_types::{ObjectId, OsdId, SnapId};
+use cairn_osd::object::INFO_XATTR;
+use cairn_types::{ObjectId, ObjectKey, OsdId, SnapId};
 use cairn_wire::op::{OpKind, OpOutput, SnapContext};
 use cairn_wire::{ErrorCode, Lane, Payload};
 
@@ -139,6 +140,28 @@ fn objects_that_are_recovered_during_a_listing_are_listed() {
             assert_eq!(objects.len(), names.len(), "seed {seed}");
         }
     }
+}
+
+/// The head is fine, so recovering it would not help, however often.
+#[test]
+fn a_clone_with_unusable_attributes_is_recovered_when_it_is_read() {
+    let mut world = World::started(1, 3);
+    world.write(1, "a", 0, b"old");
+    let snap = world.take_snapshot();
+    world.write(1, "a", 0, b"new");
+    let clone = ObjectId { snap, ..world.object("a") };
+    let (pg, primary) = (world.pg_of(&clone), world.primary(&clone).expect("a primary"));
+    let store = &mut world.nodes.get_mut(&primary).expect("a node").store;
+    for state in [&mut store.durable, &mut store.view] {
+        let objects = &mut state.groups.get_mut(&pg).expect("a group").objects;
+        let stored = objects.get_mut(&ObjectKey::new(clone.clone())).expect("a clone");
+        stored.xattrs.insert(INFO_XATTR.into(), "garbage".into());
+    }
+    let tid = world.call_object(1, clone, vec![OpKind::Read { offset: 0, len: 3 }], Payload::none());
+    assert!(world.run_until(2, |world| world.calls[&tid].answer.is_some()));
+    let (_, data) = world.calls[&tid].answer.as_ref().expect("an answer");
+    assert_eq!(data.segments()[0].data(), &b"old"[..]);
+    world.check_copies();
 }
 
 #[test]

@@ -370,7 +370,7 @@ fn version(group: &Group, head: &ObjectKey, snap: SnapId) -> ReadResult {
     let found = versions.next();
     let at = found.map_or(SnapId::HEAD, |(key, _)| key.snap);
     ObjectState::from_stored(found.map(|(_, object)| object.stat()))
-        .map_or(ReadResult::Unreadable, |state| ReadResult::Version { at, state })
+        .map_or(ReadResult::UnreadableVersion { at }, |state| ReadResult::Version { at, state })
 }
 
 fn supply(object: Option<&Object>, need: &ReadNeeded) -> ReadResult {
