@@ -320,8 +320,12 @@ impl<I: ObjectIo> Image<I> {
         let before = links.mirror.unwrap_or_default();
         let common = common(own, &theirs).unwrap_or_default();
         let was_demoted = before.source.is_empty() && !before.head.is_empty();
-        if is_last && was_demoted && common != before.head {
+        // A demoted image may still send an older snapshot.
+        if was_demoted && common != before.head && (is_last || standing(io, name).await?.mirror.is_some()) {
             return Err(ImageError::BothDemoted { image: inner.full_name() });
+        }
+        if common.is_empty() && !before.source.is_empty() && before.source != source {
+            return Err(ImageError::OtherImage { image: inner.full_name() });
         }
         // The snapshot is made when all of its content is there, and noted after that.
         let is_noted_late = !common.is_empty() && before.next == common;
@@ -409,8 +413,11 @@ impl<I: ObjectIo> Inner<I> {
         // A transfer that is in progress delays only what is possible.
         self.check_promotion(is_forced).await?;
         self.held().await.map(drop)?;
-        let (head, is_whole) = self.check_promotion(is_forced).await?;
+        let (mirror, is_whole) = self.check_promotion(is_forced).await?;
+        let head = mirror.head.clone();
         if !is_whole {
+            // If this is interrupted, a transfer must not go on where it has stopped.
+            self.set_mirror(&Mirror { next: RESET.into(), ..mirror }).await?;
             self.roll_back(&head, |_, _| {}).await?;
         }
         let _held = self.held().await?;
@@ -419,17 +426,22 @@ impl<I: ObjectIo> Inner<I> {
         Ok(head)
     }
 
-    /// Returns the newest complete snapshot of this copy, and whether that is its content.
-    async fn check_promotion(&self, is_forced: bool) -> Result<(String, bool), ImageError> {
+    /// Returns the state of this copy with its newest complete snapshot, and whether that is its content.
+    async fn check_promotion(&self, is_forced: bool) -> Result<(Mirror, bool), ImageError> {
         let (image, links) = (self.full_name(), header_of(&self.io, &self.name, &self.id).await?.links);
-        let Some(Mirror { source, head, next, is_last, .. }) = links.mirror else {
-            return Err(ImageError::NotACopy { image });
-        };
-        match (head.is_empty(), is_forced || is_last) {
-            (true, _) => Err(ImageError::CopyIncomplete { image }),
-            (_, false) => Err(ImageError::NotDemoted { image, source_image: source, head }),
-            _ => Ok((head, next.is_empty() && links.rollback.is_none())),
+        let Some(mut mirror) = links.mirror else { return Err(ImageError::NotACopy { image }) };
+        let is_whole = !mirror.head.is_empty() && mirror.next.is_empty() && links.rollback.is_none();
+        if mirror.head.is_empty() {
+            // Everything is being sent again. What was complete before is still there.
+            let snaps = snapshots::all(&self.io, &self.name, &self.id).await?;
+            let newest = snaps.into_iter().rfind(|snap| snapshot_line(&snap.name).is_some());
+            let Some(newest) = newest else { return Err(ImageError::CopyIncomplete { image }) };
+            mirror.head = newest.name;
         }
+        if !is_forced && !mirror.is_last {
+            return Err(ImageError::NotDemoted { image, source_image: mirror.source, head: mirror.head });
+        }
+        Ok((mirror, is_whole))
     }
 }
 

@@ -178,3 +178,96 @@ fn only_differences_are_sent_also_back() {
         assert!(matches!(error, ImageError::BothDemoted { .. }), "{error}");
     });
 }
+
+/// Fills the image with a byte, and makes a snapshot.
+async fn fill(io: &MemPool, byte: u8, snap: &str) {
+    let disk = Image::open(io, "disk", SHARED).await.unwrap();
+    disk.write(0, vec![byte; DISK.size as usize].into()).await.unwrap();
+    disk.create_snapshot(snap).await.unwrap();
+    disk.close().await.unwrap();
+}
+
+/// Two clusters of which the second has a copy of the first snapshot, with a 1 in each byte.
+async fn with_copy() -> (Pools, Pools) {
+    let (here, there) = (Pools::new(1), Pools::new(2));
+    let io = here.client();
+    create(&io, "disk", DISK).await.unwrap();
+    set_line(&io, "disk", 1).await.unwrap();
+    fill(&io, 1, &snap(1, 1)).await;
+    ship(&io, &there.client(), &snap(1, 1), false).await.unwrap();
+    (here, there)
+}
+
+/// Sends the second snapshot, until the receiving client dies.
+async fn ship_in_part(here: &Pools, there: &Pools, requests: u64) {
+    let (from, to) = (here.client(), there.client());
+    until_death(&to.clone(), requests, async move { _ = ship(&from, &to, &snap(2, 1), false).await }).await;
+}
+
+/// The promotion has taken back what had arrived, so the transfer must not go on where it stopped.
+#[test]
+fn a_transfer_begins_anew_after_a_promotion_that_was_interrupted() {
+    for (shipped, promoted) in (55..80).step_by(5).flat_map(|one| (10..80).map(move |other| (one, other))) {
+        run(async {
+            let (here, there) = with_copy().await;
+            fill(&here.client(), 2, &snap(2, 1)).await;
+            ship_in_part(&here, &there, shipped).await;
+            let (io, dying) = (there.client(), there.client());
+            until_death(&dying.clone(), promoted, async move { _ = promote(&dying, "disk", true, 2).await })
+                .await;
+            if standing(&io, "disk").await.unwrap().mirror.is_some() {
+                ship(&here.client(), &io, &snap(2, 1), false).await.unwrap();
+                assert!(now(&io, "disk").await.iter().all(|byte| *byte == 2), "{shipped}, {promoted}");
+            }
+        });
+    }
+}
+
+/// A schedule goes on to send an older snapshot of an image that was given up.
+#[test]
+fn no_snapshot_of_a_demoted_image_replaces_another_demoted_one() {
+    run(async {
+        let (here, there) = with_copy().await;
+        let (a, b) = (here.client(), there.client());
+        promote(&b, "disk", true, 2).await.unwrap();
+        fill(&a, 2, &snap(2, 1)).await;
+        fill(&b, 3, &snap(2, 2)).await;
+        demote(&a, "disk", time(3), 1).await.unwrap();
+        demote(&b, "disk", time(3), 2).await.unwrap();
+        let error = ship(&a, &b, &snap(2, 1), false).await.unwrap_err();
+        assert!(matches!(error, ImageError::BothDemoted { .. }), "{error}");
+        assert!(now(&b, "disk").await.iter().all(|byte| *byte == 3));
+    });
+}
+
+#[test]
+fn the_copy_of_another_image_with_the_same_name_is_not_replaced() {
+    run(async {
+        let ((_, there), io) = (with_copy().await, Pools::new(3).client());
+        create(&io, "disk", DISK).await.unwrap();
+        let (snap, source) = (&snap(2, 9), "ssd/disk in cluster a");
+        fill(&io, 2, snap).await;
+        let shipment =
+            Shipment { io: &io, image: "disk", snap, source, is_last: false, note_interval: BLOCK };
+        let error = send(&shipment, &there.client(), &|_| {}).await.unwrap_err();
+        assert!(matches!(error, ImageError::OtherImage { .. }), "{error}");
+    });
+}
+
+/// Without a snapshot in common, everything is sent again. That may take days.
+#[test]
+fn a_copy_that_is_sent_anew_can_be_promoted_with_its_older_snapshot() {
+    for requests in 10..100 {
+        run(async {
+            let (here, there) = with_copy().await;
+            let disk = Image::open(&here.client(), "disk", SHARED).await.unwrap();
+            disk.remove_snapshot(&snap(1, 1)).await.unwrap();
+            disk.close().await.unwrap();
+            fill(&here.client(), 2, &snap(2, 1)).await;
+            ship_in_part(&here, &there, requests).await;
+            let io = there.client();
+            let byte = if promote(&io, "disk", true, 2).await.unwrap() == snap(1, 1) { 1 } else { 2 };
+            assert!(now(&io, "disk").await.iter().all(|found| *found == byte), "{requests}");
+        });
+    }
+}
