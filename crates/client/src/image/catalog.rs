@@ -218,6 +218,9 @@ async fn remove_if<I: ObjectIo>(
     match header_of(io, name, &id).await {
         Ok(header) if which.spares(&header) => Err(exists(io, name)),
         Ok(header) => {
+            if !header.is_unfinished {
+                check_listed(io, name, &id).await?;
+            }
             check_snapshots(io, name, &header)?;
             if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
                 return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
@@ -233,6 +236,14 @@ async fn remove_if<I: ObjectIo>(
         // An earlier removal or an interrupted creation got this far.
         Err(ImageError::NotFound { .. }) => free_name(io, name, &id).await,
         Err(error) => Err(error),
+    }
+}
+
+/// Fails if an image is listed under another name. Whoever removes this one takes it for a rest.
+pub(super) async fn check_listed(io: &impl ObjectIo, name: &str, id: &str) -> Result<(), ImageError> {
+    match clones::name_of(io, id).await? {
+        listed if listed == name || listed == id => Ok(()),
+        listed => Err(ImageError::SecondName { image: full_name(io, name), listed: full_name(io, &listed) }),
     }
 }
 

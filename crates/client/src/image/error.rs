@@ -138,6 +138,11 @@ pub enum ImageError {
          write them again, for example by restoring the file in the guest, or copy a snapshot that still has them"
     )]
     DataLost { image: String, offset: u64, len: u64 },
+    #[error(
+        "image '{image}' is the same as '{listed}', because a change of its name was interrupted; \
+         `cairn image rename {} {}` leaves it only that name", ShellWord(.image), ShellWord(.listed)
+    )]
+    SecondName { image: String, listed: String },
     #[error("image '{image}' is not a clone")]
     NotAClone { image: String },
     #[error(

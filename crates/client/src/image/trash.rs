@@ -135,6 +135,7 @@ pub async fn move_to_trash<I: ObjectIo>(
         Ok(_) | Err(ImageError::NotFound { .. }) => return Err(unfinished(io, name)),
         Err(error) => return Err(error),
     };
+    catalog::check_listed(io, name, &id).await?;
     if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
         return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
     }
@@ -216,9 +217,11 @@ pub async fn find_in_trash(io: &impl ObjectIo, wanted: &str) -> Result<InTrash, 
 }
 
 impl InTrash {
-    /// Returns whether the image is to be deleted at this time, or its deletion was interrupted.
+    /// Returns whether the image is to be deleted at this time, or its deletion was interrupted. One whose move was
+    /// interrupted never is: it may still be used under its name.
     pub fn is_due(&self, now: Timestamp) -> bool {
-        self.image.state == Trashed::IS_DELETED || self.image.kept_until <= now
+        self.image.state == Trashed::IS_DELETED
+            || (self.image.state == Trashed::KEPT && self.image.kept_until <= now)
     }
 
     /// Returns whether the image is in the pool's directory, because a move was interrupted or is in progress.

@@ -216,3 +216,60 @@ fn a_restored_image_keeps_its_name_whatever_others_found_before() {
     }
     assert!(interrupted > 0);
 }
+
+/// Deletes what a mgr would delete in a year.
+async fn purge(io: &MemPool) {
+    for entry in trash(io).await.unwrap().iter().filter(|entry| entry.is_due(NOW.plus_ms(1 << 35))) {
+        entry.delete(io, |_, _| {}).await.unwrap();
+    }
+}
+
+#[test]
+fn an_image_with_two_names_is_not_removed_under_the_one_that_is_not_listed() {
+    for (requests, keeps) in (0..12).flat_map(|requests| [(requests, Some(WEEK)), (requests, None)]) {
+        run(async {
+            let pools = Pools::new(requests);
+            let (io, dying) = (pools.client(), pools.client());
+            set_trash_keeps(&io, keeps).await.unwrap();
+            create(&io, "old", SMALL).await.unwrap();
+            until_death(&dying.clone(), requests, async move { rename(&dying, "old", "new").await.unwrap() })
+                .await;
+            let listed = list(&io).await.unwrap().remove(0);
+            let other = if listed == "old" { "new" } else { "old" };
+            let error = remove_or_keep(&io, other, NOW, |_, _| {}).await.unwrap_err();
+            if !matches!(error, ImageError::NotFound { .. }) {
+                assert!(
+                    error.to_string().contains(&format!("`cairn image rename vms/{other} vms/{listed}`")),
+                    "{error}"
+                );
+                rename(&io, other, &listed).await.unwrap();
+                assert!(matches!(info(&io, other).await, Err(ImageError::NotFound { .. })));
+            }
+            purge(&io).await;
+            info(&io, &listed).await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn an_image_that_can_be_opened_is_never_due() {
+    for requests in 0..70 {
+        run(async {
+            let pools = Pools::new(requests);
+            let (io, dying) = (pools.client(), pools.client());
+            disk(&io, "web", 1).await;
+            let there_and_back = {
+                let io = dying.clone();
+                async move {
+                    move_to_trash(&io, "web", NOW, WEEK).await.unwrap();
+                    find_in_trash(&io, "web").await.unwrap().restore(&io, "web").await.unwrap();
+                }
+            };
+            until_death(&dying, requests, there_and_back).await;
+            if info(&io, "web").await.is_ok() {
+                purge(&io).await;
+                assert_is(&io, "web", 1).await;
+            }
+        });
+    }
+}
