@@ -95,7 +95,11 @@ impl<I: ObjectIo> Image<I> {
             inner.grow_map(size).await?;
         }
         filling.size_max = size_max.max(size);
+        // The header keeps the largest size, which no reading of it must bring back.
+        let refreshing = inner.refreshing.lock().await;
+        inner.size_max.store(size, Ordering::Release);
         inner.size.store(size, Ordering::Release);
+        drop(refreshing);
         if size < old { inner.trim(size, old, |_, _| {}).await } else { Ok(()) }
     }
 
@@ -134,6 +138,8 @@ impl<I: ObjectIo> Image<I> {
         for ops in finishing(&inner.as_header(), &snaps) {
             run_even_full(&inner.io, &inner.header, ops).await?;
         }
+        let _refreshing = inner.refreshing.lock().await;
+        inner.size_max.store(u64::MAX, Ordering::Release);
         Ok(())
     }
 }
