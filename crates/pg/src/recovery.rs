@@ -502,6 +502,7 @@ impl Pg {
         self.recovery.moving.remove(object);
         self.recovery.tried.remove(object);
         self.recovery.lost.remove(object);
+        self.scrub.recovered(object);
         self.ops.mark_ready(object);
         self.start_recovery(object);
     }

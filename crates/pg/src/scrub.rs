@@ -136,6 +136,11 @@ impl Scrub {
         *self = Scrub { round: self.round, ..Scrub::default() };
     }
 
+    /// Notes that an object is recovered. It may be damaged again, and then has to be salvaged again.
+    pub fn recovered(&mut self, object: &ObjectKey) {
+        self.salvaged.remove(object);
+    }
+
     /// Returns whether an object is damaged or differs on its copies, and cannot be repaired.
     pub fn is_inconsistent(&self) -> bool {
         self.found_inconsistent || self.was_inconsistent
@@ -155,6 +160,12 @@ struct Verdict {
 
 /// Compares the copies of an object. `None` if it is unknown which one is right.
 fn judge(found: &BTreeMap<OsdId, CopyState>, logged: Option<Version>) -> Option<Verdict> {
+    // Damage does not change a version, so no older copy may replace a damaged one.
+    let newest = |is_intact: bool| {
+        found.values().filter(|copy| copy.is_intact() == is_intact).filter_map(CopyState::version).max()
+    };
+    let logged =
+        logged.or(newest(false).filter(|damaged| newest(true).is_some_and(|intact| intact < *damaged)));
     let fits = |copy: &&CopyState| logged.is_none_or(|version| copy.version() == Some(version));
     let mut votes: BTreeMap<&CopyState, usize> = BTreeMap::new();
     for copy in found.values().filter(|copy| copy.is_intact()).filter(fits) {
@@ -496,6 +507,16 @@ mod tests {
         let copies = [copy(4, 1, &[]), copy(5, 2, &[]), copy(4, 1, &[])];
         assert_eq!(verdict(&copies, Some(version(5))), Some((version(5), vec![0, 2])));
         assert_eq!(verdict(&copies, None), Some((version(4), vec![1])));
+    }
+
+    #[test]
+    fn no_older_copy_replaces_damaged_ones() {
+        let (one, other) = (copy(5, 0, &[(0, 4096)]), copy(5, 0, &[(4096, 4096)]));
+        for old in [copy(4, 1, &[]), CopyState::Absent] {
+            let copies = [one.clone(), other.clone(), old.clone()];
+            assert_eq!(verdict(&copies, None), Some((version(5), vec![0, 1, 2])));
+            assert_eq!(verdict(&[one.clone(), old], None), None);
+        }
     }
 
     #[test]

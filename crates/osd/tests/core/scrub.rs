@@ -117,6 +117,9 @@ fn only_the_block_that_no_copy_has_is_lost_until_it_is_written() {
     check_and_heal(&mut world, 1);
     acting.iter().for_each(|osd| world.rot(*osd, "a", 2));
     check_and_heal(&mut world, 2);
+    // And again, in the same interval.
+    acting.iter().for_each(|osd| world.rot(*osd, "a", 3));
+    check_and_heal(&mut world, 3);
 }
 
 #[test]
