@@ -238,6 +238,10 @@ impl Osd {
     /// Reads the missing data that an execution needs.
     pub(super) fn need(&mut self, id: OpId, needed: SmallVec<[ReadNeeded; 2]>) {
         let Some(op) = self.ops.get(&id) else { return };
+        if op.view.is_unreadable {
+            // The store would give the same answer. The group recovers the object if it can.
+            return self.executed_without_change(id, ErrorCode::IO, vec![no_output(ErrorCode::IO)]);
+        }
         let Some(group) = self.groups.get_mut(&op.pgid) else { return };
         // Which versions of an object there are is only known when none of them changes.
         let is_of_versions = op.request.object.snap != SnapId::HEAD

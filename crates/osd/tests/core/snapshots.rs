@@ -142,6 +142,31 @@ fn objects_that_are_recovered_during_a_listing_are_listed() {
     }
 }
 
+/// Makes the state of an object unusable on its primary.
+fn spoil_attributes(world: &mut World, object: &ObjectId) {
+    let (pg, primary) = (world.pg_of(object), world.primary(object).expect("a primary"));
+    let store = &mut world.nodes.get_mut(&primary).expect("a node").store;
+    for state in [&mut store.durable, &mut store.view] {
+        let objects = &mut state.groups.get_mut(&pg).expect("a group").objects;
+        let stored = objects.get_mut(&ObjectKey::new(object.clone())).expect("an object");
+        stored.xattrs.insert(INFO_XATTR.into(), "garbage".into());
+    }
+}
+
+#[test]
+fn writes_and_removals_of_snapshots_do_not_ask_for_unusable_attributes_for_ever() {
+    let mut world = World::started(1, 3);
+    world.write(1, "a", 0, b"old");
+    let head = world.object("a");
+    spoil_attributes(&mut world, &head);
+    let snap = world.take_snapshot();
+    assert_eq!(world.write(1, "a", 0, b"new").code, ErrorCode::OK);
+    spoil_attributes(&mut world, &ObjectId { snap, ..head });
+    world.remove_snapshot(snap);
+    assert!(world.run_until(20, |world| world.clones() == 0));
+    world.check_copies();
+}
+
 /// The head is fine, so recovering it would not help, however often.
 #[test]
 fn a_clone_with_unusable_attributes_is_recovered_when_it_is_read() {
@@ -150,13 +175,7 @@ fn a_clone_with_unusable_attributes_is_recovered_when_it_is_read() {
     let snap = world.take_snapshot();
     world.write(1, "a", 0, b"new");
     let clone = ObjectId { snap, ..world.object("a") };
-    let (pg, primary) = (world.pg_of(&clone), world.primary(&clone).expect("a primary"));
-    let store = &mut world.nodes.get_mut(&primary).expect("a node").store;
-    for state in [&mut store.durable, &mut store.view] {
-        let objects = &mut state.groups.get_mut(&pg).expect("a group").objects;
-        let stored = objects.get_mut(&ObjectKey::new(clone.clone())).expect("a clone");
-        stored.xattrs.insert(INFO_XATTR.into(), "garbage".into());
-    }
+    spoil_attributes(&mut world, &clone);
     let tid = world.call_object(1, clone, vec![OpKind::Read { offset: 0, len: 3 }], Payload::none());
     assert!(world.run_until(2, |world| world.calls[&tid].answer.is_some()));
     let (_, data) = world.calls[&tid].answer.as_ref().expect("an answer");
