@@ -6,7 +6,7 @@
 
 use super::OWN_POOL;
 use super::change::{BadChange, bounded, in_object, whole_block_sums};
-use super::state::{SNAPS_XATTR, VERSION_XATTR, encode_version};
+use super::state::{LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, decode_lost, encode_version};
 use bytes::Bytes;
 use cairn_pg::{Blob, Piece, Progress, Version};
 use cairn_store::limits::{BLOCK_BYTES, DIRECT_BYTES_MIN};
@@ -17,6 +17,8 @@ use cairn_wire::op::{OMAP_KEY_LEN_MAX, OMAP_VALUE_LEN_MAX};
 use cairn_wire::{BLOCK_LEN, Segment};
 
 const FORMAT: u8 = 3;
+/// Kind of a piece that is not the first, of an object that has lost parts.
+const LATER_WITH_LOST: u8 = 2;
 
 /// Limit of the data in a piece, bytes: the size of an image's object. However fragmented, a piece has no
 /// more extents than a frame has segments.
@@ -53,7 +55,8 @@ impl PieceLimit {
     pub fn new(stat: &Stat, from: &Progress, step_bytes: usize) -> PieceLimit {
         let xattrs = stat.xattrs.iter().map(|(name, value)| name.len() + value.len());
         let head = xattrs.sum::<usize>() + stat.omap_header.len();
-        let head = if *from == Progress::START { head } else { 0 };
+        let head =
+            if *from == Progress::START { head } else { stat.xattrs.get(LOST_XATTR).map_or(0, Bytes::len) };
         PieceLimit { bytes: step_bytes.saturating_sub(head), is_empty: true }
     }
 
@@ -132,7 +135,12 @@ pub fn pack(
 ) -> Result<Blob, Changed> {
     let mut meta = Writer::with_capacity(256);
     let is_first = *from == Progress::START;
-    meta.u8(FORMAT).u8(is_first.into()).u64(stat.size);
+    // The first piece may have come from a copy that does not know of the loss.
+    let lost = stat.xattrs.get(LOST_XATTR).filter(|_| !is_first);
+    meta.u8(FORMAT).u8(if lost.is_some() { LATER_WITH_LOST } else { is_first.into() }).u64(stat.size);
+    if let Some(lost) = lost {
+        meta.bytes(lost);
+    }
     if is_first {
         // The receiver records the version that comes with the piece.
         let xattrs = stat.xattrs.iter().filter(|(name, _)| *name != VERSION_XATTR);
@@ -230,11 +238,17 @@ fn unpack_into(
     if format != FORMAT {
         return Err(BadChange::Format { found: format });
     }
-    if from.u8()? != u8::from(is_first) {
+    let kind = from.u8()?;
+    if kind != u8::from(is_first) && (is_first || kind != LATER_WITH_LOST) {
         return Err(BadChange::Malformed);
     }
     let size = from.u64()?;
     in_object(size, 0)?;
+    if kind == LATER_WITH_LOST {
+        let lost = bounded(&mut from, all, cairn_store::limits::XATTRS_BYTES_MAX)?;
+        decode_lost(&lost)?;
+        out.push(Op::SetXattrs(pg, name(), vec![(LOST_XATTR.to_owned(), lost)]));
+    }
     if is_whole {
         remove(pg, name(), out);
     }

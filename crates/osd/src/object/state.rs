@@ -176,7 +176,7 @@ pub(crate) fn encode_lost(lost: &[(u64, u64)]) -> Bytes {
     out.finish()
 }
 
-fn decode_lost(bytes: &[u8]) -> Result<Vec<(u64, u64)>, Malformed> {
+pub(crate) fn decode_lost(bytes: &[u8]) -> Result<Vec<(u64, u64)>, Malformed> {
     let mut from = Reader::new(bytes);
     if from.u8()? != LOST_VERSION {
         return Err(Malformed);

@@ -131,16 +131,21 @@ impl<'v> Work<'v> {
 
     /// Compares the object with what it was at an older snapshot, or with nothing if that is 0.
     pub fn diff(&mut self, since: SnapId) -> Result<ObjectDiff, Stop> {
-        let from = match since {
+        let older = match since {
             SnapId(0) => None,
-            _ => Some(self.version(since)?).filter(|known| known.state.is_of(since)).map(|known| known.at),
+            _ => Some(self.version(since)?).filter(|known| known.state.is_of(since)),
         };
-        let to = self.view.version_at();
+        let (from, to) = (older.map(|known| known.at), self.view.version_at());
         let Changes { mut data, mut zeros } = match self.view.changes() {
             _ if from == to => Changes::default(),
             Some(changes) => changes.clone(),
             None => return self.need_read(ReadNeeded::Changes { from, to }),
         };
+        // What the older version has lost is a hole here, but other clusters have its data.
+        if let Some(older) = older.filter(|_| from != to) {
+            zeros.extend(subtract(&subtract(older.state.lost(), &data), &zeros));
+            zeros.sort_unstable();
+        }
         // Whoever copies the object must not take lost data for zeros. Reading it is an error.
         let lost = self.state.lost();
         if from != to && !lost.is_empty() {

@@ -5,8 +5,8 @@ use super::scrub::Scrubbing;
 use super::{OWN_POOL, meta_object};
 use crate::core::{Query, QueryAnswer};
 use crate::object::{
-    Changes, OMAP_PAGE_LEN_MAX, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared, VERSION_XATTR,
-    decode_version, note_lost, pack,
+    Changes, LOST_XATTR, OMAP_PAGE_LEN_MAX, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared,
+    VERSION_XATTR, decode_version, note_lost, pack,
 };
 use bytes::Bytes;
 use cairn_pg::{ListRange, ObjectKey, Piece, Position, Progress, Version};
@@ -331,7 +331,9 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
                 return absent();
             };
             let Some(version) = version_of(&object, &stat) else { return absent() };
-            if !lost.is_empty() && note_lost(&mut stat, &lost).is_err() {
+            // A later piece names lost parts only to add those of this copy: they replace what the first has named.
+            let names_lost = from == Progress::START || stat.xattrs.contains_key(LOST_XATTR);
+            if names_lost && !lost.is_empty() && note_lost(&mut stat, &lost).is_err() {
                 return absent();
             }
             let mut room = PieceLimit::new(&stat, &from, step_bytes);

@@ -2,10 +2,11 @@
 
 use crate::core::{Query, QueryAnswer};
 use crate::object::tests::harness::{Cluster, PG, object};
-use crate::object::{VERSION_XATTR, encode_version, unpack};
+use crate::object::{LOST_XATTR, VERSION_XATTR, encode_version, unpack};
 use cairn_pg::{CopyState, ObjectKey, Piece, Progress, Version};
 use cairn_store::{Op, Transaction};
-use cairn_types::Epoch;
+use cairn_types::{Epoch, ObjectId, SnapId};
+use cairn_wire::op::{OpKind, OpOutput, SnapContext};
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 
@@ -96,4 +97,27 @@ fn damaged_blocks_are_named_and_the_others_can_be_sent() {
     cluster.store.commit(change).unwrap();
     let CopyState::Read { damaged, has_lost, .. } = scrub(&cluster, &copy) else { panic!("it can be read") };
     assert!(damaged.is_empty() && has_lost);
+
+    // It also says so to whoever has got the beginning from a copy that knows nothing of it.
+    let (mixed, mut change) = (object("mixed"), Transaction::default());
+    for piece in [piece(&cluster, &id, 0), piece(&cluster, &copy, 3 * BLOCK)] {
+        unpack(&piece.expect("a piece"), PG, &mixed, VERSION, &mut change).unwrap();
+    }
+    cluster.store.commit(change).unwrap();
+    assert_eq!(scrub(&cluster, &mixed), scrub(&cluster, &copy));
+}
+
+/// What was lost is a hole, so the two versions look the same there.
+#[test]
+fn a_part_that_the_older_version_has_lost_differs() {
+    let (mut cluster, id) = (Cluster::new(), object("o"));
+    cluster.write(&id, BLOCK, vec![1; BLOCK as usize]);
+    cluster.snaps = SnapContext { seq: 1, ids: vec![SnapId(1)].into(), since: 0 };
+    cluster.write(&id, BLOCK, vec![2; BLOCK as usize]);
+    let clone = ObjectKey::new(ObjectId { snap: SnapId(1), ..ObjectId::clone(&id) });
+    let lost = vec![(LOST_XATTR.to_owned(), vec![1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0].into())];
+    cluster.store.commit(Transaction { ops: vec![Op::SetXattrs(PG, clone, lost)] }).unwrap();
+    let outcome = cluster.ok(&id, OpKind::Diff { since: SnapId(1) });
+    let OpOutput::Diff(diff) = &outcome.results[0].output else { panic!("a diff") };
+    assert_eq!((&diff.data[..], &diff.zeros[..]), (&[(BLOCK, BLOCK)][..], &[(0, BLOCK)][..]));
 }
