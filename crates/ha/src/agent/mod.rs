@@ -151,7 +151,8 @@ impl Agent {
         self.unhandled.retain(|incarnation, _| lives(self.guests.get(incarnation)));
         for (&incarnation, renewals) in &mut self.unhandled {
             *renewals += 1;
-            let is_dangerous = now >= self.until && self.guests.get(&incarnation) == Some(&Guest::Running);
+            let is_dangerous = now >= self.until
+                && matches!(self.guests.get(&incarnation), Some(Guest::Running | Guest::Sending(_)));
             let patience = if is_dangerous { RENEWALS_PER_LEASE / 2 } else { UNHANDLED_MAX };
             if *renewals > patience {
                 effects.push(Effect::Kill { incarnation });

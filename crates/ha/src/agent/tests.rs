@@ -55,11 +55,11 @@ fn a_process_that_hangs_is_killed() {
 
 #[test]
 fn a_process_that_hangs_is_killed_at_the_end_of_the_lease() {
-    for handles in [true, false] {
+    for (handles, guest) in [(true, Guest::Running), (false, Guest::Running), (false, Guest::Sending(40))] {
         let mut driver = started();
         let sent = driver.now().steady;
         driver.handle(answer(sent, 1, &[(ONE, Order::Start)]));
-        driver.handle(Event::Guest { incarnation: ONE, guest: Guest::Running });
+        driver.handle(Event::Guest { incarnation: ONE, guest });
         driver.handle(answer(sent, 1, &[(ONE, Order::Keep)]));
         if handles {
             driver.handle(Event::Handled { incarnation: ONE });
