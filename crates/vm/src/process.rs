@@ -540,7 +540,11 @@ async fn follow(
 
 /// Lets a guest go on that was stopped by an error of a disk. Returns whether it still has to wait.
 async fn retry(qmp: &Qmp) -> bool {
-    let status = execute(qmp, "query-status").await;
-    let is_stopped = status.is_ok_and(|status| status["status"] == "io-error");
-    is_stopped && execute(qmp, "cont").await.is_ok()
+    // A frozen QEMU does not answer. A stopped guest reports no further error that would begin this again.
+    let Ok(status) = execute(qmp, "query-status").await else { return true };
+    let is_stopped = status["status"] == "io-error";
+    if is_stopped && let Err(why) = execute(qmp, "cont").await {
+        tracing::debug!(why, "the guest cannot go on yet");
+    }
+    is_stopped
 }

@@ -7,7 +7,7 @@ use cairn_core::Steady;
 use cairn_ha::agent::Event;
 use cairn_ha::{Guest, Incarnation, Order, VmName};
 use cairn_mon_api::Hardware;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -105,8 +105,11 @@ impl Processes {
         command.args(["vm", "run"]).arg(run.path()).arg("--conf");
         command.arg(std::path::absolute(self.layout.client_conf())?);
         command.stdin(Stdio::from(alive)).stdout(log.try_clone()?).stderr(log);
-        // QEMU belongs to the same group, so that both can be killed at once.
-        let child = command.process_group(0).spawn()?;
+        // QEMU belongs to the same group, so that both can be killed at once. The group has a session of its own: in
+        // the agent's, the kernel would end a frozen guest with SIGHUP when the agent ends.
+        // SAFETY: the function only makes a system call. It allocates nothing and takes no locks.
+        unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
+        let child = command.spawn()?;
         std::fs::write(run.file("pid"), child.id().to_string())?;
         self.attend(vm.clone(), incarnation, Some(child))
     }

@@ -79,6 +79,10 @@ async fn a_process_that_hangs_is_killed_with_its_children() {
     processes.spawn(&vm, incarnation, &hardware).unwrap();
     let run = RunDir::new(&RunDir::parent(&layout), SEVEN);
     assert!(run.is_alive().unwrap());
+    // In the agent's session, a frozen guest would get a SIGHUP when the agent ends.
+    let pid =
+        rustix::process::Pid::from_raw(std::fs::read_to_string(run.file("pid")).unwrap().parse().unwrap());
+    assert_eq!(rustix::process::getsid(pid).ok(), pid);
     processes.kill(SEVEN).unwrap();
     let guest = Guest::Ended(End::Failed);
     assert_eq!(next(&mut events).await, Event::Guest { incarnation: SEVEN, guest });

@@ -2,7 +2,7 @@
 
 use super::limits::{MAX_BLOCKLIST, MAX_BLOCKLIST_MS, MAX_FENCED_SESSIONS};
 use super::{Block, Command, Draft, OsdState, Refusal, Working};
-use crate::service::vms::fence::is_fenced;
+use crate::service::vms::fence::{is_fenced, vm_of};
 use cairn_mon_api::{ClusterCommand, Reply};
 use cairn_types::{BlocklistEntry, Fenced, OsdFlag, Ratio, Ratios, Timestamp};
 use cairn_wire::ErrorCode;
@@ -23,7 +23,19 @@ impl Command<OsdState> for ClusterCommand {
                 }
                 map.ratios = *ratios;
             }
-            ClusterCommand::Block { who, addr, for_ms } => fence(draft, who, *addr, *for_ms)?,
+            ClusterCommand::Block { who, addr, for_ms } => {
+                // A client that breaks a lock gives the owner's address. An operator does not.
+                let ha = &draft.base.services.vms.ha;
+                *draft.work += ha.vms.len();
+                if let Some(vm) = vm_of(ha, who).filter(|_| addr.is_some()) {
+                    let why = format!(
+                        "VM '{vm}' has the image, and may go on when its machine is back; \
+                         `cairn vm stop {vm}` gives it up"
+                    );
+                    return Err(Refusal::OfService { code: ErrorCode::BUSY, why });
+                }
+                fence(draft, who, *addr, *for_ms)?;
+            }
             ClusterCommand::Unblock { who } if is_fenced(&draft.base.services.vms.ha, who) => {
                 let why = format!(
                     "{who} is a VM's former process that may still exist; its entry ends by itself when its \

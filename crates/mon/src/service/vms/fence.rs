@@ -4,7 +4,7 @@
 //! former process from writing.
 
 use crate::service::limits::MAX_BLOCKLIST_MS;
-use cairn_ha::{Fence, State};
+use cairn_ha::{Fence, State, Vm, VmName};
 use cairn_types::{Fenced, SessionId};
 
 /// How long an entry stays after the machine has confirmed that the process is gone, in milliseconds. What it
@@ -18,6 +18,13 @@ pub fn entries(before: &State, after: &State) -> Vec<(Fenced, u64)> {
         (Fenced::Session(session), if fence.is_some() { MAX_BLOCKLIST_MS } else { REST_MS })
     };
     before.fenced.changes(&after.fenced).map(entry).collect()
+}
+
+/// The VM whose current process a client is, if it is to run. Only a new place is a reason to fence it.
+pub fn vm_of<'a>(state: &'a State, who: &Fenced) -> Option<&'a VmName> {
+    let Fenced::Session(session) = who else { return None };
+    let is_its = |vm: &Vm| vm.is_wanted() && !vm.placement.is_gone && vm.placement.session == Some(*session);
+    state.vms.iter().find(|(_, vm)| is_its(vm) && !is_fenced(state, who)).map(|(name, _)| name)
 }
 
 /// Whether a client is the process of a VM that may still exist. Its entry has to stay.

@@ -114,6 +114,21 @@ fn one_transaction_fences_and_places() {
     run(&mut state, unblock).expect("an ordinary entry");
 }
 
+/// Its machine is cut off and no other one can take it, so it waits. A schedule wants the lock of its disk.
+#[test]
+fn no_client_breaks_the_lock_of_a_guest_that_may_only_be_frozen() {
+    let mut state = with_vm();
+    let (incarnation, session) = (place(&mut state, "n1"), SessionId(7));
+    run(&mut state, ha(Command::Register { vm: vm(), node: name("n1"), incarnation, session }))
+        .expect("accepted");
+    lead(&mut state, Step::Lost { vm: vm(), incarnation });
+    let (who, addr) = (Fenced::Session(session), Some([10, 0, 0, 1].into()));
+    let evict = Request::Cluster(ClusterCommand::Block { who, addr, for_ms: 1_000 });
+    assert_eq!(run(&mut state, evict.clone()).expect_err("it may go on").code(), ErrorCode::BUSY);
+    run(&mut state, ha(Command::Stop { vm: vm(), at_once: true })).expect("accepted");
+    run(&mut state, evict).expect("nobody wants it any more");
+}
+
 #[test]
 fn a_vm_waits_until_its_pool_serves() {
     let (mut state, mut watch, mut now) = (with_vm(), Watch::default(), Steady(1));
