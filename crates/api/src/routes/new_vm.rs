@@ -76,7 +76,7 @@ async fn create(
     caller: Identity,
     Json(asked): Json<CreateVm>,
 ) -> Result<(StatusCode, Json<Vm>), Problem> {
-    // A VM shows its user what is on these images.
+    // A VM shows its user what is on these images, as a download does.
     let from = asked.from.as_deref().map(|from| from.split_once('@').unwrap_or((from, "")).0);
     let mut pools = vec![asked.pool.as_str()];
     for image in from.into_iter().chain(asked.iso.as_deref()) {
@@ -84,7 +84,7 @@ async fn create(
     }
     for pool in pools {
         let path = format!("/pools/{pool}").parse().map_err(invalid)?;
-        require(&caller, Right::View, &path)?;
+        require(&caller, Right::Change, &path)?;
     }
     let (name, command, there) = (asked.name.clone(), asked.command(), cluster.clone());
     cluster.work(&caller, Some(command), async move { make(&there, asked).await }).await?;

@@ -10,9 +10,10 @@ const GIB = 2 ** 30;
 /** @param {any} data */
 export function vms({ me, status, vms: all, nodes, pools, images }) {
   const isReady = nodes.some((/** @type {any} */ node) => node.state !== null) && pools.length > 0;
+  const own = pools.filter((/** @type {any} */ { name }) => may(me, `/pools/${name}`));
   return [
     h('div', { class: 'heading' }, h('h1', null, 'VMs'),
-      isReady && may(me, '/vms') && button('Create a VM', () => create(pools, images))),
+      isReady && may(me, '/vms') && own.length > 0 && button('Create a VM', () => create(own, images))),
     table('VMs', ['Name', 'State', 'Machine', '>Since', 'Reason', ''],
       all.map((/** @type {any} */ vm) => [vm.name, state(vm.state, !['error', 'recovery'].includes(vm.state)), vm.node, age(vm.since_ms, status.time), vm.reason,
         may(me, `/vms/${vm.name}`) ? [vm.node && h('a', { key: 'screen', href: `/screen?vm=${vm.name}`, 'aria-label': `Screen of ${vm.name}` }, 'Screen'), ' ', actions(vm, nodes)] : '']),
