@@ -21,7 +21,7 @@ pub enum Command {
         /// File with the secret that belongs to the id, or - for the standard input. It is not shown again
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
-        /// Claim with the groups of a person
+        /// Claim with the groups of a person, or "" to keep the groups that users have here
         #[arg(long, value_name = "NAME", default_value = "groups")]
         groups_claim: String,
     },
@@ -56,6 +56,11 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
             });
             match (context.format, map.provider) {
                 (Format::Json, _) => print_json(&document),
+                (Format::Text, Some(Provider { issuer, client_id, groups_claim, .. }))
+                    if groups_claim.is_empty() =>
+                {
+                    print(&format!("{issuer} knows this cluster as {client_id}, and tells no groups.\n"))
+                }
                 (Format::Text, Some(Provider { issuer, client_id, groups_claim, .. })) => print(&format!(
                     "{issuer} knows this cluster as {client_id}, and tells groups as {groups_claim}.\n"
                 )),

@@ -52,7 +52,7 @@ pub struct Provider {
     pub client_id: String,
     /// Secret of this program, if it has one.
     pub client_secret: Option<String>,
-    /// Name of the claim with the groups of a person.
+    /// Name of the claim with the groups of a person. Empty if the provider tells none.
     pub groups_claim: String,
 }
 

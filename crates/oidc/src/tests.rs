@@ -41,6 +41,13 @@ async fn sign_in(client: &Client) -> Result<Person, String> {
     client.finish(REDIRECT, &attempt, &query).await
 }
 
+/// Providers leave a claim out that would be empty.
+#[tokio::test]
+async fn a_person_without_the_claim_has_no_groups() {
+    let server = TestProvider::start(json!({"email": "anna@example.org", "email_verified": true}));
+    assert_eq!(sign_in(&client(&server)).await.unwrap().groups, Some(Vec::new()));
+}
+
 #[tokio::test]
 async fn a_person_signs_in() {
     let server = TestProvider::start(anna());

@@ -72,9 +72,11 @@ pub fn verify(token: &str, keys: &[Jwk], provider: &Provider, nonce: &str) -> Re
     let is_verified = claims.email_verified.is_some_and(|value| value == true || value == "true");
     let email = claims.email.filter(|_| is_verified);
     let email = email.ok_or_else(|| because("it does not say that it has verified the e-mail address"))?;
-    let groups = claims.others.get(&provider.groups_claim).and_then(Value::as_array).map(|groups| {
+    let groups = (!provider.groups_claim.is_empty()).then(|| {
+        // Providers leave the claim out when somebody has left their last group.
+        let groups = claims.others.get(&provider.groups_claim).and_then(Value::as_array);
         // Keycloak sends paths.
-        let names = groups.iter().filter_map(Value::as_str);
+        let names = groups.into_iter().flatten().filter_map(Value::as_str);
         names.map(|name| name.trim_start_matches('/').to_owned()).collect()
     });
     Ok(Person { email, groups })
