@@ -140,6 +140,10 @@ fn an_admin_lets_others_in_without_a_terminal() {
     assert_eq!(sign_in(&ben, "ben", &made["password"]), 204);
     let (status, _) = ask(address, "/api/v1/users", &ben, None);
     assert_eq!(status, 403);
+    let sees_it =
+        |who| ask(address, "/api/v1/activity", who, None).1.to_string().contains("cairn user create ben");
+    soon("the change is in the log", || sees_it(&zoe));
+    assert!(!sees_it(&ben));
 
     let change = |old: &Value, new: &str| {
         ask(address, "/api/v1/me/password", &ben, Some(json!({"old": old, "new": new})))

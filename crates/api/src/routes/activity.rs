@@ -1,12 +1,13 @@
 //! What people and programs have changed by the API.
 
 use super::Routes;
-use crate::Problem;
 use crate::cluster::Cluster;
 use crate::document::activity::{self, Change};
 use crate::rights::Need;
+use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::State;
+use cairn_mon_api::rights::Right;
 use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
@@ -14,7 +15,15 @@ pub fn add(routes: Routes) -> Routes {
 }
 
 /// List the newest changes that were made by the API
+///
+/// Changes of users, groups and tokens are only for those who may see these.
 #[utoipa::path(get, path = "/activity", responses((status = 200, body = Vec<Change>)))]
-async fn activity(State(cluster): State<Cluster>) -> Result<Json<Vec<Change>>, Problem> {
-    Ok(Json(activity::all(&cluster.mon.activity().await?)))
+async fn activity(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Change>>, Problem> {
+    let mut changes = activity::all(&cluster.mon.activity().await?);
+    if !"/users".parse().is_ok_and(|users| caller.may(Right::View, &users)) {
+        let is_of_users =
+            |change: &Change| matches!(change.command.split(' ').nth(1), Some("user" | "group" | "token"));
+        changes.retain(|change| !is_of_users(change));
+    }
+    Ok(Json(changes))
 }
