@@ -76,3 +76,10 @@ test('the daemons of a machine are restarted without a terminal', () => visit('/
   await page.getByRole('link', { name: 'Activity' }).click();
   await page.getByRole('row', { name: 'n3 restart the daemons of n3' }).filter({ hasText: 'done' }).waitFor();
 }));
+
+test('no OSD is created on a file of a machine', () => visit('/machines', async (page) => {
+  const status = await page.evaluate(async () => (await fetch('/api/v1/osds', {
+    method: 'POST', headers: { 'Content-Type': 'application/json' }, body: JSON.stringify({ node: 'n1', device: '/nowhere/backup.tar', wipe: true }),
+  })).status);
+  assert.equal(status, 404);
+}, { expected: /404/ }));

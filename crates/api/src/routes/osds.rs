@@ -62,9 +62,27 @@ async fn create(
     caller: Identity,
     Json(CreateOsd { node, device, serial, wipe }): Json<CreateOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
+    check_is_disk(&cluster, &node, &device).await?;
     let disk = NewDisk::Device { path: device, serial, wipe };
     let command = format!("cairn osd create --node {node}{}", disk.options());
     begin(&cluster, &caller, node, Work::CreateOsd { id: None, disk }, command).await
+}
+
+/// Refuses what is neither a disk of a machine nor a partition of one. The machine would overwrite any of its files.
+async fn check_is_disk(cluster: &Cluster, node: &HostName, device: &str) -> Result<(), Problem> {
+    let nodes = cluster.mon.node_reports().await?;
+    let mut disks = nodes
+        .iter()
+        .filter(|found| found.name == *node)
+        .flat_map(|node| &node.report)
+        .flat_map(|report| &report.disks);
+    let is_partition =
+        |rest: &str| rest.strip_prefix('p').unwrap_or(rest).bytes().all(|byte| byte.is_ascii_digit());
+    if disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
+        return Ok(());
+    }
+    let why = format!("{node} has no disk '{}': `cairn node disks` lists all", device.escape_debug());
+    Err(Problem::new(StatusCode::NOT_FOUND, why))
 }
 
 /// The new disk of an OSD.
@@ -93,10 +111,14 @@ async fn replace(
     let node = node.and_then(|(machine, _)| machine.name.parse().ok());
     let missing =
         || Problem::new(StatusCode::NOT_FOUND, format!("there is no {osd}: `cairn osd tree` lists all"));
+    let node = node.ok_or_else(missing)?;
+    if let Some(device) = &device {
+        check_is_disk(&cluster, &node, device).await?;
+    }
     let disk = device.map(|path| NewDisk::Device { path, serial, wipe });
     let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();
     let command = format!("cairn osd replace {}{options}", osd.0);
-    begin(&cluster, &caller, node.ok_or_else(missing)?, Work::ReplaceOsd { osd, disk }, command).await
+    begin(&cluster, &caller, node, Work::ReplaceOsd { osd, disk }, command).await
 }
 
 /// Gives a machine a task.
