@@ -15,6 +15,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore};
 
+/// Pieces of uploads that are in memory at a time, 4 MiB each.
+const PIECES_MAX: usize = 8;
 /// Longest wait for an answer to a question.
 const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// Longest wait for a change. It may still happen afterwards.
@@ -35,6 +37,8 @@ pub struct Cluster {
     pub options: Arc<ClientOptions>,
     /// Images that are being uploaded here.
     pub uploads: Uploads,
+    /// Permits for the pieces of uploads that are in memory.
+    pub pieces: Arc<Semaphore>,
     client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
 }
@@ -47,6 +51,7 @@ impl Cluster {
             accounts,
             options: Arc::new(options),
             uploads: Uploads::default(),
+            pieces: Arc::new(Semaphore::new(PIECES_MAX)),
             client: Arc::default(),
             work: Arc::new(Semaphore::new(WORK_MAX)),
         }

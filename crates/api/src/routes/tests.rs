@@ -179,3 +179,44 @@ async fn a_screen_is_for_those_who_may_change_the_vm_and_for_pages_of_this_serve
         assert_eq!(api.clone().oneshot(request).await.unwrap().status(), expected, "{origin}");
     }
 }
+
+/// A request of a program, with a body.
+fn with_body(method: Method, path: &str, caller: Option<Identity>, body: Body) -> Request<Body> {
+    let request = Request::builder().method(method).uri(path).extension(caller.expect("a caller"));
+    request
+        .header("sec-fetch-site", "same-origin")
+        .header("content-type", "application/json")
+        .body(body)
+        .unwrap()
+}
+
+/// Its guest would show what is on them, as a download does.
+#[tokio::test]
+async fn a_new_vm_needs_the_right_to_change_the_pools_of_its_images() {
+    let api = api().await;
+    for more in [
+        r#""pool": "secret""#,
+        r#""pool": "vms", "from": "secret/db@1""#,
+        r#""pool": "vms", "iso": "secret/db""#,
+    ] {
+        let caller = with_roles(&[("/", Role::VmOperator), ("/pools/vms", Role::Operator)]);
+        let body = format!(r#"{{"name": "web", "memory": 1073741824, "cpus": 1, {more}}}"#);
+        let answer = api.clone().oneshot(with_body(Method::POST, "/api/v1/vms", caller, body.into())).await;
+        assert_eq!(answer.unwrap().status(), StatusCode::FORBIDDEN, "{more}");
+    }
+}
+
+#[tokio::test]
+async fn only_some_pieces_of_uploads_are_received_at_a_time() {
+    let api = api().await;
+    let pieces = (0..20).map(|_| {
+        let endless = Body::from_stream(futures_util::stream::pending::<Result<Vec<u8>, std::io::Error>>());
+        let (path, caller) =
+            ("/api/v1/images/vms/a/data?upload=1&offset=0", with_roles(&[("/", Role::Operator)]));
+        let answer = api.clone().oneshot(with_body(Method::PUT, path, caller, endless));
+        tokio::time::timeout(std::time::Duration::from_secs(1), answer)
+    });
+    let refused: Vec<_> =
+        join_all(pieces).await.into_iter().flatten().map(|answer| answer.unwrap().status()).collect();
+    assert_eq!(refused, [StatusCode::SERVICE_UNAVAILABLE; 12]);
+}

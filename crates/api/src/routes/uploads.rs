@@ -8,11 +8,13 @@ use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::body::Bytes;
-use axum::extract::{DefaultBodyLimit, Path, Query, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, State};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use cairn_client::image::{self, ImageError};
 use cairn_types::ShellWord;
 use serde::{Deserialize, Serialize};
+use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -67,6 +69,23 @@ struct Place {
     offset: u64,
 }
 
+/// The memory for a piece. It is taken before the piece is received.
+struct Turn {
+    _permit: OwnedSemaphorePermit,
+}
+
+impl FromRequestParts<Cluster> for Turn {
+    type Rejection = Problem;
+
+    async fn from_request_parts(_: &mut Parts, cluster: &Cluster) -> Result<Self, Problem> {
+        // A request that waited would fill the window of HTTP/2, which it may share with one whose turn it is.
+        cluster.pieces.clone().try_acquire_owned().map(|_permit| Turn { _permit }).map_err(|_| {
+            let why = "too many uploads are in progress: send this piece again in a moment".to_owned();
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, why)
+        })
+    }
+}
+
 /// Write up to 4 MiB of an upload
 ///
 /// Zeros need not be sent. A piece may be sent again if its answer was lost.
@@ -77,10 +96,12 @@ async fn write(
     Path(One { pool, name }): Path<One>,
     Query(Which { upload }): Query<Which>,
     Query(Place { offset }): Query<Place>,
+    turn: Turn,
     data: Bytes,
 ) -> Result<StatusCode, Problem> {
     let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
     let written = async move {
+        let _turn = turn;
         let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
         if let Err(error) = image.write(offset, data).await {
             // It may have lost its lock. Then the next piece gets it again.

@@ -8,16 +8,22 @@ use http_body_util::BodyExt;
 use hyper::Request;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use hyper::header::EXPECT;
+use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Sleep, sleep, timeout};
 
 /// Most bytes that are read for nothing: a piece of an upload.
 const UNUSED_LEN_MAX: u64 = 4 << 20;
 /// Longest time for it.
 pub(super) const UNUSED_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Time for a body that a service reads, besides [`BYTE_TIME`].
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+/// More time for each byte that has arrived: a line of 128 kbit/s is fast enough.
+const BYTE_TIME: Duration = Duration::from_micros(64);
 
 /// The body of a request. What its reader leaves is read before the answer is sent.
 pub struct RequestBody {
@@ -25,6 +31,8 @@ pub struct RequestBody {
     incoming: Option<Incoming>,
     /// Whether the client sends it without a further word.
     is_sent: bool,
+    /// End of the time for what has not arrived yet. It begins when the body is first read.
+    deadline: Option<Pin<Box<Sleep>>>,
     unread: Unread,
 }
 
@@ -36,7 +44,12 @@ impl Unread {
     /// Lets a service read a request, and keeps what it leaves.
     pub fn follow(&self, request: Request<Incoming>) -> Request<RequestBody> {
         let is_sent = !request.headers().contains_key(EXPECT);
-        request.map(|incoming| RequestBody { incoming: Some(incoming), is_sent, unread: self.clone() })
+        request.map(|incoming| RequestBody {
+            incoming: Some(incoming),
+            is_sent,
+            deadline: None,
+            unread: self.clone(),
+        })
     }
 
     /// Reads the rest, within limits. Nothing of it is kept in memory.
@@ -63,16 +76,29 @@ impl Unread {
 
 impl Body for RequestBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = io::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, io::Error>>> {
         self.is_sent = true;
-        let Some(incoming) = &mut self.incoming else { return Poll::Ready(None) };
-        let frame = ready!(Pin::new(incoming).poll_frame(context));
-        if !matches!(frame, Some(Ok(_))) {
+        let RequestBody { incoming: Some(incoming), deadline, .. } = &mut *self else {
+            return Poll::Ready(None);
+        };
+        let deadline = deadline.get_or_insert_with(|| Box::pin(sleep(BODY_TIMEOUT)));
+        let frame = match Pin::new(incoming).poll_frame(context) {
+            Poll::Ready(frame) => frame.map(|frame| frame.map_err(io::Error::other)),
+            Poll::Pending => {
+                ready!(deadline.as_mut().poll(context));
+                Some(Err(io::ErrorKind::TimedOut.into()))
+            }
+        };
+        if let Some(Ok(frame)) = &frame {
+            let earned = BYTE_TIME * frame.data_ref().map_or(0, |data| data.len() as u32);
+            let later = deadline.deadline() + earned;
+            deadline.as_mut().reset(later);
+        } else {
             self.incoming = None;
         }
         Poll::Ready(frame)

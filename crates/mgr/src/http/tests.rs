@@ -89,6 +89,21 @@ async fn nobody_waits_long_for_a_body() {
 }
 
 #[tokio::test]
+async fn a_service_does_not_wait_for_a_body_for_ever() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let read = |request: Request<RequestBody>| async {
+        assert!(http_body_util::BodyExt::collect(request.into_body()).await.is_err());
+        Ok(Response::builder().status(StatusCode::BAD_REQUEST).body(Empty::<Bytes>::new()).unwrap())
+    };
+    tokio::spawn(serve(listener, Security::None, service_fn(read)));
+    stream.write_all(b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\npart").await.unwrap();
+    let mut answer = [0; 12];
+    timeout(Duration::from_secs(30), stream.read_exact(&mut answer)).await.unwrap().unwrap();
+    assert_eq!(&answer, b"HTTP/1.1 400");
+}
+
+#[tokio::test]
 async fn a_client_with_many_connections_does_not_lock_others_out() {
     let address = refusing().await;
     let mut open = Vec::new();
