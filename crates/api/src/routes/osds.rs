@@ -39,7 +39,7 @@ struct CreateOsd {
     /// The machine that has the disk.
     #[schema(value_type = String)]
     node: HostName,
-    /// Path of the disk there, such as `/dev/sdb`.
+    /// Path of a disk there, as `/disks` has it, or of one of its partitions. The command also takes other devices.
     device: String,
     /// Serial number that the disk must have.
     serial: Option<String>,
@@ -71,11 +71,12 @@ async fn create(
 /// Refuses what is neither a disk of a machine nor a partition of one. The machine would overwrite any of its files.
 async fn check_is_disk(cluster: &Cluster, node: &HostName, device: &str) -> Result<(), Problem> {
     let nodes = cluster.mon.node_reports().await?;
-    let mut disks = nodes
-        .iter()
-        .filter(|found| found.name == *node)
-        .flat_map(|node| &node.report)
-        .flat_map(|report| &report.disks);
+    let known = nodes.iter().find(|found| found.name == *node);
+    if known.is_some_and(|node| node.report.is_none()) {
+        let why = format!("{node} has not said lately which disks it has: try it again in a moment");
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why));
+    }
+    let mut disks = known.iter().flat_map(|node| &node.report).flat_map(|report| &report.disks);
     let is_partition =
         |rest: &str| rest.strip_prefix('p').unwrap_or(rest).bytes().all(|byte| byte.is_ascii_digit());
     if disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
