@@ -77,17 +77,20 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    /// These tests run with the lowest priority, so a thread may wait long for a processor.
+    const SHORT_PATIENCE: Duration = Duration::from_secs(5);
+
     #[test]
     fn what_comes_to_an_end_is_waited_for() {
         let slow = |pulse: Pulse| {
-            for events in 0..40 {
+            for events in 0..600 {
                 pulse.beat(Beat { events, ..Beat::default() });
-                std::thread::sleep(Duration::from_millis(5));
+                std::thread::sleep(Duration::from_millis(20));
             }
             7
         };
         // The whole run takes longer than the patience for one event.
-        assert_eq!(watch(Duration::from_millis(60), slow), Ok(7));
+        assert_eq!(watch(SHORT_PATIENCE, slow), Ok(7));
     }
 
     #[test]
@@ -103,7 +106,7 @@ mod tests {
                 std::hint::spin_loop();
             }
         };
-        assert_eq!(watch(Duration::from_millis(30), spins), Err(last));
+        assert_eq!(watch(SHORT_PATIENCE, spins), Err(last));
         over.store(true, Ordering::Relaxed);
     }
 }
