@@ -204,7 +204,7 @@ async fn ship_in_part(here: &Pools, there: &Pools, requests: u64) {
     until_death(&to.clone(), requests, async move { _ = ship(&from, &to, &snap(2, 1), false).await }).await;
 }
 
-/// The promotion has taken back what had arrived, so the transfer must not go on where it stopped.
+/// The promotion has rolled back what had arrived, so the transfer must not go on where it stopped.
 #[test]
 fn a_transfer_begins_anew_after_a_promotion_that_was_interrupted() {
     for (shipped, promoted) in (55..80).step_by(5).flat_map(|one| (10..80).map(move |other| (one, other))) {

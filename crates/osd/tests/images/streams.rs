@@ -463,7 +463,7 @@ fn a_diff_is_refused_by_an_image_that_has_changed_since_its_start() {
         write().await;
         assert!(is_refused(ONE_THREE).await);
 
-        // A rollback takes back the part of a diff, so later changes are not taken for it.
+        // A rollback removes the part of a diff, so later changes are not taken for it.
         back().await;
         import(&io, "copy", &ONE_THREE[..ONE_THREE.len() - 1]).await.unwrap_err();
         back().await;

@@ -238,10 +238,7 @@ fn an_image_with_two_names_is_not_removed_under_the_one_that_is_not_listed() {
             let other = if listed == "old" { "new" } else { "old" };
             let error = remove_or_keep(&io, other, NOW, |_, _| {}).await.unwrap_err();
             if !matches!(error, ImageError::NotFound { .. }) {
-                assert!(
-                    error.to_string().contains(&format!("`cairn image rename vms/{other} vms/{listed}`")),
-                    "{error}"
-                );
+                assert!(matches!(error, ImageError::SecondName { .. }), "{error}");
                 rename(&io, other, &listed).await.unwrap();
                 assert!(matches!(info(&io, other).await, Err(ImageError::NotFound { .. })));
             }
