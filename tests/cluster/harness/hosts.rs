@@ -245,7 +245,7 @@ impl Host {
 
     /// Runs `cairn` on this machine.
     pub fn run(&self, arguments: &[&str]) -> Output {
-        self.command(arguments).output().unwrap()
+        super::tools::output(&mut self.command(arguments)).unwrap()
     }
 
     /// Runs `cairn`, which must succeed, and returns its output.

@@ -92,7 +92,7 @@ impl Cluster {
 
     /// Runs `cairn` and waits for its end.
     pub fn run(&self, arguments: &[&str]) -> Output {
-        self.command(arguments).output().unwrap()
+        tools::output(&mut self.command(arguments)).unwrap()
     }
 
     /// Runs `cairn`, which must succeed, and returns its output.
@@ -195,7 +195,10 @@ pub fn is_clean(status: &Value) -> bool {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            print_logs(&self.path(".cairn/log"));
+            // A test may have several clusters.
+            for dir in std::fs::read_dir(self.dir.path()).into_iter().flatten().flatten() {
+                print_logs(&dir.path().join("log"));
+            }
         }
         self.kill_all();
         // The guard's input ends, and it finds nothing left to stop.

@@ -1,7 +1,12 @@
 //! Runs other programs that the tests need.
 
+use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+/// Longest time for a program. It is shorter than the limit of a whole test, which ends without a word of where it was.
+const PATIENCE: Duration = Duration::from_secs(300);
 
 /// A folder of Debian's files that `./test` fetches once. The environment variable can name another one.
 pub fn cached(variable: &str, name: &str) -> PathBuf {
@@ -13,10 +18,21 @@ pub fn cached(variable: &str, name: &str) -> PathBuf {
     folder
 }
 
+/// Like [`Command::output`], but kills a program that does not end, and panics with its name.
+pub fn output(command: &mut Command) -> std::io::Result<Output> {
+    let child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let pid = Pid::from_child(&child);
+    let (sender, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait_with_output()));
+    ended.recv_timeout(PATIENCE).unwrap_or_else(|_| {
+        let _ = kill_process(pid, Signal::KILL);
+        panic!("{command:?} has not ended after {PATIENCE:?}")
+    })
+}
+
 /// Runs a program and waits for its end.
 pub fn run(tool: &str, arguments: &[&str]) -> Output {
-    let mut command = Command::new(tool);
-    command.args(arguments).output().unwrap_or_else(|error| {
+    output(Command::new(tool).args(arguments)).unwrap_or_else(|error| {
         panic!("this test needs `{tool}` ({error}): ./test installs it when run as root, and else says what to install")
     })
 }
