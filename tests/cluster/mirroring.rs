@@ -113,7 +113,13 @@ fn a_copy_takes_over_when_its_cluster_is_lost_and_gives_back_what_has_changed() 
         failure["why"].as_str().is_some_and(|why| why.contains("was changed in both clusters since"))
     };
     soon("both sides tell that they differ", || differ(EAST) && differ(WEST));
-    cluster.ok(&["image", "demote", DISK, "--conf", EAST]);
+    // Either side may act first. Here the second one does, and the first one never sends its last state.
+    let mgr = std::fs::read_to_string(cluster.path("east/run/mgr.a.pid")).unwrap();
+    let mgr = Pid::from_raw(mgr.trim().parse().unwrap()).unwrap();
+    kill_process(mgr, Signal::STOP).unwrap();
+    let ended = cluster.ok(&["image", "demote", DISK, "--conf", EAST]);
+    assert!(ended.contains("It follows vms/disk in cluster"), "{ended}");
+    kill_process(mgr, Signal::CONT).unwrap();
     soon("the first cluster has the changes", || copy(&cluster, WEST, "copied_ms").is_u64());
     assert!(content(&cluster, EAST) == content(&cluster, WEST));
     let log = std::fs::read_to_string(cluster.path("west/log/mgr.a.log")).unwrap();

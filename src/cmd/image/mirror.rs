@@ -6,7 +6,8 @@ use crate::cmd::progress::spinner;
 use crate::cmd::schedule::{path, read};
 use crate::cmd::session::{Session, block_on, now_ms};
 use crate::cmd::{Context, print_line};
-use cairn_client::image::{self, Standing};
+use cairn_client::Pool;
+use cairn_client::image::{self, Mirror, Standing};
 use cairn_mon_api::schedules::{Schedule, snapshot_time};
 use cairn_mon_api::{Query, Request, ScheduleCommand};
 use cairn_types::{ShellWord, Timestamp};
@@ -58,14 +59,14 @@ pub fn demote(context: &Context, Demote { name }: &Demote) -> anyhow::Result<()>
         let Standing { line, .. } = image::standing(&pool, &name.image).await?;
         let line = line.unwrap_or_else(new_line);
         let snap = image::demote(&pool, &name.image, Timestamp(now_ms()), line).await?;
-        Ok((snap.clone(), follow(&Session::open(context).await?, name, &snap).await?))
+        Ok((snap.clone(), follow(&Session::open(context).await?, &pool, name, &snap).await?))
     })?;
     let line = format!("{name} is a copy now. Its last state is snapshot {snap}. {outcome}");
     print_line(context.format, &line, &json!({"pool": name.pool, "name": name.image, "snapshot": snap}))
 }
 
-/// Waits until the last state is in the other cluster. Returns what to do next.
-async fn follow(session: &Session, name: &ImageName, snap: &str) -> anyhow::Result<String> {
+/// Waits until the last state is in the other cluster, or is not to be sent any more. Returns what to do next.
+async fn follow(session: &Session, pool: &Pool, name: &ImageName, snap: &str) -> anyhow::Result<String> {
     let image = path(name);
     let schedule = async || anyhow::Ok(read(session, Query::Schedules).await?.schedules.get(&image).cloned());
     let Some(Schedule { copy: Some(copy), .. }) = schedule().await? else {
@@ -83,6 +84,11 @@ async fn follow(session: &Session, name: &ImageName, snap: &str) -> anyhow::Resu
         if copy.newest == snapshot_time(snap) {
             let there = ShellWord(&format!("{}/{}", copy.to.pool, name.image)).to_string();
             break format!("{} has it: next, `cairn image promote {there}` there.", copy.to.peer);
+        }
+        match image::standing(pool, &name.image).await?.mirror {
+            Some(Mirror { source, .. }) if source.is_empty() => {}
+            Some(Mirror { source, .. }) => break format!("It follows {source}."),
+            None => break "It was promoted again meanwhile.".to_owned(),
         }
         // A run that began before may fail once.
         if let Some(failure) = copy.failure.or(failure.filter(|failure| failure.tries > 1)) {
