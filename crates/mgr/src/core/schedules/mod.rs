@@ -167,7 +167,8 @@ impl Job {
 #[derive(Debug, Default)]
 pub struct Scheduler {
     jobs: BTreeMap<ImagePath, Job>,
-    running: BTreeSet<ImagePath>,
+    /// The runs, each with [`Job::since`] at its beginning.
+    running: BTreeMap<ImagePath, Timestamp>,
     sending: BTreeSet<ImagePath>,
     wake_at: Option<Steady>,
 }
@@ -188,9 +189,12 @@ impl Scheduler {
     }
 
     fn end(&mut self, now: Now, image: &ImagePath, done: Option<Done>) {
-        self.running.remove(image);
+        let since = self.running.remove(image);
         let Some(job) = self.jobs.get_mut(image) else { return };
-        if done.is_some() {
+        if since != Some(job.since) {
+            // Another run was asked for meanwhile. Its snapshot needs another name, and names have whole seconds.
+            job.retry_at = now.steady.plus_ms(1_000);
+        } else if done.is_some() {
             (job.last, job.failures) = (done, 0);
         } else {
             job.retry_at = now.steady + pause(job.failures, job.every_ms);
@@ -201,7 +205,7 @@ impl Scheduler {
     /// Begins what is due. Those that have waited longest come first.
     fn begin(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let waits = |(image, job): &(&ImagePath, &Job)| {
-            !self.running.contains(*image) && job.retry_at <= now.steady && job.is_due(now.wall)
+            !self.running.contains_key(*image) && job.retry_at <= now.steady && job.is_due(now.wall)
         };
         let mut due: Vec<_> = self.jobs.iter().filter(waits).collect();
         due.sort_by_key(|(_, job)| job.last.map(|last| last.at));
@@ -212,7 +216,7 @@ impl Scheduler {
             Run { image: image.clone(), at, keep: job.keep, has_copy: job.copy.is_some(), needed }
         };
         let runs: Vec<Run> = due.into_iter().map(run).collect();
-        self.running.extend(runs.iter().map(|run| run.image.clone()));
+        self.running.extend(runs.iter().map(|run| (run.image.clone(), self.jobs[&run.image].since)));
         effects.extend(runs.into_iter().map(Effect::Run));
     }
 }
@@ -234,7 +238,7 @@ impl Core for Scheduler {
         }
         self.begin(now, effects);
         self.begin_sending(now, effects);
-        let runs = self.jobs.iter().filter(|(image, _)| !self.running.contains(*image));
+        let runs = self.jobs.iter().filter(|(image, _)| !self.running.contains_key(*image));
         let runs = runs.filter_map(|(_, job)| job.next_at(now));
         let copies = self.jobs.iter().filter(|(image, _)| !self.sending.contains(*image));
         let copies = copies.filter_map(|(_, job)| job.retry_copy_at(now));

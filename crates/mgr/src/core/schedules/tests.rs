@@ -64,6 +64,22 @@ fn another_mgr_goes_on_where_the_first_one_stopped() {
     assert_eq!(runs(scheduler.sleep(Duration::from_secs(5))).len(), 1);
 }
 
+/// `cairn image demote` asks for a run, and waits for it.
+#[test]
+fn a_run_that_began_before_does_not_count_for_one_that_is_asked_for() {
+    let mut scheduler = Driver::new(Scheduler::default());
+    let now = scheduler.now().wall;
+    assert_eq!(scheduler.handle(schedules(1, HOUR_MS, None)).len(), 1);
+    let asked = Schedule { since: now, ..schedule(HOUR_MS, None) };
+    assert_eq!(scheduler.handle(Event::Schedules([(image(0), asked)].into_iter().collect())), []);
+    // Names of snapshots have whole seconds.
+    assert_eq!(scheduler.handle(ended(0, Some(now))), []);
+    let next = now.plus_ms(1_000);
+    assert_eq!(runs(scheduler.sleep(Duration::from_secs(1))), [(image(0), next)]);
+    assert_eq!(scheduler.handle(ended(0, Some(next))), []);
+    assert_eq!(scheduler.sleep(Duration::from_secs(60)), []);
+}
+
 #[test]
 fn a_failure_is_tried_again_with_growing_pauses() {
     let mut scheduler = Driver::new(Scheduler::default());
