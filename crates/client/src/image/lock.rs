@@ -73,6 +73,9 @@ pub struct ImageLock {
     /// Whether the lock is held, readable without waiting for `state`. Two clients that both wait for the
     /// lock must still answer each other's requests.
     holding: AtomicBool,
+    /// Whether the image was closed. A lock that it acquired after that would stay behind without a watch, and the
+    /// next client would fence this one.
+    closed: AtomicBool,
     /// Reason for which the image can no longer be used. Separate from `state`, which writers keep locked.
     lost: Mutex<Option<String>>,
     /// Current owner, while this image waits for the lock.
@@ -97,6 +100,7 @@ impl ImageLock {
             state: RwLock::new(State::Free),
             policy,
             holding: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
             lost: Mutex::new(None),
             waits_for: watch::Sender::new(None),
         }
@@ -131,6 +135,9 @@ impl ImageLock {
             drop(state);
             let mut state = self.state.write().await;
             if let State::Free | State::Asked { .. } = *state {
+                if self.is_closed() {
+                    return Err(ImageError::Closed);
+                }
                 if let Some(why) = self.lost.lock().clone() {
                     *state = State::Lost { why };
                     continue;
@@ -150,6 +157,15 @@ impl ImageLock {
     /// Returns whether this image holds the lock now.
     pub fn is_held(&self) -> bool {
         self.holding.load(Ordering::Acquire)
+    }
+
+    /// Makes sure that the lock is not acquired again.
+    pub fn close(&self) {
+        self.closed.store(true, Ordering::Release);
+    }
+
+    pub fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
     }
 
     /// Releases the lock, after the writes in progress have completed.

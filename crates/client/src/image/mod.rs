@@ -90,7 +90,7 @@ use notice::{AskId, Task};
 use object_map::{Marks, ReadMap};
 use parking_lot::RwLock;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use writes::Writes;
 
@@ -204,7 +204,6 @@ struct Inner<I: ObjectIo> {
     lock: ImageLock,
     /// Watch on the header; not set if the image is open for reading only.
     watch: OnceLock<Watch>,
-    closed: AtomicBool,
 }
 
 /// What an image is opened for.
@@ -362,7 +361,6 @@ impl<I: ObjectIo> Image<I> {
                 served: tokio::sync::Mutex::default(),
                 lock: ImageLock::new(policy),
                 watch: OnceLock::new(),
-                closed: AtomicBool::new(false),
             }),
         };
         image.inner.check_links(&links).await?;
@@ -484,7 +482,7 @@ impl<I: ObjectIo> Image<I> {
     /// # Errors
     /// If the image was closed.
     pub async fn flush(&self) -> Result<(), ImageError> {
-        if self.inner.closed.load(Ordering::Acquire) {
+        if self.inner.lock.is_closed() {
             return Err(ImageError::Closed);
         }
         Ok(())
@@ -586,7 +584,7 @@ impl<I: ObjectIo> Image<I> {
     /// If an operation fails. The next client then breaks the lock as that of a dead owner.
     pub async fn close(&self) -> Result<(), ImageError> {
         let inner = &*self.inner;
-        inner.closed.store(true, Ordering::Release);
+        inner.lock.close();
         let Some(watch) = inner.watch.get() else { return Ok(()) };
         let released = inner.lock.release(inner.subject()?).await;
         let ended = inner.io.unwatch(watch).await;
@@ -605,7 +603,7 @@ impl<I: ObjectIo> Inner<I> {
         if self.mode == OpenMode::ReadOnly {
             return Err(ImageError::ReadOnly { name: self.name.clone() });
         }
-        if self.closed.load(Ordering::Acquire) {
+        if self.lock.is_closed() {
             return Err(ImageError::Closed);
         }
         Ok(())

@@ -85,7 +85,11 @@ impl<I: ObjectIo> Inner<I> {
         if !self.lock.is_held() {
             return None;
         }
-        let outcome = encode_outcome(&self.perform(&task, id).await);
+        let outcome = match self.perform(&task, id).await {
+            // It has released the lock meanwhile.
+            Err(ImageError::Closed) => return None,
+            outcome => encode_outcome(&outcome),
+        };
         if served.len() == OUTCOMES_MAX {
             served.pop_front();
         }

@@ -35,8 +35,8 @@ const SMALL: CreateOptions = CreateOptions { size: 16 * BLOCK, order: 13 };
 const SHARED: OpenMode = OpenMode::ReadWrite(LockPolicy::HandOver);
 const ALONE: OpenMode = OpenMode::ReadWrite(LockPolicy::Keep);
 
-fn run(test: impl Future<Output = ()>) {
-    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(test);
+fn run<T>(test: impl Future<Output = T>) -> T {
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(test)
 }
 
 async fn content(image: &Image<MemPool>) -> Vec<u8> {
@@ -105,6 +105,30 @@ fn images_snapshots_and_clones_are_as_a_model_says() {
             let done = model::compare(pools.clone(), scale, |_| true).await;
             println!("{done:?}");
             assert_eq!(pools.objects(), ["rbd_directory"]);
+        });
+    }
+}
+
+/// If the owner acquired the lock again for the task, it would leave it behind, and the next client would fence it.
+#[test]
+fn a_task_that_arrives_while_the_owner_closes_the_image_leaves_no_lock() {
+    for (seed, delay) in (0..10).flat_map(|seed| (0..60).map(move |delay| (seed, delay))) {
+        run(async {
+            let pools = Pools::new(seed);
+            let (owner, other) = (pools.client(), pools.client());
+            create(&owner, "disk", SMALL).await.unwrap();
+            let first = Image::open(&owner, "disk", SHARED).await.unwrap();
+            first.acquire_lock().await.unwrap();
+            let second = Image::open(&other, "disk", SHARED).await.unwrap();
+            let close = async {
+                for _ in 0..delay {
+                    tokio::task::yield_now().await;
+                }
+                first.close().await.unwrap();
+            };
+            join(close, second.create_snapshot("s")).await.1.unwrap();
+            second.acquire_lock().await.unwrap();
+            assert_eq!(pools.fenced(), 0, "seed {seed}, delay {delay}");
         });
     }
 }

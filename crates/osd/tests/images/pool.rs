@@ -134,6 +134,11 @@ impl Pools {
         self.state().removed_snaps.len()
     }
 
+    /// Number of clients that were fenced.
+    pub fn fenced(&self) -> usize {
+        self.state().fenced.len()
+    }
+
     /// Names of all objects, and once more for each preserved version.
     pub fn objects(&self) -> Vec<String> {
         let state = self.state();
