@@ -431,9 +431,12 @@ impl<I: ObjectIo> Inner<I> {
         let (image, links) = (self.full_name(), header_of(&self.io, &self.name, &self.id).await?.links);
         let Some(mut mirror) = links.mirror else { return Err(ImageError::NotACopy { image }) };
         let is_whole = !mirror.head.is_empty() && mirror.next.is_empty() && links.rollback.is_none();
-        if mirror.head.is_empty() {
+        let snaps = snapshots::all(&self.io, &self.name, &self.id).await?;
+        if snaps.iter().any(|snap| snap.name == mirror.next) {
+            // The snapshot is made when all of its content is there, and noted after that.
+            mirror.head = mirror.next.clone();
+        } else if mirror.head.is_empty() {
             // Everything is being sent again. What was complete before is still there.
-            let snaps = snapshots::all(&self.io, &self.name, &self.id).await?;
             let newest = snaps.into_iter().rfind(|snap| snapshot_line(&snap.name).is_some());
             let Some(newest) = newest else { return Err(ImageError::CopyIncomplete { image }) };
             mirror.head = newest.name;

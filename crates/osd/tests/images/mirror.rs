@@ -7,7 +7,7 @@ use cairn_client::image::*;
 use cairn_core::kit::Rng;
 use cairn_mon_api::schedules::snapshot_name;
 use cairn_types::Timestamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const DISK: CreateOptions = CreateOptions { size: 16 * BLOCK, order: 13 };
 
@@ -270,4 +270,24 @@ fn a_copy_that_is_sent_anew_can_be_promoted_with_its_older_snapshot() {
             assert!(now(&io, "disk").await.iter().all(|found| *found == byte), "{requests}");
         });
     }
+}
+
+/// The cluster of the image is lost after the copy has got a snapshot, but before it has noted that.
+#[test]
+fn a_copy_is_promoted_with_the_newest_snapshot_that_it_has() {
+    let mut seen = BTreeSet::new();
+    for requests in 40..200 {
+        seen.insert(run(async {
+            let (here, there) = with_copy().await;
+            fill(&here.client(), 2, &snap(2, 1)).await;
+            ship_in_part(&here, &there, requests).await;
+            let io = there.client();
+            let newest = snapshots(&io, "disk").await.unwrap().pop().unwrap().name;
+            let is_noted = standing(&io, "disk").await.unwrap().mirror.unwrap().head == newest;
+            assert_eq!(promote(&io, "disk", true, 2).await.unwrap(), newest, "{requests}");
+            assert!(now(&io, "disk").await == at_snapshot(&io, "disk", &newest).await, "{requests}");
+            is_noted
+        }));
+    }
+    assert_eq!(seen.len(), 2, "the moment was missed");
 }
