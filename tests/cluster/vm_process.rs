@@ -52,8 +52,11 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     soon("the guest answers", || neighbour.reaches(ADDRESS));
 
     // The agent is killed, and the next one finds the VM.
+    let agent_pid = || std::fs::read_to_string(host.path("cluster/run/node.pid")).unwrap();
+    let killed = agent_pid();
     signal(host, "node run", "-KILL");
     host.switch_on();
+    soon("the next agent runs", || agent_pid() != killed && processes(host, "node run").len() == 1);
     assert_eq!(boot(&lines), first);
 
     // The agent hangs, and nobody renews the lease. The guest is frozen, and goes on where it was.
@@ -102,4 +105,9 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     host.ok(&[&small[..], &["--iso", "install.iso"]].concat());
     soon("the guest runs", || host.json(&["vm", "show", "new"])["state"] == "started");
     assert_eq!(boot(&console(host, "new")), "from CD");
+
+    // It has no other machine. Nobody waits for it to leave, also if it is not one that restarts.
+    host.ok(&["vm", "set", "new", "--restart", "never"]);
+    let said = host.ok(&["node", "maintenance", "on", "n1"]);
+    assert!(said.contains("Do not switch it off yet") && said.contains("VM new stays: it waits"), "{said}");
 }

@@ -49,7 +49,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
 }
 
 /// Asks where the VMs of a machine would start if it failed now. A new leader knows after some seconds.
-pub async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
+async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
     let since = Instant::now();
     loop {
         match session.mon.read(Query::VmWhatIf(node.clone())).await {

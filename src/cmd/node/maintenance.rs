@@ -1,13 +1,14 @@
 //! `cairn node maintenance`.
 
-use crate::cmd::ha::plan;
 use crate::cmd::progress::spinner;
 use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, print_line};
 use cairn_ha::Leave;
 use cairn_mon_api::{NodeCommand, Request};
 use cairn_types::HostName;
+use cairn_wire::ErrorCode;
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -62,10 +63,13 @@ pub fn run(context: &Context, Args { state, node }: &Args) -> anyhow::Result<()>
 const INTERVAL: Duration = Duration::from_millis(300);
 /// Time after which VMs that have no other place are not waited for.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
+/// Moves of a VM that fail before it is not waited for. The cluster goes on trying.
+const FAILED_MOVES_MAX: u8 = 4;
 
 /// Waits until the VMs of a machine have left it. Returns those that cannot, each with the reason.
 async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<Vec<String>> {
     let (progress, since) = (spinner(), Instant::now());
+    let mut failed_before = BTreeMap::new();
     loop {
         let state = session.mon.vms().await?;
         let there = state.vms.iter().filter(|(_, vm)| vm.placement.occupies() == Some(node));
@@ -73,17 +77,30 @@ async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<Vec<
         if there.is_empty() {
             return Ok(Vec::new());
         }
-        if since.elapsed() > STUCK_AFTER {
-            let plan = plan(session, node).await?;
-            let stuck = |(name, vm): &(&cairn_ha::VmName, &cairn_ha::Vm)| {
-                let place = plan.iter().find(|(planned, _)| planned == *name)?;
-                let why = place.1.as_ref().err().filter(|_| vm.spec.leave != Leave::Stop)?;
-                Some(format!("VM {name} stays: it {why}"))
-            };
-            let stuck: Vec<String> = there.iter().filter_map(stuck).collect();
-            if stuck.len() == there.len() {
-                return Ok(stuck);
+        let mut stuck = Vec::new();
+        for (name, vm) in &there {
+            let failed = vm.placement.failed_moves;
+            let before = *failed_before.entry((*name).clone()).or_insert(failed);
+            if since.elapsed() < STUCK_AFTER || state.way_to_leave(name) == Leave::Stop {
+                continue;
             }
+            if failed >= before.saturating_add(FAILED_MOVES_MAX) {
+                stuck.push(format!("VM {name} stays: its moves fail; see `cairn vm why {name}`"));
+                continue;
+            }
+            match session.mon.vm_destination(name, None).await {
+                Ok(Err(why)) if vm.placement.migration.is_none() => {
+                    stuck.push(format!("VM {name} stays: it {why}"))
+                }
+                // The leader is new, or the VM was removed.
+                Err(error) if !matches!(error.code(), ErrorCode::AGAIN | ErrorCode::NOENT) => {
+                    return Err(error.into());
+                }
+                _ => {}
+            }
+        }
+        if stuck.len() == there.len() {
+            return Ok(stuck);
         }
         progress.set_message(format!("waiting until {} VMs have left {node}", there.len()));
         progress.tick();

@@ -226,7 +226,7 @@ impl Manager {
             capacity.map(|capacity| Machines::from([(node.clone(), capacity)])).unwrap_or_default()
         };
         if let Some(home) = placement.home.as_ref().filter(|home| self.is_in_maintenance(home))
-            && way_to_leave(state, name) == Leave::Stop
+            && state.way_to_leave(name) == Leave::Stop
         {
             return Err(NoPlace::Maintenance(home.clone()));
         }
@@ -272,7 +272,7 @@ impl Manager {
         };
         let joins_others = matches!(why, Reason::Rule(rule) if Some(rule) == together);
         let leaving = if joins_others { vec![name.clone()] } else { group };
-        let on = on.filter(|_| way_to_leave(&draft.state, name) == Leave::Migrate);
+        let on = on.filter(|_| draft.state.way_to_leave(name) == Leave::Migrate);
         if on.is_some()
             && let Some((_, _, since)) = self.unsettled.get(name)
             && draft.now.steady < *since + doubling(vm.placement.failed_moves.into())
@@ -303,7 +303,7 @@ impl Manager {
         node: &HostName,
         now: Steady,
     ) -> Option<(Reason, Option<HostName>)> {
-        let (vm, way) = (&state.vms[name], way_to_leave(state, name));
+        let (vm, way) = (&state.vms[name], state.way_to_leave(name));
         let elsewhere = |machines: &Machines, moves: bool| {
             let mut machines = machines.clone();
             machines.remove(node);
@@ -354,11 +354,6 @@ impl Node {
     fn guest(&self, incarnation: crate::Incarnation) -> Option<Guest> {
         self.heard.as_ref()?.guests.get(&incarnation).copied()
     }
-}
-
-/// VMs that run together leave a machine together: as the first of them wants to.
-fn way_to_leave(state: &State, vm: &VmName) -> Leave {
-    state.vms[&state.group(vm).1[0]].spec.leave
 }
 
 /// Pause before the next start of a VM that fails.

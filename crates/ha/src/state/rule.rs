@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::limits::{MAX_MEMBERS, MAX_RULES};
-use crate::{Refusal, RuleId, VmName};
+use crate::{Leave, Refusal, RuleId, VmName};
 use cairn_types::HostName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +72,11 @@ impl State {
         let mut group: Vec<VmName> = vms.iter().cloned().collect();
         group.sort_by_key(|vm| self.rank(vm));
         (Some(id), group)
+    }
+
+    /// VMs that run together leave a machine together: as the first of them wants to. The VM must exist.
+    pub fn way_to_leave(&self, vm: &VmName) -> Leave {
+        self.vms[&self.group(vm).1[0]].spec.leave
     }
 
     /// The order in which VMs are served: by priority, then by name.
