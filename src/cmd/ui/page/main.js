@@ -30,6 +30,8 @@ let answered = performance.now();
 let failure = '';
 let screen = SCREENS[0];
 let isAsking = false;
+/** Changes so far. What was asked for before one of them is old. */
+let changes = 0;
 
 /** What the screen shows: all of it, and what is asked for now. */
 function needs() {
@@ -43,7 +45,7 @@ function needs() {
 async function refresh() {
   if (isAsking || document.hidden) return;
   isAsking = true;
-  const address = location.href;
+  const [address, known] = [location.href, changes];
   try {
     await Promise.all(needs().due.map(async (name) => {
       const now = performance.now();
@@ -51,7 +53,7 @@ async function refresh() {
         if (error.status !== 403) throw error;
         return hidden(name);
       });
-      asked[name] = now;
+      if (changes === known) asked[name] = now;
     }));
     [answered, failure] = [performance.now(), ''];
   } catch (error) {
@@ -63,7 +65,7 @@ async function refresh() {
   }
   isAsking = false;
   paint();
-  if (location.href !== address) refresh();
+  if (location.href !== address || changes !== known) refresh();
 }
 
 /** Says so when what is shown is old. */
@@ -114,6 +116,7 @@ document.addEventListener('click', (event) => {
 addEventListener('popstate', show);
 addEventListener('paint', paint);
 addEventListener('changed', () => {
+  changes += 1;
   Object.keys(asked).forEach((name) => delete asked[name]);
   refresh();
 });
