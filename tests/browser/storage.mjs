@@ -2,9 +2,8 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { setTimeout as sleep } from 'node:timers/promises';
 import { CAIRN, answer, cairn, change, json, row, visit } from './kit.mjs';
 
 test('a pool needs only a name, and is removed only after it was typed', () => visit('/storage', async (page) => {
@@ -22,8 +21,9 @@ test('a pool needs only a name, and is removed only after it was typed', () => v
   assert.equal(await page.evaluate(() => document.activeElement?.textContent), 'Create a pool');
 
   cairn('image', 'create', 'fast/disk', '--size', '1MiB');
-  const user = spawn(CAIRN, ['nbd', 'serve', 'fast/disk', '--socket', 'fast.sock'], { stdio: 'ignore' });
-  while (!existsSync('fast.sock')) await sleep(100);
+  const user = spawn(CAIRN, ['nbd', 'serve', 'fast/disk', '--socket', 'fast.sock', '--format', 'json'], { stdio: ['ignore', 'pipe', 'ignore'] });
+  // It prints its address when it has opened the image.
+  await once(user.stdout, 'data');
   await page.getByRole('button', { name: 'Remove fast' }).click();
   await answer(page, { 'Type fast': 'fas' });
   assert.ok(await dialog.isVisible());

@@ -52,7 +52,14 @@ test('an admin lets somebody in, who sees only what their role says', async () =
       await page.getByLabel('Password').fill(text);
       await page.getByRole('button', { name: 'Sign in' }).click();
     };
-    await signIn(password);
+    // Machines learn of a new password within two seconds.
+    for (let attempt = 1; ; attempt += 1) {
+      const answered = page.waitForResponse((answer) => answer.request().method() === 'POST');
+      await signIn(password);
+      if ((await answered).status() !== 401) break;
+      assert.ok(attempt < 4, 'the new password stays wrong');
+      await page.waitForTimeout(2000);
+    }
     await page.getByRole('cell', { name: 'open', exact: true }).waitFor();
     assert.deepEqual(await page.getByRole('navigation').getByRole('link').allInnerTexts(), ['Pools and images']);
     assert.equal(await page.getByRole('cell', { name: 'closed', exact: true }).count(), 0);

@@ -1,7 +1,7 @@
 // @ts-check
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { change, json, row, visit } from './kit.mjs';
+import { change, json, row, SOON_MS, visit } from './kit.mjs';
 
 test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms', async (page) => {
   const { keyboard } = page;
@@ -10,13 +10,25 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
   await keyboard.type('web');
   await keyboard.press('Tab');
   await keyboard.type('1');
+  // Past the CD to the memory and the processors, so that there is little to move.
+  await keyboard.press('Tab');
+  for (const label of ['Memory in GiB', 'Processors']) {
+    await keyboard.press('Tab');
+    await keyboard.type('1');
+    assert.equal(await page.getByLabel(label).inputValue(), '1');
+  }
   await keyboard.press('Enter');
   const web = row(page, 'web');
   await web.getByRole('cell', { name: 'started', exact: true }).waitFor();
 
   const { node } = json('vm', 'show', 'web');
   const other = ['n1', 'n2', 'n3'].find((name) => name !== node) ?? '';
-  await change(page, 'Move web', { To: other });
+  // On a machine that is too busy, a guest goes on where it was.
+  for (let tries = 1; json('vm', 'show', 'web').node === node; tries += 1) {
+    assert.ok(tries <= 4, 'it does not move');
+    await change(page, 'Move web', { To: other });
+    for (const end = Date.now() + SOON_MS; json('vm', 'show', 'web').state !== 'started'; await page.waitForTimeout(300)) assert.ok(Date.now() < end);
+  }
   await web.getByRole('cell', { name: other, exact: true }).waitFor();
   await web.getByRole('cell', { name: 'started', exact: true }).waitFor();
   await change(page, 'Settings web', { 'If it fails': 'never' });

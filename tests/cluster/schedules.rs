@@ -40,8 +40,11 @@ fn a_disk_in_use_gets_snapshots_also_from_the_next_mgr() {
 
     let active = cluster.status().unwrap()["mgr"]["active"].as_str().unwrap().to_owned();
     cluster.ok(&["dev", "kill", &format!("mgr.{active}")]);
-    soon("the next mgr replaces the snapshots", || !scheduled(&cluster, "vms/disk").contains(&first));
-    assert!((1..=3).contains(&scheduled(&cluster, "vms/disk").len()));
+    // Old ones are removed one after the other.
+    soon("the next mgr replaces the snapshots", || {
+        let all = scheduled(&cluster, "vms/disk");
+        !all.contains(&first) && (1..=3).contains(&all.len())
+    });
     cluster.ok(&["image", "info", "vms/disk"]);
     cluster.ok(&["image", "snap", "protect", "vms/disk@mine"]);
 
