@@ -6,12 +6,14 @@
 //!
 //! `CAIRN_SNAPSHOTS=n` makes another number of them. The figures are in `docs/benchmarks/snapshots.md`.
 
+use crate::harness::stalls::Stalls;
 use crate::harness::{Cluster, SOON, soon};
 use bytes::Bytes;
 use cairn_client::image::{self, CreateOptions, Image, LockPolicy, OpenMode};
 use cairn_client::{Client, ClientOptions, Pool};
 use cairn_conf::ClientConf;
 use cairn_mon_client::Monitors;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -57,10 +59,25 @@ fn settled(cluster: &Cluster) -> u64 {
     before
 }
 
-fn percentiles(mut times: Vec<Duration>) -> String {
+fn length(time: &Range<Instant>) -> Duration {
+    time.end - time.start
+}
+
+fn percentiles(operations: &[Range<Instant>], stalls: &[Range<Instant>]) -> String {
+    let is_calm =
+        |time: &&Range<_>| stalls.iter().all(|stall| stall.end < time.start || time.end < stall.start);
+    let calm: Vec<Duration> = operations.iter().filter(is_calm).map(length).collect();
+    let mut times: Vec<Duration> = operations.iter().map(length).collect();
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize];
-    format!("median {:.1?}, p99 {:.1?}, slowest {:.1?}", at(0.5), at(0.99), at(1.0))
+    format!(
+        "median {:.1?}, p99 {:.1?}, slowest {:.1?}; without the {} during stalls {:.1?}",
+        at(0.5),
+        at(0.99),
+        at(1.0),
+        times.len() - calm.len(),
+        calm.iter().max().unwrap()
+    )
 }
 
 #[test]
@@ -84,29 +101,32 @@ fn an_image_has_thousands_of_snapshots() {
         let before = write_some(&disk, 0).await;
         let space_before = settled(&cluster);
 
+        let stalls = Stalls::watch();
         // The disk is in use all the time, as by a VM.
         let (has_ended, writer) = (std::sync::Arc::new(AtomicBool::new(false)), disk.clone());
         let ended = has_ended.clone();
         let load = tokio::spawn(async move {
-            let (mut slowest, mut n) = (Duration::ZERO, 0_u64);
+            let (mut writes, mut n) = (Vec::new(), 0_u64);
             while !ended.load(Ordering::Relaxed) {
                 let begun = Instant::now();
                 writer.write(n % 256 * BLOCK, Bytes::from(vec![1; BLOCK as usize])).await.unwrap();
-                slowest = slowest.max(begun.elapsed());
+                writes.push(begun..Instant::now());
                 n += 1;
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
-            slowest
+            writes
         });
         let mut took = Vec::new();
         for n in 0..count {
             let begun = Instant::now();
             disk.create_snapshot(&format!("s{n}")).await.unwrap();
-            took.push(begun.elapsed());
+            took.push(begun..Instant::now());
         }
-        println!("{count} snapshots: {}", percentiles(took));
         has_ended.store(true, Ordering::Relaxed);
-        println!("slowest write meanwhile: {:.1?}", load.await.unwrap());
+        let (writes, stalls) = (load.await.unwrap(), stalls.end());
+        println!("stalls of this machine: {:.0?}", stalls.iter().map(length).collect::<Vec<_>>());
+        println!("{count} snapshots: {}", percentiles(&took, &stalls));
+        println!("{} writes meanwhile: {}", writes.len(), percentiles(&writes, &stalls));
         let begun = Instant::now();
         image::clone(&pool, "disk", "s0", &pool, "clone").await.unwrap();
         println!("a clone: {:.1?}", begun.elapsed());

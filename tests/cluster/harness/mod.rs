@@ -10,6 +10,7 @@
 //! | a load that checks the content of all blocks and measures outages | `load` |
 //! | the mgr's metrics | `metrics` |
 //! | servers that get notices | `sinks` |
+//! | times in which this machine stands still | `stalls` |
 //! | other programs | `tools` |
 //! | guests in QEMU | `guest`, `cpio` |
 //! | VMs of a cluster | `vm` |
@@ -27,6 +28,7 @@ pub mod metrics;
 pub mod nbd;
 pub mod served;
 pub mod sinks;
+pub mod stalls;
 pub mod tools;
 pub mod transcript;
 pub mod vm;
