@@ -124,7 +124,8 @@ fn an_image_has_thousands_of_snapshots() {
         }
         has_ended.store(true, Ordering::Relaxed);
         let (writes, stalls) = (load.await.unwrap(), stalls.end());
-        println!("stalls of this machine: {:.0?}", stalls.iter().map(length).collect::<Vec<_>>());
+        let longest = stalls.iter().map(length).max().unwrap_or_default();
+        println!("{} stalls of this machine, the longest {longest:.0?}", stalls.len());
         println!("{count} snapshots: {}", percentiles(&took, &stalls));
         println!("{} writes meanwhile: {}", writes.len(), percentiles(&writes, &stalls));
         let begun = Instant::now();
