@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 /// Longest time until a new leader knows the machines: the longest lease.
-const PLAN_TIMEOUT: Duration = Duration::from_secs(35);
+pub const PLAN_TIMEOUT: Duration = Duration::from_secs(35);
 const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Subcommands of `cairn ha`.

@@ -1,5 +1,6 @@
 //! `cairn node maintenance`.
 
+use crate::cmd::ha::PLAN_TIMEOUT;
 use crate::cmd::progress::spinner;
 use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, print_line};
@@ -69,7 +70,7 @@ const FAILED_MOVES_MAX: u8 = 4;
 /// Waits until the VMs of a machine have left it. Returns those that cannot, each with the reason.
 async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<Vec<String>> {
     let (progress, since) = (spinner(), Instant::now());
-    let mut failed_before = BTreeMap::new();
+    let (mut failed_before, mut unknown) = (BTreeMap::new(), None);
     loop {
         let state = session.mon.vms().await?;
         let there = state.vms.iter().filter(|(_, vm)| vm.placement.occupies() == Some(node));
@@ -77,27 +78,36 @@ async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<Vec<
         if there.is_empty() {
             return Ok(Vec::new());
         }
-        let mut stuck = Vec::new();
         for (name, vm) in &there {
-            let failed = vm.placement.failed_moves;
-            let before = *failed_before.entry((*name).clone()).or_insert(failed);
+            failed_before.entry((*name).clone()).or_insert(vm.placement.failed_moves);
+        }
+        let mut stuck = Vec::new();
+        // One VM that may still leave is a reason to wait, so the monitors are not asked about the others.
+        for (name, vm) in &there {
             if since.elapsed() < STUCK_AFTER || state.way_to_leave(name) == Leave::Stop {
-                continue;
+                break;
             }
-            if failed >= before.saturating_add(FAILED_MOVES_MAX) {
+            if vm.placement.failed_moves >= failed_before[*name].saturating_add(FAILED_MOVES_MAX) {
                 stuck.push(format!("VM {name} stays: its moves fail; see `cairn vm why {name}`"));
                 continue;
             }
-            match session.mon.vm_destination(name, None).await {
+            let asked = session.mon.vm_destination(name, None).await;
+            let unknown_since = unknown.take().unwrap_or_else(Instant::now);
+            match asked {
                 Ok(Err(why)) if vm.placement.migration.is_none() => {
-                    stuck.push(format!("VM {name} stays: it {why}"))
+                    stuck.push(format!("VM {name} stays: it {why}"));
+                    continue;
                 }
-                // The leader is new, or the VM was removed.
-                Err(error) if !matches!(error.code(), ErrorCode::AGAIN | ErrorCode::NOENT) => {
-                    return Err(error.into());
+                Ok(_) => {}
+                // The VM was removed.
+                Err(error) if error.code() == ErrorCode::NOENT => {}
+                // The leader is new.
+                Err(error) if error.code() == ErrorCode::AGAIN && unknown_since.elapsed() <= PLAN_TIMEOUT => {
+                    unknown = Some(unknown_since);
                 }
-                _ => {}
+                Err(error) => return Err(error.into()),
             }
+            break;
         }
         if stuck.len() == there.len() {
             return Ok(stuck);
