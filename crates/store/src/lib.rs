@@ -17,6 +17,7 @@ pub mod fsck;
 mod index;
 mod key;
 pub mod limits;
+mod pace;
 mod raw;
 mod size;
 mod state;

@@ -80,9 +80,9 @@ pub const WRITEBACK_BYTES_MAX: usize = 128 << 10;
 pub const CHECKPOINT_LOG_SHARE: u64 = 2;
 
 /// Number of index entries changed since the last checkpoint that starts the next one. A checkpoint of random
-/// small writes rewrites most of the index however few there are, so fewer checkpoints are better. The upper
-/// limit is memory, at some 300 bytes per entry.
-pub const CHECKPOINT_ENTRIES: usize = 32 << 10;
+/// small writes rewrites most of the index however few there are, so fewer checkpoints are better. But
+/// transactions wait while the entries are collected and freed, for about a millisecond per 4,000.
+pub const CHECKPOINT_ENTRIES: usize = 16 << 10;
 
 /// Share (1 / n) of the index region that entries may use, by the length of their keys and values. The rest
 /// is needed by a copy-on-write tree: half-empty pages, the pages of the previous state, and the doubling by

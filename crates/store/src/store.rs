@@ -10,6 +10,7 @@ use crate::engine::runner::Threaded;
 use crate::engine::{Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
+use crate::pace::TURN_EVERY;
 use crate::txn::Transaction;
 use bytes::Bytes;
 use cairn_types::{ObjectId, PgId};
@@ -640,7 +641,13 @@ fn serve(shared: &Shared, mut engine: Engine<FileDevice>) {
 fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), StoreError> {
     let mut events = Vec::new();
     let mut is_last_checkpoint = false;
+    let mut turn_began = Instant::now();
+    engine.pace_checkpoints();
     loop {
+        if engine.wants_turns() && turn_began.elapsed() >= TURN_EVERY {
+            turn_began = Instant::now();
+            engine.begin_turn();
+        }
         let closed = {
             let mut queue = shared.lock();
             held.waiting.append(&mut queue.requests);

@@ -31,6 +31,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::BlockingDevice;
+use crate::pace::Pace;
 use bytes::Bytes;
 
 /// Unit of a checksum: the page size of the index library.
@@ -42,8 +43,8 @@ const ENTRIES_PER_SECTOR: u64 = SECTOR / 4 - 1;
 const ENTRIES_PER_BLOCK: u64 = BLOCK / SECTOR * ENTRIES_PER_SECTOR;
 /// Number of buffered blocks that triggers writing them. They are written concurrently, adjacent ones as one.
 const HELD_BLOCKS_MAX: usize = 2048;
-/// Maximum length of a write of adjacent blocks.
-const JOINED_BYTES_MAX: usize = 256 << 10;
+/// Maximum length of a write of adjacent blocks. A record of the log may have to wait for one.
+const JOINED_BYTES_MAX: usize = 64 << 10;
 const MAGIC: &[u8; 8] = b"cairnidx";
 const VERSION: u32 = 1;
 /// Meaningful bytes of the head; all are in its first sector.
@@ -60,6 +61,7 @@ pub struct CheckedRegion {
     state: Mutex<State>,
     /// Held while buffered blocks are written to the device.
     syncing: Mutex<()>,
+    pace: Arc<Pace>,
 }
 
 #[derive(Debug)]
@@ -107,6 +109,7 @@ impl CheckedRegion {
                 first_stable: 0,
             }),
             syncing: Mutex::new(()),
+            pace: Arc::default(),
         };
         region.device.write_at(start, &head(0, 0, 0))?;
         region.device.sync()?;
@@ -180,7 +183,13 @@ impl CheckedRegion {
             data_blocks,
             state: Mutex::new(state),
             syncing: Mutex::new(()),
+            pace: Arc::default(),
         })
+    }
+
+    /// Pace at which blocks are written.
+    pub(crate) fn pace(&self) -> Arc<Pace> {
+        Arc::clone(&self.pace)
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -258,8 +267,17 @@ impl CheckedRegion {
                 _ => pieces.push((self.position(*block), bytes.to_vec())),
             }
             next = Some(block + 1);
+            self.pace.rest();
         }
-        self.device.write_each(&pieces)?;
+        let mut left = &pieces[..];
+        while let [(offset, data), rest @ ..] = left
+            && self.pace.is_on()
+        {
+            self.device.write_at(*offset, data)?;
+            self.pace.rest();
+            left = rest;
+        }
+        self.device.write_each(left)?;
         let mut state = self.lock();
         for (block, bytes) in held {
             // Keep a block that was written again in the meantime.
@@ -301,6 +319,7 @@ impl CheckedRegion {
         }
         let is_full = state.held.len() >= HELD_BLOCKS_MAX;
         drop(state);
+        self.pace.rest();
         if !is_full {
             return Ok(());
         }

@@ -7,6 +7,7 @@ use crate::device::{Device, Io};
 use crate::error::StoreError;
 use crate::index::Batch;
 use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_LOG_SHARE};
+use crate::pace::TURN_BLOCKS;
 use crate::state::Freed;
 
 /// State of the running checkpoint.
@@ -15,6 +16,10 @@ pub struct Checkpointing {
     step: Step,
     /// Whether a checkpoint was requested, whatever the state of the log.
     wanted: bool,
+    /// Whether the running checkpoint was requested.
+    was_wanted: bool,
+    /// Blocks that the checkpoint may still write in place in this turn; `None` if nobody gives turns.
+    pub turn_blocks: Option<usize>,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +73,33 @@ impl<D: Device> Engine<D> {
         self.checkpointing.is_running()
     }
 
+    /// Lets checkpoints for which nothing waits work in turns. The caller must then call
+    /// [`Self::begin_turn`] while [`Self::wants_turns`].
+    pub(crate) fn pace_checkpoints(&mut self) {
+        self.checkpointing.turn_blocks = Some(0);
+    }
+
+    /// Whether the running checkpoint needs [`Self::begin_turn`] to go on.
+    pub(crate) fn wants_turns(&self) -> bool {
+        matches!(self.checkpointing.step, Step::InPlace { .. }) && self.is_paced()
+    }
+
+    pub(crate) fn begin_turn(&mut self) {
+        self.checkpointing.turn_blocks = Some(TURN_BLOCKS);
+    }
+
+    /// Whether a checkpoint has time: nobody has requested it, and transactions are far from waiting for memory or
+    /// for space.
+    pub(super) fn is_paced(&self) -> bool {
+        let Checkpointing { wanted, was_wanted, turn_blocks, .. } = self.checkpointing;
+        let (used, len) = self.log.usage();
+        let is_behind = self.starved
+            || self.is_writing_back
+            || used > len / 4 * 3
+            || self.state.dirty_entries() > CHECKPOINT_ENTRIES;
+        turn_blocks.is_some() && !(wanted || was_wanted || is_behind || self.is_resting)
+    }
+
     fn is_checkpoint_due(&self) -> bool {
         let (used, len) = self.log.usage();
         self.checkpointing.wanted
@@ -82,9 +114,12 @@ impl<D: Device> Engine<D> {
         if self.failure.is_some() {
             return;
         }
+        if self.checkpointing.is_running() {
+            self.state.index().pace.set(self.is_paced());
+        }
         self.checkpointing.step = match std::mem::take(&mut self.checkpointing.step) {
             Step::None if self.is_checkpoint_due() => {
-                self.checkpointing.wanted = false;
+                self.checkpointing.was_wanted = std::mem::take(&mut self.checkpointing.wanted);
                 let cut = self.last_seq;
                 let (batch, freed) = self.state.take_batch(cut + 1, 0);
                 self.state.pending.begin_checkpoint(cut);
@@ -149,7 +184,9 @@ impl<D: Device> Engine<D> {
 
 #[cfg(test)]
 mod tests {
+    use super::{CHECKPOINT_ENTRIES, TURN_BLOCKS};
     use crate::Op;
+    use crate::device::Wait;
     use crate::device::sim::SimDevice;
     use crate::engine::{Engine, fixture};
     use bytes::Bytes;
@@ -181,6 +218,58 @@ mod tests {
         let keys: Vec<Bytes> = ["a", "b", "c", "d", "e", "f"].map(Bytes::from).into();
         let got = engine.omap_get(fixture::PG, &object, &keys).unwrap();
         assert_eq!(text(got), expected);
+    }
+
+    /// A store whose checkpoint has begun by itself, with 256 blocks to write in place.
+    fn paced() -> Engine<SimDevice> {
+        let (mut engine, _) = fixture::store(1 << 30);
+        engine.pace_checkpoints();
+        for block in 0..256 {
+            fixture::commit(&mut engine, vec![fixture::write("object", block * 4096, vec![1; 4096])]);
+        }
+        let entries =
+            (0..=CHECKPOINT_ENTRIES as u32).map(|n| (n.to_be_bytes().to_vec().into(), Bytes::new()));
+        fixture::commit(
+            &mut engine,
+            vec![Op::OmapSet(fixture::PG, fixture::object("object"), entries.collect())],
+        );
+        engine
+    }
+
+    fn written_blocks(engine: &mut Engine<SimDevice>) -> usize {
+        for _ in 0..1_000 {
+            engine.poll(Wait::Event, &mut Vec::new()).unwrap();
+        }
+        engine.counters().writeback_bytes as usize / 4096
+    }
+
+    #[test]
+    fn a_checkpoint_that_has_time_works_in_turns() {
+        let mut engine = paced();
+        for turns in 0..256 / TURN_BLOCKS {
+            assert_eq!(written_blocks(&mut engine), turns * TURN_BLOCKS);
+            assert!(engine.wants_turns() && engine.state.index().pace.is_on());
+            engine.begin_turn();
+        }
+        assert_eq!(written_blocks(&mut engine), 256);
+        assert!(!engine.is_checkpointing() && !engine.wants_turns());
+    }
+
+    #[test]
+    fn a_checkpoint_needs_no_turns_if_something_waits_or_nothing_happens() {
+        let write_much = |engine: &mut Engine<SimDevice>| {
+            // More than the log has room for.
+            for n in 0..engine.log.usage().1 >> 14 {
+                fixture::commit(engine, vec![fixture::write("other", (n % 64) << 14, vec![2; 1 << 14])]);
+            }
+            assert!(engine.counters().checkpoints > 1);
+        };
+        for hurry in [Engine::request_checkpoint, Engine::rest, write_much] {
+            let mut engine = paced();
+            assert!(engine.wants_turns());
+            hurry(&mut engine);
+            assert!(written_blocks(&mut engine) >= 256);
+        }
     }
 
     #[test]

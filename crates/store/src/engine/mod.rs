@@ -36,6 +36,7 @@ use crate::device::{BufferPool, Completion, Device, Io, Wait, WriteBuf};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::format::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, CHECKPOINT_ENTRIES, QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
+use crate::pace::TURN_EVERY;
 use crate::state::State;
 use crate::state::pending::Due;
 use crate::txn::Transaction;
@@ -228,7 +229,7 @@ impl<D: Device> Engine<D> {
     pub fn poll_or_sleep(&mut self, wait: Wait, events: &mut Vec<Event>) -> Result<(), StoreError> {
         self.work();
         if self.events.is_empty() && self.failure.is_none() {
-            self.reap(wait);
+            self.reap(if self.wants_turns() && wait != Wait::No { Wait::EventFor(TURN_EVERY) } else { wait });
             self.work();
         }
         events.append(&mut self.events);

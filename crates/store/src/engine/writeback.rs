@@ -17,7 +17,6 @@ impl<D: Device> Engine<D> {
         }
         while self.writebacks < WRITEBACK_DEPTH && self.failure.is_none() {
             let durable = if self.has_canary(Canary::EarlyWriteBack) { u64::MAX } else { self.durable_seq };
-            let mut due = self.state.pending.next_for_checkpoint(RUN_MAX, durable);
             // Write in bursts, because a flush takes as long beside a few writes as beside many. The best
             // time is when there are no requests.
             let bound = match (self.is_resting, self.is_writing_back) {
@@ -26,6 +25,11 @@ impl<D: Device> Engine<D> {
                 (false, false) => DIRTY_BYTES_START,
             };
             self.is_writing_back = self.state.pending.bytes() > bound;
+            let turn_blocks = self.checkpointing.turn_blocks.filter(|_| self.is_paced());
+            let mut due = self.state.pending.next_for_checkpoint(turn_blocks.unwrap_or(RUN_MAX), durable);
+            if let Some(blocks) = turn_blocks {
+                self.checkpointing.turn_blocks = Some(blocks - due.len());
+            }
             if due.is_empty() && (self.is_writing_back || self.has_canary(Canary::EarlyWriteBack)) {
                 due = self.state.pending.next_in_background(RUN_MAX, durable);
             }

@@ -7,6 +7,7 @@ use super::{
 use crate::error::{IndexError, StoreError};
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey, ShardValue};
 use crate::key::pg_key;
+use crate::pace::Pace;
 use crate::state::OmapEntries;
 use bytes::Bytes;
 use cairn_types::PgId;
@@ -54,7 +55,7 @@ impl Index {
         // Commit in two phases and store the free pages. Opening after a crash then needs no walk of the
         // index, and never reads a page of an unfinished commit.
         txn.set_quick_repair(true);
-        let mut tally = Tally(batch.checkpoint.index_bytes);
+        let mut tally = Tally { bytes: batch.checkpoint.index_bytes, pace: &self.pace };
         {
             let mut table = txn.open_table(COLLECTIONS).map_err(IndexError)?;
             for (pg, exists) in &batch.collections {
@@ -145,24 +146,30 @@ impl Index {
                 };
                 tally.sub(old.map(|old| 4 + old.value().len()));
             }
-            let checkpoint = Checkpoint { index_bytes: tally.0, ..batch.checkpoint };
+            let checkpoint = Checkpoint { index_bytes: tally.bytes, ..batch.checkpoint };
             let mut table = txn.open_table(META).map_err(IndexError)?;
             table.insert(CHECKPOINT, &checkpoint.encode()[..]).map_err(IndexError)?;
         }
         txn.commit().map_err(IndexError)?;
-        Ok(tally.0)
+        Ok(tally.bytes)
     }
 }
 
-/// Total length of keys and values, in bytes.
-pub(super) struct Tally(u64);
+/// Progress of a commit.
+pub(super) struct Tally<'a> {
+    /// Total length of keys and values.
+    bytes: u64,
+    pace: &'a Pace,
+}
 
-impl Tally {
+impl Tally<'_> {
     pub(super) fn add(&mut self, bytes: usize) {
-        self.0 += bytes as u64;
+        self.bytes += bytes as u64;
     }
 
+    /// Ends the change of an entry that had this length before.
     pub(super) fn sub(&mut self, bytes: Option<usize>) {
-        self.0 = self.0.saturating_sub(bytes.unwrap_or(0) as u64);
+        self.bytes = self.bytes.saturating_sub(bytes.unwrap_or(0) as u64);
+        self.pace.rest();
     }
 }

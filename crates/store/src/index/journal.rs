@@ -62,7 +62,7 @@ fn remove(
     chunks: &mut Chunks<'_>,
     pg: PgId,
     (first, end): (u64, u64),
-    tally: &mut Tally,
+    tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
     if first >= end {
         return Ok(());
@@ -82,7 +82,7 @@ fn put(
     pg: PgId,
     first: u64,
     entries: &[Bytes],
-    tally: &mut Tally,
+    tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
     let (key, value) = (chunk_key(pg, first), encode_chunk(entries));
     tally.add(key.len() + value.len());
@@ -97,7 +97,7 @@ fn replace(
     pg: PgId,
     (first, entries): (u64, &[Bytes]),
     head: &JournalHead,
-    tally: &mut Tally,
+    tally: &mut Tally<'_>,
 ) -> Result<(), StoreError> {
     let end = first + entries.len() as u64;
     // An older chunk may continue after the new entries, if these were put in front of others.
@@ -112,7 +112,7 @@ fn replace(
     Ok(())
 }
 
-pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally) -> Result<(), StoreError> {
+pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_>) -> Result<(), StoreError> {
     let mut heads = txn.open_table(JOURNALS).map_err(IndexError)?;
     let mut chunks = txn.open_table(CHUNKS).map_err(IndexError)?;
     for &pg in &batch.dropped_journals {

@@ -12,6 +12,7 @@ use crate::device::checked::CheckedRegion;
 use crate::error::{Damage, IndexError, StoreError};
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey, ShardValue};
 use crate::key::{pg_key, pg_of};
+use crate::pace::Pace;
 use bytes::Bytes;
 use cairn_types::PgId;
 use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
@@ -38,6 +39,8 @@ const CHECKPOINT: u8 = 0;
 pub struct Index {
     db: Database,
     capacity_bytes: u64,
+    /// Pace of commits.
+    pub pace: Arc<Pace>,
     panicked: Panicked,
 }
 
@@ -74,8 +77,9 @@ impl Index {
         guarded(&panicked.clone(), || {
             let region =
                 CheckedRegion::create(device, offset, len).map_err(device_error("make the index", offset))?;
+            let pace = region.pace();
             let db = Database::builder().create_with_backend(region).map_err(IndexError)?;
-            let index = Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), panicked };
+            let index = Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), pace, panicked };
             index.commit(&Batch { checkpoint, ..Batch::default() }).map(drop)
         })
     }
@@ -90,11 +94,12 @@ impl Index {
         guarded(&panicked.clone(), || {
             let region =
                 CheckedRegion::open(device, offset, len).map_err(device_error("open the index", offset))?;
+            let pace = region.pace();
             let db = Database::builder()
                 .set_cache_size(cache_bytes)
                 .create_with_backend(region)
                 .map_err(IndexError)?;
-            Ok(Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), panicked })
+            Ok(Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), pace, panicked })
         })
     }
 
