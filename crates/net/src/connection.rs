@@ -7,6 +7,7 @@ use crate::error::{CloseReason, SendError, TrySendError};
 use crate::lane::LaneTask;
 use crate::queue::SendQueue;
 use crate::receive::{Receive, Sink};
+use crate::ticks::Ticks;
 use bytes::BytesMut;
 use cairn_types::{EntityName, KeyHash};
 use cairn_wire::{Frame, GoodbyeReason, KeepAlive, Lane, Payload};
@@ -17,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 /// Identity of the peer, and the protocol version and features of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -248,7 +249,8 @@ async fn supervise(
     mut guard: EndpointGuard,
 ) {
     let shared = &connection.shared;
-    let watched = watch_lanes(&connection, &mut tasks, &tuning, &mut guard.closing).await;
+    let ticks = Ticks::new(tuning.keep_alive_interval, guard.alive.strong_count());
+    let watched = watch_lanes(&connection, &mut tasks, &tuning, ticks, &mut guard.closing).await;
     // The first reason counts: a peer that says goodbye may then reset its other lanes.
     let reason = shared.ending.lock().clone().or(watched).unwrap_or(CloseReason::Lost);
     tasks.shutdown().await;
@@ -269,13 +271,12 @@ async fn watch_lanes(
     connection: &Connection,
     tasks: &mut JoinSet<Result<(), CloseReason>>,
     tuning: &Tuning,
+    ticks: Ticks,
     closing: &mut watch::Receiver<bool>,
 ) -> Option<CloseReason> {
     let shared = &connection.shared;
-    let start = Instant::now() + tuning.keep_alive_interval;
-    let mut ticks = tokio::time::interval_at(start, tuning.keep_alive_interval);
-    // If this process was suspended, the bytes waiting in the sockets are read before the next check.
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let start = ticks.next();
+    let mut tick = std::pin::pin!(tokio::time::sleep_until(start));
     let mut silent_intervals = 0;
     let (mut stalled_intervals, mut finished) = (0, 0);
     let mut deadline = None;
@@ -290,7 +291,9 @@ async fn watch_lanes(
                     return Some(CloseReason::ReceiverGone);
                 }
             },
-            _ = ticks.tick() => {
+            () = &mut tick => {
+                // If this process was suspended, the bytes waiting in the sockets are read before the next check.
+                tick.as_mut().reset(ticks.next());
                 if !shared.spoke.swap(false, Relaxed) {
                     let frame = Frame::new(&KeepAlive {}, Payload::none()).expect("far below the limits");
                     // If the queue is full or closed, other data is being sent anyway.

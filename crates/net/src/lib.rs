@@ -23,6 +23,7 @@ mod random;
 mod receive;
 mod sockets;
 mod speed;
+mod ticks;
 mod token;
 
 pub use addresses::own_addresses;
