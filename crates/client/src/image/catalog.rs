@@ -11,7 +11,7 @@ use super::names::{
     DIRECTORY, FEATURES_DEFAULT, NAME_LEN_MAX, OBJECTS_MAX, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN,
     header_object, id_object, map_object, object_prefix,
 };
-use super::object_map::resize_map;
+use super::object_map::create_map;
 use super::snapshots::full_name;
 use super::{Image, ImageError, OpenMode, clones, header_of, id_of, tasks};
 use crate::io::{ObjectIo, OpError};
@@ -131,7 +131,7 @@ async fn create_as(
         });
         call::run(io, DIRECTORY, vec![OpKind::Create { exclusive: false }.into(), add]).await?;
         let objects = Layout { order: options.order }.object_count(options.size);
-        call::run(io, &map_object(&id), vec![resize_map(objects)]).await?;
+        create_map(io, &id, objects).await?;
         call::run(io, &header_object(&id), vec![exclusive(), as_header(&header)]).await
     };
     let error = match made.await {

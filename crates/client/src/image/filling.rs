@@ -107,6 +107,7 @@ impl<I: ObjectIo> Image<I> {
     pub(super) async fn keep_snapshot(&self, name: &str, is_protected: bool) -> Result<(), ImageError> {
         snapshots::check_name(name)?;
         let inner = &*self.inner;
+        let _alone = inner.alone.lock().await;
         let _held = inner.held().await?;
         let mut filling = inner.filling.lock().await;
         if filling.snaps.iter().any(|snap| snap.name == name) {
@@ -119,6 +120,7 @@ impl<I: ObjectIo> Image<I> {
         }
         inner.store_snapshot_map(id).await?;
         inner.end_snapshot_map().await;
+        inner.settle_map().await;
         filling.snaps.push(KeptSnap { id, name: name.into(), size: self.size(), is_protected });
         Ok(())
     }

@@ -154,6 +154,11 @@ impl ImageLock {
         }
     }
 
+    /// As [`ImageLock::held`], but does not acquire the lock.
+    pub async fn if_held(&self) -> Option<impl Sized + '_> {
+        Some(self.state.read().await).filter(|state| matches!(**state, State::Held { .. }))
+    }
+
     /// Returns whether this image holds the lock now.
     pub fn is_held(&self) -> bool {
         self.holding.load(Ordering::Acquire)

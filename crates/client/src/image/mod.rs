@@ -423,6 +423,7 @@ impl<I: ObjectIo> Image<I> {
     /// # Errors
     /// If an operation fails. The lock may be released all the same.
     pub async fn release_lock(&self) -> Result<(), ImageError> {
+        self.inner.settle_map_alone().await;
         self.inner.lock.release(self.inner.subject()?).await
     }
 
@@ -585,6 +586,7 @@ impl<I: ObjectIo> Image<I> {
     pub async fn close(&self) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.lock.close();
+        inner.settle_map_alone().await;
         let Some(watch) = inner.watch.get() else { return Ok(()) };
         let released = inner.lock.release(inner.subject()?).await;
         let ended = inner.io.unwatch(watch).await;

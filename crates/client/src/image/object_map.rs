@@ -13,7 +13,7 @@ use super::layout::data_ranges;
 use super::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
 use super::writes::Write;
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME, snapshots};
-use crate::io::{ObjectIo, OpAnswer};
+use crate::io::{ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::ceph::{Malformed, Reader};
@@ -25,6 +25,7 @@ use cairn_wire::{ErrorCode, Payload, Segment};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use parking_lot::{Mutex, RwLock};
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Attribute of the map, drawn anew by each owner of the lock. Requests that an earlier owner has given up can then no
@@ -32,6 +33,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 const KEEPER: &str = "cairn.keeper";
 /// Attempts to change a map that another request of this client has taken over.
 const ATTEMPTS: usize = 4;
+/// Bytes of a map that one request of a snapshot writes or changes: those of 4 TiB in objects of 4 MiB. The image's
+/// writes may have to wait for one such request.
+const PIECE_LEN: usize = 256 << 10;
+const PIECE_OBJECTS: u64 = 4 * PIECE_LEN as u64;
+/// Pieces of a new map that are written at once, so that they share flushes.
+const PIECES_AT_A_TIME: usize = 4;
 
 /// What the owner of the lock knows of the map.
 #[derive(Debug)]
@@ -53,7 +60,9 @@ struct Known {
     /// Changes since the snapshot that is being made, or since the newest one.
     now: ObjectMap,
     /// Earlier changes, until the stored map is without them.
-    before: Option<ObjectMap>,
+    before: Option<Arc<ObjectMap>>,
+    /// Whether a snapshot of the image has the earlier changes, so that the stored map can do without them.
+    is_before_due: bool,
 }
 
 impl Known {
@@ -61,6 +70,13 @@ impl Known {
         let mut all = self.now.clone();
         self.before.iter().for_each(|before| all.join(before));
         all
+    }
+
+    /// As [`Known::all`], but without a copy while a snapshot is being made.
+    fn share_all(&mut self) -> Arc<ObjectMap> {
+        let Some(before) = &mut self.before else { return self.now.clone().into() };
+        Arc::make_mut(before).join(&self.now);
+        before.clone()
     }
 }
 
@@ -145,10 +161,14 @@ impl Marks {
     /// Begins the marks for a new snapshot. The caller then lets writes preserve objects for it.
     pub fn begin_snapshot(&self) {
         if let Some(known) = &mut *self.known.write() {
-            known.before = Some(known.all());
+            (known.before, known.is_before_due) = (Some(known.all().into()), false);
             let all = 0..known.now.objects();
             known.now.replace(all, |state| if state == EXISTS { EXISTS_CLEAN } else { state });
         }
+    }
+
+    fn has_due(&self) -> bool {
+        self.known.read().as_ref().is_some_and(|known| known.is_before_due)
     }
 }
 
@@ -180,9 +200,24 @@ fn decode(answer: &OpAnswer) -> Result<ObjectMap, Malformed> {
     ObjectMap::decode(&mut Reader::new(&bytes))
 }
 
+/// Offset and bytes of a part of an encoded map.
+type Part = (u64, Bytes);
+
+/// Returns the operations that write parts of an encoded map.
+fn writes(parts: impl IntoIterator<Item = Part>) -> (Vec<Op>, Payload) {
+    let (mut ops, mut payload) = (Vec::new(), Payload::none());
+    for (offset, data) in parts {
+        let len = data.len() as u64;
+        // The first one begins with the header.
+        ops.push(if offset == 0 { OpKind::WriteFull { len } } else { OpKind::Write { offset, len } }.into());
+        Segment::new(offset, data).into_iter().for_each(|part| payload.push(part));
+    }
+    (ops, payload)
+}
+
 /// Returns the request that replaces a map, if a condition holds. Most of the map of a large image is zeros, which take
 /// neither time nor space.
-fn replacement(condition: Option<OpKind>, map: &ObjectMap) -> (Vec<Op>, Payload) {
+fn replacement(condition: OpKind, map: &ObjectMap) -> (Vec<Op>, Payload) {
     let data = map.encode(true);
     let mut ranges = data_ranges(&data);
     // Two more for the condition and the size.
@@ -190,20 +225,72 @@ fn replacement(condition: Option<OpKind>, map: &ObjectMap) -> (Vec<Op>, Payload)
         ranges.clear();
         ranges.push(0..data.len());
     }
-    let mut ops: Vec<Op> = condition.into_iter().map(Op::from).collect();
-    let mut payload = Payload::none();
-    for range in ranges {
-        let (offset, len) = (range.start as u64, range.len() as u64);
-        // The first one begins with the header.
-        ops.push(if offset == 0 { OpKind::WriteFull { len } } else { OpKind::Write { offset, len } }.into());
-        Segment::new(offset, data.slice(range)).into_iter().for_each(|part| payload.push(part));
-    }
-    ops.push(OpKind::Truncate { size: data.len() as u64 }.into());
-    (ops, payload)
+    let (writes, payload) = writes(ranges.into_iter().map(|range| (range.start as u64, data.slice(range))));
+    let size = OpKind::Truncate { size: data.len() as u64 };
+    ([condition.into()].into_iter().chain(writes).chain([size.into()]).collect(), payload)
 }
 
-/// Returns the operation that creates the map of a new image, or gives it more objects. These have never existed.
-pub fn resize_map(objects: u64) -> Op {
+/// Divides the parts of an encoded map that are not zeros among requests, which have room for one more operation.
+fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
+    let (mut pieces, mut len) = (Vec::<Vec<Part>>::new(), 0);
+    let cut = |range: Range<usize>| {
+        range.clone().step_by(PIECE_LEN).map(move |at| at..range.end.min(at + PIECE_LEN))
+    };
+    for (offset, data) in map.encode_in_parts() {
+        for range in data_ranges(&data).into_iter().flat_map(cut) {
+            len += range.len();
+            let part = (offset + range.start as u64, data.slice(range));
+            match pieces.last_mut() {
+                Some(piece) if len <= PIECE_LEN && piece.len() + 1 < OPS_MAX => piece.push(part),
+                _ => {
+                    len = part.1.len();
+                    pieces.push(vec![part]);
+                }
+            }
+        }
+    }
+    pieces
+}
+
+/// Writes a map that nothing refers to yet. Until all pieces are there, it counts as damaged.
+async fn write_new(
+    io: &impl ObjectIo,
+    object: &str,
+    map: Arc<ObjectMap>,
+    flags: OpFlags,
+) -> Result<(), OpError> {
+    let size = map_len(map.objects());
+    let mut requests = pieces(map).into_iter().map(writes);
+    // It replaces the object, so it must not overtake the others or be overtaken.
+    if let Some((mut ops, payload)) = requests.next() {
+        ops.push(OpKind::Truncate { size }.into());
+        io.operate(object, ops, payload, flags).await?;
+    }
+    let others: Vec<_> = requests.map(|(ops, payload)| io.operate(object, ops, payload, flags)).collect();
+    stream::iter(others).buffered(PIECES_AT_A_TIME).try_for_each(|_| std::future::ready(Ok(()))).await
+}
+
+/// Creates the map of a new image.
+pub async fn create_map(io: &impl ObjectIo, id: &str, objects: u64) -> Result<(), OpError> {
+    write_new(io, &map_object(id), ObjectMap::new(objects, NONE).into(), OpFlags::default()).await
+}
+
+/// Returns operations that mark the objects in a range as unchanged, except for those that have changed in `now`. If
+/// these are very many, the map keeps too many marks.
+fn unmark(objects: Range<u64>, now: &ObjectMap) -> impl Iterator<Item = Op> {
+    let mut start = objects.start;
+    let ends = now.changed(objects.clone()).chain([objects.end]);
+    let between =
+        ends.map(move |end| std::mem::replace(&mut start, end + 1)..end).filter(|run| !run.is_empty());
+    between.take(OPS_MAX - 1).map(|run| {
+        call("rbd", "object_map_update", |out| {
+            _ = out.u64(run.start).u64(run.end).u8(EXISTS_CLEAN).u8(1).u8(EXISTS)
+        })
+    })
+}
+
+/// Returns the operation that gives a map more objects. These have never existed.
+fn resize_map(objects: u64) -> Op {
     call("rbd", "object_map_resize", |out| _ = out.u64(objects).u8(NONE))
 }
 
@@ -304,7 +391,7 @@ impl<I: ObjectIo> Inner<I> {
                 let snaps = snapshots::all(&self.io, &self.name, &self.id).await?;
                 let sizes = snaps.iter().map(|snap| self.layout.object_count(snap.size));
                 let map = ObjectMap::new(sizes.max().unwrap_or(0).max(objects), EXISTS);
-                let (ops, data) = replacement(Some(take), &map);
+                let (ops, data) = replacement(take, &map);
                 self.io.operate(&object, ops, data, OpFlags::FULL_TRY).await?;
                 map
             }
@@ -312,7 +399,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut known = self.marks.known.write();
         match &mut *known {
             Some(known) => known.now.join(&map),
-            None => *known = Some(Known { now: map, before: None }),
+            None => *known = Some(Known { now: map, before: None, is_before_due: false }),
         }
         *keeper = Some(value.clone());
         Ok(OpKind::CompareXattr { name: name(), value })
@@ -363,6 +450,10 @@ impl<I: ObjectIo> Inner<I> {
         keeper: &mut Option<Bytes>,
         request: impl Fn(OpKind) -> (Vec<Op>, Payload) + Send,
     ) -> Result<(), ImageError> {
+        // It may have been given up while the caller waited. A new one would not get the marks of later writes.
+        if !self.marks.is_kept() {
+            return Ok(());
+        }
         let updated = self.try_to_update_map(keeper, request).await;
         self.unless_full(updated).await
     }
@@ -406,28 +497,86 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Stores the map of a new snapshot. All writes from before it have ended.
     pub async fn store_snapshot_map(&self, snap: SnapId) -> Result<(), ImageError> {
-        let map = self.marks.known.read().as_ref().map(Known::all);
-        let Some(map) = map else { return Ok(()) };
-        let (ops, data) = replacement(None, &map);
-        self.io.operate(&snap_map_object(&self.id, snap), ops, data, OpFlags::FULL_TRY).await?;
-        Ok(())
+        let Some(map) = self.marks.known.write().as_mut().map(Known::share_all) else { return Ok(()) };
+        Ok(write_new(&self.io, &snap_map_object(&self.id, snap), map, OpFlags::FULL_TRY).await?)
     }
 
-    /// Removes the changes from before a new snapshot from the map, when the image has the snapshot.
+    /// Removes the changes from before a new snapshot from the map, when the image has the snapshot. Those of a large
+    /// map are only due then, for [`Inner::settle_map`].
     pub async fn end_snapshot_map(&self) {
-        if !self.marks.is_kept() {
+        let is_small = self.marks.known.write().as_mut().is_some_and(|known| {
+            known.is_before_due = true;
+            known.now.objects() <= PIECE_OBJECTS
+        });
+        if is_small {
+            self.settle_map().await;
+        }
+    }
+
+    /// Removes the changes that are due from the stored map. The caller has the lock, and no snapshot begins meanwhile.
+    pub async fn settle_map(&self) {
+        if !self.marks.has_due() {
             return;
         }
-        let mut keeper = self.marks.keeper.lock().await;
-        let without_earlier = |condition| {
-            let known = self.marks.known.read();
-            replacement(Some(condition), known.as_ref().map_or(&ObjectMap::default(), |known| &known.now))
-        };
-        match self.update_map(&mut keeper, without_earlier).await {
-            Ok(()) => self.marks.known.write().iter_mut().for_each(|known| known.before = None),
+        let removed = self.remove_earlier_marks().await;
+        if let Err(error) = &removed {
             // Until the next snapshot, the map names more objects than have changed.
-            Err(error) => tracing::debug!(image = self.name, %error, "cannot store the object map"),
+            tracing::debug!(image = self.name, %error, "cannot store the object map");
         }
+        if let Some(known) = &mut *self.marks.known.write() {
+            known.is_before_due = false;
+            known.before.take_if(|_| removed.is_ok());
+        }
+    }
+
+    /// As [`Inner::settle_map`], for a caller outside of a task. Does nothing unless this image has the lock.
+    pub async fn settle_map_alone(&self) {
+        if self.marks.has_due() {
+            let _alone = self.alone.lock().await;
+            if let Some(_held) = self.lock.if_held().await {
+                self.settle_map().await;
+            }
+        }
+    }
+
+    /// Starts [`Inner::settle_map_alone`], if there is something to do.
+    pub fn settle_map_soon(self: &Arc<Self>) {
+        if self.marks.has_due() {
+            let image = self.clone();
+            self.io.spawn(async move {
+                // The end of a snapshot of several images must not wait for this.
+                image.writes.may_end().await;
+                image.settle_map_alone().await;
+            });
+        }
+    }
+
+    async fn remove_earlier_marks(&self) -> Result<(), ImageError> {
+        let objects = self.marks.known.read().as_ref().map_or(0, |known| known.now.objects());
+        if objects <= PIECE_OBJECTS {
+            // OSDs need not read anything for this.
+            let without_earlier = |condition| {
+                let known = self.marks.known.read();
+                replacement(condition, known.as_ref().map_or(&ObjectMap::default(), |known| &known.now))
+            };
+            return self.update_map(&mut *self.marks.keeper.lock().await, without_earlier).await;
+        }
+        for first in (0..objects).step_by(PIECE_OBJECTS as usize) {
+            let marked = self.marks.known.read().as_ref().and_then(|known| {
+                let mut marked = known.before.as_ref()?.changed(first..first + PIECE_OBJECTS);
+                let first = marked.next()?;
+                Some(first..marked.next_back().unwrap_or(first) + 1)
+            });
+            let Some(marked) = marked else { continue };
+            // New marks have their turn between the pieces.
+            let without_earlier = |condition: OpKind| {
+                let known = self.marks.known.read();
+                let updates = known.iter().flat_map(|known| unmark(marked.clone(), &known.now));
+                ([condition.into()].into_iter().chain(updates).collect(), Payload::none())
+            };
+            self.update_map(&mut *self.marks.keeper.lock().await, without_earlier).await?;
+        }
+        Ok(())
     }
 
     /// Returns which objects may have changed since a snapshot, and marks them: they are to change back.
@@ -461,7 +610,7 @@ impl<I: ObjectIo> Inner<I> {
         let joined = |condition| {
             let mut all = self.marks.known.read().as_ref().map(Known::all).unwrap_or_default();
             join(&mut all);
-            replacement(Some(condition), &all)
+            replacement(condition, &all)
         };
         self.update_map(&mut keeper, joined).await?;
         self.marks.change(join);
@@ -492,7 +641,7 @@ impl<I: ObjectIo> Inner<I> {
             }
             // A request that an earlier owner of the lock has given up may still take effect.
             let is_same = OpKind::AssertVersion { version };
-            let (ops, data) = replacement(Some(is_same), &map);
+            let (ops, data) = replacement(is_same, &map);
             match self.io.operate(&next, ops, data, OpFlags::FULL_TRY).await {
                 Err(error) if matches!(error.code(), Some(ErrorCode::RANGE | ErrorCode::OVERFLOW)) => {}
                 // As for the current version.

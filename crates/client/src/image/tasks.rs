@@ -119,8 +119,15 @@ impl<I: ObjectIo> Inner<I> {
     pub async fn perform(self: &Arc<Self>, task: &Task, id: AskId) -> Result<Part, ImageError> {
         let _alone = self.alone.lock().await;
         let _held = self.held().await?;
+        if *task != Task::Unquiesce {
+            self.settle_map().await;
+        }
         match task {
-            Task::CreateSnap { name } => self.create_snap(name).await.map(|()| Part::default()),
+            Task::CreateSnap { name } => {
+                self.create_snap(name).await?;
+                self.settle_map_soon();
+                Ok(Part::default())
+            }
             Task::RemoveSnap { name } => self.remove_snap(name).await.map(|()| Part::default()),
             Task::Flatten => self.flatten_next().await,
             Task::Quiesce => {

@@ -5,6 +5,7 @@ use crate::pool::{MemPool, Pools};
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
 use cairn_wire::Payload;
+use cairn_wire::ceph::Reader;
 use cairn_wire::op::{OpFlags, OpKind};
 use cairn_wire::rbd::object_map::{NONE, ObjectMap};
 use futures_util::stream::TryStreamExt;
@@ -139,6 +140,33 @@ fn a_full_cluster_is_cleaned_up_without_space_for_maps() {
     });
 }
 
+/// A write finds no space for its mark at each step of a snapshot.
+#[test]
+fn a_map_that_was_given_up_does_not_come_back_without_its_marks() {
+    for turns in 0..120 {
+        run(async {
+            let pools = Pools::new(turns);
+            let io = pools.client();
+            create(&io, "disk", SMALL).await.unwrap();
+            let disk = Image::open(&io, "disk", ALONE).await.unwrap();
+            disk.write(0, block(1)).await.unwrap();
+            pools.refuse_next_mark();
+            let write = async {
+                for _ in 0..turns {
+                    tokio::task::yield_now().await;
+                }
+                disk.write(4 * BLOCK, block(2)).await.unwrap();
+            };
+            tokio::join!(disk.create_snapshot("a"), write).0.unwrap();
+            disk.create_snapshot("b").await.unwrap();
+            disk.write(8 * BLOCK, block(3)).await.unwrap();
+            disk.create_snapshot("c").await.unwrap();
+            assert_eq!(changes(&io, "b", Some("c")).await, [(8 * BLOCK, BLOCK, true)], "{turns} turns");
+            disk.close().await.unwrap();
+        });
+    }
+}
+
 /// Whoever asked for a snapshot gives up after each step of it.
 #[test]
 fn a_snapshot_that_is_given_up_hides_no_change() {
@@ -172,4 +200,53 @@ fn a_snapshot_that_is_given_up_hides_no_change() {
             disk.close().await.unwrap();
         });
     }
+}
+
+#[test]
+fn a_large_map_is_changed_in_pieces_between_which_writes_go_on() {
+    // Four million objects, and data in every other block of their map.
+    const SIZE: u64 = 32 << 30;
+    const STEP: u64 = SIZE / 128;
+    for seed in 0..8 {
+        run(async {
+            let io = Pools::new(seed).client();
+            create(&io, "disk", CreateOptions { size: SIZE, order: 13 }).await.unwrap();
+            let disk = Image::open(&io, "disk", ALONE).await.unwrap();
+            for n in 0..128 {
+                disk.write(n * STEP, block(1)).await.unwrap();
+            }
+            // From the end, so that they are ahead of the pieces. Every other one goes to a new object.
+            let places: Vec<u64> = (0..40).map(|n| (127 - 3 * n) * STEP + n % 2 * 2 * BLOCK).collect();
+            let writes = async {
+                for at in &places {
+                    disk.write(*at, block(2)).await.unwrap();
+                }
+            };
+            tokio::join!(disk.create_snapshot("a"), writes).0.unwrap();
+            disk.close().await.unwrap();
+
+            let snap = Image::open_snapshot(&io, "disk", "a").await.unwrap();
+            let mut later = Vec::new();
+            for at in places.iter().rev() {
+                if Piece::concat(snap.read(*at, BLOCK).await.unwrap()) != block(2) {
+                    later.push((*at, BLOCK, true));
+                }
+            }
+            assert!(later.len() > 20, "most writes came during the snapshot or after it");
+            assert_eq!(changes(&io, "a", None).await, later, "seed {seed}");
+            let id = disk.info().id;
+            let marked = marked_objects(&io, &format!("rbd_object_map.{id}")).await;
+            assert!(marked.iter().all(|object| places.contains(&(object << 13))), "earlier marks are gone");
+            let snap = snapshots(&io, "disk").await.unwrap()[0].id;
+            let marked = marked_objects(&io, &format!("rbd_object_map.{id}.{:016x}", snap.0)).await;
+            assert!((0..128).all(|n| marked.contains(&((n * STEP) >> 13))), "the snapshot has them");
+        });
+    }
+}
+
+async fn marked_objects(io: &MemPool, map: &str) -> Vec<u64> {
+    let read = vec![OpKind::Read { offset: 0, len: 0 }.into()];
+    let answer = io.operate(map, read, Payload::none(), OpFlags::default()).await.unwrap();
+    let map = ObjectMap::decode(&mut Reader::new(answer.data.segments()[0].data())).unwrap();
+    map.changed(0..map.objects()).collect()
 }

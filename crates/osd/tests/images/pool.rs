@@ -42,6 +42,7 @@ struct State {
     dead: BTreeSet<u64>,
     last_number: u64,
     is_full: bool,
+    refuses_next_mark: bool,
     /// Executed calls to methods of classes.
     calls: BTreeMap<String, u64>,
     rng: Rng,
@@ -75,6 +76,7 @@ impl Pools {
             dead: BTreeSet::new(),
             last_number: 0,
             is_full: false,
+            refuses_next_mark: false,
             calls: BTreeMap::new(),
             rng: Rng::new(seed),
         })))
@@ -110,6 +112,11 @@ impl Pools {
     /// Refuses all data from now on, as OSDs do whose disks are full. What needs almost no space still works.
     pub fn fill_up(&self) {
         self.state().is_full = true;
+    }
+
+    /// Refuses the next change of marks in an object map for lack of space.
+    pub fn refuse_next_mark(&self) {
+        self.state().refuses_next_mark = true;
     }
 
     /// Tells all watchers that their watch was interrupted.
@@ -347,7 +354,10 @@ impl ObjectIo for MemPool {
             OpKind::Call { method, .. } => method.starts_with("object_map_"),
             _ => false,
         };
-        if self.pools.state().is_full && ops.iter().any(takes_space) {
+        let marks =
+            |op: &Op| matches!(&op.kind, OpKind::Call { method, .. } if &**method == "object_map_update");
+        let is_refused = ops.iter().any(marks) && std::mem::take(&mut self.pools.state().refuses_next_mark);
+        if is_refused || self.pools.state().is_full && ops.iter().any(takes_space) {
             let (object, code, results) = (name.to_owned(), ErrorCode::NOSPC, Vec::new());
             return Err(OpError::Code { object, code, results });
         }

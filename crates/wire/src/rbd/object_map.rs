@@ -8,6 +8,7 @@
 use crate::ceph::{Malformed, Reader, Writer};
 use bytes::Bytes;
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Length of the header section: version, compatible version, length and the number of objects.
 const HEADER_LEN: usize = 14;
@@ -104,8 +105,11 @@ pub struct ObjectMap {
 impl ObjectMap {
     /// Returns a map in which all objects have one state.
     pub fn new(objects: u64, state: u8) -> Self {
-        let mut map = ObjectMap::default();
-        map.resize(objects, state);
+        // The system has pages of zeros ready.
+        let mut map = ObjectMap { objects, bits: vec![0; bits_len(objects)] };
+        if state != NONE {
+            map.replace(0..objects, |_| state);
+        }
         map
     }
 
@@ -136,6 +140,22 @@ impl ObjectMap {
                     .all(|byte| *byte == four))
     }
 
+    /// Objects in a range that have the state [`EXISTS`], without those behind the end.
+    pub fn changed(&self, objects: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
+        // Most parts of a large map have none, and are skipped as a whole.
+        const PART: usize = 256;
+        let has_any =
+            |bytes: &[u8]| bytes.iter().fold(0, |any, byte| any | byte & !(byte >> 1)) & 0b0101_0101 != 0;
+        let end = objects.end.min(self.objects);
+        let first = objects.start.min(end) / 4;
+        let parts = self.bits[first as usize..bits_len(end)].chunks(PART).enumerate();
+        let found = parts.filter(move |(_, bytes)| has_any(bytes)).flat_map(move |(n, bytes)| {
+            let begin = 4 * (first + (n * PART) as u64);
+            begin..begin + 4 * bytes.len() as u64
+        });
+        found.filter(move |object| (objects.start..end).contains(object) && self.get(*object) == EXISTS)
+    }
+
     /// Changes the number of objects. New ones get the given state.
     pub fn resize(&mut self, objects: u64, state: u8) {
         let before = self.objects.min(objects);
@@ -149,18 +169,16 @@ impl ObjectMap {
     /// Adds what a map of another version has: an object that exists or has changed in one of them does so in the
     /// result.
     pub fn join(&mut self, other: &ObjectMap) {
-        let both = |a: u8, b: u8| match (a, b) {
-            (NONE, state) | (state, NONE) => state,
-            (EXISTS_CLEAN, EXISTS_CLEAN) => EXISTS_CLEAN,
-            _ => EXISTS,
-        };
         if other.objects > self.objects {
             self.resize(other.objects, NONE);
         }
-        for (own, other) in self.bits.iter_mut().zip(&other.bits).filter(|(own, other)| *own != *other) {
-            *own = (0..8)
-                .step_by(2)
-                .fold(0, |new, shift| new | both(*own >> shift & 3, other >> shift & 3) << shift);
+        // Four objects at a time: the lower bit of each says that it exists, the upper one that it has not changed.
+        const LOWER: u8 = 0b0101_0101;
+        let exists = |byte: u8| (byte | byte >> 1) & LOWER;
+        let has_changed = |byte: u8| (byte ^ byte >> 1) & LOWER;
+        for (own, other) in self.bits.iter_mut().zip(&other.bits) {
+            let exists = exists(*own) | exists(*other);
+            *own = exists | (exists & !(has_changed(*own) | has_changed(*other))) << 1;
         }
     }
 
@@ -187,25 +205,77 @@ impl ObjectMap {
 
     /// Encodes the map: with a footer to store it, without one for a message.
     pub fn encode(&self, with_footer: bool) -> Bytes {
-        let header = header(self.objects);
         let mut out = Writer::with_capacity(map_len(self.objects) as usize);
-        out.bytes(&header).put(&self.bits);
-        let blocks = self.bits.chunks(BLOCK_LEN);
-        if !with_footer {
-            out.u32(0);
-            return out.finish();
+        out.bytes(&header(self.objects)).put(&self.bits);
+        match with_footer {
+            true => self.put_footer(&mut out),
+            false => _ = out.u32(0),
         }
-        out.u32(8 + 4 * blocks.len() as u32).u32(crc(&header)).u32(blocks.len() as u32);
+        out.finish()
+    }
+
+    fn put_footer(&self, out: &mut Writer) {
+        let blocks = self.bits.chunks(BLOCK_LEN);
+        out.u32(8 + 4 * blocks.len() as u32).u32(crc(&header(self.objects))).u32(blocks.len() as u32);
         for block in blocks {
             out.u32(crc(block));
         }
-        out.finish()
+    }
+
+    /// Encodes the map with its footer, but copies only the ends of a large one. Returns consecutive parts with their
+    /// offsets, which are multiples of 4 KiB.
+    pub fn encode_in_parts(self: Arc<Self>) -> Vec<(u64, Bytes)> {
+        struct Bits(Arc<ObjectMap>);
+        impl AsRef<[u8]> for Bits {
+            fn as_ref(&self) -> &[u8] {
+                &self.0.bits
+            }
+        }
+        let tail_at = (BITS_AT + self.bits.len()) / BLOCK_LEN * BLOCK_LEN;
+        if tail_at <= 16 * BLOCK_LEN {
+            return vec![(0, self.encode(true))];
+        }
+        let middle = BLOCK_LEN - BITS_AT..tail_at - BITS_AT;
+        let (mut head, mut tail) = (Writer::default(), Writer::default());
+        head.bytes(&header(self.objects)).put(&self.bits[..middle.start]);
+        self.put_footer(tail.put(&self.bits[middle.end..]));
+        let middle = Bytes::from_owner(Bits(self)).slice(middle);
+        vec![(0, head.finish()), (BLOCK_LEN as u64, middle), (tail_at as u64, tail.finish())]
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changed_objects_are_found_in_any_range() {
+        let mut map = ObjectMap::new(5_001, EXISTS_CLEAN);
+        map.replace(100..2_000, |_| NONE);
+        let all = [0, 3, 1_023, 1_024, 1_030, 4_097, 5_000];
+        all.iter().for_each(|object| map.replace(*object..object + 1, |_| EXISTS));
+        let edges = || all.iter().flat_map(|object| [*object, object + 1]).chain([9_000]);
+        for range in edges().flat_map(|start| edges().map(move |end| start..end.max(start))) {
+            let expected: Vec<u64> = all.into_iter().filter(|object| range.contains(object)).collect();
+            assert_eq!(map.changed(range.clone()).collect::<Vec<_>>(), expected, "{range:?}");
+            assert_eq!(map.changed(range).next_back(), expected.last().copied());
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_map_are_its_encoding() {
+        let fills_blocks = 4 * (20 * BLOCK_LEN - BITS_AT) as u64;
+        for objects in [0, 5, 100_000, fills_blocks - 4, fills_blocks, fills_blocks + 1] {
+            let mut map = ObjectMap::new(objects, EXISTS_CLEAN);
+            (0..objects).step_by(37).for_each(|object| map.replace(object..object + 1, |_| EXISTS));
+            let mut joined = Vec::new();
+            for (offset, part) in Arc::new(map.clone()).encode_in_parts() {
+                assert!(offset == joined.len() as u64 && joined.len().is_multiple_of(BLOCK_LEN));
+                joined.extend_from_slice(&part);
+            }
+            assert!(joined == map.encode(true), "{objects} objects");
+        }
+    }
 
     #[test]
     fn maps_of_two_versions_are_joined_object_by_object() {
