@@ -1,4 +1,5 @@
-//! One image with thousands of snapshots, under load. It takes minutes, so it runs only on request:
+//! Thousands of snapshots of one image, and snapshots of large ones, under load. They take minutes, so they run only on
+//! request:
 //!
 //! ```text
 //! ./test -p cairn --test cluster --run-ignored only many_snapshots --no-capture
@@ -14,8 +15,13 @@ use cairn_client::{Client, ClientOptions, Pool};
 use cairn_conf::ClientConf;
 use cairn_mon_client::Monitors;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
+
+/// The allocator of `cairn`, whose client is measured here.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const GIB: u64 = 1 << 30;
 const MIB: usize = 1 << 20;
@@ -80,15 +86,89 @@ fn percentiles(operations: &[Range<Instant>], stalls: &[Range<Instant>]) -> Stri
     )
 }
 
+fn client_options(cluster: &Cluster) -> ClientOptions {
+    let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
+    let monitors = Monitors::new(conf.monitors.clone(), || None);
+    ClientOptions { identity: conf.load_identity().unwrap(), monitors }
+}
+
+/// Writes to an image all the time, as a VM does.
+struct Load {
+    has_ended: Arc<AtomicBool>,
+    task: tokio::task::JoinHandle<Vec<Range<Instant>>>,
+}
+
+impl Load {
+    fn start(image: &Image<Pool>) -> Load {
+        let (has_ended, image) = (Arc::new(AtomicBool::new(false)), image.clone());
+        let ended = has_ended.clone();
+        let task = tokio::spawn(async move {
+            let mut writes = Vec::new();
+            while !ended.load(Ordering::Relaxed) {
+                let (at, data) = (writes.len() as u64 % 256 * BLOCK, Bytes::from(vec![1; BLOCK as usize]));
+                writes.push(timed(image.write(at, data)).await);
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            writes
+        });
+        Load { has_ended, task }
+    }
+
+    /// Returns the times of all writes.
+    async fn end(self) -> Vec<Range<Instant>> {
+        self.has_ended.store(true, Ordering::Relaxed);
+        self.task.await.unwrap()
+    }
+}
+
+async fn timed<T, E: std::fmt::Debug>(work: impl Future<Output = Result<T, E>>) -> Range<Instant> {
+    let begun = Instant::now();
+    work.await.unwrap();
+    begun..Instant::now()
+}
+
+#[test]
+#[ignore = "a benchmark"]
+fn images_of_any_size_get_snapshots_and_clones() {
+    let cluster = Cluster::up("24GiB");
+    let options = client_options(&cluster);
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let pool = Client::connect(&options).await.unwrap().pool("vms").await.unwrap();
+        for gib in [1, 100, 1 << 10, 10 << 10, 60 << 10] {
+            let name = format!("disk{gib}");
+            image::create(&pool, &name, CreateOptions::of_size(gib * GIB)).await.unwrap();
+            let (_, disk) = open(&options, &name).await;
+            // No block of the object map is empty, and all have changes for the first snapshot.
+            for n in 0..1024 {
+                disk.write(n * (gib * GIB / 1024), vec![1; BLOCK as usize].into()).await.unwrap();
+            }
+            let (stalls, load) = (Stalls::watch(), Load::start(&disk));
+            let (mut snapshots, mut clones) = (Vec::new(), Vec::new());
+            for n in 0..50 {
+                let (snap, clone) = (format!("s{n}"), format!("{name}-{n}"));
+                snapshots.push(timed(disk.create_snapshot(&snap)).await);
+                clones.push(timed(image::clone(&pool, &name, &snap, &pool, &clone)).await);
+                // The next snapshot would have to wait for work that follows this one in the background.
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            let (writes, stalls) = (load.end().await, stalls.end());
+            for (what, times) in [("snapshots", snapshots), ("clones", clones), ("writes meanwhile", writes)]
+            {
+                let (count, first) = (times.len(), length(&times[0]));
+                println!("{gib} GiB, {count} {what}: first {first:.1?}, {}", percentiles(&times, &stalls));
+            }
+            disk.close().await.unwrap();
+        }
+    });
+}
+
 #[test]
 #[ignore = "takes minutes"]
 fn an_image_has_thousands_of_snapshots() {
     let count = std::env::var("CAIRN_SNAPSHOTS").map_or(10_000, |count| count.parse().unwrap());
     // Clones and maps take about 3 KiB of an OSD's index for each snapshot. The stores are sparse files.
     let cluster = Cluster::up("24GiB");
-    let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
-    let monitors = Monitors::new(conf.monitors.clone(), || None);
-    let options = ClientOptions { identity: conf.load_identity().unwrap(), monitors };
+    let options = client_options(&cluster);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
         let pool = Client::connect(&options).await.unwrap().pool("vms").await.unwrap();
@@ -101,29 +181,12 @@ fn an_image_has_thousands_of_snapshots() {
         let before = write_some(&disk, 0).await;
         let space_before = settled(&cluster);
 
-        let stalls = Stalls::watch();
-        // The disk is in use all the time, as by a VM.
-        let (has_ended, writer) = (std::sync::Arc::new(AtomicBool::new(false)), disk.clone());
-        let ended = has_ended.clone();
-        let load = tokio::spawn(async move {
-            let (mut writes, mut n) = (Vec::new(), 0_u64);
-            while !ended.load(Ordering::Relaxed) {
-                let begun = Instant::now();
-                writer.write(n % 256 * BLOCK, Bytes::from(vec![1; BLOCK as usize])).await.unwrap();
-                writes.push(begun..Instant::now());
-                n += 1;
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            writes
-        });
+        let (stalls, load) = (Stalls::watch(), Load::start(&disk));
         let mut took = Vec::new();
         for n in 0..count {
-            let begun = Instant::now();
-            disk.create_snapshot(&format!("s{n}")).await.unwrap();
-            took.push(begun..Instant::now());
+            took.push(timed(disk.create_snapshot(&format!("s{n}"))).await);
         }
-        has_ended.store(true, Ordering::Relaxed);
-        let (writes, stalls) = (load.await.unwrap(), stalls.end());
+        let (writes, stalls) = (load.end().await, stalls.end());
         let longest = stalls.iter().map(length).max().unwrap_or_default();
         println!("{} stalls of this machine, the longest {longest:.0?}", stalls.len());
         println!("{count} snapshots: {}", percentiles(&took, &stalls));
@@ -132,7 +195,11 @@ fn an_image_has_thousands_of_snapshots() {
         image::clone(&pool, "disk", "s0", &pool, "clone").await.unwrap();
         println!("a clone: {:.1?}", begun.elapsed());
         image::remove(&pool, "clone", |_, _| {}).await.unwrap();
-        let with = write_some(&disk, WRITES).await;
+        // The first write to each MiB after a snapshot copies the list of its blocks.
+        let soon_after = write_some(&disk, WRITES).await;
+        write_some(&disk, 3 * WRITES).await;
+        settled(&cluster);
+        let with = write_some(&disk, 4 * WRITES).await;
 
         let begun = Instant::now();
         for n in 0..count {
@@ -143,8 +210,8 @@ fn an_image_has_thousands_of_snapshots() {
         let space_after = settled(&cluster);
         let after = write_some(&disk, 2 * WRITES).await;
         println!(
-            "4 KiB write at depth 1, first and later ones to an object: {before:.0?} before, {with:.0?} with the \
-             snapshots, {after:.0?} after"
+            "4 KiB write at depth 1, first and later ones to an object: {before:.0?} before, {soon_after:.0?} just \
+             after the last snapshot, {with:.0?} later with the snapshots, {after:.0?} without them"
         );
         println!("space: {space_before} bytes before, {space_after} after");
         assert!(space_after <= space_before + space_before / 100, "space comes back");
