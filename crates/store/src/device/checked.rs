@@ -43,8 +43,10 @@ const ENTRIES_PER_SECTOR: u64 = SECTOR / 4 - 1;
 const ENTRIES_PER_BLOCK: u64 = BLOCK / SECTOR * ENTRIES_PER_SECTOR;
 /// Number of buffered blocks that triggers writing them. They are written concurrently, adjacent ones as one.
 const HELD_BLOCKS_MAX: usize = 2048;
-/// Maximum length of a write of adjacent blocks. A record of the log may have to wait for one.
-const JOINED_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of a write of adjacent blocks.
+const JOINED_BYTES_MAX: usize = 256 << 10;
+/// The same while the checkpoint works in turns. A record of the log may have to wait for one.
+const PACED_BYTES_MAX: usize = 64 << 10;
 const MAGIC: &[u8; 8] = b"cairnidx";
 const VERSION: u32 = 1;
 /// Meaningful bytes of the head; all are in its first sector.
@@ -259,9 +261,10 @@ impl CheckedRegion {
         let held: Vec<(u64, Bytes)> =
             self.lock().held.iter().map(|(block, bytes)| (*block, bytes.clone())).collect();
         let mut next = None;
+        let bytes_max = if self.pace.is_on() { PACED_BYTES_MAX } else { JOINED_BYTES_MAX };
         for (block, bytes) in &held {
             match pieces.last_mut() {
-                Some((_, joined)) if next == Some(*block) && joined.len() < JOINED_BYTES_MAX => {
+                Some((_, joined)) if next == Some(*block) && joined.len() < bytes_max => {
                     joined.extend_from_slice(bytes);
                 }
                 _ => pieces.push((self.position(*block), bytes.to_vec())),
