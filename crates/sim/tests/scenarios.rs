@@ -520,7 +520,7 @@ fn a_disk_a_hundred_times_slower(for_ms: u64, busy_ms: u64) -> Story {
         objects: 40,
         blocks: 4,
         mgr: true,
-        // An OSD is marked down when each figure of its disk is bad for a while. With a scrub every minute, some are not.
+        // An OSD is marked down when most figures of its disk are bad for a while. With a scrub every minute, many are not.
         scrubs: false,
         busy_ms,
         ..cluster()

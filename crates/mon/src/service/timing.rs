@@ -24,6 +24,10 @@ pub const SLOW_DISK_MIN_US: u32 = 5_000;
 /// requires peering.
 pub const SLOW_DISK_AFTER_MS: u64 = 20_000;
 
+/// Longest time for which a slow disk may seem fast or idle and still counts as slow, in milliseconds. It covers two
+/// reports of its OSD. A disk that stutters has good seconds, too.
+pub const SLOW_DISK_BREAK_MS: u64 = 5_000;
+
 /// Time for which a disk must be slow before its OSD is marked down, if the other copies suffice. It is ten
 /// seconds longer than [`SLOW_DISK_AFTER_MS`], because losing the primary role costs no copy and may be
 /// sufficient.

@@ -78,6 +78,34 @@ fn an_osd_whose_disk_stays_slow_is_marked_down_after_half_a_minute() {
 }
 
 #[test]
+fn a_good_report_now_and_then_does_not_save_a_slow_disk() {
+    let cluster = cluster();
+    // A report every 2 s, again and again: `s` is slow, `f` fast, and `-` has no figure.
+    let marked_down_at_s = |reports: &str| {
+        let mut watch = Watch::new(&cluster.state, Steady(0));
+        let mut reports = reports.chars().cycle();
+        (0..300).step_by(2).find(|s| {
+            let mut digest = digest(&cluster);
+            digest.osds.get_mut(&OsdId(1)).expect("the OSD").commit_us = match reports.next() {
+                Some('s') => 90_000,
+                Some('f') => 2_000,
+                _ => 0,
+            };
+            watch
+                .tick(&cluster.state, Some(&digest), Steady(s * 1_000_000))
+                .requests
+                .contains(&quarantine(&cluster))
+        })
+    };
+    for stutters in ["sssssf", "sssss-", "ssssssssssf-"] {
+        assert_eq!(marked_down_at_s(stutters), Some(30), "{stutters}");
+    }
+    for has_pauses in ["sf", "ssf", "sff", "s-", "sssssssssssssfff"] {
+        assert_eq!(marked_down_at_s(has_pauses), None, "{has_pauses}");
+    }
+}
+
+#[test]
 fn nobody_is_marked_down_whom_a_group_needs() {
     let cluster = cluster();
     let with = |state: PgState, listed: Vec<PgProblem>| {

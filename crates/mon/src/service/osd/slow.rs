@@ -7,7 +7,7 @@
 
 use super::crush::Topology;
 use super::quarantine;
-use super::timing::{SLOW_DISK_FACTOR, SLOW_DISK_MIN_US};
+use super::timing::{SLOW_DISK_BREAK_MS, SLOW_DISK_FACTOR, SLOW_DISK_MIN_US};
 use super::{Draft, QuarantineState, Refusal};
 use cairn_mon_api::Reply;
 use cairn_types::{Digest, OsdId, OsdMap, Weight};
@@ -21,6 +21,47 @@ pub(super) struct SlowDisk {
     pub own_us: u32,
     /// Median of the other OSDs in the same device class, in microseconds.
     pub others_us: u32,
+}
+
+/// A time in which a disk has been slow, apart from short breaks, or has not been slow at all. Times are in
+/// milliseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Spell {
+    pub is_slow: bool,
+    pub since: u64,
+    /// Time of the newest measurement, and whether the disk was slow then.
+    newest: (u64, Option<bool>),
+    /// Length of the break that a slow disk may still have. It earns a third of the time in which it is slow, so that
+    /// one that is slow every other moment does not add up to a slow one.
+    allowance_ms: u64,
+}
+
+impl Spell {
+    pub fn new(is_slow: bool, since: u64) -> Self {
+        Spell { is_slow, since, newest: (since, Some(is_slow)), allowance_ms: 0 }
+    }
+
+    /// Adds a measurement, or the lack of one. Returns `None` if nothing is known of the disk any more.
+    pub fn next(self, is_slow: Option<bool>, now: u64) -> Option<Self> {
+        if !self.is_slow {
+            return is_slow.map(|is_slow| if is_slow { Spell::new(true, now) } else { self });
+        }
+        let (before, was_slow) = self.newest;
+        let passed_ms = now.saturating_sub(before);
+        let allowance_ms = match was_slow {
+            Some(true) => Some(SLOW_DISK_BREAK_MS.min(self.allowance_ms + passed_ms / 3)),
+            _ => self.allowance_ms.checked_sub(passed_ms),
+        };
+        match allowance_ms {
+            Some(allowance_ms) => Some(Spell { newest: (now, is_slow), allowance_ms, ..self }),
+            None => Some(Spell::new(is_slow?, if is_slow == was_slow { before } else { now })),
+        }
+    }
+
+    /// Returns whether the newest measurement disagrees.
+    pub fn has_break(&self) -> bool {
+        self.newest.1 != Some(self.is_slow)
+    }
 }
 
 /// Checks whether a disk with commit duration `own_us` is slow compared with the median `others_us` of the

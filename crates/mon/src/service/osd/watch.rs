@@ -4,13 +4,13 @@
 use super::command::{in_share, up_share};
 use super::failure::{Hosts, Reports, Rules};
 use super::limits::MAX_TRIM_PER_TRANSACTION;
-use super::slow::SlowDisk;
+use super::slow::{SlowDisk, Spell};
 use super::timing::{
     BEACON_GRACE_MS, EPOCHS_KEPT_MIN, QUARANTINE_AFTER_MS, REDUNDANCY_RETRY_MS, SETTLED_AFTER_MS,
     SLOW_DISK_AFTER_MS,
 };
 use super::{Block, ClusterState, QuarantineState, Verdict, quarantine, redundancy, slow};
-use crate::service::watch::{Due, Observe, keep, ms, note};
+use crate::service::watch::{Due, Observe, ms, note};
 use cairn_core::Steady;
 use cairn_mon_api::{FailureReport, LeaderCommand, NodeInfo, Request};
 use cairn_types::{Digest, Epoch, Fenced, HostName, OsdFlag, OsdId, OsdInfo, OsdMap, PoolFlag, SharedMap};
@@ -27,8 +27,8 @@ pub struct Watch {
     down_since: BTreeMap<OsdId, (Epoch, u64)>,
     /// For each blocklist entry: the state version in which it was last renewed, and when it expires.
     blocked: BTreeMap<Fenced, (u64, u64)>,
-    /// For each OSD with measurements: whether its disk is slow, and since when that has not changed.
-    disks: BTreeMap<OsdId, (bool, u64)>,
+    /// For each OSD with measurements: whether its disk is slow, and since when.
+    disks: BTreeMap<OsdId, Spell>,
     /// OSDs with slow disks that some pools cannot do without, and when to check that again.
     needed: BTreeMap<OsdId, u64>,
     /// The epoch in which an OSD last went up or down, and when this leader noticed.
@@ -143,11 +143,17 @@ impl Watch {
 
     fn find_slow(&mut self, state: &ClusterState, digest: &Digest, now: Steady, due: &mut Due) {
         let judged = slow::judge(&self.hosts.topology, state.osd_map(), digest);
-        keep(&mut self.disks, judged.iter().map(|(&osd, slow)| (osd, (slow.is_some(), ms(now)))));
-        for (&osd, &(is_slow, since)) in &self.disks {
+        self.disks.retain(|osd, spell| {
+            let next = spell.next(judged.get(osd).map(Option::is_some), ms(now));
+            next.filter(|_| state.osd_map().is_up(*osd)).map(|next| *spell = next).is_some()
+        });
+        for (&osd, slow) in &judged {
+            self.disks.entry(osd).or_insert(Spell::new(slow.is_some(), ms(now)));
+        }
+        for (&osd, &Spell { is_slow, since, .. }) in self.disks.iter().filter(|(_, spell)| !spell.has_break())
+        {
             let is_known = state.osd_record(osd).is_some_and(|record| record.affinity_before_slow.is_some());
-            let is_there = state.osd_map().osds.contains_key(&osd);
-            if is_there && is_slow != is_known && due.reached(since + SLOW_DISK_AFTER_MS, now) {
+            if is_slow != is_known && due.reached(since + SLOW_DISK_AFTER_MS, now) {
                 due.ask(LeaderCommand::OsdSlow { osd, is_slow });
             }
         }
@@ -175,7 +181,7 @@ impl Watch {
         self.needed.retain(|_, until| *until > ms(now));
         let (moved, moved_at) = self.moved;
         for SlowDisk { osd, own_us, others_us } in slow {
-            let since = self.disks.get(&osd).map_or(ms(now), |(_, since)| *since);
+            let since = self.disks.get(&osd).map_or(ms(now), |spell| spell.since);
             let at = (since + QUARANTINE_AFTER_MS).max(moved_at + SETTLED_AFTER_MS);
             let quarantine = state.osd_record(osd).and_then(|record| record.quarantine);
             let is_waived = quarantine.is_some_and(|quarantine| quarantine.state == QuarantineState::Waived);
