@@ -522,6 +522,27 @@ fn a_cluster_that_loses_power_goes_on_where_it_was() {
 }
 
 #[test]
+fn idle_followers_flush_only_to_check_their_disks() {
+    let mut world = World::new(7, 3);
+    assert!(world.run_until_true(5_000, |world| world.leader().is_some()));
+    assert!(matches!(world.ask(MonId(0), once(1, 0), make_pool()), Answer::Done { .. }));
+    world.run_ms(1_000);
+    let (leader, before) = (world.leader(), world.writes);
+    world.run_ms(20 * cairn_mon::monitor::DISK_CHECK_MS);
+    let writes = world.writes - before;
+    assert!((2 * 19..=2 * 20).contains(&writes), "{writes} writes of two followers");
+    assert_eq!(world.leader(), leader, "they answer heartbeats all the same");
+
+    // A process that was killed may have written a vote without flushing it.
+    let follower = (0..3).map(MonId).find(|mon| Some(*mon) != leader).expect("three");
+    world.crash(follower);
+    let before = world.writes;
+    world.start(follower);
+    world.run_ms(150);
+    assert!(world.writes > before, "the first answer waits for a flush");
+}
+
+#[test]
 fn a_burst_of_calls_becomes_few_entries() {
     let mut world = calm(3);
     let leader = world.leader().expect("a leader");

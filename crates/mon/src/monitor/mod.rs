@@ -62,6 +62,10 @@ pub const CHECKPOINT_EVERY_SLOTS: u64 = 256;
 /// without a full state transfer.
 pub const SLOTS_KEPT: u64 = 512;
 
+/// Time after which an idle follower flushes again, in milliseconds. Otherwise a dead disk would only show
+/// when the monitors have to decide something, which is when another one has failed.
+pub const DISK_CHECK_MS: u64 = 5_000;
+
 /// The reason a monitor cannot start.
 #[derive(Debug, Error)]
 pub enum RestoreError {
@@ -170,6 +174,11 @@ pub struct Monitor {
     void_entries: u64,
     /// The batch of the event that is being handled.
     batch: WriteBatch,
+    /// Number of the last batch that was handed out, until it is durable.
+    writing: Option<u64>,
+    /// Time at which a batch last became durable. Before the first one, the log that was read at the start may be
+    /// in the system's cache only.
+    flushed_at: Option<Steady>,
 }
 
 impl Core for Monitor {
@@ -187,6 +196,7 @@ impl Core for Monitor {
             self.drain_log(out);
             self.tick_calls(out);
             self.lead_on(out);
+            self.skip_empty_flush(out);
             if !std::mem::take(&mut self.touched) {
                 break;
             }
@@ -197,6 +207,7 @@ impl Core for Monitor {
         let batch = std::mem::take(&mut self.batch);
         // After a fault, the log's records may need a state that is not written. What is on disk is sound.
         if self.fault.is_none() && (batch.must_flush || !batch.records.is_empty()) {
+            self.writing = Some(batch.number);
             out.push(Effect::Write(batch));
         }
         self.checkpoint(out);
@@ -249,6 +260,8 @@ impl Monitor {
             fault: None,
             void_entries: 0,
             batch: WriteBatch::default(),
+            writing: None,
+            flushed_at: None,
         })
     }
 
@@ -257,7 +270,11 @@ impl Monitor {
             // `handle` checks the timers of calls, leader and log after every event.
             Event::Tick => self.tell_log(LogEvent::Tick),
             Event::Peer { from, message } => self.take_peer_message(from, message, out),
-            Event::Persisted { batch } => self.tell_log(LogEvent::Persisted { batch }),
+            Event::Persisted { batch } => {
+                self.writing.take_if(|writing| *writing <= batch);
+                self.flushed_at = Some(self.now.steady);
+                self.tell_log(LogEvent::Persisted { batch });
+            }
             Event::Saved { slot } => {
                 self.saving = false;
                 let upto = Slot(slot.0.saturating_sub(SLOTS_KEPT));
@@ -358,6 +375,19 @@ impl Monitor {
         }
         for notice in effects.notices {
             self.take_notice(notice, out);
+        }
+    }
+
+    /// Completes a batch without the disk if it has nothing to write and all earlier ones are durable. The answer
+    /// to a heartbeat is such a batch.
+    fn skip_empty_flush(&mut self, out: &mut Vec<Effect>) {
+        let WriteBatch { must_flush, records, checkpoint, .. } = &self.batch;
+        let is_empty = records.is_empty() && checkpoint.is_none() && self.writing.is_none();
+        let is_disk_checked = self.flushed_at.is_some_and(|at| self.now.steady < at.plus_ms(DISK_CHECK_MS));
+        if *must_flush && is_empty && is_disk_checked && self.fault.is_none() {
+            let WriteBatch { number, after, .. } = std::mem::take(&mut self.batch);
+            self.tell_log(LogEvent::Persisted { batch: number });
+            out.extend(after.into_iter().map(|(to, message)| Effect::Send(to, message)));
         }
     }
 

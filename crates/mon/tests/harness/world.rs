@@ -141,6 +141,8 @@ pub struct World {
     pub steps: u64,
     /// Number of full states installed on any host.
     pub installs: u64,
+    /// Number of batches and states handed to any disk.
+    pub writes: u64,
     /// Alters some of the messages between monitors.
     pub liar: Option<Rng>,
     pub lies: u64,
@@ -169,6 +171,7 @@ impl World {
             digest: 0,
             steps: 0,
             installs: 0,
+            writes: 0,
             liar: None,
             lies: 0,
             listener: None,
@@ -393,6 +396,7 @@ impl World {
     }
 
     fn write(&mut self, id: MonId, work: Unflushed) {
+        self.writes += 1;
         let latency = 50 + self.rng.below(self.weather.flush_us.max(200));
         let host = self.hosts.get_mut(&id).expect("a host");
         host.flush_done_at = host.flush_done_at.max(self.now_us + latency) + 1;
