@@ -48,9 +48,15 @@ impl Spending {
         }
     }
 
-    /// Sequence number of the newest announcement received.
+    /// Returns whether an announcement takes back a part of the newest one.
+    pub fn is_lowered_by(&self, credit: Credit) -> bool {
+        self.told.is_some_and(|told| told.seq < credit.seq && !told.limit.fits(credit.limit))
+    }
+
+    /// Sequence number of the newest announcement, if it can be confirmed. The confirmation may overtake changes, so
+    /// it must not give up the space of those that were sent under an earlier limit.
     pub fn heard(&self) -> Option<u64> {
-        self.told.map(|told| told.seq)
+        self.told.filter(|told| self.sent.fits(told.limit)).map(|told| told.seq)
     }
 
     /// Checks whether the receiver has space for a change, after others that are sent `before` it.
@@ -175,6 +181,18 @@ mod tests {
         promises.received(data(30));
         spending.told(promises.say(left(70), Amount::ZERO, 1));
         assert_eq!(spending.has_room_for(data(35), Amount::ZERO), SpaceCheck::Yes);
+    }
+
+    #[test]
+    fn a_lower_limit_is_not_confirmed_while_more_is_on_its_way() {
+        let (mut promises, mut spending) = (Promises::default(), Spending::default());
+        spending.told(promises.say(left(100), Amount::ZERO, 1));
+        spending.sent(data(40));
+        spending.told(promises.say(left(60), Amount::ZERO, 1));
+        assert_eq!(spending.heard(), None);
+        promises.received(data(40));
+        spending.told(promises.say(left(20), Amount::ZERO, 1));
+        assert_eq!(spending.heard(), Some(3));
     }
 
     #[test]

@@ -310,6 +310,9 @@ impl Osd {
                 let message =
                     self.public_pings.on_message(self.now.steady, conn, message, state, &mut self.out);
                 let Some(message) = message else { return };
+                if matches!(message, PeerMessage::Heard { .. }) {
+                    self.credit_returned();
+                }
                 let waits = match &message {
                     PeerMessage::Group { pgid, message, .. } => self.must_wait(*pgid, message.epoch),
                     _ => false,

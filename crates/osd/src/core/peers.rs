@@ -421,7 +421,16 @@ impl Peers {
             }
             PeerMessage::Ack { received, credit } if greeted => {
                 let peer = self.peers.get_mut(&osd).filter(|peer| peer.sender.open_conn() == Some(conn))?;
+                let is_lower = peer.sender.room.is_lowered_by(credit);
                 peer.sender.room.told(credit);
+                if let Some(credit) = peer.sender.room.heard().filter(|_| is_lower) {
+                    // The other OSD may wait for this space.
+                    out.push(Effect::Send {
+                        conn,
+                        lane: Lane::Control,
+                        message: PeerMessage::Heard { credit },
+                    });
+                }
                 if !peer.sender.acknowledged(received) {
                     self.misbehaved(now, conn, out);
                 }
@@ -602,6 +611,12 @@ impl Peers {
         let poor = self.senders().filter(|(_, receiver)| receiver.room.could_rise(left, senders));
         let poor: Vec<OsdId> = poor.map(|(osd, _)| osd).collect();
         self.to_hear.extend(poor);
+    }
+
+    /// Schedules an announcement for all senders, so that they give back what is more than their share by now.
+    pub fn reclaim_room(&mut self) {
+        let senders: Vec<OsdId> = self.senders().map(|(osd, _)| osd).collect();
+        self.to_hear.extend(senders);
     }
 
     pub fn has_nothing_to_tell(&self) -> bool {

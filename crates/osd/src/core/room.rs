@@ -25,6 +25,8 @@ pub(super) struct Admission {
     reserved: Amount,
     /// Objects from other copies that wait for space.
     pushes: VecDeque<Incoming>,
+    /// Whether one of them has come since the last reading of the store's usage.
+    has_new_push: bool,
     /// First and last time that a change did not fit although the map did not say full.
     found_full: Option<(Steady, Steady)>,
 }
@@ -121,6 +123,7 @@ impl Osd {
         }
         self.fullness.ask(&mut self.out);
         self.admission.pushes.push_back(incoming);
+        self.admission.has_new_push = true;
         None
     }
 
@@ -151,8 +154,20 @@ impl Osd {
             self.settle();
         }
         let waiting: BTreeSet<PgId> = self.admission.pushes.iter().map(|push| push.pgid).collect();
+        // Grants may be from a time with more free space. They are reclaimed only once for a piece, because a full
+        // store would otherwise exchange announcements all the time.
+        if std::mem::take(&mut self.admission.has_new_push) && !waiting.is_empty() {
+            self.peers.reclaim_room();
+        }
         waiting.into_iter().for_each(|pgid| self.lacks_room_to_recover(pgid));
         self.peers.room_changed(self.left());
+    }
+
+    /// Retries the waiting pieces after another OSD has given credit back.
+    pub(super) fn credit_returned(&mut self) {
+        if !self.admission.pushes.is_empty() {
+            self.fullness.ask(&mut self.out);
+        }
     }
 
     /// Announces free space to the OSDs for which an announcement is due.

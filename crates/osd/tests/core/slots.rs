@@ -52,6 +52,24 @@ fn groups_that_move_to_a_full_osd_do_not_hold_up_the_others() {
 }
 
 #[test]
+fn a_write_does_not_wait_for_heartbeats_when_its_object_needs_space_that_was_granted_to_others() {
+    for phase in 0..8 {
+        let mut world = World::started(23, 3);
+        world.kill(OsdId(2), 4);
+        assert!(world.run_until(5, |world| !world.map().is_up(OsdId(2))));
+        world.write(1, "o", 0, b"later");
+        world.change(|map| map.flags = map.flags.with(OsdFlag::NoRecover, true));
+        world.start(OsdId(2));
+        world.run(5 * SECOND + phase * SECOND / 4);
+        // Less is left than the other two were granted.
+        world.fill(OsdId(2), 1 << 29);
+        let began = world.now;
+        assert_eq!(world.write(1, "o", 0, b"again").code, ErrorCode::OK);
+        assert!(world.now - began < SECOND / 5, "phase {phase}: {} µs", world.now - began);
+    }
+}
+
+#[test]
 fn without_recovery_only_what_a_client_asks_for_is_recovered() {
     let mut world = World::started(22, 3);
     world.kill(OsdId(2), 4);
