@@ -19,6 +19,10 @@ const BLOCK: usize = BLOCK_BYTES as usize;
 /// device, so that nothing can change during the read.
 const TRIES_MAX: u32 = 8;
 
+/// Maximum number of separate runs that a read takes from the read cache if most of its blocks are not there. With more,
+/// one request to the device costs less than one for each gap, and the pieces need not be copied together.
+const CACHED_RUNS_MAX: usize = 2;
+
 /// A range of an object to read.
 #[derive(Clone, Debug)]
 pub struct ReadRequest {
@@ -172,7 +176,8 @@ impl<D: Device> Engine<D> {
             self.reads.waiting.push(id);
             return;
         }
-        match self.resolve(&mut active) {
+        let uses_cache = !active.request.bypass_cache;
+        match self.resolve(&mut active, uses_cache) {
             Err(error) => self.events.push(Event::Read { token: active.token, result: Err(error) }),
             Ok(()) => {
                 for (piece, content) in active.pieces.iter().enumerate() {
@@ -193,8 +198,8 @@ impl<D: Device> Engine<D> {
     }
 
     /// Locates the requested data.
-    fn resolve(&mut self, active: &mut Active) -> Result<(), ReadError> {
-        let ReadRequest { pg, ref object, offset, len, bypass_cache } = active.request;
+    fn resolve(&mut self, active: &mut Active, uses_cache: bool) -> Result<(), ReadError> {
+        let ReadRequest { pg, ref object, offset, len, .. } = active.request;
         let Some(head) = self.state.head(&active.key)? else {
             return Err(ReadError::NoObject { pg, object: Box::new(ObjectId::clone(object)) });
         };
@@ -209,7 +214,7 @@ impl<D: Device> Engine<D> {
         if active.len == 0 {
             return Ok(());
         }
-        let mut loaded = None;
+        let (mut loaded, mut cached_runs, mut device_blocks) = (None, 0, 0);
         for block in active.first_block..end.div_ceil(BLOCK_BYTES) {
             let (number, place) = shard_of(block);
             if loaded.as_ref().is_none_or(|(have, _)| *have != number) {
@@ -224,13 +229,20 @@ impl<D: Device> Engine<D> {
                 }
             } else if let Some(data) = self.state.pending.get(slot.unit) {
                 active.pieces.push(Piece::Memory { data: data.clone(), crc: slot.crc });
-            } else if !bypass_cache && let Some(content) = self.state.read_cache.get(slot.unit) {
+            } else if uses_cache && let Some(content) = self.state.read_cache.get(slot.unit) {
                 match active.pieces.last_mut() {
                     Some(Piece::Cached { slots, buf }) if slots.len() < most => {
                         buf[slots.len() * BLOCK..][..BLOCK].copy_from_slice(content);
                         slots.push(slot);
                     }
                     _ => {
+                        cached_runs += 1;
+                        if cached_runs > CACHED_RUNS_MAX
+                            && !active.is_single
+                            && 2 * device_blocks > block - active.first_block
+                        {
+                            return self.resolve(active, false);
+                        }
                         let left = ((end.div_ceil(BLOCK_BYTES) - block) as usize).min(most);
                         let mut buf = self.pool.get(left * BLOCK);
                         buf[..BLOCK].copy_from_slice(content);
@@ -242,6 +254,7 @@ impl<D: Device> Engine<D> {
                 let data = self.state.read_block(slot, what)?;
                 active.pieces.push(Piece::Memory { data, crc: slot.crc });
             } else {
+                device_blocks += 1;
                 match active.pieces.last_mut() {
                     Some(Piece::Device { slots, .. })
                         if slots.len() < most
@@ -482,6 +495,26 @@ mod tests {
         checkpoint(&mut engine);
         for _ in 0..2 {
             assert_eq!(read(&mut engine, false).unwrap().data, content);
+        }
+    }
+
+    #[test]
+    fn scattered_blocks_in_memory_do_not_split_a_read() {
+        let (mut engine, _) = store(16 << 20);
+        engine.state.read_cache = ReadCache::new(1 << 20);
+        let content: Vec<u8> = (0..64 * BLOCK).map(|at| (at / 13) as u8).collect();
+        commit(&mut engine, vec![write("object", 0, content.clone())]);
+        checkpoint(&mut engine);
+        let nid = engine.state.head(&object_key(PG, &object("object"))).unwrap().unwrap().nid;
+        for block in (1..64).step_by(3) {
+            let (unit, since) =
+                (engine.state.slot(nid, block as u64).unwrap().unit, engine.state.read_cache.changes());
+            engine.state.read_cache.put(unit, &content[block * BLOCK..][..BLOCK], since);
+        }
+        for requests in [1, 0] {
+            let before = engine.queued_ios;
+            assert_eq!(read(&mut engine, false).unwrap().data, content);
+            assert_eq!(engine.queued_ios - before, requests);
         }
     }
 

@@ -86,8 +86,12 @@ impl ReadCache {
         if self.changed.get(unit as usize % GROUPS).is_none_or(|changed| *changed > since) {
             return;
         }
+        // If it is here, it has been read again.
+        if self.get(unit).is_some() {
+            return;
+        }
         let set = self.set_of(unit);
-        let frame = match self.find(unit).or_else(|| self.find_empty(unit)) {
+        let frame = match self.find_empty(unit) {
             Some(frame) => frame,
             None => loop {
                 if let Some(frame) = set.clone().find(|frame| self.ages[*frame] >= AGE_MAX) {
