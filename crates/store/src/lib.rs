@@ -30,5 +30,5 @@ pub use engine::{CreateOptions, Engine, Event, OpenOptions, ReadData, ReadReques
 pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use raw::{RawError, RawSpeed};
 pub use size::RecordSize;
-pub use store::{Rejected, Store};
+pub use store::Store;
 pub use txn::{JournalChange, Op, Sums, Transaction};

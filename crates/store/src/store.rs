@@ -19,13 +19,13 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
-/// Maximum number of unanswered requests. It is the engine's own limit, so that the engine never rejects one.
+/// Maximum number of requests in the engine. It is the engine's own limit, so that it never rejects one.
 const REQUESTS_MAX: usize = QUEUE_TRANSACTIONS_MAX;
-/// Maximum payload of unanswered requests, in bytes. A larger request is accepted when there is no other.
+/// Maximum payload of these requests, in bytes. A larger request is accepted when there is no other.
 const REQUEST_BYTES_MAX: usize = QUEUE_BYTES_MAX;
 
 /// Time without requests after which the store writes the data in its log in place. It is longer than pauses
@@ -65,19 +65,13 @@ impl<F: FnOnce(Result<T, StoreError>), T> Drop for Asker<F, T> {
     }
 }
 
-/// A request that was not accepted, returned to the caller.
-#[derive(Debug)]
-pub struct Rejected<T> {
-    /// The request.
-    pub request: T,
-    /// Reason for the rejection.
-    pub error: SubmitError,
-}
-
 /// A handle of an open store. Clones refer to the same store, which is closed when the last one is dropped.
 ///
 /// Completions are called on the store's thread, in the order of the transactions. They must be short and
-/// must not block. They may call the methods that take a completion, which never block on that thread.
+/// must not block. They may call the methods that take a completion, which never block.
+///
+/// Requests wait in one queue until the engine has room for them. That queue has no bound of its own: a caller
+/// bounds what it has in flight before it makes the requests, as an OSD does when it admits operations.
 #[derive(Clone, Debug)]
 pub struct Store {
     handle: Arc<Handle>,
@@ -92,18 +86,16 @@ struct Handle {
 struct Shared {
     path: PathBuf,
     queue: Mutex<Queue>,
-    /// Signalled when there is room again, or when the store has stopped.
-    room: Condvar,
 }
 
 #[derive(Default)]
 struct Queue {
     /// Requests that the thread has not taken yet.
     requests: VecDeque<Request>,
-    /// All unanswered requests.
-    load: Load,
-    /// Number of callers that wait for room.
-    waiters: usize,
+    /// Reads and queries that completions have made. They continue earlier requests, and do not queue up again.
+    follow_ups: Vec<Request>,
+    /// Whether the thread has been woken for them.
+    is_woken: bool,
     closed: bool,
     /// Waker of the thread's device, while the thread runs. It is removed at the end, because it may keep the
     /// device open.
@@ -129,9 +121,9 @@ impl Load {
         self.bytes += bytes;
     }
 
-    fn sub(&mut self, other: Load) {
-        self.requests -= other.requests;
-        self.bytes -= other.bytes;
+    fn sub(&mut self, bytes: usize) {
+        self.requests -= 1;
+        self.bytes -= bytes;
     }
 }
 
@@ -189,8 +181,8 @@ impl Store {
         }
     }
 
-    /// Submits a transaction, and blocks while too many requests are unanswered. `done` is called when the
-    /// transaction is durable or was rejected. It is not called if this method returns an error.
+    /// Submits a transaction. `done` is called when it is durable or was rejected. It is not called if this method
+    /// returns an error.
     ///
     /// # Errors
     /// If the store has stopped, with the cause.
@@ -202,22 +194,24 @@ impl Store {
         self.push(Request::Submit(transaction, Box::new(done)))
     }
 
-    /// As [`Self::submit`], but never blocks.
+    /// As [`Self::submit`], but lets the store's thread sleep until [`Self::wake`] or the next request.
     ///
     /// # Errors
-    /// [`SubmitError::Busy`], or as [`Self::submit`]; the error returns the transaction.
-    pub fn try_submit(
+    /// As [`Self::submit`].
+    pub fn submit_quietly(
         &self,
         transaction: Transaction,
         done: impl FnOnce(Result<(), TransactionError>) + Send + 'static,
-    ) -> Result<(), Box<Rejected<Transaction>>> {
-        self.try_push(Request::Submit(transaction, Box::new(done))).map_err(|rejected| match *rejected {
-            (Request::Submit(request, _), error) => Box::new(Rejected { request, error }),
-            _ => unreachable!("a request comes back as it was given"),
-        })
+    ) -> Result<(), StoreError> {
+        self.add(Request::Submit(transaction, Box::new(done))).map(drop)
     }
 
-    /// Submits a read, and blocks while too many requests are unanswered.
+    /// Wakes the store's thread if requests wait for it.
+    pub fn wake(&self) {
+        wake(self.handle.shared.lock());
+    }
+
+    /// Submits a read.
     ///
     /// # Errors
     /// As [`Self::submit`].
@@ -227,21 +221,6 @@ impl Store {
         done: impl FnOnce(Result<ReadData, ReadError>) + Send + 'static,
     ) -> Result<(), StoreError> {
         self.push(Request::Read(request, Box::new(done)))
-    }
-
-    /// As [`Self::read`], but never blocks.
-    ///
-    /// # Errors
-    /// As [`Self::try_submit`].
-    pub fn try_read(
-        &self,
-        request: ReadRequest,
-        done: impl FnOnce(Result<ReadData, ReadError>) + Send + 'static,
-    ) -> Result<(), Box<Rejected<ReadRequest>>> {
-        self.try_push(Request::Read(request, Box::new(done))).map_err(|rejected| match *rejected {
-            (Request::Read(request, _), error) => Box::new(Rejected { request, error }),
-            _ => unreachable!("a request comes back as it was given"),
-        })
     }
 
     /// Commits a transaction and waits until it is durable.
@@ -266,8 +245,8 @@ impl Store {
             .unwrap_or_else(|error| Err(error.into()))
     }
 
-    /// Runs `question` with the engine on its thread. Only blocks while too many requests are unanswered.
-    /// `done` is called there with the answer, or with an error if the store has stopped.
+    /// Runs `question` with the engine on its thread. `done` is called there with the answer, or with an
+    /// error if the store has stopped.
     ///
     /// The question must be short, because everything else waits for it. To read object data use
     /// [`Self::read`], which `done` may call.
@@ -408,32 +387,17 @@ impl Store {
     }
 
     fn push(&self, request: Request) -> Result<(), StoreError> {
-        let bytes = request.bytes();
-        let shared = &self.handle.shared;
-        let mut queue = shared.lock();
-        // On the store's own thread nothing else would make room. What a completion adds replaces what it
-        // completes.
-        while queue.check().is_ok() && !queue.load.has_room(bytes) && !self.is_own_thread() {
-            queue.waiters += 1;
-            queue = shared.room.wait(queue).unwrap_or_else(PoisonError::into_inner);
-            queue.waiters -= 1;
-        }
-        queue.check()?;
-        shared.add(queue, request, bytes);
-        Ok(())
+        self.add(request).map(wake)
     }
 
-    fn try_push(&self, request: Request) -> Result<(), Box<(Request, SubmitError)>> {
-        let bytes = request.bytes();
-        let queue = self.handle.shared.lock();
-        if let Err(error) = queue.check() {
-            return Err(Box::new((request, error.into())));
+    fn add(&self, request: Request) -> Result<MutexGuard<'_, Queue>, StoreError> {
+        let mut queue = self.handle.shared.lock();
+        queue.check()?;
+        match request {
+            Request::Read(..) | Request::Ask(_) if self.is_own_thread() => queue.follow_ups.push(request),
+            _ => queue.requests.push_back(request),
         }
-        if !queue.load.has_room(bytes) {
-            return Err(Box::new((request, SubmitError::Busy)));
-        }
-        self.handle.shared.add(queue, request, bytes);
-        Ok(())
+        Ok(queue)
     }
 
     /// Submits a request that sends its answer to a channel, and waits for the answer.
@@ -463,7 +427,6 @@ impl Handle {
             queue.closed = true;
             queue.wake();
         }
-        self.shared.room.notify_all();
         if std::thread::current().id() == self.thread_id {
             return Ok(());
         }
@@ -492,27 +455,16 @@ impl Shared {
     fn lock(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
 
-    fn add(&self, mut queue: MutexGuard<'_, Queue>, request: Request, bytes: usize) {
-        queue.load.add(bytes);
-        queue.requests.push_back(request);
-        // The thread takes all requests at once. If others are waiting already, it has been woken for them.
-        // Wake it without the lock, which it needs as soon as it wakes.
-        let waker = if queue.requests.len() == 1 { queue.waker.clone() } else { None };
-        drop(queue);
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-    }
-
-    fn answered(&self, load: Load) {
-        if load.requests > 0 {
-            let mut queue = self.lock();
-            queue.load.sub(load);
-            if queue.waiters > 0 {
-                self.room.notify_all();
-            }
-        }
+/// Wakes the thread once for all requests that wait. It needs the lock as soon as it runs, so that is released first.
+fn wake(mut queue: MutexGuard<'_, Queue>) {
+    let has_requests = !queue.requests.is_empty() || !queue.follow_ups.is_empty();
+    let is_needed = has_requests && !std::mem::replace(&mut queue.is_woken, true);
+    let waker = if is_needed { queue.waker.clone() } else { None };
+    drop(queue);
+    if let Some(waker) = waker {
+        waker.wake();
     }
 }
 
@@ -547,7 +499,7 @@ fn open(
     let runner = Threaded::new(device.waker()).map_err(thread_error)?;
     let engine = Engine::open(device, options, Box::new(runner))?;
     let queue = Mutex::new(Queue { waker: Some(waker), ..Queue::default() });
-    Ok((Arc::new(Shared { path: path.to_owned(), queue, room: Condvar::new() }), engine))
+    Ok((Arc::new(Shared { path: path.to_owned(), queue }), engine))
 }
 
 /// Completions of the requests in the engine, by token.
@@ -563,9 +515,15 @@ enum Completion {
     Read(OnRead),
 }
 
+impl Completion {
+    fn bytes(&self) -> usize {
+        if let Completion::Commit(_, bytes) = self { *bytes } else { 0 }
+    }
+}
+
 impl Completions {
     fn insert(&mut self, completion: Completion) -> u64 {
-        self.load.add(if let Completion::Commit(_, bytes) = &completion { *bytes } else { 0 });
+        self.load.add(completion.bytes());
         let slot = self.free.pop().unwrap_or_else(|| {
             self.slots.push(None);
             self.slots.len() - 1
@@ -574,14 +532,11 @@ impl Completions {
         slot as u64
     }
 
-    /// Removes a completion and returns it with the load of its request.
-    fn remove(&mut self, token: u64) -> Option<(Completion, Load)> {
+    fn remove(&mut self, token: u64) -> Option<Completion> {
         let completion = self.slots.get_mut(token as usize)?.take()?;
         self.free.push(token as usize);
-        let bytes = if let Completion::Commit(_, bytes) = &completion { *bytes } else { 0 };
-        let load = Load { requests: 1, bytes };
-        self.load.sub(load);
-        Some((completion, load))
+        self.load.sub(completion.bytes());
+        Some(completion)
     }
 }
 
@@ -616,9 +571,8 @@ fn serve(shared: &Shared, mut engine: Engine<FileDevice>) {
         let mut queue = shared.lock();
         queue.end = Some(end.clone());
         queue.waker = None;
-        std::mem::take(&mut queue.requests)
+        std::mem::take(&mut queue.follow_ups).into_iter().chain(std::mem::take(&mut queue.requests))
     };
-    shared.room.notify_all();
     // A panic in one completion must not prevent the others from being called.
     let refuse_commit =
         |done: OnCommit| drop(catch_unwind(AssertUnwindSafe(|| done(Err(end.clone().into())))));
@@ -650,11 +604,12 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
         }
         let closed = {
             let mut queue = shared.lock();
+            queue.follow_ups.drain(..).rev().for_each(|request| held.waiting.push_front(request));
             held.waiting.append(&mut queue.requests);
+            queue.is_woken = false;
             queue.closed
         };
-        let asked = take_in(engine, held)?;
-        shared.answered(asked);
+        take_in(engine, held)?;
         if closed && held.waiting.is_empty() && engine.unfinished() == 0 && !is_last_checkpoint {
             engine.request_checkpoint();
             is_last_checkpoint = true;
@@ -675,18 +630,13 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
         } else {
             engine.poll_or_sleep(Wait::Event, &mut events)
         };
-        let mut answered = Load::default();
-        for event in events.drain(..) {
-            answered.add(answer(event, &mut held.completions));
-        }
-        shared.answered(answered);
+        events.drain(..).for_each(|event| answer(event, &mut held.completions));
         result?;
     }
 }
 
 /// Passes requests to the engine as far as it has room, and answers queries in between.
-fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<Load, StoreError> {
-    let mut asked = Load::default();
+fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), StoreError> {
     while let Some(request) = held.waiting.front() {
         let bytes = request.bytes();
         if !held.completions.load.has_room(bytes) {
@@ -704,7 +654,6 @@ fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<Load, Sto
             }
             Some(Request::Ask(question)) => {
                 question(engine);
-                asked.add(0);
                 Ok(())
             }
         };
@@ -714,19 +663,18 @@ fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<Load, Sto
             Err(SubmitError::Busy) => unreachable!("the engine's bound is kept here"),
         }
     }
-    Ok(asked)
+    Ok(())
 }
 
-/// Calls the completion of an event, and returns the payload of its request in bytes.
-fn answer(event: Event, completions: &mut Completions) -> usize {
+/// Calls the completion of an event.
+fn answer(event: Event, completions: &mut Completions) {
     let (Event::Committed { token, .. } | Event::Read { token, .. }) = &event;
-    let Some((completion, load)) = completions.remove(*token) else { return 0 };
+    let Some(completion) = completions.remove(*token) else { return };
     match (event, completion) {
         (Event::Committed { result, .. }, Completion::Commit(done, _)) => done(result),
         (Event::Read { result, .. }, Completion::Read(done)) => done(result),
         _ => unreachable!("an event has the token of its request"),
     }
-    load.bytes
 }
 
 impl fmt::Debug for Handle {

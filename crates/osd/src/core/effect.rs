@@ -97,7 +97,7 @@ pub enum Effect {
         pgid: PgId,
         /// Changes to store.
         txn: PgTransaction,
-        /// Write the messages before this effect to their sockets first.
+        /// Wake the store only when the messages before this effect are written to their sockets.
         after_messages: bool,
     },
     /// Remove a group. First make durable that it is gone (after a restart, [`super::Setup::removing`] names

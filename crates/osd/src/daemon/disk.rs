@@ -6,15 +6,8 @@ use crate::persist::{Answering, MapsKept, Purpose, Reading, Step, Writer, look, 
 use cairn_store::{ReadData, ReadError, Store, StoreError, Transaction, TransactionError};
 use cairn_types::PgId;
 use parking_lot::Mutex;
-use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::sync::Notify;
-
-/// Limit of unanswered store requests. It is below the store's own limit, so that submitting one never
-/// blocks.
-const REQUESTS_MAX: usize = 3_072;
-/// Limit of their bytes. A larger request is submitted alone.
-const REQUEST_BYTES_MAX: usize = 192 << 20;
 
 /// Result from the store.
 #[derive(Debug)]
@@ -35,52 +28,37 @@ pub enum StoreCompletion {
 /// pending results.
 #[derive(Debug, Default)]
 pub struct Inbox {
-    completions: Mutex<Vec<(usize, StoreCompletion)>>,
+    completions: Mutex<Vec<StoreCompletion>>,
     pub wake: Notify,
 }
 
 impl Inbox {
-    fn put(&self, bytes: usize, completions: StoreCompletion) {
+    fn put(&self, completion: StoreCompletion) {
         let is_first = {
             let mut waiting = self.completions.lock();
-            waiting.push((bytes, completions));
+            waiting.push(completion);
             waiting.len() == 1
         };
         if is_first {
             self.wake.notify_one();
         }
     }
-
-    fn take(&self) -> Vec<(usize, StoreCompletion)> {
-        std::mem::take(&mut self.completions.lock())
-    }
 }
 
-#[allow(clippy::large_enum_variant, reason = "only those that wait for the store are kept")]
-enum Job {
-    Commit(Transaction, Purpose),
-    Ask(Answering, QueryToken),
-    Usage,
-    Sweep(PgId),
-}
-
-/// Driver's access to the store.
+/// Driver's access to the store. The core bounds what is in flight, when it admits operations.
 pub struct Disk {
     store: Store,
     inbox: Arc<Inbox>,
     pub writer: Writer,
-    /// Submitted and unanswered requests.
-    requests: usize,
-    bytes: usize,
-    /// Requests that wait for free capacity or for [`Disk::go_on`], in order.
-    waiting: VecDeque<(usize, Job)>,
+    /// Requests whose results have not been taken. Each has one, also if the store has stopped.
+    unanswered: usize,
+    /// Whether transactions leave the store asleep until [`Disk::go_on`].
     held_back: bool,
 }
 
 impl Disk {
     pub fn new(store: Store, writer: Writer) -> Disk {
-        let inbox = Arc::new(Inbox::default());
-        Disk { store, inbox, writer, requests: 0, bytes: 0, waiting: VecDeque::new(), held_back: false }
+        Disk { store, inbox: Arc::default(), writer, unanswered: 0, held_back: false }
     }
 
     pub fn inbox(&self) -> Arc<Inbox> {
@@ -92,112 +70,71 @@ impl Disk {
         (self.store.clone(), self.writer.maps.clone())
     }
 
+    /// Submits a transaction. [`StoreCompletion::Durable`] returns its purpose.
+    pub fn commit(&mut self, (transaction, purpose): (Transaction, Purpose)) {
+        let inbox = self.begin();
+        let done = move |result| inbox.put(committed(result, purpose));
+        let submitted = match self.held_back {
+            true => self.store.submit_quietly(transaction, done),
+            false => self.store.submit(transaction, done),
+        };
+        if let Err(error) = submitted {
+            self.inbox.put(failed(error));
+        }
+    }
+
     /// Continues the deletion of a removed group.
     pub fn sweep(&mut self, pgid: PgId) {
-        self.give(0, Job::Sweep(pgid));
+        let inbox = self.begin();
+        let done = move |swept: Result<Result<_, _>, _>| {
+            inbox.put(
+                swept.and_then(|next| next).map_or_else(failed, |next| StoreCompletion::Sweep(pgid, next)),
+            );
+        };
+        let _ = self.store.query(move |engine| sweep(engine, pgid), done);
     }
 
     pub fn ask(&mut self, token: QueryToken, pgid: PgId, query: Query) {
-        self.give(0, Job::Ask(Answering::new(pgid, query), token));
+        let (inbox, answering) = (self.begin(), Answering::new(pgid, query));
+        match answering.plain_reads() {
+            Some((reads, reading)) => read(&self.store, reads, reading, token, inbox),
+            None => step(&self.store, answering, token, inbox),
+        }
     }
 
     pub fn ask_usage(&mut self) {
-        self.give(0, Job::Usage);
+        let inbox = self.begin();
+        let _ =
+            self.store.query(look, move |usage| inbox.put(usage.map_or_else(failed, StoreCompletion::Usage)));
+    }
+
+    /// Counts a request, and returns the place for its result.
+    fn begin(&mut self) -> Arc<Inbox> {
+        self.unanswered += 1;
+        self.inbox.clone()
     }
 
     /// Returns whether all requests have been answered.
     pub fn is_idle(&self) -> bool {
-        self.requests == 0 && self.waiting.is_empty()
+        self.unanswered == 0
     }
 
-    /// Holds back later requests until [`Disk::go_on`].
+    /// Does not wake the store for later transactions until [`Disk::go_on`].
     pub fn hold_back(&mut self) {
         self.held_back = true;
     }
 
-    /// Submits the requests that were held back.
+    /// Wakes the store for the transactions that were held back.
     pub fn go_on(&mut self) {
         self.held_back = false;
-        self.start_waiting();
+        self.store.wake();
     }
 
-    /// Returns all pending results. Requests that waited for free capacity are submitted.
+    /// Returns all pending results.
     pub fn completions(&mut self) -> Vec<StoreCompletion> {
-        let completions = self.inbox.take();
-        for (bytes, _) in &completions {
-            self.requests -= 1;
-            self.bytes -= bytes;
-        }
-        self.start_waiting();
-        completions.into_iter().map(|(_, completions)| completions).collect()
-    }
-
-    fn start_waiting(&mut self) {
-        while let Some((bytes, _)) = self.waiting.front() {
-            if self.held_back || !self.has_room(*bytes) {
-                break;
-            }
-            if let Some((bytes, job)) = self.waiting.pop_front() {
-                self.start(bytes, job);
-            }
-        }
-    }
-
-    /// Submits a transaction. [`StoreCompletion::Durable`] returns its purpose.
-    pub fn commit(&mut self, (transaction, purpose): (Transaction, Purpose)) {
-        self.give(transaction.payload_bytes(), Job::Commit(transaction, purpose));
-    }
-
-    fn has_room(&self, bytes: usize) -> bool {
-        self.requests == 0 || (self.requests < REQUESTS_MAX && self.bytes + bytes <= REQUEST_BYTES_MAX)
-    }
-
-    fn give(&mut self, bytes: usize, job: Job) {
-        if self.waiting.is_empty() && !self.held_back && self.has_room(bytes) {
-            self.start(bytes, job);
-        } else {
-            self.waiting.push_back((bytes, job));
-        }
-    }
-
-    fn start(&mut self, bytes: usize, job: Job) {
-        self.requests += 1;
-        self.bytes += bytes;
-        let inbox = self.inbox.clone();
-        let given = match job {
-            Job::Commit(transaction, purpose) => {
-                let done = inbox.clone();
-                self.store.submit(transaction, move |result| done.put(bytes, committed(result, purpose)))
-            }
-            // If the store has stopped, the callbacks still report it.
-            Job::Ask(answering, token) => {
-                match answering.plain_reads() {
-                    Some((reads, reading)) => read(&self.store, reads, reading, token, inbox),
-                    None => step(&self.store, answering, token, inbox),
-                }
-                return;
-            }
-            Job::Usage => {
-                let _ = self.store.query(look, move |usage| {
-                    inbox.put(0, usage.map_or_else(failed, StoreCompletion::Usage))
-                });
-                return;
-            }
-            Job::Sweep(pgid) => {
-                let _ = self.store.query(
-                    move |engine| sweep(engine, pgid),
-                    move |swept| {
-                        let completions =
-                            swept.and_then(|next| next).map(|next| StoreCompletion::Sweep(pgid, next));
-                        inbox.put(0, completions.unwrap_or_else(failed));
-                    },
-                );
-                return;
-            }
-        };
-        if let Err(error) = given {
-            self.inbox.put(bytes, failed(error));
-        }
+        let completions = std::mem::take(&mut *self.inbox.completions.lock());
+        self.unanswered -= completions.len();
+        completions
     }
 }
 
@@ -227,10 +164,10 @@ fn step(store: &Store, answering: Answering, token: QueryToken, inbox: Arc<Inbox
 /// Acts on the result of a step.
 fn proceed(store: &Store, step: Result<Step, StoreError>, token: QueryToken, inbox: Arc<Inbox>) {
     match step {
-        Ok(Step::Done(answer)) => inbox.put(0, StoreCompletion::Queried(token, Box::new(answer))),
+        Ok(Step::Done(answer)) => inbox.put(StoreCompletion::Queried(token, Box::new(answer))),
         Ok(Step::Again(answering)) => self::step(store, answering, token, inbox),
         Ok(Step::Read(reads, reading)) => read(store, reads, reading, token, inbox),
-        Err(error) => inbox.put(0, failed(error)),
+        Err(error) => inbox.put(failed(error)),
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Shared {
     next_conn: AtomicU64,
     /// Signals that the core needs an earlier wake-up.
     rearm: Notify,
-    /// Signals that the store is held back until the messages to other OSDs are written.
+    /// Signals that the store is to be woken when the messages to other OSDs are written.
     held_back: Notify,
     reports: watch::Sender<Option<OsdReport>>,
     mgr: watch::Sender<Mgr>,

@@ -12,9 +12,9 @@ use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium, QueueKind};
 use cairn_store::device::sim::SimDevice;
 use cairn_store::fsck::{self, FsckOptions};
+use cairn_store::limits::QUEUE_TRANSACTIONS_MAX;
 use cairn_store::{
-    CreateOptions, Engine, Op, OpenOptions, RawError, ReadRequest, Store, StoreError, SubmitError,
-    Transaction,
+    CreateOptions, Engine, Op, OpenOptions, RawError, ReadRequest, Store, StoreError, Transaction,
 };
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 
@@ -216,7 +216,7 @@ fn queries_run_on_the_store_thread_and_fail_after_its_end() {
 }
 
 #[test]
-fn a_full_queue_rejects_or_waits() {
+fn more_requests_than_the_engine_takes_wait_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let path = made(&dir, 64 << 20);
     let store = open(&path, QueueKind::Auto);
@@ -224,48 +224,49 @@ fn a_full_queue_rejects_or_waits() {
     // A completion that blocks the thread, so that the queue fills up.
     let (go, gate) = sync_channel::<()>(0);
     let (entered, held) = sync_channel(1);
+    let (again, (told, follow_up)) = (store.clone(), channel());
     store
         .submit(write("object", 0, vec![1; 16]), move |_| {
             entered.send(()).unwrap();
             gate.recv().unwrap();
+            again.query(|engine| engine.unfinished(), move |count| told.send(count).unwrap()).unwrap();
         })
         .unwrap();
     held.recv().unwrap();
-    let answered = Arc::new(AtomicUsize::new(0));
-    let mut taken = 0;
-    let rejected = loop {
-        let answered = Arc::clone(&answered);
-        match store.try_submit(write("object", 0, vec![2; 16]), move |result| {
-            result.unwrap();
-            answered.fetch_add(1, Ordering::SeqCst);
-        }) {
-            Ok(()) => taken += 1,
-            Err(rejected) => break *rejected,
-        }
-        assert!(taken < 100_000, "the queue has no bound");
-    };
-    assert!(matches!(rejected.error, SubmitError::Busy) && taken > 1000, "{taken} taken");
-    let is_through = Arc::new(AtomicBool::new(false));
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            // Blocks until there is room.
-            store.commit(rejected.request).unwrap();
-            is_through.store(true, Ordering::SeqCst);
-        });
-        while !is_waiting(&store) {
-            std::thread::yield_now();
-        }
-        assert!(!is_through.load(Ordering::SeqCst));
-        go.send(()).unwrap();
-    });
-    // Once the last transaction is durable, so are those before it.
-    assert_eq!(answered.load(Ordering::SeqCst), taken);
+    let (done, answers) = channel();
+    for number in 0..3 * QUEUE_TRANSACTIONS_MAX {
+        let done = done.clone();
+        store
+            .submit(write("object", 0, vec![2; 16]), move |result| {
+                done.send(result.map(|()| number)).unwrap()
+            })
+            .unwrap();
+    }
+    drop(done);
+    go.send(()).unwrap();
+    assert!(answers.iter().map(Result::unwrap).eq(0..3 * QUEUE_TRANSACTIONS_MAX));
+    assert_eq!(follow_up.recv().unwrap().unwrap(), 0, "the query of a completion comes before them");
 }
 
-/// Whether the queue is still full. The thread is blocked, so it cannot have taken any request.
-fn is_waiting(store: &Store) -> bool {
-    let request = ReadRequest { pg: PG, object: object("object"), offset: 0, len: 1, bypass_cache: false };
-    matches!(store.try_read(request, |_| {}), Err(rejected) if matches!(rejected.error, SubmitError::Busy))
+#[test]
+fn a_quiet_transaction_is_carried_out_with_the_next_wake_up_or_request() {
+    for kind in KINDS {
+        let dir = tempfile::tempdir().unwrap();
+        let store = open(&made(&dir, 16 << 20), kind);
+        make_collection(&store);
+        for round in 0..200_u8 {
+            let (done, answer) = channel();
+            store
+                .submit_quietly(write("object", 0, vec![round]), move |result| done.send(result).unwrap())
+                .unwrap();
+            match round % 2 {
+                0 => store.wake(),
+                _ => drop(store.collections().unwrap()),
+            }
+            answer.recv().unwrap().unwrap();
+            assert_eq!(content(&store, "object"), vec![round]);
+        }
+    }
 }
 
 #[test]
