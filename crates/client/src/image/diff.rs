@@ -18,6 +18,7 @@ use cairn_wire::op::{ObjectDiff, OpKind, OpOutput};
 use cairn_wire::rbd::Snapshot;
 use cairn_wire::rbd::object_map::{EXISTS, NONE, ObjectMap};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use std::ops::Range;
 
 /// A range of an image that differs from an older version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,7 +126,12 @@ impl<I: ObjectIo> Comparison<I> {
     fn changes_from(&self, offset: u64) -> impl Stream<Item = Result<Change, ImageError>> + '_ {
         let to = &*self.to.inner;
         let from = self.from.as_ref().map(|(_, from)| &*from.inner);
-        let objects = offset / to.layout.object_len()..to.layout.object_count(self.size());
+        let (mut next, end) = (offset / to.layout.object_len(), to.layout.object_count(self.size()));
+        let objects = std::iter::from_fn(move || {
+            let object = to.next_to_compare(next.min(end)..end, from, self.differing.as_ref());
+            next = object + 1;
+            (object < end).then_some(object)
+        });
         let changes =
             move |object| to.with_one_parent(move || to.changes(object, from, self.differing.as_ref()));
         stream::iter(objects.map(changes))
@@ -151,8 +157,11 @@ async fn differing<I: ObjectIo>(
     header: &Header,
 ) -> Result<Option<ObjectMap>, ImageError> {
     let at = at.map(|snap| snap.id);
-    let Some(newest) = object_map::existing(io, id, at).await? else { return Ok(None) };
-    let Some((from, _)) = from else { return Ok(Some(newest)) };
+    let Some(mut newest) = object_map::existing(io, id, at).await? else { return Ok(None) };
+    let Some((from, _)) = from else {
+        object_map::any_changed(&mut newest);
+        return Ok(Some(newest));
+    };
     let is_between = |snap: &SnapId| *snap > from.id && at.is_none_or(|at| *snap < at);
     let mut snaps: Vec<SnapId> = header.links.snaps.ids.iter().copied().filter(is_between).collect();
     if at.is_none() {
@@ -231,6 +240,25 @@ impl<I: ObjectIo> Inner<I> {
         match answer.and_then(|answer| answer.results.into_iter().next()).map(|result| result.output) {
             Some(OpOutput::Diff(diff)) => Ok(*diff),
             _ => Err(OpError::BadAnswer { object }.into()),
+        }
+    }
+
+    /// First object in a range for which [`Inner::changes`] may find any; or the end of the range. An image has up to
+    /// 16 million, and most have none.
+    fn next_to_compare(
+        &self,
+        objects: Range<u64>,
+        from: Option<&Inner<I>>,
+        differing: Option<&ReadMap>,
+    ) -> u64 {
+        let overlap = |image: &Inner<I>| image.parent.read().as_ref().map_or(0, |parent| parent.overlap);
+        let (now, before) = (overlap(self), from.map_or(0, overlap));
+        let changed = |objects| self.next_changed_in(differing, objects);
+        // Between the two overlaps, one version shows the parent and the other one does not.
+        let first = objects.start.max(now.min(before) / self.layout.object_len());
+        match now != before && first < self.layout.object_count(now.max(before)) {
+            true => changed(objects.start..first.min(objects.end)),
+            false => changed(objects),
         }
     }
 

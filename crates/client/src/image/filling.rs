@@ -118,8 +118,7 @@ impl<I: ObjectIo> Image<I> {
         if !inner.writes.switch(with(&inner.writes.snaps(), id)).await {
             return Err(ImageError::WriteLost { image: inner.full_name() });
         }
-        inner.store_snapshot_map(id).await?;
-        inner.end_snapshot_map().await;
+        inner.marks.end_snapshot(id);
         inner.settle_map().await;
         filling.snaps.push(KeptSnap { id, name: name.into(), size: self.size(), is_protected });
         Ok(())

@@ -423,8 +423,7 @@ impl<I: ObjectIo> Image<I> {
     /// # Errors
     /// If an operation fails. The lock may be released all the same.
     pub async fn release_lock(&self) -> Result<(), ImageError> {
-        self.inner.settle_map_alone().await;
-        self.inner.lock.release(self.inner.subject()?).await
+        self.inner.release_lock().await
     }
 
     /// Returns a receiver for the owner of the lock while this image waits for it.
@@ -586,9 +585,8 @@ impl<I: ObjectIo> Image<I> {
     pub async fn close(&self) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.lock.close();
-        inner.settle_map_alone().await;
         let Some(watch) = inner.watch.get() else { return Ok(()) };
-        let released = inner.lock.release(inner.subject()?).await;
+        let released = inner.release_lock().await;
         let ended = inner.io.unwatch(watch).await;
         released?;
         Ok(ended?)
@@ -633,6 +631,13 @@ impl<I: ObjectIo> Inner<I> {
     /// Acquires the lock if this image does not have it.
     async fn held(&self) -> Result<impl Sized + '_, ImageError> {
         self.lock.held(self.subject()?, || self.acquired()).await
+    }
+
+    /// Releases the lock. A new snapshot gets its map first, because the next owner cannot make it.
+    async fn release_lock(&self) -> Result<(), ImageError> {
+        let _alone = self.alone.lock().await;
+        self.settle_map_if_owner().await;
+        self.lock.release(self.subject()?).await
     }
 
     /// Reads what other owners of the lock have changed, before anything is written under it.
@@ -730,11 +735,7 @@ impl<I: ObjectIo> WatchHandler for HeaderWatcher<I> {
                     return ack.reply(notice::encode_response(ErrorCode::ROFS.0));
                 }
                 ack.reply(notice::encode_response(0));
-                let released = match image.subject() {
-                    Ok(subject) => image.lock.release(subject).await,
-                    Err(error) => Err(error),
-                };
-                if let Err(error) = released {
+                if let Err(error) = image.release_lock().await {
                     tracing::warn!(image = image.name, %error, "cannot release the lock");
                 }
             }),

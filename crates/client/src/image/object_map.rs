@@ -5,9 +5,12 @@
 //! too few. A snapshot gets a map of its own, with the changes since the snapshot before it; then the marks begin anew.
 //! When a snapshot is removed, its changes count for the next one. A map that is missing or damaged names all objects.
 //!
+//! A snapshot does not wait for its map, which grows with the image. Until that is stored, the map of the current
+//! version keeps the earlier marks and stands in for it ([`SINCE`]).
+//!
 //! [`cairn_wire::rbd::object_map`] has the format and the states.
 
-use super::call::{call, run, run_even_full};
+use super::call::{call, output, run, run_even_full};
 use super::catalog::delete;
 use super::layout::data_ranges;
 use super::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
@@ -23,7 +26,7 @@ use cairn_wire::rbd::object_map::{
 };
 use cairn_wire::{ErrorCode, Payload, Segment};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,14 +34,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Attribute of the map, drawn anew by each owner of the lock. Requests that an earlier owner has given up can then no
 /// longer change the map. An extension by cairn.
 const KEEPER: &str = "cairn.keeper";
+/// Attribute of the map of the current version: a snapshot id, `u64`. The map has the changes of all newer snapshots
+/// besides its own. An extension by cairn.
+const SINCE: &str = "cairn.since";
 /// Attempts to change a map that another request of this client has taken over.
 const ATTEMPTS: usize = 4;
 /// Bytes of a map that one request of a snapshot writes or changes: those of 4 TiB in objects of 4 MiB. The image's
 /// writes may have to wait for one such request.
 const PIECE_LEN: usize = 256 << 10;
 const PIECE_OBJECTS: u64 = 4 * PIECE_LEN as u64;
-/// Pieces of a new map that are written at once, so that they share flushes.
-const PIECES_AT_A_TIME: usize = 4;
 
 /// What the owner of the lock knows of the map.
 #[derive(Debug)]
@@ -61,8 +65,8 @@ struct Known {
     now: ObjectMap,
     /// Earlier changes, until the stored map is without them.
     before: Option<Arc<ObjectMap>>,
-    /// Whether a snapshot of the image has the earlier changes, so that the stored map can do without them.
-    is_before_due: bool,
+    /// A new snapshot of the image, whose map is to get the earlier changes.
+    due: Option<SnapId>,
 }
 
 impl Known {
@@ -160,25 +164,58 @@ impl Marks {
 
     /// Begins the marks for a new snapshot. The caller then lets writes preserve objects for it.
     pub fn begin_snapshot(&self) {
-        if let Some(known) = &mut *self.known.write() {
-            (known.before, known.is_before_due) = (Some(known.all().into()), false);
-            let all = 0..known.now.objects();
-            known.now.replace(all, |state| if state == EXISTS { EXISTS_CLEAN } else { state });
+        // Writes to marked objects go on during the copy.
+        let known = self.known.upgradable_read();
+        let before = known.as_ref().map(|known| Arc::new(known.all()));
+        if let Some(known) = &mut *RwLockUpgradableReadGuard::upgrade(known) {
+            (known.before, known.due) = (before, None);
+            known.now.forget_changes();
         }
     }
 
-    fn has_due(&self) -> bool {
-        self.known.read().as_ref().is_some_and(|known| known.is_before_due)
+    /// Leaves the map of a new snapshot to [`Inner::settle_map`]. All writes from before the snapshot have ended.
+    pub fn end_snapshot(&self, snap: SnapId) {
+        if let Some(known) = &mut *self.known.write() {
+            known.due = Some(snap);
+        }
     }
 }
 
+/// A map as OSDs have it.
+struct Stored {
+    map: ObjectMap,
+    /// Version of its object.
+    version: u64,
+    /// Value of [`SINCE`].
+    since: Option<SnapId>,
+}
+
 /// Reads a map. `None` if there is none, or it is damaged.
-async fn read_map(io: &impl ObjectIo, object: &str) -> Result<Option<(ObjectMap, u64)>, ImageError> {
-    match run(io, object, vec![OpKind::SparseRead { offset: 0, len: 0 }.into()]).await {
-        Ok(answer) => Ok(decode(&answer).ok().map(|map| (map, answer.user_version))),
-        Err(error) if error.is_not_found() || error.code() == Some(ErrorCode::IO) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
+async fn read_map(io: &impl ObjectIo, object: &str) -> Result<Option<Stored>, ImageError> {
+    let answer =
+        match run(io, object, vec![OpKind::SparseRead { offset: 0, len: 0 }.into(), get_since()]).await {
+            Ok(answer) => answer,
+            Err(error) if error.is_not_found() || error.code() == Some(ErrorCode::IO) => return Ok(None),
+            Err(error) => return Err(error.into()),
+        };
+    Ok(decode(&answer).ok().map(|map| Stored {
+        map,
+        version: answer.user_version,
+        since: since_in(&answer, 1),
+    }))
+}
+
+fn get_since() -> Op {
+    Op { kind: OpKind::GetXattr { name: SINCE.into() }, fail_ok: true }
+}
+
+/// Returns what operation `at`, a [`get_since`], has read.
+fn since_in(answer: &OpAnswer, at: usize) -> Option<SnapId> {
+    Reader::new(output(answer, at).ok()?).u64().ok().map(SnapId)
+}
+
+fn set_since(snap: SnapId) -> Op {
+    OpKind::SetXattr { name: SINCE.into(), value: Bytes::copy_from_slice(&snap.0.to_le_bytes()) }.into()
 }
 
 /// Decodes a map from the parts that are stored.
@@ -220,8 +257,8 @@ fn writes(parts: impl IntoIterator<Item = Part>) -> (Vec<Op>, Payload) {
 fn replacement(condition: OpKind, map: &ObjectMap) -> (Vec<Op>, Payload) {
     let data = map.encode(true);
     let mut ranges = data_ranges(&data);
-    // Two more for the condition and the size.
-    if ranges.len() + 2 > OPS_MAX {
+    // Three more for the condition, the size and an attribute.
+    if ranges.len() + 3 > OPS_MAX {
         ranges.clear();
         ranges.push(0..data.len());
     }
@@ -230,7 +267,7 @@ fn replacement(condition: OpKind, map: &ObjectMap) -> (Vec<Op>, Payload) {
     ([condition.into()].into_iter().chain(writes).chain([size.into()]).collect(), payload)
 }
 
-/// Divides the parts of an encoded map that are not zeros among requests, which have room for one more operation.
+/// Divides the parts of an encoded map that are not zeros among requests, which have room for two more operations.
 fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
     let (mut pieces, mut len) = (Vec::<Vec<Part>>::new(), 0);
     let cut = |range: Range<usize>| {
@@ -241,7 +278,7 @@ fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
             len += range.len();
             let part = (offset + range.start as u64, data.slice(range));
             match pieces.last_mut() {
-                Some(piece) if len <= PIECE_LEN && piece.len() + 1 < OPS_MAX => piece.push(part),
+                Some(piece) if len <= PIECE_LEN && piece.len() + 2 < OPS_MAX => piece.push(part),
                 _ => {
                     len = part.1.len();
                     pieces.push(vec![part]);
@@ -252,27 +289,29 @@ fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
     pieces
 }
 
-/// Writes a map that nothing refers to yet. Until all pieces are there, it counts as damaged.
+/// Writes a new map, one piece after the other. Until all are there, it counts as damaged. The first request begins
+/// with `first`. The others fail if the object has been deleted.
 async fn write_new(
     io: &impl ObjectIo,
     object: &str,
     map: Arc<ObjectMap>,
+    first: Op,
     flags: OpFlags,
 ) -> Result<(), OpError> {
-    let size = map_len(map.objects());
-    let mut requests = pieces(map).into_iter().map(writes);
-    // It replaces the object, so it must not overtake the others or be overtaken.
-    if let Some((mut ops, payload)) = requests.next() {
-        ops.push(OpKind::Truncate { size }.into());
-        io.operate(object, ops, payload, flags).await?;
+    let mut size = Some(OpKind::Truncate { size: map_len(map.objects()) }.into());
+    let mut first = Some(first);
+    for (writes, payload) in pieces(map).into_iter().map(writes) {
+        let begin = first.take().unwrap_or_else(|| OpKind::Stat.into());
+        io.operate(object, [begin].into_iter().chain(writes).chain(size.take()).collect(), payload, flags)
+            .await?;
     }
-    let others: Vec<_> = requests.map(|(ops, payload)| io.operate(object, ops, payload, flags)).collect();
-    stream::iter(others).buffered(PIECES_AT_A_TIME).try_for_each(|_| std::future::ready(Ok(()))).await
+    Ok(())
 }
 
 /// Creates the map of a new image.
 pub async fn create_map(io: &impl ObjectIo, id: &str, objects: u64) -> Result<(), OpError> {
-    write_new(io, &map_object(id), ObjectMap::new(objects, NONE).into(), OpFlags::default()).await
+    let map = ObjectMap::new(objects, NONE).into();
+    write_new(io, &map_object(id), map, set_since(SnapId(0)), OpFlags::default()).await
 }
 
 /// Returns operations that mark the objects in a range as unchanged, except for those that have changed in `now`. If
@@ -282,7 +321,7 @@ fn unmark(objects: Range<u64>, now: &ObjectMap) -> impl Iterator<Item = Op> {
     let ends = now.changed(objects.clone()).chain([objects.end]);
     let between =
         ends.map(move |end| std::mem::replace(&mut start, end + 1)..end).filter(|run| !run.is_empty());
-    between.take(OPS_MAX - 1).map(|run| {
+    between.take(OPS_MAX - 2).map(|run| {
         call("rbd", "object_map_update", |out| {
             _ = out.u64(run.start).u64(run.end).u8(EXISTS_CLEAN).u8(1).u8(EXISTS)
         })
@@ -300,8 +339,21 @@ pub async fn existing(
     id: &str,
     snap: Option<SnapId>,
 ) -> Result<Option<ObjectMap>, ImageError> {
-    let object = snap.map_or_else(|| map_object(id), |snap| snap_map_object(id, snap));
-    Ok(read_map(io, &object).await?.map(|(map, _)| map))
+    let Some(snap) = snap else { return Ok(read_map(io, &map_object(id)).await?.map(|head| head.map)) };
+    let object = snap_map_object(id, snap);
+    if let Some(own) = read_map(io, &object).await? {
+        return Ok(Some(own.map));
+    }
+    let Some(mut head) = read_map(io, &map_object(id)).await? else { return Ok(None) };
+    if head.since.is_some_and(|since| since < snap) {
+        return Ok(Some(head.map));
+    }
+    // It may have been stored between the two requests.
+    if let Some(own) = read_map(io, &object).await? {
+        return Ok(Some(own.map));
+    }
+    any_changed(&mut head.map);
+    Ok(Some(head.map))
 }
 
 /// Returns which objects may have changed between the versions with these maps, the first one excluded. `None` if any
@@ -337,8 +389,17 @@ impl<I: ObjectIo> Inner<I> {
 
     /// State of an object. Once the image was flattened, any object may exist that the map does not have.
     pub fn state_in(&self, read: Option<&ReadMap>, object: u64) -> u8 {
+        self.if_current(read).map_or(EXISTS, |read| read.map.get(object))
+    }
+
+    /// First object from the start of a range on for which [`Inner::state_in`] is [`EXISTS`]; or the end of the range.
+    pub fn next_changed_in(&self, read: Option<&ReadMap>, objects: Range<u64>) -> u64 {
+        let Some(ReadMap { map, .. }) = self.if_current(read) else { return objects.start };
+        map.changed(objects.clone()).next().unwrap_or(map.objects().clamp(objects.start, objects.end))
+    }
+
+    fn if_current<'a>(&self, read: Option<&'a ReadMap>) -> Option<&'a ReadMap> {
         read.filter(|read| read.parent_changes == self.parent_changes.load(Ordering::Acquire))
-            .map_or(EXISTS, |read| read.map.get(object))
     }
 
     /// Reads the map for a new owner of the lock.
@@ -385,7 +446,7 @@ impl<I: ObjectIo> Inner<I> {
             };
         let objects = self.layout.object_count(self.size.load(Ordering::Acquire));
         let map = match stored {
-            Some((map, _)) if map.objects() >= objects => map,
+            Some(Stored { map, .. }) if map.objects() >= objects => map,
             _ => {
                 // Snapshots may be larger than the image.
                 let snaps = snapshots::all(&self.io, &self.name, &self.id).await?;
@@ -399,7 +460,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut known = self.marks.known.write();
         match &mut *known {
             Some(known) => known.now.join(&map),
-            None => *known = Some(Known { now: map, before: None, is_before_due: false }),
+            None => *known = Some(Known { now: map, before: None, due: None }),
         }
         *keeper = Some(value.clone());
         Ok(OpKind::CompareXattr { name: name(), value })
@@ -495,69 +556,59 @@ impl<I: ObjectIo> Inner<I> {
         Ok(())
     }
 
-    /// Stores the map of a new snapshot. All writes from before it have ended.
-    pub async fn store_snapshot_map(&self, snap: SnapId) -> Result<(), ImageError> {
-        let Some(map) = self.marks.known.write().as_mut().map(Known::share_all) else { return Ok(()) };
-        Ok(write_new(&self.io, &snap_map_object(&self.id, snap), map, OpFlags::FULL_TRY).await?)
-    }
-
-    /// Removes the changes from before a new snapshot from the map, when the image has the snapshot. Those of a large
-    /// map are only due then, for [`Inner::settle_map`].
-    pub async fn end_snapshot_map(&self) {
-        let is_small = self.marks.known.write().as_mut().is_some_and(|known| {
-            known.is_before_due = true;
-            known.now.objects() <= PIECE_OBJECTS
-        });
-        if is_small {
-            self.settle_map().await;
-        }
-    }
-
-    /// Removes the changes that are due from the stored map. The caller has the lock, and no snapshot begins meanwhile.
+    /// Moves the changes from before a new snapshot to a map of its own. The caller has the lock, and no snapshot begins
+    /// or is removed meanwhile.
+    ///
+    /// There is one attempt. A late request of the first one could undo what was added to the map after a second one.
     pub async fn settle_map(&self) {
-        if !self.marks.has_due() {
-            return;
-        }
-        let removed = self.remove_earlier_marks().await;
-        if let Err(error) = &removed {
-            // Until the next snapshot, the map names more objects than have changed.
-            tracing::debug!(image = self.name, %error, "cannot store the object map");
-        }
-        if let Some(known) = &mut *self.marks.known.write() {
-            known.is_before_due = false;
-            known.before.take_if(|_| removed.is_ok());
-        }
-    }
-
-    /// As [`Inner::settle_map`], for a caller outside of a task. Does nothing unless this image has the lock.
-    pub async fn settle_map_alone(&self) {
-        if self.marks.has_due() {
-            let _alone = self.alone.lock().await;
-            if let Some(_held) = self.lock.if_held().await {
-                self.settle_map().await;
+        let due =
+            self.marks.known.write().as_mut().and_then(|known| Some((known.due.take()?, known.share_all())));
+        let Some((snap, map)) = due else { return };
+        let moved = async {
+            // No request with content may create the object. A late one could bring back a map that was deleted.
+            let object = snap_map_object(&self.id, snap);
+            run_even_full(&self.io, &object, vec![OpKind::Create { exclusive: false }.into()]).await?;
+            write_new(&self.io, &object, map, OpKind::Stat.into(), OpFlags::FULL_TRY).await?;
+            self.remove_earlier_marks(snap).await
+        };
+        match moved.await {
+            Ok(()) => self.marks.known.write().iter_mut().for_each(|known| known.before = None),
+            // The maps name more objects than have changed.
+            Err(error) => {
+                tracing::info!(image = self.name, %error, "cannot store the object map of a snapshot")
             }
         }
     }
 
-    /// Starts [`Inner::settle_map_alone`], if there is something to do.
-    pub fn settle_map_soon(self: &Arc<Self>) {
-        if self.marks.has_due() {
-            let image = self.clone();
-            self.io.spawn(async move {
-                // The end of a snapshot of several images must not wait for this.
-                image.writes.may_end().await;
-                image.settle_map_alone().await;
-            });
+    /// As [`Inner::settle_map`], for a caller that only has [`Inner::alone`]. Does not acquire the lock.
+    pub async fn settle_map_if_owner(&self) {
+        if let Some(_held) = self.lock.if_held().await {
+            self.settle_map().await;
         }
     }
 
-    async fn remove_earlier_marks(&self) -> Result<(), ImageError> {
+    /// Settles the map in the background.
+    pub fn settle_map_soon(self: &Arc<Self>) {
+        let image = self.clone();
+        self.io.spawn(async move {
+            // The end of a snapshot of several images must not wait for this.
+            image.writes.may_end().await;
+            let _alone = image.alone.lock().await;
+            image.settle_map_if_owner().await;
+        });
+    }
+
+    /// Removes the changes that the map of a snapshot has from that of the current version.
+    async fn remove_earlier_marks(&self, snap: SnapId) -> Result<(), ImageError> {
         let objects = self.marks.known.read().as_ref().map_or(0, |known| known.now.objects());
         if objects <= PIECE_OBJECTS {
             // OSDs need not read anything for this.
             let without_earlier = |condition| {
                 let known = self.marks.known.read();
-                replacement(condition, known.as_ref().map_or(&ObjectMap::default(), |known| &known.now))
+                let (mut ops, data) =
+                    replacement(condition, known.as_ref().map_or(&ObjectMap::default(), |known| &known.now));
+                ops.push(set_since(snap));
+                (ops, data)
             };
             return self.update_map(&mut *self.marks.keeper.lock().await, without_earlier).await;
         }
@@ -572,7 +623,7 @@ impl<I: ObjectIo> Inner<I> {
             let without_earlier = |condition: OpKind| {
                 let known = self.marks.known.read();
                 let updates = known.iter().flat_map(|known| unmark(marked.clone(), &known.now));
-                ([condition.into()].into_iter().chain(updates).collect(), Payload::none())
+                ([condition.into(), set_since(snap)].into_iter().chain(updates).collect(), Payload::none())
             };
             self.update_map(&mut *self.marks.keeper.lock().await, without_earlier).await?;
         }
@@ -631,9 +682,13 @@ impl<I: ObjectIo> Inner<I> {
             None => any_changed(map),
         };
         let Some(next) = next else { return self.add_changes(join).await };
+        self.stop_standing_in_for(next).await?;
         let next = snap_map_object(&self.id, next);
         loop {
-            let Some((before, version)) = read_map(&self.io, &next).await? else { return Ok(()) };
+            let Some(Stored { map: before, version, .. }) = read_map(&self.io, &next).await? else {
+                // A request that was given up may still complete it, without these changes.
+                return Ok(delete(&self.io, &next).await?);
+            };
             let mut map = before.clone();
             join(&mut map);
             if map == before {
@@ -652,10 +707,26 @@ impl<I: ObjectIo> Inner<I> {
             }
         }
     }
+
+    /// Makes sure that nobody takes the map of the current version for that of a snapshot, which is to get more changes.
+    async fn stop_standing_in_for(&self, snap: SnapId) -> Result<(), ImageError> {
+        let since = match run(&self.io, &map_object(&self.id), vec![get_since()]).await {
+            Ok(answer) => since_in(&answer, 0),
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error.into()),
+        };
+        if since.is_none_or(|since| since >= snap) {
+            return Ok(());
+        }
+        // A request that was given up may have raised it meanwhile, and it must never fall.
+        let newest = SnapId(self.writes.snaps().seq).max(snap);
+        let raise = |condition: OpKind| (vec![condition.into(), set_since(newest)], Payload::none());
+        self.update_map(&mut *self.marks.keeper.lock().await, raise).await
+    }
 }
 
 /// Marks all objects that may exist.
-fn any_changed(map: &mut ObjectMap) {
+pub fn any_changed(map: &mut ObjectMap) {
     map.replace(0..map.objects(), |state| if state == NONE { NONE } else { EXISTS });
 }
 

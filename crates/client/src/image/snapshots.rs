@@ -292,7 +292,7 @@ impl<I: ObjectIo> Inner<I> {
             false => Err(ImageError::WriteLost { image: self.full_name() }),
         };
         let Err(error) = added else {
-            self.end_snapshot_map().await;
+            self.marks.end_snapshot(snap);
             self.tell_of_change().await;
             return Ok(());
         };
@@ -315,7 +315,6 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Adds a snapshot to the header. All of its content is there.
     async fn add_snap(&self, name: &str, snap: SnapId) -> Result<(), ImageError> {
-        self.store_snapshot_map(snap).await?;
         let forget = OpKind::OmapRemove { keys: vec![left_snap_key(snap)].into() };
         run(&self.io, &self.header, vec![add(name, snap), forget.into()]).await?;
         Ok(())

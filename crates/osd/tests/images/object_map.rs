@@ -10,6 +10,9 @@ use cairn_wire::op::{OpFlags, OpKind};
 use cairn_wire::rbd::object_map::{NONE, ObjectMap};
 use futures_util::stream::TryStreamExt;
 
+/// Distance between the objects of [`large_disk`] that have data. Each is in another block of the map.
+const FAR: u64 = 512 << 20;
+
 async fn changes(io: &MemPool, from: &str, to: Option<&str>) -> Vec<(u64, u64, bool)> {
     let comparison = Comparison::open(io, "disk", Some(from), to).await.unwrap();
     let changes: Vec<Change> = comparison.changes().try_collect().await.unwrap();
@@ -240,6 +243,100 @@ fn a_large_map_is_changed_in_pieces_between_which_writes_go_on() {
             let snap = snapshots(&io, "disk").await.unwrap()[0].id;
             let marked = marked_objects(&io, &format!("rbd_object_map.{id}.{:016x}", snap.0)).await;
             assert!((0..128).all(|n| marked.contains(&((n * STEP) >> 13))), "the snapshot has them");
+        });
+    }
+}
+
+/// An image of four million objects, 64 of them with data. One block changes between snapshots `a` and `b`, another
+/// one afterwards.
+async fn large_disk(io: &MemPool, mode: OpenMode) -> Image<MemPool> {
+    create(io, "disk", CreateOptions { size: 64 * FAR, order: 13 }).await.unwrap();
+    let disk = Image::open(io, "disk", mode).await.unwrap();
+    for n in 0..64 {
+        disk.write(n * FAR, block(1)).await.unwrap();
+    }
+    disk.create_snapshot("a").await.unwrap();
+    disk.write(FAR, block(2)).await.unwrap();
+    disk.create_snapshot("b").await.unwrap();
+    // Nothing is left to do in the background.
+    disk.release_lock().await.unwrap();
+    disk.write(60 * FAR, block(3)).await.unwrap();
+    disk
+}
+
+#[test]
+fn a_snapshot_does_not_wait_for_its_map_and_comparisons_stay_cheap_meanwhile() {
+    for turns in (0..60).step_by(3) {
+        run(async {
+            let pools = Pools::new(turns);
+            let io = pools.client();
+            let disk = large_disk(&io, ALONE).await;
+            let before = pools.requests();
+            disk.create_snapshot("c").await.unwrap();
+            assert_eq!(pools.requests() - before, 2, "both go to the header");
+            for _ in 0..turns {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(changes(&io, "b", Some("c")).await, [(60 * FAR, BLOCK, true)], "{turns} turns");
+            assert!(pools.requests() - before < 40, "not all objects with data are asked");
+            disk.close().await.unwrap();
+        });
+    }
+}
+
+/// The owner dies before each request of a snapshot and of its map.
+#[test]
+fn a_snapshot_that_never_got_its_map_hides_no_change() {
+    let (second, third) = ((FAR, BLOCK, true), (60 * FAR, BLOCK, true));
+    let mut deaths = 0;
+    for (requests, is_b_removed_first) in (0..24).flat_map(|requests| [(requests, false), (requests, true)]) {
+        run(async {
+            let pools = Pools::new(requests);
+            let (owner, io) = (pools.client(), pools.client());
+            let disk = large_disk(&owner, ALONE).await;
+            disk.create_snapshot("c").await.unwrap();
+            owner.die_after(requests);
+            let death = async {
+                while !owner.is_dead() {
+                    tokio::task::yield_now().await;
+                }
+            };
+            tokio::select! {
+                biased;
+                closed = disk.close() => closed.unwrap(),
+                () = death => deaths += 1,
+            }
+            assert_eq!(changes(&io, "b", Some("c")).await, [third], "{requests} requests");
+            let disk = Image::open(&io, "disk", ALONE).await.unwrap();
+            if !is_b_removed_first {
+                disk.create_snapshot("d").await.unwrap();
+            }
+            disk.remove_snapshot("b").await.unwrap();
+            let before = pools.requests();
+            assert_eq!(changes(&io, "a", Some("c")).await, [second, third], "{requests} requests");
+            assert!(pools.requests() - before < 100, "only objects with data are asked");
+            disk.remove_snapshot("c").await.unwrap();
+            assert_eq!(changes(&io, "a", None).await, [second, third], "{requests} requests");
+            disk.close().await.unwrap();
+        });
+    }
+    assert!((20..48).contains(&deaths), "{deaths} deaths: they must cover all requests");
+}
+
+#[test]
+fn a_snapshot_gets_its_map_before_the_lock_changes_hands() {
+    const SHARED: OpenMode = OpenMode::ReadWrite(LockPolicy::HandOver);
+    for seed in 0..20 {
+        run(async {
+            let pools = Pools::new(seed);
+            let (io, other) = (pools.client(), pools.client());
+            let disk = large_disk(&io, SHARED).await;
+            let next = Image::open(&other, "disk", SHARED).await.unwrap();
+            let (created, acquired) = tokio::join!(disk.create_snapshot("c"), next.acquire_lock());
+            created.and(acquired).unwrap();
+            let snap = snapshots(&io, "disk").await.unwrap()[2].id;
+            let map = format!("rbd_object_map.{}.{:016x}", disk.info().id, snap.0);
+            assert_eq!(marked_objects(&io, &map).await, [(60 * FAR) >> 13], "seed {seed}");
         });
     }
 }

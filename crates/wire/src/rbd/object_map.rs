@@ -129,6 +129,11 @@ impl ObjectMap {
         replace(&mut self.bits, objects.start.min(end)..end, of);
     }
 
+    /// Turns each [`EXISTS`] into [`EXISTS_CLEAN`].
+    pub fn forget_changes(&mut self) {
+        self.bits.iter_mut().for_each(|byte| *byte |= (*byte & 0b0101_0101) << 1);
+    }
+
     /// Returns whether all objects in a range have the given state.
     pub fn is_all(&self, objects: Range<u64>, state: u8) -> bool {
         let whole = whole_bytes(&objects).unwrap_or(objects.end..objects.end);
@@ -290,6 +295,8 @@ mod tests {
         // Nothing is known of the last one.
         assert_eq!(joined, [0, 1, 3, 1, 1, 1, 3, 1, 3, 3, 3, 1]);
         assert!(one.is_all(8..11, EXISTS_CLEAN) && !one.is_all(7..11, EXISTS_CLEAN));
-        assert_eq!(ObjectMap::decode(&mut Reader::new(&one.encode(true))), Ok(one));
+        assert_eq!(ObjectMap::decode(&mut Reader::new(&one.encode(true))).as_ref(), Ok(&one));
+        one.forget_changes();
+        assert!(one.get(0) == NONE && one.is_all(1..11, EXISTS_CLEAN));
     }
 }
