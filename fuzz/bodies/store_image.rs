@@ -30,7 +30,9 @@ use cairn_store::engine::runner::Inline;
 use cairn_store::format::record::{HEADER_BYTES, Header};
 use cairn_store::format::superblock::Superblock;
 use cairn_store::fsck::{self, FsckOptions};
-use cairn_store::{CreateOptions, Engine, Event, Op, OpenOptions, ReadRequest, StoreError, Transaction};
+use cairn_store::{
+    CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadRequest, StoreError, Transaction,
+};
 use cairn_types::{ObjectId, PgId};
 use model::{Generator, MARKER, Object, Shape, State, object, pg};
 use redb::{Database, ReadableTable, TableDefinition};
@@ -464,22 +466,18 @@ impl Visit {
     /// Makes small and large changes to existing objects, and adds new ones.
     fn write(&mut self, history: &mut Option<Vec<State>>) {
         let data = |byte: u8, len: usize| Bytes::from(vec![byte; len]);
-        let write = |name: &str, offset: u64, data: Bytes| Op::Write {
-            pg: pg(0),
-            object: object(name),
-            offset,
-            data,
-            checksums: None,
+        let write = |name: &str, offset: u64, data: Bytes| {
+            Op::edit(pg(0), object(name), Edit::Write { offset, data, checksums: None })
         };
         let (first, second) = (object("object-0"), object("object-1"));
         let transactions = [
             vec![write("object-0", 5000, data(1, 3000))],
             vec![write("object-1", 0, data(2, 80 << 10)), write("new", 0, data(3, 4096))],
-            vec![Op::OmapSet(pg(1), object("object-2"), vec![("new".into(), data(4, 20))])],
-            vec![Op::Clone { pg: pg(0), source: first.clone(), target: second.clone() }],
-            vec![Op::Zero { pg: pg(0), object: first, offset: 100, len: 50_000 }],
-            vec![Op::Remove(pg(1), object("object-0"))],
-            vec![Op::Truncate { pg: pg(0), object: second, size: 10_001 }],
+            vec![Op::edit(pg(1), object("object-2"), Edit::OmapSet(vec![("new".into(), data(4, 20))]))],
+            vec![Op::edit(pg(0), second.clone(), Edit::Clone { source: first.clone() })],
+            vec![Op::edit(pg(0), first, Edit::Zero { offset: 100, len: 50_000 })],
+            vec![Op::edit(pg(1), object("object-0"), Edit::Remove)],
+            vec![Op::edit(pg(0), second, Edit::Truncate { size: 10_001 })],
         ];
         for ops in transactions {
             self.token += 1;

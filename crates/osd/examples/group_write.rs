@@ -8,7 +8,7 @@ use cairn_pg::{
 };
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{FileDevice, FileMedium, QueueKind};
-use cairn_store::{CreateOptions, Engine, Op, OpenOptions, Store, Transaction};
+use cairn_store::{CreateOptions, Edit, Engine, Op, OpenOptions, Store, Transaction};
 use cairn_types::{Epoch, ObjectId, PgId, PoolId, SnapId};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -49,13 +49,11 @@ fn run(store: &Store, seed: u32, mut extend: impl FnMut(u64, &ObjectId, &mut Tra
         let object = object(n % OBJECTS);
         let offset = n.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 1024 * 4096;
         let mut out = Transaction::default();
-        out.ops.push(Op::Write {
-            pg: pg(seed),
-            object: object.clone().into(),
-            offset,
-            data: data.clone(),
-            checksums: None,
-        });
+        out.ops.push(Op::edit(
+            pg(seed),
+            object.clone().into(),
+            Edit::Write { offset, data: data.clone(), checksums: None },
+        ));
         extend(n, &object, &mut out);
         let done = done.clone();
         store

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use cairn_store::device::file::QueueKind;
 use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Op, OpenOptions, ReadRequest, Store, Transaction};
+use cairn_store::{Edit, Op, OpenOptions, ReadRequest, Store, Transaction};
 use common::{PG, object};
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 
@@ -64,7 +64,7 @@ impl Run {
         let offset = rng.below(LARGE / len) * len;
         let taken = if self.load.is_write {
             let data = self.data.slice(..len as usize);
-            let ops = vec![Op::Write { pg: PG, object, offset, data, checksums: None }];
+            let ops = vec![Op::edit(PG, object, Edit::Write { offset, data, checksums: None })];
             self.store.submit(Transaction { ops }, move |result| {
                 result.expect("a write");
                 run.next(done);
@@ -96,7 +96,7 @@ fn bench(criterion: &mut Criterion) {
     // Overwrite and read existing data, not holes.
     for number in 0..OBJECTS {
         let (object, data) = (object(number), data.clone());
-        let ops = vec![Op::Write { pg: PG, object, offset: 0, data, checksums: None }];
+        let ops = vec![Op::edit(PG, object, Edit::Write { offset: 0, data, checksums: None })];
         store.commit(Transaction { ops }).expect("object");
     }
 

@@ -16,7 +16,7 @@ use cairn_store::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use cairn_store::device::sim::SplitMix64;
 use cairn_store::device::{Device, Wait};
 use cairn_store::engine::runner::{IndexRunner, Late, Threaded};
-use cairn_store::{Engine, Event, Op, OpenOptions, Transaction};
+use cairn_store::{Edit, Engine, Event, Op, OpenOptions, Transaction};
 use common::{PG, object};
 use criterion::{Criterion, criterion_group, criterion_main};
 
@@ -79,7 +79,7 @@ fn bench(criterion: &mut Criterion) {
     let data = Bytes::from(vec![7; BLOCK as usize]);
     let write = |number, offset| {
         let (object, data) = (object(number), data.clone());
-        Transaction { ops: vec![Op::Write { pg: PG, object, offset, data, checksums: None }] }
+        Transaction { ops: vec![Op::edit(PG, object, Edit::Write { offset, data, checksums: None })] }
     };
     let mut engine = open(&path, threaded);
     let first = Transaction { ops: vec![Op::CreateCollection(PG)] };

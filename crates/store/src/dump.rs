@@ -465,7 +465,7 @@ mod tests {
     use crate::device::Wait;
     use crate::device::sim::{SimDevice, SimOptions};
     use crate::engine::runner::Inline;
-    use crate::{CreateOptions, Engine, Op, Transaction};
+    use crate::{CreateOptions, Edit, Engine, Op, Transaction};
     use cairn_types::{ObjectKey, PoolId, SnapId};
 
     const PG: PgId = PgId { pool: PoolId(1), seed: 3 };
@@ -495,28 +495,29 @@ mod tests {
                 engine.poll(Wait::Event, &mut Vec::new()).unwrap();
             }
         };
-        let write = |offset, byte: u8, blocks: u64| Op::Write {
-            pg: PG,
-            object: object("a"),
-            offset,
-            data: vec![byte; (blocks * BLOCK_BYTES) as usize].into(),
-            checksums: None,
+        let write = |offset, byte: u8, blocks: u64| {
+            Op::edit(
+                PG,
+                object("a"),
+                Edit::Write {
+                    offset,
+                    data: vec![byte; (blocks * BLOCK_BYTES) as usize].into(),
+                    checksums: None,
+                },
+            )
         };
         engine.request_checkpoint();
         run(&mut engine, vec![Op::CreateCollection(PG), write(0, 1, 20)]);
         engine.request_checkpoint();
-        run(&mut engine, vec![Op::Touch(PG, object("b"))]);
+        run(&mut engine, vec![Op::edit(PG, object("b"), Edit::Touch)]);
         let range = (30 * BLOCK_BYTES, 2 * BLOCK_BYTES);
-        let clone = Op::CloneRange {
-            pg: PG,
-            source: object("a"),
-            target: object("b"),
-            source_offset: 0,
-            len: range.1,
-            target_offset: range.0,
-        };
+        let clone = Op::edit(
+            PG,
+            object("b"),
+            Edit::CloneRange { source: object("a"), source_offset: 0, len: range.1, target_offset: range.0 },
+        );
         let omap = vec![("key\n".into(), "value".into())];
-        run(&mut engine, vec![clone, Op::OmapSet(PG, object("b"), omap)]);
+        run(&mut engine, vec![clone, Op::edit(PG, object("b"), Edit::OmapSet(omap))]);
         run(&mut engine, vec![write(5 * BLOCK_BYTES, 2, 1)]);
 
         let writes = handle.stats().writes;

@@ -7,9 +7,9 @@
 use crate::format::mutation::Mutation;
 use crate::format::values::Head;
 use crate::limits::{BLOCK_BYTES, DIRECT_BYTES_MIN};
-use crate::txn::{Op, Transaction};
+use crate::txn::{Edit, Op, Transaction};
 use bytes::Bytes;
-use cairn_types::{ObjectId, ObjectKey, PgId};
+use cairn_types::ObjectId;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
@@ -185,58 +185,55 @@ impl Transaction {
     /// a range of omap keys.
     pub fn record_size(&self) -> Option<RecordSize> {
         let mut size = RecordSize::default();
-        // The object whose head was counted last.
-        let mut last: Option<(PgId, &ObjectKey)> = None;
         for op in &self.ops {
-            let changed = match op {
-                Op::Touch(pg, object)
-                | Op::SetXattrs(pg, object, _)
-                | Op::RemoveXattr(pg, object, _)
-                | Op::OmapSet(pg, object, _)
-                | Op::OmapSetHeader(pg, object, _)
-                | Op::OmapClear(pg, object)
-                | Op::Write { pg, object, .. }
-                | Op::Zero { pg, object, .. }
-                | Op::Truncate { pg, object, .. }
-                | Op::CloneRange { pg, target: object, .. }
-                | Op::Rename { target_pg: pg, target: object, .. } => Some((*pg, object)),
-                _ => None,
-            };
-            if let Some((_, object)) = changed.filter(|changed| last != Some(*changed)) {
-                size.head(object);
-                last = changed;
-            }
             match op {
                 Op::CreateCollection(_) | Op::RemoveCollection(_) => size.add(OTHER),
                 Op::Journal(_, change) => size.add(OTHER + change.bytes()),
-                Op::Write { offset, data, .. } => size.write(*offset, data.len()),
-                Op::Dedupe { ranges, .. } => {
-                    // In the worst case every other block is shared.
-                    let runs = ranges.iter().map(|(_, len)| (*len as usize / BLOCK).div_ceil(2));
-                    size.add(OTHER * runs.sum::<usize>());
-                }
-                Op::Zero { .. } | Op::Truncate { .. } => size.zero(),
-                Op::Remove(_, object) | Op::Rename { object, .. } => {
-                    size.remove(object);
-                    last = None;
-                }
-                Op::CloneRange { target_offset, len, .. } => {
-                    size.write(*target_offset, usize::try_from(*len).unwrap_or(usize::MAX));
-                    size.zero();
-                }
-                Op::OmapSet(_, _, entries) => {
-                    entries.iter().for_each(|(key, value)| size.omap_set(key.len(), value.len()));
-                }
-                Op::OmapRemove(_, _, keys) => keys.iter().for_each(|key| size.omap_remove(key.len())),
-                Op::OmapClear(..) => size.omap_clear(),
-                Op::Clone { target, .. } => {
-                    size.clone_of(target);
-                    last = None;
-                }
-                Op::OmapRemoveRange { .. } => return None,
-                Op::Touch(..) | Op::SetXattrs(..) | Op::RemoveXattr(..) | Op::OmapSetHeader(..) => {}
+                Op::Object(_, object, edits) => size.edits(object, edits)?,
             }
         }
         Some(size)
+    }
+}
+
+impl RecordSize {
+    fn edits(&mut self, object: &ObjectId, edits: &[Edit]) -> Option<()> {
+        // All edits change one head, until it is removed or replaced.
+        let mut is_head_counted = false;
+        for edit in edits {
+            match edit {
+                Edit::Write { offset, data, .. } => self.write(*offset, data.len()),
+                Edit::Zero { .. } | Edit::Truncate { .. } => self.zero(),
+                Edit::CloneRange { target_offset, len, .. } => {
+                    self.write(*target_offset, usize::try_from(*len).unwrap_or(usize::MAX));
+                    self.zero();
+                }
+                Edit::Dedupe { ranges, .. } => {
+                    // In the worst case every other block is shared.
+                    let runs = ranges.iter().map(|(_, len)| (*len as usize / BLOCK).div_ceil(2));
+                    self.add(OTHER * runs.sum::<usize>());
+                }
+                Edit::Remove => self.remove(object),
+                Edit::Rename { target, .. } => {
+                    self.head(target);
+                    self.remove(object);
+                }
+                Edit::Clone { .. } => self.clone_of(object),
+                Edit::OmapSet(entries) => {
+                    entries.iter().for_each(|(key, value)| self.omap_set(key.len(), value.len()))
+                }
+                Edit::OmapRemove(keys) => keys.iter().for_each(|key| self.omap_remove(key.len())),
+                Edit::OmapClear => self.omap_clear(),
+                Edit::OmapRemoveRange { .. } => return None,
+                Edit::Touch | Edit::SetXattrs(_) | Edit::RemoveXattr(_) | Edit::OmapSetHeader(_) => {}
+            }
+            match edit {
+                Edit::Remove | Edit::Rename { .. } | Edit::Clone { .. } => is_head_counted = false,
+                Edit::Dedupe { .. } | Edit::OmapRemove(_) => {}
+                _ if std::mem::replace(&mut is_head_counted, true) => {}
+                _ => self.head(object),
+            }
+        }
+        Some(())
     }
 }

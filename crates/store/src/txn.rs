@@ -3,7 +3,7 @@
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
 use cairn_types::{ObjectKey, PgId};
-use smallvec::SmallVec;
+use smallvec::{SmallVec, smallvec};
 
 /// Checksums of consecutive blocks. Those of a small write need no allocation.
 pub type Sums = SmallVec<[u32; 4]>;
@@ -12,30 +12,49 @@ pub type Sums = SmallVec<[u32; 4]>;
 /// bytes.
 const INDEX_ENTRY_BYTES: u64 = 256;
 
-/// One change within a [`Transaction`].
-///
-/// Objects live in collections, one per placement group. `Touch`, `Write`, `Zero`, `Truncate`, `SetXattrs`,
-/// `OmapSet` and `OmapSetHeader` create an object that does not exist, and so do clones with their target.
-/// All other operations require the object to exist, and clones their source. Otherwise the transaction is
-/// rejected before anything is logged.
+/// Edits of one object. Those of a small write need no allocation.
+pub type Edits = SmallVec<[Edit; 2]>;
+
+/// One change within a [`Transaction`]. Objects live in collections, one per placement group.
 #[derive(Clone, Debug)]
 pub enum Op {
     /// Creates a collection, which must not exist.
     CreateCollection(PgId),
     /// Removes a collection, which must exist and be empty.
     RemoveCollection(PgId),
+    /// Changes the journal of a collection.
+    Journal(PgId, JournalChange),
+    /// Edits an object of a collection, in order.
+    Object(PgId, ObjectKey, Edits),
+}
+
+impl Op {
+    /// A single edit of an object.
+    pub fn edit(pg: PgId, object: ObjectKey, edit: Edit) -> Op {
+        Op::Object(pg, object, smallvec![edit])
+    }
+
+    /// Its edits; none if it is about a collection.
+    pub fn edits(&self) -> &[Edit] {
+        if let Op::Object(_, _, edits) = self { edits } else { &[] }
+    }
+}
+
+/// One change of an object.
+///
+/// `Touch`, `Write`, `Zero`, `Truncate`, `SetXattrs`, `OmapSet`, `OmapSetHeader` and clones create an object that
+/// does not exist. All other edits require the object to exist, and clones their source. Otherwise the transaction
+/// is rejected before anything is logged.
+#[derive(Clone, Debug)]
+pub enum Edit {
     /// Creates an empty object if it does not exist.
-    Touch(PgId, ObjectKey),
+    Touch,
     /// Writes bytes, and grows the object if needed.
     ///
     /// If offset and length are multiples of 4 KiB, the caller may provide `checksums`: one CRC-32 (IEEE) per
     /// 4 KiB block, which it has compared with the data. They are stored, and verified on reads. Without them
     /// the store computes its own.
     Write {
-        /// Collection of the object.
-        pg: PgId,
-        /// ID of the object.
-        object: ObjectKey,
         /// Byte offset in the object.
         offset: u64,
         /// Bytes to write. They are copied once, into the log record.
@@ -48,21 +67,13 @@ pub enum Op {
     /// The caller knows which blocks of both are the same, from another store. A block is shared if its checksum
     /// agrees here, and none of the other object's blocks in these ranges was found damaged.
     Dedupe {
-        /// Collection of both objects.
-        pg: PgId,
-        /// ID of the object.
-        object: ObjectKey,
-        /// Object to share with. It need not exist.
+        /// Object of the same collection to share with. It need not exist.
         like: ObjectKey,
         /// Byte ranges (offset, length). Only whole blocks are shared.
         ranges: Vec<(u64, u64)>,
     },
     /// Makes a range read as zeros and frees its space. Grows the object to `offset + len` if it is shorter.
     Zero {
-        /// Collection of the object.
-        pg: PgId,
-        /// ID of the object.
-        object: ObjectKey,
         /// Byte offset in the object.
         offset: u64,
         /// Length in bytes.
@@ -70,75 +81,54 @@ pub enum Op {
     },
     /// Sets the size. Growth reads as zeros.
     Truncate {
-        /// Collection of the object.
-        pg: PgId,
-        /// ID of the object.
-        object: ObjectKey,
         /// New size in bytes.
         size: u64,
     },
-    /// Removes an object with its xattrs and omap.
-    Remove(PgId, ObjectKey),
-    /// Copies a range of `source` to `target`. Whole blocks are shared until either object changes them.
+    /// Removes the object with its xattrs and omap.
+    Remove,
+    /// Copies a range of `source`. Whole blocks are shared until either object changes them.
     CloneRange {
-        /// Collection of both objects.
-        pg: PgId,
-        /// Object to copy from.
+        /// Object of the same collection to copy from.
         source: ObjectKey,
-        /// Object to copy to.
-        target: ObjectKey,
         /// Byte offset in the source.
         source_offset: u64,
         /// Length in bytes.
         len: u64,
-        /// Byte offset in the target.
+        /// Byte offset in this object.
         target_offset: u64,
     },
-    /// Replaces `target` with a copy of `source`: data (shared) and xattrs, but no omap.
+    /// Replaces the object with a copy of `source`: data (shared) and xattrs, but no omap.
     Clone {
-        /// Collection of both objects.
-        pg: PgId,
-        /// Object to copy.
+        /// Object of the same collection to copy.
         source: ObjectKey,
-        /// Object to replace.
-        target: ObjectKey,
     },
-    /// Moves an object to another name, in the same or another collection. The target must not exist.
+    /// Moves the object to another name, in the same or another collection. The target must not exist. Later edits
+    /// are about the old name.
     Rename {
-        /// Current collection.
-        pg: PgId,
-        /// Current name.
-        object: ObjectKey,
         /// New collection.
         target_pg: PgId,
         /// New name.
         target: ObjectKey,
     },
     /// Sets extended attributes.
-    SetXattrs(PgId, ObjectKey, Vec<(String, Bytes)>),
+    SetXattrs(Vec<(String, Bytes)>),
     /// Removes an extended attribute, if it exists.
-    RemoveXattr(PgId, ObjectKey, String),
+    RemoveXattr(String),
     /// Sets omap entries.
-    OmapSet(PgId, ObjectKey, Vec<(Bytes, Bytes)>),
+    OmapSet(Vec<(Bytes, Bytes)>),
     /// Removes omap entries, as far as they exist.
-    OmapRemove(PgId, ObjectKey, Vec<Bytes>),
+    OmapRemove(Vec<Bytes>),
     /// Removes the omap entries with `first <= key < end`.
     OmapRemoveRange {
-        /// Collection of the object.
-        pg: PgId,
-        /// ID of the object.
-        object: ObjectKey,
         /// First key to remove.
         first: Bytes,
         /// First key to keep.
         end: Bytes,
     },
     /// Removes all omap entries and the omap header.
-    OmapClear(PgId, ObjectKey),
+    OmapClear,
     /// Sets the omap header.
-    OmapSetHeader(PgId, ObjectKey, Bytes),
-    /// Changes the journal of a collection.
-    Journal(PgId, JournalChange),
+    OmapSetHeader(Bytes),
 }
 
 /// Change of a collection's journal: a list of byte strings with consecutive numbers, and a short header.
@@ -174,17 +164,21 @@ pub struct Transaction {
 }
 
 impl Transaction {
+    /// The edits of all objects, in order.
+    pub fn edits(&self) -> impl Iterator<Item = &Edit> {
+        self.ops.iter().flat_map(Op::edits)
+    }
+
+    /// Length of each change of a journal, in bytes.
+    pub(crate) fn journal_bytes(&self) -> impl Iterator<Item = usize> {
+        self.ops
+            .iter()
+            .filter_map(|op| if let Op::Journal(_, change) = op { Some(change.bytes()) } else { None })
+    }
+
     /// Length of the data, attributes, omap and journal entries that it brings, in bytes.
     pub fn payload_bytes(&self) -> usize {
-        let bytes = |op: &Op| match op {
-            Op::Write { data, .. } => data.len(),
-            Op::SetXattrs(_, _, xattrs) => xattrs.iter().map(|(name, value)| name.len() + value.len()).sum(),
-            Op::OmapSet(_, _, entries) => entries.iter().map(|(key, value)| key.len() + value.len()).sum(),
-            Op::OmapSetHeader(_, _, header) => header.len(),
-            Op::Journal(_, change) => change.bytes(),
-            _ => 0,
-        };
-        self.ops.iter().map(bytes).sum()
+        self.edits().map(Edit::payload_bytes).chain(self.journal_bytes()).sum()
     }
 
     /// Upper bounds of the additional bytes that the transaction takes: (data, index).
@@ -192,37 +186,41 @@ impl Transaction {
     /// They are computed without looking at the stored objects, so data that is overwritten counts as new.
     /// The index entries of a whole clone are not included, because their length is unknown.
     pub fn takes_at_most(&self) -> (u64, u64) {
-        let mut takes = (0, 0);
-        for op in &self.ops {
-            let (data, index) = match op {
-                Op::Write { offset, data, .. } => {
-                    let blocks = (offset % BLOCK_BYTES + data.len() as u64).div_ceil(BLOCK_BYTES);
-                    (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 16 * blocks)
-                }
-                Op::SetXattrs(_, _, xattrs) => {
-                    let bytes =
-                        xattrs.iter().map(|(name, value)| name.len() + value.len() + 8).sum::<usize>();
-                    (0, INDEX_ENTRY_BYTES + bytes as u64)
-                }
-                Op::OmapSet(_, _, entries) => {
-                    let bytes =
-                        entries.iter().map(|(key, value)| key.len() + value.len() + 16).sum::<usize>();
-                    (0, INDEX_ENTRY_BYTES + bytes as u64)
-                }
-                Op::OmapSetHeader(_, _, header) => (0, INDEX_ENTRY_BYTES + header.len() as u64),
-                Op::CloneRange { len, .. } => {
-                    let blocks = len.div_ceil(BLOCK_BYTES) + 1;
-                    (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 24 * blocks)
-                }
-                Op::Dedupe { ranges, .. } => {
-                    (0, 24 * ranges.iter().map(|(_, len)| len / BLOCK_BYTES).sum::<u64>())
-                }
-                Op::Touch(..) => (0, INDEX_ENTRY_BYTES),
-                Op::Journal(_, change) => (0, INDEX_ENTRY_BYTES + change.bytes() as u64),
-                _ => (0, 0),
-            };
-            takes = (takes.0 + data, takes.1 + index);
+        let journals = self.journal_bytes().map(|bytes| INDEX_ENTRY_BYTES + bytes as u64).sum();
+        let takes = self.edits().map(Edit::takes_at_most);
+        takes.fold((0, journals), |sum, (data, index)| (sum.0 + data, sum.1 + index))
+    }
+}
+
+impl Edit {
+    pub(crate) fn payload_bytes(&self) -> usize {
+        match self {
+            Edit::Write { data, .. } => data.len(),
+            Edit::SetXattrs(xattrs) => xattrs.iter().map(|(name, value)| name.len() + value.len()).sum(),
+            Edit::OmapSet(entries) => entries.iter().map(|(key, value)| key.len() + value.len()).sum(),
+            Edit::OmapSetHeader(header) => header.len(),
+            _ => 0,
         }
-        takes
+    }
+
+    fn takes_at_most(&self) -> (u64, u64) {
+        let entry = |overhead: usize| (0, INDEX_ENTRY_BYTES + (self.payload_bytes() + overhead) as u64);
+        match self {
+            Edit::Write { offset, data, .. } => {
+                let blocks = (offset % BLOCK_BYTES + data.len() as u64).div_ceil(BLOCK_BYTES);
+                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 16 * blocks)
+            }
+            Edit::CloneRange { len, .. } => {
+                let blocks = len.div_ceil(BLOCK_BYTES) + 1;
+                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 24 * blocks)
+            }
+            Edit::Dedupe { ranges, .. } => {
+                (0, 24 * ranges.iter().map(|(_, len)| len / BLOCK_BYTES).sum::<u64>())
+            }
+            Edit::SetXattrs(xattrs) => entry(8 * xattrs.len()),
+            Edit::OmapSet(entries) => entry(16 * entries.len()),
+            Edit::Touch | Edit::OmapSetHeader(_) => entry(0),
+            _ => (0, 0),
+        }
     }
 }

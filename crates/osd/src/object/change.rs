@@ -6,7 +6,7 @@ use super::state::{
 };
 use bytes::Bytes;
 use cairn_pg::{Blob, Version};
-use cairn_store::{Op, Sums, Transaction};
+use cairn_store::{Edit, Edits, Op, Sums, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, SnapId};
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::{OBJECT_LEN_MAX, XATTR_LEN_MAX};
@@ -257,6 +257,8 @@ struct Steps<'a> {
     /// The object does not exist afterwards.
     removes: bool,
     at: At,
+    /// Edits of the object so far.
+    edits: Edits,
 }
 
 /// State of the object between two steps.
@@ -302,7 +304,16 @@ impl<'a> Steps<'a> {
             return Err(BadChange::Gone);
         }
         let segments = change.data.segments().iter();
-        Ok(Steps { pg, object, all: &change.meta, from, segments, removes, at: At::Start })
+        Ok(Steps {
+            pg,
+            object,
+            all: &change.meta,
+            from,
+            segments,
+            removes,
+            at: At::Start,
+            edits: Edits::new(),
+        })
     }
 
     /// Reads the step that preserves the object as the clone `to`, if there is one.
@@ -319,16 +330,15 @@ impl<'a> Steps<'a> {
             return Err(BadChange::Clone);
         }
         super::state::decode_snaps(snaps)?;
-        let (pg, source, target) = (self.pg, self.object.clone(), to.clone());
         // A store rejects clones of what does not exist, and stops.
-        out.push(Op::Touch(pg, source.clone()));
-        out.push(Op::Clone { pg, source, target });
+        out.push(Op::edit(self.pg, self.object.clone(), Edit::Touch));
         let own = [(SNAPS_XATTR, self.all.slice_ref(snaps)), (VERSION_XATTR, encode_version(version))];
-        out.push(Op::SetXattrs(pg, to.clone(), own.map(|(name, value)| (name.to_owned(), value)).into()));
+        let own = Edit::SetXattrs(own.map(|(name, value)| (name.to_owned(), value)).into());
+        out.push(Op::Object(self.pg, to.clone(), [Edit::Clone { source: self.object.clone() }, own].into()));
         Ok(())
     }
 
-    /// Appends the operations of the next step to `out`. Returns false at the end.
+    /// Reads the next step. `out` gets what must happen to other objects before. Returns false at the end.
     fn next(&mut self, out: &mut Vec<Op>) -> Result<bool, BadChange> {
         let Some(&tag) = self.from.rest().first() else {
             return match self.segments.next() {
@@ -341,35 +351,34 @@ impl<'a> Steps<'a> {
         if [step::REMOVE, step::ROLL_BACK].contains(&tag) && self.at != At::Start {
             return Err(BadChange::Malformed);
         }
-        let (pg, object) = (self.pg, self.object.clone());
         if [step::REMOVE_XATTR, step::OMAP_REMOVE, step::OMAP_CLEAR, step::REMOVE].contains(&tag)
             && self.at != At::There
         {
             // A store rejects these operations if the object does not exist, and stops.
-            out.push(Op::Touch(pg, object.clone()));
+            self.edits.push(Edit::Touch);
         }
         self.at = if tag == step::REMOVE { At::Removed } else { At::There };
         let (all, from) = (self.all, &mut self.from);
         from.u8()?;
-        let op = match tag {
-            step::TOUCH => Op::Touch(pg, object),
+        let edit = match tag {
+            step::TOUCH => Edit::Touch,
             step::WRITE => {
                 let (offset, len) = (from.u64()?, from.u32()?);
                 in_object(offset, len.into())?;
                 let segment = self.segments.next().filter(|segment| segment.data().len() == len as usize);
                 let segment = segment.ok_or(BadChange::Data { expected: len.into() })?;
                 let (data, checksums) = (segment.data().clone(), whole_block_sums(offset, segment));
-                Op::Write { pg, object, offset, data, checksums }
+                Edit::Write { offset, data, checksums }
             }
             step::ZERO => {
                 let (offset, len) = (from.u64()?, from.u64()?);
                 in_object(offset, len)?;
-                Op::Zero { pg, object, offset, len }
+                Edit::Zero { offset, len }
             }
             step::TRUNCATE => {
                 let size = from.u64()?;
                 in_object(size, 0)?;
-                Op::Truncate { pg, object, size }
+                Edit::Truncate { size }
             }
             step::SET_XATTR => {
                 let mut xattrs = Vec::with_capacity(2);
@@ -382,9 +391,9 @@ impl<'a> Steps<'a> {
                     }
                     from.u8()?;
                 }
-                Op::SetXattrs(pg, object, xattrs)
+                Edit::SetXattrs(xattrs)
             }
-            step::REMOVE_XATTR => Op::RemoveXattr(pg, object, stored_name(from)?.to_owned()),
+            step::REMOVE_XATTR => Edit::RemoveXattr(stored_name(from)?.to_owned()),
             step::OMAP_SET => {
                 let entry = |from: &mut Reader<'_>| {
                     let (key, value) = (from.bytes()?, from.bytes()?);
@@ -393,7 +402,7 @@ impl<'a> Steps<'a> {
                     Ok((all.slice_ref(key), all.slice_ref(value)))
                 };
                 let count = from.count(8)?;
-                Op::OmapSet(pg, object, (0..count).map(|_| entry(from)).collect::<Result<_, Malformed>>()?)
+                Edit::OmapSet((0..count).map(|_| entry(from)).collect::<Result<_, Malformed>>()?)
             }
             step::OMAP_REMOVE => {
                 let key = |from: &mut Reader<'_>| {
@@ -401,31 +410,31 @@ impl<'a> Steps<'a> {
                     allowed(bounds::omap_key(key)).map(|()| all.slice_ref(key))
                 };
                 let count = from.count(4)?;
-                Op::OmapRemove(pg, object, (0..count).map(|_| key(from)).collect::<Result<_, Malformed>>()?)
+                Edit::OmapRemove((0..count).map(|_| key(from)).collect::<Result<_, Malformed>>()?)
             }
-            step::OMAP_CLEAR => Op::OmapClear(pg, object),
+            step::OMAP_CLEAR => Edit::OmapClear,
             step::OMAP_SET_HEADER => {
                 let value = from.bytes()?;
                 allowed(bounds::omap_value(value))?;
-                Op::OmapSetHeader(pg, object, all.slice_ref(value))
+                Edit::OmapSetHeader(all.slice_ref(value))
             }
-            step::REMOVE => Op::Remove(pg, object),
+            step::REMOVE => Edit::Remove,
             step::ROLL_BACK => {
                 let (clone, len) = (SnapId(from.u64()?), from.u64()?);
                 in_object(len, 0)?;
                 if clone == SnapId::HEAD {
                     return Err(BadChange::Clone);
                 }
-                let source = ObjectKey::new(ObjectId { snap: clone, ..ObjectId::clone(&object) });
-                out.push(Op::Touch(pg, source.clone()));
-                out.push(Op::Clone { pg, source, target: object.clone() });
+                let source = ObjectKey::new(ObjectId { snap: clone, ..ObjectId::clone(self.object) });
+                out.push(Op::edit(self.pg, source.clone(), Edit::Touch));
+                self.edits.push(Edit::Clone { source });
                 // The clone has the watchers of its time.
-                out.push(Op::RemoveXattr(pg, object.clone(), WATCHERS_XATTR.to_owned()));
-                Op::RemoveXattr(pg, object, SNAPS_XATTR.to_owned())
+                self.edits.push(Edit::RemoveXattr(WATCHERS_XATTR.to_owned()));
+                Edit::RemoveXattr(SNAPS_XATTR.to_owned())
             }
             _ => return Err(BadChange::Malformed),
         };
-        out.push(op);
+        self.edits.push(edit);
         Ok(true)
     }
 }
@@ -454,7 +463,7 @@ pub fn check(
     within("the description of a change", change.meta.len(), CHANGE_META_LEN_MAX)?;
     within("the data of a change", change.data.len(), PAYLOAD_LEN_MAX)?;
     within("the number of segments of a change", change.data.segments().len(), SEGMENTS_MAX)?;
-    let mut out = Transaction { ops: Vec::with_capacity(4) };
+    let mut out = Transaction { ops: Vec::with_capacity(1) };
     apply(change, pg, objects, &mut out)?;
     let record_bytes = out.record_size().map_or(usize::MAX, |size| size.at_most(record_bytes_max));
     within("the record of a change", record_bytes, record_share(record_bytes_max))
@@ -495,15 +504,16 @@ fn operations(
 ) -> Result<(), BadChange> {
     let mut steps = Steps::of(change, pg, object, version.is_none())?;
     steps.preserve(clone, out)?;
-    let first = out.len();
     while steps.next(out)? {}
+    let mut edits = steps.edits;
     if let Some(version) = version {
         let version = (VERSION_XATTR.to_owned(), encode_version(version));
-        match out[first..].last_mut() {
-            Some(Op::SetXattrs(_, _, xattrs)) => xattrs.push(version),
-            _ => out.push(Op::SetXattrs(pg, object.clone(), vec![version])),
+        match edits.last_mut() {
+            Some(Edit::SetXattrs(xattrs)) => xattrs.push(version),
+            _ => edits.push(Edit::SetXattrs(vec![version])),
         }
     }
+    out.push(Op::Object(pg, object.clone(), edits));
     Ok(())
 }
 

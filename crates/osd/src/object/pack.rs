@@ -10,7 +10,7 @@ use super::state::{LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, decode_lost, encode_v
 use bytes::Bytes;
 use cairn_pg::{Blob, Piece, Progress, Version};
 use cairn_store::limits::{BLOCK_BYTES, DIRECT_BYTES_MIN};
-use cairn_store::{Op, ReadData, Stat, Transaction};
+use cairn_store::{Edit, Edits, Op, ReadData, Stat, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, SnapId};
 use cairn_wire::ceph::{Reader, Writer};
 use cairn_wire::op::{OMAP_KEY_LEN_MAX, OMAP_VALUE_LEN_MAX};
@@ -206,19 +206,21 @@ pub fn unpack(
     result
 }
 
-/// Removes an object. It is created first, since a store rejects the removal of one that does not exist.
+/// An object is created first, since a store rejects the removal of one that does not exist.
+const REMOVAL: [Edit; 2] = [Edit::Touch, Edit::Remove];
+
+/// Removes an object, if it exists.
 pub fn remove(pg: PgId, object: ObjectKey, out: &mut Vec<Op>) {
-    out.push(Op::Touch(pg, object.clone()));
-    out.push(Op::Remove(pg, object));
+    out.push(Op::Object(pg, object, REMOVAL.into()));
 }
 
 /// Replaces an object by a clone that preserves it.
 pub fn restore(pg: PgId, object: &ObjectKey, clone: &ObjectKey, version: Version, out: &mut Vec<Op>) {
     remove(pg, object.clone(), out);
-    out.push(Op::Rename { pg, object: clone.clone(), target_pg: pg, target: object.clone() });
-    out.push(Op::RemoveXattr(pg, object.clone(), SNAPS_XATTR.to_owned()));
+    out.push(Op::edit(pg, clone.clone(), Edit::Rename { target_pg: pg, target: object.clone() }));
     let version = (VERSION_XATTR.to_owned(), encode_version(version));
-    out.push(Op::SetXattrs(pg, object.clone(), vec![version]));
+    let edits = [Edit::RemoveXattr(SNAPS_XATTR.to_owned()), Edit::SetXattrs(vec![version])];
+    out.push(Op::Object(pg, object.clone(), edits.into()));
 }
 
 fn unpack_into(
@@ -231,7 +233,7 @@ fn unpack_into(
     let (is_first, is_last) = (piece.is_first(), piece.next.is_none());
     let is_whole = is_first && is_last;
     let target = if is_whole { object.clone() } else { partial_object(object) };
-    let name = || target.clone();
+    let mut edits = Edits::new();
     let all = &piece.data.meta;
     let mut from = Reader::new(all);
     let format = from.u8()?;
@@ -247,10 +249,10 @@ fn unpack_into(
     if kind == LATER_WITH_LOST {
         let lost = bounded(&mut from, all, cairn_store::limits::XATTRS_BYTES_MAX)?;
         decode_lost(&lost)?;
-        out.push(Op::SetXattrs(pg, name(), vec![(LOST_XATTR.to_owned(), lost)]));
+        edits.push(Edit::SetXattrs(vec![(LOST_XATTR.to_owned(), lost)]));
     }
     if is_whole {
-        remove(pg, name(), out);
+        edits.extend(REMOVAL);
     }
     if is_first {
         let mut xattrs = Vec::new();
@@ -265,11 +267,11 @@ fn unpack_into(
             xattrs.push((name.to_owned(), bounded(&mut from, all, cairn_store::limits::XATTRS_BYTES_MAX)?));
         }
         xattrs.push((VERSION_XATTR.to_owned(), encode_version(version)));
-        out.push(Op::SetXattrs(pg, name(), xattrs));
-        out.push(Op::Truncate { pg, object: name(), size });
+        edits.push(Edit::SetXattrs(xattrs));
+        edits.push(Edit::Truncate { size });
         let header = bounded(&mut from, all, OMAP_VALUE_LEN_MAX)?;
         if !header.is_empty() {
-            out.push(Op::OmapSetHeader(pg, name(), header));
+            edits.push(Edit::OmapSetHeader(header));
         }
     }
     let count = from.count(8)?;
@@ -279,7 +281,7 @@ fn unpack_into(
         entries.push((key, bounded(&mut from, all, OMAP_VALUE_LEN_MAX)?));
     }
     if !entries.is_empty() {
-        out.push(Op::OmapSet(pg, name(), entries));
+        edits.push(Edit::OmapSet(entries));
     }
     let mut segments = piece.data.data.segments().iter();
     let mut end_before = 0;
@@ -293,7 +295,7 @@ fn unpack_into(
         let segment = segments.next().filter(|segment| segment.data().len() == len as usize);
         let segment = segment.ok_or(BadChange::Data { expected: len.into() })?;
         let (data, checksums) = (segment.data().clone(), whole_block_sums(offset, segment));
-        out.push(Op::Write { pg, object: name(), offset, data, checksums });
+        edits.push(Edit::Write { offset, data, checksums });
     }
     let clone = SnapId(from.u64()?);
     let count = from.count(12)?;
@@ -309,14 +311,15 @@ fn unpack_into(
     from.end()?;
     if !ranges.is_empty() {
         let like = ObjectKey::new(ObjectId { snap: clone, ..ObjectId::clone(object) });
-        out.push(Op::Dedupe { pg, object: name(), like, ranges });
+        edits.push(Edit::Dedupe { like, ranges });
     }
     if segments.next().is_some() {
         return Err(BadChange::Data { expected: 0 });
     }
+    out.push(Op::Object(pg, target.clone(), edits));
     if is_last && !is_whole {
         remove(pg, object.clone(), out);
-        out.push(Op::Rename { pg, object: target, target_pg: pg, target: object.clone() });
+        out.push(Op::edit(pg, target, Edit::Rename { target_pg: pg, target: object.clone() }));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use crate::object::{
 use bytes::Bytes;
 use cairn_pg::{ListRange, ObjectKey, Piece, Position, Progress, Version};
 use cairn_store::device::Device;
-use cairn_store::{Engine, Op, ReadData, ReadError, ReadRequest, Stat, StoreError, Transaction};
+use cairn_store::{Edit, Engine, Op, ReadData, ReadError, ReadRequest, Stat, StoreError, Transaction};
 use cairn_types::{ObjectId, PgId, SnapId, subtract};
 use cairn_wire::BLOCK_LEN;
 use smallvec::SmallVec;
@@ -563,6 +563,6 @@ pub fn sweep<D: Device>(engine: &mut Engine<D>, pgid: PgId) -> Result<Option<Tra
         return Ok(Some(Transaction { ops: vec![Op::RemoveCollection(pgid)] }));
     }
     debug_assert!(left.first() != Some(&*meta_object()), "the group was not made to be gone");
-    let ops = left.into_iter().map(|object| Op::Remove(pgid, object.into())).collect();
+    let ops = left.into_iter().map(|object| Op::edit(pgid, object.into(), Edit::Remove)).collect();
     Ok(Some(Transaction { ops }))
 }

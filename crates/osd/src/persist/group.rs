@@ -10,7 +10,7 @@ use cairn_pg::{
     KeptRequest, LogChange, LogEntry, MissingItem, MissingSet, ObjectKey, PastIntervals, PersistedPg, PgInfo,
     PgLog, PgTransaction, RequestMemory, StoreChange, Version,
 };
-use cairn_store::{Engine, JournalChange, Op, ReadError, Transaction};
+use cairn_store::{Edit, Engine, JournalChange, Op, ReadError, Transaction};
 use cairn_types::{Epoch, ObjectId, PgId, SnapId};
 use serde::Serialize;
 use smallvec::SmallVec;
@@ -160,8 +160,8 @@ impl GroupWriter {
     /// # Errors
     /// Fails if the transaction has an invalid change. The copies would then differ, so the process must end.
     pub fn transaction(&mut self, txn: &PgTransaction) -> Result<Transaction, BadChange> {
-        // A client's write takes: the data, an attribute, and the group's log. The first one also sets the size.
-        let (pgid, mut out) = (self.pgid, Transaction { ops: Vec::with_capacity(4) });
+        // A client's write changes its object and the group's log.
+        let (pgid, mut out) = (self.pgid, Transaction { ops: Vec::with_capacity(2) });
         self.begin(&mut out);
         for change in &txn.objects {
             match change {
@@ -176,7 +176,7 @@ impl GroupWriter {
                 }
                 StoreChange::Relabel { object, version } => {
                     let version = (VERSION_XATTR.to_owned(), encode_version(*version));
-                    out.ops.push(Op::SetXattrs(pgid, object.clone(), vec![version]));
+                    out.ops.push(Op::edit(pgid, object.clone(), Edit::SetXattrs(vec![version])));
                 }
             }
         }
@@ -189,7 +189,7 @@ impl GroupWriter {
         if !self.exists {
             self.exists = true;
             out.ops.push(Op::CreateCollection(self.pgid));
-            out.ops.push(Op::Touch(self.pgid, self.meta.clone()));
+            out.ops.push(Op::edit(self.pgid, self.meta.clone(), Edit::Touch));
         }
     }
 
@@ -198,8 +198,7 @@ impl GroupWriter {
     /// after it.
     pub fn write(&mut self, txn: &PgTransaction, out: &mut Transaction) {
         self.write_log(txn, out);
-        // Removals go first: a request may be remembered again under the same version.
-        self.remove(request_keys(&txn.requests.drop), out);
+        let mut gone = request_keys(&txn.requests.drop);
         let mut set = Entries::default();
         txn.requests.keep.iter().for_each(|kept| set.request(kept));
         if let Some(forgotten_ms) = &txn.requests.forgotten_ms {
@@ -208,11 +207,10 @@ impl GroupWriter {
         // The last change of an object counts, as if they were applied one by one.
         let missing: BTreeMap<&ObjectKey, _> =
             txn.missing.iter().map(|(object, item)| (object, item)).collect();
-        let mut found: Vec<Bytes> = Vec::new();
         for (object, item) in missing {
             match item {
                 Some(item) => set.put(&object_key(MISSING, object), &(object, item)),
-                None => found.push(object_key(MISSING, object)),
+                None => gone.push(object_key(MISSING, object)),
             }
         }
         let mut partial: BTreeMap<&ObjectKey, bool> = BTreeMap::new();
@@ -228,15 +226,17 @@ impl GroupWriter {
         for (object, is_partial) in partial {
             match is_partial {
                 true => set.put(&object_key(PARTIAL, object), object),
-                false => found.push(object_key(PARTIAL, object)),
+                false => gone.push(object_key(PARTIAL, object)),
             }
         }
-        self.remove(found, out);
         if let Some(past) = &txn.past_intervals {
             set.put(PAST, past);
         }
-        if !set.ends.is_empty() {
-            out.ops.push(Op::OmapSet(self.pgid, self.meta.clone(), set.finish()));
+        // Removals go first: a request may be remembered again under the same version.
+        let gone = (!gone.is_empty()).then(|| Edit::OmapRemove(gone));
+        let set = (!set.ends.is_empty()).then(|| Edit::OmapSet(set.finish()));
+        if gone.is_some() || set.is_some() {
+            out.ops.push(Op::Object(self.pgid, self.meta.clone(), gone.into_iter().chain(set).collect()));
         }
     }
 
@@ -275,19 +275,14 @@ impl GroupWriter {
     fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }
-
-    fn remove(&self, keys: Vec<Bytes>, out: &mut Transaction) {
-        if !keys.is_empty() {
-            out.ops.push(Op::OmapRemove(self.pgid, self.meta.clone(), keys));
-        }
-    }
 }
 
 /// Transaction that marks a group as removed, whatever is stored of it. Without the group's state, the rest
 /// of the collection is garbage that a start deletes.
 pub fn begin_removal(pgid: PgId) -> Transaction {
-    // The object is created first, since the collection may have nothing else yet.
-    Transaction { ops: vec![Op::Touch(pgid, meta_object()), Op::Remove(pgid, meta_object())] }
+    let mut out = Transaction::default();
+    remove(pgid, meta_object(), &mut out.ops);
+    out
 }
 
 /// Contents of a collection.

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use cairn_mon_api::{MapBatch, limits::MAX_MAPS_PER_MESSAGE};
 use cairn_pg::PersistedPg;
 use cairn_store::device::Device;
-use cairn_store::{Engine, Op, ReadError, Transaction};
+use cairn_store::{Edit, Engine, Op, ReadError, Transaction};
 use cairn_types::{
     Epoch, Fsid, ObjectId, ObjectKey, OsdId, OsdMap, OsdMapIncremental, OsdUuid, PgId, SnapId,
 };
@@ -83,12 +83,17 @@ type Stored = (Fsid, OsdUuid, OsdId, Option<Epoch>, Option<(Epoch, Epoch)>, Vec<
 pub fn superblock_op(superblock: &Superblock) -> Op {
     let Superblock { fsid, uuid, whoami, born, clean, incarnations } = *superblock;
     let stored: Stored = (fsid, uuid, whoami, born, clean, incarnations.iter().collect());
-    Op::OmapSet(HOST, host_object(), vec![(Bytes::from_static(SUPERBLOCK), form::encode(&stored))])
+    Op::edit(
+        HOST,
+        host_object(),
+        Edit::OmapSet(vec![(Bytes::from_static(SUPERBLOCK), form::encode(&stored))]),
+    )
 }
 
 /// First transaction of a new store.
 pub fn create_host(superblock: &Superblock) -> Transaction {
-    let make = [Op::CreateCollection(HOST), Op::Touch(HOST, host_object()), superblock_op(superblock)];
+    let make =
+        [Op::CreateCollection(HOST), Op::edit(HOST, host_object(), Edit::Touch), superblock_op(superblock)];
     Transaction { ops: make.into() }
 }
 
@@ -122,10 +127,10 @@ pub fn maps_transaction(
     }
     let mut ops = Vec::new();
     if !gone.is_empty() {
-        ops.push(Op::OmapRemove(HOST, host_object(), gone));
+        ops.push(Op::edit(HOST, host_object(), Edit::OmapRemove(gone)));
     }
     if !set.is_empty() {
-        ops.push(Op::OmapSet(HOST, host_object(), set));
+        ops.push(Op::edit(HOST, host_object(), Edit::OmapSet(set)));
     }
     Transaction { ops }
 }

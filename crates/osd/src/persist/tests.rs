@@ -265,7 +265,7 @@ fn a_removed_group_is_litter_until_it_is_swept_out() {
     let mut writer = GroupWriter::new(PG);
     writer.begin(&mut out);
     writer.write(&transaction(&model, 2, &[Part::Append(1, 1)]), &mut out);
-    out.ops.push(cairn_store::Op::Touch(PG, object(1)));
+    out.ops.push(cairn_store::Op::edit(PG, object(1), cairn_store::Edit::Touch));
     store.commit(out).unwrap();
     store.commit(begin_removal(PG)).unwrap();
     store.close().unwrap();

@@ -11,7 +11,7 @@ use cairn_pg::{
     CopyState, ListRange, ObjectKey, PersistedPg, PgTransaction, Piece, Progress, StoreChange, Version,
 };
 use cairn_store::limits::record_bytes_max;
-use cairn_store::{Op, ReadData, Stat, Transaction};
+use cairn_store::{Edit, Op, ReadData, Stat, Transaction};
 use cairn_types::{Epoch, ObjectId, OsdMap, OsdMapIncremental, PgId, SnapId, subtract};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -158,15 +158,15 @@ impl State {
                             unpack(piece, *pgid, object, *version, &mut changes).expect("an object");
                         }
                         StoreChange::Discard(object) => {
-                            changes.ops.push(Op::Remove(*pgid, partial_object(object)));
+                            changes.ops.push(Op::edit(*pgid, partial_object(object), Edit::Remove));
                         }
                         StoreChange::Relabel { object, version } => {
                             let version = (VERSION_XATTR.to_owned(), encode_version(*version));
-                            changes.ops.push(Op::SetXattrs(*pgid, object.clone(), vec![version]));
+                            changes.ops.push(Op::edit(*pgid, object.clone(), Edit::SetXattrs(vec![version])));
                         }
                         StoreChange::Remove(object) => {
                             if group.objects.contains_key(object) {
-                                changes.ops.push(Op::Remove(*pgid, object.clone()));
+                                changes.ops.push(Op::edit(*pgid, object.clone(), Edit::Remove));
                             }
                         }
                     }
@@ -197,51 +197,56 @@ fn at(objects: &mut BTreeMap<ObjectKey, Object>, object: ObjectKey) -> &mut Obje
 }
 
 pub fn operate(objects: &mut BTreeMap<ObjectKey, Object>, op: Op) {
-    match op {
-        Op::Touch(_, object) => {
+    let Op::Object(_, object, edits) = op else { panic!("not an operation of this test's: {op:?}") };
+    edits.into_iter().for_each(|edit| apply_edit(objects, object.clone(), edit));
+}
+
+fn apply_edit(objects: &mut BTreeMap<ObjectKey, Object>, object: ObjectKey, edit: Edit) {
+    match edit {
+        Edit::Touch => {
             at(objects, object);
         }
-        Op::Write { object, offset, data, .. } => {
+        Edit::Write { offset, data, .. } => {
             let bytes = &mut at(objects, object).data;
             let end = offset as usize + data.len();
             bytes.resize(bytes.len().max(end), 0);
             bytes[offset as usize..end].copy_from_slice(&data);
         }
-        Op::Zero { object, offset, len, .. } => {
+        Edit::Zero { offset, len } => {
             let bytes = &mut at(objects, object).data;
             let end = (offset + len) as usize;
             bytes.resize(bytes.len().max(end), 0);
             bytes[offset as usize..end].fill(0);
         }
-        Op::Truncate { object, size, .. } => at(objects, object).data.resize(size as usize, 0),
-        Op::Dedupe { .. } => {}
-        Op::Remove(_, object) => {
+        Edit::Truncate { size } => at(objects, object).data.resize(size as usize, 0),
+        Edit::Dedupe { .. } => {}
+        Edit::Remove => {
             objects.remove(&object).expect("what is removed is there");
         }
-        Op::Clone { source, target, .. } => {
+        Edit::Clone { source } => {
             let (omap, header) = Default::default();
             let copy =
                 Object { omap, header, ..objects.get(&source).expect("what is cloned is there").clone() };
-            objects.insert(target, copy);
+            objects.insert(object, copy);
         }
-        Op::Rename { object, target, .. } => {
+        Edit::Rename { target, .. } => {
             let object = objects.remove(&object).expect("what is renamed is there");
             assert!(objects.insert(target, object).is_none());
         }
-        Op::SetXattrs(_, object, xattrs) => at(objects, object).xattrs.extend(xattrs),
-        Op::RemoveXattr(_, object, name) => drop(at(objects, object).xattrs.remove(&name)),
-        Op::OmapSet(_, object, entries) => at(objects, object).omap.extend(entries),
-        Op::OmapRemove(_, object, keys) => at(objects, object).omap.retain(|key, _| !keys.contains(key)),
-        Op::OmapRemoveRange { object, first, end, .. } => {
+        Edit::SetXattrs(xattrs) => at(objects, object).xattrs.extend(xattrs),
+        Edit::RemoveXattr(name) => drop(at(objects, object).xattrs.remove(&name)),
+        Edit::OmapSet(entries) => at(objects, object).omap.extend(entries),
+        Edit::OmapRemove(keys) => at(objects, object).omap.retain(|key, _| !keys.contains(key)),
+        Edit::OmapRemoveRange { first, end } => {
             at(objects, object).omap.retain(|key, _| *key < first || *key >= end);
         }
-        Op::OmapClear(_, object) => {
+        Edit::OmapClear => {
             let object = at(objects, object);
             object.omap.clear();
             object.header = Bytes::new();
         }
-        Op::OmapSetHeader(_, object, header) => at(objects, object).header = header,
-        other => panic!("not an operation of this test's: {other:?}"),
+        Edit::OmapSetHeader(header) => at(objects, object).header = header,
+        other => panic!("not an edit of this test's: {other:?}"),
     }
 }
 

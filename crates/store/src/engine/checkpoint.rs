@@ -185,21 +185,21 @@ impl<D: Device> Engine<D> {
 #[cfg(test)]
 mod tests {
     use super::{CHECKPOINT_ENTRIES, TURN_BLOCKS};
-    use crate::Op;
     use crate::device::Wait;
     use crate::device::sim::SimDevice;
     use crate::engine::{Engine, fixture};
+    use crate::{Edit, Op};
     use bytes::Bytes;
     use std::sync::Arc;
 
     fn set(entries: &[(&'static str, &'static str)]) -> Op {
         let entries = entries.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
-        Op::OmapSet(fixture::PG, fixture::object("object"), entries)
+        Op::edit(fixture::PG, fixture::object("object"), Edit::OmapSet(entries))
     }
 
     fn remove(keys: &[&'static str]) -> Op {
         let keys = keys.iter().map(|key| (*key).into()).collect();
-        Op::OmapRemove(fixture::PG, fixture::object("object"), keys)
+        Op::edit(fixture::PG, fixture::object("object"), Edit::OmapRemove(keys))
     }
 
     /// Checks the entries listed from the start, listed from after the first, and looked up one by one.
@@ -231,7 +231,7 @@ mod tests {
             (0..=CHECKPOINT_ENTRIES as u32).map(|n| (n.to_be_bytes().to_vec().into(), Bytes::new()));
         fixture::commit(
             &mut engine,
-            vec![Op::OmapSet(fixture::PG, fixture::object("object"), entries.collect())],
+            vec![Op::edit(fixture::PG, fixture::object("object"), Edit::OmapSet(entries.collect()))],
         );
         engine
     }
@@ -293,7 +293,7 @@ mod tests {
         check(&mut engine, &[("b", "2"), ("c", "3"), ("d", "3"), ("f", "4")]);
         // The omap is removed as a whole, with the entries that a checkpoint has of it.
         let (batch, _) = engine.state.take_batch(engine.last_seq + 1, 0);
-        fixture::commit(&mut engine, vec![Op::OmapClear(fixture::PG, fixture::object("object"))]);
+        fixture::commit(&mut engine, vec![Op::edit(fixture::PG, fixture::object("object"), Edit::OmapClear)]);
         check(&mut engine, &[]);
         let index_bytes = Arc::clone(engine.state.index()).commit(&batch).unwrap();
         drop(batch);

@@ -83,7 +83,7 @@ mod tests {
     use crate::device::sim::{Fault, FaultRule, OpKind, SimDevice};
     use crate::engine::Event;
     use crate::engine::fixture::{PG, checkpoint, commit, object, store, write};
-    use crate::txn::{Op, Transaction};
+    use crate::txn::{Edit, Op, Transaction};
 
     const PIECE: usize = 256 << 10;
 
@@ -100,7 +100,7 @@ mod tests {
     }
 
     fn removal(objects: u64) -> Vec<Op> {
-        (0..objects).map(|number| Op::Remove(PG, object(&format!("image-{number}")))).collect()
+        (0..objects).map(|number| Op::edit(PG, object(&format!("image-{number}")), Edit::Remove)).collect()
     }
 
     /// Polls until a condition holds. Limits the number of polls, because the discards take longer, and never
@@ -141,7 +141,7 @@ mod tests {
         for piece in 0..5 {
             commit(&mut engine, vec![write("long", piece * (4 << 20), vec![1; 4 << 20])]);
         }
-        commit(&mut engine, vec![Op::Remove(PG, object("long"))]);
+        commit(&mut engine, vec![Op::edit(PG, object("long"), Edit::Remove)]);
         checkpoint(&mut engine);
         assert_eq!(medium.stats().discards, (20_u64 << 20).div_ceil(DISCARD_BYTES_MAX));
     }

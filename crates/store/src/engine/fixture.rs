@@ -4,7 +4,7 @@ use super::runner::Inline;
 use super::{CreateOptions, Engine, Event, OpenOptions};
 use crate::device::Wait;
 use crate::device::sim::{SimDevice, SimHandle, SimOptions};
-use crate::txn::{Op, Transaction};
+use crate::txn::{Edit, Op, Transaction};
 use bytes::Bytes;
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 
@@ -23,7 +23,7 @@ pub fn object(name: &str) -> ObjectKey {
 }
 
 pub fn write(name: &str, offset: u64, data: impl Into<Bytes>) -> Op {
-    Op::Write { pg: PG, object: object(name), offset, data: data.into(), checksums: None }
+    Op::edit(PG, object(name), Edit::Write { offset, data: data.into(), checksums: None })
 }
 
 /// Creates and opens a store with the collection.

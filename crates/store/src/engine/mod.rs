@@ -456,14 +456,14 @@ impl<D: Device> Engine<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::txn::Op;
+    use crate::txn::{Edit, Op};
     use fixture::PG;
     use std::ops::Bound;
 
     #[test]
     fn a_panic_in_the_index_stops_the_store() {
         let (mut engine, _) = fixture::store(16 << 20);
-        fixture::commit(&mut engine, vec![Op::Touch(PG, fixture::object("object"))]);
+        fixture::commit(&mut engine, vec![Op::edit(PG, fixture::object("object"), Edit::Touch)]);
         fixture::checkpoint(&mut engine);
         let snapshot = engine.state.index().snapshot().unwrap();
         snapshot.each_head(Bound::Unbounded, |_| panic!("a page of no kind")).unwrap_err();

@@ -58,7 +58,7 @@ impl<D: Device> Engine<D> {
 mod tests {
     use crate::device::Wait;
     use crate::engine::fixture;
-    use crate::txn::Op;
+    use crate::txn::{Edit, Op};
     use bytes::Bytes;
 
     #[test]
@@ -66,7 +66,7 @@ mod tests {
         let (mut engine, _) = fixture::store(16 << 20);
         let received = Bytes::from(vec![1; 64 << 10]);
         let entry = (received.slice(..8), received.slice(8..100));
-        let set = Op::OmapSet(fixture::PG, fixture::object("object"), vec![entry]);
+        let set = Op::edit(fixture::PG, fixture::object("object"), Edit::OmapSet(vec![entry]));
         fixture::commit(&mut engine, vec![fixture::write("object", 0, received.slice(100..4196)), set]);
         assert_eq!(engine.state.pending.bytes(), 4096);
         assert!(received.is_unique());

@@ -14,7 +14,7 @@ use crate::engine::runner::Inline;
 use crate::format::codec::{Malformed, Put, Reader};
 use crate::format::features::Features;
 use crate::key::{object_key, object_of, pg_key};
-use crate::{CreateOptions, Engine, JournalChange, Op, OpenOptions, Transaction};
+use crate::{CreateOptions, Edit, Engine, JournalChange, Op, OpenOptions, Transaction};
 use bytes::Bytes;
 use cairn_types::{ObjectId, PgId, PoolId, SnapId};
 use std::fmt::Write;
@@ -147,7 +147,7 @@ fn a_record_as_the_engine_writes_it() {
     let runner = Box::new(Inline::default());
     let mut engine = Engine::open(device, &OpenOptions::default(), runner).unwrap();
     let data = Bytes::from(vec![0xa5; 4096]);
-    let write = Op::Write { pg: PG, object: object().into(), offset: 8192, data, checksums: None };
+    let write = Op::edit(PG, object().into(), Edit::Write { offset: 8192, data, checksums: None });
     engine.submit(1, Transaction { ops: vec![Op::CreateCollection(PG)] }).unwrap();
     engine.submit(2, Transaction { ops: vec![write] }).unwrap();
     while engine.unfinished() > 0 {

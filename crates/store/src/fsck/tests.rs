@@ -5,7 +5,7 @@ use crate::engine::runner::Inline;
 use crate::format::values::{Checkpoint, Shard, Slot};
 use crate::index::{Batch, Index};
 use crate::limits::BLOCK_BYTES;
-use crate::{CreateOptions, Engine, Op, Transaction};
+use crate::{CreateOptions, Edit, Engine, Op, Transaction};
 use bytes::Bytes;
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 
@@ -67,21 +67,23 @@ fn work(engine: &mut Engine<SimDevice>, rng: &mut SplitMix64, transactions: u64)
         let data: Bytes = (0..len).map(|_| rng.next_u64() as u8).collect::<Vec<_>>().into();
         let name: Bytes = format!("key-{}", rng.below(5)).into();
         let op = match rng.below(12) {
-            0 => Op::Remove(PG, target),
-            1 => Op::Truncate { pg: PG, object: target, size: block + 17 },
-            2 => Op::Zero { pg: PG, object: target, offset: block, len: 30 * BLOCK },
-            3 | 4 if source != target => Op::Clone { pg: PG, source, target },
-            5 if source != target => Op::CloneRange {
-                pg: PG,
-                source,
+            0 => Op::edit(PG, target, Edit::Remove),
+            1 => Op::edit(PG, target, Edit::Truncate { size: block + 17 }),
+            2 => Op::edit(PG, target, Edit::Zero { offset: block, len: 30 * BLOCK }),
+            3 | 4 if source != target => Op::edit(PG, target, Edit::Clone { source }),
+            5 if source != target => Op::edit(
+                PG,
                 target,
-                source_offset: block,
-                len: 7 * BLOCK,
-                target_offset: rng.below(300) * BLOCK,
-            },
-            6 => Op::OmapSet(PG, target, vec![(name, data.slice(..100))]),
-            7 => Op::OmapClear(PG, target),
-            _ => Op::Write { pg: PG, object: target, offset: block, data, checksums: None },
+                Edit::CloneRange {
+                    source,
+                    source_offset: block,
+                    len: 7 * BLOCK,
+                    target_offset: rng.below(300) * BLOCK,
+                },
+            ),
+            6 => Op::edit(PG, target, Edit::OmapSet(vec![(name, data.slice(..100))])),
+            7 => Op::edit(PG, target, Edit::OmapClear),
+            _ => Op::edit(PG, target, Edit::Write { offset: block, data, checksums: None }),
         };
         run(engine, vec![op]);
         if rng.one_in(15) {
@@ -100,16 +102,13 @@ fn simple() -> (Arc<dyn BlockingDevice>, Superblock) {
         &mut engine,
         vec![
             Op::CreateCollection(PG),
-            Op::Write { pg: PG, object: first.clone(), offset: 0, data, checksums: None },
-            Op::OmapSet(PG, first.clone(), vec![("key".into(), "value".into())]),
-            Op::CloneRange {
-                pg: PG,
-                source: first,
-                target: object(2),
-                source_offset: 0,
-                len: 10 * BLOCK,
-                target_offset: 0,
-            },
+            Op::edit(PG, first.clone(), Edit::Write { offset: 0, data, checksums: None }),
+            Op::edit(PG, first.clone(), Edit::OmapSet(vec![("key".into(), "value".into())])),
+            Op::edit(
+                PG,
+                object(2),
+                Edit::CloneRange { source: first, source_offset: 0, len: 10 * BLOCK, target_offset: 0 },
+            ),
         ],
     );
     checkpoint(&mut engine);
@@ -294,8 +293,8 @@ fn wrong_counts_of_common_shards_are_corrected() {
     let (device, blocking) = store();
     let mut engine = open(device);
     let data: Bytes = vec![7; 8 * BLOCK as usize].into();
-    let clone = |target| Op::Clone { pg: PG, source: object(1), target: object(target) };
-    let write = Op::Write { pg: PG, object: object(1), offset: 0, data, checksums: None };
+    let clone = |target| Op::edit(PG, object(target), Edit::Clone { source: object(1) });
+    let write = Op::edit(PG, object(1), Edit::Write { offset: 0, data, checksums: None });
     run(&mut engine, vec![Op::CreateCollection(PG), write, clone(2), clone(3)]);
     checkpoint(&mut engine);
     let superblock = engine.superblock().clone();
@@ -335,7 +334,7 @@ fn a_repair_keeps_logged_transactions() {
     let mut engine = open(copy);
     let data = Bytes::from(vec![0xab; 3 * BLOCK as usize]);
     let ops =
-        vec![Op::Write { pg: PG, object: object(1), offset: 2 * BLOCK, data: data.clone(), checksums: None }];
+        vec![Op::edit(PG, object(1), Edit::Write { offset: 2 * BLOCK, data: data.clone(), checksums: None })];
     run(&mut engine, ops);
     blocking.read_at(0, &mut all).unwrap();
     device.write_at(0, &all).unwrap();

@@ -13,7 +13,7 @@ use crate::limits::{
     OMAP_VALUE_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use crate::size::{head_bytes, record_bytes};
-use crate::txn::{JournalChange, Op, Transaction};
+use crate::txn::{Edit, JournalChange, Op, Transaction};
 use bytes::Bytes;
 use cairn_types::{ObjectId, ObjectKey, PgId};
 use smallvec::SmallVec;
@@ -69,7 +69,7 @@ pub(super) struct Planner<'a> {
     journals: SmallVec<[(PgId, Range<u64>); 1]>,
     /// Heads that this transaction changed, without that of `last`.
     heads: BTreeMap<Bytes, Laid>,
-    /// The object of the last operation. The next operation is usually about the same one.
+    /// The object of the last edit. The next one is usually about the same.
     last: Option<Last<'a>>,
     pub shards: BTreeMap<ShardKey, Arc<Shard>>,
     /// Shards of which this transaction shares blocks with another object. They are not overwritten.
@@ -80,11 +80,13 @@ pub(super) struct Planner<'a> {
     next_nid: u64,
     /// Whether the transaction only frees space and notes that. It may then use the reserves.
     pub removes: bool,
-    /// Whether the current operation is a write and no later one accesses blocks. Its changes to blocks then
+    /// Whether the current edit is a write and no later one accesses blocks. Its changes to blocks then
     /// need not be tracked, because nothing reads them.
     pub is_last_write: bool,
-    /// Whether a later operation reads omap entries.
-    reads_omap: bool,
+    /// Number of later edits that access blocks.
+    block_edits_left: usize,
+    /// Number of later edits that read omap entries.
+    omap_reads_left: usize,
     /// Maximum length of a record's body, in bytes.
     pub record_bytes_max: usize,
 }
@@ -124,7 +126,8 @@ impl State {
             next_nid,
             removes,
             is_last_write: false,
-            reads_omap: false,
+            block_edits_left: transaction.edits().filter(|edit| has_blocks(edit)).count(),
+            omap_reads_left: transaction.edits().filter(|edit| reads_omap(edit)).count(),
             record_bytes_max,
         };
         let result = planner.run(transaction);
@@ -146,13 +149,7 @@ impl State {
 
 impl<'a> Planner<'a> {
     fn run(&mut self, transaction: &'a Transaction) -> Result<(), PlanError> {
-        let last_with_blocks = transaction.ops.iter().rposition(has_blocks);
-        let last_omap_reader = transaction.ops.iter().rposition(reads_omap);
-        for (at, op) in transaction.ops.iter().enumerate() {
-            self.reads_omap = last_omap_reader.is_some_and(|reader| at < reader);
-            self.is_last_write = Some(at) == last_with_blocks && matches!(op, Op::Write { .. });
-            self.op(op)?;
-        }
+        transaction.ops.iter().try_for_each(|op| self.op(op))?;
         let record_bytes = record_bytes(&self.plan.mutations);
         self.plan.record_bytes = record_bytes;
         debug_assert!(self.is_bounded(transaction, record_bytes), "{record_bytes} are more than reckoned");
@@ -199,29 +196,44 @@ impl<'a> Planner<'a> {
                 self.journals.push((*pg, 0..0));
                 self.push(Mutation::DropCollection(*pg));
             }
-            Op::Touch(pg, object) => {
-                self.open(*pg, object)?;
+            Op::Journal(pg, change) => self.journal(*pg, change)?,
+            Op::Object(pg, object, edits) => {
+                for edit in edits {
+                    self.block_edits_left -= usize::from(has_blocks(edit));
+                    self.omap_reads_left -= usize::from(reads_omap(edit));
+                    self.is_last_write = self.block_edits_left == 0 && matches!(edit, Edit::Write { .. });
+                    self.edit(*pg, object, edit)?;
+                }
             }
-            Op::Write { pg, object, offset, data, checksums } => {
-                let (key, head) = self.open(*pg, object)?;
+        }
+        Ok(())
+    }
+
+    fn edit(&mut self, pg: PgId, object: &'a ObjectKey, edit: &'a Edit) -> Result<(), PlanError> {
+        match edit {
+            Edit::Touch => {
+                self.open(pg, object)?;
+            }
+            Edit::Write { offset, data, checksums } => {
+                let (key, head) = self.open(pg, object)?;
                 let end = end_of(*offset, data.len() as u64)?;
                 self.write(&head, object, *offset, data, checksums.as_deref())?;
                 self.grow(key, &head, end);
             }
-            Op::Dedupe { pg, object, like, ranges } => {
-                let (_, head) = self.existing(*pg, object)?;
-                if let (_, Some(like)) = self.find(*pg, like)? {
+            Edit::Dedupe { like, ranges } => {
+                let (_, head) = self.existing(pg, object)?;
+                if let (_, Some(like)) = self.find(pg, like)? {
                     self.dedupe(&head, &like, ranges)?;
                 }
             }
-            Op::Zero { pg, object, offset, len } => {
-                let (key, head) = self.open(*pg, object)?;
+            Edit::Zero { offset, len } => {
+                let (key, head) = self.open(pg, object)?;
                 let end = end_of(*offset, *len)?;
                 self.zero(&head, object, *offset, end.min(head.size))?;
                 self.grow(key, &head, end);
             }
-            Op::Truncate { pg, object, size } => {
-                let (key, head) = self.open(*pg, object)?;
+            Edit::Truncate { size } => {
+                let (key, head) = self.open(pg, object)?;
                 limit("an object's size", *size as usize, OBJECT_BYTES_MAX as usize)?;
                 if *size < head.size {
                     self.zero(&head, object, *size, head.size)?;
@@ -230,22 +242,22 @@ impl<'a> Planner<'a> {
                     self.put_head(key, Head { size: *size, ..Head::clone(&head) });
                 }
             }
-            Op::Remove(pg, object) => {
-                let (key, head) = self.existing(*pg, object)?;
+            Edit::Remove => {
+                let (key, head) = self.existing(pg, object)?;
                 self.drop_content(&head)?;
                 self.put_no_head(key);
             }
-            Op::CloneRange { pg, source, target, source_offset, len, target_offset } => {
-                let (_, from) = self.existing(*pg, source)?;
-                let (key, to) = self.open(*pg, target)?;
+            Edit::CloneRange { source, source_offset, len, target_offset } => {
+                let (_, from) = self.existing(pg, source)?;
+                let (key, to) = self.open(pg, object)?;
                 end_of(*source_offset, *len)?;
                 let end = end_of(*target_offset, *len)?;
-                self.clone_range((&from, source, *source_offset), (&to, target, *target_offset), *len)?;
+                self.clone_range((&from, source, *source_offset), (&to, object, *target_offset), *len)?;
                 self.grow(key, &to, end);
             }
-            Op::Clone { pg, source, target } => self.clone(*pg, source, target)?,
-            Op::Rename { pg, object, target_pg, target } => {
-                let (key, head) = self.existing(*pg, object)?;
+            Edit::Clone { source } => self.clone(pg, source, object)?,
+            Edit::Rename { target_pg, target } => {
+                let (key, head) = self.existing(pg, object)?;
                 self.collection(*target_pg)?;
                 let target_key = checked_key(*target_pg, target)?;
                 if self.head(&target_key)?.is_some() {
@@ -255,8 +267,8 @@ impl<'a> Planner<'a> {
                 self.put_no_head(key);
                 self.put_shared_head(target_key, head);
             }
-            Op::SetXattrs(pg, object, xattrs) => {
-                let (key, head) = self.open(*pg, object)?;
+            Edit::SetXattrs(xattrs) => {
+                let (key, head) = self.open(pg, object)?;
                 for (name, _) in xattrs {
                     limit("an attribute's name", name.len(), XATTR_NAME_BYTES_MAX)?;
                 }
@@ -264,14 +276,14 @@ impl<'a> Planner<'a> {
                 limit("an object's attributes", xattrs.bytes(), XATTRS_BYTES_MAX)?;
                 self.put_head(key, Head { xattrs, ..Head::clone(&head) });
             }
-            Op::RemoveXattr(pg, object, name) => {
-                let (key, head) = self.existing(*pg, object)?;
+            Edit::RemoveXattr(name) => {
+                let (key, head) = self.existing(pg, object)?;
                 if let Some(xattrs) = head.xattrs.without(name) {
                     self.put_head(key, Head { xattrs, ..Head::clone(&head) });
                 }
             }
-            Op::OmapSet(pg, object, entries) => {
-                let (key, head) = self.open(*pg, object)?;
+            Edit::OmapSet(entries) => {
+                let (key, head) = self.open(pg, object)?;
                 let omap = self.own_omap(key, &head);
                 for (key, value) in entries {
                     limit("an omap key", key.len(), OMAP_KEY_BYTES_MAX)?;
@@ -279,18 +291,18 @@ impl<'a> Planner<'a> {
                     self.put_omap(omap, key.clone(), value.clone());
                 }
             }
-            Op::OmapRemove(pg, object, keys) => {
-                let (_, head) = self.existing(*pg, object)?;
+            Edit::OmapRemove(keys) => {
+                let (_, head) = self.existing(pg, object)?;
                 keys.iter().for_each(|key| self.drop_omap_key(head.omap, key.clone()));
             }
-            Op::OmapRemoveRange { pg, object, first, end } => {
-                let (_, head) = self.existing(*pg, object)?;
+            Edit::OmapRemoveRange { first, end } => {
+                let (_, head) = self.existing(pg, object)?;
                 for (key, _) in self.omap_entries(head.omap, first, Some(end))? {
                     self.drop_omap_key(head.omap, key);
                 }
             }
-            Op::OmapClear(pg, object) => {
-                let (key, head) = self.existing(*pg, object)?;
+            Edit::OmapClear => {
+                let (key, head) = self.existing(pg, object)?;
                 if head.omap != 0 {
                     self.drop_omap(head.omap);
                 }
@@ -299,12 +311,11 @@ impl<'a> Planner<'a> {
                     self.put_head(key, head);
                 }
             }
-            Op::OmapSetHeader(pg, object, header) => {
-                let (key, head) = self.open(*pg, object)?;
+            Edit::OmapSetHeader(header) => {
+                let (key, head) = self.open(pg, object)?;
                 limit("an omap header", header.len(), OMAP_VALUE_BYTES_MAX)?;
                 self.put_head(key, Head { omap_header: header.clone(), ..Head::clone(&head) });
             }
-            Op::Journal(pg, change) => self.journal(*pg, change)?,
         }
         Ok(())
     }
@@ -499,7 +510,7 @@ impl<'a> Planner<'a> {
     }
 
     fn put_omap(&mut self, omap: u64, key: Bytes, value: Bytes) {
-        if self.reads_omap {
+        if self.omap_reads_left > 0 {
             self.omap.insert((omap, key.clone()), Some(value.clone()));
         }
         self.push(Mutation::PutOmap { omap, key, value });
@@ -507,7 +518,7 @@ impl<'a> Planner<'a> {
 
     fn drop_omap_key(&mut self, omap: u64, key: Bytes) {
         if omap != 0 {
-            if self.reads_omap {
+            if self.omap_reads_left > 0 {
                 self.omap.insert((omap, key.clone()), None);
             }
             self.push(Mutation::DropOmapKey { omap, key });
@@ -551,60 +562,55 @@ const NOTE_BYTES_MAX: usize = 4 << 10;
 /// Whether a transaction frees space and otherwise only notes that. An OSD adds an entry to the log of a
 /// placement group with each change.
 fn only_frees(transaction: &Transaction) -> bool {
-    let (mut frees, mut noted) = (false, 0);
-    for op in &transaction.ops {
-        match op {
-            Op::Remove(..)
-            | Op::Truncate { .. }
-            | Op::Zero { .. }
-            | Op::RemoveXattr(..)
-            | Op::OmapRemoveRange { .. }
-            | Op::OmapClear(..)
-            | Op::RemoveCollection(_) => frees = true,
-            // Every change trims a log, so this alone does not count.
-            Op::OmapRemove(..) | Op::Touch(..) => {}
-            Op::OmapSet(_, _, entries) => {
-                noted += entries.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
-            }
-            Op::Journal(_, change) => noted += change.bytes(),
-            Op::SetXattrs(_, _, xattrs) => {
-                noted += xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
-            }
+    if transaction.ops.iter().any(|op| matches!(op, Op::CreateCollection(_))) {
+        return false;
+    }
+    let mut frees = transaction.ops.iter().any(|op| matches!(op, Op::RemoveCollection(_)));
+    for edit in transaction.edits() {
+        match edit {
+            Edit::Remove
+            | Edit::Truncate { .. }
+            | Edit::Zero { .. }
+            | Edit::RemoveXattr(_)
+            | Edit::OmapRemoveRange { .. }
+            | Edit::OmapClear => frees = true,
+            // Every change trims a log, so removed keys alone do not count.
+            Edit::OmapRemove(_) | Edit::Touch | Edit::OmapSet(_) | Edit::SetXattrs(_) => {}
             _ => return false,
         }
     }
-    let only_keys = || transaction.ops.iter().all(|op| matches!(op, Op::OmapRemove(..)));
-    (frees && noted <= NOTE_BYTES_MAX) || only_keys()
+    let only_keys = |op: &Op| match op {
+        Op::Object(_, _, edits) => edits.iter().all(|edit| matches!(edit, Edit::OmapRemove(_))),
+        _ => false,
+    };
+    (frees && transaction.payload_bytes() <= NOTE_BYTES_MAX) || transaction.ops.iter().all(only_keys)
 }
 
-/// Whether an operation reads, writes or frees blocks.
-fn has_blocks(op: &Op) -> bool {
-    match op {
-        Op::Write { .. }
-        | Op::Dedupe { .. }
-        | Op::Zero { .. }
-        | Op::Truncate { .. }
-        | Op::Remove(..)
-        | Op::CloneRange { .. }
-        | Op::Clone { .. } => true,
-        Op::CreateCollection(_)
-        | Op::RemoveCollection(_)
-        | Op::Touch(..)
-        | Op::Rename { .. }
-        | Op::SetXattrs(..)
-        | Op::RemoveXattr(..)
-        | Op::OmapSet(..)
-        | Op::OmapRemove(..)
-        | Op::OmapRemoveRange { .. }
-        | Op::OmapClear(..)
-        | Op::OmapSetHeader(..)
-        | Op::Journal(..) => false,
+/// Whether an edit reads, writes or frees blocks.
+fn has_blocks(edit: &Edit) -> bool {
+    match edit {
+        Edit::Write { .. }
+        | Edit::Dedupe { .. }
+        | Edit::Zero { .. }
+        | Edit::Truncate { .. }
+        | Edit::Remove
+        | Edit::CloneRange { .. }
+        | Edit::Clone { .. } => true,
+        Edit::Touch
+        | Edit::Rename { .. }
+        | Edit::SetXattrs(_)
+        | Edit::RemoveXattr(_)
+        | Edit::OmapSet(_)
+        | Edit::OmapRemove(_)
+        | Edit::OmapRemoveRange { .. }
+        | Edit::OmapClear
+        | Edit::OmapSetHeader(_) => false,
     }
 }
 
-/// Whether an operation reads omap entries.
-fn reads_omap(op: &Op) -> bool {
-    matches!(op, Op::OmapRemoveRange { .. })
+/// Whether an edit reads omap entries.
+fn reads_omap(edit: &Edit) -> bool {
+    matches!(edit, Edit::OmapRemoveRange { .. })
 }
 
 /// Checks a value against a limit of the store.

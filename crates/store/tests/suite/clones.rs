@@ -5,7 +5,7 @@ use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium, QueueKind};
 use cairn_store::device::sim::SimDevice;
 use cairn_store::fsck::{self, FsckOptions};
-use cairn_store::{CreateOptions, Engine, Op, OpenOptions, ReadRequest, Store, Transaction};
+use cairn_store::{CreateOptions, Edit, Engine, Op, OpenOptions, ReadRequest, Store, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 use std::path::Path;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn object(snap: SnapId) -> ObjectKey {
 
 fn write(offset: u64, byte: u8, len: u64) -> Op {
     let data = vec![byte; len as usize].into();
-    Op::Write { pg: PG, object: object(SnapId::HEAD), offset, data, checksums: None }
+    Op::edit(PG, object(SnapId::HEAD), Edit::Write { offset, data, checksums: None })
 }
 
 /// Bytes of the index at a new checkpoint.
@@ -73,7 +73,7 @@ fn a_clone_takes_little_of_the_index_and_gives_it_back() {
     let (mut first, mut second) = (Duration::ZERO, Duration::ZERO);
     for n in 1..=count {
         let begun = Instant::now();
-        let clone = Op::Clone { pg: PG, source: object(SnapId::HEAD), target: object(SnapId(n)) };
+        let clone = Op::edit(PG, object(SnapId(n)), Edit::Clone { source: object(SnapId::HEAD) });
         store.commit(Transaction { ops: vec![clone, write(at(n), n as u8, BLOCK)] }).unwrap();
         first += begun.elapsed();
         let begun = Instant::now();
@@ -100,10 +100,10 @@ fn a_clone_takes_little_of_the_index_and_gives_it_back() {
     };
     let last = content(&store, SnapId(count));
     for n in (1..count).rev().step_by(2).chain((1..count).rev().skip(1).step_by(2)) {
-        store.commit(Transaction { ops: vec![Op::Remove(PG, object(SnapId(n)))] }).unwrap();
+        store.commit(Transaction { ops: vec![Op::edit(PG, object(SnapId(n)), Edit::Remove)] }).unwrap();
     }
     assert!(content(&store, SnapId(count)) == last);
-    store.commit(Transaction { ops: vec![Op::Remove(PG, object(SnapId(count)))] }).unwrap();
+    store.commit(Transaction { ops: vec![Op::edit(PG, object(SnapId(count)), Edit::Remove)] }).unwrap();
     // What the object itself has written is in places of its own.
     let after = index_bytes(&store);
     assert!(after < before + 32 * 1024, "{before} bytes of the index before, {after} after");

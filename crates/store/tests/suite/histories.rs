@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use crate::model::{Generator, Journal, MARKER, Object, Refusal, Shape, State, marker, object, pg};
+use crate::model::{Generator, Journal, MARKER, Object, Refusal, Shape, State, grouped, marker, object, pg};
 use bytes::Bytes;
 use cairn_store::Canary;
 use cairn_store::device::Wait;
@@ -17,7 +17,7 @@ use cairn_store::device::sim::{
 use cairn_store::engine::runner::Inline;
 use cairn_store::fsck::{self, FsckOptions};
 use cairn_store::{
-    CreateOptions, Engine, Event, Op, OpenOptions, ReadData, ReadError, ReadRequest, Transaction,
+    CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadData, ReadError, ReadRequest, Transaction,
     TransactionError,
 };
 use cairn_types::{ObjectId, PgId};
@@ -195,7 +195,7 @@ impl World {
                         let value = vec![number as u8; self.rng.below(1500) as usize];
                         (Bytes::from(format!("large-{number}-{}", self.rng.below(4))), value.into())
                     });
-                    Op::OmapSet(pg(1), object("object-0"), entries.collect())
+                    Op::edit(pg(1), object("object-0"), Edit::OmapSet(entries.collect()))
                 }
                 _ => self.generator.op(&state),
             };
@@ -214,15 +214,17 @@ impl World {
             None => Op::CreateCollection(pg(seed)),
             Some(objects) if objects.is_empty() => match self.rng.below(2) {
                 0 => Op::RemoveCollection(pg(seed)),
-                _ => Op::Write {
-                    pg: pg(seed),
-                    object: object("guest"),
-                    offset: self.rng.below(10_000),
-                    data: vec![seed as u8; 5000].into(),
-                    checksums: None,
-                },
+                _ => Op::edit(
+                    pg(seed),
+                    object("guest"),
+                    Edit::Write {
+                        offset: self.rng.below(10_000),
+                        data: vec![seed as u8; 5000].into(),
+                        checksums: None,
+                    },
+                ),
             },
-            Some(_) => Op::Remove(pg(seed), object("guest")),
+            Some(_) => Op::edit(pg(seed), object("guest"), Edit::Remove),
         }
     }
 
@@ -231,12 +233,12 @@ impl World {
         let mut ops = self.right();
         let (nowhere, nothing) = (pg(77), object("nothing"));
         let data = Bytes::from(vec![1; 2 * BLOCK as usize]);
-        let write = |offset, checksums: &[u32]| Op::Write {
-            pg: pg(0),
-            object: object("object-1"),
-            offset,
-            data: data.clone(),
-            checksums: Some(checksums.into()),
+        let write = |offset, checksums: &[u32]| {
+            Op::edit(
+                pg(0),
+                object("object-1"),
+                Edit::Write { offset, data: data.clone(), checksums: Some(checksums.into()) },
+            )
         };
         let right = crc32fast::hash(&data[..BLOCK as usize]);
         let some = self.rng.below(SHAPE.objects);
@@ -244,25 +246,22 @@ impl World {
             0 => Op::CreateCollection(pg(0)),
             1 => Op::RemoveCollection(nowhere),
             2 => Op::RemoveCollection(pg(0)),
-            3 => Op::Touch(nowhere, nothing),
-            4 => Op::Remove(pg(0), nothing),
-            5 => Op::Clone { pg: pg(0), source: nothing, target: object("object-0") },
+            3 => Op::edit(nowhere, nothing, Edit::Touch),
+            4 => Op::edit(pg(0), nothing, Edit::Remove),
+            5 => Op::edit(pg(0), object("object-0"), Edit::Clone { source: nothing }),
             6 => write(BLOCK, &[right, right, right]),
             7 => write(BLOCK, &[right]),
             8 => write(17, &[right, right]),
-            9 => Op::Truncate { pg: pg(0), object: object("object-0"), size: (4 << 30) + 1 },
-            10 => Op::Zero { pg: pg(0), object: object("object-0"), offset: u64::MAX, len: 2 },
-            11 => Op::Touch(pg(1), object(&"n".repeat(4097))),
-            12 => Op::OmapRemove(pg(1), nothing, vec!["key".into()]),
-            13 => Op::Rename { pg: pg(0), object: object(MARKER), target_pg: pg(0), target: object(MARKER) },
-            _ => Op::CloneRange {
-                pg: pg(0),
-                source: nothing,
-                target: object(&format!("object-{some}")),
-                source_offset: 0,
-                len: 1,
-                target_offset: 0,
-            },
+            9 => Op::edit(pg(0), object("object-0"), Edit::Truncate { size: (4 << 30) + 1 }),
+            10 => Op::edit(pg(0), object("object-0"), Edit::Zero { offset: u64::MAX, len: 2 }),
+            11 => Op::edit(pg(1), object(&"n".repeat(4097)), Edit::Touch),
+            12 => Op::edit(pg(1), nothing, Edit::OmapRemove(vec!["key".into()])),
+            13 => Op::edit(pg(0), object(MARKER), Edit::Rename { target_pg: pg(0), target: object(MARKER) }),
+            _ => Op::edit(
+                pg(0),
+                object(&format!("object-{some}")),
+                Edit::CloneRange { source: nothing, source_offset: 0, len: 1, target_offset: 0 },
+            ),
         });
         ops
     }
@@ -274,7 +273,7 @@ impl World {
         let token = self.next_token;
         self.next_token += 1;
         ops.push(marker(token as usize));
-        let transaction = Transaction { ops };
+        let transaction = grouped(ops);
         if let Ok(after) = self.presumed.after(&transaction) {
             self.presumed = after;
         }
@@ -525,8 +524,9 @@ impl World {
         let usage = self.engine.usage();
         let ops = self.right();
         let full = self.seen.full;
-        let need: u64 = ops.iter().map(|op| blocks_wanted(&self.confirmed, op)).sum();
-        let entries = ops.iter().map(entry_bytes).sum::<u64>() + 64 * need;
+        let need: u64 = ops.iter().flat_map(Op::edits).map(|edit| blocks_wanted(&self.confirmed, edit)).sum();
+        let entries =
+            ops.iter().map(|op| op.edits().first().map_or(2048, entry_bytes)).sum::<u64>() + 64 * need;
         self.submit(ops);
         self.settle();
         if self.seen.full > full {
@@ -542,7 +542,7 @@ impl World {
         let mut gone: Vec<Op> = Vec::new();
         for (seed, objects) in &self.confirmed.collections {
             let names = objects.keys().filter(|name| *name != MARKER);
-            gone.extend(names.map(|name| Op::Remove(pg(*seed), object(name))));
+            gone.extend(names.map(|name| Op::edit(pg(*seed), object(name), Edit::Remove)));
         }
         gone.truncate(1 + self.rng.below(8) as usize);
         // Without the marker, because setting it is not a removal.
@@ -686,28 +686,28 @@ fn cover(data: &[u8], offset: u64, len: u64, extents: &[(u64, u64)]) -> bool {
     data[at as usize..end as usize].iter().all(|byte| *byte == 0)
 }
 
-/// Maximum number of new blocks that an operation may take.
-fn blocks_wanted(state: &State, op: &Op) -> u64 {
-    match op {
-        Op::Write { data, .. } => data.len() as u64 / BLOCK + 2,
+/// Maximum number of new blocks that an edit may take.
+fn blocks_wanted(state: &State, edit: &Edit) -> u64 {
+    match edit {
+        Edit::Write { data, .. } => data.len() as u64 / BLOCK + 2,
         // Ranges with different alignments are copied.
-        Op::CloneRange { len, .. } => len / BLOCK + 2,
-        Op::Zero { .. } | Op::Truncate { .. } => 2,
-        Op::Clone { .. } => state.collections.len() as u64,
+        Edit::CloneRange { len, .. } => len / BLOCK + 2,
+        Edit::Zero { .. } | Edit::Truncate { .. } => 2,
+        Edit::Clone { .. } => state.collections.len() as u64,
         _ => 0,
     }
 }
 
-/// Maximum number of bytes that an operation may add to the index, not counting those for its blocks.
-fn entry_bytes(op: &Op) -> u64 {
-    match op {
-        Op::OmapSet(_, _, entries) => {
+/// Maximum number of bytes that an edit may add to the index, not counting those for its blocks.
+fn entry_bytes(edit: &Edit) -> u64 {
+    match edit {
+        Edit::OmapSet(entries) => {
             entries.iter().map(|(key, value)| (key.len() + value.len() + 16) as u64).sum::<u64>() + 2048
         }
         // Attributes of the source.
-        Op::Clone { .. } => 120_000,
-        Op::Dedupe { ranges, .. } => ranges.iter().map(|(_, len)| 24 * (len / BLOCK)).sum(),
-        Op::CloneRange { len, .. } => 2048 + 24 * (len / BLOCK),
+        Edit::Clone { .. } => 120_000,
+        Edit::Dedupe { ranges, .. } => ranges.iter().map(|(_, len)| 24 * (len / BLOCK)).sum(),
+        Edit::CloneRange { len, .. } => 2048 + 24 * (len / BLOCK),
         _ => 2048,
     }
 }

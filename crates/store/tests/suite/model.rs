@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cairn_store::device::Device;
 use cairn_store::device::sim::SplitMix64;
 use cairn_store::limits::{NAME_BYTES_MAX, OBJECT_BYTES_MAX};
-use cairn_store::{Engine, JournalChange, Op, StoreError, Transaction, TransactionError};
+use cairn_store::{Edit, Engine, JournalChange, Op, StoreError, Transaction, TransactionError};
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 use smallvec::SmallVec;
 
@@ -159,65 +159,87 @@ impl State {
                 self.collections.remove(&pg.seed);
                 self.journals.remove(&pg.seed);
             }
-            Op::Touch(pg, object) => {
+            Op::Journal(pg, change) => {
+                let journal = self.journals.entry(pg.seed).or_default();
+                *journal = journal.after(change).expect("a change without a gap");
+            }
+            Op::Object(pg, object, edits) => edits.iter().for_each(|edit| self.apply_edit(pg, object, edit)),
+        }
+    }
+
+    fn apply_edit(&mut self, pg: &PgId, object: &ObjectId, edit: &Edit) {
+        match edit {
+            Edit::Touch => {
                 self.edit(pg, object);
             }
-            Op::Write { pg, object, offset, data, .. } => put(&mut self.edit(pg, object).data, *offset, data),
-            Op::Dedupe { .. } => {}
-            Op::Zero { pg, object, offset, len } => {
+            Edit::Write { offset, data, .. } => put(&mut self.edit(pg, object).data, *offset, data),
+            Edit::Dedupe { .. } => {}
+            Edit::Zero { offset, len } => {
                 put(&mut self.edit(pg, object).data, *offset, &vec![0; *len as usize]);
             }
-            Op::Truncate { pg, object, size } => self.edit(pg, object).data.resize(*size as usize, 0),
-            Op::Remove(pg, object) => {
+            Edit::Truncate { size } => self.edit(pg, object).data.resize(*size as usize, 0),
+            Edit::Remove => {
                 self.objects(pg).remove(&object.name);
             }
-            Op::CloneRange { pg, source, target, source_offset, len, target_offset } => {
+            Edit::CloneRange { source, source_offset, len, target_offset } => {
                 let data = &self.objects(pg)[&source.name].data;
                 let (from, len) = ((*source_offset as usize).min(data.len()), *len as usize);
                 let mut bytes = data[from..data.len().min(from + len)].to_vec();
                 // The source reads as zeros after its end.
                 bytes.resize(len, 0);
-                put(&mut self.edit(pg, target).data, *target_offset, &bytes);
+                put(&mut self.edit(pg, object).data, *target_offset, &bytes);
             }
-            Op::Clone { pg, source, target } => {
+            Edit::Clone { source } => {
                 let mut copy = Object::clone(&self.objects(pg)[&source.name]);
                 (copy.omap, copy.header) = Default::default();
-                self.objects(pg).insert(target.name.clone(), Arc::new(copy));
+                self.objects(pg).insert(object.name.clone(), Arc::new(copy));
             }
-            Op::Rename { pg, object, target_pg, target } => {
+            Edit::Rename { target_pg, target } => {
                 let moved = self.objects(pg).remove(&object.name).expect("the object exists");
                 self.objects(target_pg).insert(target.name.clone(), moved);
             }
-            Op::SetXattrs(pg, object, xattrs) => self.edit(pg, object).xattrs.extend(xattrs.iter().cloned()),
-            Op::RemoveXattr(pg, object, name) => {
+            Edit::SetXattrs(xattrs) => self.edit(pg, object).xattrs.extend(xattrs.iter().cloned()),
+            Edit::RemoveXattr(name) => {
                 self.edit(pg, object).xattrs.remove(name);
             }
-            Op::OmapSet(pg, object, entries) => self.edit(pg, object).omap.extend(entries.iter().cloned()),
-            Op::OmapRemove(pg, object, keys) => {
+            Edit::OmapSet(entries) => self.edit(pg, object).omap.extend(entries.iter().cloned()),
+            Edit::OmapRemove(keys) => {
                 let omap = &mut self.edit(pg, object).omap;
                 keys.iter().for_each(|key| drop(omap.remove(key)));
             }
-            Op::OmapRemoveRange { pg, object, first, end } => {
+            Edit::OmapRemoveRange { first, end } => {
                 self.edit(pg, object).omap.retain(|key, _| key < first || key >= end);
             }
-            Op::OmapClear(pg, object) => {
+            Edit::OmapClear => {
                 let object = self.edit(pg, object);
                 object.omap.clear();
                 object.header = Bytes::new();
             }
-            Op::OmapSetHeader(pg, object, header) => self.edit(pg, object).header = header.clone(),
-            Op::Journal(pg, change) => {
-                let journal = self.journals.entry(pg.seed).or_default();
-                *journal = journal.after(change).expect("a change without a gap");
-            }
+            Edit::OmapSetHeader(header) => self.edit(pg, object).header = header.clone(),
         }
     }
+}
+
+/// Joins the edits of an object that follow each other.
+pub fn grouped(single: Vec<Op>) -> Transaction {
+    let mut ops = Vec::new();
+    for op in single {
+        match (ops.last_mut(), op) {
+            (Some(Op::Object(last_pg, last, all)), Op::Object(pg, object, edits))
+                if *last_pg == pg && *last == object =>
+            {
+                all.extend(edits);
+            }
+            (_, op) => ops.push(op),
+        }
+    }
+    Transaction { ops }
 }
 
 /// Operation that stores the number of the transaction, for [`State::sequence`].
 pub fn marker(sequence: usize) -> Op {
     let marker = (MARKER_ATTRIBUTE.to_owned(), Bytes::from(sequence.to_string()));
-    Op::SetXattrs(pg(0), object(MARKER), vec![marker])
+    Op::edit(pg(0), object(MARKER), Edit::SetXattrs(vec![marker]))
 }
 
 fn put(data: &mut Vec<u8>, offset: u64, bytes: &[u8]) {
@@ -262,13 +284,40 @@ impl State {
     pub fn after(&self, transaction: &Transaction) -> Result<State, Refusal> {
         let mut state = self.clone();
         for op in &transaction.ops {
-            state.check(op)?;
-            state.apply_op(op);
+            let Op::Object(pg, object, edits) = op else {
+                state.check(op)?;
+                state.apply_op(op);
+                continue;
+            };
+            for edit in edits {
+                state.check_edit(pg, object, edit)?;
+                state.apply_edit(pg, object, edit);
+            }
         }
         Ok(state)
     }
 
     fn check(&self, op: &Op) -> Result<(), Refusal> {
+        let collection = |pg: &PgId| self.collections.get(&pg.seed).ok_or(Refusal::NoCollection);
+        match op {
+            Op::CreateCollection(pg) => match collection(pg) {
+                Ok(_) => Err(Refusal::CollectionExists),
+                Err(_) => Ok(()),
+            },
+            Op::RemoveCollection(pg) => match collection(pg)?.is_empty() {
+                true => Ok(()),
+                false => Err(Refusal::CollectionNotEmpty),
+            },
+            Op::Journal(pg, change) => {
+                collection(pg)?;
+                let journal = self.journals.get(&pg.seed).cloned().unwrap_or_default();
+                journal.after(change).map(drop).ok_or(Refusal::JournalGap)
+            }
+            Op::Object(..) => Ok(()),
+        }
+    }
+
+    fn check_edit(&self, pg: &PgId, object: &ObjectId, edit: &Edit) -> Result<(), Refusal> {
         let collection = |pg: &PgId| self.collections.get(&pg.seed).ok_or(Refusal::NoCollection);
         let named = |object: &ObjectId| {
             let bytes = object.namespace.len() + object.key.len() + object.name.len();
@@ -281,20 +330,10 @@ impl State {
         };
         let open = |pg: &PgId, object: &ObjectId| collection(pg).and_then(|_| named(object));
         let within = |end: u64| if end > OBJECT_BYTES_MAX { Err(Refusal::TooLarge) } else { Ok(()) };
-        match op {
-            Op::CreateCollection(pg) => match collection(pg) {
-                Ok(_) => Err(Refusal::CollectionExists),
-                Err(_) => Ok(()),
-            },
-            Op::RemoveCollection(pg) => match collection(pg)?.is_empty() {
-                true => Ok(()),
-                false => Err(Refusal::CollectionNotEmpty),
-            },
-            Op::Touch(pg, object) | Op::SetXattrs(pg, object, _) | Op::OmapSet(pg, object, _) => {
-                open(pg, object)
-            }
-            Op::OmapSetHeader(pg, object, _) => open(pg, object),
-            Op::Write { pg, object, offset, data, checksums } => {
+        match edit {
+            Edit::Touch | Edit::SetXattrs(_) | Edit::OmapSet(_) => open(pg, object),
+            Edit::OmapSetHeader(_) => open(pg, object),
+            Edit::Write { offset, data, checksums } => {
                 open(pg, object)?;
                 within(offset.saturating_add(data.len() as u64))?;
                 let Some(given) = checksums else { return Ok(()) };
@@ -305,41 +344,36 @@ impl State {
                 }
                 Ok(())
             }
-            Op::Zero { pg, object, offset, len } => {
+            Edit::Zero { offset, len } => {
                 open(pg, object)?;
                 within(offset.saturating_add(*len))
             }
-            Op::Truncate { pg, object, size } => {
+            Edit::Truncate { size } => {
                 open(pg, object)?;
                 within(*size)
             }
-            Op::CloneRange { pg, source, target, source_offset, len, target_offset } => {
+            Edit::CloneRange { source, source_offset, len, target_offset } => {
                 existing(pg, source)?;
-                open(pg, target)?;
+                open(pg, object)?;
                 within(source_offset.saturating_add(*len))?;
                 within(target_offset.saturating_add(*len))
             }
-            Op::Clone { pg, source, target } => {
+            Edit::Clone { source } => {
                 existing(pg, source)?;
-                named(target)
+                named(object)
             }
-            Op::Rename { pg, object, target_pg, target } => {
+            Edit::Rename { target_pg, target } => {
                 existing(pg, object)?;
                 let objects = collection(target_pg)?;
                 named(target)?;
                 if objects.contains_key(&target.name) { Err(Refusal::ObjectExists) } else { Ok(()) }
             }
-            Op::Remove(pg, object)
-            | Op::Dedupe { pg, object, .. }
-            | Op::RemoveXattr(pg, object, _)
-            | Op::OmapRemove(pg, object, _)
-            | Op::OmapRemoveRange { pg, object, .. }
-            | Op::OmapClear(pg, object) => existing(pg, object),
-            Op::Journal(pg, change) => {
-                collection(pg)?;
-                let journal = self.journals.get(&pg.seed).cloned().unwrap_or_default();
-                journal.after(change).map(drop).ok_or(Refusal::JournalGap)
-            }
+            Edit::Remove
+            | Edit::Dedupe { .. }
+            | Edit::RemoveXattr(_)
+            | Edit::OmapRemove(_)
+            | Edit::OmapRemoveRange { .. }
+            | Edit::OmapClear => existing(pg, object),
         }
     }
 }
@@ -373,27 +407,31 @@ pub const SMALL: Shape = Shape {
 /// Upper bound of the payload that an operation puts into the log, in bytes. Partial blocks and short ranges
 /// of blocks are logged, and partly changed blocks are logged as a whole.
 fn logged_bytes(op: &Op) -> u64 {
-    let entries = |lens: &mut dyn Iterator<Item = usize>| lens.sum::<usize>() as u64;
     match op {
-        Op::Write { data, .. }
+        Op::Journal(_, change) => change.entries.iter().map(|entry| entry.len() as u64).sum(),
+        _ => op.edits().iter().map(logged_for_edit).sum(),
+    }
+}
+
+fn logged_for_edit(edit: &Edit) -> u64 {
+    let entries = |lens: &mut dyn Iterator<Item = usize>| lens.sum::<usize>() as u64;
+    match edit {
+        Edit::Write { data, .. }
             if (data.len() as u64).is_multiple_of(BLOCK) && data.len() as u64 >= 16 * BLOCK =>
         {
             0
         }
-        Op::Write { data, .. } => data.len() as u64 + 2 * BLOCK,
-        Op::CloneRange { source_offset, len, target_offset, .. }
+        Edit::Write { data, .. } => data.len() as u64 + 2 * BLOCK,
+        Edit::CloneRange { source_offset, len, target_offset, .. }
             if [source_offset, len, target_offset].iter().all(|at| at.is_multiple_of(BLOCK)) =>
         {
             0
         }
-        Op::CloneRange { len, .. } => len + 2 * BLOCK,
-        Op::Zero { .. } | Op::Truncate { .. } => 2 * BLOCK,
-        Op::SetXattrs(_, _, xattrs) => {
-            entries(&mut xattrs.iter().map(|(name, value)| name.len() + value.len()))
-        }
-        Op::OmapSet(_, _, omap) => entries(&mut omap.iter().map(|(key, value)| key.len() + value.len())),
-        Op::OmapSetHeader(_, _, header) => header.len() as u64,
-        Op::Journal(_, change) => entries(&mut change.entries.iter().map(Bytes::len)),
+        Edit::CloneRange { len, .. } => len + 2 * BLOCK,
+        Edit::Zero { .. } | Edit::Truncate { .. } => 2 * BLOCK,
+        Edit::SetXattrs(xattrs) => entries(&mut xattrs.iter().map(|(name, value)| name.len() + value.len())),
+        Edit::OmapSet(omap) => entries(&mut omap.iter().map(|(key, value)| key.len() + value.len())),
+        Edit::OmapSetHeader(header) => header.len() as u64,
         _ => 0,
     }
 }
@@ -426,7 +464,7 @@ impl Generator {
             ops.push(op);
         }
         ops.push(marker(sequence));
-        Transaction { ops }
+        grouped(ops)
     }
 
     /// An operation that is valid in `state`, which has collections 0 and 1.
@@ -439,51 +477,60 @@ impl Generator {
             .nth(self.rng.below(self.shape.objects) as usize);
         let pg_id = pg(at);
         match (self.rng.below(22), existing) {
-            (0, Some(name)) => Op::Remove(pg_id, object(name)),
-            (1, Some(name)) => Op::Truncate { pg: pg_id, object: object(name), size: self.position() },
+            (0, Some(name)) => Op::edit(pg_id, object(name), Edit::Remove),
+            (1, Some(name)) => Op::edit(pg_id, object(name), Edit::Truncate { size: self.position() }),
             (2, Some(name)) => {
                 let object = object(name);
                 let offset = self.position();
-                Op::Zero {
-                    pg: pg_id,
+                Op::edit(
+                    pg_id,
                     object,
-                    offset,
-                    len: 1 + self.rng.below(self.shape.object_bytes - offset),
-                }
+                    Edit::Zero { offset, len: 1 + self.rng.below(self.shape.object_bytes - offset) },
+                )
             }
             (3 | 4, Some(name)) => self.clone_range(state, at, name, target),
-            (5, Some(name)) if *name != target.name => Op::Clone { pg: pg_id, source: object(name), target },
+            (5, Some(name)) if *name != target.name => {
+                Op::edit(pg_id, target, Edit::Clone { source: object(name) })
+            }
             (6, Some(name)) if !state.collections[&(1 - at)].contains_key(&target.name) => {
-                Op::Rename { pg: pg_id, object: object(name), target_pg: pg(1 - at), target }
+                Op::edit(pg_id, object(name), Edit::Rename { target_pg: pg(1 - at), target })
             }
             (7, _) => {
                 let count = 1 + self.rng.below(3);
-                Op::SetXattrs(pg_id, target, (0..count).map(|_| (self.name(), self.value())).collect())
+                Op::edit(
+                    pg_id,
+                    target,
+                    Edit::SetXattrs((0..count).map(|_| (self.name(), self.value())).collect()),
+                )
             }
-            (8, Some(name)) => Op::RemoveXattr(pg_id, object(name), self.name()),
+            (8, Some(name)) => Op::edit(pg_id, object(name), Edit::RemoveXattr(self.name())),
             (9 | 10, _) => {
                 let count = 1 + self.rng.below(6);
-                Op::OmapSet(pg_id, target, (0..count).map(|_| (self.name().into(), self.value())).collect())
+                Op::edit(
+                    pg_id,
+                    target,
+                    Edit::OmapSet((0..count).map(|_| (self.name().into(), self.value())).collect()),
+                )
             }
             (11, Some(name)) => {
-                Op::OmapRemove(pg_id, object(name), vec![self.name().into(), self.name().into()])
+                Op::edit(pg_id, object(name), Edit::OmapRemove(vec![self.name().into(), self.name().into()]))
             }
             (12, Some(name)) => {
                 let (mut first, mut end) = (self.name(), self.name());
                 if first > end {
                     std::mem::swap(&mut first, &mut end);
                 }
-                Op::OmapRemoveRange { pg: pg_id, object: object(name), first: first.into(), end: end.into() }
+                Op::edit(pg_id, object(name), Edit::OmapRemoveRange { first: first.into(), end: end.into() })
             }
-            (13, Some(name)) if self.rng.one_in(3) => Op::OmapClear(pg_id, object(name)),
-            (13, _) => Op::OmapSetHeader(pg_id, target, self.value()),
-            (14, _) => Op::Touch(pg_id, target),
+            (13, Some(name)) if self.rng.one_in(3) => Op::edit(pg_id, object(name), Edit::OmapClear),
+            (13, _) => Op::edit(pg_id, target, Edit::OmapSetHeader(self.value())),
+            (14, _) => Op::edit(pg_id, target, Edit::Touch),
             (15 | 16, _) => Op::Journal(pg_id, self.journal(state.journals.get(&at))),
             (17, Some(name)) => self.copy(state, at, name, target),
             (18, Some(name)) => {
                 let first = self.rng.below(self.shape.object_bytes);
                 let ranges = vec![(0, first), (first, self.rng.below(self.shape.object_bytes))];
-                Op::Dedupe { pg: pg_id, object: object(name), like: target, ranges }
+                Op::edit(pg_id, object(name), Edit::Dedupe { like: target, ranges })
             }
             _ => self.write(pg_id, target),
         }
@@ -544,7 +591,7 @@ impl Generator {
         let aligned = offset % BLOCK == 0 && len % BLOCK == 0;
         let checksums = (aligned && self.rng.one_in(2))
             .then(|| data.chunks(BLOCK as usize).map(crc32fast::hash).collect::<Vec<u32>>());
-        Op::Write { pg, object, offset, data: data.into(), checksums: checksums.map(Into::into) }
+        Op::edit(pg, object, Edit::Write { offset, data: data.into(), checksums: checksums.map(Into::into) })
     }
 
     /// Writes blocks that another object has there, too, of which one may have changed.
@@ -552,7 +599,7 @@ impl Generator {
         let content = &state.collections[&at][source].data;
         let blocks = content.len() as u64 / BLOCK;
         if blocks == 0 {
-            return Op::Touch(pg(at), object);
+            return Op::edit(pg(at), object, Edit::Touch);
         }
         let first = self.rng.below(blocks);
         let count = 1 + self.rng.below((blocks - first).min(6));
@@ -560,14 +607,14 @@ impl Generator {
         if self.rng.one_in(2) {
             data[(self.rng.below(count) * BLOCK) as usize] ^= 1;
         }
-        Op::Write { pg: pg(at), object, offset: first * BLOCK, data: data.into(), checksums: None }
+        Op::edit(pg(at), object, Edit::Write { offset: first * BLOCK, data: data.into(), checksums: None })
     }
 
     fn clone_range(&mut self, state: &State, at: u32, source: &str, target: ObjectKey) -> Op {
         let size = state.collections[&at][source].data.len() as u64;
         let odd = self.shape.odd_clones;
         if size == 0 || (source == target.name && !odd) {
-            return Op::Touch(pg(at), target);
+            return Op::edit(pg(at), target, Edit::Touch);
         }
         // Sometimes clone from beyond the end of the source.
         let size = if odd && self.rng.one_in(8) { (2 * size).min(self.shape.object_bytes) } else { size };
@@ -584,7 +631,11 @@ impl Generator {
             let len = 1 + self.rng.below(size - offset);
             (offset, len, self.rng.below(self.shape.object_bytes - len + 1))
         };
-        Op::CloneRange { pg: pg(at), source: object(source), target, source_offset, len, target_offset }
+        Op::edit(
+            pg(at),
+            target,
+            Edit::CloneRange { source: object(source), source_offset, len, target_offset },
+        )
     }
 
     fn position(&mut self) -> u64 {

@@ -7,7 +7,7 @@ use cairn_store::device::sim::{Image, SimDevice, SimHandle, SimOptions};
 use cairn_store::engine::runner::Inline;
 use cairn_store::fsck::{self, FsckOptions, FsckReport};
 use cairn_store::{
-    CreateOptions, Engine, Event, Op, OpenOptions, ReadError, ReadRequest, StoreError, Transaction,
+    CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadError, ReadRequest, StoreError, Transaction,
     TransactionError,
 };
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
@@ -39,7 +39,7 @@ pub fn object(name: &str) -> ObjectKey {
 }
 
 pub fn write(name: &str, offset: u64, data: impl Into<Bytes>) -> Op {
-    Op::Write { pg: PG, object: object(name), offset, data: data.into(), checksums: None }
+    Op::edit(PG, object(name), Edit::Write { offset, data: data.into(), checksums: None })
 }
 
 /// Data of `count` blocks, filled with one byte value.

@@ -14,7 +14,7 @@ use cairn_store::device::sim::SimDevice;
 use cairn_store::fsck::{self, FsckOptions};
 use cairn_store::limits::QUEUE_TRANSACTIONS_MAX;
 use cairn_store::{
-    CreateOptions, Engine, Op, OpenOptions, RawError, ReadRequest, Store, StoreError, Transaction,
+    CreateOptions, Edit, Engine, Op, OpenOptions, RawError, ReadRequest, Store, StoreError, Transaction,
 };
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 
@@ -47,7 +47,7 @@ fn open(path: &Path, kind: QueueKind) -> Store {
 
 fn write(name: &str, offset: u64, data: impl Into<Bytes>) -> Transaction {
     let (object, data) = (object(name), data.into());
-    Transaction { ops: vec![Op::Write { pg: PG, object, offset, data, checksums: None }] }
+    Transaction { ops: vec![Op::edit(PG, object, Edit::Write { offset, data, checksums: None })] }
 }
 
 fn make_collection(store: &Store) {
@@ -177,7 +177,8 @@ fn completions_come_in_order_and_may_submit_more() {
     assert!(order.lock().unwrap().is_sorted());
     let counters = store.counters().unwrap();
     assert!(counters.records < counters.transactions, "what waits shares records: {counters:?}");
-    let refused = store.commit(Transaction { ops: vec![Op::Remove(PG, object("none"))] }).unwrap_err();
+    let refused =
+        store.commit(Transaction { ops: vec![Op::edit(PG, object("none"), Edit::Remove)] }).unwrap_err();
     assert!(refused.to_string().contains("does not exist"), "{refused}");
 }
 
@@ -360,16 +361,18 @@ fn an_object_with_more_omap_entries_than_fit_in_a_transaction_is_cleared_and_rem
             let entries = (first..first + 1000)
                 .map(|key| (Bytes::copy_from_slice(&key.to_be_bytes()), Bytes::from_static(b"value")))
                 .collect();
-            store.commit(Transaction { ops: vec![Op::OmapSet(PG, object("index"), entries)] }).unwrap();
+            store
+                .commit(Transaction { ops: vec![Op::edit(PG, object("index"), Edit::OmapSet(entries))] })
+                .unwrap();
         }
     };
     let listed = || store.omap_list(PG, &object("index"), None, usize::MAX).map(|all| all.len());
     fill();
     assert_eq!(listed().unwrap(), ENTRIES as usize);
-    store.commit(Transaction { ops: vec![Op::OmapClear(PG, object("index"))] }).unwrap();
+    store.commit(Transaction { ops: vec![Op::edit(PG, object("index"), Edit::OmapClear)] }).unwrap();
     assert_eq!(listed().unwrap(), 0);
     fill();
-    store.commit(Transaction { ops: vec![Op::Remove(PG, object("index"))] }).unwrap();
+    store.commit(Transaction { ops: vec![Op::edit(PG, object("index"), Edit::Remove)] }).unwrap();
     assert!(listed().is_err(), "it is gone");
     store.close().unwrap();
     assert_clean(&path);

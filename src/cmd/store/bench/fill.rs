@@ -3,7 +3,7 @@
 use super::load::{Content, OBJECT_BYTES, Request, SMALL_BYTES, object, run, settle};
 use anyhow::Context;
 use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Op, ReadRequest, Store, Transaction};
+use cairn_store::{Edit, Op, ReadRequest, Store, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, SnapId};
 use std::sync::Arc;
 
@@ -85,14 +85,14 @@ fn fragment(store: &Store, objects: u64, content: &Arc<Content>, rng: &mut Split
     // Make holes first, to have space for the steps that follow.
     each(store, objects, 1, rng, move |number, rng| {
         let (pg, object) = object(KIND, number);
-        let hole = |_| Op::Zero { pg, object: object.clone(), offset: place(rng), len: SMALL_BYTES };
+        let hole = |_| Op::edit(pg, object.clone(), Edit::Zero { offset: place(rng), len: SMALL_BYTES });
         Request::Write(0, Transaction { ops: (0..HOLES).map(hole).collect() })
     })?;
     settle(store)?;
     let snapshots = objects / SNAPSHOT_SHARE;
     each(store, snapshots, 1, rng, move |number, _| {
         let (pg, source, target) = of_snapshot(number * SNAPSHOT_SHARE);
-        Request::Write(0, Transaction { ops: vec![Op::Clone { pg, source, target }] })
+        Request::Write(0, Transaction { ops: vec![Op::edit(pg, target, Edit::Clone { source })] })
     })?;
     let content = Arc::clone(content);
     each(store, objects, OVERWRITES, rng, move |number, rng| {
@@ -100,7 +100,7 @@ fn fragment(store: &Store, objects: u64, content: &Arc<Content>, rng: &mut Split
     })?;
     each(store, snapshots, 1, rng, move |number, _| {
         let (pg, _, target) = of_snapshot(number * SNAPSHOT_SHARE);
-        Request::Write(0, Transaction { ops: vec![Op::Remove(pg, target)] })
+        Request::Write(0, Transaction { ops: vec![Op::edit(pg, target, Edit::Remove)] })
     })
 }
 

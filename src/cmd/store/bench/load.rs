@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use cairn_store::device::AlignedBuf;
 use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Op, ReadRequest, Store, Transaction};
+use cairn_store::{Edit, Op, ReadRequest, Store, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, PoolId, SnapId};
 use hdrhistogram::Histogram;
 use rustix::time::{ClockId, clock_gettime};
@@ -89,7 +89,7 @@ impl Content {
         rng: &mut SplitMix64,
     ) -> Request {
         let data = self.some(len, rng);
-        let write = Op::Write { pg: *pg, object: object.clone(), offset, data, checksums: None };
+        let write = Op::edit(*pg, object.clone(), Edit::Write { offset, data, checksums: None });
         Request::Write(len, Transaction { ops: vec![write] })
     }
 }
@@ -263,7 +263,7 @@ pub fn remove_groups(store: &Store) -> anyhow::Result<()> {
             // Continue from here. From the start, the list would skip removed names one by one until the next
             // checkpoint.
             after = Some(last.clone());
-            let ops = objects.into_iter().map(|object| Op::Remove(pg, object.into())).collect();
+            let ops = objects.into_iter().map(|object| Op::edit(pg, object.into(), Edit::Remove)).collect();
             store.commit(Transaction { ops })?;
         }
         store.commit(Transaction { ops: vec![Op::RemoveCollection(pg)] })?;

@@ -4,7 +4,7 @@ use super::load::{Content, OBJECT_BYTES, Request, SMALL_BYTES, numbers_in, objec
 use crate::cmd::store::text;
 use cairn_store::device::file::QueueKind;
 use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Op, OpenOptions, ReadRequest, Store, Transaction};
+use cairn_store::{Edit, Op, OpenOptions, ReadRequest, Store, Transaction};
 use serde::Serialize;
 use std::path::Path;
 use std::sync::Arc;
@@ -76,8 +76,8 @@ pub fn measure(
         number += 1;
         let offset = places.below(OBJECT_BYTES / SMALL_BYTES) * SMALL_BYTES;
         let data = content.some(SMALL_BYTES, &mut places);
-        let write = Op::Write { pg, object: object.clone(), offset, data, checksums: None };
-        let ops = vec![write, Op::Truncate { pg, object, size: OBJECT_BYTES }];
+        let write = Op::edit(pg, object.clone(), Edit::Write { offset, data, checksums: None });
+        let ops = vec![write, Op::edit(pg, object, Edit::Truncate { size: OBJECT_BYTES })];
         Some(Request::Write(SMALL_BYTES, Transaction { ops }))
     })?;
     after(format!("{count} objects created"), &store)?;

@@ -5,7 +5,7 @@ use crate::object::state::{encode_snaps, encode_watchers};
 use crate::object::{BadChange, BadObject, Info, ObjectState, Shared, apply, encode_version, pack, unpack};
 use bytes::Bytes;
 use cairn_pg::{Blob, Piece, Progress, Version};
-use cairn_store::{Op as StoreOp, Stat, Transaction};
+use cairn_store::{Edit, Stat, Transaction};
 use cairn_types::{Epoch, SnapId, Timestamp};
 use cairn_wire::op::{Op, OpKind, WatchAction, Watcher};
 use cairn_wire::{Payload, Segment};
@@ -112,12 +112,12 @@ fn a_change_is_these_bytes() {
     assert_eq!(change.meta, expected);
     let mut transaction = Transaction::default();
     apply(&change, PG, &[(object("o"), Some(VERSION))], &mut transaction).unwrap();
-    let sums: Vec<_> = transaction.ops.iter().filter(|op| matches!(op, StoreOp::Write { .. })).collect();
+    let sums: Vec<_> = transaction.edits().filter(|edit| matches!(edit, Edit::Write { .. })).collect();
     // The client's data and checksum, not copies.
-    let StoreOp::Write { data, checksums, .. } = sums[0] else { panic!() };
+    let Edit::Write { data, checksums, .. } = sums[0] else { panic!() };
     assert_eq!(data.as_ptr(), change.data.segments()[0].data().as_ptr());
     assert_eq!(*checksums, Some([crc32fast::hash(&[2; 4096])].as_slice().into()));
-    let Some(StoreOp::SetXattrs(_, _, last)) = transaction.ops.last() else { panic!() };
+    let Some(Edit::SetXattrs(last)) = transaction.edits().last() else { panic!() };
     assert_eq!(last.iter().map(|(name, _)| &**name).collect::<Vec<_>>(), ["_w", "_i", "_v"]);
 }
 

@@ -5,7 +5,7 @@ use crate::core::{Query, QueryAnswer};
 use crate::object::{ReadNeeded, ReadResult, partial_object, unpack};
 use bytes::Bytes;
 use cairn_pg::{ObjectKey, Piece, Progress, Version};
-use cairn_store::{Op as StoreOp, Transaction};
+use cairn_store::{Edit, Transaction};
 use cairn_types::Epoch;
 use cairn_wire::op::{Op, OpKind, OpOutput};
 use cairn_wire::{ErrorCode, Payload, Segment};
@@ -306,8 +306,8 @@ fn check_pieces(cluster: &mut Cluster, id: &ObjectKey, step_bytes: usize) {
         piece.data.data.segments().iter().for_each(|segment| segment.verify().unwrap());
         let mut transaction = Transaction::default();
         unpack(&piece, PG, &copy, version, &mut transaction).unwrap();
-        for op in &transaction.ops {
-            if let StoreOp::Write { offset, data, checksums, .. } = op {
+        for edit in transaction.edits() {
+            if let Edit::Write { offset, data, checksums } = edit {
                 let is_whole = offset % 4096 == 0 && data.len() % 4096 == 0;
                 assert_eq!(checksums.is_some(), is_whole);
             }

@@ -6,7 +6,7 @@ use crate::object::unpack;
 use bytes::Bytes;
 use cairn_core::kit::Rng;
 use cairn_pg::Progress;
-use cairn_store::{Op as StoreOp, Transaction};
+use cairn_store::{Edit, Op as StoreOp, Transaction};
 use cairn_types::{ObjectId, ObjectKey, SnapId};
 use cairn_wire::op::{ObjectDiff, Op, OpKind, OpOutput, SnapContext};
 use cairn_wire::{ErrorCode, Payload, Segment};
@@ -116,7 +116,7 @@ fn a_recovered_object_shares_its_blocks_with_its_clones() {
         from.write(&id, 4096 * snap, vec![snap as u8; 4096]);
     }
     // A clone in between is removed, as schedules do.
-    from.store.commit(Transaction { ops: vec![StoreOp::Remove(PG, at(&id, 3))] }).unwrap();
+    from.store.commit(Transaction { ops: vec![StoreOp::edit(PG, at(&id, 3), Edit::Remove)] }).unwrap();
     for version in [1, 2, 4, 5, SnapId::HEAD.0].map(|snap| at(&id, snap)) {
         let (begin, step_bytes, lost) = (Progress::START, 1 << 20, Vec::new());
         let query = Query::Object { object: version.clone(), from: begin, step_bytes, lost };

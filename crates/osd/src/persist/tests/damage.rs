@@ -4,7 +4,7 @@ use crate::core::{Query, QueryAnswer};
 use crate::object::tests::harness::{Cluster, PG, object};
 use crate::object::{LOST_XATTR, VERSION_XATTR, encode_version, unpack};
 use cairn_pg::{CopyState, ObjectKey, Piece, Progress, Version};
-use cairn_store::{Op, Transaction};
+use cairn_store::{Edit, Op, Transaction};
 use cairn_types::{Epoch, ObjectId, SnapId};
 use cairn_wire::op::{OpKind, OpOutput, SnapContext};
 use std::fs::OpenOptions;
@@ -15,11 +15,14 @@ const VERSION: Version = Version { epoch: Epoch(2), version: 7 };
 
 fn put(cluster: &Cluster, id: &ObjectKey, op: Op) {
     let version = vec![(VERSION_XATTR.to_owned(), encode_version(VERSION))];
-    cluster.store.commit(Transaction { ops: vec![op, Op::SetXattrs(PG, id.clone(), version)] }).unwrap();
+    cluster
+        .store
+        .commit(Transaction { ops: vec![op, Op::edit(PG, id.clone(), Edit::SetXattrs(version))] })
+        .unwrap();
 }
 
 fn write(id: &ObjectKey, data: Vec<u8>) -> Op {
-    Op::Write { pg: PG, object: id.clone(), offset: 0, data: data.into(), checksums: None }
+    Op::edit(PG, id.clone(), Edit::Write { offset: 0, data: data.into(), checksums: None })
 }
 
 fn scrub(cluster: &Cluster, id: &ObjectKey) -> CopyState {
@@ -46,7 +49,7 @@ fn zeros_and_holes_have_the_same_digest() {
     let cluster = Cluster::new();
     let (zeros, hole, ones) = (object("zeros"), object("hole"), object("ones"));
     put(&cluster, &zeros, write(&zeros, vec![0; 700_001]));
-    put(&cluster, &hole, Op::Truncate { pg: PG, object: hole.clone(), size: 700_001 });
+    put(&cluster, &hole, Op::edit(PG, hole.clone(), Edit::Truncate { size: 700_001 }));
     put(&cluster, &ones, write(&ones, vec![1; 700_001]));
     assert_eq!(scrub(&cluster, &zeros), scrub(&cluster, &hole));
     assert_ne!(scrub(&cluster, &zeros), scrub(&cluster, &ones));
@@ -116,7 +119,7 @@ fn a_part_that_the_older_version_has_lost_differs() {
     cluster.write(&id, BLOCK, vec![2; BLOCK as usize]);
     let clone = ObjectKey::new(ObjectId { snap: SnapId(1), ..ObjectId::clone(&id) });
     let lost = vec![(LOST_XATTR.to_owned(), vec![1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0].into())];
-    cluster.store.commit(Transaction { ops: vec![Op::SetXattrs(PG, clone, lost)] }).unwrap();
+    cluster.store.commit(Transaction { ops: vec![Op::edit(PG, clone, Edit::SetXattrs(lost))] }).unwrap();
     let outcome = cluster.ok(&id, OpKind::Diff { since: SnapId(1) });
     let OpOutput::Diff(diff) = &outcome.results[0].output else { panic!("a diff") };
     assert_eq!((&diff.data[..], &diff.zeros[..]), (&[(BLOCK, BLOCK)][..], &[(0, BLOCK)][..]));

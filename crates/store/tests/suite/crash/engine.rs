@@ -8,7 +8,7 @@ use cairn_store::device::sim::SimDevice;
 use cairn_store::device::{BlockingDevice, Wait};
 use cairn_store::engine::runner::Late;
 use cairn_store::fsck::{self, FsckOptions};
-use cairn_store::{Canary, CreateOptions, Engine, Event, Op, OpenOptions, ReadRequest, Transaction};
+use cairn_store::{Canary, CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadRequest, Transaction};
 use cairn_types::PgId;
 
 use super::harness::Subject;
@@ -137,7 +137,7 @@ impl Subject for Store {
         let mut ops = vec![Op::CreateCollection(pg(9))];
         for round in 1..LOG_BYTES / FILLER_RECORD_BYTES {
             let name = vec![("filler".to_owned(), filler.clone())];
-            ops.push(Op::SetXattrs(pg(9), object("filler"), name));
+            ops.push(Op::edit(pg(9), object("filler"), Edit::SetXattrs(name)));
             open.engine
                 .submit(round, Transaction { ops: std::mem::take(&mut ops) })
                 .map_err(|e| e.to_string())?;
@@ -146,7 +146,7 @@ impl Subject for Store {
                 open.poll()?;
             }
         }
-        let ops = vec![Op::Remove(pg(9), object("filler")), Op::RemoveCollection(pg(9))];
+        let ops = vec![Op::edit(pg(9), object("filler"), Edit::Remove), Op::RemoveCollection(pg(9))];
         open.engine.submit(99, Transaction { ops }).map_err(|e| e.to_string())?;
         open.engine.request_checkpoint();
         while open.engine.unfinished() > 0 || open.engine.is_checkpointing() {

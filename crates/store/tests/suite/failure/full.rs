@@ -1,7 +1,7 @@
 //! Tests a full store: every rejection says so, nothing is lost, and deletion is enough to recover.
 
 use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Op, TransactionError};
+use cairn_store::{Edit, Op, TransactionError};
 
 use crate::sim_store::{BLOCK, PG, Sim, blocks, fsck, image, object, options, write};
 
@@ -12,7 +12,7 @@ const DATA_BYTES: u64 = 4 << 20;
 const ROOM: u64 = DATA_BYTES / BLOCK - RESERVE_BLOCKS;
 
 fn remove(name: &str) -> Op {
-    Op::Remove(PG, object(name))
+    Op::edit(PG, object(name), Edit::Remove)
 }
 
 fn assert_clean(store: &Sim) {
@@ -153,7 +153,7 @@ fn fragmented_free_space_is_used_completely() {
 fn a_full_store_of_clones_survives_a_power_cut_and_can_be_emptied() {
     let mut store = Sim::on(image(&options(), DATA_BYTES));
     store.run(vec![write("base", 0, blocks(5, 60))]).unwrap();
-    let clone = |target: &str| Op::Clone { pg: PG, source: object("base"), target: object(target) };
+    let clone = |target: &str| Op::edit(PG, object(target), Edit::Clone { source: object("base") });
     for number in 0..20 {
         store.run(vec![clone(&format!("clone-{number}"))]).unwrap();
     }
@@ -165,7 +165,7 @@ fn a_full_store_of_clones_survives_a_power_cut_and_can_be_emptied() {
     let mut cut = 0;
     for number in 0..20 {
         let ops =
-            vec![Op::Zero { pg: PG, object: object(&format!("clone-{number}")), offset: 100, len: 50_000 }];
+            vec![Op::edit(PG, object(&format!("clone-{number}")), Edit::Zero { offset: 100, len: 50_000 })];
         match store.run(ops) {
             Ok(()) => cut += 1,
             Err(TransactionError::NoSpace { .. }) => break,
@@ -195,7 +195,11 @@ fn a_full_index_is_reported_and_recovers_by_deletion() {
     for round in 0..10 {
         for number in 0..40 {
             let entries = vec![(format!("key-{number}").into(), value.clone())];
-            store.submit(vec![Op::OmapSet(PG, object(&format!("object-{round}-{number}")), entries)]);
+            store.submit(vec![Op::edit(
+                PG,
+                object(&format!("object-{round}-{number}")),
+                Edit::OmapSet(entries),
+            )]);
         }
         for (number, result) in store.finish().into_iter().enumerate() {
             match result {
@@ -218,8 +222,8 @@ fn a_full_index_is_reported_and_recovers_by_deletion() {
     assert_clean(&store);
     for (at, (name, key)) in objects.iter().enumerate() {
         let op = match at % 3 {
-            0 => Op::OmapRemove(PG, object(name), vec![key.clone().into()]),
-            1 => Op::OmapClear(PG, object(name)),
+            0 => Op::edit(PG, object(name), Edit::OmapRemove(vec![key.clone().into()])),
+            1 => Op::edit(PG, object(name), Edit::OmapClear),
             _ => remove(name),
         };
         store.submit(vec![op]);
@@ -227,7 +231,7 @@ fn a_full_index_is_reported_and_recovers_by_deletion() {
     store.finish().into_iter().for_each(|result| result.unwrap());
     store.checkpoint();
     let entries = vec![("again".into(), value.clone())];
-    store.run(vec![Op::OmapSet(PG, object("again"), entries)]).unwrap();
+    store.run(vec![Op::edit(PG, object("again"), Edit::OmapSet(entries))]).unwrap();
     assert_clean(&store);
 }
 
@@ -237,9 +241,9 @@ fn removals_may_use_the_reserve_of_the_index() {
     let mut store = Sim::on(image(&options(), DATA_BYTES));
     let note = |number: u64, len: usize| {
         let (key, value) = (format!("{number:08}").into_bytes(), vec![7; len]);
-        Op::OmapSet(PG, object("log"), vec![(key.into(), value.into())])
+        Op::edit(PG, object("log"), Edit::OmapSet(vec![(key.into(), value.into())]))
     };
-    store.run(vec![Op::Touch(PG, object("log"))]).unwrap();
+    store.run(vec![Op::edit(PG, object("log"), Edit::Touch)]).unwrap();
     for number in 0..200 {
         store.run(vec![write(&format!("o{number}"), 0, blocks(1, 1))]).unwrap();
     }
@@ -259,7 +263,7 @@ fn removals_may_use_the_reserve_of_the_index() {
         store.run(vec![remove(&format!("o{at}")), note(number, 300)]).unwrap();
     }
     number += 1;
-    store.run(vec![Op::OmapClear(PG, object("log"))]).unwrap();
+    store.run(vec![Op::edit(PG, object("log"), Edit::OmapClear)]).unwrap();
     store.run(vec![note(number, 1 << 10)]).unwrap();
     assert_clean(&store);
 }

@@ -1,7 +1,7 @@
 //! Tests bits that flip at rest: in data, in the log, in the index, and in the superblocks.
 
 use cairn_store::device::sim::{Image, SplitMix64};
-use cairn_store::{Damage, Op, OpenOptions, ReadError, StoreError, TransactionError};
+use cairn_store::{Damage, Edit, Op, OpenOptions, ReadError, StoreError, TransactionError};
 
 use crate::sim_store::{BLOCK, PG, Sim, blocks, fsck, image, object, open, open_with, options, write};
 
@@ -59,11 +59,11 @@ fn a_damaged_block_is_reported_and_never_returned() {
     assert_eq!(report.findings.len(), 1, "{report}");
     assert!(report.to_string().contains(&format!("device offset {at} has checksum {found:08x}")), "{report}");
     // A copy shares the damage, and the error names the copy.
-    store.run(vec![Op::Clone { pg: PG, source: object("victim"), target: object("copy") }]).unwrap();
+    store.run(vec![Op::edit(PG, object("copy"), Edit::Clone { source: object("victim") })]).unwrap();
     let error = store.read("copy", 25 * BLOCK, 1).unwrap_err().to_string();
     assert!(error.starts_with(&format!("object {} is damaged at byte 102400", object("copy"))), "{error}");
     // Overwriting the whole block fixes it.
-    store.run(vec![Op::Remove(PG, object("copy"))]).unwrap();
+    store.run(vec![Op::edit(PG, object("copy"), Edit::Remove)]).unwrap();
     store.run(vec![write("victim", 25 * BLOCK, blocks(0xdd, 1))]).unwrap();
     assert!(store.read("victim", 25 * BLOCK, BLOCK).unwrap() == blocks(0xdd, 1));
     store.checkpoint();
@@ -97,7 +97,7 @@ fn a_partial_change_can_leave_a_damaged_block_damaged() {
     let parts =
         vec![write("victim", 25 * BLOCK + 7, vec![1; 9]), write("victim", 24 * BLOCK + 7, vec![1; 9])];
     store.run(parts).unwrap();
-    store.run(vec![Op::Truncate { pg: PG, object: object("victim"), size: 25 * BLOCK + 9 }]).unwrap();
+    store.run(vec![Op::edit(PG, object("victim"), Edit::Truncate { size: 25 * BLOCK + 9 })]).unwrap();
     store.checkpoint();
     let device = store.device.clone();
     for mut store in [Sim::on(store.device.image()), store] {
@@ -118,7 +118,7 @@ fn a_partial_change_can_leave_a_damaged_block_damaged() {
 fn a_partial_change_of_a_shared_damaged_block_damages_only_its_object() {
     let options = OpenOptions { stops_at_refusal: true, keeps_damage: true, ..OpenOptions::default() };
     let mut store = open_with(in_place().device.image(), &options).unwrap();
-    store.run(vec![Op::Clone { pg: PG, source: object("victim"), target: object("copy") }]).unwrap();
+    store.run(vec![Op::edit(PG, object("copy"), Edit::Clone { source: object("victim") })]).unwrap();
     let rotten = find(&store.device.image(), 25) + 1000;
     store.device.rot(rotten, 3);
     store.run(vec![write("victim", 25 * BLOCK + 7, vec![1; 9])]).unwrap();
@@ -137,12 +137,12 @@ fn a_partial_change_of_a_shared_damaged_block_damages_only_its_object() {
 #[test]
 fn an_object_does_not_share_a_block_that_was_found_damaged() {
     let mut store = open_with(in_place().device.image(), &OpenOptions::default()).unwrap();
-    store.run(vec![Op::Clone { pg: PG, source: object("victim"), target: object("copy") }]).unwrap();
+    store.run(vec![Op::edit(PG, object("copy"), Edit::Clone { source: object("victim") })]).unwrap();
     store.device.rot(find(&store.device.image(), 25) + 1000, 3);
     store.read("copy", 25 * BLOCK, 9).unwrap_err();
     // Its content comes back from elsewhere, where both objects share the block.
     let (pg, like) = (PG, object("victim"));
-    let dedupe = Op::Dedupe { pg, object: object("copy"), like, ranges: vec![(24 * BLOCK, 2 * BLOCK)] };
+    let dedupe = Op::edit(pg, object("copy"), Edit::Dedupe { like, ranges: vec![(24 * BLOCK, 2 * BLOCK)] });
     store.run(vec![write("copy", 25 * BLOCK, vec![25; BLOCK as usize]), dedupe]).unwrap();
     assert_eq!(store.read("copy", 25 * BLOCK, 9).unwrap()[..], [25; 9]);
     store.read("victim", 25 * BLOCK, 9).unwrap_err();
@@ -153,8 +153,8 @@ fn a_damaged_object_can_be_removed() {
     let mut store = in_place();
     let at = find(&store.device.image(), 25);
     store.device.rot(at, 0);
-    store.run(vec![Op::Truncate { pg: PG, object: object("victim"), size: 30 * BLOCK }]).unwrap();
-    store.run(vec![Op::Remove(PG, object("victim"))]).unwrap();
+    store.run(vec![Op::edit(PG, object("victim"), Edit::Truncate { size: 30 * BLOCK })]).unwrap();
+    store.run(vec![Op::edit(PG, object("victim"), Edit::Remove)]).unwrap();
     store.checkpoint();
     assert!(fsck(store.device.image()).unwrap().is_clean());
     assert!(store.read("other", 0, BLOCK).unwrap() == blocks(0xbb, 1));
@@ -261,7 +261,7 @@ fn an_outdated_index_is_rejected_if_blocks_were_reused() {
     store.run(vec![write("filler", 0, blocks(0xcc, room))]).unwrap();
     store.checkpoint();
     let older = store.device.image();
-    store.run(vec![Op::Remove(PG, object("victim"))]).unwrap();
+    store.run(vec![Op::edit(PG, object("victim"), Edit::Remove)]).unwrap();
     store.checkpoint();
     store.run(vec![write("heir", 0, blocks(0xdd, 40))]).unwrap();
     assert!(Sim::on(store.device.image()).read("heir", 0, u64::MAX).unwrap() == blocks(0xdd, 40));
