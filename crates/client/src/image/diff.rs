@@ -158,21 +158,19 @@ async fn differing<I: ObjectIo>(
 ) -> Result<Option<ObjectMap>, ImageError> {
     let at = at.map(|snap| snap.id);
     let Some(mut newest) = object_map::existing(io, id, at).await? else { return Ok(None) };
-    let Some((from, _)) = from else {
+    // The list of snapshots must be that of the map. If one came since, the map lacks its changes; if one went, they
+    // may have passed on later.
+    let snaps = &header.links.snaps;
+    let is_listed = match at {
+        Some(at) => at.0 <= snaps.seq,
+        None => from.is_some() && header_of(io, name, id).await?.links.snaps == *snaps,
+    };
+    let Some((from, _)) = from.filter(|_| is_listed) else {
         object_map::any_changed(&mut newest);
         return Ok(Some(newest));
     };
     let is_between = |snap: &SnapId| *snap > from.id && at.is_none_or(|at| *snap < at);
-    let mut snaps: Vec<SnapId> = header.links.snaps.ids.iter().copied().filter(is_between).collect();
-    if at.is_none() {
-        // The image may have got a snapshot before its map was read. The changes of one that was removed may have
-        // passed on after that.
-        let now = header_of(io, name, id).await?.links.snaps.ids;
-        if snaps.iter().any(|snap| !now.contains(snap)) {
-            return Ok(None);
-        }
-        snaps = now.iter().copied().filter(is_between).collect();
-    }
+    let snaps: Vec<SnapId> = snaps.ids.iter().copied().filter(is_between).collect();
     let changed = object_map::changed(io, id, snaps.into_iter(), newest.objects()).await?;
     Ok(changed.map(|mut changed| {
         changed.join(&newest);

@@ -8,6 +8,7 @@ use cairn_wire::Payload;
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::{OpFlags, OpKind};
 use cairn_wire::rbd::object_map::{NONE, ObjectMap};
+use futures_util::future::{FutureExt, maybe_done};
 use futures_util::stream::TryStreamExt;
 
 /// Distance between the objects of [`large_disk`] that have data. Each is in another block of the map.
@@ -166,6 +167,32 @@ fn a_map_that_was_given_up_does_not_come_back_without_its_marks() {
             disk.create_snapshot("c").await.unwrap();
             assert_eq!(changes(&io, "b", Some("c")).await, [(8 * BLOCK, BLOCK, true)], "{turns} turns");
             disk.close().await.unwrap();
+        });
+    }
+}
+
+/// A comparison stands still at each of its steps, while snapshots come and go.
+#[test]
+fn a_comparison_that_is_opened_while_snapshots_change_misses_nothing() {
+    for (polls, at) in (0..60).flat_map(|polls| [(polls, None), (polls, Some("c"))]) {
+        run(async {
+            let io = Pools::new(polls).client();
+            create(&io, "disk", SMALL).await.unwrap();
+            let disk = Image::open(&io, "disk", ALONE).await.unwrap();
+            disk.create_snapshot("a").await.unwrap();
+            disk.write(0, block(1)).await.unwrap();
+            let mut opening = std::pin::pin!(maybe_done(Comparison::open(&io, "disk", Some("a"), at)));
+            (0..polls).for_each(|_| _ = opening.as_mut().now_or_never());
+            disk.create_snapshot("b").await.unwrap();
+            disk.create_snapshot("c").await.unwrap();
+            disk.close().await.unwrap();
+            opening.as_mut().await;
+            let comparison = match opening.take_output().unwrap() {
+                Err(ImageError::NoSnap { .. }) if at.is_some() => return,
+                opened => opened.unwrap(),
+            };
+            let changes: Vec<Change> = comparison.changes().try_collect().await.unwrap();
+            assert_eq!(changes, [Change { offset: 0, len: BLOCK, has_data: true }], "{polls} polls, {at:?}");
         });
     }
 }
