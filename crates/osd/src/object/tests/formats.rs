@@ -154,6 +154,14 @@ fn a_packed_piece_is_these_bytes() {
     let expected =
         hex("03 00 2823000000000000 01000000 01000000 6b 01000000 76 00000000 0000000000000000 00000000");
     assert_eq!(later.meta, expected);
+    // It also tells of lost parts.
+    let stat = Stat { xattrs: [("_l".to_owned(), Bytes::from_static(b"lost"))].into(), ..stat };
+    let later =
+        pack(&stat, &Progress::Omap(Bytes::from_static(b"j")), &[], &[], &[], &Shared::default()).unwrap();
+    assert_eq!(
+        later.meta,
+        hex("03 02 2823000000000000 04000000 6c6f7374 00000000 00000000 0000000000000000 00000000")
+    );
 }
 
 #[test]
