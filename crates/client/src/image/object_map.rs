@@ -22,7 +22,7 @@ use cairn_types::SnapId;
 use cairn_wire::ceph::{Malformed, Reader};
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::{
-    BITS_AT, EXISTS, EXISTS_CLEAN, NONE, ObjectMap, bits_len, decode_header, map_len,
+    BITS_AT, EXISTS, EXISTS_CLEAN, NONE, ObjectMap, bits_len, decode_header, encode_empty, map_len,
 };
 use cairn_wire::{ErrorCode, Payload, Segment};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -30,6 +30,7 @@ use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// Attribute of the map, drawn anew by each owner of the lock. Requests that an earlier owner has given up can then no
 /// longer change the map. An extension by cairn.
@@ -43,6 +44,8 @@ const ATTEMPTS: usize = 4;
 /// writes may have to wait for one such request.
 const PIECE_LEN: usize = 256 << 10;
 const PIECE_OBJECTS: u64 = 4 * PIECE_LEN as u64;
+/// Pause after a piece, about as long as OSDs work on it. Nobody waits for the map, and other requests do.
+const PIECE_PAUSE: Duration = Duration::from_millis(1);
 
 /// What the owner of the lock knows of the map.
 #[derive(Debug)]
@@ -289,29 +292,27 @@ fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
     pieces
 }
 
-/// Writes a new map, one piece after the other. Until all are there, it counts as damaged. The first request begins
-/// with `first`. The others fail if the object has been deleted.
-async fn write_new(
-    io: &impl ObjectIo,
-    object: &str,
-    map: Arc<ObjectMap>,
-    first: Op,
-    flags: OpFlags,
-) -> Result<(), OpError> {
+/// Stores the map of a snapshot, one piece after the other. Until all are there, it counts as damaged.
+async fn store_in_pieces(io: &impl ObjectIo, object: &str, map: Arc<ObjectMap>) -> Result<(), OpError> {
+    // No request with content may create the object. A late one could bring back a map that was deleted.
+    run_even_full(io, object, vec![OpKind::Create { exclusive: false }.into()]).await?;
     let mut size = Some(OpKind::Truncate { size: map_len(map.objects()) }.into());
-    let mut first = Some(first);
     for (writes, payload) in pieces(map).into_iter().map(writes) {
-        let begin = first.take().unwrap_or_else(|| OpKind::Stat.into());
-        io.operate(object, [begin].into_iter().chain(writes).chain(size.take()).collect(), payload, flags)
-            .await?;
+        let is_long = payload.len() > PIECE_LEN / 2;
+        let ops = [OpKind::Stat.into()].into_iter().chain(writes).chain(size.take()).collect();
+        io.operate(object, ops, payload, OpFlags::FULL_TRY).await?;
+        if is_long {
+            io.sleep(PIECE_PAUSE).await;
+        }
     }
     Ok(())
 }
 
 /// Creates the map of a new image.
 pub async fn create_map(io: &impl ObjectIo, id: &str, objects: u64) -> Result<(), OpError> {
-    let map = ObjectMap::new(objects, NONE).into();
-    write_new(io, &map_object(id), map, set_since(SnapId(0)), OpFlags::default()).await
+    let (mut ops, payload) = writes(encode_empty(objects));
+    ops.extend([OpKind::Truncate { size: map_len(objects) }.into(), set_since(SnapId(0))]);
+    io.operate(&map_object(id), ops, payload, OpFlags::default()).await.map(drop)
 }
 
 /// Returns operations that mark the objects in a range as unchanged, except for those that have changed in `now`. If
@@ -565,10 +566,7 @@ impl<I: ObjectIo> Inner<I> {
             self.marks.known.write().as_mut().and_then(|known| Some((known.due.take()?, known.share_all())));
         let Some((snap, map)) = due else { return };
         let moved = async {
-            // No request with content may create the object. A late one could bring back a map that was deleted.
-            let object = snap_map_object(&self.id, snap);
-            run_even_full(&self.io, &object, vec![OpKind::Create { exclusive: false }.into()]).await?;
-            write_new(&self.io, &object, map, OpKind::Stat.into(), OpFlags::FULL_TRY).await?;
+            store_in_pieces(&self.io, &snap_map_object(&self.id, snap), map).await?;
             self.remove_earlier_marks(snap).await
         };
         match moved.await {

@@ -48,6 +48,21 @@ fn header(objects: u64) -> Bytes {
     out.finish()
 }
 
+/// Writes the footer up to the checksums of the bits.
+fn begin_footer(objects: u64, out: &mut Writer) {
+    let blocks = bits_len(objects).div_ceil(BLOCK_LEN) as u32;
+    out.u32(8 + 4 * blocks).u32(crc(&header(objects))).u32(blocks);
+}
+
+/// Encodes a map in which no object exists, as two parts with their offsets. All other bytes up to [`map_len`] are
+/// zeros, as is the checksum of zeros.
+pub fn encode_empty(objects: u64) -> [(u64, Bytes); 2] {
+    let (mut head, mut footer) = (Writer::default(), Writer::default());
+    head.bytes(&header(objects));
+    begin_footer(objects, &mut footer);
+    [(0, head.finish()), ((BITS_AT + bits_len(objects)) as u64, footer.finish())]
+}
+
 /// Reads the header. Returns the number of objects and the checksum of the header.
 ///
 /// # Errors
@@ -220,9 +235,8 @@ impl ObjectMap {
     }
 
     fn put_footer(&self, out: &mut Writer) {
-        let blocks = self.bits.chunks(BLOCK_LEN);
-        out.u32(8 + 4 * blocks.len() as u32).u32(crc(&header(self.objects))).u32(blocks.len() as u32);
-        for block in blocks {
+        begin_footer(self.objects, out);
+        for block in self.bits.chunks(BLOCK_LEN) {
             out.u32(crc(block));
         }
     }
@@ -279,6 +293,17 @@ mod tests {
                 joined.extend_from_slice(&part);
             }
             assert!(joined == map.encode(true), "{objects} objects");
+        }
+    }
+
+    #[test]
+    fn an_empty_map_is_two_parts_and_zeros() {
+        for objects in [0, 5, 4 * BLOCK_LEN as u64, 100_000] {
+            let mut bytes = vec![0; map_len(objects) as usize];
+            for (offset, part) in encode_empty(objects) {
+                bytes[offset as usize..][..part.len()].copy_from_slice(&part);
+            }
+            assert!(bytes == ObjectMap::new(objects, NONE).encode(true), "{objects} objects");
         }
     }
 
