@@ -48,7 +48,7 @@ impl Spending {
         }
     }
 
-    /// Returns whether an announcement takes back a part of the newest one.
+    /// Returns whether an announcement grants less than the newest one.
     pub fn is_lowered_by(&self, credit: Credit) -> bool {
         self.told.is_some_and(|told| told.seq < credit.seq && !told.limit.fits(credit.limit))
     }
