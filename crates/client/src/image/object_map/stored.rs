@@ -25,7 +25,7 @@ const SINCE: &str = "cairn.since";
 /// writes may have to wait for one such request.
 const PIECE_LEN: usize = 256 << 10;
 pub const PIECE_OBJECTS: u64 = 4 * PIECE_LEN as u64;
-/// Pause after a piece, about as long as OSDs work on it. Nobody waits for the map, and other requests do.
+/// Pause after a piece, about as long as OSDs work on it, so that other requests have their turn.
 const PIECE_PAUSE: Duration = Duration::from_millis(1);
 
 /// A map as OSDs have it.
