@@ -6,6 +6,9 @@ use std::fmt;
 use std::ops::{Add, AddAssign};
 use std::time::Duration;
 
+/// Longest time between two rounds of [`Steady::next_round`]: the interval of heartbeats and keep-alives.
+const ROUND: Duration = Duration::from_millis(500);
+
 /// Time on the steady clock of one process, in microseconds since an arbitrary start.
 ///
 /// All timers use it. It also counts while the machine is suspended. Times of two processes, or from before and
@@ -30,6 +33,23 @@ impl Steady {
     #[must_use]
     pub fn plus_ms(self, ms: u64) -> Steady {
         self + Duration::from_millis(ms)
+    }
+
+    /// Returns when work that repeats is due next: after `interval` at the latest.
+    ///
+    /// To wake up costs an idle process more than its work. So the processes of a machine work together, at multiples
+    /// of half a second or of a shorter interval. A round that begins late does not delay the following ones. An
+    /// interval of more than half a second is rounded down to a multiple of that.
+    #[must_use]
+    pub fn next_round(self, interval: Duration) -> Steady {
+        let step_us = (interval.min(ROUND).as_micros() as u64).max(1);
+        Steady((self + interval).0 / step_us * step_us)
+    }
+
+    /// As [`Self::next_round`], for an interval in milliseconds.
+    #[must_use]
+    pub fn next_round_ms(self, interval_ms: u64) -> Steady {
+        self.next_round(Duration::from_millis(interval_ms))
     }
 }
 
@@ -77,5 +97,17 @@ mod tests {
         assert_eq!(early + Duration::from_millis(1), late);
         assert_eq!((late + Duration::MAX, late.plus_ms(u64::MAX)), (Steady(u64::MAX), Steady(u64::MAX)));
         assert_eq!(Steady(61_000_042).to_string(), "  61.000042");
+    }
+
+    #[test]
+    fn rounds_come_into_step_and_are_never_late() {
+        for interval_ms in [125, 500, 2_000, 10_000] {
+            for begun in (0..3_000_000).step_by(7_919).map(Steady) {
+                let first = begun.next_round_ms(interval_ms);
+                assert!(begun < first && first <= begun.plus_ms(interval_ms), "{begun}, {interval_ms} ms");
+                assert_eq!(first.0 % (interval_ms.min(500) * 1_000), 0);
+                assert_eq!(first.plus_ms(40).next_round_ms(interval_ms), first.plus_ms(interval_ms));
+            }
+        }
     }
 }

@@ -36,8 +36,9 @@ impl Default for Timing {
     /// time must still be handled within two.
     fn default() -> Self {
         Timing {
-            // A fifth of the lease, so four heartbeats may be lost before a read has to wait.
-            heartbeat: Duration::from_millis(100),
+            // Less than a third of the lease, so two heartbeats may be lost before a read has to wait. They are a third of
+            // what an idle cluster computes.
+            heartbeat: Duration::from_millis(150),
             lease: Duration::from_millis(500),
             // Longer than the lease, so that a candidate is not rejected for a lease that is still valid.
             election: Duration::from_millis(600),

@@ -344,12 +344,12 @@ impl Core for Mgr {
     }
 }
 
-/// Checks whether the time `at` was reached and, if so, advances it by an interval from now. Missed intervals
-/// are skipped.
+/// Checks whether the time `at` was reached and, if so, advances it to the next round. Missed rounds are
+/// skipped.
 fn due(at: &mut Steady, now: Now, interval: Duration) -> bool {
     let is_due = *at <= now.steady;
     if is_due {
-        *at = now.steady + interval;
+        *at = now.steady.next_round(interval);
     }
     is_due
 }

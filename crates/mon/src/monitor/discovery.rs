@@ -19,7 +19,7 @@ use std::time::Duration;
 
 /// Interval for sending the map to silent monitors and for requesting a state. An election takes about as
 /// long.
-const ANNOUNCE_EVERY: Duration = Duration::from_millis(700);
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
 /// Addresses of the other monitors, apart from the cluster state.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ impl Monitor {
         if self.discovery.at > now || self.fault.is_some() {
             return;
         }
-        self.discovery.at = now + ANNOUNCE_EVERY;
+        self.discovery.at = now.next_round(ANNOUNCE_EVERY);
         if self.state.is_none() {
             return self.ask_for_state(out);
         }

@@ -156,7 +156,7 @@ impl Osd {
                 self.boot.asked = Some(self.ask_monitors(Request::Osd(command)));
             }
             Phase::Up { up_from, beacon_at } if beacon_at <= self.now.steady => {
-                let beacon_at = self.now.steady.plus_ms(self.config.beacon_interval_ms);
+                let beacon_at = self.now.steady.next_round_ms(self.config.beacon_interval_ms);
                 self.boot.phase = Phase::Up { up_from, beacon_at };
                 if !self.store_hangs() {
                     self.out.push(Effect::Tell(DaemonNews::OsdBeacon { osd: self.whoami(), up_from }));

@@ -559,7 +559,7 @@ impl Peers {
         }
         self.tell_room(left, out);
         if let Some(at) = self.heartbeat_at.filter(|at| *at <= now) {
-            self.heartbeat_at = Some(now.plus_ms(self.config.heartbeat_interval_ms));
+            self.heartbeat_at = Some(now.next_round_ms(self.config.heartbeat_interval_ms));
             let overslept = self.has_overslept(now, at);
             self.heartbeat(now, epoch, overslept, out);
             if let (Some(for_ms), Some(up_from)) = (self.hangs_ms, up_from) {

@@ -143,7 +143,7 @@ impl PublicPings {
     /// Pings the others if that is due. Returns whether it was.
     pub fn tick(&mut self, now: Steady, epoch: Epoch, out: &mut Vec<Effect>) -> bool {
         let Some(at) = self.at.filter(|at| *at <= now) else { return false };
-        self.at = Some(now.plus_ms(self.config.heartbeat_interval_ms));
+        self.at = Some(now.next_round_ms(self.config.heartbeat_interval_ms));
         // This process was paused, so it cannot know which OSDs were silent.
         let overslept = now.ms_since(at) > self.config.heartbeat_grace_ms / 2;
         for (&osd, peer) in &mut self.peers {

@@ -15,7 +15,7 @@ impl Osd {
         if self.report_at.is_none_or(|at| at > self.now.steady) {
             return;
         }
-        self.report_at = Some(self.now.steady.plus_ms(self.config.report_interval_ms));
+        self.report_at = Some(self.now.steady.next_round_ms(self.config.report_interval_ms));
         self.fullness.ask(&mut self.out);
         self.salvage_unfound();
         let Some(up_from) = self.up_from() else { return };
