@@ -90,6 +90,7 @@ async fn run(conf: &Path, dir: &Path, name: &str, listen: SocketAddr) -> anyhow:
 
 /// Keeps the accounts up to date.
 async fn follow(mon: MonClient, accounts: Arc<Accounts>, is_used: watch::Sender<bool>) {
+    let mut alarm = cairn_clock::Alarm::default();
     loop {
         match update(&mon, &accounts).await {
             Ok(()) => {
@@ -99,13 +100,15 @@ async fn follow(mon: MonClient, accounts: Arc<Accounts>, is_used: watch::Sender<
             }
             Err(error) => tracing::info!(%error, "cannot read the users"),
         }
-        tokio::time::sleep(USERS_INTERVAL).await;
+        alarm.sleep_until_round(USERS_INTERVAL).await;
     }
 }
 
 async fn update(mon: &MonClient, accounts: &Accounts) -> Result<(), CallError> {
-    accounts.set_provider(mon.provider_to_ask().await?);
-    let (newest, known) = (mon.users_to_check(accounts.map().version).await?, accounts.map());
+    // Together, so that the monitors wake up once.
+    let (provider, newest) = tokio::join!(mon.provider_to_ask(), mon.users_to_check(accounts.map().version));
+    accounts.set_provider(provider?);
+    let (newest, known) = (newest?, accounts.map());
     let map = newest.as_ref().unwrap_or(&known);
     if map.ticket_key.is_none() && (!map.users.is_empty() || accounts.has_provider()) {
         let random: [u64; 4] = std::array::from_fn(|_| cairn_net::random_u64());

@@ -1,5 +1,9 @@
 //! The clocks of a process, for the drivers of cores.
 
+mod alarm;
+
+pub use alarm::Alarm;
+
 use cairn_core::{Now, Steady};
 use cairn_types::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
@@ -25,6 +29,8 @@ pub fn left(at: Steady) -> Duration {
 }
 
 /// Sleeps until a core's next wake-up, or forever without one. May return early, which cores accept.
+///
+/// For a loop that wakes up every few seconds or more often, an [`Alarm`] is cheaper.
 pub async fn sleep_until(at: Option<Steady>) {
     match at {
         Some(at) => tokio::time::sleep(left(at)).await,

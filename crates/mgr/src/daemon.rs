@@ -5,7 +5,7 @@ use crate::core::{Effect, Event, Mgr, Overview};
 use crate::metrics;
 use crate::recorder::{self, Question};
 use crate::{exporter, http, notices};
-use cairn_clock::sleep_until;
+use cairn_clock::Alarm;
 use cairn_core::Core;
 use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading};
 use cairn_mon_client::console::send;
@@ -185,6 +185,7 @@ impl Driver {
                 None => std::future::pending().await,
             }
         });
+        let mut alarm = Alarm::default();
         loop {
             tokio::select! {
                 () = &mut stop => break,
@@ -228,7 +229,7 @@ impl Driver {
                     // The HTTP client may have disconnected.
                     let _ = page.send(metrics::render(&self.mgr, cairn_clock::now()));
                 }
-                () = sleep_until(self.mgr.next_wakeup()) => self.handle(Mgr::tick(), &answer),
+                () = alarm.sleep_until(self.mgr.next_wakeup()) => self.handle(Mgr::tick(), &answer),
             }
         }
     }

@@ -86,7 +86,7 @@ pub fn host_name() -> Option<HostName> {
 pub struct Tuning {
     /// Maximum time from the start of a connection attempt to the last welcome message.
     pub handshake_timeout: Duration,
-    /// Time without sending after which a side sends a keep-alive.
+    /// Time without sending after which a side sends a keep-alive. Above 500 ms it must be a multiple of that.
     pub keep_alive_interval: Duration,
     /// Number of keep-alive intervals without any received byte after which a peer is considered dead, for
     /// example because its process is stopped or a cable is cut.

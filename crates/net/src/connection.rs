@@ -271,12 +271,11 @@ async fn watch_lanes(
     connection: &Connection,
     tasks: &mut JoinSet<Result<(), CloseReason>>,
     tuning: &Tuning,
-    ticks: Ticks,
+    mut ticks: Ticks,
     closing: &mut watch::Receiver<bool>,
 ) -> Option<CloseReason> {
     let shared = &connection.shared;
-    let start = ticks.next();
-    let mut tick = std::pin::pin!(tokio::time::sleep_until(start));
+    let start = Instant::now();
     let mut silent_intervals = 0;
     let (mut stalled_intervals, mut finished) = (0, 0);
     let mut deadline = None;
@@ -291,9 +290,7 @@ async fn watch_lanes(
                     return Some(CloseReason::ReceiverGone);
                 }
             },
-            () = &mut tick => {
-                // If this process was suspended, the bytes waiting in the sockets are read before the next check.
-                tick.as_mut().reset(ticks.next());
+            () = ticks.next() => {
                 if !shared.spoke.swap(false, Relaxed) {
                     let frame = Frame::new(&KeepAlive {}, Payload::none()).expect("far below the limits");
                     // If the queue is full or closed, other data is being sent anyway.

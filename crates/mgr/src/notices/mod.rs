@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Time between two looks at what has to be sent.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -27,8 +27,9 @@ pub(crate) type Newest = watch::Receiver<Option<Arc<Overview>>>;
 /// Sends notices until it is dropped. What is being sent then is sent again by the next mgr.
 pub(crate) async fn run(monitors: MonClient, mgr: String, newest: Newest) {
     let mut notifier = Notifier::default();
+    let mut alarm = cairn_clock::Alarm::default();
     loop {
-        sleep(INTERVAL).await;
+        alarm.sleep_until_round(INTERVAL).await;
         let overview = newest.borrow().clone();
         match overview {
             None => notifier = Notifier::default(),

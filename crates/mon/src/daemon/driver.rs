@@ -138,6 +138,7 @@ impl Driver {
     /// Runs until `stop` completes or the monitor ends by itself.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), MonError> {
         let mut stop = pin!(stop);
+        let mut alarm = cairn_clock::Alarm::default();
         self.handle(Event::Tick);
         while self.end.is_none() {
             let wake_at = self.wake_at();
@@ -146,7 +147,7 @@ impl Driver {
             // order is random, so no source can starve another.
             let quorum = async {
                 tokio::select! {
-                    () = cairn_clock::sleep_until(wake_at) => Next::Tick,
+                    () = alarm.sleep_until(wake_at) => Next::Tick,
                     Some(done) = done.recv() => Next::Done(done),
                     Some(inbound) = inbox.peers.recv() => Next::Frame(inbound),
                 }

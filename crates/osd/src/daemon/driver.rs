@@ -145,10 +145,11 @@ impl Driver {
         });
         let own = shared.clone();
         tasks.spawn(async move {
+            let mut alarm = cairn_clock::Alarm::default();
             loop {
                 let at = own.arm();
                 tokio::select! {
-                    () = cairn_clock::sleep_until(at) => own.handle(Event::Tick),
+                    () = alarm.sleep_until(at) => own.handle(Event::Tick),
                     () = own.rearm.notified() => {}
                 }
             }
