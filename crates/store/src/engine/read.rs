@@ -360,8 +360,16 @@ impl<D: Device> Engine<D> {
 
     /// Puts what came from the device into the read cache.
     fn keep(&mut self, active: &Active) {
-        for piece in &active.pieces {
-            let Piece::Device { slots, buf: Some(buf) } = piece else { continue };
+        let read = active.pieces.iter().filter_map(|piece| match piece {
+            Piece::Device { slots, buf: Some(buf) } => Some((slots, buf)),
+            _ => None,
+        });
+        let blocks = read.clone().map(|(slots, _)| slots.len()).sum();
+        if !read.clone().next().is_some_and(|(slots, _)| self.state.read_cache.admits(slots[0].unit, blocks))
+        {
+            return;
+        }
+        for (slots, buf) in read {
             for (slot, content) in slots.iter().zip(buf.chunks_exact(BLOCK)) {
                 self.state.read_cache.put(slot.unit, content, active.since);
             }

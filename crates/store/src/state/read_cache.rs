@@ -4,6 +4,9 @@
 //! least likely to be read again makes room: a hit makes a block young, and each search for room ages the set
 //! (Jaleel et al., "High Performance Cache Replacement Using Re-Reference Interval Prediction", 2010). So a
 //! long scan does not displace what is read often.
+//!
+//! To copy a long read into a full cache is wasted, unless it is read again before it has to make room. So such a read
+//! is only noted. It is kept the next time, if less than the size of the cache was missed in between.
 
 use crate::limits::BLOCK_BYTES;
 use memmap2::MmapMut;
@@ -19,6 +22,10 @@ const AGE_MAX: u8 = 3;
 const EMPTY: u64 = u64::MAX;
 /// Number of groups of blocks for which the time of the last change is known.
 const GROUPS: usize = 1024;
+/// Number of blocks from which on a read is long: 128 KiB, the read-ahead of Linux.
+const LONG_BLOCKS: usize = 32;
+/// Notes for each long read that fits into the cache. With four, few replace each other.
+const NOTES_PER_READ: usize = 4;
 
 /// See the module.
 #[derive(Debug)]
@@ -34,6 +41,10 @@ pub struct ReadCache {
     /// Number of the last change in each group of blocks.
     changed: Vec<u64>,
     used: usize,
+    /// Long reads that were not kept: their first block, and `missed_blocks` at that time.
+    notes: Vec<(u64, u64)>,
+    /// Number of blocks that long reads have missed.
+    missed_blocks: u64,
     /// See [`crate::canary::Canary::StaleRead`].
     pub keeps_stale: bool,
 }
@@ -52,6 +63,8 @@ impl ReadCache {
             changes: 0,
             changed: vec![0; groups],
             used: 0,
+            notes: vec![(EMPTY, 0); frames.div_ceil(LONG_BLOCKS) * NOTES_PER_READ],
+            missed_blocks: 0,
             keeps_stale: false,
         }
     }
@@ -79,6 +92,20 @@ impl ReadCache {
     /// Number of changes so far. Whoever reads the device passes the number from before that to [`Self::put`].
     pub fn changes(&self) -> u64 {
         self.changes
+    }
+
+    /// Returns whether a read is worth keeping that got `blocks` blocks from the device, the first being `unit`.
+    pub fn admits(&mut self, unit: u64, blocks: usize) -> bool {
+        if self.frames.is_none() || blocks < LONG_BLOCKS || self.find_empty(unit).is_some() {
+            return self.frames.is_some();
+        }
+        // Long reads are aligned, so the lowest bits say little. Fibonacci hashing spreads them.
+        let at = ((u128::from(unit.wrapping_mul(0x9e37_79b9_7f4a_7c15)) * self.notes.len() as u128) >> 64)
+            as usize;
+        let (noted, missed_then) = std::mem::replace(&mut self.notes[at], (unit, self.missed_blocks));
+        let between = self.missed_blocks - missed_then;
+        self.missed_blocks += blocks as u64;
+        noted == unit && between <= self.units.len() as u64
     }
 
     /// Keeps the content of a block, unless the block may have changed since the read began.
@@ -183,6 +210,45 @@ mod tests {
         }
         assert!(hot.into_iter().all(|unit| holds(&mut cache, unit)));
         assert_eq!(cache.bytes(), frames as usize * BLOCK);
+    }
+
+    /// Reads 1 MiB pieces of a range as the engine does. Returns the numbers of blocks that were found and copied.
+    fn read_long(cache: &mut ReadCache, units: std::ops::Range<u64>) -> (usize, usize) {
+        let (mut found, mut copied) = (0, 0);
+        for first in units.step_by(256) {
+            let missed: Vec<u64> = (first..first + 256).filter(|unit| !holds(cache, *unit)).collect();
+            found += 256 - missed.len();
+            if missed.first().is_some_and(|unit| cache.admits(*unit, missed.len())) {
+                missed.iter().for_each(|unit| cache.put(*unit, &content(1), 0));
+                copied += missed.len();
+            }
+        }
+        (found, copied)
+    }
+
+    #[test]
+    fn long_reads_enter_a_full_cache_only_if_they_come_again_soon() {
+        const FRAMES: usize = 4096;
+        let frames = FRAMES as u64;
+        let mut cache = ReadCache::new(FRAMES * BLOCK);
+        assert_eq!(read_long(&mut cache, 0..3 * frames), (0, FRAMES));
+        for _ in 0..3 {
+            assert_eq!(read_long(&mut cache, 0..3 * frames), (FRAMES, 0), "a part of a long scan stays");
+        }
+        let new = 10 * frames..10 * frames + frames / 2;
+        let rounds: Vec<usize> = (0..6).map(|_| read_long(&mut cache, new.clone()).0).collect();
+        assert!(rounds[2] > 0 && rounds[5] == FRAMES / 2, "{rounds:?}");
+    }
+
+    #[test]
+    fn consecutive_long_reads_have_notes_of_their_own() {
+        let mut cache = ReadCache::new(128 << 20);
+        cache.units.fill(0);
+        for blocks in [LONG_BLOCKS, 256, 1024] {
+            let firsts = (blocks << 20..).step_by(blocks).take((16 << 10) / blocks).map(|unit| unit as u64);
+            assert!(firsts.clone().all(|unit| !cache.admits(unit, blocks)));
+            assert!(firsts.clone().all(|unit| cache.admits(unit, blocks)), "reads of {blocks} blocks");
+        }
     }
 
     #[test]
