@@ -198,8 +198,8 @@ pub struct Watch {
     pub cookie: u64,
 }
 
-/// Receives events of a watched object. Called on the client's own task, so longer work must run in another
-/// task.
+/// Receives events of a watched object. Called while the client's core is locked, on one of the client's tasks. So it
+/// must not block, and longer work must run in another task.
 pub trait WatchHandler: Send + Sync + 'static {
     /// Handles a notification. It is acknowledged when `ack` is used or dropped, which may happen later and
     /// in another task. As long as the object has the same primary, a notification is delivered only once.

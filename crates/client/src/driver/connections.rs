@@ -10,6 +10,7 @@ use cairn_wire::{Frame, GoodbyeReason, Lane, LaneSet, Message};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 
 /// State of one connection.
@@ -27,6 +28,8 @@ enum Conn {
 pub(super) struct Connections {
     endpoint: Arc<Endpoint>,
     shared: Arc<Shared>,
+    /// Runtime of the client. Its callers may be on others, which may end earlier.
+    runtime: Handle,
     conns: BTreeMap<ConnId, Conn>,
 }
 
@@ -55,6 +58,7 @@ impl Handler for FromOsd {
             return;
         };
         match event {
+            Ok(reply @ Event::Reply { .. }) => self.shared.hand_in(reply),
             Ok(event) => self.shared.push(Input::Event(event)),
             Err(error) => {
                 tracing::warn!(peer = %connection.peer().name, %error, "invalid reply; closing the connection");
@@ -70,12 +74,12 @@ impl Handler for FromOsd {
 
 impl Connections {
     pub(super) fn new(endpoint: Arc<Endpoint>, shared: Arc<Shared>) -> Self {
-        Connections { endpoint, shared, conns: BTreeMap::new() }
+        Connections { endpoint, shared, runtime: Handle::current(), conns: BTreeMap::new() }
     }
 
     pub(super) fn connect(&mut self, conn: ConnId, osd: OsdId, addr: EntityAddr) {
         let (endpoint, shared) = (self.endpoint.clone(), self.shared.clone());
-        let task = tokio::spawn(async move {
+        let task = self.runtime.spawn(async move {
             let name = EntityName::new(EntityKind::Osd, &osd.0.to_string());
             let receive = Receive::Handler(Arc::new(FromOsd { shared: shared.clone(), conn }));
             let expect = name.map_or(Expect::Kind(EntityKind::Osd), Expect::Entity);
@@ -131,7 +135,7 @@ impl Connections {
             let connection = connection.clone();
             // Keeps the place of the frame that the separate task sends, so that later frames stay behind it.
             overflow.push_back(Frame::clone(&frame));
-            drain(self.shared.clone(), conn, connection, *frame);
+            drain(&self.runtime, self.shared.clone(), conn, connection, *frame);
         }
         // If the connection has closed, its handler reports that.
     }
@@ -145,7 +149,7 @@ impl Connections {
             match connection.try_send(Lane::Client, frame.clone()) {
                 Ok(()) => drop(overflow.pop_front()),
                 Err(TrySendError::Full(frame)) => {
-                    return drain(self.shared.clone(), conn, connection.clone(), *frame);
+                    return drain(&self.runtime, self.shared.clone(), conn, connection.clone(), *frame);
                 }
                 Err(TrySendError::Never(_)) => return overflow.clear(),
             }
@@ -154,8 +158,8 @@ impl Connections {
 }
 
 /// Starts a task that waits for space in the connection's queue.
-fn drain(shared: Arc<Shared>, conn: ConnId, connection: Connection, frame: Frame) {
-    tokio::spawn(async move {
+fn drain(runtime: &Handle, shared: Arc<Shared>, conn: ConnId, connection: Connection, frame: Frame) {
+    runtime.spawn(async move {
         // If the connection has closed, its handler reports that.
         if connection.send(Lane::Client, frame).await.is_ok() {
             shared.push(Input::Drained(conn));

@@ -1,8 +1,9 @@
 //! The driver: carries out the effects of the core, that is connections, frames, timers and replies to
 //! callers. It makes no decisions.
 //!
-//! One task owns the core. Callers and connections push into a single inbox. Pushing into an empty inbox
-//! wakes the task, which then takes everything that waits.
+//! The core is behind a lock. A caller hands its operation in itself, and a connection its reply, so that neither
+//! waits for another task. Everything else goes to an inbox, and so do these two while the core is busy or others
+//! wait there. Pushing into an empty inbox wakes a task, which then takes everything that waits.
 
 mod connections;
 mod task;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use task::Driver;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 /// Channel for the reply to a caller, with its share of the limits on requests in flight.
@@ -62,6 +64,8 @@ struct Inbox {
 
 /// State shared by callers, connections and the task.
 pub(crate) struct Shared {
+    /// `None` when the client has ended. Inputs leave the inbox only under this lock, which keeps them in order.
+    driver: Mutex<Option<Box<Driver>>>,
     inbox: Mutex<Inbox>,
     wake: Notify,
     ops: Arc<Semaphore>,
@@ -75,6 +79,7 @@ pub(crate) struct Shared {
 impl Shared {
     fn new() -> Arc<Self> {
         Arc::new(Shared {
+            driver: Mutex::new(None),
             inbox: Mutex::new(Inbox::default()),
             wake: Notify::new(),
             ops: Arc::new(Semaphore::new(OPS_IN_FLIGHT_MAX)),
@@ -97,6 +102,16 @@ impl Shared {
         drop(inbox);
         if was_empty {
             self.wake.notify_one();
+        }
+    }
+
+    /// Hands an event to the core at once if no other input is before it, or else passes it to the task. The caller
+    /// must hold no lock that the handler of a watch takes.
+    fn hand_in(&self, event: Event<Answer>) {
+        let input = Input::Event(event);
+        match self.driver.try_lock().filter(|_| self.inbox.lock().inputs.is_empty()) {
+            Some(mut driver) => Driver::run(&mut driver, std::iter::once(input)),
+            None => self.push(input),
         }
     }
 
@@ -127,6 +142,7 @@ impl Shared {
         // Dropped without holding the lock: this may drop a handler that calls `push`.
         drop(inbox);
         drop(left);
+        self.wake.notify_one();
     }
 }
 
@@ -159,7 +175,7 @@ impl Handle {
         let (to, answered) = oneshot::channel();
         let done = Answer { to, _share: Some((op, bytes)) };
         let submit = Submit { object, snaps, ops, data, flags, timeout, done };
-        self.shared.push(Input::Event(Event::Submit(submit)));
+        self.shared.hand_in(Event::Submit(submit));
         answered.await.unwrap_or(Err(OpError::Closed))
     }
 

@@ -1,4 +1,4 @@
-//! The task that owns the core.
+//! The core with its connections, and the task that looks after it.
 
 use super::connections::Connections;
 use super::{Answer, Handle, Input, Shared};
@@ -9,11 +9,11 @@ use cairn_mon_api::MapBatch;
 use cairn_net::Endpoint;
 use cairn_types::{Epoch, HostName};
 use std::collections::BTreeMap;
-use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, Sleep};
+use tokio::time::Instant;
 
 /// Function that requests maps. The argument is the current epoch, or 0 for a full map.
 pub(crate) type AskMaps = Box<dyn Fn(Epoch) + Send>;
@@ -27,7 +27,7 @@ pub(crate) fn start(
     ask_maps: AskMaps,
 ) -> Handle {
     let shared = Shared::new();
-    let task = Task {
+    let driver = Driver {
         core: Objecter::new(client, host)
             .with_certificate(endpoint.identity().name().clone(), endpoint.identity().key().hash),
         effects: Vec::new(),
@@ -38,7 +38,8 @@ pub(crate) fn start(
         armed: None,
         stopped: false,
     };
-    tokio::spawn(task.run(maps));
+    *shared.driver.lock() = Some(Box::new(driver));
+    tokio::spawn(Task(shared.clone()).run(maps));
     Handle { shared }
 }
 
@@ -49,7 +50,8 @@ struct Watcher {
     ready: Option<oneshot::Sender<Result<(), OpError>>>,
 }
 
-struct Task {
+/// The core, and what carries out its effects.
+pub(super) struct Driver {
     core: Objecter<Answer>,
     /// Empty between two events. It keeps its memory.
     effects: Vec<Effect<Answer>>,
@@ -57,55 +59,77 @@ struct Task {
     shared: Arc<Shared>,
     ask_maps: AskMaps,
     watches: BTreeMap<u64, Watcher>,
-    /// Time to which the timer is set.
+    /// Time to which the task sets its timer.
     armed: Option<Steady>,
     stopped: bool,
 }
 
-impl Drop for Task {
-    /// Closes the inbox, also when the runtime shuts down, so that no caller waits for ever.
+impl Drop for Driver {
+    /// Closes the inbox, so that no caller waits for ever.
     fn drop(&mut self) {
         self.shared.close();
     }
 }
 
+/// Takes the inputs from the inbox, maps and the time to the core.
+struct Task(Arc<Shared>);
+
+impl Drop for Task {
+    /// Ends the client, also when the runtime shuts down.
+    fn drop(&mut self) {
+        let driver = self.0.driver.lock().take();
+        drop(driver);
+    }
+}
+
 impl Task {
-    async fn run(mut self, mut maps: mpsc::Receiver<MapBatch>) {
-        let shared = self.shared.clone();
+    async fn run(self, mut maps: mpsc::Receiver<MapBatch>) {
+        let shared = &self.0;
         let mut inputs = Vec::new();
-        let mut timer = Box::pin(tokio::time::sleep(Duration::ZERO));
-        let mut maps_open = true;
-        while !self.stopped {
-            shared.take(&mut inputs);
-            if inputs.is_empty() {
-                let due = self.set(timer.as_mut());
-                tokio::select! {
-                    () = shared.wake.notified() => {}
-                    batch = maps.recv(), if maps_open => match batch {
-                        Some(MapBatch { full, increments, .. }) => {
-                            let full = full.map(Box::new);
-                            inputs.push(Input::Event(Event::Maps { full, increments }));
-                        }
-                        None => maps_open = false,
-                    },
-                    () = &mut timer, if due => inputs.push(Input::Event(Objecter::tick())),
-                }
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let (mut set_to, mut maps_open) = (None, true);
+        loop {
+            let at = {
+                let mut driver = shared.driver.lock();
+                shared.take(&mut inputs);
+                Driver::run(&mut driver, inputs.drain(..));
+                let Some(driver) = driver.as_mut() else { return };
+                driver.armed = driver.core.next_wakeup();
+                driver.armed
+            };
+            if let Some(at) = at.filter(|_| timer.is_elapsed() || set_to != at) {
+                set_to = Some(at);
+                timer.as_mut().reset(Instant::now() + cairn_clock::left(at));
             }
-            let now = cairn_clock::now();
-            for input in inputs.drain(..) {
-                self.take(now, input);
-            }
+            let event = tokio::select! {
+                () = shared.wake.notified() => continue,
+                batch = maps.recv(), if maps_open => match batch {
+                    Some(MapBatch { full, increments, .. }) => Event::Maps { full: full.map(Box::new), increments },
+                    None => {
+                        maps_open = false;
+                        continue;
+                    }
+                },
+                () = &mut timer, if at.is_some() => Objecter::tick(),
+            };
+            shared.push(Input::Event(event));
         }
     }
+}
 
-    /// Sets the timer to the next time requested by the core. Returns `false` if there is none.
-    fn set(&mut self, timer: Pin<&mut Sleep>) -> bool {
-        let Some(at) = self.core.next_wakeup() else { return false };
-        if timer.is_elapsed() || self.armed != Some(at) {
-            self.armed = Some(at);
-            timer.reset(Instant::now() + cairn_clock::left(at));
+impl Driver {
+    /// Handles inputs. The driver is dropped if the client stops, and if its core panics.
+    pub(super) fn run(slot: &mut Option<Box<Driver>>, inputs: impl Iterator<Item = Input>) {
+        let Some(mut driver) = slot.take() else { return };
+        let now = cairn_clock::now();
+        inputs.for_each(|input| driver.take(now, input));
+        // A timer that is too early costs one tick. To move it with each operation would cost more.
+        if let Some(at) = driver.core.next_wakeup().filter(|at| driver.armed.is_none_or(|armed| *at < armed))
+        {
+            driver.armed = Some(at);
+            driver.shared.wake.notify_one();
         }
-        true
+        *slot = Some(driver).filter(|driver| !driver.stopped);
     }
 
     fn take(&mut self, now: Now, input: Input) {
@@ -142,7 +166,7 @@ impl Task {
     }
 
     fn carry_out(&mut self) {
-        let Task { core, effects, connections, shared, ask_maps, watches, .. } = self;
+        let Driver { core, effects, connections, shared, ask_maps, watches, .. } = self;
         let have = core.map().map_or(Epoch(0), |map| map.epoch);
         for effect in effects.drain(..) {
             match effect {
