@@ -6,7 +6,7 @@ mod map;
 
 use crate::hash::{hash_bytes, hash2};
 use crate::{NO_ITEM, Placer, Scratch};
-use cairn_types::{OsdId, PgId, PoolId, Weight};
+use cairn_types::{OsdId, OsdSet, PgId, PoolId, Weight};
 use std::collections::BTreeMap;
 
 /// Separator between namespace and name in the hashed string.
@@ -163,6 +163,15 @@ pub struct PgMapping {
     pub acting: Vec<i32>,
     /// OSD that is primary now.
     pub acting_primary: Option<OsdId>,
+}
+
+impl PgMapping {
+    /// The up set and the acting set.
+    pub fn sets(&self) -> (OsdSet, OsdSet) {
+        let set =
+            |osds: &[i32]| OsdSet::with_holes(osds.iter().map(|&osd| (osd != NO_ITEM).then_some(OsdId(osd))));
+        (set(&self.up), set(&self.acting))
+    }
 }
 
 /// The parts of an OSD map that determine placement.
@@ -354,6 +363,8 @@ mod tests {
             let rest = &whole.up[1..];
             let expected = if is_positional { [&[NO_ITEM], rest].concat() } else { rest.to_vec() };
             assert_eq!(mapping.up, expected);
+            let second = mapping.sets().1.positions().position(|osd| osd == Some(OsdId(whole.up[1])));
+            assert_eq!(second, Some(usize::from(is_positional)));
             assert_eq!(mapping.up_primary, Some(OsdId(whole.up[1])));
         }
     }

@@ -11,7 +11,7 @@ use cairn_pg::{
 };
 use cairn_store::Transaction;
 use cairn_store::limits::RECORD_BYTES_MAX;
-use cairn_types::{EntityAddr, Epoch, ObjectId, OsdReport, PgId, SnapId};
+use cairn_types::{EntityAddr, Epoch, ObjectId, OsdReport, PgId, ShardId, SnapId};
 use cairn_wire::op::{
     OBJECT_LEN_MAX, OBJECT_NAME_LEN_MAX, OMAP_KEY_LEN_MAX, OpOutput, OpReply, OpResult, Ping, Pong,
 };
@@ -51,6 +51,10 @@ pub struct GroupMessage {
     pub seq: u64,
     /// Group that the message is for.
     pub pgid: PgId,
+    /// Part of the group that the sender has.
+    pub from: ShardId,
+    /// Part of the group that the message is for.
+    pub to: ShardId,
     /// Message of the group.
     pub message: Message,
 }
@@ -163,7 +167,7 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
         PeerMessage::Welcome { received: Received { client, recovery }, credit } => {
             Frame::new(&PeerWelcome { client, recovery, credit }, Payload::none())
         }
-        PeerMessage::Group { seq, pgid, message } => GroupMessage { seq, pgid, message }.into_frame(),
+        PeerMessage::Group { seq, pgid, message } => GroupMessage::new(seq, pgid, message).into_frame(),
         PeerMessage::Ack { received: Received { client, recovery }, credit } => {
             Frame::new(&PeerAck { client, recovery, credit }, Payload::none())
         }
@@ -183,7 +187,7 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
 pub fn from_frame(lane: Lane, frame: Frame) -> Result<PeerMessage, PeerMessageError> {
     let kind = frame.kind();
     if kind == GroupMessage::KIND {
-        let GroupMessage { seq, pgid, message } = GroupMessage::from_frame(frame)?;
+        let GroupMessage { seq, pgid, message, .. } = GroupMessage::from_frame(frame)?;
         if message.body.lane() != lane {
             return Err(PeerMessageError::Lane { kind, lane });
         }
@@ -231,6 +235,11 @@ fn take_payload(body: &mut Body) -> Payload {
 }
 
 impl GroupMessage {
+    /// Creates a message between two whole copies.
+    pub fn new(seq: u64, pgid: PgId, message: Message) -> GroupMessage {
+        GroupMessage { seq, pgid, from: ShardId::WHOLE, to: ShardId::WHOLE, message }
+    }
+
     /// Converts the message into a frame without copying its payload.
     ///
     /// # Errors
@@ -262,6 +271,9 @@ impl GroupMessage {
     fn check(&self) -> Result<(), PeerMessageError> {
         let pgid = self.pgid;
         let nonsense = |why| Err(PeerMessageError::Nonsense { pgid, why });
+        if [self.from, self.to] != [ShardId::WHOLE; 2] {
+            return nonsense("it is about a shard, and this release has no erasure coding");
+        }
         let entries = |tail: Version, entries: &[LogEntry]| {
             let versions = std::iter::once(tail).chain(entries.iter().map(|entry| entry.version));
             versions.is_sorted_by(|a, b| a < b)
@@ -464,7 +476,7 @@ fn sample_group_message() -> GroupMessage {
         committed_to: version(6),
     };
     let pgid = PgId { pool: cairn_types::PoolId(3), seed: 0x18 };
-    GroupMessage { seq: 17, pgid, message: Message { epoch: Epoch(9), body } }
+    GroupMessage::new(17, pgid, Message { epoch: Epoch(9), body })
 }
 
 fn sample_report() -> OsdReport {
@@ -516,7 +528,7 @@ cairn_wire::kinds! {
         };
     97 PeerWelcome, version 2, oldest 2, "peer-welcome",
         sample PeerWelcome { client: 5, recovery: 6, credit: sample_credit() };
-    98 GroupMessage, version 9, oldest 9, "group-message", sample sample_group_message();
+    98 GroupMessage, version 10, oldest 10, "group-message", sample sample_group_message();
     99 PeerAck, version 2, oldest 2, "peer-ack",
         sample PeerAck { client: 7, recovery: 8, credit: sample_credit() };
     100 PeerHeard, version 1, oldest 1, "peer-heard", sample PeerHeard { credit: 9 };

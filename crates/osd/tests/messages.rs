@@ -149,8 +149,9 @@ fn what_cannot_be_is_refused() {
     let push = Body::Push { object: a(), version: v(1), piece };
     assert!(refusal(Lane::Recovery, group(push)).contains("ends before it begins"));
     assert!(refusal(Lane::Control, group(Body::QueryInfo)).contains("control lane"));
-    let message =
-        GroupMessage { seq: 1, pgid: PG, message: Message { epoch: Epoch(1), body: Body::QueryInfo } };
+    let message = GroupMessage::new(1, PG, Message { epoch: Epoch(1), body: Body::QueryInfo });
+    let of_shard = GroupMessage { to: cairn_types::ShardId(1), ..message.clone() }.into_frame().unwrap();
+    assert!(from_frame(Lane::Client, of_shard).unwrap_err().to_string().contains("about a shard"));
     let stray = Frame::new(&message, Payload::of(0, Bytes::from_static(b"stray"))).unwrap();
     assert!(matches!(from_frame(Lane::Client, stray), Err(PeerMessageError::StrayPayload { len: 5 })));
     let other = Frame::new(&cairn_wire::KeepAlive {}, Payload::none()).unwrap();

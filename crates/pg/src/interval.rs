@@ -2,7 +2,7 @@
 //! records which past intervals may have accepted writes.
 
 use crate::info::History;
-use cairn_types::{Epoch, OsdId, PgPlacement};
+use cairn_types::{Epoch, OsdId, OsdSet, PgPlacement};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,11 +28,11 @@ pub struct PgMap {
     /// Last epoch of the run; `osds` has the states in this epoch.
     pub epoch: Epoch,
     /// Up set from CRUSH; only OSDs that are up.
-    pub up: Vec<OsdId>,
+    pub up: OsdSet,
     /// First OSD of the up set, unless primary affinity chose another.
     pub up_primary: Option<OsdId>,
     /// Acting set: the up set unless PG temp overrides it; only OSDs that are up.
-    pub acting: Vec<OsdId>,
+    pub acting: OsdSet,
     /// Primary of the acting set.
     pub primary: Option<OsdId>,
     /// Number of copies that the pool should have.
@@ -75,7 +75,7 @@ pub struct Interval {
     /// Last epoch.
     pub last: Epoch,
     /// Acting set.
-    pub acting: Vec<OsdId>,
+    pub acting: OsdSet,
 }
 
 /// Number of past intervals above which those with the same acting set are merged. Otherwise their number
@@ -201,7 +201,7 @@ mod tests {
             let state = OsdState { up: true, up_from: Epoch(1), up_thru: Epoch(up_thru), lost_at: Epoch(0) };
             (OsdId(id), state)
         });
-        let acting: Vec<OsdId> = acting.iter().copied().map(OsdId).collect();
+        let acting: OsdSet = acting.iter().copied().map(OsdId).collect();
         PgMap {
             since: Epoch(epoch),
             epoch: Epoch(epoch),

@@ -1,32 +1,33 @@
 //! Index keys of collections and objects. Their byte order is the order of listings.
 //!
-//! An object's key consists of the pool (with its sign bit flipped) and the seed of its group, its hash with
-//! the bits reversed, then namespace, locator key and name, each with an end mark, then the snapshot and the
+//! An object's key consists of the pool (with its sign bit flipped), the seed and the [`ShardId`] of its group, its
+//! hash with the bits reversed, then namespace, locator key and name, each with an end mark, then the snapshot and the
 //! object's own pool. The objects of a group thus have the order that a split of the group and backfill need.
 
 use bytes::Bytes;
-use cairn_types::{ObjectId, PgId, PoolId, SnapId};
+use cairn_types::{ObjectId, PgId, PoolId, ShardId, SnapId};
 use smallvec::SmallVec;
 
 /// A key used only for lookups. The names of image objects are short enough to need no allocation.
 pub type KeyBuf = SmallVec<[u8; 128]>;
 
 /// Length of a collection's key, in bytes.
-const PG_BYTES: usize = 12;
+const PG_BYTES: usize = 13;
 
 /// Key of a collection, which is also the prefix of its objects' keys.
 pub fn pg_key(pg: PgId) -> [u8; PG_BYTES] {
     let mut key = [0; PG_BYTES];
     key[..8].copy_from_slice(&pool_bytes(pg.pool));
-    key[8..].copy_from_slice(&pg.seed.to_be_bytes());
+    key[8..12].copy_from_slice(&pg.seed.to_be_bytes());
+    key[12] = ShardId::WHOLE.0;
     key
 }
 
 /// The collection of a key, which may be that of an object.
 pub fn pg_of(key: &[u8]) -> Option<PgId> {
     let pool = pool_of(key.get(..8)?)?;
-    let seed = u32::from_be_bytes(key.get(8..PG_BYTES)?.try_into().ok()?);
-    Some(PgId { pool, seed })
+    let seed = u32::from_be_bytes(key.get(8..12)?.try_into().ok()?);
+    (*key.get(12)? == ShardId::WHOLE.0).then_some(PgId { pool, seed })
 }
 
 /// Encodes a pool ID so that negative pools sort before the others.
@@ -113,6 +114,13 @@ mod tests {
             let object = object("n\0s", name, 0x1234_5678);
             assert_eq!(object_of(&object_key(pg, &object)), Some((pg, object)), "{name:?}");
         }
+    }
+
+    #[test]
+    fn a_key_of_a_part_of_a_group_is_not_taken_for_the_whole() {
+        let mut key = object_key_buf(PgId { pool: PoolId(1), seed: 2 }, &object("", "a", 0));
+        key[12] = 0;
+        assert_eq!((pg_of(&key), object_of(&key)), (None, None));
     }
 
     #[test]

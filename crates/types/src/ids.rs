@@ -41,6 +41,16 @@ pub struct PgId {
     pub seed: u32,
 }
 
+/// Part of a placement group that one OSD has, by its position in the acting set. Messages and stores name it beside
+/// the group, because an OSD may have two parts of a group while erasure-coded data moves.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct ShardId(pub u8);
+
+impl ShardId {
+    /// A whole copy, as in replicated pools (RADOS `NO_SHARD`, −1). This release refuses all others.
+    pub const WHOLE: ShardId = ShardId(u8::MAX);
+}
+
 impl Epoch {
     /// The following epoch.
     pub fn next(self) -> Epoch {

@@ -13,6 +13,7 @@ mod mgr_map;
 mod mon_map;
 mod object;
 mod osd_map;
+mod osd_set;
 mod pg_placement;
 mod pg_state;
 mod report;
@@ -31,7 +32,7 @@ pub use digest::{Digest, IoRates, OsdStat, PgCounts, PgProblem, PoolStat};
 pub use entity::{EntityKind, EntityName, Fsid, ParseEntityNameError, ParseFsidError};
 pub use extents::subtract;
 pub use health::{Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity};
-pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, SnapId};
+pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, ShardId, SnapId};
 pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};
 pub use object::{ObjectId, ObjectKey};
@@ -40,6 +41,7 @@ pub use osd_map::{
     OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool, PoolAccess, PoolFlag,
     PoolFlags, Ratio, Ratios, Rights,
 };
+pub use osd_set::OsdSet;
 pub use pg_placement::PgPlacement;
 pub use pg_state::{ParsePgStateError, PgState};
 pub use report::{

@@ -1,6 +1,6 @@
 //! Placement of a placement group in one interval.
 
-use crate::{Epoch, OsdId};
+use crate::{Epoch, OsdId, OsdSet};
 use serde::{Deserialize, Serialize};
 
 /// Copies of a placement group, and the settings that decide whether they serve clients.
@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PgPlacement {
     /// Acting set.
-    pub acting: Vec<OsdId>,
+    pub acting: OsdSet,
     /// Up set.
-    pub up: Vec<OsdId>,
+    pub up: OsdSet,
     /// Primary of the acting set.
     pub primary: Option<OsdId>,
     /// Primary of the up set.

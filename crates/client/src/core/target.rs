@@ -1,7 +1,7 @@
 //! The current map, and the mapping from objects to the OSDs that serve them.
 
 use cairn_crush::placement::{self, Osds, Overrides, PgMapping, Placement};
-use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
+use cairn_crush::{Placer, Scratch, binary};
 use cairn_types::{
     CrushBlob, EntityAddr, Epoch, MapFault, OsdFlag, OsdId, OsdMap, OsdMapIncremental, PgId, PgPlacement,
     PoolId,
@@ -118,10 +118,8 @@ impl Maps {
         let info = self.map.pools.get(&pool)?;
         let placement = Placement { placer: &self.placer, osds: &self.osds, overrides: &self.overrides };
         placement.map(placed, pg.seed, &mut self.scratch, &mut self.mapping);
-        let PgMapping { up, acting, up_primary, acting_primary, .. } = &self.mapping;
-        let members =
-            |set: &[i32]| set.iter().filter(|osd| **osd != NO_ITEM).map(|osd| OsdId(*osd)).collect();
-        let (up, acting): (Vec<OsdId>, Vec<OsdId>) = (members(up), members(acting));
+        let PgMapping { up_primary, acting_primary, .. } = &self.mapping;
+        let (up, acting) = self.mapping.sets();
         let paused = self.map.flags.has(OsdFlag::Pause);
         let primary = acting_primary.filter(|_| !paused).and_then(|osd| {
             let info = self.map.osds.get(&osd).filter(|info| info.up)?;

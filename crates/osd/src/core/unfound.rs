@@ -163,7 +163,7 @@ impl Osd {
         loop {
             let map = view.group(pgid, &mut self.places);
             let members: Vec<OsdId> =
-                map.into_iter().flat_map(|map| [map.up, map.acting]).flatten().collect();
+                map.into_iter().flat_map(|map| [&map.up[..], &map.acting].concat()).collect();
             // Skips the epochs that do not change the group.
             loop {
                 let Some(change) = self.maps.change_after(view.epoch) else {

@@ -3,7 +3,7 @@
 
 use super::maps::MapsError;
 use cairn_crush::placement::{self, Osds, Overrides, PgMapping, Placement};
-use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
+use cairn_crush::{Placer, Scratch, binary};
 use cairn_pg::{OsdState, PgMap};
 use cairn_types::{CrushBlob, Epoch, OsdId, OsdInfo, OsdMap, OsdMapIncremental, PgId, PoolId, Weight};
 use std::collections::{BTreeMap, BTreeSet};
@@ -213,13 +213,13 @@ impl View {
         let Places { scratch, mapping } = scratch;
         let placement = Placement { placer: &self.placer, osds: &self.osds, overrides: &self.overrides };
         placement.map(&pool.placement, pgid.seed, scratch, mapping);
-        let osds = |set: &[i32]| set.iter().filter(|osd| **osd != NO_ITEM).map(|osd| OsdId(*osd)).collect();
+        let (up, acting) = mapping.sets();
         Some(PgMap {
             since: self.epoch,
             epoch: self.epoch,
-            up: osds(&mapping.up),
+            up,
             up_primary: mapping.up_primary,
-            acting: osds(&mapping.acting),
+            acting,
             primary: mapping.acting_primary,
             size: pool.size,
             min_size: pool.min_size,

@@ -153,8 +153,11 @@ fn transaction(state: &PersistedPg, epoch: u32, parts: &[Part]) -> PgTransaction
                 txn.missing.push((object(*n), item));
             }
             Part::Past(n) => {
-                let interval =
-                    |n| Interval { first: Epoch(n), last: Epoch(n + 1), acting: vec![OsdId(1), OsdId(2)] };
+                let interval = |n| Interval {
+                    first: Epoch(n),
+                    last: Epoch(n + 1),
+                    acting: vec![OsdId(1), OsdId(2)].into(),
+                };
                 let closed = (0..*n).map(interval).collect();
                 txn.past_intervals = Some(cairn_pg::PastIntervals { closed, current: None });
             }

@@ -158,7 +158,7 @@ mod tests {
     }
 
     fn map(up: &[i32], acting: &[i32]) -> PgMap {
-        let ids = |list: &[i32]| list.iter().copied().map(OsdId).collect::<Vec<_>>();
+        let ids = |list: &[i32]| list.iter().copied().map(OsdId).collect();
         PgMap {
             since: Epoch(9),
             epoch: Epoch(9),
@@ -244,7 +244,7 @@ mod tests {
                 wanted[..],
                 "up {up:?} acting {acting:?}"
             );
-            assert_eq!(unsettled(&map).is_none(), wanted[..] == map.acting);
+            assert_eq!(unsettled(&map).is_none(), wanted[..] == map.acting[..]);
         }
     }
 

@@ -94,9 +94,9 @@ mod tests {
         PgMap {
             since: Epoch(9),
             epoch: Epoch(9),
-            up: vec![OsdId(0)],
+            up: vec![OsdId(0)].into(),
             up_primary: Some(OsdId(0)),
-            acting: vec![OsdId(0)],
+            acting: vec![OsdId(0)].into(),
             primary: Some(OsdId(0)),
             size: 3,
             min_size: 2,
@@ -106,7 +106,7 @@ mod tests {
 
     /// OSDs 1 and 2 acknowledged writes in epochs 4 and 5.
     fn past() -> PastIntervals {
-        let acting = vec![OsdId(1), OsdId(2)];
+        let acting = vec![OsdId(1), OsdId(2)].into();
         let interval = Interval { first: Epoch(4), last: Epoch(5), acting };
         PastIntervals { closed: vec![interval], current: None }
     }
@@ -148,7 +148,7 @@ mod tests {
         assert!(!seen(&past(), 4, 1, 3));
         // An interval without OSD 1 may have served clients, and no member of it answers.
         let mut past = past();
-        past.closed.push(Interval { first: Epoch(6), last: Epoch(7), acting: vec![OsdId(2)] });
+        past.closed.push(Interval { first: Epoch(6), last: Epoch(7), acting: vec![OsdId(2)].into() });
         assert!(!seen(&past, 4, 1, 4) && seen(&past, 4, 2, 4));
     }
 

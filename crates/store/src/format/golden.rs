@@ -1,4 +1,4 @@
-//! Golden tests: the bytes of every structure in version 3, in `tests/golden/`. Also tests how decoders
+//! Golden tests: the bytes of every structure in version 4, in `tests/golden/`. Also tests how decoders
 //! handle structures that are truncated, too long, or have flipped bits.
 
 use super::journal::{JournalHead, decode_chunk, encode_chunk};

@@ -10,7 +10,7 @@ use crate::limits::{
 };
 use crate::txn::{JournalChange, Sums};
 use bytes::Bytes;
-use cairn_types::{PgId, PoolId};
+use cairn_types::{PgId, PoolId, ShardId};
 use std::sync::Arc;
 
 /// Maximum length of an encoded key, in bytes: a name in which every byte is escaped, and the fixed parts.
@@ -233,8 +233,10 @@ fn put_pg(out: &mut Vec<u8>, kind: u8, pg: &PgId) {
     out.put_u8(kind);
     out.put_u64(pg.pool.0 as u64);
     out.put_u32(pg.seed);
+    out.put_u8(ShardId::WHOLE.0);
 }
 
 fn take_pg(reader: &mut Reader) -> Result<PgId, Malformed> {
-    Ok(PgId { pool: PoolId(reader.u64()? as i64), seed: reader.u32()? })
+    let pg = PgId { pool: PoolId(reader.u64()? as i64), seed: reader.u32()? };
+    if reader.u8()? == ShardId::WHOLE.0 { Ok(pg) } else { Err(Malformed) }
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 /// same place in every version, so that each version can recognise a store of another one.
 pub const MAGIC: &[u8; 8] = b"cairnosd";
 /// Version of the whole format.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 /// Space that a superblock takes, in bytes.
 pub const SUPERBLOCK_BYTES: u64 = BLOCK_BYTES;
 /// Bytes of a superblock that have content: the smallest unit that any device writes atomically.
@@ -322,7 +322,7 @@ mod tests {
         block[508..512].copy_from_slice(&crc.to_le_bytes());
         blocking.write_at(0, &block).unwrap();
         let error = open(device).unwrap_err();
-        assert!(matches!(error, StoreError::Version { found: 4, known: 3 }), "{error}");
+        assert!(matches!(error, StoreError::Version { found: 5, known: 4 }), "{error}");
     }
 
     fn unreadable(handle: &SimHandle, start: u64) {

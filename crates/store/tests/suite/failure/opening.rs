@@ -158,19 +158,19 @@ fn change_superblocks(path: &Path, field: std::ops::Range<usize>, value: &[u8]) 
 fn a_store_of_another_version_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = made(&dir);
-    for version in [0_u32, 2, 77] {
+    for version in [0_u32, 3, 77] {
         change_superblocks(&path, 8..12, &version.to_le_bytes());
         assert_eq!(
             refusal(&path),
             format!(
-                "the store has format version {version}, but this cairn reads 3; use the release that wrote it"
+                "the store has format version {version}, but this cairn reads 4; use the release that wrote it"
             )
         );
         let medium: Arc<dyn BlockingDevice> = FileMedium::open(&path, Access::ReadWrite).unwrap();
         let error = Engine::<SimDevice>::create(medium, &options()).unwrap_err();
         assert!(matches!(error, StoreError::Version { .. }), "a store of the future is a store: {error}");
     }
-    change_superblocks(&path, 8..12, &3_u32.to_le_bytes());
+    change_superblocks(&path, 8..12, &4_u32.to_le_bytes());
     assert_whole(&path);
 }
 
