@@ -39,8 +39,7 @@ fn images_are_as_a_model_says_while_osds_are_killed() {
     let first = number("CAIRN_MODEL_SEED").unwrap_or(0);
     let steps_of_io = number("CAIRN_MODEL_IO").unwrap_or(0);
     let longest = number("CAIRN_MODEL_MINUTES").map(|minutes| Duration::from_secs(60 * minutes));
-    // The OSD maps of a long run, beside logs and small objects, fill the index of 4 GiB. The stores are sparse files.
-    let cluster = Cluster::up(if steps >= 10_000 { "24GiB" } else { "4GiB" });
+    let cluster = Cluster::up("4GiB");
     let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
     let options = ClientOptions {
         identity: conf.load_identity().unwrap(),

@@ -145,7 +145,7 @@ fn sample_call() -> Call {
 cairn_wire::kinds! {
     range 65..=95;
     65 MonCall, version 6, oldest 6, "mon-call", sample MonCall { tag: CallTag(9), call: sample_call() };
-    66 MonAnswer, version 8, oldest 8, "mon-answer", sample MonAnswer {
+    66 MonAnswer, version 9, oldest 9, "mon-answer", sample MonAnswer {
         tag: CallTag(9),
         answer: Answer::Done { reply: Reply::Session { client: 12 }, version: 34 },
     };
@@ -161,7 +161,7 @@ cairn_wire::kinds! {
         lease: false,
         schedules: Some(7),
     };
-    69 MonPublication, version 4, oldest 4, "mon-publication", sample MonPublication(Publication::Config {
+    69 MonPublication, version 5, oldest 5, "mon-publication", sample MonPublication(Publication::Config {
         version: 3,
         values: [("osd_heartbeat_grace_ms".to_owned(), "2500".to_owned())].into(),
     });

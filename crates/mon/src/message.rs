@@ -26,7 +26,7 @@ fn sample_peer_message() -> PeerMessage {
 
 cairn_wire::kinds! {
     range 64..=64;
-    64 MonPeer, version 7, oldest 7, "mon-peer", sample MonPeer { from: MonId(1), message: sample_peer_message() };
+    64 MonPeer, version 8, oldest 8, "mon-peer", sample MonPeer { from: MonId(1), message: sample_peer_message() };
 }
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn a_large_message_that_lies_is_refused() {
         let fields = to_frame(&promise(1)).expect("it fits").message_bytes().slice(6..);
-        let sound = MonLarge { kind: 64, version: 7, oldest_reader: 7 };
+        let sound = MonLarge { kind: 64, version: 8, oldest_reader: 8 };
         let read = |large: MonLarge, fields: bytes::Bytes| {
             let frame = Frame::new(&large, Payload::of(0, fields)).expect("a frame");
             from_frame::<MonPeer>(&frame)
@@ -79,7 +79,7 @@ mod tests {
         let longer = [&fields[..], &[0]].concat();
         assert!(matches!(read(sound, longer.clone().into()), Err(ReadError::Payload)));
         // A newer version may append fields, unless it declares that older readers cannot read it.
-        assert!(read(MonLarge { version: 8, ..sound }, longer.clone().into()).is_ok());
-        assert!(read(MonLarge { version: 8, oldest_reader: 8, ..sound }, longer.into()).is_err());
+        assert!(read(MonLarge { version: 9, ..sound }, longer.clone().into()).is_ok());
+        assert!(read(MonLarge { version: 9, oldest_reader: 9, ..sound }, longer.into()).is_err());
     }
 }

@@ -39,7 +39,7 @@ pub use object::{ObjectId, ObjectKey};
 pub use osd_map::{
     AuthEntity, AuthKey, BlocklistEntry, CrushBlob, Fenced, KeyHash, MapFault, OsdFlag, OsdFlags, OsdInfo,
     OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool, PoolAccess, PoolFlag,
-    PoolFlags, Ratio, Ratios, Rights,
+    PoolFlags, PoolSnaps, Ratio, Ratios, Rights,
 };
 pub use osd_set::OsdSet;
 pub use pg_placement::PgPlacement;

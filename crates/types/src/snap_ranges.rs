@@ -24,8 +24,24 @@ impl SnapRanges {
 
     /// Returns whether the set has this number.
     pub fn contains(&self, snap: SnapId) -> bool {
+        self.range_of(snap).is_some()
+    }
+
+    /// Numbers that `other` lacks, ascending. It skips the ranges of `other`, however long they are.
+    pub fn beyond(&self, other: &SnapRanges) -> impl Iterator<Item = SnapId> {
+        self.ranges.iter().flat_map(move |&(first, last)| {
+            let lacking_from = move |snap: SnapId| match other.range_of(snap) {
+                Some((_, end)) => end.0.checked_add(1).map(SnapId),
+                None => Some(snap),
+            };
+            let next = move |snap: &SnapId| lacking_from(SnapId(snap.0.checked_add(1)?));
+            std::iter::successors(lacking_from(first), next).take_while(move |snap| *snap <= last)
+        })
+    }
+
+    fn range_of(&self, snap: SnapId) -> Option<(SnapId, SnapId)> {
         let next = self.ranges.partition_point(|(first, _)| *first <= snap);
-        next.checked_sub(1).is_some_and(|at| self.ranges[at].1 >= snap)
+        next.checked_sub(1).map(|at| self.ranges[at]).filter(|(_, last)| *last >= snap)
     }
 
     /// Adds a number. Returns whether it is new.

@@ -160,6 +160,41 @@ fn frequent_changes_are_small_when_encoded() {
     assert_eq!(change.osds.keys().collect::<Vec<_>>(), [&OsdId(2)]);
 }
 
+#[test]
+fn a_change_of_snapshots_does_not_repeat_the_removed_ones() {
+    let mut from = small_map();
+    let id = *from.pools.keys().next().unwrap();
+    let pool = from.pools.get_mut(&id).unwrap();
+    pool.snap_seq = SnapId(3_000);
+    (1..3_000).filter(|snap| snap % 3 != 0).for_each(|snap| put(pool.removed_snaps.insert(SnapId(snap))));
+    for (seq, removed, size) in
+        [(3_001, &[][..], 3), (3_000, &[3, 6, 3_000], 3), (3_002, &[3_001], 3), (3_000, &[9], 2)]
+    {
+        let mut to = OsdMap { epoch: Epoch(11), ..from.clone() };
+        let pool = to.pools.get_mut(&id).unwrap();
+        (pool.snap_seq, pool.size, pool.last_change) = (SnapId(seq), size, Epoch(11));
+        let removed: Vec<SnapId> = removed.iter().copied().map(SnapId).collect();
+        for snap in &removed {
+            pool.removed_snaps.insert(*snap);
+            pool.snap_removed_at = Epoch(11);
+        }
+        let change = from.diff(&to);
+        assert_eq!(from.apply(&change).unwrap(), to);
+        let only_snaps = (size == 3).then_some(PoolSnaps { seq: SnapId(seq), removed });
+        assert_eq!((change.snaps.get(&id), change.pools.is_empty()), (only_snaps.as_ref(), size == 3));
+    }
+    let snaps = || PoolSnaps { seq: SnapId(1), removed: Vec::new() };
+    assert!(matches!(
+        refused(|change| put(change.snaps.insert(PoolId(99), snaps()))),
+        MapFault::NoPool { .. }
+    ));
+    let twice = refused(|change| {
+        change.snaps.insert(id, snaps());
+        change.pools.insert(id, from.pools[&id].clone());
+    });
+    assert!(matches!(twice, MapFault::Twice { .. }));
+}
+
 /// Discards the value of an expression.
 fn put<T>(_: T) {}
 

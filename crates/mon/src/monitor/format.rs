@@ -11,9 +11,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 /// Version of the encoding of log entries.
-const ENTRY_VERSION: u16 = 7;
+const ENTRY_VERSION: u16 = 8;
 /// Version of the encoding of the state.
-const STATE_VERSION: u16 = 9;
+const STATE_VERSION: u16 = 10;
 const VERSION_LEN: usize = 2;
 
 const ENTRY: Configuration<LittleEndian, Fixint, Limit<PAYLOAD_BYTES_MAX>> =

@@ -27,7 +27,7 @@ fn session_entry() -> Entry {
 fn an_entry_has_the_bytes_of_the_document() {
     let bytes = encode_entry(&session_entry()).expect("it is small");
     let golden = [
-        "0700",             // version 7 of the encoding
+        "0800",             // version 8 of the encoding
         "0100000000000000", // version 1
         "0068e5cf8b010000", // time of creation
         "0000000000000000", // no service changes
@@ -62,7 +62,7 @@ fn a_monitor_map_has_the_bytes_of_the_document() {
     let addr = |port: &str| format!("000000000a000001{port}0000000000000000");
     let mon = |id: &str, port: &str| format!("{id}0000000100000000000000{}", addr(port));
     let golden = [
-        "0700",             // version 7 of the encoding
+        "0800",             // version 8 of the encoding
         "0100000000000000", // version 1
         "0068e5cf8b010000", // time of creation
         "0100000000000000", // one service changes
@@ -94,8 +94,8 @@ fn what_is_cut_longer_or_of_another_version_is_refused() {
     longer.push(0);
     assert!(matches!(decode_entry(&longer.into()), Err(FormatError::Trailing { left: 1 })));
     let mut newer = bytes;
-    newer[0] = 8;
-    assert!(matches!(decode_entry(&newer.into()), Err(FormatError::Version { found: 8, known: 7 })));
+    newer[0] = 9;
+    assert!(matches!(decode_entry(&newer.into()), Err(FormatError::Version { found: 9, known: 8 })));
 }
 
 #[test]

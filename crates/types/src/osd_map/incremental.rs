@@ -1,7 +1,8 @@
 //! The difference between one epoch of the OSD map and the next.
 
 use super::{
-    AuthEntity, BlocklistEntry, CrushBlob, Fenced, MapFault, OsdFlags, OsdInfo, OsdMap, Pool, Ratios,
+    AuthEntity, BlocklistEntry, CrushBlob, Fenced, MapFault, OsdFlags, OsdInfo, OsdMap, Pool, PoolSnaps,
+    Ratios,
 };
 use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Timestamp, Weight};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,8 @@ pub struct OsdMapIncremental {
     pub pool_max: Option<PoolId>,
     /// Complete entries of new and changed pools.
     pub pools: BTreeMap<PoolId, Pool>,
+    /// New and removed snapshots of pools that change in nothing else.
+    pub snaps: BTreeMap<PoolId, PoolSnaps>,
     /// Pools to remove.
     pub removed_pools: BTreeSet<PoolId>,
     /// Complete entries of new and changed OSDs.
@@ -68,6 +71,7 @@ impl OsdMapIncremental {
             crush: None,
             pool_max: None,
             pools: BTreeMap::new(),
+            snaps: BTreeMap::new(),
             removed_pools: BTreeSet::new(),
             osds: BTreeMap::new(),
             up_thru: BTreeMap::new(),
@@ -114,6 +118,13 @@ impl OsdMap {
         map.pool_max = change.pool_max.unwrap_or(map.pool_max);
         replace(&mut map.pools, &change.pools);
         remove("the entry", &mut map.pools, &change.removed_pools, &change.pools)?;
+        for (&pool, snaps) in &change.snaps {
+            if change.pools.contains_key(&pool) {
+                return Err(MapFault::Twice { entry: pool.to_string() });
+            }
+            let info = map.pools.get_mut(&pool).ok_or(MapFault::NoPool { what: "a snapshot", pool })?;
+            snaps.apply(info, change.epoch);
+        }
         map.apply_osds(change)?;
         change_entries("pg_temp", &mut map.pg_temp, &change.pg_temp)?;
         change_entries("primary_temp", &mut map.primary_temp, &change.primary_temp)?;
@@ -155,12 +166,17 @@ impl OsdMap {
         change.ratios = (self.ratios != next.ratios).then_some(next.ratios);
         change.crush = (self.crush != next.crush).then(|| next.crush.clone());
         change.pool_max = (self.pool_max != next.pool_max).then_some(next.pool_max);
-        for (&pool, _, info) in self.pools.changes(&next.pools) {
-            match info {
-                Some(info) => {
+        for (&pool, before, info) in self.pools.changes(&next.pools) {
+            let snaps =
+                before.zip(info).and_then(|(before, info)| PoolSnaps::between(before, info, next.epoch));
+            match (snaps, info) {
+                (Some(snaps), _) => {
+                    change.snaps.insert(pool, snaps);
+                }
+                (None, Some(info)) => {
                     change.pools.insert(pool, info.clone());
                 }
-                None => {
+                (None, None) => {
                     change.removed_pools.insert(pool);
                 }
             }

@@ -26,7 +26,7 @@ pub use crush::CrushBlob;
 pub use flags::{OsdFlag, OsdFlags, PoolFlag, PoolFlags};
 pub use incremental::OsdMapIncremental;
 pub use osd::{OsdInfo, OsdUuid};
-pub use pool::Pool;
+pub use pool::{Pool, PoolSnaps};
 
 use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Timestamp};
 use serde::{Deserialize, Serialize};

@@ -70,3 +70,34 @@ impl Pool {
         size - size / 2
     }
 }
+
+/// Change of a pool that is only about snapshots. A whole entry would repeat all snapshots that were ever removed.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PoolSnaps {
+    /// New [`Pool::snap_seq`].
+    pub seq: SnapId,
+    /// Snapshots that are removed in this epoch, ascending.
+    pub removed: Vec<SnapId>,
+}
+
+impl PoolSnaps {
+    /// Most removed snapshots in one change. More are sent as a whole entry.
+    const REMOVED_MAX: usize = 4096;
+
+    /// Returns the change that turns `before` into `after` in `epoch`, if there is one.
+    pub(super) fn between(before: &Pool, after: &Pool, epoch: Epoch) -> Option<PoolSnaps> {
+        let removed = after.removed_snaps.beyond(&before.removed_snaps).take(Self::REMOVED_MAX).collect();
+        let change = PoolSnaps { seq: after.snap_seq, removed };
+        let mut made = before.clone();
+        change.apply(&mut made, epoch);
+        (made == *after).then_some(change)
+    }
+
+    pub(super) fn apply(&self, pool: &mut Pool, epoch: Epoch) {
+        (pool.snap_seq, pool.last_change) = (self.seq, epoch);
+        for snap in &self.removed {
+            pool.removed_snaps.insert(*snap);
+            pool.snap_removed_at = epoch;
+        }
+    }
+}
