@@ -338,6 +338,9 @@ fn a_snapshot_that_never_got_its_map_hides_no_change() {
             if !is_b_removed_first {
                 disk.create_snapshot("d").await.unwrap();
             }
+            // Until it is known for which snapshots the current map stands in, the removal must not go on.
+            pools.fail_next_attribute();
+            disk.remove_snapshot("b").await.unwrap_err();
             disk.remove_snapshot("b").await.unwrap();
             let before = pools.requests();
             assert_eq!(changes(&io, "a", Some("c")).await, [second, third], "{requests} requests");

@@ -43,6 +43,7 @@ struct State {
     last_number: u64,
     is_full: bool,
     refuses_next_mark: bool,
+    fails_next_attribute: bool,
     /// Executed calls to methods of classes.
     calls: BTreeMap<String, u64>,
     rng: Rng,
@@ -77,6 +78,7 @@ impl Pools {
             last_number: 0,
             is_full: false,
             refuses_next_mark: false,
+            fails_next_attribute: false,
             calls: BTreeMap::new(),
             rng: Rng::new(seed),
         })))
@@ -117,6 +119,11 @@ impl Pools {
     /// Refuses the next change of marks in an object map for lack of space.
     pub fn refuse_next_mark(&self) {
         self.state().refuses_next_mark = true;
+    }
+
+    /// Lets the next read of an attribute fail that is alone in its request and may fail.
+    pub fn fail_next_attribute(&self) {
+        self.state().fails_next_attribute = true;
     }
 
     /// Tells all watchers that their watch was interrupted.
@@ -360,6 +367,12 @@ impl ObjectIo for MemPool {
         if is_refused || self.pools.state().is_full && ops.iter().any(takes_space) {
             let (object, code, results) = (name.to_owned(), ErrorCode::NOSPC, Vec::new());
             return Err(OpError::Code { object, code, results });
+        }
+        if matches!(ops[..], [Op { kind: OpKind::GetXattr { .. }, fail_ok: true }])
+            && std::mem::take(&mut self.pools.state().fails_next_attribute)
+        {
+            let results = vec![OpResult { code: ErrorCode::IO, output: OpOutput::None }];
+            return Ok(OpAnswer { results, ..OpAnswer::default() });
         }
         let mut ended = Vec::new();
         let answer = self.pools.state().execute(self.client, &self.key(name), at, ops, data, &mut ended);

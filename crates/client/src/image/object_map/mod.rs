@@ -14,12 +14,12 @@ mod stored;
 
 pub use stored::{any_changed, changed, create_map, existing};
 
-use super::call::{call, run, run_even_full};
+use super::call::{call, run, run_even_full, well_formed};
 use super::catalog::delete;
 use super::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
 use super::writes::Write;
 use super::{ImageError, Inner, snapshots};
-use crate::io::ObjectIo;
+use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
@@ -507,8 +507,13 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Makes sure that nobody takes the map of the current version for that of a snapshot, which is to get more changes.
     async fn stop_standing_in_for(&self, snap: SnapId) -> Result<(), ImageError> {
-        let since = match run(&self.io, &map_object(&self.id), vec![get_since()]).await {
-            Ok(answer) => since_in(&answer, 0),
+        let object = map_object(&self.id);
+        let since = match run(&self.io, &object, vec![get_since()]).await {
+            Ok(answer) => match answer.results.first().map_or(ErrorCode::OK, |result| result.code) {
+                ErrorCode::NODATA | ErrorCode::NOENT => None,
+                ErrorCode::OK => Some(well_formed(since_in(&answer, 0), &self.name, "object map", &object)?),
+                code => return Err(OpError::Code { object, code, results: answer.results }.into()),
+            },
             Err(error) if error.is_not_found() => None,
             Err(error) => return Err(error.into()),
         };

@@ -48,7 +48,8 @@ pub async fn read_map(io: &impl ObjectIo, object: &str) -> Result<Option<Stored>
     Ok(decode(&answer).ok().map(|map| Stored {
         map,
         version: answer.user_version,
-        since: since_in(&answer, 1),
+        // Without it the map stands in for no snapshot, which is safe.
+        since: since_in(&answer, 1).ok(),
     }))
 }
 
@@ -57,8 +58,8 @@ pub fn get_since() -> Op {
 }
 
 /// Returns what operation `at`, a [`get_since`], has read.
-pub fn since_in(answer: &OpAnswer, at: usize) -> Option<SnapId> {
-    Reader::new(output(answer, at).ok()?).u64().ok().map(SnapId)
+pub fn since_in(answer: &OpAnswer, at: usize) -> Result<SnapId, Malformed> {
+    Reader::new(output(answer, at)?).u64().map(SnapId)
 }
 
 pub fn set_since(snap: SnapId) -> Op {
