@@ -36,8 +36,8 @@ impl Default for Timing {
     /// time must still be handled within two.
     fn default() -> Self {
         Timing {
-            // Less than a third of the lease, so two heartbeats may be lost before a read has to wait. They are a third of
-            // what an idle cluster computes.
+            // Less than a third of the lease, so two heartbeats may be lost before a read has to wait. Each one wakes
+            // all monitors of an idle cluster.
             heartbeat: Duration::from_millis(150),
             lease: Duration::from_millis(500),
             // Longer than the lease, so that a candidate is not rejected for a lease that is still valid.
