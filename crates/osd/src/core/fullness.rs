@@ -4,7 +4,13 @@
 use super::Effect;
 use super::amount::Amount;
 use super::event::{Space, Usage};
+use cairn_core::Steady;
 use cairn_types::Ratio;
+
+/// First pause before a vague reading is repeated. The checkpoint that makes it exact takes 10 to 200 ms.
+const REPEAT_FIRST_MS: u64 = 8;
+/// Longest such pause. Each report brings a reading anyway.
+const REPEAT_LAST_MS: u64 = 512;
 
 /// Result of a check whether a change fits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -36,6 +42,10 @@ pub struct Fullness {
     since_asked: Amount,
     /// Space of the writes between the previous request and the pending one. Zero if no reading is pending.
     before_asked: Amount,
+    /// Time of the next reading, if the last one was vague.
+    repeat_at: Option<Steady>,
+    /// Pause before that. It doubles while nothing is written, so that an idle store is not polled.
+    repeat_ms: u64,
 }
 
 /// Usable bytes of a space up to a share, in millionths.
@@ -46,7 +56,14 @@ fn within(space: Space, share: u32) -> u64 {
 
 impl Fullness {
     pub fn new(usage: Usage) -> Self {
-        Fullness { usage, is_asked: false, since_asked: Amount::ZERO, before_asked: Amount::ZERO }
+        Fullness {
+            usage,
+            is_asked: false,
+            since_asked: Amount::ZERO,
+            before_asked: Amount::ZERO,
+            repeat_at: None,
+            repeat_ms: REPEAT_FIRST_MS,
+        }
     }
 
     /// Last reading of the usage.
@@ -60,6 +77,7 @@ impl Fullness {
             return;
         }
         self.is_asked = true;
+        self.repeat_at = None;
         self.before_asked = std::mem::take(&mut self.since_asked);
         out.push(Effect::AskUsage);
     }
@@ -71,9 +89,33 @@ impl Fullness {
         self.before_asked = Amount::ZERO;
     }
 
+    /// Schedules another reading if the last one leaves most of the free space below `share` in doubt.
+    ///
+    /// The store ends that doubt by itself, with a checkpoint. But other OSDs get little credit meanwhile, so
+    /// no write may arrive here that would request the next reading.
+    pub fn repeat_if_vague(&mut self, now: Steady, share: u32) {
+        let left = self.left(share);
+        self.repeat_at = None;
+        if !left.at_most.share(2).fits(left.at_least) && self.repeat_ms <= REPEAT_LAST_MS {
+            self.repeat_at = Some(now.plus_ms(self.repeat_ms));
+            self.repeat_ms *= 2;
+        }
+    }
+
+    pub fn wake_at(&self) -> Option<Steady> {
+        self.repeat_at
+    }
+
+    pub fn tick(&mut self, now: Steady, out: &mut Vec<Effect>) {
+        if self.repeat_at.take_if(|at| *at <= now).is_some() {
+            self.ask(out);
+        }
+    }
+
     /// Counts a transaction that is handed to the store and takes at most `takes`.
     pub fn handed_in(&mut self, takes: Amount) {
         self.since_asked = self.since_asked.plus(takes);
+        self.repeat_ms = REPEAT_FIRST_MS;
     }
 
     /// Free space below a share of the store, in millionths.
@@ -168,6 +210,29 @@ mod tests {
         assert_eq!(ask(&mut fullness, 100, 0, &mut out), SpaceCheck::No);
         fullness.told(usage(900));
         assert_eq!(ask(&mut fullness, 0, 0, &mut out), SpaceCheck::No);
+    }
+
+    #[test]
+    fn a_vague_reading_is_repeated_until_it_is_exact_or_the_store_is_idle() {
+        let vague = Usage { data: Space { used_at_most_bytes: 800, ..usage(500).data }, ..usage(500) };
+        let mut fullness = Fullness::new(usage(500));
+        let pauses_ms = |fullness: &mut Fullness, usage| {
+            let read = || {
+                fullness.told(usage);
+                fullness.repeat_if_vague(Steady(0), 900_000);
+                let (at, mut out) = (fullness.wake_at()?, Vec::new());
+                fullness.tick(at, &mut out);
+                assert!(matches!(out[..], [Effect::AskUsage]));
+                Some(at.0 / 1_000)
+            };
+            std::iter::from_fn(read).take(20).collect::<Vec<u64>>()
+        };
+        assert!(pauses_ms(&mut fullness, usage(500)).is_empty());
+        assert!(pauses_ms(&mut fullness, usage(950)).is_empty(), "a full store is not vague");
+        assert_eq!(pauses_ms(&mut fullness, vague), [8, 16, 32, 64, 128, 256, 512]);
+        assert!(pauses_ms(&mut fullness, vague).is_empty());
+        fullness.handed_in(data(1));
+        assert_eq!(pauses_ms(&mut fullness, vague).first(), Some(&8));
     }
 
     #[test]

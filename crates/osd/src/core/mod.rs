@@ -206,7 +206,7 @@ impl Core for Osd {
             return None;
         }
         let group = self.group_wakeups.first().map(|(at, _)| *at);
-        let work = [self.trims.wake_at(), self.scrubs.wake_at()];
+        let work = [self.trims.wake_at(), self.scrubs.wake_at(), self.fullness.wake_at()];
         let pings = [self.peers.wake_at(), self.public_pings.wake_at()];
         let all = [group, self.watches.wake_at(), self.boot_wake_at(), self.report_at, self.turn_wakes_at()];
         let at = all.into_iter().chain(pings).chain(work).flatten().min()?;
@@ -343,6 +343,7 @@ impl Osd {
             Event::Usage(usage) => {
                 let was_full = self.counts_as_full();
                 self.fullness.told(usage);
+                self.fullness.repeat_if_vague(self.now.steady, self.config.failsafe_full);
                 if !was_full && self.counts_as_full() {
                     self.report_at = Some(self.now.steady);
                 }
@@ -377,6 +378,7 @@ impl Osd {
         self.tick_watches();
         self.tick_trims();
         self.tick_scrubs();
+        self.fullness.tick(self.now.steady, &mut self.out);
         self.tick_report();
         self.tick_boot();
     }

@@ -646,6 +646,28 @@ fn a_copy_that_is_full_is_asked_before_anything_is_written() {
 }
 
 #[test]
+fn writes_go_on_soon_after_the_checkpoint_that_shows_the_space_of_a_copy() {
+    const CHECKPOINT: u64 = 300 * MS;
+    // Reports, which read the usage too, are two seconds apart.
+    for after_ms in [0, 500, 1_000, 1_500] {
+        let mut world = World::started(18, 3);
+        let copy = world.acting(world.pg_of(&world.object("a")))[2];
+        world.write(1, "a", 0, b"there");
+        world.run(after_ms * MS);
+        let settled = world.now + CHECKPOINT;
+        world.vague_until.insert(copy, settled);
+        world.fill(copy, 0);
+        let mut slowest = 0;
+        while world.now < settled {
+            let begun = world.now;
+            assert_eq!(world.write(1, "a", 0, b"more").code, ErrorCode::OK);
+            slowest = slowest.max(world.now - begun);
+        }
+        assert!((CHECKPOINT / 3..2 * CHECKPOINT).contains(&slowest), "{slowest} us, after {after_ms} ms");
+    }
+}
+
+#[test]
 fn a_write_that_does_not_fit_waits_for_the_map_to_say_full() {
     let mut world = World::started(18, 3);
     let data = [7; 20_000];

@@ -146,6 +146,8 @@ pub struct World {
     pub log_entries_max: u64,
     /// Bytes in use, out of 1 GiB, for stores that are not empty.
     pub used_bytes: BTreeMap<OsdId, u64>,
+    /// Stores whose index may be full for all they know, and the time of the checkpoint that ends this.
+    pub vague_until: BTreeMap<OsdId, u64>,
     pub digest: u64,
     pub oldest: Epoch,
     /// Write rate of each disk, bytes per millisecond. Without it the size of a write does not matter.
@@ -238,6 +240,7 @@ impl World {
             snaps: SnapContext::default(),
             log_entries_max: 1 << 20,
             used_bytes: BTreeMap::new(),
+            vague_until: BTreeMap::new(),
             digest: 0xcbf2_9ce4_8422_2325,
             oldest: Epoch(1),
             disk_bytes_per_ms: None,
@@ -328,9 +331,11 @@ impl World {
     pub fn usage(&self, osd: OsdId) -> Usage {
         let used_bytes = self.used_bytes.get(&osd).copied().unwrap_or_default();
         let used = Space { used_bytes, used_at_most_bytes: used_bytes, ..Space::default() };
+        let is_vague = self.vague_until.get(&osd).is_some_and(|until| self.now < *until);
+        let used_at_most_bytes = if is_vague { 1 << 36 } else { 0 };
         Usage {
             data: Space { total_bytes: 1 << 30, ..used },
-            index: Space { total_bytes: 1 << 36, ..Space::default() },
+            index: Space { total_bytes: 1 << 36, used_at_most_bytes, ..Space::default() },
             log_entries_max: self.log_entries_max,
             step_bytes: 1 << 30,
         }
