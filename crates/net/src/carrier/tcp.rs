@@ -7,7 +7,7 @@ use rustls::server::UnbufferedServerConnection;
 use rustls_pki_types::{DnsName, ServerName};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,7 +68,17 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 fn tune(stream: &TcpStream) -> io::Result<()> {
     // Frames are already batched, so no write should wait for an acknowledgement.
     stream.set_nodelay(true)?;
+    if is_within_host(stream.local_addr()?.ip(), stream.peer_addr()?.ip()) {
+        // Nothing is congested here, and BBR would set a timer for each 64 KiB: a fifth of the time of a large read.
+        // Every kernel has Reno. If a sandbox refuses it, the socket is only slower.
+        let _ = SockRef::from(stream).set_tcp_congestion(b"reno");
+    }
     SockRef::from(stream).set_keepalive(true)
+}
+
+/// Linux connects to an address of its own from that same address.
+fn is_within_host(local: IpAddr, peer: IpAddr) -> bool {
+    local == peer || peer.to_canonical().is_loopback()
 }
 
 pub(crate) async fn dial(addr: SocketAddr) -> io::Result<TcpStream> {
@@ -100,5 +110,28 @@ pub(crate) async fn server_tls(
     match UnbufferedServerConnection::new(Arc::new(config)) {
         Ok(server) => TlsStream::handshake(stream, Session::Server(server)).await.map(TlsSocket::from),
         Err(error) => Err((io::Error::other(error), stream)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_socket_within_the_host_is_not_paced() {
+        let listener = listen("127.0.0.2:0".parse().unwrap()).unwrap();
+        let dialled = dial(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        tune(&accepted).unwrap();
+        for stream in [dialled, accepted] {
+            assert!(SockRef::from(&stream).tcp_congestion().unwrap().starts_with(b"reno"));
+        }
+    }
+
+    #[test]
+    fn a_socket_to_another_host_keeps_the_congestion_control_of_the_system() {
+        let within = |local: &str, peer: &str| is_within_host(local.parse().unwrap(), peer.parse().unwrap());
+        assert!(within("10.0.0.1", "10.0.0.1") && within("::ffff:127.0.0.2", "::ffff:127.0.0.1"));
+        assert!(!within("10.0.0.1", "10.0.0.2") && !within("fd00::1", "fd00::2"));
     }
 }
