@@ -82,7 +82,7 @@ pub struct PgInfo {
 
 impl PgInfo {
     /// Creates an empty copy. It counts as complete, since an empty group has no objects to lack. Peering
-    /// makes it a backfill target if other copies have a longer history.
+    /// makes it a backfill target if other copies have a history.
     pub fn new(pgid: PgId, epoch_created: Epoch, born: Epoch) -> PgInfo {
         PgInfo {
             pgid,
@@ -96,6 +96,11 @@ impl PgInfo {
             born,
             history: History { epoch_created, ..History::default() },
         }
+    }
+
+    /// Returns whether this copy has no history and was never a member of an active group.
+    pub(crate) fn is_new(&self) -> bool {
+        self.last_update == Version::ZERO && self.last_epoch_started == Epoch(0)
     }
 
     /// Returns whether this copy has an unfinished backfill.

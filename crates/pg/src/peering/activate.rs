@@ -57,7 +57,8 @@ impl Pg {
         let me = self.whoami;
         for &osd in choice.acting.iter().chain(&choice.backfill).filter(|osd| **osd != me) {
             let Some((_, info)) = self.peering.infos.get(&osd) else { continue };
-            let reset = info.last_update < self.log.tail();
+            let reset =
+                info.last_update < self.log.tail() || (info.is_new() && choice.backfill.contains(&osd));
             if reset && !choice.backfill.contains(&osd) {
                 // The peer stays in `activating`: the group must not serve without it.
                 self.peering.activating.insert(osd);

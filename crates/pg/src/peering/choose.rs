@@ -16,7 +16,7 @@ pub(crate) struct Choice {
     pub auth: OsdId,
     /// Wanted acting set, primary first.
     pub acting: Vec<OsdId>,
-    /// Members of the up set that cannot recover by log.
+    /// Members of the up set that do not recover by log.
     pub backfill: Vec<OsdId>,
     /// Newest activation in which any copy took part.
     pub max_started: Epoch,
@@ -60,16 +60,34 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
     let heads: Vec<Version> = candidates.clone().map(|(_, info)| info.last_update).collect();
     let oldest = heads.iter().min().copied();
     let head = if config.canary(Bug::TakeOldestLog) { oldest? } else { authority(heads, committed_to)? };
-    let (&auth, auth_info) =
-        candidates.filter(|(_, info)| info.last_update == head).min_by_key(|(osd, info)| {
-            let here = Reverse((map.primary == Some(**osd), map.up_primary == Some(**osd)));
-            (info.log_tail, here, **osd)
-        })?;
+    let (&auth, _) = candidates.filter(|(_, info)| info.last_update == head).min_by_key(|(osd, info)| {
+        let here = Reverse((map.primary == Some(**osd), map.up_primary == Some(**osd)));
+        (info.log_tail, here, **osd)
+    })?;
 
+    // A write waits until every member has its object, but not for a backfill. So a new copy joins by log only if
+    // the group could not serve without it.
+    let is_filled = |info: &PgInfo| whole(&info) && (head == Version::ZERO || !info.is_new());
+    let (mut acting, mut backfill) = members(infos, map, auth, is_filled)?;
+    if acting.len() < map.min_size {
+        (acting, backfill) = members(infos, map, auth, |info| whole(&info))?;
+    }
+    Some(Choice { auth, acting, backfill, max_started, falls_short: head < committed_to })
+}
+
+/// Acting set, primary first, and the targets of a backfill. A copy is a member only if it `may_join`, and if
+/// its log overlaps that of `auth` or of the primary.
+fn members(
+    infos: &BTreeMap<OsdId, &PgInfo>,
+    map: &PgMap,
+    auth: OsdId,
+    may_join: impl Fn(&PgInfo) -> bool,
+) -> Option<(Vec<OsdId>, Vec<OsdId>)> {
+    let auth_info = infos.get(&auth)?;
     // Choice of the primary, in this order: CRUSH's choice, if it can recover by log; the current primary,
     // since a change would cost another interval; the holder of the log.
     let joins = |osd: &OsdId, tail: Version| {
-        infos.get(osd).is_some_and(|info| whole(info) && info.last_update >= tail)
+        infos.get(osd).is_some_and(|info| may_join(info) && info.last_update >= tail)
     };
     let candidates = [map.up_primary, map.primary];
     let primary = candidates.into_iter().flatten().find(|osd| joins(osd, auth_info.log_tail)).unwrap_or(auth);
@@ -93,7 +111,7 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
             acting.push(*osd);
         }
     }
-    Some(Choice { auth, acting, backfill, max_started, falls_short: head < committed_to })
+    Some((acting, backfill))
 }
 
 /// Acting set that is wanted once every member of the up set and the acting set is complete: the up set,
@@ -225,6 +243,26 @@ mod tests {
         let infos = [(3, info(0, 0, 0)), (1, info(5, 20, 9)), (2, info(5, 20, 9))];
         let choice = decide(&infos, &map(&[3, 1, 2], &[3, 1, 2])).unwrap();
         assert_eq!((choice.acting, choice.backfill), (vec![OsdId(1), OsdId(2)], vec![OsdId(3)]));
+    }
+
+    #[test]
+    fn a_new_copy_is_backfilled_although_the_log_is_complete() {
+        let chosen = |infos: &[(i32, PgInfo)], up: &[i32]| {
+            let choice = decide(infos, &map(up, up)).unwrap();
+            [choice.acting, choice.backfill].map(|osds| osds.iter().map(|osd| osd.0).collect::<Vec<_>>())
+        };
+        let (new, old) = (info(0, 0, 0), info(5, 20, 0));
+        let replaced = [(3, new.clone()), (1, old.clone()), (2, old.clone())];
+        assert_eq!(chosen(&replaced, &[3, 1, 2]), [vec![1, 2], vec![3]]);
+        // The copy that it replaces serves meanwhile.
+        let added = [(0, old.clone()), (1, old.clone()), (2, old.clone()), (3, new.clone())];
+        assert_eq!(chosen(&added, &[1, 2, 3]), [vec![1, 2, 0], vec![3]]);
+        // The group needs two members.
+        assert_eq!(chosen(&[(1, old), (3, new.clone())], &[1, 3]), [vec![1, 3], vec![]]);
+        // There is nothing to copy.
+        let unwritten = PgInfo { last_epoch_started: Epoch(5), ..new.clone() };
+        let infos = [(1, unwritten.clone()), (2, unwritten), (3, new)];
+        assert_eq!(chosen(&infos, &[1, 2, 3]), [vec![1, 2, 3], vec![]]);
     }
 
     #[test]
