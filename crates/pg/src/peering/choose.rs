@@ -66,10 +66,10 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
     })?;
 
     // A write waits until every member has its object, but not for a backfill. So a new copy joins by log only if
-    // the group could not serve without it.
+    // the group could not serve without it, or would store new writes only once.
     let is_filled = |info: &PgInfo| whole(&info) && (head == Version::ZERO || !info.is_new());
     let (mut acting, mut backfill) = members(infos, map, auth, is_filled)?;
-    if acting.len() < map.min_size {
+    if acting.len() < map.min_size.max(2) {
         (acting, backfill) = members(infos, map, auth, |info| whole(&info))?;
     }
     Some(Choice { auth, acting, backfill, max_started, falls_short: head < committed_to })
@@ -259,6 +259,8 @@ mod tests {
         assert_eq!(chosen(&added, &[1, 2, 3]), [vec![1, 2, 0], vec![3]]);
         // The group needs two members.
         assert_eq!(chosen(&[(1, old), (3, new.clone())], &[1, 3]), [vec![1, 3], vec![]]);
+        let of_two = PgMap { size: 2, min_size: 1, ..map(&[1, 3], &[1, 3]) };
+        assert_eq!(decide(&[(1, info(5, 20, 0)), (3, new.clone())], &of_two).unwrap().backfill, []);
         // There is nothing to copy.
         let unwritten = PgInfo { last_epoch_started: Epoch(5), ..new.clone() };
         let infos = [(1, unwritten.clone()), (2, unwritten), (3, new)];
