@@ -146,6 +146,12 @@ impl Pg {
         }
     }
 
+    /// Returns whether a backfill is sending the object, and the group has too few copies until that ends.
+    pub fn is_restoring(&self, object: &ObjectKey) -> bool {
+        matches!(&self.backfill.step, Step::Push { left, .. } if left.contains(object))
+            && self.slot_priority() == SlotPriority::Degraded
+    }
+
     fn next_step(&mut self) {
         if self.slots.state(SlotKind::Backfill) != SlotState::Held {
             // The slot was revoked: the target has no space.

@@ -78,6 +78,8 @@ pub struct Config {
     /// piece took. It applies while clients are active; 0 means no pause. Each primary's OSD pauses by
     /// itself. In a small cluster with three of them, recovery then takes half of the time.
     pub recovery_pause: u32,
+    /// The same pause for a backfill that restores a lost copy. Only one OSD sends to that copy at a time.
+    pub restore_pause: u32,
     /// Age of a group's last scrub from which on the next one may begin, milliseconds. Together with
     /// `scrub_within_ms` it is less than a week.
     pub scrub_after_ms: u64,
@@ -138,6 +140,7 @@ impl Default for Config {
             backfills_max: 1,
             recoveries_max: 5,
             recovery_pause: 5,
+            restore_pause: 2,
             scrub_after_ms: 2 * DAY_MS,
             scrub_within_ms: 4 * DAY_MS,
             failsafe_full: 970_000,

@@ -6,12 +6,15 @@
 //! So clients have the disks, processors and networks for most of the time, however fast these are. An OSD
 //! that several others refill slows all of them down.
 //!
+//! An OSD receives only one backfill at a time, so nobody else fills the pauses of its sender. If that backfill
+//! restores a lost copy, a turn therefore has several pieces, and the pause is shorter.
+//!
 //! Pieces that a client waits for are moved at once, and so are pieces of groups that do not serve.
 
 use super::execute::Asked;
 use super::{Osd, Query};
 use cairn_core::Steady;
-use cairn_pg::{Message, ObjectKey, Progress, ReadToken};
+use cairn_pg::{Message, ObjectKey, Progress, ReadToken, Reservation};
 use cairn_types::{OsdId, PgId};
 use std::collections::VecDeque;
 
@@ -24,6 +27,10 @@ const CLIENT_WAITS_US: u64 = 1_000_000;
 /// others. Also the longest pause.
 const TURN_MAX_US: u64 = 1_000_000;
 
+/// Pieces in a turn of a backfill that restores a copy. Clients wait during a turn anyway, so reading, sending and
+/// writing should overlap. Four pieces of 1 MiB take 35 ms at 1 Gbit/s.
+const RESTORE_PIECES: usize = 4;
+
 /// Action that begins a piece.
 #[derive(Clone, Debug)]
 pub(super) enum Piece {
@@ -33,12 +40,22 @@ pub(super) enum Piece {
     Pull { to: OsdId, message: Box<Message> },
 }
 
-/// Pieces that wait for their turn, and the one in progress.
+/// Pieces in progress, all of one group.
+#[derive(Clone, Debug)]
+struct Turn {
+    pgid: PgId,
+    objects: Vec<ObjectKey>,
+    /// Start by the steady clock, microseconds.
+    began_us: u64,
+    /// Pause after the turn, as a multiple of its time.
+    pause: u32,
+}
+
+/// Pieces that wait for their turn, and those in progress.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pace {
     waiting: VecDeque<(PgId, ObjectKey, Piece)>,
-    /// Piece in progress, and its start by the steady clock, microseconds.
-    turn: Option<(PgId, ObjectKey, u64)>,
+    turn: Option<Turn>,
     /// Earliest start of the next piece.
     rests_until_us: u64,
     /// Time of the last client operation, or of the last copy of a client's write.
@@ -49,7 +66,7 @@ impl Pace {
     /// Drops the pieces of a group whose interval has ended.
     pub fn forget(&mut self, pgid: PgId) {
         self.waiting.retain(|(of, ..)| *of != pgid);
-        self.turn.take_if(|(of, ..)| *of == pgid);
+        self.turn.take_if(|turn| turn.pgid == pgid);
     }
 }
 
@@ -74,41 +91,62 @@ impl Osd {
     /// Queues a piece of an object for a group that is led here. This ends the turn of the object's previous
     /// piece.
     pub(super) fn wait_for_turn(&mut self, pgid: PgId, object: ObjectKey, piece: Piece) {
-        if self.pace.turn.as_ref().is_some_and(|(of, other, _)| *of == pgid && *other == object) {
-            self.end_turn();
+        if let Some(turn) = self.pace.turn.as_mut().filter(|turn| turn.pgid == pgid) {
+            turn.objects.retain(|other| *other != object);
         }
         self.pace.waiting.push_back((pgid, object, piece));
     }
 
-    fn end_turn(&mut self) {
-        let Some((.., began_us)) = self.pace.turn.take() else { return };
+    fn end_turn_if_over(&mut self) {
         let now_us = self.now.steady.0;
-        let pause_us = now_us.saturating_sub(began_us) * u64::from(self.config.recovery_pause);
-        self.pace.rests_until_us = now_us + pause_us.min(TURN_MAX_US);
+        let is_over = |turn: &mut Turn| {
+            let group = self.groups.get(&turn.pgid);
+            turn.objects.retain(|object| group.is_some_and(|group| group.pg.is_moving(object)));
+            turn.objects.is_empty() || now_us >= turn.began_us + TURN_MAX_US
+        };
+        if let Some(turn) = self.pace.turn.take_if(is_over) {
+            let pause_us = now_us.saturating_sub(turn.began_us) * u64::from(turn.pause);
+            self.pace.rests_until_us = now_us + pause_us.min(TURN_MAX_US);
+        }
     }
 
     /// Begins the pieces whose turn has come.
     pub(super) fn take_turns(&mut self) {
         let now_us = self.now.steady.0;
-        if let Some((pgid, object, began_us)) = &self.pace.turn {
-            let is_moving = self.groups.get(pgid).is_some_and(|group| group.pg.is_moving(object));
-            if !is_moving || now_us >= began_us + TURN_MAX_US {
-                self.end_turn();
-            }
-        }
+        self.end_turn_if_over();
         if self.pace.waiting.is_empty() {
             return;
         }
         let has_clients = now_us < self.clients_active_until_us() && self.config.recovery_pause > 0;
+        // An OSD that also receives a backfill has no time to spare.
+        let may_hurry = !self.reserver.is_held(Reservation::RemoteBackfill);
+        let mut has_begun_to_restore = false;
         for (pgid, object, piece) in std::mem::take(&mut self.pace.waiting) {
             let Some(group) = self.groups.get(&pgid) else { continue };
             let is_urgent = group.pg.is_waited_for(&object) || !group.pg.is_serving();
             if has_clients && !is_urgent {
-                if self.pace.turn.is_some() || now_us < self.pace.rests_until_us {
-                    self.pace.waiting.push_back((pgid, object, piece));
-                    continue;
+                let restores = may_hurry && group.pg.is_restoring(&object);
+                match &mut self.pace.turn {
+                    None if now_us >= self.pace.rests_until_us => {
+                        let pause =
+                            if restores { self.config.restore_pause } else { self.config.recovery_pause };
+                        self.pace.turn =
+                            Some(Turn { pgid, objects: vec![object.clone()], began_us: now_us, pause });
+                        has_begun_to_restore = restores;
+                    }
+                    Some(turn)
+                        if has_begun_to_restore
+                            && restores
+                            && turn.pgid == pgid
+                            && turn.objects.len() < RESTORE_PIECES =>
+                    {
+                        turn.objects.push(object.clone());
+                    }
+                    _ => {
+                        self.pace.waiting.push_back((pgid, object, piece));
+                        continue;
+                    }
                 }
-                self.pace.turn = Some((pgid, object.clone(), now_us));
             }
             self.begin_piece(pgid, object, piece);
         }
@@ -130,7 +168,7 @@ impl Osd {
             return None;
         }
         let next_us = match &self.pace.turn {
-            Some((.., began_us)) => began_us + TURN_MAX_US,
+            Some(turn) => turn.began_us + TURN_MAX_US,
             None => self.pace.rests_until_us,
         };
         Some(Steady(next_us.min(self.clients_active_until_us())))

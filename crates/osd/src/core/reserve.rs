@@ -44,6 +44,11 @@ impl Reserver {
         self.slots.values().all(|slots| slots.held.is_empty() && slots.waiting.is_empty())
     }
 
+    /// Returns whether some group has a slot of this kind.
+    pub fn is_held(&self, what: Reservation) -> bool {
+        self.slots.get(&what).is_some_and(|slots| !slots.held.is_empty())
+    }
+
     /// Requests a slot for a group, or changes the priority of its request. [`Reserver::grant`] grants it.
     pub fn ask(&mut self, what: Reservation, pgid: PgId, priority: SlotPriority) {
         self.asked += 1;

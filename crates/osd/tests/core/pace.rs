@@ -2,6 +2,7 @@
 
 use crate::world::{MS, SECOND, World};
 use bytes::Bytes;
+use cairn_osd::core::Config;
 use cairn_types::OsdId;
 use cairn_wire::Payload;
 use cairn_wire::op::OpKind;
@@ -18,8 +19,14 @@ fn writes_per_s(world: &mut World, goes_on: impl Fn(&World) -> bool) -> f64 {
         let data = Payload::of(0, Bytes::from_static(b"small"));
         let write =
             world.call(1, &format!("c{}", count % 16), vec![OpKind::Write { offset: 0, len: 5 }], data);
+        let mut sent = world.now;
         while world.calls[&write].answer.is_none() {
             world.run(MS / 10);
+            // Each finished backfill begins an interval. A real client resends with the map, not by a slow timer.
+            if !world.map().pg_temp.is_empty() && world.now > sent + 10 * MS {
+                world.send_call(write);
+                sent = world.now;
+            }
         }
         count += 1;
     }
@@ -28,9 +35,9 @@ fn writes_per_s(world: &mut World, goes_on: impl Fn(&World) -> bool) -> f64 {
 
 /// Write rate of a client before and during the recovery of an OSD, and the duration of the recovery in
 /// milliseconds.
-fn refill(recovery_pause: u32) -> (f64, f64, u64) {
+fn refill(set: impl FnOnce(&mut Config)) -> (f64, f64, u64) {
     let mut world = World::new(24, 3);
-    world.config.recovery_pause = recovery_pause;
+    set(&mut world.config);
     world.disk_bytes_per_ms = Some(DISK_BYTES_PER_MS);
     world.start_all();
     let until = world.now + 2 * SECOND;
@@ -41,7 +48,8 @@ fn refill(recovery_pause: u32) -> (f64, f64, u64) {
         world.write(2, &format!("o{n}"), 0, &[7; OBJECT_LEN]);
     }
     world.start(OsdId(2));
-    let recovers = |world: &World| world.state().contains("recovering");
+    let recovers =
+        |world: &World| ["recovering", "backfilling"].iter().any(|word| world.state().contains(word));
     assert!(world.run_until(10, recovers), "{}", world.state());
     let (began, until) = (world.now, world.now + 60 * SECOND);
     let meanwhile = writes_per_s(&mut world, |world| !world.is_clean() && world.now < until);
@@ -52,11 +60,22 @@ fn refill(recovery_pause: u32) -> (f64, f64, u64) {
 
 #[test]
 fn recovery_leaves_a_client_half_of_its_speed() {
-    let (alone, meanwhile, took_ms) = refill(cairn_osd::core::Config::default().recovery_pause);
+    let (alone, meanwhile, took_ms) = refill(|_| ());
     eprintln!("alone {alone:.0}/s, beside recovery {meanwhile:.0}/s for {took_ms} ms");
     assert!(meanwhile > alone / 2.0 && took_ms < 30_000, "{meanwhile} of {alone}/s, {took_ms} ms");
     // Without pauses the client keeps less than half of its rate.
-    let (alone, meanwhile, took_ms) = refill(0);
+    let (alone, meanwhile, took_ms) = refill(|config| config.recovery_pause = 0);
     eprintln!("alone {alone:.0}/s, beside recovery without pauses {meanwhile:.0}/s for {took_ms} ms");
     assert!(meanwhile < alone / 2.0, "{meanwhile} of {alone}/s");
+}
+
+#[test]
+fn a_backfill_that_restores_a_copy_takes_a_third_of_the_time() {
+    let (alone, meanwhile, took_ms) =
+        refill(|config| (config.pg.log_min_entries, config.pg.log_max_entries) = (4, 4));
+    let disk_ms = (MISSED * OBJECT_LEN) as u64 / DISK_BYTES_PER_MS;
+    eprintln!(
+        "alone {alone:.0}/s, beside a backfill {meanwhile:.0}/s for {took_ms} ms; the disk needs {disk_ms}"
+    );
+    assert!(meanwhile > alone / 2.0 && took_ms < 4 * disk_ms, "{meanwhile} of {alone}/s, {took_ms} ms");
 }
