@@ -40,7 +40,7 @@ pub fn load(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<Arc<Serve
     let chain = CertificateDer::pem_file_iter(&path).with_context(wrong)?;
     let chain = chain.collect::<Result<Vec<_>, _>>().with_context(wrong)?;
     let key = PrivateKeyDer::from_pem_file(&path).with_context(wrong)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?.with_no_client_auth();
     let mut config = builder.with_single_cert(chain, key).with_context(wrong)?;

@@ -11,7 +11,7 @@ pub(crate) fn config() -> Result<Arc<ClientConfig>, String> {
     if added == 0 {
         return Err("this machine trusts no authority: install the package ca-certificates".to_owned());
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     Ok(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))

@@ -6,7 +6,7 @@
 //! It distinguishes an incompletely copied token from one that is no longer valid.
 
 use crate::pki::Fingerprint;
-use ring::rand::SecureRandom;
+use aws_lc_rs::rand::SecureRandom;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -50,13 +50,13 @@ impl JoinToken {
     /// Creates a token with a new secret.
     pub fn create(addresses: Vec<SocketAddr>, ca: Fingerprint) -> Self {
         let mut secret = [0; 32];
-        ring::rand::SystemRandom::new().fill(&mut secret).expect("the system has entropy");
+        aws_lc_rs::rand::SystemRandom::new().fill(&mut secret).expect("the system has entropy");
         JoinToken { addresses, ca, secret }
     }
 
     /// SHA-256 of the secret. The cluster stores it instead of the secret.
     pub fn secret_hash(&self) -> Fingerprint {
-        let digest = ring::digest::digest(&ring::digest::SHA256, &self.secret);
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &self.secret);
         Fingerprint(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }

@@ -1,12 +1,14 @@
 //! A provider for tests: real HTTP and real signatures. It trusts every browser that comes.
 
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::rsa::PublicKeyComponents;
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair,
+};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use form_urlencoded::{Serializer, parse};
-use ring::digest::{SHA256, digest};
-use ring::rand::SystemRandom;
-use ring::rsa::PublicKeyComponents;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, RSA_PKCS1_SHA256, RsaKeyPair};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -61,7 +63,7 @@ impl TestProvider {
             issuer: issuer.clone(),
             next: next.clone(),
             rsa: RsaKeyPair::from_pkcs8(include_bytes!("../data/test-rsa.pk8")).expect("a key"),
-            ecdsa: EcdsaKeyPair::from_pkcs8(kind, ecdsa.as_ref(), &random).expect("a key"),
+            ecdsa: EcdsaKeyPair::from_pkcs8(kind, ecdsa.as_ref()).expect("a key"),
             random,
             asked: HashMap::new(),
         };
@@ -142,7 +144,7 @@ impl Server {
 
     fn keys(&self) -> Value {
         let encode = |bytes: &[u8]| BASE64_URL_SAFE_NO_PAD.encode(bytes);
-        let rsa: PublicKeyComponents<Vec<u8>> = self.rsa.public().into();
+        let rsa: PublicKeyComponents<Vec<u8>> = self.rsa.public_key().into();
         // 4, x and y.
         let point = self.ecdsa.public_key().as_ref();
         json!({"keys": [
@@ -168,7 +170,7 @@ impl Server {
         let signed = if signature == "wrong" { "something else" } else { &text };
         let made = match algorithm {
             "RS256" => {
-                let mut made = vec![0; self.rsa.public().modulus_len()];
+                let mut made = vec![0; self.rsa.public_modulus_len()];
                 self.rsa
                     .sign(&RSA_PKCS1_SHA256, &self.random, signed.as_bytes(), &mut made)
                     .expect("it fits");

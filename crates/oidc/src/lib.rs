@@ -6,14 +6,13 @@
 //! | what | module |
 //! |---|---|
 //! | checks of the signed token; without I/O | `token` |
-//! | signatures by `ring`, for `jsonwebtoken` | `signatures` |
 //! | a provider for tests | `kit` |
 
 #[cfg(feature = "kit")]
 pub mod kit;
-mod signatures;
 mod token;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -21,7 +20,6 @@ use form_urlencoded::{Serializer, byte_serialize, parse};
 use hyper::Request;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use jsonwebtoken::jwk::Jwk;
-use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;

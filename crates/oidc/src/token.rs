@@ -1,12 +1,14 @@
 //! Checks of the token that says who has signed in.
 
-use crate::signatures::{ALGORITHMS, install};
 use crate::{Person, Provider};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::fmt;
+
+/// Signatures that every provider can make.
+const ALGORITHMS: [Algorithm; 2] = [Algorithm::RS256, Algorithm::ES256];
 
 /// Why a token says nothing.
 #[derive(PartialEq, Eq, Debug)]
@@ -39,7 +41,6 @@ struct Claims {
 /// Checks signature, issuer, audience, time and nonce of a token. Returns who it is about.
 pub fn verify(token: &str, keys: &[Jwk], provider: &Provider, nonce: &str) -> Result<Person, Invalid> {
     let because = |why: &str| Invalid::Because(why.to_owned());
-    install();
     let header =
         decode_header(token).map_err(|error| Invalid::Because(format!("its token is invalid: {error}")))?;
     if !ALGORITHMS.contains(&header.alg) {

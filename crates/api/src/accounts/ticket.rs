@@ -1,8 +1,8 @@
 //! Tickets: what a browser shows after its user has signed in. They are valid at every machine, because they are signed
 //! with a key of the cluster. Nobody has to remember them.
 
+use aws_lc_rs::hmac;
 use cairn_types::Timestamp;
-use ring::hmac;
 use std::fmt::Write;
 
 /// Time for which a ticket is valid: a working day with some room.

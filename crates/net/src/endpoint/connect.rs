@@ -7,11 +7,11 @@ use crate::error::{ConnectError, PeerRefusal, StrangerError};
 use crate::pki::{AuthError, Expect, PeerId, tls};
 use crate::race::first_of;
 use crate::receive::Receive;
+use aws_lc_rs::rand::SecureRandom;
 use bytes::BytesMut;
 use cairn_types::SocketAddrs;
 use cairn_wire::LaneSet;
 use cairn_wire::handshake::{Handshake, Hello, Welcome};
-use ring::rand::SecureRandom;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ fn clearest(errors: Vec<ConnectError>) -> ConnectError {
 /// Draws the random id that identifies the streams of one connection. Third parties cannot guess it.
 fn draw_connection_id() -> [u8; 16] {
     let mut id = [0; 16];
-    ring::rand::SystemRandom::new().fill(&mut id).expect("the system has entropy");
+    aws_lc_rs::rand::SystemRandom::new().fill(&mut id).expect("the system has entropy");
     id
 }
 

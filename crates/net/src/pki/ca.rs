@@ -52,7 +52,7 @@ impl Fingerprint {
     }
 
     pub(crate) fn of(certificate: &CertificateDer<'_>) -> Self {
-        let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, certificate);
         Fingerprint(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }
@@ -284,7 +284,7 @@ impl PublicKey {
 
     /// Hash of the key, as in certificates.
     pub fn hash(&self) -> KeyHash {
-        let digest = ring::digest::digest(&ring::digest::SHA256, &self.subject_public_key_info());
+        let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &self.subject_public_key_info());
         KeyHash(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
     }
 }

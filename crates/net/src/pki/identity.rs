@@ -107,7 +107,7 @@ impl Identity {
             let expires = Timestamp(expires.try_into().unwrap_or(u64::MAX));
             (AuthKey { hash: key_hash(&certificate), expires }, public)
         };
-        let key = rustls::crypto::ring::sign::any_supported_type(&key)?;
+        let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&key)?;
         let certified = CertifiedKey::new(chain, key);
         certified.keys_match().map_err(|_| IdentityError::KeyMismatch { name: name.to_string() })?;
         let (certified, roots) = (Arc::new(certified), Arc::new(roots));

@@ -37,7 +37,8 @@ fn cluster_uri(fsid: Fsid) -> String {
 
 /// Returns the hash of a certificate's public key. The cluster keeps it to tell certificates of one name apart.
 fn key_hash(certificate: &webpki::EndEntityCert<'_>) -> KeyHash {
-    let digest = ring::digest::digest(&ring::digest::SHA256, certificate.subject_public_key_info().as_ref());
+    let digest =
+        aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, certificate.subject_public_key_info().as_ref());
     KeyHash(digest.as_ref().try_into().expect("SHA-256 has 32 bytes"))
 }
 

@@ -106,7 +106,7 @@ impl fmt::Debug for PeerVerifier {
 
 /// Returns whether one of these CAs has signed a certificate itself. Ignores the time of day.
 pub(super) fn is_signed_by(certificate: &CertificateDer<'_>, cas: &RootCertStore) -> bool {
-    let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
     let now = UnixTime::now();
     let outcome = EndEntityCert::try_from(certificate).and_then(|parsed| {
         parsed
@@ -118,7 +118,7 @@ pub(super) fn is_signed_by(certificate: &CertificateDer<'_>, cas: &RootCertStore
 
 impl PeerVerifier {
     pub(crate) fn new(roots: Arc<RootCertStore>, ours: Fsid, expect: Expect) -> Arc<Self> {
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
         Arc::new(PeerVerifier { roots, ours, expect, algorithms, outcome: Mutex::new(None) })
     }
 

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_types::Fsid;
 use parking_lot::Mutex;
 use rustls::client::UnbufferedClientConnection;
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::UnbufferedServerConnection;
 use rustls::{
     AlertDescription, CipherSuiteCommon, ClientConfig, ClientConnection, Connection, ServerConfig,
@@ -343,10 +343,10 @@ fn data_passes_after_the_peer_has_changed_its_keys() {
 
 #[test]
 fn keys_are_changed_before_their_usage_limit() {
-    let usual = ring::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("a suite of TLS 1.3");
+    let usual = aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256.tls13().expect("a suite of TLS 1.3");
     let common = CipherSuiteCommon { confidentiality_limit: 5, ..usual.common };
     let short_lived = Tls13CipherSuite { common, quic: None, ..*usual };
-    let mut provider = ring::default_provider();
+    let mut provider = aws_lc_rs::default_provider();
     provider.cipher_suites = vec![SupportedCipherSuite::Tls13(Box::leak(Box::new(short_lived)))];
     let mut pair = Pair::client_with(Some(provider));
     let data = sample(10 * DATA_LEN_MAX);
