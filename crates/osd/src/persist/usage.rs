@@ -5,7 +5,8 @@ use crate::core::{Space, Usage};
 use cairn_store::Engine;
 use cairn_store::device::Device;
 
-/// Share of the store's index that groups' logs may take, percent. The rest is for the objects.
+/// Share of the store's index without its reserves that groups' logs may take, percent. The rest is for objects and
+/// maps. Logs and maps grow while a backfill is due, and must not fill the index so far that it is refused.
 const LOGS_SHARE_PERCENT: u64 = 60;
 /// Index bytes of a log entry. Measured values are between 230 and 290 with the names of images' objects.
 const LOG_ENTRY_BYTES: u64 = 320;
@@ -40,7 +41,8 @@ fn usage_of(usage: &cairn_store::Usage) -> Usage {
     Usage {
         data,
         index,
-        log_entries_max: usage.index_bytes / 100 * LOGS_SHARE_PERCENT / LOG_ENTRY_BYTES,
+        log_entries_max: index.total_bytes.saturating_sub(index.reserve_bytes) / 100 * LOGS_SHARE_PERCENT
+            / LOG_ENTRY_BYTES,
         step_bytes: step_bytes(usage.log_bytes),
     }
 }
@@ -54,6 +56,9 @@ mod tests {
         let usage = cairn_store::Usage { index_bytes: 40 << 20, ..cairn_store::Usage::default() };
         // 60 % of 40 MiB at 320 bytes each.
         assert_eq!(usage_of(&usage).log_entries_max, 78_643);
+        let with_reserves =
+            cairn_store::Usage { index_reserve_bytes: 5 << 20, index_copies_bytes: 5 << 20, ..usage };
+        assert_eq!(usage_of(&with_reserves).log_entries_max, 58_982);
         assert_eq!(usage_of(&cairn_store::Usage::default()).log_entries_max, 0);
     }
 }
