@@ -144,6 +144,8 @@ impl World {
         let (life, place) = (node.life, node.host);
         let record_bytes_max = cairn_store::limits::record_bytes_max(self.shape.log_bytes);
         let mut config = Config { full_map_interval: 4, record_bytes_max, ..Config::default() };
+        // The index has 1.4 MB. Four logs of the usual least length fill it, and there may be eight.
+        config.log_entries_least = 256;
         if self.shape.scrubs {
             // A week in little more than a minute.
             (config.scrub_after_ms, config.scrub_within_ms) = (10_000, 60_000);
