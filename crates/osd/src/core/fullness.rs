@@ -7,7 +7,7 @@ use super::event::{Space, Usage};
 use cairn_core::Steady;
 use cairn_types::Ratio;
 
-/// First pause before a vague reading is repeated. The checkpoint that makes it exact takes 10 to 200 ms.
+/// First pause before a vague reading is repeated. It is short, since clients may wait meanwhile.
 const REPEAT_FIRST_MS: u64 = 8;
 /// Longest such pause. Each report brings a reading anyway.
 const REPEAT_LAST_MS: u64 = 512;
