@@ -3,15 +3,17 @@
 use super::{Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
-use crate::error::{ReadError, SubmitError};
+use crate::error::{ReadError, StoreError, SubmitError};
 use crate::format::values::Slot;
 use crate::key::object_key;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
-use crate::state::shard_of;
+use crate::state::shards_of;
 use bytes::{Bytes, BytesMut};
 use cairn_types::{ObjectId, ObjectKey, PgId};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
@@ -19,9 +21,10 @@ const BLOCK: usize = BLOCK_BYTES as usize;
 /// device, so that nothing can change during the read.
 const TRIES_MAX: u32 = 8;
 
-/// Maximum number of separate runs that a read takes from the read cache if most of its blocks are not there. With more,
-/// one request to the device costs less than one for each gap, and the pieces need not be copied together.
-const CACHED_RUNS_MAX: usize = 2;
+/// Maximum number of gaps between the blocks in memory that are read from the device one by one. If adjacent blocks
+/// have more gaps, or if most are not in memory, one request for all costs less, and nothing is copied together.
+/// Random writes leave dozens of gaps in each MiB of the read cache.
+const GAPS_MAX: usize = 2;
 
 /// A range of an object to read.
 #[derive(Clone, Debug)]
@@ -96,8 +99,16 @@ enum Piece {
     },
     Device {
         slots: Vec<Slot>,
+        /// Blocks that are not in place yet, by their index in `slots`. They replace what the device returns.
+        logged: Vec<(usize, Bytes)>,
         buf: Option<AlignedBuf>,
     },
+}
+
+impl Active {
+    fn piece_blocks_max(&self) -> usize {
+        if self.is_single { 1 } else { READ_BYTES_MAX / BLOCK }
+    }
 }
 
 impl Piece {
@@ -176,8 +187,7 @@ impl<D: Device> Engine<D> {
             self.reads.waiting.push(id);
             return;
         }
-        let uses_cache = !active.request.bypass_cache;
-        match self.resolve(&mut active, uses_cache) {
+        match self.resolve(&mut active) {
             Err(error) => self.events.push(Event::Read { token: active.token, result: Err(error) }),
             Ok(()) => {
                 for (piece, content) in active.pieces.iter().enumerate() {
@@ -198,7 +208,7 @@ impl<D: Device> Engine<D> {
     }
 
     /// Locates the requested data.
-    fn resolve(&mut self, active: &mut Active, uses_cache: bool) -> Result<(), ReadError> {
+    fn resolve(&mut self, active: &mut Active) -> Result<(), ReadError> {
         let ReadRequest { pg, ref object, offset, len, .. } = active.request;
         let Some(head) = self.state.head(&active.key)? else {
             return Err(ReadError::NoObject { pg, object: Box::new(ObjectId::clone(object)) });
@@ -210,60 +220,98 @@ impl<D: Device> Engine<D> {
         active.len = (end - offset) as usize;
         active.pieces.clear();
         active.since = self.state.read_cache.changes();
-        let most = if active.is_single { 1 } else { READ_BYTES_MAX / BLOCK };
+        let most = active.piece_blocks_max();
         if active.len == 0 {
             return Ok(());
         }
-        let (mut loaded, mut cached_runs, mut device_blocks) = (None, 0, 0);
-        for block in active.first_block..end.div_ceil(BLOCK_BYTES) {
-            let (number, place) = shard_of(block);
-            if loaded.as_ref().is_none_or(|(have, _)| *have != number) {
-                loaded = Some((number, self.state.shard(head.nid, number)?));
-            }
-            let shard = loaded.as_ref().and_then(|(_, shard)| shard.as_ref());
-            let slot = shard.map_or(Slot::HOLE, |shard| shard.slots[place]);
-            if slot.is_hole() {
-                match active.pieces.last_mut() {
-                    Some(Piece::Hole { blocks }) => *blocks += 1,
-                    _ => active.pieces.push(Piece::Hole { blocks: 1 }),
-                }
-            } else if let Some(data) = self.state.pending.get(slot.unit) {
-                active.pieces.push(Piece::Memory { data: data.clone(), crc: slot.crc });
-            } else if uses_cache && let Some(content) = self.state.read_cache.get(slot.unit) {
-                match active.pieces.last_mut() {
-                    Some(Piece::Cached { slots, buf }) if slots.len() < most => {
-                        buf[slots.len() * BLOCK..][..BLOCK].copy_from_slice(content);
-                        slots.push(slot);
-                    }
-                    _ => {
-                        cached_runs += 1;
-                        if cached_runs > CACHED_RUNS_MAX
-                            && !active.is_single
-                            && 2 * device_blocks > block - active.first_block
-                        {
-                            return self.resolve(active, false);
-                        }
-                        let left = ((end.div_ceil(BLOCK_BYTES) - block) as usize).min(most);
-                        let mut buf = self.pool.get(left * BLOCK);
-                        buf[..BLOCK].copy_from_slice(content);
-                        active.pieces.push(Piece::Cached { slots: vec![slot], buf });
-                    }
-                }
-            } else if active.tries >= TRIES_MAX {
-                let what = || (object.to_string().into(), block * BLOCK_BYTES);
-                let data = self.state.read_block(slot, what)?;
-                active.pieces.push(Piece::Memory { data, crc: slot.crc });
+        let slots = self.slots(head.nid, active.first_block..end.div_ceil(BLOCK_BYTES))?;
+        let is_adjacent = |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && a.unit + 1 == b.unit;
+        let mut done = 0;
+        for run in slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)) {
+            if active.tries < TRIES_MAX && self.is_read_whole(run, !active.request.bypass_cache) {
+                let logged =
+                    |(at, slot): (usize, &Slot)| Some((at, self.state.pending.get(slot.unit)?.clone()));
+                let logged = run.iter().enumerate().filter_map(logged).collect();
+                active.pieces.push(Piece::Device { slots: run.to_vec(), logged, buf: None });
             } else {
-                device_blocks += 1;
-                match active.pieces.last_mut() {
-                    Some(Piece::Device { slots, .. })
-                        if slots.len() < most
-                            && slots.last().is_some_and(|last| last.unit + 1 == slot.unit) =>
-                    {
-                        slots.push(slot);
-                    }
-                    _ => active.pieces.push(Piece::Device { slots: vec![slot], buf: None }),
+                for (at, slot) in (done..).zip(run) {
+                    self.add_block(active, at, *slot, (slots.len() - at).min(most))?;
                 }
+            }
+            done += run.len();
+        }
+        Ok(())
+    }
+
+    fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<[Slot; 4]>, StoreError> {
+        let mut slots = SmallVec::new();
+        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
+            match self.state.shard(nid, number)? {
+                Some(shard) => slots.extend_from_slice(&shard.slots[places]),
+                None => slots.extend(places.map(|_| Slot::HOLE)),
+            }
+        }
+        Ok(slots)
+    }
+
+    /// Whether adjacent blocks are best read with one request, although some may be in memory. See [`GAPS_MAX`].
+    fn is_read_whole(&self, run: &[Slot], uses_cache: bool) -> bool {
+        if run.len() == 1 {
+            return false;
+        }
+        let (mut gaps, mut missing, mut is_in_gap) = (0, 0, false);
+        run.iter().any(|slot| {
+            let is_in_memory = (uses_cache && self.state.read_cache.contains(slot.unit))
+                || self.state.pending.get(slot.unit).is_some();
+            gaps += usize::from(!is_in_memory && !is_in_gap);
+            missing += usize::from(!is_in_memory);
+            is_in_gap = !is_in_memory;
+            gaps > GAPS_MAX || 2 * missing > run.len()
+        })
+    }
+
+    /// Adds block number `at` of a read, from memory if it is there. A new buffer gets room for `room` blocks.
+    fn add_block(
+        &mut self,
+        active: &mut Active,
+        at: usize,
+        slot: Slot,
+        room: usize,
+    ) -> Result<(), ReadError> {
+        let most = active.piece_blocks_max();
+        if slot.is_hole() {
+            match active.pieces.last_mut() {
+                Some(Piece::Hole { blocks }) => *blocks += 1,
+                _ => active.pieces.push(Piece::Hole { blocks: 1 }),
+            }
+        } else if let Some(data) = self.state.pending.get(slot.unit) {
+            active.pieces.push(Piece::Memory { data: data.clone(), crc: slot.crc });
+        } else if !active.request.bypass_cache
+            && let Some(content) = self.state.read_cache.get(slot.unit)
+        {
+            match active.pieces.last_mut() {
+                Some(Piece::Cached { slots, buf }) if slots.len() < most => {
+                    buf[slots.len() * BLOCK..][..BLOCK].copy_from_slice(content);
+                    slots.push(slot);
+                }
+                _ => {
+                    let mut buf = self.pool.get(room * BLOCK);
+                    buf[..BLOCK].copy_from_slice(content);
+                    active.pieces.push(Piece::Cached { slots: vec![slot], buf });
+                }
+            }
+        } else if active.tries >= TRIES_MAX {
+            let offset = (active.first_block + at as u64) * BLOCK_BYTES;
+            let data = self.state.read_block(slot, || (active.request.object.to_string().into(), offset))?;
+            active.pieces.push(Piece::Memory { data, crc: slot.crc });
+        } else {
+            match active.pieces.last_mut() {
+                Some(Piece::Device { slots, .. })
+                    if slots.len() < most && slots.last().is_some_and(|last| last.unit + 1 == slot.unit) =>
+                {
+                    slots.push(slot);
+                }
+                _ => active.pieces.push(Piece::Device { slots: vec![slot], logged: Vec::new(), buf: None }),
             }
         }
         Ok(())
@@ -279,9 +327,16 @@ impl<D: Device> Engine<D> {
         let Some(mut active) = self.reads.active.remove(&id) else { return };
         active.outstanding -= 1;
         let before: usize = active.pieces[..piece].iter().map(Piece::blocks).sum();
-        if let Piece::Device { slots, buf } = &mut active.pieces[piece] {
+        if let Piece::Device { slots, logged, buf } = &mut active.pieces[piece] {
             match result {
-                Ok(()) => *buf = read,
+                Ok(()) => {
+                    *buf = read;
+                    if let Some(buf) = buf {
+                        for (at, data) in logged.drain(..) {
+                            buf[at * BLOCK..][..BLOCK].copy_from_slice(&data);
+                        }
+                    }
+                }
                 Err(_) if slots.len() > 1 => active.is_single = true,
                 Err(source) => {
                     let offset = (active.first_block + before as u64) * BLOCK_BYTES;
@@ -361,7 +416,7 @@ impl<D: Device> Engine<D> {
     /// Puts what came from the device into the read cache.
     fn keep(&mut self, active: &Active) {
         let read = active.pieces.iter().filter_map(|piece| match piece {
-            Piece::Device { slots, buf: Some(buf) } => Some((slots, buf)),
+            Piece::Device { slots, buf: Some(buf), .. } => Some((slots, buf)),
             _ => None,
         });
         let blocks = read.clone().map(|(slots, _)| slots.len()).sum();
@@ -381,7 +436,7 @@ impl<D: Device> Engine<D> {
 fn first_damaged(active: &Active) -> Option<(u64, Slot, u32)> {
     let mut block = active.first_block;
     for piece in &active.pieces {
-        if let Piece::Device { slots, buf: Some(buf) } = piece {
+        if let Piece::Device { slots, buf: Some(buf), .. } = piece {
             for (at, (slot, content)) in slots.iter().zip(buf.chunks_exact(BLOCK)).enumerate() {
                 let found = crc32fast::hash(content);
                 if found != slot.crc {
@@ -524,6 +579,54 @@ mod tests {
             assert_eq!(read(&mut engine, false).unwrap().data, content);
             assert_eq!(engine.queued_ios - before, requests);
         }
+    }
+
+    /// Overwrites blocks of the object "object", and its expected content.
+    fn overwrite(engine: &mut Engine<SimDevice>, content: &mut [u8], blocks: impl Iterator<Item = usize>) {
+        for block in blocks {
+            let new = &mut content[block * BLOCK..][..BLOCK];
+            new.iter_mut().for_each(|byte| *byte = byte.wrapping_add(101));
+            commit(engine, vec![write("object", (block * BLOCK) as u64, new.to_vec())]);
+        }
+    }
+
+    /// Reads the object "object", compares it, and returns the number of requests to the device.
+    fn requests_to_read(engine: &mut Engine<SimDevice>, content: &[u8]) -> u64 {
+        let before = engine.queued_ios;
+        let read = read(engine, false).unwrap();
+        assert!(read.data == content);
+        assert!(read.checksums.into_iter().eq(content.chunks(BLOCK).map(crc32fast::hash)));
+        engine.queued_ios - before
+    }
+
+    #[test]
+    fn random_writes_to_what_is_in_memory_do_not_split_a_read() {
+        let (mut engine, _) = store(16 << 20);
+        engine.state.read_cache = ReadCache::new(1 << 20);
+        let mut content: Vec<u8> = (0..64 * BLOCK).map(|at| (at / 13) as u8).collect();
+        commit(&mut engine, vec![write("object", 0, content.clone())]);
+        assert_eq!(requests_to_read(&mut engine, &content), 1);
+        overwrite(&mut engine, &mut content, (3..64).step_by(5));
+        checkpoint(&mut engine);
+        assert_eq!(requests_to_read(&mut engine, &content), 1);
+        assert_eq!(requests_to_read(&mut engine, &content), 0);
+    }
+
+    #[test]
+    fn blocks_that_are_not_in_place_yet_do_not_split_a_read() {
+        let (mut engine, medium) = store(16 << 20);
+        engine.state.read_cache = ReadCache::new(0);
+        let mut content: Vec<u8> = (0..64 * BLOCK).map(|at| (at / 13) as u8).collect();
+        commit(&mut engine, vec![write("object", 0, content.clone())]);
+        overwrite(&mut engine, &mut content, (0..64).step_by(9));
+        assert_eq!(engine.state.pending.bytes(), 8 * BLOCK);
+        assert_eq!(requests_to_read(&mut engine, &content), 1);
+
+        // Their old content is not needed, so it does not matter if it cannot be read.
+        let nid = engine.state.head(&object_key(PG, &object("object"))).unwrap().unwrap().nid;
+        let place = engine.state.slot(nid, 9).unwrap().unit * BLOCK_BYTES;
+        medium.inject(FaultRule::every(OpKind::Read, Fault::Error(libc::EIO)).within(place..place + 1));
+        assert_eq!(requests_to_read(&mut engine, &content), 1 + 56);
     }
 
     #[test]

@@ -4,16 +4,15 @@
 //! Invariant: the part of a block after its object's end is zero, so that growth reads as zeros.
 
 use super::plan::{PlanError, Planner, RESERVE_BLOCKS};
-use super::shard_of;
+use super::{shard_of, shards_of};
 use crate::error::{ReadError, StoreError, TransactionError};
 use crate::format::mutation::Mutation;
 use crate::format::values::{Head, Shard, ShardKey, Slot};
-use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
+use crate::limits::BLOCK_BYTES;
 use crate::size::{Span, is_direct};
 use crate::txn::Sums;
 use bytes::{Bytes, BytesMut};
 use cairn_types::ObjectId;
-use std::ops::Range;
 use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
@@ -24,17 +23,6 @@ fn damage_in(read: &Result<Bytes, PlanError>) -> Option<u32> {
         Err(PlanError::Refused(TransactionError::Read(ReadError::Corrupt { found, .. }))) => Some(*found),
         _ => None,
     }
-}
-
-/// Shards of a range of blocks, each with the places of these blocks in it.
-fn shards_of(block: u64, count: u64) -> impl Iterator<Item = (u32, Range<usize>)> {
-    let (mut next, end) = (block, block + count);
-    std::iter::from_fn(move || {
-        let (number, first) = shard_of(next);
-        let here = (end - next).min((SHARD_BLOCKS - first) as u64);
-        next += here;
-        (here > 0).then_some((number, first..first + here as usize))
-    })
 }
 
 /// Checks that there is one checksum for each of a number of whole blocks.

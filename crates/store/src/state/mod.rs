@@ -31,7 +31,7 @@ use pending::Pending;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::mem;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 /// Changed omap entries; `None` for removed ones.
@@ -487,6 +487,17 @@ impl State {
 /// Shard of a block, and the block's index in it.
 pub fn shard_of(block: u64) -> (u32, usize) {
     ((block / SHARD_BLOCKS as u64) as u32, (block % SHARD_BLOCKS as u64) as usize)
+}
+
+/// Shards of a range of blocks, each with the places of these blocks in it.
+pub fn shards_of(block: u64, count: u64) -> impl Iterator<Item = (u32, Range<usize>)> {
+    let (mut next, end) = (block, block + count);
+    std::iter::from_fn(move || {
+        let (number, first) = shard_of(next);
+        let here = (end - next).min((SHARD_BLOCKS - first) as u64);
+        next += here;
+        (here > 0).then_some((number, first..first + here as usize))
+    })
 }
 
 /// Omap entries collected for a listing.

@@ -82,6 +82,11 @@ impl ReadCache {
         self.set_of(unit).find(|frame| self.units[*frame] == unit)
     }
 
+    /// Whether a block is here. That does not count as a use of it.
+    pub fn contains(&self, unit: u64) -> bool {
+        self.find(unit).is_some()
+    }
+
     /// Content of a block, if it is here.
     pub fn get(&mut self, unit: u64) -> Option<&[u8]> {
         let frame = self.find(unit)?;
