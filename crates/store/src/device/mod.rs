@@ -6,7 +6,7 @@
 //! - Queued operations may complete in any order. To order two of them, the caller waits for the completion
 //!   of the first before it queues the second. The engine never has two overlapping writes or discards
 //!   queued. A read may overlap one of them: each of its sectors is then either old or new. The engine
-//!   detects this by the block's checksum and reads again.
+//!   takes such a block from memory, or detects the overlap by the block's checksum and reads again.
 //! - Until a write is flushed, a power cut may lose it, tear it at [`Geometry::sector_bytes`], or reorder it
 //!   with others. It is flushed once an [`Io::Flush`] that was queued after its completion has completed. A
 //!   write with `durable` needs no flush, but covers only itself.
