@@ -23,7 +23,7 @@ const TRIES_MAX: u32 = 8;
 
 /// Maximum number of gaps between the blocks in memory that are read from the device one by one. If adjacent blocks
 /// have more gaps, or if most are not in memory, one request for all costs less, and nothing is copied together.
-/// Random writes leave dozens of gaps in each MiB of the read cache.
+/// Random writes leave a gap in the read cache for each block.
 const GAPS_MAX: usize = 2;
 
 /// A range of an object to read.
