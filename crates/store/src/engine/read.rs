@@ -419,14 +419,15 @@ impl<D: Device> Engine<D> {
             Piece::Device { slots, buf: Some(buf), .. } => Some((slots, buf)),
             _ => None,
         });
-        let blocks = read.clone().map(|(slots, _)| slots.len()).sum();
-        if !read.clone().next().is_some_and(|(slots, _)| self.state.read_cache.admits(slots[0].unit, blocks))
-        {
+        let cache = &mut self.state.read_cache;
+        // A run that was read whole needs room only for its gaps.
+        let new = read.clone().flat_map(|(slots, _)| slots).filter(|slot| !cache.contains(slot.unit)).count();
+        if !read.clone().next().is_some_and(|(slots, _)| cache.admits(slots[0].unit, new)) {
             return;
         }
         for (slots, buf) in read {
             for (slot, content) in slots.iter().zip(buf.chunks_exact(BLOCK)) {
-                self.state.read_cache.put(slot.unit, content, active.since);
+                cache.put(slot.unit, content, active.since);
             }
         }
     }
@@ -603,6 +604,19 @@ mod tests {
     fn random_writes_to_what_is_in_memory_do_not_split_a_read() {
         let (mut engine, _) = store(16 << 20);
         engine.state.read_cache = ReadCache::new(1 << 20);
+        let mut content: Vec<u8> = (0..64 * BLOCK).map(|at| (at / 13) as u8).collect();
+        commit(&mut engine, vec![write("object", 0, content.clone())]);
+        assert_eq!(requests_to_read(&mut engine, &content), 1);
+        overwrite(&mut engine, &mut content, (3..64).step_by(5));
+        checkpoint(&mut engine);
+        assert_eq!(requests_to_read(&mut engine, &content), 1);
+        assert_eq!(requests_to_read(&mut engine, &content), 0);
+    }
+
+    #[test]
+    fn a_full_cache_takes_the_gaps_of_a_long_read_at_once() {
+        let (mut engine, _) = store(16 << 20);
+        engine.state.read_cache = ReadCache::new(64 * BLOCK);
         let mut content: Vec<u8> = (0..64 * BLOCK).map(|at| (at / 13) as u8).collect();
         commit(&mut engine, vec![write("object", 0, content.clone())]);
         assert_eq!(requests_to_read(&mut engine, &content), 1);
