@@ -47,8 +47,8 @@ struct Turn {
     objects: Vec<ObjectKey>,
     /// Start by the steady clock, microseconds.
     began_us: u64,
-    /// Pause after the turn, as a multiple of its time.
-    pause: u32,
+    /// Pause after the turn, in percent of its time.
+    pause_percent: u64,
 }
 
 /// Pieces that wait for their turn, and those in progress.
@@ -105,7 +105,7 @@ impl Osd {
             turn.objects.is_empty() || now_us >= turn.began_us + TURN_MAX_US
         };
         if let Some(turn) = self.pace.turn.take_if(is_over) {
-            let pause_us = now_us.saturating_sub(turn.began_us) * u64::from(turn.pause);
+            let pause_us = now_us.saturating_sub(turn.began_us) * turn.pause_percent / 100;
             self.pace.rests_until_us = now_us + pause_us.min(TURN_MAX_US);
         }
     }
@@ -128,10 +128,17 @@ impl Osd {
                 let restores = may_hurry && group.pg.is_restoring(&object);
                 match &mut self.pace.turn {
                     None if now_us >= self.pace.rests_until_us => {
-                        let pause =
-                            if restores { self.config.restore_pause } else { self.config.recovery_pause };
-                        self.pace.turn =
-                            Some(Turn { pgid, objects: vec![object.clone()], began_us: now_us, pause });
+                        let pause_percent = if restores {
+                            u64::from(self.config.restore_pause_percent)
+                        } else {
+                            100 * u64::from(self.config.recovery_pause)
+                        };
+                        self.pace.turn = Some(Turn {
+                            pgid,
+                            objects: vec![object.clone()],
+                            began_us: now_us,
+                            pause_percent,
+                        });
                         has_begun_to_restore = restores;
                     }
                     Some(turn)

@@ -70,12 +70,12 @@ fn recovery_leaves_a_client_half_of_its_speed() {
 }
 
 #[test]
-fn a_backfill_that_restores_a_copy_takes_a_third_of_the_time() {
+fn a_backfill_that_restores_a_copy_takes_two_fifths_of_the_time() {
     let (alone, meanwhile, took_ms) =
         refill(|config| (config.pg.log_min_entries, config.pg.log_max_entries) = (4, 4));
     let disk_ms = (MISSED * OBJECT_LEN) as u64 / DISK_BYTES_PER_MS;
     eprintln!(
         "alone {alone:.0}/s, beside a backfill {meanwhile:.0}/s for {took_ms} ms; the disk needs {disk_ms}"
     );
-    assert!(meanwhile > alone / 2.0 && took_ms < 4 * disk_ms, "{meanwhile} of {alone}/s, {took_ms} ms");
+    assert!(meanwhile > alone / 2.0 && took_ms < 3 * disk_ms, "{meanwhile} of {alone}/s, {took_ms} ms");
 }
