@@ -57,7 +57,7 @@ pub enum Edit {
     Write {
         /// Byte offset in the object.
         offset: u64,
-        /// Bytes to write. They are copied once, into the log record.
+        /// Bytes to write. The store copies them, and keeps no buffer of the caller.
         data: Bytes,
         /// One checksum per 4 KiB block, or `None`.
         checksums: Option<Sums>,
