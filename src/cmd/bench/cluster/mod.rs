@@ -287,7 +287,10 @@ impl Run<'_> {
         let usage = self.machines.usage().await?.since(&before);
         let (ops, seconds) = (measured.ops(), measured.elapsed.as_secs_f64());
         // An operation on the image is one operation on an object, since block sizes divide the object size.
-        let others = usage.ops.saturating_sub(ops);
+        // The load that fills the image also marks each object in the object map.
+        let marks =
+            if work == Work::Write { self.span.min(ops * block_len).div_ceil(1 << ORDER_DEFAULT) } else { 0 };
+        let others = usage.ops.saturating_sub(ops + marks);
         if others > ops / OTHERS_SHARE + 10 {
             report.notes.push(format!(
                 "During {name} {} at depth {depth}, other clients did {:.0} operations/s. The CPU time includes theirs.",
