@@ -194,8 +194,8 @@ impl Recovery {
     pub fn sentence(&self) -> String {
         let Recovery { osd, bytes, objects, bytes_per_s, writes_per_s, write_max_us, .. } = self;
         format!(
-            "Recovery of {osd}: {objects} objects, {} MB at {} MB/s. Meanwhile {} writes/s of 4 KiB at depth 1, \
-             the longest {} ms.",
+            "Recovery of {osd}: {objects} objects, {} MB at {} MB/s. Meanwhile {} writes/s of 4 KiB at depth 1. \
+             The longest write, with the wait after marking {osd} down: {} ms.",
             mb(*bytes as f64),
             mb(*bytes_per_s),
             number(*writes_per_s),
@@ -294,7 +294,7 @@ pub mod tests {
             text.starts_with("cairn 0.1.0, pool vms <&>, 3 copies, 3 OSDs, 2025-11-21 04:08 UTC\n"),
             "{text}"
         );
-        assert!(text.contains("256 objects, 1074 MB at 268 MB/s") && text.contains("the longest 180 ms"));
+        assert!(text.contains("256 objects, 1074 MB at 268 MB/s") && text.contains(" down: 180 ms"));
         assert!(text.ends_with("\nSomething else.\n"));
     }
 }
