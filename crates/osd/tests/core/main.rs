@@ -7,6 +7,7 @@ mod crush;
 mod hostile;
 mod networks;
 mod pace;
+mod refill;
 mod scrub;
 mod slots;
 mod snapshots;
