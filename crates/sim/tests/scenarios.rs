@@ -325,6 +325,24 @@ fn an_osd_that_flaps() {
 }
 
 #[test]
+fn an_osd_that_is_kept_down_for_flapping_comes_back_when_it_is_needed() {
+    let mut story =
+        Story::of(Shape { osds: 3, hosts: cluster().hosts[..6].to_vec(), busy_ms: 70_000, ..cluster() });
+    for n in 0..5 {
+        story = story.at(5_000 + 4_000 * n, kill(Proc::Osd(osd(0)), 1_500));
+    }
+    story.at(30_000, kill(Proc::Osd(osd(1)), 35_000)).ends_well_after(|figures| {
+        let came_up = |from_ms: u64, to_ms: u64| {
+            let within = Instant(from_ms * 1_000)..Instant(to_ms * 1_000);
+            figures.moves.iter().any(|(at, which, is_up)| *which == osd(0) && *is_up && within.contains(at))
+        };
+        assert!(!came_up(22_000, 30_000) && came_up(30_000, 40_000), "{:?}", figures.moves);
+        let waited_ms = figures.longest_wait_us / 1_000;
+        assert!(waited_ms < 12_000, "an operation waited for {waited_ms} ms");
+    });
+}
+
+#[test]
 fn an_acting_set_that_changes_under_a_write() {
     let mut story = Story::of(cluster());
     for n in 0..10 {

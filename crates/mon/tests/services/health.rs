@@ -111,6 +111,15 @@ fn one_that_flaps_is_named_with_the_time_it_may_come_back() {
     let health = read(&cluster, Some(&digest()));
     let until = cluster.now.plus_ms(60_000).to_string();
     assert!(health.checks[&HealthCode::OsdFlapping].detail[0].ends_with(&until));
+
+    // Once it is admitted because its copies are needed, it is no longer said to be kept down.
+    cluster.ok(crate::support::boot_with(
+        0,
+        6,
+        cairn_mon_api::Readiness { commit_us: None, is_needed: true },
+    ));
+    assert!(cluster.osd(0).up);
+    assert!(!read(&cluster, Some(&digest())).checks.contains_key(&HealthCode::OsdFlapping));
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of OSDs that are kept down because of slow disks: when the leader requests it, and when they may
 //! boot again.
 
-use crate::support::{Cluster, boot, make_pool};
+use crate::support::{Cluster, boot, boot_with, make_pool};
 use cairn_core::Steady;
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::QuarantineState;
@@ -50,15 +50,6 @@ fn wanted(cluster: &Cluster, digest: &Digest) -> Vec<Request> {
     let mut watch = Watch::new(&cluster.state, at(0));
     watch.tick(&cluster.state, Some(digest), at(1_000));
     watch.tick(&cluster.state, Some(digest), at(40_000)).requests
-}
-
-fn ask(osd: i32, nonce: u64, ready: Readiness) -> Request {
-    match boot(osd, nonce) {
-        Request::Osd(OsdCommand::Boot { osd, uuid, public, cluster, clean, incarnations, .. }) => {
-            Request::Osd(OsdCommand::Boot { osd, uuid, public, cluster, clean, incarnations, ready })
-        }
-        other => other,
-    }
 }
 
 fn problem(state: PgState, acting: &[i32], for_ms: u64) -> PgProblem {
@@ -196,20 +187,24 @@ fn it_boots_when_its_disk_is_fast_again_or_it_is_needed() {
     cluster.ok(quarantine(&cluster));
     let slow = Refusal::SlowDisk { osd: OsdId(1), own_us: 90_000, others_us: 900 };
     assert_eq!(cluster.refused(boot(1, 1)), slow);
-    assert_eq!(cluster.refused(ask(1, 1, FAST)), slow, "not within a minute");
+    assert_eq!(cluster.refused(boot_with(1, 1, FAST)), slow, "not within a minute");
     cluster.now = cluster.now.plus_ms(60_000);
-    assert_eq!(cluster.refused(ask(1, 1, SLOW)), slow);
+    assert_eq!(cluster.refused(boot_with(1, 1, SLOW)), slow);
     let half = Readiness { commit_us: Some(4_600), is_needed: false };
-    assert_eq!(cluster.refused(ask(1, 1, half)), slow, "as fast as what is not slow by a hair");
-    assert_eq!(cluster.refused(ask(1, 2, Readiness::default())), slow, "another run has to measure, too");
-    cluster.ok(ask(1, 1, FAST));
+    assert_eq!(cluster.refused(boot_with(1, 1, half)), slow, "as fast as what is not slow by a hair");
+    assert_eq!(
+        cluster.refused(boot_with(1, 2, Readiness::default())),
+        slow,
+        "another run has to measure, too"
+    );
+    cluster.ok(boot_with(1, 1, FAST));
     assert!(cluster.osd(1).up);
 
     // The second quarantine lasts twice as long, unless the OSD is needed.
     cluster.ok(quarantine(&cluster));
     cluster.now = cluster.now.plus_ms(119_999);
-    assert_eq!(cluster.refused(ask(1, 1, FAST)), slow);
-    cluster.ok(ask(1, 1, NEEDED));
+    assert_eq!(cluster.refused(boot_with(1, 1, FAST)), slow);
+    cluster.ok(boot_with(1, 1, NEEDED));
     assert!(cluster.osd(1).up);
     assert_eq!(
         cluster.refused(quarantine(&cluster)),
@@ -222,7 +217,7 @@ fn it_boots_when_its_disk_is_fast_again_or_it_is_needed() {
     assert_eq!(times(&cluster).map(|quarantine| quarantine.times), Some(3));
     // A clock that was set back does not keep an OSD down.
     cluster.now = cairn_types::Timestamp(cluster.now.0 - 5_000);
-    cluster.ok(ask(1, 1, FAST));
+    cluster.ok(boot_with(1, 1, FAST));
     // After a day the count starts again.
     cluster.now = cluster.now.plus_ms(2 * 86_400_000);
     cluster.ok(quarantine(&cluster));

@@ -37,6 +37,11 @@ pub fn create(n: i32, at: &str) -> Request {
 
 /// Returns the boot request of an OSD's incarnation `nonce`. The store knows all earlier incarnations.
 pub fn boot(n: i32, nonce: u64) -> Request {
+    boot_with(n, nonce, Readiness::default())
+}
+
+/// The same request from an OSD that tells its condition.
+pub fn boot_with(n: i32, nonce: u64, ready: Readiness) -> Request {
     let port = 6800 + 2 * n as u16;
     let (public, cluster) = (addr(port, nonce), addr(port + 1, nonce));
     let incarnations = (0..nonce).collect();
@@ -47,7 +52,7 @@ pub fn boot(n: i32, nonce: u64) -> Request {
         cluster,
         clean: None,
         incarnations,
-        ready: Readiness::default(),
+        ready,
     })
 }
 

@@ -154,7 +154,8 @@ fn boot(
     if flags.has(OsdFlag::NoUp) {
         return Err(Refusal::FlagSet { flag: OsdFlag::NoUp, osd });
     }
-    if let Some(until) = held_until {
+    // An OSD that serves now and then is better than groups that do not serve at all.
+    if let Some(until) = held_until.filter(|_| !ready.is_needed) {
         return Err(Refusal::Flapping { osd, for_ms: until.since_ms(now) });
     }
     quarantine::check(draft, osd, ready)?;

@@ -63,7 +63,7 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
 
 fn flapping(view: View<'_>, health: &mut Health) {
     let map = view.state.osd_map();
-    let kept_down = map.osds.keys().filter_map(|&osd| {
+    let kept_down = map.osds.iter().filter(|(_, info)| !info.up).filter_map(|(&osd, _)| {
         let until = flapping_until(view.state.osd_record(osd), view.now)?;
         Some(format!("{osd} failed again and again and is kept down until {until}"))
     });
