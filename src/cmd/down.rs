@@ -3,9 +3,16 @@
 use super::session::block_on;
 use super::{Context, Format, print, print_json};
 use crate::local::{self, DEFAULT_DIR};
-use cairn_node::{Ended, stop_all};
+use anyhow::{Context as _, ensure};
+use cairn_conf::{Layout, running};
+use cairn_node::{Ended, stop_all, up_pid_file};
+use rustix::process::Signal;
 use serde_json::json;
 use std::path::PathBuf;
+use std::time::Duration;
+
+/// Longest time for `cairn up` to end. If it was still starting daemons, it stops them first.
+const UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Stop the daemons of a cluster on this machine
 ///
@@ -21,6 +28,7 @@ pub struct Args {
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let layout = local::open(&args.dir)?;
     let ended = block_on(async { Ok(stop_all(&layout).await?) })?;
+    end_up(&layout).context("cannot stop `cairn up` of this directory; press Ctrl-C in its terminal")?;
     let killed: Vec<String> =
         ended.iter().filter(|(_, how)| *how == Ended::Killed).map(|(name, _)| name.to_string()).collect();
     if context.format == Format::Json {
@@ -34,6 +42,15 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     }
     if !killed.is_empty() {
         print(&format!("Killed {}, because they did not stop in time.\n", killed.join(", ")))?;
+    }
+    Ok(())
+}
+
+/// Ends a `cairn up` in the foreground. Its lock would keep the next one from starting.
+fn end_up(layout: &Layout) -> anyhow::Result<()> {
+    if let Some(up) = running(&up_pid_file(layout))? {
+        up.signal(Signal::TERM)?;
+        ensure!(up.wait(UP_TIMEOUT)?, "process {} still runs after {UP_TIMEOUT:?}", up.pid);
     }
     Ok(())
 }

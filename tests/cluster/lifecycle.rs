@@ -147,6 +147,16 @@ fn daemons_in_the_foreground_end_with_their_up() {
 }
 
 #[test]
+fn down_also_ends_an_up_in_the_foreground() {
+    let cluster = Cluster::new();
+    let mut child = foreground(&cluster);
+    assert_eq!(cluster.json(&["down"])["stopped"].as_array().unwrap().len(), 3);
+    let ended = child.try_wait().unwrap();
+    let _ = child.kill();
+    assert!(child.wait().unwrap().success() && ended.is_some(), "it outlived `cairn down`");
+}
+
+#[test]
 fn daemons_do_not_hold_what_their_starter_had_open() {
     let cluster = Cluster::new();
     // The parent process holds a lock, and a pipe that another process reads to its end.
