@@ -2,6 +2,7 @@
 
 use crate::harness::{Cluster, SOON, soon};
 use rustix::process::{Pid, Signal, kill_process};
+use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
         assert!(number(&row["latency"]["p99_us"]) >= number(&row["latency"]["p50_us"]), "{row}");
         assert!(number(&row["hardware"]["ops_per_s"]) > 0.0, "{row}");
     }
+    // The benchmark's own writes to the object map are not those of other clients.
+    assert!(!report["notes"].to_string().contains("other clients"), "{report}");
     // The network is measured from here to each OSD, and from each OSD to the next.
     assert_eq!((list("disks").len(), list("network").len()), (3, 6), "{report}");
     // Each change of 4 KiB causes the recovery of an object of 4 MiB. The image has 16 objects, and most of
@@ -37,13 +40,28 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
     assert_eq!(cluster.json(&["image", "ls", "vms"]).as_array().unwrap().len(), 0);
     cluster.wait_until_clean(SOON);
 
-    // A run that is stopped leaves nothing behind either.
-    let mut stopped = cluster.command(&RUN);
-    let mut stopped = stopped.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    // A run that is stopped leaves nothing behind either, also if its terminal is gone.
     let images = || cluster.json(&["image", "ls", "vms"]).as_array().unwrap().len();
-    soon("it has begun", || images() == 1);
-    std::thread::sleep(Duration::from_millis(500));
-    kill_process(Pid::from_child(&stopped), Signal::INT).unwrap();
-    assert_eq!(stopped.wait().unwrap().code(), Some(1));
-    assert_eq!(images(), 0);
+    for (on_hangup, signal) in [(libc::SIG_DFL, Signal::HUP), (libc::SIG_IGN, Signal::INT)] {
+        let mut command = cluster.command(&RUN);
+        // SAFETY: `signal` may be called between fork and exec.
+        unsafe {
+            command.pre_exec(move || {
+                libc::signal(libc::SIGHUP, on_hangup);
+                Ok(())
+            })
+        };
+        let mut stopped = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        soon("it has begun", || images() == 1);
+        std::thread::sleep(Duration::from_millis(500));
+        if on_hangup == libc::SIG_IGN {
+            // As under `nohup`.
+            kill_process(Pid::from_child(&stopped), Signal::HUP).unwrap();
+            std::thread::sleep(Duration::from_secs(2));
+            assert!(stopped.try_wait().unwrap().is_none(), "it must go on");
+        }
+        kill_process(Pid::from_child(&stopped), signal).unwrap();
+        assert_eq!(stopped.wait().unwrap().code(), Some(1), "{signal:?}");
+        assert_eq!(images(), 0);
+    }
 }
