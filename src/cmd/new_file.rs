@@ -29,10 +29,13 @@ impl NewFile {
     /// Creates a temporary file next to `path`.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
         let Some(name) = path.file_name() else { bail!("{} is not a file name", path.display()) };
+        if path.is_dir() {
+            bail!("{} is a directory; name a file", path.display());
+        }
         let mut partial = name.to_owned();
         partial.push(format!(".partial-{}", std::process::id()));
         let partial = path.with_file_name(partial);
-        let file = File::create(&partial).with_context(|| format!("cannot create {}", partial.display()))?;
+        let file = File::create(&partial).with_context(|| format!("cannot create {}", path.display()))?;
         Ok(NewFile { file, path: path.to_owned(), partial })
     }
 
@@ -120,6 +123,19 @@ mod tests {
         write(&path, |out| out.write_all(b"other")).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"other");
         assert_eq!(names(dir.path()), ["copy"]);
+    }
+
+    #[test]
+    fn a_name_that_cannot_be_written_is_refused_before_any_work() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(
+            NewFile::create(dir.path()).unwrap_err().to_string().ends_with("is a directory; name a file")
+        );
+        let path = dir.path().join("missing/copy");
+        assert_eq!(
+            NewFile::create(&path).unwrap_err().to_string(),
+            format!("cannot create {}", path.display())
+        );
     }
 
     #[test]
