@@ -66,6 +66,10 @@ const TICK: Duration = Duration::from_millis(200);
 ///
 /// Works on a temporary image, and removes it at the end or after Ctrl-C. The load is heavy: other clients
 /// get slower meanwhile.
+///
+/// OSD CPU and CLIENT are processor time for one operation, in µs. BUSY is the load of the busiest OSD host.
+/// HARDWARE is the IOPS that disks and network would allow, SET BY names the one that limits them, and REACHED
+/// is the cluster's share of that.
 #[derive(clap::Args)]
 pub struct Args {
     /// Pool to use [default: the only one]
@@ -77,6 +81,9 @@ pub struct Args {
     #[arg(long, value_name = "SIZE", value_parser = text::parse_disk_size)]
     image_size: Option<u64>,
     /// Also mark an OSD down briefly and measure recovery
+    ///
+    /// The flag noup is set meanwhile. If this command is killed with SIGKILL, or its machine fails, clear the
+    /// flag with `cairn osd unset noup`.
     #[arg(long)]
     recovery: bool,
     /// Write the result as an SVG picture

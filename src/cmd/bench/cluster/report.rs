@@ -115,6 +115,9 @@ impl Report {
         }
         if let Some(recovery) = &self.recovery {
             let _ = write!(out, "\n{}\n", recovery.sentence());
+            if let Some(disk) = self.disks.iter().find(|disk| disk.osd == recovery.osd) {
+                let _ = writeln!(out, "Its disk wrote {} MB/s without cairn.", mb(disk.write_bytes_per_s));
+            }
         }
         if !self.notes.is_empty() {
             let _ = write!(out, "\n{}\n", self.notes.join("\n"));
@@ -296,5 +299,11 @@ pub mod tests {
         );
         assert!(text.contains("256 objects, 1074 MB at 268 MB/s") && text.contains(" down: 180 ms"));
         assert!(text.ends_with("\nSomething else.\n"));
+
+        // Only the disk of the recovered OSD stands beside the recovery.
+        assert!(!text.contains("Its disk"), "{text}");
+        let mut report = sample();
+        report.disks[0].osd = OsdId(2);
+        assert!(report.as_text().contains(" ms.\nIts disk wrote 1200 MB/s without cairn.\n"));
     }
 }
