@@ -13,7 +13,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Subcommands of `cairn bench`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Measure a cluster and compare it with its disks and network
     Cluster(cluster::Args),
     /// Measure writes of objects to a pool
     Write(objects::Args),
