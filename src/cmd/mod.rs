@@ -41,6 +41,7 @@ pub mod session;
 mod text;
 
 use output::{Format, ignore_broken_pipe, print, print_json, print_line, table};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -70,7 +71,8 @@ pub fn failed(error: &anyhow::Error) -> ExitCode {
     if output::is_broken_pipe(error) {
         return ExitCode::SUCCESS;
     }
-    eprintln!("cairn: {}", sentence(error));
+    // After a hangup the terminal is gone, and `eprintln!` would panic.
+    let _ = writeln!(std::io::stderr(), "cairn: {}", sentence(error));
     ExitCode::FAILURE
 }
 
