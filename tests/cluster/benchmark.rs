@@ -28,7 +28,7 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
         assert!(number(&row["hardware"]["ops_per_s"]) > 0.0, "{row}");
     }
     // The benchmark's own writes to the object map are not those of other clients.
-    assert!(!report["notes"].to_string().contains("other clients"), "{report}");
+    assert!(!list("notes").iter().any(|note| note.to_string().contains("other clients")), "{report}");
     // The network is measured from here to each OSD, and from each OSD to the next.
     assert_eq!((list("disks").len(), list("network").len()), (3, 6), "{report}");
     // Each change of 4 KiB causes the recovery of an object of 4 MiB. The image has 16 objects, and most of
