@@ -31,4 +31,4 @@ pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use raw::{RawError, RawSpeed};
 pub use size::RecordSize;
 pub use store::Store;
-pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction};
+pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction, block_copy_bytes, shard_copy_bytes};

@@ -85,16 +85,23 @@ pub const CHECKPOINT_LOG_SHARE: u64 = 2;
 pub const CHECKPOINT_ENTRIES: usize = 16 << 10;
 
 /// Share (1 / n) of the index region that entries may use, by the length of their keys and values. The rest
-/// is needed by a copy-on-write tree: half-empty pages, the pages of the previous state, and the doubling by
-/// which the index library grows its file.
+/// is needed by a copy-on-write tree: pages that are a third full at worst, and a copy of each page that a
+/// checkpoint changes.
 pub const INDEX_FILL_SHARE: u64 = 6;
 
 /// Share (1 / n) of that space which is reserved for transactions that only remove.
 pub const INDEX_RESERVE_SHARE: u64 = 8;
 
-/// Share (1 / n) of that space which callers should leave free for copies of common shards. A write to a shard
-/// that an object has in common with its clones adds up to 7 KiB, and no transaction is rejected for that.
+/// Share (1 / n) of that space which callers should leave free for copies of common shards, unless they count
+/// [`SHARD_COPY_BYTES`] for each.
 pub const INDEX_COPIES_SHARE: u64 = 8;
+
+/// Most index bytes for one block that two objects come to share: its place, its checksum and its reference count.
+pub const SHARED_BLOCK_BYTES: u64 = 26;
+
+/// Most index bytes that an object's own copy of a common shard takes. It gets one when a part of the shard is
+/// written or discarded.
+pub const SHARD_COPY_BYTES: u64 = 128 + SHARED_BLOCK_BYTES * SHARD_BLOCKS as u64;
 
 /// Minimum length of a run of freed blocks that is discarded on the medium, in bytes. Applies to space freed
 /// by removing, zeroing or truncating an object.

@@ -1,6 +1,6 @@
 //! Transactions: atomic changes to the store.
 
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS, SHARD_COPY_BYTES, SHARED_BLOCK_BYTES, XATTRS_BYTES_MAX};
 use bytes::Bytes;
 use cairn_types::{ObjectKey, PgId};
 use smallvec::{SmallVec, smallvec};
@@ -183,13 +183,30 @@ impl Transaction {
 
     /// Upper bounds of the additional bytes that the transaction takes: (data, index).
     ///
-    /// They are computed without looking at the stored objects, so data that is overwritten counts as new.
-    /// The index entries of a whole clone are not included, because their length is unknown.
+    /// They are computed without looking at the stored objects, so data that is overwritten counts as new, and every
+    /// object as one that has clones. The shards of a whole clone are not included, because their number is unknown.
     pub fn takes_at_most(&self) -> (u64, u64) {
         let journals = self.journal_bytes().map(|bytes| INDEX_ENTRY_BYTES + bytes as u64).sum();
         let takes = self.edits().map(Edit::takes_at_most);
         takes.fold((0, journals), |sum, (data, index)| (sum.0 + data, sum.1 + index))
     }
+}
+
+/// Most index bytes for copies of common shards when `len` bytes of an object change; `None`: all up to its end.
+pub fn shard_copy_bytes(offset: u64, len: Option<u64>) -> u64 {
+    partial_units(offset, len, SHARD_BLOCKS as u64 * BLOCK_BYTES) * SHARD_COPY_BYTES
+}
+
+/// Most data bytes for copies of shared blocks when `len` bytes of an object are zeroed; `None`: all up to its end.
+pub fn block_copy_bytes(offset: u64, len: Option<u64>) -> u64 {
+    partial_units(offset, len, BLOCK_BYTES) * BLOCK_BYTES
+}
+
+/// Number of units of `unit` bytes of which a range covers only a part: 0, 1 or 2.
+fn partial_units(offset: u64, len: Option<u64>, unit: u64) -> u64 {
+    let within = |at: u64| (!at.is_multiple_of(unit)).then_some(at / unit);
+    let (first, last) = (within(offset), len.and_then(|len| within(offset.saturating_add(len))));
+    u64::from(first.is_some()) + u64::from(last.is_some() && last != first)
 }
 
 impl Edit {
@@ -208,14 +225,20 @@ impl Edit {
         match self {
             Edit::Write { offset, data, .. } => {
                 let blocks = (offset % BLOCK_BYTES + data.len() as u64).div_ceil(BLOCK_BYTES);
-                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 16 * blocks)
+                let copies = shard_copy_bytes(*offset, Some(data.len() as u64));
+                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 16 * blocks + copies)
             }
+            Edit::Zero { offset, len } => {
+                (block_copy_bytes(*offset, Some(*len)), shard_copy_bytes(*offset, Some(*len)))
+            }
+            Edit::Truncate { size } => (block_copy_bytes(*size, None), shard_copy_bytes(*size, None)),
+            Edit::Clone { .. } => entry(XATTRS_BYTES_MAX),
             Edit::CloneRange { len, .. } => {
                 let blocks = len.div_ceil(BLOCK_BYTES) + 1;
-                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + 24 * blocks)
+                (blocks * BLOCK_BYTES, INDEX_ENTRY_BYTES + SHARED_BLOCK_BYTES * blocks + 2 * SHARD_COPY_BYTES)
             }
             Edit::Dedupe { ranges, .. } => {
-                (0, 24 * ranges.iter().map(|(_, len)| len / BLOCK_BYTES).sum::<u64>())
+                (0, SHARED_BLOCK_BYTES * ranges.iter().map(|(_, len)| len / BLOCK_BYTES).sum::<u64>())
             }
             Edit::SetXattrs(xattrs) => entry(8 * xattrs.len()),
             Edit::OmapSet(entries) => entry(16 * entries.len()),

@@ -28,6 +28,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::BlockingDevice;
@@ -64,6 +65,8 @@ pub struct CheckedRegion {
     /// Held while buffered blocks are written to the device.
     syncing: Mutex<()>,
     pace: Arc<Pace>,
+    /// See [`CheckedRegion::allow_outgrowing`].
+    outgrown: Option<Arc<AtomicBool>>,
 }
 
 #[derive(Debug)]
@@ -112,6 +115,7 @@ impl CheckedRegion {
             }),
             syncing: Mutex::new(()),
             pace: Arc::default(),
+            outgrown: None,
         };
         region.device.write_at(start, &head(0, 0, 0))?;
         region.device.sync()?;
@@ -186,12 +190,23 @@ impl CheckedRegion {
             state: Mutex::new(state),
             syncing: Mutex::new(()),
             pace: Arc::default(),
+            outgrown: None,
         })
     }
 
-    /// Pace at which blocks are written.
-    pub(crate) fn pace(&self) -> Arc<Pace> {
-        Arc::clone(&self.pace)
+    /// Sets the pace at which blocks are written.
+    pub(crate) fn set_pace(&mut self, pace: Arc<Pace>) {
+        self.pace = pace;
+    }
+
+    /// Accepts a length beyond the capacity from now on, and returns a flag that is set when this happens. All later
+    /// writes then stay in memory, and syncs do nothing.
+    pub(crate) fn allow_outgrowing(&mut self) -> Arc<AtomicBool> {
+        Arc::clone(self.outgrown.get_or_insert_default())
+    }
+
+    fn is_outgrown(&self) -> bool {
+        self.outgrown.as_ref().is_some_and(|outgrown| outgrown.load(Ordering::Acquire))
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -323,7 +338,7 @@ impl CheckedRegion {
         let is_full = state.held.len() >= HELD_BLOCKS_MAX;
         drop(state);
         self.pace.rest();
-        if !is_full {
+        if !is_full || self.is_outgrown() {
             return Ok(());
         }
         let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
@@ -354,9 +369,14 @@ impl redb::StorageBackend for CheckedRegion {
     /// Changes the length. Fails with `StorageFull` beyond the region's capacity.
     fn set_len(&self, len: u64) -> io::Result<()> {
         if len > self.data_blocks * BLOCK {
-            return Err(io::ErrorKind::StorageFull.into());
+            self.outgrown.as_ref().ok_or(io::ErrorKind::StorageFull)?.store(true, Ordering::Release);
         }
         let mut state = self.lock();
+        let blocks = len.div_ceil(BLOCK);
+        if blocks > state.table.len() as u64 {
+            state.table.resize(blocks as usize, 0);
+            state.dirty.resize(blocks.div_ceil(ENTRIES_PER_BLOCK) as usize, false);
+        }
         // Blocks that are cut off count as never written if the region grows again.
         let (from, to) = (len.div_ceil(BLOCK), state.len_bytes.div_ceil(BLOCK));
         for block in from..to {
@@ -370,6 +390,9 @@ impl redb::StorageBackend for CheckedRegion {
 
     /// Does not lock `state` while the device works, so that readers continue.
     fn sync_data(&self) -> io::Result<()> {
+        if self.is_outgrown() {
+            return Ok(());
+        }
         let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.lock();
         let indices: Vec<usize> = (0..state.dirty.len()).filter(|index| state.dirty[*index]).collect();

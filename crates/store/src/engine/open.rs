@@ -80,7 +80,9 @@ pub struct OpenOptions {
     /// Expected cluster. The store of another cluster is rejected.
     pub cluster: Option<[u8; 16]>,
     /// Whether a rejected transaction stops the store, so that no later transaction takes effect. For callers
-    /// whose transactions build on each other.
+    /// whose transactions build on each other. Such a caller has to keep the index within its limit by itself
+    /// ([`crate::Usage`]). The store goes on beyond the limit while the index region has pages, because a stop would
+    /// also prevent removals.
     pub stops_at_refusal: bool,
     /// Whether a partial change of a damaged block is accepted and leaves the block damaged, unless several
     /// objects share the block. Otherwise the change is rejected. For callers that have other copies of the

@@ -1,5 +1,6 @@
 //! The changes that a checkpoint writes to the index.
 
+use super::database::Instance;
 use super::{
     BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, HEADS, Index, JournalBatch, META, OMAP, REFS, SHARD_REFS,
     SHARDS, journal,
@@ -45,13 +46,37 @@ pub struct Batch {
 
 impl Index {
     /// Commits a batch durably, all or nothing. Returns the total length of the index entries afterwards, in
-    /// bytes.
+    /// bytes. Snapshots of the commit before the last must be gone.
     pub fn commit(&self, batch: &Batch) -> Result<u64, StoreError> {
         super::guarded(&self.panicked, || self.commit_unguarded(batch))
     }
 
     fn commit_unguarded(&self, batch: &Batch) -> Result<u64, StoreError> {
-        let mut txn = self.db.begin_write().map_err(IndexError)?;
+        let former = self.instances().former.take();
+        drop(former);
+        if let Some(bytes) = self.try_commit(&self.current(), batch)? {
+            return Ok(bytes);
+        }
+        let whole = Arc::new(self.place.open_whole()?);
+        let former = std::mem::replace(&mut self.instances().current, Arc::clone(&whole));
+        self.instances().former = Some(former);
+        self.try_commit(&whole, batch)?.ok_or_else(|| self.place.full())
+    }
+
+    /// Returns `None` if the batch is not durable, because the library has outgrown the region.
+    fn try_commit(&self, instance: &Instance, batch: &Batch) -> Result<Option<u64>, StoreError> {
+        if instance.is_outgrown() {
+            return Ok(None);
+        }
+        let before = instance.checkpoint()?;
+        let bytes = self.write(instance, batch)?;
+        // The library also needs pages for its own records, after the commit is durable.
+        let is_durable = !instance.is_outgrown() || self.place.durable_checkpoint()? != before;
+        Ok(is_durable.then_some(bytes))
+    }
+
+    fn write(&self, instance: &Instance, batch: &Batch) -> Result<u64, StoreError> {
+        let mut txn = instance.db.begin_write().map_err(IndexError)?;
         // Commit in two phases and store the free pages. Opening after a crash then needs no walk of the
         // index, and never reads a page of an unfinished commit.
         txn.set_quick_repair(true);

@@ -2,24 +2,25 @@
 //! the device. Writes never wait for it.
 
 mod batch;
+mod database;
 mod journal;
 
 pub use batch::Batch;
 pub use journal::JournalBatch;
 
 use crate::device::BlockingDevice;
-use crate::device::checked::CheckedRegion;
 use crate::error::{Damage, IndexError, StoreError};
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey, ShardValue};
 use crate::key::{pg_key, pg_of};
 use crate::pace::Pace;
 use bytes::Bytes;
 use cairn_types::PgId;
-use redb::{Database, ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
+use database::{Instance, Place};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::collections::BTreeSet;
 use std::ops::{Bound, Range};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 const META: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("meta");
 const COLLECTIONS: TableDefinition<'_, &[u8], ()> = TableDefinition::new("collections");
@@ -37,12 +38,22 @@ const CHECKPOINT: u8 = 0;
 /// The open index.
 #[derive(Debug)]
 pub struct Index {
-    db: Database,
-    capacity_bytes: u64,
+    place: Place,
+    instances: Mutex<Instances>,
     /// Pace of commits.
     pub pace: Arc<Pace>,
     panicked: Panicked,
 }
+
+#[derive(Debug)]
+struct Instances {
+    current: Arc<Instance>,
+    /// The one that the last commit has replaced. A snapshot may read from it until the next commit.
+    former: Option<Arc<Instance>>,
+}
+
+/// Page cache while an index is created, in bytes.
+const CREATE_CACHE_BYTES: usize = 1 << 20;
 
 /// The first panic of the library. The library is not called again after it.
 type Panicked = Arc<OnceLock<StoreError>>;
@@ -73,15 +84,10 @@ impl Index {
         (offset, len): (u64, u64),
         checkpoint: Checkpoint,
     ) -> Result<(), StoreError> {
-        let panicked = Panicked::default();
-        guarded(&panicked.clone(), || {
-            let region =
-                CheckedRegion::create(device, offset, len).map_err(device_error("make the index", offset))?;
-            let pace = region.pace();
-            let db = Database::builder().create_with_backend(region).map_err(IndexError)?;
-            let index = Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), pace, panicked };
-            index.commit(&Batch { checkpoint, ..Batch::default() }).map(drop)
-        })
+        let place = Place { device, offset, len, cache_bytes: CREATE_CACHE_BYTES, pace: Arc::default() };
+        let index = Index::start(place, Place::create)?;
+        let panicked = Arc::clone(&index.panicked);
+        guarded(&panicked, move || index.commit(&Batch { checkpoint, ..Batch::default() }).map(drop))
     }
 
     /// Opens the index with a page cache of `cache_bytes`.
@@ -90,22 +96,27 @@ impl Index {
         (offset, len): (u64, u64),
         cache_bytes: usize,
     ) -> Result<Self, StoreError> {
+        Index::start(Place { device, offset, len, cache_bytes, pace: Arc::default() }, Place::open)
+    }
+
+    fn start(place: Place, how: fn(&Place) -> Result<Instance, StoreError>) -> Result<Self, StoreError> {
         let panicked = Panicked::default();
-        guarded(&panicked.clone(), || {
-            let region =
-                CheckedRegion::open(device, offset, len).map_err(device_error("open the index", offset))?;
-            let pace = region.pace();
-            let db = Database::builder()
-                .set_cache_size(cache_bytes)
-                .create_with_backend(region)
-                .map_err(IndexError)?;
-            Ok(Index { db, capacity_bytes: CheckedRegion::capacity_bytes(len), pace, panicked })
-        })
+        let current = Arc::new(guarded(&panicked, || how(&place))?);
+        let instances = Mutex::new(Instances { current, former: None });
+        Ok(Index { pace: Arc::clone(&place.pace), place, instances, panicked })
+    }
+
+    fn instances(&self) -> MutexGuard<'_, Instances> {
+        self.instances.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn current(&self) -> Arc<Instance> {
+        Arc::clone(&self.instances().current)
     }
 
     /// Maximum total length of keys and values, in bytes; see [`crate::limits::INDEX_FILL_SHARE`].
     pub fn entry_bytes_max(&self) -> u64 {
-        self.capacity_bytes / crate::limits::INDEX_FILL_SHARE
+        self.place.capacity_bytes() / crate::limits::INDEX_FILL_SHARE
     }
 
     /// The library's panic, if there was one. The store must then stop, whichever thread it happened on.
@@ -116,7 +127,7 @@ impl Index {
     /// A snapshot of the last checkpoint, which can be read while another is written.
     pub fn snapshot(&self) -> Result<Snapshot, StoreError> {
         guarded(&self.panicked, || {
-            let txn = self.db.begin_read().map_err(IndexError)?;
+            let txn = self.current().db.begin_read().map_err(IndexError)?;
             Ok(Snapshot {
                 heads: txn.open_table(HEADS).map_err(IndexError)?,
                 shards: txn.open_table(SHARDS).map_err(IndexError)?,
@@ -138,7 +149,7 @@ impl Index {
         mut chunk: impl FnMut(u32, &[u8]) -> bool,
     ) -> Result<(Checkpoint, BTreeSet<PgId>), StoreError> {
         guarded(&self.panicked, || {
-            let txn = self.db.begin_read().map_err(IndexError)?;
+            let txn = self.current().db.begin_read().map_err(IndexError)?;
             let meta = txn.open_table(META).map_err(IndexError)?;
             let value = meta.get(CHECKPOINT).map_err(IndexError)?.ok_or(Damage::NoCheckpoint)?;
             let checkpoint = Checkpoint::decode(Bytes::copy_from_slice(value.value()))

@@ -187,9 +187,9 @@ impl State {
     }
 
     pub(super) fn put_shard(&mut self, key: ShardKey, shard: Arc<Shard>) {
-        // The worst case of an entry: a run for every block.
-        self.added_bytes += 64;
         let value = (!shard.is_empty()).then_some(shard);
+        // Its key, and a run that is split in two.
+        self.added_bytes += if value.is_some() { 64 } else { 0 };
         self.shards.put(key, value, self.generation);
     }
 
@@ -214,8 +214,13 @@ impl State {
         Ok(())
     }
 
-    pub(super) fn put_refs(&mut self, unit: u64, count: u32) {
-        self.added_bytes += 12;
+    /// Adds a reference to a unit that has `count`. Only the second one needs a new entry.
+    pub(super) fn add_ref(&mut self, unit: u64, count: u32) {
+        self.added_bytes += if count == 1 { 12 } else { 0 };
+        self.put_refs(unit, count + 1);
+    }
+
+    fn put_refs(&mut self, unit: u64, count: u32) {
         let old = self.refs.insert(unit, (count, self.generation));
         self.refs_dirty += usize::from(old.is_none_or(|(_, changed)| changed != self.generation));
     }
@@ -252,7 +257,7 @@ impl State {
                 if !slot.is_hole() {
                     // Only shared blocks have reference counts.
                     let refs = if slot.shared { self.refs(slot.unit)? } else { 1 };
-                    self.put_refs(slot.unit, refs + 1);
+                    self.add_ref(slot.unit, refs);
                     slot.shared = true;
                 }
                 slots.push(*slot);
@@ -272,6 +277,8 @@ impl State {
             }
             let mut shard = old.unwrap_or_default();
             self.unshare(&mut shard, first..first + count)?;
+            // The place and the checksum of each block.
+            self.added_bytes += 14 * new.iter().filter(|slot| !slot.is_hole()).count() as u64;
             let first_freed = self.freed.len();
             for (slot, new) in Arc::make_mut(&mut shard).slots[first..first + count].iter_mut().zip(new) {
                 // The count already includes the new slot. Releasing the old one is right even if both have the

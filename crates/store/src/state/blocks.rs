@@ -375,6 +375,9 @@ impl Planner<'_> {
             }
             found = true;
             Arc::make_mut(&mut shard).slots[blocks].fill(Slot::HOLE);
+            if !shard.is_empty() && (self.sharing.contains(&key) || self.state.is_common(&shard)?) {
+                self.shard_copies += 1;
+            }
             self.shards.insert(key, shard);
         }
         if found {

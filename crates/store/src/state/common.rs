@@ -137,7 +137,7 @@ impl State {
             for unit in first..first + run.len() as u64 {
                 let stored = stored.next_if(|(found, _)| *found == unit).map_or(1, |(_, count)| count);
                 let count = self.refs.get(&unit).map_or(stored, |(count, _)| (*count).max(1));
-                self.put_refs(unit, count + 1);
+                self.add_ref(unit, count);
             }
             // Its checksums, and its place.
             self.added_bytes += 10 + 4 * run.len() as u64;

@@ -90,6 +90,8 @@ pub struct State {
     is_replaying: bool,
     /// See [`crate::OpenOptions::keeps_damage`].
     pub keeps_damage: bool,
+    /// Whether transactions beyond the limit of the index are rejected. See [`OpenOptions::stops_at_refusal`].
+    limits_index: bool,
     /// See [`crate::canary::Canary::EarlySharedFree`].
     pub frees_shared: bool,
     next_nid: u64,
@@ -144,6 +146,7 @@ impl State {
             freed: Vec::new(),
             is_replaying: true,
             keeps_damage: false,
+            limits_index: !options.stops_at_refusal,
             frees_shared: false,
             next_nid: checkpoint.next_nid,
             objects: checkpoint.objects,
@@ -387,8 +390,11 @@ impl State {
     }
 
     /// Whether the index has room for `bytes` more. Transactions that only remove (`removes`) may use the
-    /// reserve.
+    /// reserve, and need no room if they add nothing.
     pub fn index_has_room(&self, bytes: u64, removes: bool) -> bool {
+        if !self.limits_index || (removes && bytes == 0) {
+            return true;
+        }
         let most = self.index.entry_bytes_max();
         let most = if removes { most } else { most - most / crate::limits::INDEX_RESERVE_SHARE };
         self.index_bytes + self.committing_bytes + self.added_bytes + bytes <= most

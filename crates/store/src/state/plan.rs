@@ -10,7 +10,7 @@ use crate::format::values::{Head, Shard, ShardKey};
 use crate::key::{object_key, object_key_buf, pg_key};
 use crate::limits::{
     BLOCK_BYTES, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX, OMAP_KEY_BYTES_MAX,
-    OMAP_VALUE_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
+    OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use crate::size::{head_bytes, record_bytes};
 use crate::txn::{Edit, JournalChange, Op, Transaction};
@@ -80,6 +80,8 @@ pub(super) struct Planner<'a> {
     next_nid: u64,
     /// Whether the transaction only frees space and notes that. It may then use the reserves.
     pub removes: bool,
+    /// Number of common shards of which a discard leaves a part, so that the object needs a copy.
+    pub shard_copies: u64,
     /// Whether the current edit is a write and no later one accesses blocks. Its changes to blocks then
     /// need not be tracked, because nothing reads them.
     pub is_last_write: bool,
@@ -125,6 +127,7 @@ impl State {
             omap: BTreeMap::new(),
             next_nid,
             removes,
+            shard_copies: 0,
             is_last_write: false,
             block_edits_left: transaction.edits().filter(|edit| has_blocks(edit)).count(),
             omap_reads_left: transaction.edits().filter(|edit| reads_omap(edit)).count(),
@@ -155,7 +158,8 @@ impl<'a> Planner<'a> {
         debug_assert!(self.is_bounded(transaction, record_bytes), "{record_bytes} are more than reckoned");
         limit("a transaction's record", record_bytes, self.record_bytes_max)?;
         let entries: u64 = self.plan.mutations.iter().map(entry_bytes).sum();
-        if !self.state.index_has_room(entries, self.removes) {
+        let copies = self.shard_copies * SHARD_COPY_BYTES;
+        if !self.state.index_has_room(entries + copies, self.removes && copies == 0) {
             // The length of entries added since the checkpoint is an upper bound. A checkpoint makes it
             // exact.
             return Err(match self.state.added_bytes + self.state.committing_bytes {

@@ -1,9 +1,11 @@
 //! Tests a full store: every rejection says so, nothing is lost, and deletion is enough to recover.
 
-use cairn_store::device::sim::SplitMix64;
-use cairn_store::{Edit, Op, TransactionError};
+use cairn_store::device::Wait;
+use cairn_store::device::sim::{Cut, SimDevice, SimOptions, SplitMix64, Walker};
+use cairn_store::engine::runner::Inline;
+use cairn_store::{CreateOptions, Edit, Engine, Op, OpenOptions, TransactionError};
 
-use crate::sim_store::{BLOCK, PG, Sim, blocks, fsck, image, object, options, write};
+use crate::sim_store::{BLOCK, PG, Sim, blocks, fsck, image, object, open_with, options, write};
 
 /// Number of blocks reserved for transactions that free space.
 const RESERVE_BLOCKS: u64 = 16;
@@ -278,4 +280,113 @@ fn queued_transactions_count_with_their_maximum_size() {
     store.finish().into_iter().for_each(|result| result.unwrap());
     let usage = store.engine.usage();
     assert_eq!((usage.used_bytes, usage.queued_bytes), (3 * BLOCK, 0));
+}
+
+/// A store of `count` objects of one shard, each of which has it in common with a clone.
+fn with_clones(index_bytes: u64, count: u64) -> Sim {
+    let create = CreateOptions { index_bytes: Some(index_bytes), ..options() };
+    let mut store = Sim::on(image(&create, (count + 1) << 20));
+    for number in 0..count {
+        let (name, clone) = (format!("head-{number}"), object(&format!("clone-{number}")));
+        let clone = Op::edit(PG, clone, Edit::Clone { source: object(&name) });
+        store.run(vec![write(&name, 0, blocks(1, 256)), clone]).unwrap();
+    }
+    store.checkpoint();
+    store
+}
+
+fn discard(number: u64) -> Op {
+    Op::edit(PG, object(&format!("head-{number}")), Edit::Zero { offset: BLOCK, len: BLOCK })
+}
+
+#[test]
+fn a_discard_of_shared_blocks_counts_as_the_copy_that_it_makes() {
+    let mut store = with_clones(2 << 20, 64);
+    let before = store.engine.usage().index_settled_bytes;
+    store.submit(vec![discard(0)]);
+    let expected = store.engine.usage().index_used_bytes;
+    store.finish().pop().unwrap().unwrap();
+    store.checkpoint();
+    let after = store.engine.usage().index_settled_bytes;
+    assert!(before + 4_000 < after && after <= expected, "{before}, then {after}; at most {expected}");
+
+    let error = (1..64).find_map(|number| store.run(vec![discard(number)]).err()).expect("a full index");
+    assert!(matches!(error, TransactionError::IndexFull), "{error}");
+    let usage = store.engine.usage();
+    assert!(usage.index_settled_bytes <= usage.index_bytes - usage.index_reserve_bytes, "{usage:?}");
+}
+
+/// The entries of an omap with `count` values of 300 bytes, in transactions.
+fn notes(count: u64, byte: u8) -> impl Iterator<Item = Vec<Op>> {
+    (0..count / 50).map(move |part| {
+        let entry = |n: u64| ((part * 50 + n).to_be_bytes().to_vec().into(), vec![byte; 300].into());
+        vec![Op::edit(PG, object("notes"), Edit::OmapSet((0..50).map(entry).collect()))]
+    })
+}
+
+fn assert_notes(store: &mut Sim, count: u64, byte: u8) {
+    let found = store.engine.omap_list(PG, &object("notes"), None, usize::MAX).unwrap();
+    assert_eq!(found.len() as u64, count);
+    assert!(found.iter().all(|(_, value)| value[..] == [byte; 300]));
+}
+
+/// A store as an OSD opens it. The log is long enough for one checkpoint to change every page of the index.
+fn of_an_osd(index_bytes: u64) -> Sim {
+    let create = CreateOptions { log_bytes: Some(8 << 20), index_bytes: Some(index_bytes), ..options() };
+    open_with(image(&create, DATA_BYTES), &OpenOptions { stops_at_refusal: true, ..Default::default() })
+        .unwrap()
+}
+
+/// The index library doubles its file, so how much of a region it reaches by itself depends on the size.
+#[test]
+fn a_store_that_would_stop_uses_all_pages_of_its_index() {
+    for index_mib in 4..=8 {
+        let mut store = of_an_osd(index_mib << 20);
+        let limit = store.engine.usage().index_bytes;
+        let count = limit * 5 / 4 / 316 / 50 * 50;
+        for byte in 1..=4 {
+            notes(count, byte).for_each(|ops| store.run(ops).unwrap());
+            store.checkpoint();
+            assert_notes(&mut store, count, byte);
+            let bytes = store.engine.usage().index_settled_bytes;
+            assert!((count * 316..count * 316 + 1_000).contains(&bytes), "{index_mib} MiB: {bytes} bytes");
+            assert_notes(&mut Sim::on(store.device.power_cut(&Cut::LoseAll)), count, byte);
+        }
+        assert_clean(&store);
+
+        // A store that enforces the limit can still remove.
+        let mut store = Sim::on(store.device.image());
+        let error = store.run(vec![write("more", 0, blocks(1, 1))]).unwrap_err();
+        assert!(matches!(error, TransactionError::IndexFull), "{error}");
+        store.run(vec![remove("notes")]).unwrap();
+        assert_empty(&mut store);
+    }
+}
+
+/// The checkpoint is written twice: the first attempt outgrows the region.
+#[test]
+fn a_power_cut_while_the_index_takes_its_last_pages_loses_nothing() {
+    let mut store = of_an_osd(4 << 20);
+    let count = store.engine.usage().index_bytes * 5 / 4 / 316 / 50 * 50;
+    notes(count, 1).for_each(|ops| store.run(ops).unwrap());
+    store.checkpoint();
+    notes(count, 2).for_each(|ops| store.run(ops).unwrap());
+    let device =
+        SimDevice::from_image(store.device.image(), SimOptions { record: true, ..SimOptions::default() });
+    let handle = device.handle();
+    let mut engine = Engine::open(device, &OpenOptions::default(), Box::new(Inline::default())).unwrap();
+    engine.request_checkpoint();
+    while engine.is_checkpointing() {
+        engine.poll(Wait::Event, &mut Vec::new()).unwrap();
+    }
+    let recording = handle.recording();
+    let mut walker = Walker::new(&recording);
+    while walker.step().is_some() {
+        for cut in [Cut::KeepAll, Cut::Sectors(walker.position() as u64)] {
+            let mut store = Sim::on(walker.medium().cut(&cut));
+            store.checkpoint();
+            assert_notes(&mut store, count, 2);
+        }
+    }
+    assert!(walker.position() > 20, "{} events", walker.position());
 }

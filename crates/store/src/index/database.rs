@@ -1,0 +1,101 @@
+//! The index library on its region, and the way to the last pages of that region.
+//!
+//! The library doubles its file when it runs out of pages, and cannot be told a limit. So it would fail with up to half
+//! of the region unused. Instead the region lets it go on in memory, and the commit is repeated by a second instance
+//! that finds a file as long as the region. For the device this is the same as a crash and a restart.
+
+use super::{CHECKPOINT, META, device_error};
+use crate::device::BlockingDevice;
+use crate::device::checked::CheckedRegion;
+use crate::device::overlay::Overlay;
+use crate::error::{IndexError, StoreError};
+use crate::pace::Pace;
+use redb::{Database, ReadableDatabase, StorageBackend};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Where an index is, and how it is opened.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub device: Arc<dyn BlockingDevice>,
+    pub offset: u64,
+    pub len: u64,
+    pub cache_bytes: usize,
+    pub pace: Arc<Pace>,
+}
+
+/// One instance of the library.
+#[derive(Debug)]
+pub(super) struct Instance {
+    pub db: Database,
+    outgrown: Arc<AtomicBool>,
+}
+
+impl Instance {
+    /// Whether it has asked for more than the region has. It can still be read, but nothing that it has written since
+    /// is on the device.
+    pub fn is_outgrown(&self) -> bool {
+        self.outgrown.load(Ordering::Acquire)
+    }
+
+    /// The encoded checkpoint of its last commit; `None` in a new index.
+    pub fn checkpoint(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        let table = match self.db.begin_read().map_err(IndexError)?.open_table(META) {
+            Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
+            table => table.map_err(IndexError)?,
+        };
+        Ok(table.get(CHECKPOINT).map_err(IndexError)?.map(|value| value.value().to_vec()))
+    }
+}
+
+impl Place {
+    /// Maximum length of the library's file, in bytes.
+    pub fn capacity_bytes(&self) -> u64 {
+        CheckedRegion::capacity_bytes(self.len)
+    }
+
+    pub fn create(&self) -> Result<Instance, StoreError> {
+        let region = CheckedRegion::create(Arc::clone(&self.device), self.offset, self.len);
+        self.start(region.map_err(device_error("make the index", self.offset))?)
+    }
+
+    pub fn open(&self) -> Result<Instance, StoreError> {
+        self.start(self.region()?)
+    }
+
+    /// Opens the index with all pages of the region, except those of the last commit, free.
+    pub fn open_whole(&self) -> Result<Instance, StoreError> {
+        let open = || {
+            let region = self.region()?;
+            region.set_len(self.capacity_bytes()).map_err(device_error("grow the index", self.offset))?;
+            self.start(region)
+        };
+        // Closing frees the pages of the commit before the last. It also shortens the file.
+        drop(open()?);
+        open()
+    }
+
+    /// The encoded checkpoint that a restart would find. Writes nothing.
+    pub fn durable_checkpoint(&self) -> Result<Option<Vec<u8>>, StoreError> {
+        let device = Arc::new(Overlay::new(Arc::clone(&self.device)));
+        Place { device, pace: Arc::default(), ..*self }.open()?.checkpoint()
+    }
+
+    /// The error of a commit that does not fit into the whole region.
+    pub fn full(&self) -> StoreError {
+        device_error("grow the index", self.offset)(io::ErrorKind::StorageFull.into())
+    }
+
+    fn region(&self) -> Result<CheckedRegion, StoreError> {
+        CheckedRegion::open(Arc::clone(&self.device), self.offset, self.len)
+            .map_err(device_error("open the index", self.offset))
+    }
+
+    fn start(&self, mut region: CheckedRegion) -> Result<Instance, StoreError> {
+        region.set_pace(Arc::clone(&self.pace));
+        let outgrown = region.allow_outgrowing();
+        let db = Database::builder().set_cache_size(self.cache_bytes).create_with_backend(region);
+        Ok(Instance { db: db.map_err(IndexError)?, outgrown })
+    }
+}
