@@ -155,4 +155,6 @@ pub enum Canary {
     LeaveClonesOut,
     /// A primary deletes the clones of a snapshot that its map still has. The OSD does it.
     TrimAheadOfMap,
+    /// A primary admits discards and other small changes without space for them. The OSD does it.
+    DiscardsAreFree,
 }

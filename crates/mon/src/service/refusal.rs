@@ -62,6 +62,10 @@ pub enum Refusal {
     NoPool { pool: String },
     #[error("pool '{pool}' has had no snapshot {snap}; `cairn image snap ls` lists those of an image", snap = .snap.0)]
     NoSnap { pool: String, snap: SnapId },
+    #[error(
+        "no new snapshot: the cluster is full, and its OSDs keep {epochs} old maps until all placement groups are clean; remove snapshots or add OSDs"
+    )]
+    MapsFillOsds { epochs: u32 },
     #[error("pool '{pool}' exists already; choose another name")]
     PoolExists { pool: String },
     #[error("pool '{pool}' has flag '{flag}' set; clear it first with `cairn pool set {pool} {flag} false`")]
@@ -216,6 +220,7 @@ impl Refusal {
             Refusal::TooMany { .. } | Refusal::TooManyPgs { .. } => ErrorCode::RANGE,
             Refusal::PgNumFixed { .. } | Refusal::UnknownQuery { .. } => ErrorCode::OPNOTSUPP,
             Refusal::TooLarge { .. } => ErrorCode::OVERFLOW,
+            Refusal::MapsFillOsds { .. } => ErrorCode::NOSPC,
             Refusal::OsdDestroyed { .. }
             | Refusal::OtherStore { .. }
             | Refusal::NoShare { .. }

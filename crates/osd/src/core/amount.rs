@@ -1,8 +1,13 @@
-//! Upper bounds on the store space that changes take: data in whole blocks, and index. Sender and receiver
-//! compute them by the same rules.
+//! Upper bounds on the store space that changes take: data in whole blocks, and index.
+//!
+//! The price of a message has two parts. [`Amount::of_message`] is counted along a link, so it is part of the protocol:
+//! both ends must get the same, whatever their releases. [`Amount::surcharge_of_message`] is what a store may have to
+//! copy besides, which each end counts for itself.
 
-use crate::object::shared_blocks;
+use crate::object::{Footprint, shared_blocks};
 use cairn_pg::{Blob, Body, LogEntry, Message, PgTransaction, StoreChange};
+use cairn_store::limits::{SHARED_BLOCK_BYTES, XATTRS_BYTES_MAX};
+use cairn_types::ObjectId;
 use cairn_wire::BLOCK_LEN;
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +18,13 @@ const OBJECT_BYTES: u64 = 512;
 const PLACE_BYTES: u64 = 16;
 /// Index bytes of an entry in a group's log or missing set, without names and answers.
 const ENTRY_BYTES: u64 = 192;
+/// Length of an object's names that [`OBJECT_BYTES`] covers. A key in the index takes up to twice their bytes.
+const SHORT_NAMES_LEN: u64 = 128;
+
+/// Length of all parts of an object's name, bytes.
+pub(super) fn names_len(object: &ObjectId) -> u64 {
+    (object.namespace.len() + object.key.len() + object.name.len()) as u64
+}
 
 /// Space in a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -57,6 +69,11 @@ impl Amount {
         self.data <= room.data && self.index <= room.index
     }
 
+    /// Returns whether this fits into `room` after `used`. A kind of which it needs nothing may be overdrawn.
+    pub(super) fn fits_after(self, used: Amount, room: Amount) -> bool {
+        self.fits(room.less(used))
+    }
+
     /// Space that a change of an object takes, or a whole object.
     pub fn of_blob(blob: &Blob) -> Amount {
         let block = BLOCK_LEN as u64;
@@ -71,7 +88,40 @@ impl Amount {
         Amount { data: blocks * block, index }
     }
 
-    /// Space that a client's change of an object takes.
+    /// Space that a piece of a recovered object takes. Each of its blocks may come to be shared with a clone.
+    pub(super) fn of_piece(piece: &Blob) -> Amount {
+        let own = Amount::of_blob(piece);
+        own.plus(Amount { data: 0, index: own.data / BLOCK_LEN as u64 * (SHARED_BLOCK_BYTES - PLACE_BYTES) })
+    }
+
+    /// Space that a change of `object` may take beyond [`Amount::of_change`]. `xattrs_len`: bytes of the attributes
+    /// that a clone gets.
+    pub(super) fn surcharge(footprint: &Footprint, object: &ObjectId, xattrs_len: u64) -> Amount {
+        let key_bytes = 2 * names_len(object).saturating_sub(SHORT_NAMES_LEN);
+        // The price of a clone covers a copy of all its shards.
+        let index = match footprint.clones {
+            0 => footprint.shard_copy_bytes,
+            clones => clones * (key_bytes + xattrs_len),
+        };
+        Amount { data: footprint.block_copy_bytes, index: key_bytes + index }
+    }
+
+    /// The same for a replica, which does not know the object.
+    fn surcharge_at_most(change: &Blob, object: &ObjectId) -> Amount {
+        Amount::surcharge(&Footprint::of(change), object, XATTRS_BYTES_MAX as u64)
+    }
+
+    /// Space that a message may take beyond [`Amount::of_message`].
+    pub(super) fn surcharge_of_message(message: &Message) -> Amount {
+        match &message.body {
+            Body::RepOp { entries, payload: Some(change), .. } => {
+                entries.last().map_or(Amount::ZERO, |entry| Amount::surcharge_at_most(change, &entry.object))
+            }
+            _ => Amount::ZERO,
+        }
+    }
+
+    /// Space that a client's change of an object takes, without copies of what the object shares with its clones.
     pub fn of_change(change: &Blob) -> Amount {
         // Each shared block has a reference count, and may take a place in the index of both versions.
         let shared = Amount { data: 0, index: shared_blocks(change) * (2 * PLACE_BYTES + 12) };
@@ -80,9 +130,12 @@ impl Amount {
 
     /// Space that an entry of a group's log takes.
     pub fn of_entry(entry: &LogEntry) -> Amount {
-        let object = &entry.object;
-        let names = object.namespace.len() + object.key.len() + object.name.len();
-        Amount { data: 0, index: ENTRY_BYTES + (names + entry.result.len()) as u64 }
+        Amount::of_entry_with(&entry.object, entry.result.len())
+    }
+
+    /// Space that a log entry with a result of this length takes.
+    pub(super) fn of_entry_with(object: &ObjectId, result_len: usize) -> Amount {
+        Amount { data: 0, index: ENTRY_BYTES + names_len(object) + result_len as u64 }
     }
 
     fn of_entries<'a>(entries: impl IntoIterator<Item = &'a LogEntry>) -> Amount {
@@ -103,8 +156,11 @@ impl Amount {
     /// Space that a group's transaction takes.
     pub fn of_transaction(txn: &PgTransaction) -> Amount {
         let objects = txn.objects.iter().map(|change| match change {
-            StoreChange::Apply { payload, .. } => Amount::of_change(payload),
-            StoreChange::Put { piece, .. } => Amount::of_blob(&piece.data),
+            StoreChange::Apply { payload, objects } => {
+                let surcharge = objects.last().map(|(object, _)| Amount::surcharge_at_most(payload, object));
+                Amount::of_change(payload).plus(surcharge.unwrap_or_default())
+            }
+            StoreChange::Put { piece, .. } => Amount::of_piece(&piece.data),
             StoreChange::Remove(_)
             | StoreChange::Discard(_)
             | StoreChange::Relabel { .. }
@@ -113,8 +169,7 @@ impl Amount {
         let older = txn.log.prepend.iter().flat_map(|(_, older)| older);
         let entries = Amount::of_entries(txn.log.append.iter().chain(older));
         let missing = txn.missing.iter().filter_map(|(object, item)| {
-            let names = object.namespace.len() + object.key.len() + object.name.len();
-            let own = Amount { data: 0, index: ENTRY_BYTES + names as u64 };
+            let own = Amount::of_entry_with(object, 0);
             Some(Amount::of_entries(&item.as_ref()?.undone).plus(own))
         });
         objects.chain(missing).fold(entries, Amount::plus)

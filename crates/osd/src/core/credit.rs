@@ -4,15 +4,43 @@
 //! for all that may be sent, with a sequence number. The newest announcement counts, even if its limit is
 //! lower. Until the sender has confirmed it, the receiver keeps space for the earlier ones. So two senders
 //! never share a grant, and unused space comes back with the next, lower limit.
+//!
+//! A change may take more than the link counts for it. The sender holds that surcharge against its credit until the
+//! change is acknowledged: the announcement in the acknowledgement is made from free space without it.
+//!
+//! Small changes that must work on a full store may overdraw the index limit, into the receiver's reserve. A receiver
+//! without a reserve ends that with a limit below what it has already received.
 
 use super::amount::Amount;
 use super::fullness::{FreeSpace, SpaceCheck};
+use cairn_core::Steady;
+use cairn_pg::Message;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
 /// Announcements kept that the sender may not have received. A sender confirms the newest with each ping, so
 /// more than these mean that it does not.
 const SAID_MAX: usize = 64;
+
+/// Index bytes by which small changes may exceed the limit of an announcement.
+pub(super) const OVERDRAFT_BYTES: u64 = 32 << 10;
+/// Time for which small changes wait for a receiver without a reserve, milliseconds. Its usage may only be vague.
+const CLOSED_MS: u64 = 5_000;
+
+/// Space that a message may take in the receiver's store.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Price {
+    /// The part that is counted along the link.
+    pub counted: Amount,
+    /// The rest.
+    pub surcharge: Amount,
+}
+
+impl Price {
+    pub fn of(message: &Message) -> Price {
+        Price { counted: Amount::of_message(message), surcharge: Amount::surcharge_of_message(message) }
+    }
+}
 
 /// Credit announcement by the receiver of a link.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -25,26 +53,35 @@ pub struct Credit {
     pub most: Amount,
 }
 
+/// Sender's side of the credit.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Spending {
     told: Option<Credit>,
+    /// All that was sent, with the surcharges of what is not acknowledged yet.
     sent: Amount,
+    /// Index bytes that the receiver has acknowledged.
+    acknowledged: u64,
+    /// Time since which announcements allow no overdraft.
+    closed_since: Option<Steady>,
 }
 
 impl Spending {
-    /// State of a link over which `sent` is to be resent.
-    pub fn begun_with(sent: Amount) -> Spending {
-        Spending { told: None, sent }
+    pub fn sent(&mut self, price: Price) {
+        self.sent = self.sent.plus(price.counted).plus(price.surcharge);
     }
 
-    pub fn sent(&mut self, takes: Amount) {
-        self.sent = self.sent.plus(takes);
+    /// Handles the acknowledgement of a message, before the announcement that comes with it.
+    pub fn acknowledged(&mut self, price: Price) {
+        self.sent = self.sent.less(price.surcharge);
+        self.acknowledged += price.counted.index;
     }
 
     /// Takes a credit announcement. They may arrive out of order when a connection ends.
-    pub fn told(&mut self, credit: Credit) {
+    pub fn told(&mut self, now: Steady, credit: Credit) {
         if self.told.is_none_or(|told| told.seq < credit.seq) {
             self.told = Some(credit);
+            let is_closed = credit.limit.index < self.acknowledged;
+            self.closed_since = is_closed.then(|| self.closed_since.unwrap_or(now));
         }
     }
 
@@ -62,9 +99,21 @@ impl Spending {
     /// Checks whether the receiver has space for a change, after others that are sent `before` it.
     pub fn has_room_for(&self, takes: Amount, before: Amount) -> SpaceCheck {
         match self.told {
-            Some(told) if self.sent.plus(before).plus(takes).fits(told.limit) => SpaceCheck::Yes,
+            Some(told) if takes.fits_after(self.sent.plus(before), told.limit) => SpaceCheck::Yes,
             Some(told) if !takes.fits(told.most) => SpaceCheck::No,
             // There was no announcement yet, or a later one may allow it.
+            _ => SpaceCheck::Unknown,
+        }
+    }
+
+    /// Checks whether the receiver's index has `bytes` for a small change that may use its reserve.
+    pub fn has_reserve_for(&self, now: Steady, bytes: u64, before: u64) -> SpaceCheck {
+        let total = self.sent.index + before + bytes;
+        match (self.told, self.closed_since) {
+            (_, Some(since)) if now >= since.plus_ms(CLOSED_MS) => SpaceCheck::No,
+            (Some(told), None) if total <= told.limit.index.saturating_add(OVERDRAFT_BYTES) => {
+                SpaceCheck::Yes
+            }
             _ => SpaceCheck::Unknown,
         }
     }
@@ -81,11 +130,18 @@ pub(super) struct Promises {
     limit: Amount,
     /// `most` of the newest announcement.
     most: Amount,
+    /// Space that the newest announcement has granted.
+    granted: Amount,
+    /// Space of the messages since then, with their surcharges.
+    spent: Amount,
+    /// Whether it allows no overdraft.
+    is_closed: bool,
 }
 
 impl Promises {
-    pub fn received(&mut self, takes: Amount) {
-        self.received = self.received.plus(takes);
+    pub fn received(&mut self, price: Price) {
+        self.received = self.received.plus(price.counted);
+        self.spent = self.spent.plus(price.counted).plus(price.surcharge);
     }
 
     /// Space that the sender may still use.
@@ -110,21 +166,24 @@ impl Promises {
 
     /// Returns whether the sender should get a new announcement before it has used up the last one.
     pub fn is_low(&self) -> bool {
-        let newest = self.said.back().map_or(Amount::ZERO, |(_, limit)| limit.less(self.received));
-        !self.most.share(2).fits(newest)
+        !self.most.share(2).fits_after(self.spent, self.granted)
+            || self.spent.index > self.granted.index + OVERDRAFT_BYTES / 2
     }
 
     /// Returns whether a new announcement would give the sender more than it has.
     pub fn could_rise(&self, left: FreeSpace, senders: u64) -> bool {
-        let newest = self.said.back().map_or(Amount::ZERO, |(_, limit)| limit.less(self.received));
         let most = most(left, senders);
-        !most.fits(newest) || !most.fits(self.most)
+        !most.fits_after(self.spent, self.granted)
+            || !most.fits(self.most)
+            || self.is_closed && has_reserve(left)
     }
 
     /// Makes the next announcement. Of the free space that is not granted to `others`, each sender gets one
     /// part, and this OSD's own clients get one.
     pub fn say(&mut self, left: FreeSpace, others: Amount, senders: u64) -> Credit {
-        let limit = self.received.plus(left.at_least.less(others).share(senders + 1));
+        (self.granted, self.spent) = (left.at_least.less(others).share(senders + 1), Amount::ZERO);
+        self.is_closed = self.granted.index == 0 && !has_reserve(left);
+        let limit = self.received.plus(self.granted).less(Amount { data: 0, index: self.is_closed.into() });
         while self.said.back().is_some_and(|(_, before)| before.fits(limit)) {
             self.said.pop_back();
         }
@@ -143,6 +202,10 @@ impl Promises {
     }
 }
 
+fn has_reserve(left: FreeSpace) -> bool {
+    left.with_reserve >= OVERDRAFT_BYTES
+}
+
 /// Largest change to allow. Without operations in progress each sender is granted at least one of `2 *
 /// senders` parts, so a smaller part always fits.
 fn most(left: FreeSpace, senders: u64) -> Amount {
@@ -158,40 +221,88 @@ mod tests {
     }
 
     fn left(bytes: u64) -> FreeSpace {
-        FreeSpace { at_most: data(bytes), at_least: data(bytes) }
+        FreeSpace { at_most: data(bytes), at_least: data(bytes), with_reserve: 1 << 20 }
+    }
+
+    fn price(bytes: u64) -> Price {
+        Price { counted: data(bytes), surcharge: Amount::ZERO }
+    }
+
+    const NOW: Steady = Steady(0);
+
+    #[test]
+    fn a_surcharge_is_held_until_an_announcement_covers_it() {
+        let (mut promises, mut spending) = (Promises::default(), Spending::default());
+        spending.told(NOW, promises.say(left(200), Amount::ZERO, 1));
+        let discard = Price { counted: data(10), surcharge: data(80) };
+        spending.sent(discard);
+        assert_eq!(spending.has_room_for(data(10), Amount::ZERO), SpaceCheck::Yes);
+        assert_eq!(spending.has_room_for(data(11), Amount::ZERO), SpaceCheck::Unknown);
+        promises.received(discard);
+        assert!(promises.is_low());
+        spending.acknowledged(discard);
+        // An older release counts only the 10, too. So both ends agree however long the link lasts.
+        let credit = promises.say(left(110), Amount::ZERO, 1);
+        assert_eq!(credit.limit, data(10 + 55));
+        spending.told(NOW, credit);
+        assert_eq!(spending.has_room_for(data(55), Amount::ZERO), SpaceCheck::Yes);
+    }
+
+    #[test]
+    fn small_changes_overdraw_until_the_reserve_is_used_up() {
+        let (mut promises, mut spending) = (Promises::default(), Spending::default());
+        spending.told(NOW, promises.say(left(0), Amount::ZERO, 1));
+        assert_eq!(spending.has_room_for(data(1), Amount::ZERO), SpaceCheck::No);
+        assert_eq!(spending.has_reserve_for(NOW, OVERDRAFT_BYTES, 0), SpaceCheck::Yes);
+        spending.sent(price(20_000));
+        assert_eq!(spending.has_reserve_for(NOW, 20_000, 0), SpaceCheck::Unknown);
+        promises.received(price(20_000));
+        assert!(promises.is_low());
+        spending.acknowledged(price(20_000));
+        spending.told(NOW, promises.say(left(0), Amount::ZERO, 1));
+        assert_eq!(spending.has_reserve_for(NOW, 20_000, 0), SpaceCheck::Yes);
+
+        let (used_up, later) = (FreeSpace::default(), NOW.plus_ms(CLOSED_MS));
+        spending.told(NOW, promises.say(used_up, Amount::ZERO, 1));
+        assert_eq!(spending.has_reserve_for(NOW, 1, 0), SpaceCheck::Unknown);
+        spending.told(later, promises.say(used_up, Amount::ZERO, 1));
+        assert_eq!(spending.has_reserve_for(later, 1, 0), SpaceCheck::No);
+        assert!(!promises.could_rise(used_up, 1) && promises.could_rise(left(0), 1));
+        spending.told(later, promises.say(left(0), Amount::ZERO, 1));
+        assert_eq!(spending.has_reserve_for(later, 1, 0), SpaceCheck::Yes);
     }
 
     #[test]
     fn a_sender_spends_what_it_was_told_of_and_no_more() {
         let (mut promises, mut spending) = (Promises::default(), Spending::default());
         assert_eq!(spending.has_room_for(data(1), Amount::ZERO), SpaceCheck::Unknown, "nothing is known yet");
-        spending.told(promises.say(left(100), Amount::ZERO, 1));
+        spending.told(NOW, promises.say(left(100), Amount::ZERO, 1));
         assert_eq!(spending.has_room_for(data(50), Amount::ZERO), SpaceCheck::Yes);
         assert_eq!(
             spending.has_room_for(data(51), Amount::ZERO),
             SpaceCheck::No,
             "half of it is for the receiver's own clients"
         );
-        spending.sent(data(30));
+        spending.sent(price(30));
         assert_eq!(
             spending.has_room_for(data(21), Amount::ZERO),
             SpaceCheck::Unknown,
             "what was sent may have taken room"
         );
-        promises.received(data(30));
-        spending.told(promises.say(left(70), Amount::ZERO, 1));
+        promises.received(price(30));
+        spending.told(NOW, promises.say(left(70), Amount::ZERO, 1));
         assert_eq!(spending.has_room_for(data(35), Amount::ZERO), SpaceCheck::Yes);
     }
 
     #[test]
     fn a_lower_limit_is_not_confirmed_while_more_is_on_its_way() {
         let (mut promises, mut spending) = (Promises::default(), Spending::default());
-        spending.told(promises.say(left(100), Amount::ZERO, 1));
-        spending.sent(data(40));
-        spending.told(promises.say(left(60), Amount::ZERO, 1));
+        spending.told(NOW, promises.say(left(100), Amount::ZERO, 1));
+        spending.sent(price(40));
+        spending.told(NOW, promises.say(left(60), Amount::ZERO, 1));
         assert_eq!(spending.heard(), None);
-        promises.received(data(40));
-        spending.told(promises.say(left(20), Amount::ZERO, 1));
+        promises.received(price(40));
+        spending.told(NOW, promises.say(left(20), Amount::ZERO, 1));
         assert_eq!(spending.heard(), Some(3));
     }
 
@@ -213,7 +324,7 @@ mod tests {
         assert_eq!(promises.open(), data(50));
         let second = promises.say(left(20), Amount::ZERO, 1);
         assert_eq!((second.limit, promises.open()), (data(10), data(50)));
-        promises.received(data(5));
+        promises.received(price(5));
         promises.heard(first.seq);
         assert_eq!(promises.open(), data(45));
         promises.heard(second.seq);
@@ -254,19 +365,19 @@ mod tests {
                     }
                     1 => {
                         if let Some(credit) = to_sender[n].pop_front() {
-                            links[n].1.told(credit);
+                            links[n].1.told(NOW, credit);
                         }
                     }
                     2 => {
                         let takes = draw(60);
                         if links[n].1.has_room_for(data(takes), Amount::ZERO) == SpaceCheck::Yes {
-                            links[n].1.sent(data(takes));
+                            links[n].1.sent(price(takes));
                             to_receiver[n].push_back(takes);
                         }
                     }
                     3 => {
                         if let Some(takes) = to_receiver[n].pop_front() {
-                            links[n].0.received(data(takes));
+                            links[n].0.received(price(takes));
                             room = room.checked_sub(takes).expect("what was promised fits");
                         }
                     }

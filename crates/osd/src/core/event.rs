@@ -21,7 +21,7 @@ pub struct Space {
     /// Upper bound of the bytes in use, including writes that the store has accepted but not settled. Later
     /// readings narrow it down.
     pub used_at_most_bytes: u64,
-    /// Bytes of the capacity that are reserved for removals.
+    /// Bytes of the capacity that clients' writes must leave free, for removals and what they need.
     pub reserve_bytes: u64,
 }
 

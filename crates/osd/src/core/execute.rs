@@ -147,7 +147,17 @@ impl Osd {
                 // answer.
                 let outcome = match op.kind {
                     Kind::Read => Outcome::Answer(Bytes::new()),
-                    Kind::Write | Kind::ReadWrite => Outcome::Failed(remembered.encode()),
+                    Kind::Write | Kind::ReadWrite => {
+                        let result = remembered.encode();
+                        match self.lacks_room_for_entry(id, result.len()) {
+                            None => Outcome::Failed(result),
+                            Some(ErrorCode::BUSY) => {
+                                return self.executed_without_change(id, ErrorCode::BUSY, Vec::new());
+                            }
+                            // NOSPC would not be remembered, either.
+                            Some(_) => Outcome::Answer(Bytes::new()),
+                        }
+                    }
                 };
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data });
@@ -157,14 +167,16 @@ impl Osd {
             }
             Executed::Write { clone: Some(_), .. } if self.drop_removed_snaps(id) => self.step(id),
             Executed::Write { change, clone, results, code, deletes, after, user_version, watch } => {
-                if let Some(code) = self.lacks_room(id, &change) {
+                let remembered = Remembered { code, user_version, results: results.into() };
+                // A resend gets the answer from the group's log.
+                let result = remembered.encode();
+                if let Some(code) = self.lacks_room(id, &change, deletes, result.len()) {
                     // A BUSY reply without results means that the OSD is busy, not that another client holds
                     // a lock.
                     let results = if code == ErrorCode::BUSY { Vec::new() } else { vec![no_output(code)] };
                     return self.executed_without_change(id, code, results);
                 }
                 let Some(op) = self.ops.get(&id) else { return };
-                let remembered = Remembered { code, user_version, results: results.into() };
                 let before = op.view.state();
                 let change_of = ObjectChange {
                     object: op.object.clone(),
@@ -172,8 +184,6 @@ impl Osd {
                     len_after: (!deletes).then(|| after.size()),
                     stored_version: before.map_or(Version::ZERO, ObjectState::stored_version),
                 };
-                // A resend gets the answer from the group's log.
-                let result = remembered.encode();
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data: Payload::none() });
                     op.after = Some(after);

@@ -1,5 +1,15 @@
 //! Free space in the store. Writes since the last reading may have taken space, so there are an upper and a
 //! lower bound.
+//!
+//! Clients' writes end well before the index does. The rest is its reserve, which is given out in this order, so that
+//! an OSD with a full index can still boot, recover by log and delete:
+//!
+//! | share of the reserve in use | what happens |
+//! |---|---|
+//! | any | clients' changes are refused, unless they are small and marked FULL_TRY |
+//! | a third | logs are shortened while no replica needs them |
+//! | five sixths | recovery ends, and all logs are shortened |
+//! | all | only removals, peering and maps are stored |
 
 use super::Effect;
 use super::amount::Amount;
@@ -23,6 +33,17 @@ pub enum SpaceCheck {
     No,
 }
 
+/// What a full index asks of the groups' logs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LogPressure {
+    /// Logs have their share of the index.
+    None,
+    /// Logs are short unless a replica needs them.
+    Clean,
+    /// All logs are short.
+    All,
+}
+
 /// Free space for clients' changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FreeSpace {
@@ -30,6 +51,8 @@ pub struct FreeSpace {
     pub at_most: Amount,
     /// Lower bound: all writes since then are taken off.
     pub at_least: Amount,
+    /// Lower bound of the free index bytes, with the reserve.
+    pub with_reserve: u64,
 }
 
 /// Last reading of the store's usage, and the writes after it.
@@ -53,6 +76,16 @@ fn within(space: Space, share: u32) -> u64 {
     let total = u128::from(space.total_bytes.saturating_sub(space.reserve_bytes));
     u64::try_from(total * u128::from(share) / u128::from(Ratio::ONE.0)).unwrap_or(u64::MAX)
 }
+
+/// Bytes of a space up to so many sixths of its reserve.
+fn with_reserve(space: Space, sixths: u64) -> u64 {
+    space.total_bytes.saturating_sub(space.reserve_bytes / 6 * (6 - sixths))
+}
+
+/// Sixths of the index's reserve from which on logs are shortened.
+const LOG_SIXTHS: u64 = 2;
+/// Sixths of the index's reserve that recovery may use.
+const RECOVERY_SIXTHS: u64 = 5;
 
 impl Fullness {
     pub fn new(usage: Usage) -> Self {
@@ -121,11 +154,55 @@ impl Fullness {
     /// Free space below a share of the store, in millionths.
     pub fn left(&self, share: u32) -> FreeSpace {
         let Usage { data, index, .. } = self.usage;
-        let most = Amount { data: within(data, share), index: within(index, share) };
+        self.left_below(Amount { data: within(data, share), index: within(index, share) })
+    }
+
+    /// Free space for recovered objects. `share` limits only their data: without recovery, operations on a missing
+    /// object would wait for ever, even those that free the index.
+    pub fn left_for_recovery(&self, share: u32) -> FreeSpace {
+        let Usage { data, index, .. } = self.usage;
+        self.left_below(Amount { data: within(data, share), index: with_reserve(index, RECOVERY_SIXTHS) })
+    }
+
+    /// How far logs have to yield to other entries of the index.
+    pub fn log_pressure(&self) -> LogPressure {
+        let index = self.usage.index;
+        match index.used_bytes {
+            used if used > with_reserve(index, RECOVERY_SIXTHS) => LogPressure::All,
+            used if used > with_reserve(index, LOG_SIXTHS) => LogPressure::Clean,
+            _ => LogPressure::None,
+        }
+    }
+
+    fn left_below(&self, most: Amount) -> FreeSpace {
+        let Usage { data, index, .. } = self.usage;
         let used = Amount { data: data.used_bytes, index: index.used_bytes };
         let may_be_used = Amount { data: data.used_at_most_bytes, index: index.used_at_most_bytes };
         let recent = self.before_asked.plus(self.since_asked);
-        FreeSpace { at_most: most.less(used), at_least: most.less(may_be_used.max(used)).less(recent) }
+        let may_be_used = may_be_used.max(used).plus(recent);
+        let with_reserve = index.total_bytes.saturating_sub(may_be_used.index);
+        FreeSpace { at_most: most.less(used), at_least: most.less(may_be_used), with_reserve }
+    }
+
+    /// Checks whether `bytes` fit into the index with its reserve, after those `before`. Requests a new reading if
+    /// that could decide.
+    pub fn has_reserve_for(&mut self, bytes: u64, before: u64, out: &mut Vec<Effect>) -> SpaceCheck {
+        let index = self.usage.index;
+        if index.used_bytes.saturating_add(bytes) > index.total_bytes {
+            return SpaceCheck::No;
+        }
+        let left = self.left_below(Amount::ZERO);
+        let fits = bytes + before <= left.with_reserve;
+        if !fits || self.is_reserve_stale() {
+            self.ask(out);
+        }
+        if fits { SpaceCheck::Yes } else { SpaceCheck::Unknown }
+    }
+
+    fn is_reserve_stale(&self) -> bool {
+        let index = self.usage.index;
+        self.before_asked.plus(self.since_asked).index
+            > index.total_bytes.saturating_sub(index.used_bytes) / 2
     }
 
     /// Checks whether a change fits below a share of the store, besides the space granted to others. Requests
@@ -138,11 +215,10 @@ impl Fullness {
         out: &mut Vec<Effect>,
     ) -> SpaceCheck {
         let left = self.left(share);
-        if left.at_most.is_used_up() || !takes.fits(left.at_most) {
+        if !takes.fits(left.at_most) {
             return SpaceCheck::No;
         }
-        if takes.plus(promised).fits(left.at_least) {
-            // Writes to objects with clones may take more of the index than is counted here.
+        if takes.fits_after(promised, left.at_least) {
             if self.is_stale(left) {
                 self.ask(out);
             }
@@ -162,9 +238,9 @@ impl Fullness {
         !self.before_asked.plus(self.since_asked).fits(left.at_most.share(2))
     }
 
-    /// Returns whether a change certainly fits.
+    /// Returns whether a recovered object certainly fits.
     pub fn fits(&self, takes: Amount, promised: Amount, share: u32) -> bool {
-        takes.plus(promised).fits(self.left(share).at_least)
+        takes.plus(promised).fits(self.left_for_recovery(share).at_least)
     }
 }
 
@@ -209,7 +285,9 @@ mod tests {
         assert_eq!(ask(&mut fullness, 40, 0, &mut out), SpaceCheck::Yes);
         assert_eq!(ask(&mut fullness, 100, 0, &mut out), SpaceCheck::No);
         fullness.told(usage(900));
-        assert_eq!(ask(&mut fullness, 0, 0, &mut out), SpaceCheck::No);
+        assert_eq!(ask(&mut fullness, 1, 0, &mut out), SpaceCheck::No);
+        let only_index = Amount { data: 0, index: 1 };
+        assert_eq!(fullness.has_room_for(only_index, data(50), 900_000, &mut out), SpaceCheck::Yes);
     }
 
     #[test]
@@ -246,6 +324,24 @@ mod tests {
         assert!(
             fullness.fits(data(200), data(200), 900_000) && !fullness.fits(data(201), data(200), 900_000)
         );
+    }
+
+    #[test]
+    fn the_reserve_goes_to_logs_then_recovery_then_small_changes() {
+        let with = |used_bytes| {
+            let index =
+                Space { total_bytes: 900, used_bytes, used_at_most_bytes: used_bytes, reserve_bytes: 300 };
+            let mut fullness = Fullness::new(Usage { index, ..usage(0) });
+            let (takes, out) = (Amount { data: 0, index: 10 }, &mut Vec::new());
+            let writes = fullness.has_room_for(takes, Amount::ZERO, 900_000, out) == SpaceCheck::Yes;
+            let small = fullness.has_reserve_for(10, 0, out) == SpaceCheck::Yes;
+            (writes, fullness.log_pressure(), fullness.fits(takes, Amount::ZERO, 900_000), small)
+        };
+        assert_eq!(with(530), (true, LogPressure::None, true, true));
+        assert_eq!(with(531), (false, LogPressure::None, true, true));
+        assert_eq!(with(701), (false, LogPressure::Clean, true, true));
+        assert_eq!(with(851), (false, LogPressure::All, false, true));
+        assert_eq!(with(891), (false, LogPressure::All, false, false));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::effect::Query;
 use super::execute::Asked;
+use super::fullness::LogPressure;
 use super::group::Group;
 use super::pace::Piece;
 use super::peers::Incoming;
@@ -16,6 +17,9 @@ use cairn_pg::{
 use cairn_types::{Epoch, OsdFlag, OsdId, PgId};
 use cairn_wire::Lane;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Entries of a log that has to yield to a full index.
+const SHORT_LOG_ENTRIES: usize = 256;
 
 /// Requests of groups to the monitors, sent together.
 #[derive(Clone, Debug, Default)]
@@ -187,7 +191,10 @@ impl Osd {
                 Reservation::RemoteBackfill,
                 backfillfull.reached_by(usage.used_bytes(), usage.total_bytes().max(1)),
             ),
-            (Reservation::RemoteRecovery, self.fullness.left(self.config.recovery_full).at_most.is_used_up()),
+            (
+                Reservation::RemoteRecovery,
+                self.fullness.left_for_recovery(self.config.recovery_full).at_most.is_used_up(),
+            ),
         ];
         for (reservation, _) in is_full.into_iter().filter(|(_, is_full)| *is_full) {
             for pgid in self.reserver.refuse_all(reservation) {
@@ -234,8 +241,15 @@ impl Osd {
         let share = (share - share / 4).max(log_entries_least);
         let bytes = usize::try_from(self.fullness.usage().step_bytes).unwrap_or(usize::MAX);
         let bytes = wanted.step_bytes.min(bytes);
-        let bounds = (wanted.log_min_entries.min(share), wanted.log_max_entries.min(share), bytes);
-        if self.log_bounds != bounds {
+        let (pressure, short) = (self.fullness.log_pressure(), share.min(SHORT_LOG_ENTRIES));
+        let (least, most) = match pressure {
+            LogPressure::None => (share, share),
+            LogPressure::Clean => (short, share),
+            LogPressure::All => (short, short),
+        };
+        let bounds = (wanted.log_min_entries.min(least), wanted.log_max_entries.min(most), bytes);
+        // A primary with a larger store makes the logs longer again.
+        if self.log_bounds != bounds || pressure != LogPressure::None {
             self.log_bounds = bounds;
             for (pgid, group) in &mut self.groups {
                 if group.pg.bound_log(bounds.0, bounds.1, bounds.2) {

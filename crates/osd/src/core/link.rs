@@ -6,9 +6,9 @@
 //! sender resends the rest. A link ends with an incarnation of either side, or when the map marks the
 //! receiver down: unreceived messages then belong to a past interval.
 
-use super::credit::{Promises, Spending};
+use super::credit::{Price, Promises, Spending};
 use super::message::{PeerMessage, Received};
-use super::{Amount, Attempt, ConnId, Credit, Effect};
+use super::{Attempt, ConnId, Credit, Effect};
 use cairn_core::Steady;
 use cairn_pg::Message;
 use cairn_types::{EntityAddr, Epoch, PgId};
@@ -46,18 +46,18 @@ pub(super) fn is_before(incarnation: Incarnation, other: Incarnation) -> bool {
 #[derive(Clone, Debug, Default)]
 struct Outbox {
     acked: u64,
-    messages: VecDeque<(PgId, Message)>,
+    messages: VecDeque<(PgId, Message, Price)>,
 }
 
 impl Outbox {
     /// Drops acknowledged messages. Returns false if the count is higher than what was sent or lower than
     /// before.
-    fn acknowledge(&mut self, received: u64) -> bool {
+    fn acknowledge(&mut self, received: u64, room: &mut Spending) -> bool {
         let Some(count) = received.checked_sub(self.acked) else { return false };
         if count > self.messages.len() as u64 {
             return false;
         }
-        self.messages.drain(..count as usize);
+        self.messages.drain(..count as usize).for_each(|(_, _, price)| room.acknowledged(price));
         self.acked = received;
         true
     }
@@ -112,14 +112,15 @@ impl Sender {
 
     pub fn send(&mut self, pgid: PgId, message: Message, out: &mut Vec<Effect>) {
         let lane = message.body.lane();
-        self.room.sent(Amount::of_message(&message));
+        let price = Price::of(&message);
+        self.room.sent(price);
         let outbox = &mut self.outboxes[usize::from(lane == Lane::Recovery)];
         if let Connection::Open(conn) = self.connection {
             let seq = outbox.acked + outbox.messages.len() as u64 + 1;
             let message = PeerMessage::Group { seq, pgid, message: message.clone() };
             out.push(Effect::Send { conn, lane, message });
         }
-        outbox.messages.push_back((pgid, message));
+        outbox.messages.push_back((pgid, message, price));
     }
 
     pub fn greet(
@@ -142,7 +143,7 @@ impl Sender {
         }
         self.connection = Connection::Open(conn);
         for (lane, outbox) in LANES.into_iter().zip(&self.outboxes) {
-            for (seq, (pgid, message)) in (outbox.acked + 1..).zip(&outbox.messages) {
+            for (seq, (pgid, message, _)) in (outbox.acked + 1..).zip(&outbox.messages) {
                 let message = PeerMessage::Group { seq, pgid: *pgid, message: message.clone() };
                 out.push(Effect::Send { conn, lane, message });
             }
@@ -152,7 +153,10 @@ impl Sender {
 
     /// Handles an acknowledgement. Returns false if it is invalid.
     pub fn acknowledged(&mut self, received: Received) -> bool {
-        LANES.into_iter().zip(&mut self.outboxes).all(|(lane, outbox)| outbox.acknowledge(received.of(lane)))
+        LANES
+            .into_iter()
+            .zip(&mut self.outboxes)
+            .all(|(lane, outbox)| outbox.acknowledge(received.of(lane), &mut self.room))
     }
 
     /// Moves all unacknowledged messages to a new link, because the other side has forgotten this one.
@@ -160,8 +164,8 @@ impl Sender {
         self.link = link;
         self.outboxes.iter_mut().for_each(|outbox| outbox.acked = 0);
         let messages = self.outboxes.iter().flat_map(|outbox| &outbox.messages);
-        let again = messages.map(|(_, message)| Amount::of_message(message)).fold(Amount::ZERO, Amount::plus);
-        self.room = Spending::begun_with(again);
+        self.room = Spending::default();
+        messages.for_each(|(_, _, price)| self.room.sent(*price));
     }
 }
 
@@ -220,7 +224,7 @@ impl Receiver {
     /// true.
     pub fn took(&mut self, message: &Message, ack_at: Steady, ack_every: u64) -> bool {
         *self.received.of_mut(message.body.lane()) += 1;
-        self.room.received(Amount::of_message(message));
+        self.room.received(Price::of(message));
         self.ack_at.get_or_insert(ack_at);
         self.received.since(&self.acked) >= ack_every || self.room.is_low()
     }
@@ -238,6 +242,7 @@ impl Receiver {
 
 #[cfg(test)]
 mod tests {
+    use super::super::Amount;
     use super::super::fullness::FreeSpace;
     use super::*;
     use cairn_pg::Body;
@@ -252,7 +257,7 @@ mod tests {
 
     const LEFT: FreeSpace = {
         let all = Amount { data: 1 << 30, index: 1 << 30 };
-        FreeSpace { at_most: all, at_least: all }
+        FreeSpace { at_most: all, at_least: all, with_reserve: all.index }
     };
 
     fn object() -> cairn_pg::ObjectKey {

@@ -417,12 +417,16 @@ impl Peers {
             PeerMessage::Welcome { received, credit } if greeted => {
                 self.welcomed(now, conn, osd, received, out);
                 let peer = self.peers.get_mut(&osd).filter(|peer| peer.sender.open_conn() == Some(conn))?;
-                peer.sender.room.told(credit);
+                peer.sender.room.told(now, credit);
             }
             PeerMessage::Ack { received, credit } if greeted => {
                 let peer = self.peers.get_mut(&osd).filter(|peer| peer.sender.open_conn() == Some(conn))?;
+                if !peer.sender.acknowledged(received) {
+                    self.misbehaved(now, conn, out);
+                    return None;
+                }
                 let is_lower = peer.sender.room.is_lowered_by(credit);
-                peer.sender.room.told(credit);
+                peer.sender.room.told(now, credit);
                 if let Some(credit) = peer.sender.room.heard().filter(|_| is_lower) {
                     // The other OSD may wait for this space.
                     out.push(Effect::Send {
@@ -430,9 +434,6 @@ impl Peers {
                         lane: Lane::Control,
                         message: PeerMessage::Heard { credit },
                     });
-                }
-                if !peer.sender.acknowledged(received) {
-                    self.misbehaved(now, conn, out);
                 }
             }
             PeerMessage::Pong(_) if greeted => self.heard(now, osd, out),
@@ -572,6 +573,12 @@ impl Peers {
     /// Checks whether a change fits into the store of another OSD, after others that are sent `before` it.
     pub fn has_room_for(&self, osd: OsdId, takes: Amount, before: Amount) -> SpaceCheck {
         self.peers.get(&osd).map_or(SpaceCheck::Unknown, |peer| peer.sender.room.has_room_for(takes, before))
+    }
+
+    /// The same for `bytes` of a small change that may use the reserve of the other OSD's index.
+    pub fn has_reserve_for(&self, now: Steady, osd: OsdId, bytes: u64, before: u64) -> SpaceCheck {
+        let peer = self.peers.get(&osd);
+        peer.map_or(SpaceCheck::Unknown, |peer| peer.sender.room.has_reserve_for(now, bytes, before))
     }
 
     /// Peers that may send changes. Those that are down in the map are excluded: their messages belong to
@@ -749,8 +756,11 @@ mod tests {
         let (mut peers, mut out) = (Peers::new(OsdId(0), addr(OsdId(0)), Config::default()), Vec::new());
         let (map, now, conn) = (map(), Steady(0), ConnId(1));
         let room = Amount { data: 1 << 30, index: 1 << 30 };
-        let here =
-            Here { epoch: Epoch(1), may_come: true, left: FreeSpace { at_most: room, at_least: room } };
+        let here = Here {
+            epoch: Epoch(1),
+            may_come: true,
+            left: FreeSpace { at_most: room, at_least: room, with_reserve: 0 },
+        };
         peers.on_map(now, &map, Some([PEER].into()), &mut out);
         peers.on_accepted(conn, PEER);
         let hello = PeerMessage::Hello { link: 1, from: addr(PEER), up_from: Epoch(1), to: addr(OsdId(0)) };

@@ -1,22 +1,65 @@
 //! Free space in this store and in those of the other copies: admission of writes, and objects that wait for
 //! space.
 
+use super::amount::names_len;
+use super::client::Op;
+use super::credit::OVERDRAFT_BYTES;
 use super::fullness::{FreeSpace, SpaceCheck};
 use super::peers::Incoming;
 use super::{Amount, Config, Osd};
+use crate::object::{Footprint, ObjectState};
 use cairn_core::Steady;
-use cairn_pg::{Blob, Body, OpId};
+use cairn_pg::{Blob, Body, Canary, OpId};
 use cairn_types::{OsdFlag, PgId, PoolFlag};
 use cairn_wire::ErrorCode;
-use cairn_wire::op::OpFlags;
+use cairn_wire::op::{OpFlags, OpKind};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Index space of a change that is always admitted, such as a lock, a watch or a deletion. Measured by
-/// [`Amount::of_blob`], which counts metadata twice.
-const SMALL_BYTES: u64 = 8 << 10;
+/// Index space of a log entry with usual names and results. The share of the logs allows for entries up to this.
+const SHORT_ENTRY_BYTES: u64 = 512;
 
-/// Index space for an operation's entry in its group's log. Answers are seldom longer.
-const ENTRY_BYTES: u64 = 1 << 10;
+/// The space from which a change is paid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Claim {
+    /// Clients' space, unless the map says that the cluster or the pool is full.
+    Write,
+    /// Clients' space, whatever the map says.
+    Try,
+    /// The reserve of the index, too. For locks, watches, and what the removal of a snapshot or an image notes.
+    Reserve,
+    /// None: the change only removes. It is never refused.
+    Removal,
+}
+
+/// Price of a client's change, and the space from which it is paid.
+fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize) -> (Amount, Claim) {
+    let (request, footprint) = (&op.request, Footprint::of(change));
+    let before = op.view.state().filter(|state| state.exists());
+    let entry = Amount::of_entry_with(&request.object, result_len);
+    // A rollback brings the attributes of another version.
+    let is_rollback = request.ops.iter().any(|op| matches!(op.kind, OpKind::Rollback { .. }));
+    let versions = op.view.versions().filter(|_| is_rollback).chain(before);
+    let xattrs_len = versions.map(ObjectState::stored_xattrs_len).max().unwrap_or(0);
+    let surcharge = Amount::surcharge(&footprint, &request.object, xattrs_len);
+    let entries = Amount { data: 0, index: entry.index * (1 + footprint.clones) };
+    let takes = Amount::of_change(change).plus(surcharge).plus(entries);
+    if !request.flags.contains(OpFlags::FULL_TRY) {
+        return (takes, Claim::Write);
+    }
+    // An object's entry in the index has its name, too.
+    let freed = if deletes { names_len(&request.object) } else { 0 };
+    if !footprint.adds && entry.index <= SHORT_ENTRY_BYTES + freed {
+        return (takes, Claim::Removal);
+    }
+    // One fstrim makes as many of these as an image is large: discards under snapshots, and empty objects that hide
+    // the parent of a clone. They would leave no reserve for the removal that ends the shortage.
+    let is_call = || request.ops.iter().any(|op| matches!(op.kind, OpKind::Call { .. }));
+    let is_bulk = footprint.clones > 0
+        || footprint.changes_data && !request.snaps.ids.is_empty()
+        || before.is_none() && !is_call();
+    let is_small = takes.fits(Amount { data: 0, index: OVERDRAFT_BYTES });
+    (takes, if is_small && !is_bulk { Claim::Reserve } else { Claim::Try })
+}
 
 /// Changes that take space soon, and those that wait for some.
 #[derive(Clone, Debug, Default)]
@@ -55,32 +98,59 @@ impl Osd {
     /// Error for a change that does not fit here or on another copy. Checked at execution, not on arrival:
     /// recovery may have filled the store meanwhile, and a resend of a finished operation must get its
     /// answer.
-    pub(super) fn lacks_room(&mut self, id: OpId, change: &Blob) -> Option<ErrorCode> {
-        let (op, map) = (self.ops.get(&id)?, self.maps.current()?);
+    pub(super) fn lacks_room(
+        &mut self,
+        id: OpId,
+        change: &Blob,
+        deletes: bool,
+        result_len: usize,
+    ) -> Option<ErrorCode> {
+        let op = self.ops.get(&id)?;
         // This OSD's own operations free space.
         op.conn?;
-        let mut takes = Amount::of_change(change);
+        let (takes, claim) = price(op, change, deletes, result_len);
+        if claim != Claim::Write && takes.data == 0 && self.config.pg.canary(Canary::DiscardsAreFree) {
+            return None;
+        }
+        self.claim(id, takes, claim)
+    }
+
+    /// Error for an operation that changes nothing, if not even its entry in the log fits.
+    pub(super) fn lacks_room_for_entry(&mut self, id: OpId, result_len: usize) -> Option<ErrorCode> {
+        let op = self.ops.get(&id)?;
+        op.conn?;
+        let takes = Amount::of_entry_with(&op.request.object, result_len);
+        self.claim(id, takes, if takes.index <= SHORT_ENTRY_BYTES { Claim::Reserve } else { Claim::Try })
+    }
+
+    /// Reserves space here and on the other replicas, or returns the error for the operation.
+    fn claim(&mut self, id: OpId, takes: Amount, claim: Claim) -> Option<ErrorCode> {
+        let (op, map) = (self.ops.get(&id)?, self.maps.current()?);
         let is_told = map.flags.has(OsdFlag::Full);
         if is_told {
             self.admission.found_full = None;
         }
-        if op.request.flags.contains(OpFlags::FULL_TRY) {
-            if takes.fits(Amount { data: 0, index: SMALL_BYTES }) {
-                return None;
-            }
-        } else {
-            let pool_is_full =
-                map.pools.get(&op.pgid.pool).is_some_and(|pool| pool.flags.has(PoolFlag::Full));
-            if is_told || pool_is_full {
-                return Some(ErrorCode::NOSPC);
-            }
+        let pool_is_full = || map.pools.get(&op.pgid.pool).is_some_and(|pool| pool.flags.has(PoolFlag::Full));
+        if claim == Claim::Write && (is_told || pool_is_full()) {
+            return Some(ErrorCode::NOSPC);
         }
-        takes.index += ENTRY_BYTES;
         let (group, before) = (self.groups.get(&op.pgid)?, self.admission.reserved);
-        let takers = group.pg.takers(&op.object);
-        let others = takers.map(|osd| self.peers.has_room_for(osd, takes, before)).max();
-        let promised = self.peers.promised().plus(before);
-        let here = self.fullness.has_room_for(takes, promised, self.config.failsafe_full, &mut self.out);
+        let (takers, share) = (group.pg.takers(&op.object), self.config.failsafe_full);
+        let (here, others) = match claim {
+            Claim::Removal => return None,
+            Claim::Reserve => {
+                let (now, bytes) = (self.now.steady, takes.index);
+                let others =
+                    takers.map(|osd| self.peers.has_reserve_for(now, osd, bytes, before.index)).max();
+                (self.fullness.has_reserve_for(bytes, before.index, &mut self.out), others)
+            }
+            Claim::Write if self.left().at_most.is_used_up() => (SpaceCheck::No, None),
+            Claim::Write | Claim::Try => {
+                let others = takers.map(|osd| self.peers.has_room_for(osd, takes, before)).max();
+                let promised = self.peers.promised().plus(before);
+                (self.fullness.has_room_for(takes, promised, share, &mut self.out), others)
+            }
+        };
         match here.max(others.unwrap_or(SpaceCheck::Yes)) {
             SpaceCheck::Yes => {
                 self.admission.reserved = before.plus(takes);
@@ -129,7 +199,7 @@ impl Osd {
 
     fn is_too_large(&self, incoming: &Incoming) -> bool {
         let Body::Push { piece, .. } = &incoming.message.body else { return false };
-        !self.fullness.fits(Amount::of_blob(&piece.data), self.peers.promised(), self.config.recovery_full)
+        !self.fullness.fits(Amount::of_piece(&piece.data), self.peers.promised(), self.config.recovery_full)
     }
 
     /// Drops pieces that wait for space and belong to a past interval.

@@ -1,6 +1,7 @@
 //! Deletion of what removed snapshots leave: clones that preserve an object for none that still exists.
 //!
-//! The primary goes through the objects of a clean group, one group at a time. It checks each clone with an
+//! The primary goes through the objects of a group, one group after the other. It waits until the group is clean,
+//! unless that needs space or another OSD. It checks each clone with an
 //! operation of its own, which is ordered with those of clients. A new map with more removed snapshots, or a
 //! new interval, begins again; nothing is lost by that.
 
@@ -11,12 +12,15 @@ use super::event::QueryAnswer;
 use super::execute::Asked;
 use crate::object::{ReadNeeded, Sender, removal};
 use cairn_core::Steady;
-use cairn_pg::{Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, Outcome, Position};
+use cairn_pg::{
+    Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, Outcome, Position, StateFlags,
+};
 use cairn_types::{EntityAddr, EntityName, Epoch, KeyHash, PgId, SnapId};
 use cairn_wire::op::{OpFlags, OpKind, OpRequest};
 use cairn_wire::{ErrorCode, Payload};
 use smallvec::smallvec;
 use std::collections::VecDeque;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// Objects in one listing. A listing takes some milliseconds of the store's thread.
@@ -30,6 +34,8 @@ pub(super) struct Trims {
     /// Time at which to look for a group that has something to delete.
     look_at: Option<Steady>,
     current: Option<Trim>,
+    /// Group that had the last turn. The next one is looked for behind it, so that none starves.
+    last: Option<PgId>,
 }
 
 /// Deletions in one group.
@@ -61,6 +67,16 @@ pub(super) fn is_trim(op: &Op) -> bool {
     op.conn.is_none() && op.request.object.snap != SnapId::HEAD
 }
 
+/// Returns whether a group in this state deletes clones. Recovery goes first, if it can go on: it may be waiting for
+/// this very space.
+fn is_due(state: StateFlags, lacks_objects: bool) -> bool {
+    let is_moving = state.recovering || state.recovery_wait || state.backfilling || state.backfill_wait;
+    state.clean
+        || state.recovery_toofull
+        || state.backfill_toofull
+        || state.undersized && !is_moving && !lacks_objects
+}
+
 impl Osd {
     /// Looks for something to delete after a new map.
     pub(super) fn trims_on_map(&mut self) {
@@ -83,22 +99,26 @@ impl Osd {
         let Some(map) = self.maps.current() else { return };
         let mut waits = false;
         let mut next = None;
-        for (pgid, group) in &self.groups {
+        let behind = self.trims.last.map_or(Bound::Unbounded, Bound::Excluded);
+        let before = self.groups.iter().take_while(|(pgid, _)| Some(**pgid) <= self.trims.last);
+        for (pgid, group) in self.groups.range((behind, Bound::Unbounded)).chain(before) {
             let removed_at = map.pools.get(&pgid.pool).map_or(Epoch(0), |pool| pool.snap_removed_at);
             if removed_at <= group.pg.info().history.snaps_trimmed || !self.leads(*pgid) {
                 continue;
             }
-            let is_clean = group.stats.as_ref().is_some_and(|stats| stats.state.clean);
-            if is_clean && group.pg.is_serving() {
-                next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since));
+            // A listing lacks the objects that are not recovered yet.
+            let lacks = !group.pg.missing().is_empty() || group.pg.arriving().next().is_some();
+            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks));
+            if is_due && group.pg.is_serving() {
+                next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since, lacks));
                 break;
             }
             waits = true;
         }
         match next {
-            Some((pgid, removed_at, interval)) => {
+            Some((pgid, removed_at, interval, is_incomplete)) => {
                 let (clones, last, op) = (VecDeque::new(), None, None);
-                let is_incomplete = false;
+                self.trims.last = Some(pgid);
                 self.trims.current =
                     Some(Trim { pgid, interval, removed_at, clones, last, op, is_incomplete });
                 self.list_clones(pgid, None);
@@ -145,6 +165,11 @@ impl Osd {
         }
         let trim = self.trims.current.insert(trim);
         let pgid = trim.pgid;
+        // Its check would wait for its recovery, and so would all others.
+        let pg = self.groups.get(&pgid).map(|group| &group.pg);
+        while trim.clones.pop_front_if(|clone| pg.is_some_and(|pg| pg.is_degraded(clone))).is_some() {
+            trim.is_incomplete = true;
+        }
         if let Some(clone) = trim.clones.pop_front() {
             let op = self.check_clone(pgid, &clone);
             if let Some(trim) = &mut self.trims.current {

@@ -20,7 +20,7 @@ pub(crate) const FORMAT: u8 = 1;
 /// The object does not exist after the change.
 pub(crate) const FLAG_GONE: u8 = 1;
 
-mod step {
+pub(super) mod step {
     pub const TOUCH: u8 = 1;
     pub const WRITE: u8 = 2;
     pub const ZERO: u8 = 3;
@@ -85,7 +85,7 @@ pub(crate) struct Builder {
     data: Payload,
 }
 
-const HEADER_LEN: usize = 2;
+pub(super) const HEADER_LEN: usize = 2;
 
 impl Builder {
     pub fn new() -> Self {

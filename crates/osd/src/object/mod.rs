@@ -12,6 +12,7 @@ mod bounds;
 mod change;
 mod class;
 mod execute;
+mod footprint;
 mod kind;
 mod pack;
 mod state;
@@ -24,6 +25,7 @@ pub use bounds::OMAP_PAGE_LEN_MAX;
 pub(crate) use change::shared_blocks;
 pub use change::{BadChange, CHANGE_META_LEN_MAX, apply, check, removal};
 pub use execute::execute;
+pub(crate) use footprint::Footprint;
 pub use kind::kind_of;
 pub use pack::{Changed, PIECE_DATA_LEN, PieceLimit, Shared, pack, partial_object, remove, restore, unpack};
 pub use state::{

@@ -84,7 +84,7 @@ impl Info {
         out.finish()
     }
 
-    fn decode(bytes: &[u8]) -> Result<Info, Malformed> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<Info, Malformed> {
         let mut from = Reader::new(bytes);
         if from.u8()? != INFO_VERSION {
             return Err(Malformed);
@@ -263,6 +263,12 @@ impl ObjectState {
     /// State of an object that does not exist.
     pub fn absent() -> ObjectState {
         ObjectState::default()
+    }
+
+    /// Upper bound of the index bytes of the attributes that not every object has.
+    pub(crate) fn stored_xattrs_len(&self) -> u64 {
+        let count = self.xattrs.as_ref().map_or(0, |xattrs| xattrs.len());
+        (self.xattrs_len + 8 * count + 64 * self.watchers().len() + 16 * self.lost().len()) as u64
     }
 
     /// Decodes the store's metadata of an object; `None` if it does not exist.

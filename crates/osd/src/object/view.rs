@@ -210,6 +210,11 @@ impl View {
         self.versions.iter().find(|known| known.snap == snap)
     }
 
+    /// States of all versions that were looked up.
+    pub(crate) fn versions(&self) -> impl Iterator<Item = &ObjectState> {
+        self.versions.iter().map(|known| &known.state)
+    }
+
     /// State of the object, if it is known.
     pub fn state(&self) -> Option<&ObjectState> {
         self.state.as_ref()

@@ -32,11 +32,14 @@ fn usage_of(usage: &cairn_store::Usage) -> Usage {
         used_at_most_bytes: usage.used_bytes + usage.queued_bytes,
         reserve_bytes: usage.reserve_bytes,
     };
+    // The store does not enforce its limit on an OSD. A store of an older release may have reached it, so the reserve
+    // ends above it.
+    let beyond = usage.index_reserve_bytes;
     let index = Space {
-        total_bytes: usage.index_bytes,
+        total_bytes: usage.index_bytes + beyond,
         used_bytes: usage.index_settled_bytes,
         used_at_most_bytes: usage.index_used_bytes,
-        reserve_bytes: usage.index_reserve_bytes + usage.index_copies_bytes,
+        reserve_bytes: usage.index_reserve_bytes + usage.index_copies_bytes + beyond,
     };
     Usage {
         data,

@@ -3,14 +3,17 @@
 use super::clip;
 use super::crush;
 use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
-use super::timing::{MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
+use super::timing::{EPOCHS_KEPT_MIN, MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
 use super::{Command, Draft, OsdState, Refusal};
 use cairn_mon_api::{PoolCommand, PoolSetting, Reply};
-use cairn_types::{OsdMap, Pool, PoolFlag, PoolId, SnapId};
+use cairn_types::{OsdFlag, OsdMap, Pool, PoolFlag, PoolId, SnapId};
 
 /// Largest number of snapshots in a pool. Each may add 16 bytes to the map, which every daemon and client
 /// receives when a snapshot is removed.
 const SNAPS_MAX: usize = 16_384;
+/// Epochs beyond which a full cluster makes no snapshots. Each snapshot is an epoch, and OSDs store all epochs since
+/// their groups were last clean, in the reserve of a full index.
+const FULL_EPOCHS_MAX: u32 = 2 * EPOCHS_KEPT_MIN;
 /// Number of copies in a new pool if none is given.
 pub const DEFAULT_SIZE: u8 = 3;
 /// Placement groups of a new pool if there are no OSDs to base the number on.
@@ -31,6 +34,10 @@ impl Command<OsdState> for PoolCommand {
             PoolCommand::Remove { name, confirm } => remove(draft, name, confirm),
             PoolCommand::NextSnap { name } => {
                 let epoch = draft.epoch();
+                let epochs = epoch.0 - draft.base.osd_maps().first().0;
+                if epochs > FULL_EPOCHS_MAX && draft.base.osd_map().flags.has(OsdFlag::Full) {
+                    return Err(Refusal::MapsFillOsds { epochs });
+                }
                 let (_, pool) = draft.pool(name)?;
                 if pool.snap_seq.0 - pool.removed_snaps.count() >= SNAPS_MAX as u64 {
                     return Err(Refusal::TooMany { what: "snapshots in a pool", limit: SNAPS_MAX });

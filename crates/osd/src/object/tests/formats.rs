@@ -6,7 +6,7 @@ use crate::object::{BadChange, BadObject, Info, ObjectState, Shared, apply, enco
 use bytes::Bytes;
 use cairn_pg::{Blob, Piece, Progress, Version};
 use cairn_store::{Edit, Stat, Transaction};
-use cairn_types::{Epoch, SnapId, Timestamp};
+use cairn_types::{EntityAddr, Epoch, SnapId, Timestamp};
 use cairn_wire::op::{Op, OpKind, WatchAction, Watcher};
 use cairn_wire::{Payload, Segment};
 use proptest::prelude::*;
@@ -223,12 +223,31 @@ proptest! {
         }
     }
 
+    /// An attribute is damaged if it is cut short, is too long, or has an unknown version.
     #[test]
-    fn damaged_attributes_are_an_error(name in "_[vicw]", value in proptest::collection::vec(any::<u8>(), 0..60)) {
-        let mut xattrs: std::collections::BTreeMap<String, Bytes> = Default::default();
-        xattrs.insert("_v".to_owned(), encode_version(VERSION));
-        xattrs.insert("_i".to_owned(), Info::default().encode());
-        xattrs.insert(name, value.into());
-        let _ = ObjectState::from_stored(Some(Stat { size: 0, xattrs, has_omap: false, omap_header: Bytes::new() }));
+    fn damaged_attributes_are_an_error(which in 0..4_usize, how in 0..3, noise in 1..=u8::MAX) {
+        let addr = EntityAddr { socket: ([10, 0, 0, 1], 6800).into(), nonce: 1 };
+        let watcher = Watcher { client: 1, cookie: 2, addr, timeout_ms: 30_000 };
+        let sound = [
+            ("_i", Info::default().encode()),
+            ("_c", encode_snaps(&[SnapId(900), SnapId(3)])),
+            ("_w", encode_watchers(&[watcher])),
+            // It has no version.
+            ("_v", encode_version(VERSION)),
+        ];
+        let read = |xattrs: &[(&str, Bytes)]| {
+            let xattrs = xattrs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+            ObjectState::from_stored(Some(Stat { size: 0, xattrs, has_omap: false, omap_header: Bytes::new() }))
+        };
+        prop_assert!(read(&sound).is_ok());
+        let (name, mut value) = (sound[which].0, sound[which].1.to_vec());
+        match how {
+            0 if name != "_v" => value[0] ^= noise,
+            1 => value.push(noise),
+            _ => value.truncate(usize::from(noise) % value.len()),
+        }
+        let mut damaged = sound;
+        damaged[which].1 = value.into();
+        prop_assert_eq!(read(&damaged).err(), Some(BadObject::Malformed { name }));
     }
 }

@@ -1,0 +1,148 @@
+//! What a change does to the space of a store beyond its own length, as far as its description tells.
+
+use super::change::{HEADER_LEN, step};
+use super::state::{INFO_XATTR, Info};
+use cairn_pg::Blob;
+use cairn_store::{block_copy_bytes, shard_copy_bytes};
+use cairn_wire::ceph::{Malformed, Reader};
+
+/// Upper bounds of what a change makes a store copy, and the kind of its steps. The same on every replica.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Footprint {
+    /// Data bytes for blocks that the object shares with clones, and of which a part is zeroed.
+    pub block_copy_bytes: u64,
+    /// Index bytes for shards that the object has in common with clones, and of which a part changes.
+    pub shard_copy_bytes: u64,
+    /// Number of objects that get all attributes of another one: a new clone, and an object that is rolled back.
+    pub clones: u64,
+    /// Whether it writes, zeroes or truncates.
+    pub changes_data: bool,
+    /// Whether it stores anything besides the object's version and time.
+    pub adds: bool,
+}
+
+impl Footprint {
+    /// Reads a change. Steps after a malformed one do not count, since no store gets such a change.
+    pub fn of(change: &Blob) -> Footprint {
+        let mut from = Reader::new(change.meta.get(HEADER_LEN..).unwrap_or_default());
+        let (mut footprint, mut may_share) = (Footprint::default(), true);
+        while footprint.step(&mut from, &mut may_share).is_ok() {}
+        if !may_share {
+            (footprint.block_copy_bytes, footprint.shard_copy_bytes) = (0, 0);
+        }
+        footprint
+    }
+
+    fn step(&mut self, from: &mut Reader<'_>, may_share: &mut bool) -> Result<(), Malformed> {
+        let tag = from.u8()?;
+        let mut adds = true;
+        match tag {
+            step::WRITE => self.range(from.u64()?, Some(from.u32()?.into()), false),
+            step::ZERO => self.range(from.u64()?, Some(from.u64()?), true),
+            step::TRUNCATE => self.range(from.u64()?, None, true),
+            step::SET_XATTR | step::REMOVE_XATTR => {
+                let len = from.u16()?;
+                let is_info = from.take(len.into())? == INFO_XATTR.as_bytes();
+                adds = tag == step::SET_XATTR && !is_info;
+                if tag == step::SET_XATTR {
+                    let value = from.bytes()?;
+                    // An object that was never changed after a snapshot has no clones.
+                    if is_info {
+                        *may_share = Info::decode(value)?.snap_seq > 0;
+                    }
+                }
+            }
+            step::OMAP_SET | step::OMAP_REMOVE => {
+                adds = tag == step::OMAP_SET;
+                let strings = u64::from(from.u32()?) * if adds { 2 } else { 1 };
+                (0..strings).try_for_each(|_| from.bytes().map(drop))?;
+            }
+            step::OMAP_SET_HEADER => drop(from.bytes()?),
+            step::PRESERVE | step::ROLL_BACK => {
+                self.clones += 1;
+                from.take(16)?;
+                if tag == step::PRESERVE {
+                    from.bytes()?;
+                }
+            }
+            step::REMOVE | step::OMAP_CLEAR => adds = false,
+            step::TOUCH => {}
+            _ => return Err(Malformed),
+        }
+        self.adds |= adds;
+        Ok(())
+    }
+
+    fn range(&mut self, offset: u64, len: Option<u64>, is_zeroed: bool) {
+        self.changes_data = true;
+        self.shard_copy_bytes += shard_copy_bytes(offset, len);
+        // The blocks of a write are counted with its data.
+        self.block_copy_bytes += if is_zeroed { block_copy_bytes(offset, len) } else { 0 };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::change::{Builder, Preserve, removal};
+    use super::*;
+    use bytes::Bytes;
+    use cairn_store::limits::SHARD_COPY_BYTES;
+    use cairn_types::SnapId;
+
+    const MIB: u64 = 1 << 20;
+
+    fn of(snap_seq: u64, steps: impl FnOnce(&mut Builder)) -> Footprint {
+        let mut change = Builder::new();
+        steps(&mut change);
+        change.set_xattr("", INFO_XATTR, &Info { snap_seq, ..Info::default() }.encode());
+        Footprint::of(&change.finish(false, None))
+    }
+
+    #[test]
+    fn a_range_costs_the_shards_and_blocks_at_its_ends() {
+        let copies = |offset, len| {
+            let footprint = of(1, |change| change.zero(offset, len));
+            (footprint.shard_copy_bytes / SHARD_COPY_BYTES, footprint.block_copy_bytes / 4096)
+        };
+        assert_eq!(copies(MIB, 2 * MIB), (0, 0));
+        assert_eq!(copies(MIB, 4096), (1, 0));
+        assert_eq!(copies(4096, 65_536), (1, 0));
+        assert_eq!(copies(4096, 2 * MIB), (2, 0));
+        assert_eq!(copies(512, 512), (1, 1));
+        assert_eq!(copies(MIB - 512, 1024), (2, 2));
+        let truncated = of(1, |change| change.truncate(MIB + 1));
+        assert_eq!((truncated.shard_copy_bytes, truncated.block_copy_bytes), (SHARD_COPY_BYTES, 4096));
+    }
+
+    #[test]
+    fn an_object_without_snapshots_copies_nothing() {
+        let footprint = of(0, |change| change.zero(512, MIB));
+        assert_eq!(footprint, Footprint { changes_data: true, adds: true, ..Footprint::default() });
+    }
+
+    #[test]
+    fn steps_after_entries_and_attributes_count() {
+        let entry = (Bytes::from("key"), Bytes::from("value"));
+        let footprint = of(1, |change| {
+            change.roll_back(SnapId(1), MIB);
+            change.omap_set(std::slice::from_ref(&entry));
+            change.omap_remove(std::slice::from_ref(&entry.0));
+            change.omap_set_header(b"header");
+            change.remove_xattr(".", "name");
+            change.zero(0, 4096);
+        });
+        assert_eq!((footprint.clones, footprint.shard_copy_bytes), (1, SHARD_COPY_BYTES));
+    }
+
+    #[test]
+    fn a_removal_adds_nothing_unless_a_clone_preserves_the_object() {
+        assert!(!Footprint::of(&removal()).adds);
+        assert!(!of(1, |change| change.omap_remove(&["key".into()])).adds);
+        assert!(of(1, |change| change.set_xattr(".", "name", b"")).adds);
+        let mut change = Builder::new();
+        change.remove(true);
+        let preserve = Preserve { clone: SnapId(1), len: 0, snaps: Bytes::from("list") };
+        let footprint = Footprint::of(&change.finish(true, Some(&preserve)));
+        assert_eq!((footprint.clones, footprint.adds), (1, true));
+    }
+}
