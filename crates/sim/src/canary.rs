@@ -29,7 +29,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 24] = [
+    pub const ALL: [(&'static str, Canary); 25] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -54,6 +54,7 @@ impl Canary {
         ("free-shared-block-early", Canary::Store(Store::EarlySharedFree)),
         ("wrong-overlap", Canary::Store(Store::WrongOverlap)),
         ("trim-ahead-of-map", Canary::Pg(Group::TrimAheadOfMap)),
+        ("discards-are-free", Canary::Pg(Group::DiscardsAreFree)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -70,6 +71,7 @@ impl Canary {
             | Canary::TakeLockWithOldMap
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
             | Canary::Pg(Group::TrimAheadOfMap) => Profile::Images,
+            Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
             _ => Profile::Narrow,
         }
     }

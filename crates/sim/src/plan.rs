@@ -265,7 +265,7 @@ pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         Profile::Monitors => rng.between(60, 150),
         Profile::Light => rng.between(6, 20),
         Profile::Heavy => rng.between(15, 60),
-        Profile::Images | Profile::Full => rng.between(6, 20),
+        Profile::Images | Profile::Full | Profile::Ageing => rng.between(6, 20),
         Profile::Wide => rng.between(15, 40),
     };
     let count = (per_minute * shape.busy_ms).div_ceil(60_000);
@@ -313,7 +313,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Narrow => return draw_narrow(rng, shape, osd, process, for_ms),
         Profile::Monitors => return monitors::draw_all(rng, shape, for_ms),
         Profile::Images => return draw_images(rng, shape, process, for_ms),
-        Profile::Full => return draw_full(rng, shape, osd, process, for_ms),
+        Profile::Full | Profile::Ageing => return draw_full(rng, shape, osd, process, for_ms),
         Profile::Wide => return draw_wide(rng, shape, osd, process, for_ms),
         Profile::Light | Profile::Heavy => {}
     }

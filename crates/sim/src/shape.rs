@@ -33,11 +33,13 @@ pub enum Profile {
     /// Many OSDs and groups, large objects at odd offsets, long omaps, crowded groups, and greedy and hostile
     /// clients.
     Wide,
+    /// A tight index, which a guest fills with snapshots, writes and discards. Faults are those of `Full`.
+    Ageing,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 7] = [
+    pub const ALL: [Profile; 8] = [
         Profile::Narrow,
         Profile::Monitors,
         Profile::Light,
@@ -45,6 +47,7 @@ impl Profile {
         Profile::Images,
         Profile::Full,
         Profile::Wide,
+        Profile::Ageing,
     ];
 }
 
@@ -60,8 +63,9 @@ impl std::str::FromStr for Profile {
             "images" => Ok(Profile::Images),
             "full" => Ok(Profile::Full),
             "wide" => Ok(Profile::Wide),
+            "ageing" => Ok(Profile::Ageing),
             _ => Err(format!(
-                "unknown profile {text}: use narrow, monitors, light, heavy, images, full or wide"
+                "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide or ageing"
             )),
         }
     }
@@ -77,6 +81,7 @@ impl std::fmt::Display for Profile {
             Profile::Images => "images",
             Profile::Full => "full",
             Profile::Wide => "wide",
+            Profile::Ageing => "ageing",
         })
     }
 }
@@ -119,6 +124,17 @@ pub struct Bulk {
     pub in_flight: usize,
 }
 
+/// Load of a guest with snapshots. It is the first client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Ageing {
+    /// Number of objects of its disk.
+    pub objects: u64,
+    /// Size of each, in bytes.
+    pub object_bytes: u64,
+    /// Whether it also fills the reserve of the index, with small changes marked FULL_TRY.
+    pub hoards: bool,
+}
+
 /// The cluster of a run, and its load.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Shape {
@@ -158,6 +174,8 @@ pub struct Shape {
     pub index_bytes: u64,
     /// Load of unusual size.
     pub bulk: Option<Bulk>,
+    /// Load that fills the index.
+    pub ageing: Option<Ageing>,
     /// Whether a mgr reports the state of OSDs and groups to the monitors.
     pub mgr: bool,
     /// Whether OSDs compare all copies about once a minute, instead of weekly.
@@ -191,13 +209,16 @@ impl Bulk {
 impl Shape {
     /// Draws the shape of a seed's cluster.
     pub fn draw(seed: u64, profile: Profile) -> Shape {
+        if profile == Profile::Ageing {
+            return Shape::aged(seed);
+        }
         let rng = &mut Rng::fork(seed, "shape");
         let (mons, osds) = match profile {
             Profile::Narrow => ([1, 3, 3][rng.below(3) as usize], rng.between(3, 4)),
             Profile::Monitors => ([2, 3, 3, 4, 5, 5][rng.below(6) as usize], 3),
             Profile::Light | Profile::Images => ([1, 3][rng.below(2) as usize], rng.between(3, 4)),
             // One store per copy.
-            Profile::Full => ([1, 3][rng.below(2) as usize], 3),
+            Profile::Full | Profile::Ageing => ([1, 3][rng.below(2) as usize], 3),
             Profile::Heavy => ([1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize], rng.between(3, 12)),
             Profile::Wide => (3, rng.between(60, 66)),
         };
@@ -242,6 +263,7 @@ impl Shape {
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                ageing: None,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(12_000, 20_000),
@@ -266,6 +288,7 @@ impl Shape {
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                ageing: None,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(12_000, 20_000),
@@ -294,6 +317,7 @@ impl Shape {
                 ballast: (2 * data_bytes / BALLAST_BYTES) as u32,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
+                ageing: None,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(30_000, 50_000),
@@ -321,13 +345,14 @@ impl Shape {
                 ballast: 0,
                 index_bytes: 8 << 30,
                 bulk: Some(Bulk::draw(rng)),
+                ageing: None,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(20_000, 30_000),
             };
         }
         let lockers = match profile {
-            Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide => 0,
+            Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
             Profile::Images => rng.between(2, 3) as u16,
         };
@@ -355,6 +380,7 @@ impl Shape {
             // Snapshots preserve many objects, each with an entry in the index.
             index_bytes: if profile == Profile::Images { 4 * INDEX_BYTES } else { INDEX_BYTES },
             bulk: None,
+            ageing: None,
             mgr: profile == Profile::Heavy && Rng::fork(seed, "mgr").permille(500),
             scrubs: true,
             busy_ms: match profile {
@@ -362,6 +388,26 @@ impl Shape {
                 Profile::Images => rng.between(60_000, 120_000),
                 _ => rng.between(8_000, 20_000),
             },
+        }
+    }
+
+    /// The cluster of `Full`, in which the index runs out first, or about when the data region does.
+    fn aged(seed: u64) -> Shape {
+        let rng = &mut Rng::fork(seed, "ageing");
+        let ageing = Ageing { objects: rng.between(2, 4), object_bytes: 2 << 20, hoards: rng.permille(500) };
+        let data_bytes =
+            [ageing.objects * ageing.object_bytes + (2 << 20), DATA_BYTES][rng.below(2) as usize];
+        Shape {
+            pg_num: rng.between(1, 2) as u32,
+            log_bytes: 4 * LOG_BYTES,
+            data_bytes,
+            uneven_bytes: 0,
+            ballast: 8,
+            index_bytes: INDEX_BYTES * 3 / 4,
+            ageing: Some(ageing),
+            // A scrub reads each clone whole.
+            scrubs: false,
+            ..Shape::draw(seed, Profile::Full)
         }
     }
 

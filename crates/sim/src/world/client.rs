@@ -1,5 +1,6 @@
 //! Clients: the client core and the operations it is given.
 
+use super::ageing::GUEST;
 use super::bulk::BULK_CLIENTS;
 use super::image::{ImageOp, ImageUser};
 use super::net::{Packet, Purpose};
@@ -21,7 +22,7 @@ use cairn_mon_client::{
     Wants,
     core::{Event as SessionEvent, Outcome, Ticket},
 };
-use cairn_types::{Epoch, ObjectId, PoolId, SessionId, SnapId};
+use cairn_types::{Epoch, ObjectId, Pool, PoolId, SessionId, SnapId};
 use cairn_wire::op::{Backoff, NotifyAck, Op, OpFlags, OpKind, OpReply, WatchEvent};
 use cairn_wire::{ErrorCode, Lane, Message, Payload};
 use std::collections::BTreeMap;
@@ -59,6 +60,8 @@ pub(super) enum Asked {
     ReadOmap(Vec<BlockId>),
     /// An operation with any answer.
     Anything,
+    /// An operation that must be carried out even if the stores are full.
+    Lock,
 }
 
 /// A client's process.
@@ -117,6 +120,11 @@ impl ClientProc {
 
     pub fn in_flight(&self) -> usize {
         self.asked.len()
+    }
+
+    /// A pool, as the client's newest map has it.
+    pub fn pool(&self, pool: PoolId) -> Option<&Pool> {
+        self.core.as_ref()?.map()?.pools.get(&pool)
     }
 
     /// Epoch of the client's newest map.
@@ -275,6 +283,9 @@ impl World {
         let Some(client) = self.clients.get_mut(&n).filter(|client| client.life == life) else { return };
         if client.core.is_none() || self.calm {
             return;
+        }
+        if let Some(ageing) = self.shape.ageing.filter(|_| n == GUEST) {
+            return self.guest_think(life, ageing);
         }
         if self.shape.bulk.is_some() && n < BULK_CLIENTS {
             return self.bulk_think(n, life);
@@ -516,6 +527,7 @@ impl World {
         }
         if let Err(OpError::Code { code: ErrorCode::NOSPC, .. }) = &result
             && self.shape.ballast > 0
+            && !matches!(asked, Asked::Lock)
         {
             client.deletes = DELETES_WHEN_FULL;
             self.refused_full += 1;
@@ -533,7 +545,7 @@ impl World {
             };
         }
         match (asked, result) {
-            (Asked::Ballast, Ok(_) | Err(OpError::Code { code: ErrorCode::NOENT, .. })) => {}
+            (Asked::Ballast | Asked::Lock, Ok(_) | Err(OpError::Code { code: ErrorCode::NOENT, .. })) => {}
             (Asked::Image(op), result) => self.image_answer(n, op, result),
             (Asked::Write(writes), Ok(_)) => {
                 for (block, value) in writes {

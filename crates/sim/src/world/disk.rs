@@ -223,6 +223,12 @@ impl Disk {
         Some(usage)
     }
 
+    /// Share of the index's limit that was in use at the last checkpoint, in percent.
+    pub fn index_percent(&self) -> u64 {
+        let usage = self.engine.as_ref().map(Engine::usage);
+        usage.map_or(0, |usage| 100 * usage.index_settled_bytes / usage.index_bytes)
+    }
+
     pub fn engine(&mut self) -> Option<&mut Engine<SimDevice>> {
         self.engine.as_mut()
     }
@@ -468,6 +474,7 @@ impl World {
         if let Some(usage) = node.disk.usage() {
             // Measuring the usage may have requested a checkpoint.
             self.wake_store(osd);
+            self.check_index(osd, usage);
             self.tell_osd(osd, OsdEvent::Usage(usage));
         }
     }

@@ -37,6 +37,7 @@ impl World {
         if !self.calm {
             return;
         }
+        self.guest_leaves();
         let waits_for = self.unsettled();
         match waits_for {
             None => self.last_judgement(),
@@ -79,7 +80,7 @@ impl World {
         if let Some((pgid, osd)) = self.untrimmed() {
             return Some(format!("{pgid} on {osd} may have objects of removed snapshots"));
         }
-        None
+        self.guest_unsettled()
     }
 
     /// A group in which the objects of removed snapshots are not deleted yet, and its primary.
@@ -251,7 +252,9 @@ impl World {
 
 /// Whether an object is deleted together with its image. The pool's directory of images remains.
 fn is_of_image(name: &str) -> bool {
-    ["rbd_id.", "rbd_header.", "rbd_data.", "rbd_object_map."].iter().any(|prefix| name.starts_with(prefix))
+    ["rbd_id.", "rbd_header.", "rbd_data.", "rbd_object_map.", super::ageing::PREFIX]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 fn difference(a: &BTreeMap<String, String>, b: &BTreeMap<String, String>) -> String {

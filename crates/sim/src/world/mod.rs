@@ -17,6 +17,7 @@
 //! | faults from the plan | `fault` |
 //! | checks of the state, for verdicts | `judge` |
 
+mod ageing;
 mod ambush;
 mod bulk;
 mod client;
@@ -302,6 +303,7 @@ pub struct World {
     image_is_gone: bool,
     /// Number of writes that failed for lack of space.
     refused_full: u64,
+    guest: ageing::Guest,
     rng_disk: Rng,
     rng_power: Rng,
     rng_mon: Rng,
@@ -355,6 +357,7 @@ impl World {
             pool: None,
             image_is_gone: false,
             refused_full: 0,
+            guest: ageing::Guest::default(),
             rng_disk: Rng::fork(seed, "disk"),
             rng_power: Rng::fork(seed, "power"),
             rng_mon: Rng::fork(seed, "mon"),

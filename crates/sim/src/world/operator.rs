@@ -23,7 +23,7 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Duration of a blocklist entry.
 const BLOCK_MS: u64 = 86_400_000;
-const POOL: &str = "vms";
+pub(super) const POOL: &str = "vms";
 
 /// A task of the operator, which may need several requests.
 #[derive(Debug)]
@@ -60,6 +60,7 @@ impl World {
             rule: None,
             application: "rbd".to_owned(),
         }));
+        self.number_snapshots();
         self.tell_session(OPERATOR, Event::Tick);
     }
 
@@ -97,7 +98,7 @@ impl World {
     }
 
     /// Queues a request.
-    fn demand(&mut self, request: Request) {
+    pub(super) fn demand(&mut self, request: Request) {
         self.demand_all([Demand::Change(request)]);
     }
 
