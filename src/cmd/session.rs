@@ -21,7 +21,7 @@ const UPDATES_MAX: usize = 64;
 pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
-    let outcome = runtime.block_on(work);
+    let outcome = cairn_net::block_on(&runtime, work);
     // A thread may still be reading the standard input. Do not wait for it.
     runtime.shutdown_background();
     outcome

@@ -1,5 +1,7 @@
 //! Load generator for a pool. It keeps many operations in flight and measures the latency of each.
 
+pub mod image;
+
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_wire::Payload;

@@ -1,10 +1,13 @@
 //! A cluster's disk image as a block device.
 
 use crate::block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
+use crate::gated::{Gated, Valve};
+use crate::nbd::{Listener, Server};
 use bytes::Bytes;
 use cairn_client::image::{Image, ImageError, Piece};
-use cairn_client::{ObjectIo, OpError};
+use cairn_client::{ObjectIo, OpError, Pool};
 use cairn_wire::ErrorCode;
+use futures_util::future::BoxFuture;
 
 /// Most objects that one query for allocation covers: 4 GiB of an image with 4 MiB objects.
 const STATUS_OBJECTS_MAX: usize = 1024;
@@ -20,6 +23,26 @@ impl<I: ObjectIo> ImageDevice<I> {
     /// Serves an image. The caller keeps a handle to close it.
     pub fn new(image: Image<I>) -> Self {
         ImageDevice(image)
+    }
+}
+
+/// An image of a pool, as cairn itself serves it.
+pub type PoolDisk = Gated<ImageDevice<Pool>>;
+
+impl PoolDisk {
+    /// A disk whose writes are never held back.
+    pub fn of(image: Image<Pool>) -> PoolDisk {
+        let valve = Valve::default();
+        valve.open();
+        Gated::new(ImageDevice::new(image), &valve)
+    }
+}
+
+impl Server<PoolDisk> {
+    /// The same as [`Server::run`]. The future is boxed so that the way of reads and writes is compiled once, here,
+    /// whether or not the caller's crate is optimised.
+    pub fn serve<'a>(self, listener: Listener, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        Box::pin(self.run(listener, stop))
     }
 }
 

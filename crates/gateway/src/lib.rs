@@ -4,10 +4,13 @@
 //!
 //! - [`nbd`]: the NBD server, over a unix socket or over TCP with TLS.
 //! - [`ImageDevice`]: a disk image of a cluster as such a device.
+//! - [`Gated`]: a device whose writes can be held back.
 
 pub mod block;
+mod gated;
 mod image;
 pub mod nbd;
 
 pub use block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
-pub use image::ImageDevice;
+pub use gated::{Gated, Valve};
+pub use image::{ImageDevice, PoolDisk};

@@ -21,6 +21,7 @@ mod queue;
 mod race;
 mod random;
 mod receive;
+mod runtime;
 mod sockets;
 mod speed;
 mod ticks;
@@ -42,6 +43,7 @@ pub use pki::{
 pub use race::first_of;
 pub use random::random_u64;
 pub use receive::{Delivery, Handler, NotAdmitted, Receive};
+pub use runtime::block_on;
 pub use sockets::raise_open_files;
 pub use speed::{SpeedError, answer_echo};
 pub use token::{JoinToken, ParseJoinTokenError};

@@ -1,14 +1,13 @@
 //! The images of a VM: its disks, served to QEMU, and the files that QEMU reads when it starts.
 
 use crate::error::StartError;
-use crate::gated::{Gated, Valve};
 use crate::qemu::command::{DISKS, INITRD, KERNEL, UEFI_VARIABLES, VARIABLES, disk_name};
 use crate::run_dir::RunDir;
 use bytes::Bytes;
 use cairn_client::image::{Image, ImageError, LockPolicy, OpenMode, Piece};
 use cairn_client::{Client, Pool};
-use cairn_gateway::ImageDevice;
 use cairn_gateway::nbd::{Export, Listener, Server};
+use cairn_gateway::{Gated, ImageDevice, Valve};
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{DiskKind, Firmware, ImageId};
 use futures_util::future::try_join_all;
@@ -125,7 +124,7 @@ impl Disks {
             true => tokio::spawn(stopped),
             false => {
                 let (server, listener) = (Server::new(exports)?, Listener::unix(&run.file(DISKS))?);
-                tokio::spawn(server.run(listener, stopped))
+                tokio::spawn(server.serve(listener, Box::pin(stopped)))
             }
         };
         if !is_running {

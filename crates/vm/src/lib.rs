@@ -7,7 +7,7 @@
 //! |---|---|
 //! | the node agent starts and finds these processes, and passes on what the monitors decided | [`control`] |
 //! | the process itself | [`process`] |
-//! | its disks | `disks`, `gated` |
+//! | its disks | `disks` |
 //! | a running guest's way to another machine | [`migration`] |
 //! | QEMU's command line, control socket and network | [`qemu`] |
 //! | the serial console | [`console`] |
@@ -19,7 +19,6 @@ pub mod console;
 pub mod control;
 mod disks;
 mod error;
-mod gated;
 mod lines;
 pub mod migration;
 pub mod process;

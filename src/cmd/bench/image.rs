@@ -2,7 +2,6 @@
 
 use super::objects::with_bar;
 use super::report;
-use super::workers::{self, Load, Measured, Progress};
 use crate::cmd::Context;
 use crate::cmd::daemon::stopping::unless_asked_to;
 use crate::cmd::image::ImageName;
@@ -11,6 +10,7 @@ use crate::cmd::session::block_on;
 use anyhow::bail;
 use cairn_client::Pool;
 use cairn_client::bench::Work;
+use cairn_client::bench::image::{self as workers, Load, Measured, Progress};
 use cairn_client::image::{Image, LockPolicy, OpenMode};
 use serde_json::json;
 use std::sync::Arc;
@@ -119,6 +119,6 @@ async fn measure(args: &Args, image: &Image<Pool>) -> anyhow::Result<Measured> {
         duration: options.duration,
     };
     let progress = Arc::new(Progress::default());
-    let run = workers::run(image, load, progress.clone());
+    let run = async { Ok(workers::run(image, load, progress.clone()).await?) };
     with_bar(options.duration, || progress.done.load(Relaxed), run).await
 }

@@ -4,7 +4,6 @@ mod cluster;
 mod image;
 mod objects;
 mod report;
-mod workers;
 
 use super::{Context, text};
 use std::process::ExitCode;

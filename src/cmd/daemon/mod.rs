@@ -66,7 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         conf.pid_file.as_ref().map(|path| PidFile::take(path, &conf.name.to_string())).transpose()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot start the runtime")?;
-    runtime.block_on(async {
+    cairn_net::block_on(&runtime, async {
         let stop = stopping::asked_to()?;
         tracing::info!(name = %conf.name, listen = %conf.listen, version = env!("CARGO_PKG_VERSION"), "starting");
         match (args.kind, &conf.role) {

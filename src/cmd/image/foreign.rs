@@ -6,7 +6,7 @@ use crate::cmd::text;
 use anyhow::{Context, bail};
 use cairn_client::Pool;
 use cairn_client::image::Image;
-use cairn_gateway::ImageDevice;
+use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Export, Listener, Server};
 use cairn_types::ShellWord;
 use serde_json::Value;
@@ -129,10 +129,10 @@ impl ForeignDisk {
         let export = Export {
             name: String::new(),
             description: String::new(),
-            device: Arc::new(ImageDevice::new(image.clone())),
+            device: Arc::new(PoolDisk::of(image.clone())),
         };
         let (stop, stopped) = oneshot::channel::<()>();
-        let serve = Server::new(vec![export])?.run(listener, async { drop(stopped.await) });
+        let serve = Server::new(vec![export])?.serve(listener, Box::pin(async { drop(stopped.await) }));
         let convert = async {
             let mut command = Command::new("qemu-img");
             command.args(["convert", "-n", "--target-is-zero", "-W", "-m", "16", "-O", "raw"]);

@@ -10,7 +10,7 @@ use super::{print, print_json, text};
 use anyhow::bail;
 use cairn_client::image::{self, CreateOptions, Image, ImageError, LockOwner, LockPolicy, OpenMode};
 use cairn_client::{Client, ObjectIo, Pool};
-use cairn_gateway::ImageDevice;
+use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Admission, Export, Listener, Server};
 use cairn_net::{Expect, PeerId};
 use cairn_types::{EntityKind, OsdMap, PoolAccess, PoolId, Rights};
@@ -21,6 +21,7 @@ use std::pin::{Pin, pin};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 
 /// Longest time for releasing the image's lock when the server stops. The cluster may be down.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -196,7 +197,7 @@ async fn serve_image(
     let server = Server::new(vec![Export {
         name: name.to_string(),
         description: format!("cairn image {name}"),
-        device: Arc::new(ImageDevice::new(image.clone())),
+        device: Arc::new(PoolDisk::of(image.clone())),
     }])?;
     match context.format {
         Format::Text => print(&format!("Serving {name} at {uri}\n"))?,
@@ -210,13 +211,14 @@ async fn serve_image(
     let listener = listener.with_admission(Arc::new(rights));
     // What ends the client ends the sessions: their guests get errors at once instead of waiting.
     let mut rejected = None;
-    server
-        .run(listener, async {
-            tokio::select! {
-                () = stop => {}
-                error = client.rejected() => rejected = Some(error),
-            }
-        })
-        .await;
+    let (end, ended) = oneshot::channel::<()>();
+    let watch = async {
+        tokio::select! {
+            () = stop => {}
+            error = client.rejected() => rejected = Some(error),
+        }
+        drop(end);
+    };
+    tokio::join!(server.serve(listener, Box::pin(async { drop(ended.await) })), watch);
     rejected.map_or(Ok(()), |error| Err(error.into()))
 }

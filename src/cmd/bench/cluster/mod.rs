@@ -7,7 +7,6 @@ mod recovery;
 mod report;
 mod svg;
 
-use super::workers::{self, Load, Progress};
 use crate::cmd::daemon::stopping::unless_asked_to;
 use crate::cmd::new_file::{Existing, NewFile};
 use crate::cmd::output::{Format, print, print_json};
@@ -18,6 +17,7 @@ use crate::cmd::text::bytes;
 use crate::cmd::{Context, text};
 use anyhow::{Context as _, bail};
 use cairn_client::bench::Work;
+use cairn_client::bench::image::{self as workers, Load, Progress};
 use cairn_client::image::{self, CreateOptions, Image, ORDER_DEFAULT};
 use cairn_client::{Client, ObjectIo as _, Pool};
 use cairn_mon_api::{Query, Reading};

@@ -1,9 +1,10 @@
 //! A load on an image: many operations at once, each measured from the call to the answer.
 
+use super::{Latency, Work};
+use crate::Pool;
+use crate::image::{Image, ImageError};
 use bytes::Bytes;
-use cairn_client::Pool;
-use cairn_client::bench::{Latency, Work};
-use cairn_client::image::Image;
+use futures_util::future::BoxFuture;
 use hdrhistogram::Histogram;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -17,6 +18,7 @@ const LATENCY_MAX_US: u64 = 3_600_000_000;
 /// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
+    /// The kind of its operations.
     pub work: Work,
     /// Bytes per operation, at least 1.
     pub block_len: u64,
@@ -35,23 +37,28 @@ pub struct Load {
 /// The progress of a load, and a flag to end it early.
 #[derive(Debug, Default)]
 pub struct Progress {
+    /// Number of answered operations.
     pub done: AtomicU64,
+    /// Set it to start no further operation.
     pub is_over: AtomicBool,
 }
 
 /// The result of a load.
 #[derive(Debug)]
 pub struct Measured {
+    /// Latency of each operation, in microseconds.
     pub latencies: Histogram<u64>,
     /// Time from the first call to the last answer.
     pub elapsed: Duration,
 }
 
 impl Measured {
+    /// Number of answered operations.
     pub fn ops(&self) -> u64 {
         self.latencies.len()
     }
 
+    /// Mean and percentiles of the latencies.
     pub fn latency(&self) -> Latency {
         let latencies = &self.latencies;
         let at = |quantile| latencies.value_at_quantile(quantile);
@@ -78,7 +85,17 @@ struct Job {
 }
 
 /// Runs a load to its end. The first failed operation ends it early.
-pub async fn run(image: &Image<Pool>, load: Load, progress: Arc<Progress>) -> anyhow::Result<Measured> {
+///
+/// The future is boxed so that it is compiled here, whether or not the caller's crate is optimised.
+pub fn run(
+    image: &Image<Pool>,
+    load: Load,
+    progress: Arc<Progress>,
+) -> BoxFuture<'_, Result<Measured, ImageError>> {
+    Box::pin(measure(image, load, progress))
+}
+
+async fn measure(image: &Image<Pool>, load: Load, progress: Arc<Progress>) -> Result<Measured, ImageError> {
     let data = noise(load.seed, load.block_len as usize);
     let began = Instant::now();
     let (until, next) = (began + load.duration, AtomicU64::new(0));
@@ -89,12 +106,13 @@ pub async fn run(image: &Image<Pool>, load: Load, progress: Arc<Progress>) -> an
     }
     let mut latencies = histogram();
     while let Some(worker) = workers.join_next().await {
-        latencies.add(&worker??)?;
+        let measured = worker.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+        latencies.add(&measured).expect("all have the same bounds");
     }
     Ok(Measured { latencies, elapsed: began.elapsed() })
 }
 
-async fn work(job: Arc<Job>) -> anyhow::Result<Histogram<u64>> {
+async fn work(job: Arc<Job>) -> Result<Histogram<u64>, ImageError> {
     let mut latencies = histogram();
     let Load { work, block_len, span, seed, ops_max, .. } = job.load;
     while Instant::now() < job.until && !job.progress.is_over.load(Relaxed) {

@@ -1,7 +1,7 @@
 //! A disk whose writes can be held back. While a guest moves, its disks must not change under the other process.
 
+use crate::block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 use bytes::Bytes;
-use cairn_gateway::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -34,6 +34,7 @@ pub struct Gated<D> {
 }
 
 impl<D: BlockDevice> Gated<D> {
+    /// Puts a disk behind a valve.
     pub fn new(device: D, valve: &Valve) -> Self {
         Gated { device, valve: valve.clone() }
     }

@@ -1,0 +1,17 @@
+//! The loop of a runtime on the caller's thread.
+
+use std::pin::{Pin, pin};
+use tokio::runtime::Runtime;
+
+/// The same as [`Runtime::block_on`]. The scheduler's loop, which runs for every message, is compiled here once,
+/// whether or not the caller's crate is optimised.
+pub fn block_on<T>(runtime: &Runtime, work: impl Future<Output = T>) -> T {
+    let (mut output, work) = (None, pin!(work));
+    run(runtime, pin!(async { output = Some(work.await) }));
+    output.expect("the work has ended")
+}
+
+#[inline(never)]
+fn run(runtime: &Runtime, work: Pin<&mut dyn Future<Output = ()>>) {
+    runtime.block_on(work);
+}
