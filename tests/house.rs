@@ -228,3 +228,41 @@ fn lto(profile: &str) -> String {
 fn the_first_build_has_no_whole_program_optimisation() {
     assert_eq!(["release", "dist", "bench"].map(lto), ["off", "fat", "fat"]);
 }
+
+/// The crates for which a table of the workspace's manifest sets only the level of optimisation.
+fn crates_with_a_level(table: &str) -> BTreeSet<String> {
+    let manifest = read_to_string(root().join("Cargo.toml")).unwrap();
+    let section = manifest.lines().skip_while(|line| *line != table).skip(1);
+    let settings = section.take_while(|line| !line.starts_with('['));
+    settings.filter_map(|line| Some(line.split_once(".opt-level")?.0.to_owned())).collect()
+}
+
+/// A profile inherits the settings for single crates, and these win over its own `opt-level`.
+#[test]
+fn the_package_optimises_all_of_cairn() {
+    let (saved, restored) =
+        (crates_with_a_level("[profile.release.package]"), crates_with_a_level("[profile.dist.package]"));
+    let forgotten: Vec<_> =
+        saved.difference(&restored).filter(|name| name.starts_with("cairn")).cloned().collect();
+    assert!(saved.contains("cairn-api"));
+    none(&forgotten);
+}
+
+/// Cargo does not find the tests of a crate with `autotests = false`, so a file that is not listed would never run.
+#[test]
+fn each_file_of_tests_is_listed() {
+    let sources = files("rs");
+    let lists = sources.iter().filter_map(|(path, text)| Some((path.strip_suffix("tests/all.rs")?, text)));
+    let mut unlisted = Vec::new();
+    for (folder, list) in lists {
+        let tests = sources.iter().filter_map(|(path, _)| path.strip_prefix(folder)?.strip_prefix("tests/"));
+        for test in tests.filter(|test| !test.trim_end_matches("/main.rs").contains('/') && *test != "all.rs")
+        {
+            let module = format!("mod {};", test.trim_end_matches(".rs"));
+            if !list.contains(&format!("\"{test}\"")) && !list.contains(&module) {
+                unlisted.push(format!("{folder}tests/all.rs does not list {test}"));
+            }
+        }
+    }
+    none(&unlisted);
+}

@@ -8,15 +8,15 @@ use cairn_types::{EntityAddr, Fsid, OsdReport, Timestamp};
 use cairn_wire::{Frame, LaneSet, MessageError};
 use std::future::pending;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 /// Timeout of the test.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Half of the handshake timeout.
-const ANSWER_MAX: Duration = Duration::from_millis(2_500);
+/// Clients that are refused. A mgr that waited the 5 s of a handshake for each would exceed [`PATIENCE`].
+const REFUSED: usize = 20;
 
 fn no_report(frame: &Frame) -> Result<OsdReport, MessageError> {
     panic!("nobody reports: {frame:?}")
@@ -72,16 +72,16 @@ fn a_slow_handshake_does_not_delay_other_peers() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         // The mgr rejects a client and waits until the connection closes, which the relay prevents.
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let addr = listener.local_addr().expect("an address");
-        tokio::spawn(relay(listener, mgr));
         let endpoint = Endpoint::bind(Config::new(identity("client.slow"), None)).await.expect("an endpoint");
-        let (expect, receive) = (Expect::Entity("mgr.a".parse().expect("a name")), mpsc::channel(1).0);
-        let refused = endpoint.connect(addr, &expect, LaneSet::CONTROL, Receive::Channel(receive)).await;
-        assert!(refused.is_err());
-        let asked = Instant::now();
-        page(metrics).await.expect("a page");
-        assert!(asked.elapsed() < ANSWER_MAX, "{:?}", asked.elapsed());
+        for _ in 0..REFUSED {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+            let addr = listener.local_addr().expect("an address");
+            tokio::spawn(relay(listener, mgr));
+            let (expect, receive) = (Expect::Entity("mgr.a".parse().expect("a name")), mpsc::channel(1).0);
+            let refused = endpoint.connect(addr, &expect, LaneSet::CONTROL, Receive::Channel(receive)).await;
+            assert!(refused.is_err());
+            assert!(page(metrics).await.expect("a page").contains("200 OK"));
+        }
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {

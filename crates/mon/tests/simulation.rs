@@ -2,10 +2,10 @@
 //! partitions and power failures, generated from a seed. `CAIRN_MON_SEEDS=N` runs more seeds,
 //! `CAIRN_MON_SEED=N` a single one.
 
-mod harness;
 #[path = "simulation/hostile.rs"]
 mod hostile;
 
+use crate::harness::{Client, Habit, MS, Weather, World, addr};
 use cairn_mon_api::{
     Answer, AuthCommand, Call, DaemonNews, Evidence, FailureReport, MonCommand, Once, OsdCommand,
     PoolCommand, Query, Readiness, Reading, Reply, Request,
@@ -13,7 +13,6 @@ use cairn_mon_api::{
 use cairn_paxos::MonId;
 use cairn_types::{EntityAddr, Epoch, MonMap, OsdId, OsdUuid, SnapId, Weight};
 use cairn_wire::RequestId;
-use harness::{Client, Habit, MS, Weather, World, addr};
 use std::collections::BTreeSet;
 
 fn env(name: &str) -> Option<u64> {

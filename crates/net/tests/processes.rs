@@ -1,10 +1,8 @@
 //! Peers that die or are suspended, as real processes.
 
-mod common;
-
+use crate::common::*;
 use cairn_net::{Carrier, CloseReason, Config, Connection, Credentials, Endpoint, Identity, Validity};
 use cairn_wire::LaneSet;
-use common::*;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
@@ -28,7 +26,7 @@ impl Peer {
         let credentials = net.ca.issue(&name("osd.0"), validity).unwrap();
         let pems = [&credentials.ca_pem, &credentials.cert_pem, &credentials.key_pem];
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "the_peer", "--nocapture"])
+            .args(["--exact", "processes::the_peer", "--ignored", "--nocapture"])
             .env(CARRIER_ENV, format!("{:?}", net.carrier))
             .envs(PEM_ENV.into_iter().zip(pems))
             .stdout(Stdio::piped())
@@ -54,10 +52,11 @@ impl Drop for Peer {
     }
 }
 
-/// Body of the child process. Does nothing when run as a normal test.
+/// Body of the child process.
 #[test]
+#[ignore = "the other process of these tests"]
 fn the_peer() {
-    let Ok(carrier) = std::env::var(CARRIER_ENV) else { return };
+    let carrier = std::env::var(CARRIER_ENV).expect("the other tests start this one");
     let [ca_pem, cert_pem, key_pem] = PEM_ENV.map(|name| std::env::var(name).unwrap());
     let identity = Identity::try_from(&Credentials { ca_pem, cert_pem, key_pem }).unwrap();
     let carrier = if carrier == "Quic" { Carrier::Quic } else { Carrier::Tcp };

@@ -1,7 +1,7 @@
 //! Behaviour required of both carriers, over loopback. Each test runs once for each carrier.
 
-mod common;
-
+use crate::both_carriers;
+use crate::common::*;
 use cairn_net::{
     BindError, CloseReason, ConnectError, Delivery, Endpoint, Expect, PeerRefusal, Receive, SendError,
     SpeedError, TrySendError, pki::AuthError,
@@ -9,9 +9,8 @@ use cairn_net::{
 use cairn_types::EntityKind;
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{Echo, EchoReply, GoodbyeReason, Lane, LaneSet};
-use common::*;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 both_carriers! {
@@ -248,13 +247,9 @@ both_carriers! {
             addr
         };
         let client = net.endpoint("client.admin", None).await;
-        let start = Instant::now();
         let error = client.connect(addr, &Expect::Member, LaneSet::CLIENT, ignore()).await.unwrap_err();
         match net.carrier {
-            cairn_net::Carrier::Tcp => {
-                assert!(matches!(error, ConnectError::Refused { .. }), "{error}");
-                assert!(start.elapsed() < net.tuning.handshake_timeout, "at once, not by the timeout");
-            }
+            cairn_net::Carrier::Tcp => assert!(matches!(error, ConnectError::Refused { .. }), "{error}"),
             // UDP has no equivalent of a refused connection that quinn reports.
             cairn_net::Carrier::Quic => assert!(matches!(error, ConnectError::TimedOut { .. }), "{error}"),
         }

@@ -1,8 +1,6 @@
 //! Cost of a start after a long absence, with many groups and many epochs in which other groups moved.
 
-#[path = "core/crush.rs"]
-mod crush;
-
+use crate::crush;
 use cairn_core::{Core, Now};
 use cairn_mon_api::MapBatch;
 use cairn_osd::core::{Config, Effect, Event, Osd, Setup, Superblock, Usage};

@@ -1,9 +1,6 @@
 //! Deliberate bugs, each of which the simulation must find. A missed one shows a gap in the simulation or its
 //! checkers.
 
-mod harness;
-mod plan;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use cairn_paxos::Canary;
@@ -19,7 +16,7 @@ fn the_simulation_finds_every_canary() {
     let mut missed = Vec::new();
     for canary in Canary::ALL {
         let found = (1..=SEEDS).find_map(|seed| {
-            let run = catch_unwind(AssertUnwindSafe(|| plan::run(seed, Some(canary), false).failure));
+            let run = catch_unwind(AssertUnwindSafe(|| crate::plan::run(seed, Some(canary), false).failure));
             run.unwrap_or_else(|_| Some("an assertion of the core".into())).map(|what| (seed, what))
         });
         match found {

@@ -1,13 +1,11 @@
 //! Specific failure scenarios, one per test.
 
-mod harness;
-
+use crate::harness::world::{Setup, World};
 use cairn_paxos::{
     Accepted, Ballot, Canary, Change, ChangeRefused, Command, DurableState, Effects, Event, Message, MonId,
     Node, Notice, Outcome, Params, Payload, Poison, Proposal, ProposalId, Record, Refused, Request, RoleName,
     Slot, Standing, Steady, Timing,
 };
-use harness::world::{Setup, World};
 
 const A: MonId = MonId(1);
 const B: MonId = MonId(2);

@@ -1,10 +1,7 @@
 //! Random clusters under random faults. A failure prints its seed. `CAIRN_PAXOS_SEED=N` runs one seed with
 //! its trace, `CAIRN_PAXOS_SEEDS=N` sets the number of seeds, and `CAIRN_PAXOS_FIRST=N` sets the first one.
 
-mod harness;
-mod plan;
-
-use plan::run;
+use crate::plan::run;
 
 /// Seeds per test run. Each covers about 6 s of virtual time with faults and takes a few milliseconds.
 const SEEDS: u64 = 3000;

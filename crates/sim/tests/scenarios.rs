@@ -44,6 +44,7 @@ fn cluster_with(mons: u16) -> Shape {
         ballast: 0,
         index_bytes: INDEX_BYTES,
         bulk: None,
+        ageing: None,
         mgr: false,
         scrubs: true,
         busy_ms: 25_000,
@@ -195,6 +196,42 @@ fn a_disk_that_hangs_without_an_error_holds_up_nobody_for_long() {
                     assert!(waited_ms < 12_000, "an operation waited for {waited_ms} ms");
                 },
             );
+        }
+    }
+}
+
+/// The times that `docs/benchmarks/failover.md` promises, for each OSD of a group in turn.
+#[test]
+fn an_osd_that_is_lost_holds_up_clients_for_seconds_only() {
+    for n in 0..3 {
+        let (process, host, for_ms) = (Proc::Osd(osd(n)), hosts(3 + n..4 + n), 15_000);
+        let others = (0..8).map(HostId).filter(|other| !host.contains(other)).collect();
+        let faults = [
+            (kill(process, for_ms), 2_000),
+            (Step::PowerOff { hosts: host.clone(), down_ms: for_ms }, 2_500),
+            (Step::Pause { process, for_ms }, 5_000),
+            (Step::Cut { from: host, to: others, both_ways: true, for_ms }, 8_000),
+        ];
+        for (fault, most_ms) in faults {
+            let shape = Shape { osds: 3, hosts: cluster().hosts[..6].to_vec(), ..cluster() };
+            Story::of(shape).at(5_000, fault.clone()).ends_well_of(1..=2, |figures| {
+                let waited_ms = figures.longest_wait_us / 1_000;
+                assert!(waited_ms < most_ms, "{fault:?}: an operation waited for {waited_ms} ms");
+            });
+        }
+    }
+}
+
+#[test]
+fn a_monitor_that_is_lost_holds_up_no_client() {
+    for n in 0..3 {
+        let process = Proc::Mon(n);
+        for fault in [kill(process, 10_000), Step::Pause { process, for_ms: 10_000 }] {
+            Story::of(cluster()).at(5_000, fault.clone()).ends_well_of(1..=1, |figures| {
+                let after = figures.waits.iter().filter(|wait| wait.sent >= Instant(5_000_000));
+                let waited_ms = after.map(|wait| wait.us / 1_000).max().unwrap();
+                assert!(waited_ms < 500, "{fault:?}: an operation waited for {waited_ms} ms");
+            });
         }
     }
 }

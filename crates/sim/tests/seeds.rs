@@ -6,25 +6,6 @@ use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 
-/// Seeds that once revealed a bug; see `docs/reliability.md`.
-const ONCE_FAILED: [(Profile, u64); 15] = [
-    (Profile::Heavy, 11),
-    (Profile::Heavy, 33),
-    (Profile::Heavy, 100),
-    (Profile::Heavy, 162),
-    (Profile::Heavy, 391),
-    (Profile::Heavy, 487),
-    (Profile::Heavy, 100_261),
-    (Profile::Narrow, 2),
-    (Profile::Images, 7),
-    (Profile::Images, 35),
-    (Profile::Images, 97),
-    (Profile::Images, 100),
-    (Profile::Images, 307),
-    (Profile::Monitors, 329),
-    (Profile::Monitors, 563),
-];
-
 const LIGHT: Options = Options { profile: Profile::Light, canary: None };
 
 fn log_of(seed: u64) -> (String, u64) {
@@ -61,7 +42,7 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
         faults += outcome.figures.faults.values().sum::<u64>();
     }
     let count = seeds.end() - seeds.start() + 1;
-    if count < 50 {
+    if count < 10 {
         return;
     }
     assert!(
@@ -71,53 +52,53 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
     assert!(faults > count, "{faults} faults in {count} seeds are too few to tell anything");
 }
 
-#[test]
-fn light_seeds_hold() {
-    hold(1..=100, Profile::Light);
-}
-
-/// Monitors that are added, removed and killed between two messages.
-#[test]
-fn seeds_of_monitors_hold() {
-    hold(1..=150, Profile::Monitors);
-}
-
-#[test]
-fn image_seeds_hold() {
-    hold(1..=60, Profile::Images);
-}
-
-/// Stores that get full, and copies with less space than their primary.
-#[test]
-fn full_seeds_hold() {
-    hold(1..=60, Profile::Full);
+/// The seeds of a test. `./test --long` sets `CAIRN_SEEDS_TIMES`, which stretches all ranges alike, so that they
+/// still do not overlap.
+fn stretched(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
+    let times: u64 = std::env::var("CAIRN_SEEDS_TIMES")
+        .map_or(1, |text| text.parse().expect("CAIRN_SEEDS_TIMES is a number"));
+    (seeds.start() - 1) * times + 1..=seeds.end() * times
 }
 
 /// Tests for ranges of seeds, which run in parallel.
-macro_rules! parts {
+macro_rules! ranges {
     ($($name:ident: $profile:ident, $seeds:expr;)*) => {
         $(
             #[test]
             fn $name() {
-                hold($seeds, Profile::$profile);
+                hold(stretched($seeds), Profile::$profile);
             }
         )*
     };
 }
 
-parts! {
-    heavy_seeds_hold_to_125: Heavy, 1..=125;
-    heavy_seeds_hold_to_250: Heavy, 126..=250;
-    heavy_seeds_hold_to_375: Heavy, 251..=375;
-    heavy_seeds_hold_to_500: Heavy, 376..=500;
-    wide_seeds_hold_to_5: Wide, 1..=5;
-    wide_seeds_hold_to_10: Wide, 6..=10;
+ranges! {
+    light_seeds_hold: Light, 1..=20;
+    seeds_of_monitors_hold: Monitors, 1..=30;
+    image_seeds_hold: Images, 1..=10;
+    full_seeds_hold: Full, 1..=10;
+    first_ageing_seeds_hold: Ageing, 1..=4;
+    second_ageing_seeds_hold: Ageing, 5..=8;
+    first_heavy_seeds_hold: Heavy, 1..=25;
+    second_heavy_seeds_hold: Heavy, 26..=50;
+    wide_seeds_hold: Wide, 1..=1;
 }
 
-/// Earlier failures, listed in `docs/reliability.md`.
-#[test]
-fn seeds_that_once_failed_hold() {
-    for (profile, seed) in ONCE_FAILED {
-        hold(seed..=seed, profile);
-    }
+/// Tests for seeds that once revealed a bug.
+macro_rules! once_failed {
+    ($($name:ident: $profile:ident, $seeds:expr;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                $seeds.into_iter().for_each(|seed| hold(seed..=seed, Profile::$profile));
+            }
+        )*
+    };
+}
+
+once_failed! {
+    heavy_seeds_that_once_failed_hold: Heavy, [11, 33, 100, 162, 391, 487, 100_261];
+    narrow_seeds_that_once_failed_hold: Narrow, [2];
+    image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307];
+    seeds_of_monitors_that_once_failed_hold: Monitors, [329, 563];
 }

@@ -7,7 +7,7 @@ use cairn_crush::{BucketData, CrushMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-/// Seed of the first random map: `CAIRN_CRUSH_SEED`, or the same in each run. `.ci/long` takes new ones.
+/// Seed of the first random map: `CAIRN_CRUSH_SEED`, or the same in each run. `./test --long` takes new ones.
 pub fn first_seed() -> u64 {
     std::env::var("CAIRN_CRUSH_SEED").map_or(1, |seed| seed.parse().expect("CAIRN_CRUSH_SEED is a number"))
 }
@@ -29,13 +29,13 @@ pub struct CrushTool {
 }
 
 impl CrushTool {
-    /// Finds the installed tool. Without it, prints on stderr that the comparison is skipped.
-    pub fn find() -> Option<Self> {
-        if Command::new("crushtool").arg("--help").output().is_err() {
-            eprintln!("left out: crushtool is not installed (Debian package ceph-base)");
-            return None;
-        }
-        Some(CrushTool { dir: tempfile::tempdir().unwrap() })
+    /// Finds the installed tool.
+    pub fn find() -> Self {
+        Command::new("crushtool")
+            .arg("--help")
+            .output()
+            .expect("this test needs crushtool (Debian package ceph-base)");
+        CrushTool { dir: tempfile::tempdir().unwrap() }
     }
 
     fn path(&self, name: &str) -> PathBuf {

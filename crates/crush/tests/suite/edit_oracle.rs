@@ -62,7 +62,7 @@ fn compare(tool: &CrushTool, before: &CrushMap, arguments: &[&str], change: impl
 
 #[test]
 fn devices_are_added_as_by_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     for algorithm in ALGORITHMS {
         let map = cluster(algorithm);
         let host = map.item_by_name("host10").unwrap();
@@ -74,7 +74,7 @@ fn devices_are_added_as_by_crushtool() {
 
 #[test]
 fn items_are_weighed_as_by_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     for algorithm in ALGORITHMS {
         let map = cluster(algorithm);
         compare(&tool, &map, &["--reweight-item", "osd.7", "3.25"], |map| {
@@ -85,7 +85,7 @@ fn items_are_weighed_as_by_crushtool() {
 
 #[test]
 fn devices_are_removed_as_by_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     // crushtool 16.2 frees memory twice and aborts when it removes an item from a list bucket.
     for algorithm in [Algorithm::Straw, Algorithm::Straw2] {
         let map = cluster(algorithm);
@@ -95,7 +95,7 @@ fn devices_are_removed_as_by_crushtool() {
 
 #[test]
 fn simple_rules_equal_those_of_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let map = cluster(Algorithm::Straw2);
     for (mode_name, mode) in [("firstn", ReplicaMode::Firstn), ("indep", ReplicaMode::Indep)] {
         for failure_domain in ["rack", "host", "osd"] {
@@ -129,7 +129,7 @@ fn with_weight_set(mut map: CrushMap) -> CrushMap {
 
 #[test]
 fn weight_sets_change_as_by_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let map = with_weight_set(cluster(Algorithm::Straw2));
     let host = map.item_by_name("host10").unwrap();
     compare(&tool, &map, &["--reweight-item", "osd.7", "3.25"], |map| {
@@ -143,7 +143,7 @@ fn weight_sets_change_as_by_crushtool() {
 
 #[test]
 fn items_are_moved_as_by_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let map = cluster(Algorithm::Straw2);
     let rack = map.item_by_name("rack2").unwrap();
     let bucket = map.item_by_name("host10").unwrap();

@@ -42,8 +42,7 @@ fn mappings_equal_the_recorded_ones() {
 }
 
 fn rewrite() {
-    let tool =
-        CrushTool::find().expect("goldens are made by crushtool: install the Debian package ceph-base");
+    let tool = CrushTool::find();
     for seed in 1..=JOBS {
         let job = random_job(seed, INPUTS);
         tool.compile(&job.text).unwrap();

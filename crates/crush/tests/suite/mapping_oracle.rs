@@ -18,7 +18,7 @@ fn number(variable: &str) -> Option<u64> {
 
 #[test]
 fn mappings_equal_those_of_crushtool() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let first_seed = first_seed();
     let wanted = number("CAIRN_CRUSH_MAPPINGS").unwrap_or(MAPPINGS);
     println!("CAIRN_CRUSH_SEED={first_seed}");

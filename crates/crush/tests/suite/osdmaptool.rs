@@ -10,13 +10,13 @@ pub struct OsdMapTool {
 }
 
 impl OsdMapTool {
-    /// Finds the installed tool. Without it, prints on stderr that the comparison is skipped.
-    pub fn find() -> Option<Self> {
-        if Command::new("osdmaptool").arg("--help").output().is_err() {
-            eprintln!("left out: osdmaptool is not installed (Debian package ceph-base)");
-            return None;
-        }
-        Some(OsdMapTool { dir: tempfile::tempdir().unwrap() })
+    /// Finds the installed tool.
+    pub fn find() -> Self {
+        Command::new("osdmaptool")
+            .arg("--help")
+            .output()
+            .expect("this test needs osdmaptool (Debian package ceph-base)");
+        OsdMapTool { dir: tempfile::tempdir().unwrap() }
     }
 
     /// Writes a file in the directory.

@@ -50,7 +50,7 @@ fn dump(placement: &Placement<'_>, pool: &Pool) -> Vec<String> {
 #[test]
 fn placements_equal_those_of_osdmaptool() {
     const OSDS: i32 = 60;
-    let Some(tool) = OsdMapTool::find() else { return };
+    let tool = OsdMapTool::find();
     let map = cluster(OSDS);
     let placer = Placer::new(&map).unwrap();
     tool.write("crush.bin", &binary::encode(&map).unwrap());

@@ -22,7 +22,7 @@ fn mapping(line: &str) -> Option<(usize, i32, Vec<i32>)> {
 
 #[test]
 fn reports_are_the_same_byte_for_byte() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let start = first_seed();
     println!("seeds from {start}");
     for seed in start..start.wrapping_add(FRESH_MAPS) {

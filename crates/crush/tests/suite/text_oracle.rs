@@ -43,7 +43,7 @@ fn recorded_maps_are_the_same_byte_for_byte() {
 
 #[test]
 fn fresh_random_maps_are_the_same_byte_for_byte() {
-    let Some(tool) = CrushTool::find() else { return };
+    let tool = CrushTool::find();
     let maps = std::env::var("CAIRN_CRUSH_MAPS").map_or(FRESH_MAPS, |maps| maps.parse().unwrap());
     let start = first_seed();
     println!("seeds from {start}");

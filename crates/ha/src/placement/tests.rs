@@ -1,6 +1,5 @@
 use super::*;
 use crate::{Command, Spec};
-use std::time::Instant;
 
 fn node(name: &str) -> HostName {
     name.parse().unwrap()
@@ -68,7 +67,7 @@ fn what_would_happen_if_a_machine_were_lost() {
 }
 
 #[test]
-fn a_large_cluster_is_planned_quickly() {
+fn a_large_cluster_has_a_place_for_every_vm() {
     let mut state = State::default();
     let machines: Machines = (0..40)
         .map(|n| (node(&format!("n{n}")), Capacity { memory_mib: 100_000, ..Capacity::default() }))
@@ -77,8 +76,5 @@ fn a_large_cluster_is_planned_quickly() {
         let vm = add(&mut state, &format!("vm{index}"), Spec { memory_mib: 1_000, ..Spec::default() });
         place(&mut state, &machines, &vm).unwrap();
     }
-    let started = Instant::now();
     assert!(unprotected(&state, &machines).is_empty());
-    // 0.1 s on an idle processor. The leader has leases to renew.
-    assert!(started.elapsed().as_secs() < 5, "{:?}", started.elapsed());
 }

@@ -1,6 +1,6 @@
 //! Denial-of-service tests. The monitors must answer a well-behaved client while the attack goes on.
 
-use crate::support::{Cluster, create_pool, name, next_snap, quorum, test};
+use crate::cluster::support::{Cluster, create_pool, name, next_snap, quorum, test};
 use cairn_mon_api::{Call, CallTag, Once, OsdCommand, Request, message::MonCall};
 use cairn_mon_client::MonClient;
 use cairn_net::{Config, Endpoint, Expect, Receive};

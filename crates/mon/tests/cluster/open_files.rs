@@ -1,7 +1,7 @@
 //! Test of a monitor with a low limit on open files. It runs in a separate process, because the limit applies
 //! to a process.
 
-use crate::support::{Cluster, PATIENCE, create_pool, name, next_snap, test};
+use crate::cluster::support::{Cluster, PATIENCE, create_pool, name, next_snap, test};
 use cairn_mon::daemon::{MonOptions, run};
 use cairn_mon::monitor::CHECKPOINT_EVERY_SLOTS;
 use cairn_net::{Credentials, Expect, Identity, Receive, Validity};
@@ -30,10 +30,11 @@ impl Drop for Process {
     }
 }
 
-/// Runs in the child process, started by the test below. Does nothing otherwise.
+/// Runs in the child process, started by the test below.
 #[test]
+#[ignore = "the other process of the test below"]
 fn the_monitor() {
-    let Ok(dir) = std::env::var(DIR_ENV) else { return };
+    let dir = std::env::var(DIR_ENV).expect("the test below starts this one");
     let [ca_pem, cert_pem, key_pem] = PEM_ENV.map(|name| std::env::var(name).expect("a certificate"));
     let identity = Identity::try_from(&Credentials { ca_pem, cert_pem, key_pem }).expect("an identity");
     let addr: std::net::SocketAddr =
@@ -48,7 +49,10 @@ fn start_monitor(cluster: &Cluster) -> Process {
     let credentials = cluster.ca.issue(&name("mon.a"), Validity::from_now(SystemTime::now())).expect("one");
     let pems = [credentials.ca_pem, credentials.cert_pem, credentials.key_pem];
     let child = Command::new("sh")
-        .args(["-c", "ulimit -n \"$1\" && exec \"$0\" --exact open_files::the_monitor --nocapture"])
+        .args([
+            "-c",
+            "ulimit -n \"$1\" && exec \"$0\" --exact cluster::open_files::the_monitor --ignored --nocapture",
+        ])
         .arg(std::env::current_exe().expect("this program"))
         .arg(OPEN_FILES)
         .env(DIR_ENV, cluster.dir("a"))

@@ -1,7 +1,7 @@
-use crate::support::{Cluster, boot, session};
+use crate::services::support::{Cluster, boot, session};
 use cairn_mon::service::Refusal;
-use cairn_mon_api::{ClusterCommand, LeaderCommand, OsdCommand, Request};
-use cairn_types::{Fenced, OsdFlag, OsdId, Ratio, Ratios, SessionId, Timestamp};
+use cairn_mon_api::{ClusterCommand, LeaderCommand, OsdCommand, PoolCommand, Request};
+use cairn_types::{Fenced, OsdFlag, OsdId, Ratio, Ratios, SessionId, SnapId, Timestamp};
 
 fn block(who: &Fenced, for_ms: u64) -> Request {
     let (who, addr) = (who.clone(), Some([10, 0, 0, 1].into()));
@@ -87,4 +87,29 @@ fn a_whole_host_can_be_fenced_and_released_while_its_osds_boot() {
     cluster.ok(unblock());
     assert!(!cluster.state.osd_map().is_blocklisted(SessionId(5), Some(&n1)));
     assert_eq!(cluster.refused(unblock()), Refusal::NotBlocked { who: host.clone() });
+}
+
+/// OSDs store every epoch until all groups are clean, and schedules never stop asking.
+#[test]
+fn a_full_cluster_with_a_long_history_makes_no_snapshots() {
+    let mut cluster = Cluster::new();
+    let (name, application) = (|| "vms".to_owned(), "rbd".to_owned());
+    let (size, min_size, pg_num, rule) = (None, None, None, None);
+    cluster.ok(Request::Pool(PoolCommand::Create {
+        name: name(),
+        size,
+        min_size,
+        pg_num,
+        rule,
+        application,
+    }));
+    let snapshot = || Request::Pool(PoolCommand::NextSnap { name: name() });
+    cluster.ok(Request::Leader(LeaderCommand::OsdFull { full: true }));
+    while cluster.state.osd_map().epoch.0 - cluster.state.osd_maps().first().0 < 1_000 {
+        cluster.ok(snapshot());
+    }
+    assert_eq!(cluster.refused(snapshot()), Refusal::MapsFillOsds { epochs: 1_001 });
+    cluster.ok(Request::Pool(PoolCommand::RemoveSnap { name: name(), snap: SnapId(1) }));
+    cluster.ok(Request::Leader(LeaderCommand::OsdFull { full: false }));
+    cluster.ok(snapshot());
 }

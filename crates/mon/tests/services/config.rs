@@ -1,4 +1,4 @@
-use crate::support::{Cluster, set};
+use crate::services::support::{Cluster, set};
 use cairn_mon::service::Refusal;
 use cairn_mon_api::{ConfigCommand, ConfigSection, Request};
 use cairn_types::{EntityKind, EntityName};

@@ -1,4 +1,4 @@
-use crate::support::{Cluster, create, host};
+use crate::services::support::{Cluster, create, host};
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::crush::{Topology, tree};
 use cairn_mon_api::{OsdCommand, Request};

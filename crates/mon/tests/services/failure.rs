@@ -1,6 +1,6 @@
 //! Tests of failure reports.
 
-use crate::support::{Cluster, boot, set};
+use crate::services::support::{Cluster, boot, set};
 use cairn_core::Steady;
 use cairn_mon::service::osd::Verdict;
 use cairn_mon::service::watch::Watch;

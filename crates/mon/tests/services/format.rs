@@ -1,6 +1,6 @@
 //! Tests that the encoding of log entries and states matches `docs/format/mon-log.md`.
 
-use crate::support::{Cluster, addr, create, make_pool};
+use crate::services::support::{Cluster, addr, create, make_pool};
 use cairn_mon::monitor::{
     Entry, FormatError, Origin, decode_entry, decode_state, encode_entry, encode_state,
 };

@@ -1,6 +1,6 @@
 //! Tests of the health checks: their codes, severities and next steps.
 
-use crate::support::{Cluster, create, maintenance, node};
+use crate::services::support::{Cluster, create, maintenance, node};
 use cairn_mon::service::health::{Quorum, View, health};
 use cairn_mon::service::status::status;
 use cairn_mon_api::{ClusterCommand, LeaderCommand, OsdCommand, PoolCommand, PoolSetting, Request};
@@ -46,7 +46,7 @@ fn codes(health: &Health) -> Vec<HealthCode> {
 
 fn healthy() -> Cluster {
     let mut cluster = Cluster::usual();
-    let addr = crate::support::addr(9000, 1);
+    let addr = crate::services::support::addr(9000, 1);
     cluster.ok(Request::Leader(LeaderCommand::MgrSeen { name: "x".to_owned(), addr }));
     cluster
 }
@@ -85,7 +85,7 @@ fn a_monitor_that_is_not_in_the_quorum_is_named() {
 fn a_dead_osd_and_its_host() {
     let mut cluster = healthy();
     cluster.ok(create(3, "n3"));
-    cluster.ok(crate::support::boot(3, 1));
+    cluster.ok(crate::services::support::boot(3, 1));
     cluster.ok(down(2));
     let health = read(&cluster, Some(&digest()));
     assert_eq!(codes(&health), [HealthCode::OsdDown], "one of the host's two is up");
@@ -106,14 +106,14 @@ fn one_that_flaps_is_named_with_the_time_it_may_come_back() {
     for nonce in 2..=6 {
         let up_from = cluster.osd(0).up_from;
         cluster.ok(Request::Leader(LeaderCommand::OsdFailed { osd: OsdId(0), up_from }));
-        let _ = cluster.run(crate::support::boot(0, nonce));
+        let _ = cluster.run(crate::services::support::boot(0, nonce));
     }
     let health = read(&cluster, Some(&digest()));
     let until = cluster.now.plus_ms(60_000).to_string();
     assert!(health.checks[&HealthCode::OsdFlapping].detail[0].ends_with(&until));
 
     // Once it is admitted because its copies are needed, it is no longer said to be kept down.
-    cluster.ok(crate::support::boot_with(
+    cluster.ok(crate::services::support::boot_with(
         0,
         6,
         cairn_mon_api::Readiness { commit_us: None, is_needed: true },
@@ -129,7 +129,7 @@ fn without_a_mgr_or_its_statistics_groups_are_unknown() {
     assert_eq!(codes(&health), [HealthCode::PgAvailability]);
     let check = &health.checks[&HealthCode::PgAvailability];
     assert_eq!(check.summary, "Reduced data availability: 32 pgs unknown");
-    let addr = crate::support::addr(9000, 1);
+    let addr = crate::services::support::addr(9000, 1);
     cluster.ok(Request::Leader(LeaderCommand::MgrLost { name: "x".to_owned(), addr }));
     assert_eq!(codes(&read(&cluster, None)), [HealthCode::MgrDown, HealthCode::PgAvailability]);
 }
@@ -334,7 +334,7 @@ fn an_osd_that_is_kept_down_for_its_disk_is_told_with_the_way_back() {
         assert!(down.ends_with("is down, kept so because its disk is slow"), "{down}");
     }
     cluster.ok(Request::Osd(OsdCommand::In { osds: vec![osd] }));
-    cluster.ok(crate::support::boot(2, 2));
+    cluster.ok(crate::services::support::boot(2, 2));
     assert_eq!(codes(&read(&cluster, Some(&digest()))), []);
 }
 
@@ -396,7 +396,7 @@ fn quotas_and_pools_nobody_is_said_to_use() {
 #[test]
 fn long_lists_are_cut_with_a_count() {
     let mut cluster = Cluster::new();
-    let addr = crate::support::addr(9000, 1);
+    let addr = crate::services::support::addr(9000, 1);
     cluster.ok(Request::Leader(LeaderCommand::MgrSeen { name: "x".to_owned(), addr }));
     for n in 0..60 {
         cluster.ok(create(n, "n1"));

@@ -1,4 +1,4 @@
-use crate::support::{Cluster, make_pool};
+use crate::services::support::{Cluster, make_pool};
 use cairn_mon::service::osd::subscription::next_maps;
 use cairn_mon_api::{LeaderCommand, MapBatch, Need, PoolCommand, Request, limits::MAX_MAPS_PER_MESSAGE};
 use cairn_types::{Epoch, OsdMap};

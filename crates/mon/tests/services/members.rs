@@ -1,4 +1,4 @@
-use crate::support::{Cluster, addr};
+use crate::services::support::{Cluster, addr};
 use cairn_mon::service::Refusal;
 use cairn_mon_api::{LeaderCommand, MonCommand, Once, Reply, Request};
 use cairn_types::{Epoch, MonId};

@@ -1,4 +1,4 @@
-use crate::support::{Cluster, addr, boot, create, host, make_pool, set, uuid};
+use crate::services::support::{Cluster, addr, boot, create, host, make_pool, set, uuid};
 use cairn_mon::service::Refusal;
 use cairn_mon_api::{ClusterCommand, LeaderCommand, OsdCommand, Readiness, Reply, Request};
 use cairn_types::{Epoch, OsdFlag, OsdId, Timestamp, Weight};

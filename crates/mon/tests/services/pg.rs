@@ -1,4 +1,4 @@
-use crate::support::Cluster;
+use crate::services::support::Cluster;
 use cairn_mon::service::Refusal;
 use cairn_mon_api::{OsdCommand, PgCommand, Request};
 use cairn_types::{Epoch, OsdId, PgId, PoolId};

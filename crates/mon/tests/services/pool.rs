@@ -1,4 +1,4 @@
-use crate::support::{Cluster, make_pool};
+use crate::services::support::{Cluster, make_pool};
 use cairn_mon::service::Refusal;
 use cairn_mon_api::{LeaderCommand, PoolCommand, PoolSetting, Reply, Request};
 use cairn_types::{PoolFlag, PoolId, SnapId};

@@ -1,7 +1,7 @@
 //! Property tests with random command sequences. Applying the published increments one by one results in the
 //! leader's map. Monitors that apply the same transactions have equal states. Stored data can be read back.
 
-use crate::support::{Cluster, START, addr, host, session, uuid};
+use crate::services::support::{Cluster, START, addr, host, session, uuid};
 use cairn_mon::monitor::{decode_state, encode_state};
 use cairn_mon::service::osd::subscription::next_maps;
 use cairn_mon::service::{Change, Draft};

@@ -1,7 +1,7 @@
 //! Tests of OSDs that are kept down because of slow disks: when the leader requests it, and when they may
 //! boot again.
 
-use crate::support::{Cluster, boot, boot_with, make_pool};
+use crate::services::support::{Cluster, boot, boot_with, make_pool};
 use cairn_core::Steady;
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::QuarantineState;

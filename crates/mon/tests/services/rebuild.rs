@@ -1,6 +1,6 @@
 //! A state that is made from the OSDs' maps.
 
-use crate::support::{Cluster, START, addr, boot, session, set};
+use crate::services::support::{Cluster, START, addr, boot, session, set};
 use cairn_mon::monitor::{decode_state, encode_state};
 use cairn_mon::service::{ClusterState, Heir, Remains};
 use cairn_mon_api::{ClusterCommand, LeaderCommand, Once, OsdCommand, Request};

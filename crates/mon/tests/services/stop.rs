@@ -1,6 +1,6 @@
 //! Tests of the question whether machines and OSDs may be stopped.
 
-use crate::support::{Cluster, addr, boot, make_pool};
+use crate::services::support::{Cluster, addr, boot, make_pool};
 use cairn_mon::service::health::{Quorum, View};
 use cairn_mon::service::stop::{check_nodes, check_osds};
 use cairn_mon_api::{LeaderCommand, OsdCommand, PoolCommand, PoolSetting, Request, StopRisk};

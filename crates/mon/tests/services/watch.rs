@@ -1,6 +1,6 @@
 //! Tests of the requests that the leader creates by itself over time.
 
-use crate::support::{Cluster, addr, boot, create, maintenance, make_pool, node, session, set};
+use crate::services::support::{Cluster, addr, boot, create, maintenance, make_pool, node, session, set};
 use cairn_core::Steady;
 use cairn_mon::service::watch::Watch;
 use cairn_mon_api::{ClusterCommand, LeaderCommand, OsdCommand, PoolCommand, PoolSetting, Request};

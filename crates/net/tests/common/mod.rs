@@ -1,5 +1,4 @@
 //! A small cluster on loopback for tests.
-#![allow(dead_code, reason = "each test binary uses a part")]
 
 use bytes::Bytes;
 use cairn_net::{

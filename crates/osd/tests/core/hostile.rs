@@ -12,7 +12,7 @@ mod lone_osd;
 
 pub use liar::{Heard, Liar};
 
-use crate::world::{MS, SECOND, World};
+use crate::core::world::{MS, SECOND, World};
 use bytes::Bytes;
 use cairn_core::kit::Rng;
 use cairn_osd::core::{PeerMessage, Received};

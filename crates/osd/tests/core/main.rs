@@ -1,9 +1,8 @@
 //! Cores of several OSDs in one process, with simulated stores, network, monitor and clients.
 //!
 //! `CAIRN_OSD_SEEDS=n` makes `storms` longer; `CAIRN_OSD_SEED=n CAIRN_OSD_TRACE=1 cargo test -p cairn-osd
-//! --test core one_storm -- --nocapture` shows one seed.
+//! --test all one_storm -- --nocapture` shows one seed.
 
-mod crush;
 mod hostile;
 mod networks;
 mod pace;
@@ -11,7 +10,6 @@ mod refill;
 mod scrub;
 mod slots;
 mod snapshots;
-mod store;
 mod storm;
 mod unfound;
 mod world;
@@ -432,6 +430,7 @@ fn what_is_too_much_for_one_request_is_an_error_and_every_osd_goes_on() {
 }
 
 /// Regression: each of these two requests took the one thread that serves all clients for more than a minute.
+/// They are repeated so often that the test would then count as hanging.
 #[test]
 fn one_request_does_not_hold_up_an_osd_for_long() {
     let mut world = World::started(21, 3);
@@ -441,16 +440,13 @@ fn one_request_does_not_hold_up_an_osd_for_long() {
     let input = arguments.finish();
     let resize = OpKind::Call { class: "rbd".into(), method: "object_map_resize".into(), input };
     let keys = |count: u32| (0..count).map(|n| Bytes::from(format!("{n:08}"))).collect();
-    let began = std::time::Instant::now();
     for _ in 0..64 {
         assert_eq!(world.ask(1, "map", vec![resize.clone()], Payload::none()).0.code, ErrorCode(-27));
     }
-    assert!(began.elapsed().as_secs() < 1, "maps are built before they are rejected: {:?}", began.elapsed());
-    for (count, code) in [(50_000, ErrorCode::OK), (200_000, ErrorCode::MSGSIZE)] {
+    for (count, code) in [(50_000, ErrorCode::OK), (200_000, ErrorCode::MSGSIZE)].repeat(6) {
         let get = vec![OpKind::OmapGetValsByKeys { keys: keys(count) }];
         assert_eq!(world.ask(1, "a", get, Payload::none()).0.code, code);
     }
-    assert!(began.elapsed().as_secs() < 5, "{:?}", began.elapsed());
 }
 
 /// Arguments: a name, and an id of this many letters.

@@ -1,6 +1,6 @@
 //! Lanes and networks between OSDs.
 
-use crate::world::{MS, SECOND, World};
+use crate::core::world::{MS, SECOND, World};
 use cairn_types::{Network, OsdId, Unheard};
 use cairn_wire::{ErrorCode, Lane};
 

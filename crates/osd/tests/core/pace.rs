@@ -1,6 +1,6 @@
 //! Pace of recovery while clients are active.
 
-use crate::world::{MS, SECOND, World};
+use crate::core::world::{MS, SECOND, World};
 use bytes::Bytes;
 use cairn_osd::core::Config;
 use cairn_types::OsdId;

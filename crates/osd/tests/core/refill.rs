@@ -1,7 +1,7 @@
 //! An empty OSD is filled, and a second failure happens meanwhile.
 
+use crate::core::world::{MS, SECOND, World};
 use crate::store::Store;
-use crate::world::{MS, SECOND, World};
 use bytes::Bytes;
 use cairn_osd::core::Superblock;
 use cairn_types::OsdId;

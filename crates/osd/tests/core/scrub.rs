@@ -1,6 +1,6 @@
 //! Scrubs: damaged copies are found and repaired without clients.
 
-use crate::world::{SECOND, World};
+use crate::core::world::{SECOND, World};
 use cairn_types::Timestamp;
 use cairn_wire::op::{OpKind, OpOutput, ScrubStatus};
 use cairn_wire::{ErrorCode, Payload};

@@ -1,6 +1,6 @@
 //! Slots for recovery and backfill.
 
-use crate::world::{SECOND, World};
+use crate::core::world::{SECOND, World};
 use cairn_osd::core::Osd;
 use cairn_pg::PgStats;
 use cairn_types::{OsdFlag, OsdId, Weight};

@@ -1,6 +1,6 @@
 //! Snapshots on several OSDs: clones are the same everywhere, and are deleted with their last snapshot.
 
-use crate::world::{MS, POOL, SECOND, World};
+use crate::core::world::{MS, POOL, SECOND, World};
 use cairn_osd::object::INFO_XATTR;
 use cairn_types::{ObjectId, ObjectKey, OsdId, SnapId};
 use cairn_wire::op::{OpKind, OpOutput, SnapContext};

@@ -1,6 +1,6 @@
 //! Random faults while clients append. Every acknowledged append must be there exactly once.
 
-use crate::world::{MS, SECOND, World};
+use crate::core::world::{MS, SECOND, World};
 use bytes::Bytes;
 use cairn_types::OsdId;
 use cairn_wire::op::OpKind;

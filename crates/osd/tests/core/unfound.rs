@@ -1,6 +1,6 @@
 //! Unfound objects: reports to operators, and requests to give them up.
 
-use crate::world::World;
+use crate::core::world::World;
 use cairn_osd::core::Osd;
 use cairn_pg::ObjectKey;
 use cairn_types::OsdId;
@@ -62,7 +62,7 @@ fn what_no_copy_has_is_given_up_when_nobody_is_left_to_be_asked() {
         let epoch = map.epoch;
         map.osds.get_mut(&away).expect("an OSD").lost_at = epoch;
     });
-    world.run(crate::world::SECOND);
+    world.run(crate::core::world::SECOND);
     let given_up = ask(&mut world, OpKind::GiveUpUnfound { is_forced: false });
     assert_eq!(given_up.results[0].output, OpOutput::GivenUp { deleted: 1, left: 0 });
     assert_eq!(unfound(&mut world), Unfound::default());

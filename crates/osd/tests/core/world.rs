@@ -1,7 +1,7 @@
 //! Several OSDs with their stores, one monitor, the network and clients, in one thread with virtual time.
 
+use crate::core::hostile::{Heard, Liar, garble_message, garble_request};
 use crate::crush::crush;
-use crate::hostile::{Heard, Liar, garble_message, garble_request};
 use crate::store::{Store, Write, write_of};
 use bytes::Bytes;
 use cairn_core::kit::Rng;

@@ -11,9 +11,6 @@ mod mirror;
 mod model;
 mod object_map;
 mod pool;
-#[path = "../core/store.rs"]
-#[allow(dead_code, reason = "only the objects of that store are used here")]
-mod store;
 mod streams;
 mod trash;
 

@@ -1,8 +1,8 @@
 //! Copies in another cluster, which is a second memory here.
 
-use crate::pool::{MemPool, Pools};
-use crate::streams::{at_snapshot, change, now};
-use crate::{ALONE, BLOCK, SHARED, block, content, run, until_death};
+use crate::images::pool::{MemPool, Pools};
+use crate::images::streams::{at_snapshot, change, now};
+use crate::images::{ALONE, BLOCK, SHARED, block, content, run, until_death};
 use cairn_client::image::*;
 use cairn_core::kit::Rng;
 use cairn_mon_api::schedules::snapshot_name;

@@ -1,7 +1,7 @@
 //! Object maps: what is not asked, and that nothing is missed.
 
 use super::{ALONE, BLOCK, SMALL, block, content, run};
-use crate::pool::{MemPool, Pools};
+use crate::images::pool::{MemPool, Pools};
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
 use cairn_wire::Payload;

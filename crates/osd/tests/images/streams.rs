@@ -1,7 +1,7 @@
 //! Streams in RBD's formats. Those in `data` are from the real `rbd`; `record.py` there makes them.
 
-use crate::pool::{MemPool, Pools};
-use crate::{ALONE, BLOCK, SHARED, block, content, run, until_death};
+use crate::images::pool::{MemPool, Pools};
+use crate::images::{ALONE, BLOCK, SHARED, block, content, run, until_death};
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
 use cairn_core::kit::Rng;
@@ -406,7 +406,7 @@ fn a_diff_names_the_block_that_no_disk_has() {
     run(async {
         let pools = Pools::new(1);
         let io = pools.client();
-        create(&io, "disk", crate::SMALL).await.unwrap();
+        create(&io, "disk", crate::images::SMALL).await.unwrap();
         let disk = Image::open(&io, "disk", SHARED).await.unwrap();
         for at in 0..6 {
             disk.write(at * BLOCK, block(1)).await.unwrap();
@@ -436,7 +436,7 @@ fn a_diff_names_the_block_that_no_disk_has() {
 fn a_diff_is_refused_by_an_image_that_has_changed_since_its_start() {
     run(async {
         let io = Pools::new(1).client();
-        create(&io, "copy", crate::SMALL).await.unwrap();
+        create(&io, "copy", crate::images::SMALL).await.unwrap();
         import(&io, "copy", ONE).await.unwrap();
         let is_refused = async |diff| {
             let before = now(&io, "copy").await;

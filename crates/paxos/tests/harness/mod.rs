@@ -1,8 +1,6 @@
 //! A simulated cluster of monitors in one thread under virtual time. Clocks drift, the network loses,
 //! duplicates, delays and reorders messages, disks lose unflushed writes, and checkers verify every step.
 
-#![allow(dead_code)] // Each test binary uses only a part of it.
-
 pub mod app;
 pub mod check;
 pub mod world;

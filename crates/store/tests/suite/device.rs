@@ -284,10 +284,7 @@ fn only_files_and_block_devices_are_accepted() {
 fn a_discard_frees_space() {
     use std::os::unix::fs::MetadataExt;
     let mut fixture = file(QueueKind::Uring, &on_disk());
-    if !fixture.device.geometry().discard {
-        eprintln!("left out: this file system cannot punch holes");
-        return;
-    }
+    assert!(fixture.device.geometry().discard, "this test needs a file system that can punch holes");
     let path = fixture.device.medium().path().to_owned();
     one(&mut fixture.device, Io::Write { offset: 0, buf: pattern(4 << 20, 1).into(), durable: true })
         .result

@@ -168,9 +168,7 @@ mod tests {
     #[test]
     fn the_kernel_understands() {
         // SAFETY: only this thread, and the programs that it starts, get another network.
-        if unsafe { libc::unshare(libc::CLONE_NEWNET) } != 0 {
-            return eprintln!("skipped: network namespaces need root");
-        }
+        assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "this test needs root");
         let nftables = Nftables::open().unwrap();
         let hour = Duration::from_secs(3600);
         let error = nftables.change("ports", &[Change::Add("cvm1n0", hour)]).unwrap_err();

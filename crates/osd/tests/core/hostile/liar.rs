@@ -7,7 +7,7 @@
 use super::lone_group::LoneGroup;
 use super::lone_osd::LoneOsd;
 use super::{garble_greeting, garble_message, garble_request};
-use crate::world::Node;
+use crate::core::world::Node;
 use bytes::Bytes;
 use cairn_core::Now;
 use cairn_core::kit::Rng;

@@ -2,8 +2,8 @@
 
 use super::garble_message;
 use super::liar::{Heard, Liar};
+use crate::core::world::Node;
 use crate::store::{State, Write};
-use crate::world::Node;
 use bytes::Bytes;
 use cairn_core::kit::Rng;
 use cairn_core::{Core, Now};

@@ -1,8 +1,8 @@
 //! Copy of an OSD, alone with its store, its clock and the monitors.
 
 use super::liar::{Heard, Liar, Links};
+use crate::core::world::Node;
 use crate::store::{State, Write, write_of};
-use crate::world::Node;
 use bytes::Bytes;
 use cairn_core::kit::Rng;
 use cairn_core::{Core, Now};

@@ -1,0 +1,10 @@
+//! The tests of simulated clusters. They are one program, because each program is compiled and linked by itself.
+
+#[path = "canaries.rs"]
+mod canaries;
+#[path = "report.rs"]
+mod report;
+#[path = "scenarios.rs"]
+mod scenarios;
+#[path = "seeds.rs"]
+mod seeds;
