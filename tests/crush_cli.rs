@@ -28,15 +28,10 @@ fn cairn(dir: &Path, arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_cairn")).arg("crush").args(arguments).current_dir(dir).output().unwrap()
 }
 
-/// Runs a tool of Ceph. If it is not installed, prints a note to stderr and returns `None`.
-fn ceph(dir: &Path, tool: &str, arguments: &[&str]) -> Option<Output> {
-    match Command::new(tool).args(arguments).current_dir(dir).output() {
-        Ok(output) => Some(output),
-        Err(_) => {
-            eprintln!("left out: {tool} is not installed (Debian package ceph-base)");
-            None
-        }
-    }
+/// Runs a tool of Ceph.
+fn ceph(dir: &Path, tool: &str, arguments: &[&str]) -> Output {
+    let output = Command::new(tool).args(arguments).current_dir(dir).output();
+    output.unwrap_or_else(|error| panic!("this test needs {tool} (Debian package ceph-base): {error}"))
 }
 
 fn stdout(output: &Output) -> &str {
@@ -93,10 +88,7 @@ fn test_prints_what_crushtool_prints() {
     ];
     for options in sets {
         let ours = cairn(dir.path(), &[&["test", "-i", "map.txt"], options].concat());
-        let Some(theirs) = ceph(dir.path(), "crushtool", &[&["-i", "map.bin", "--test"], options].concat())
-        else {
-            return;
-        };
+        let theirs = ceph(dir.path(), "crushtool", &[&["-i", "map.bin", "--test"], options].concat());
         assert_eq!(stdout(&ours), stdout(&theirs), "{options:?}");
         assert_eq!(ours.stderr, theirs.stderr, "{options:?}");
     }
@@ -106,16 +98,14 @@ fn test_prints_what_crushtool_prints() {
 fn map_object_agrees_with_osdmaptool() {
     let dir = small();
     let create = ["--createsimple", "3", "osdmap", "--with-default-pool", "--pg-bits", "5"];
-    if ceph(dir.path(), "osdmaptool", &create).is_none() {
-        return;
-    }
+    ceph(dir.path(), "osdmaptool", &create);
     ceph(dir.path(), "osdmaptool", &["osdmap", "--import-crush", "map.bin"]);
     // osdmaptool gives pool 1 three replicas and, for three OSDs, 3 × 2^5 = 96 groups.
     let pool = ["--crush", "map.bin", "--pg-num", "96", "--pool-id", "1", "--size", "3"];
     for name in ["foo", "a b", "rbd_data.10226b8b4567.0000000000000000", "x"] {
         let ours = cairn(dir.path(), &[&["map-object", name], &pool[..]].concat());
         let arguments = ["osdmap", "--mark-up-in", "--test-map-object", name, "--pool", "1"];
-        let theirs = ceph(dir.path(), "osdmaptool", &arguments).unwrap();
+        let theirs = ceph(dir.path(), "osdmaptool", &arguments);
         assert_eq!(Some(stdout(&ours).trim_end()), stdout(&theirs).lines().last());
     }
 }

@@ -9,9 +9,9 @@ test('a lost OSD is named with the next step, and all is well when it is back', 
   await well.waitFor();
   const { osds: [osd] } = json('node', 'ls').find((/** @type {any} */ node) => node.name === 'n1');
   cairn('dev', 'stop', `osd.${osd}`, '--dir', 'cluster');
-  await page.getByRole('heading', { name: /attention/ }).waitFor({ timeout: 10_000 });
+  await page.getByRole('heading', { name: /attention/ }).waitFor();
   const problem = page.locator('section', { hasText: `osd.${osd}` });
-  await problem.locator('code').first().waitFor({ timeout: 10_000 });
+  await problem.locator('code').first().waitFor();
   cairn('dev', 'start', `osd.${osd}`, '--dir', 'cluster');
   const until = performance.now() + SOON_MS;
   while (!(await well.isVisible())) {
@@ -26,7 +26,7 @@ test('a page whose server stands still says that it is old, and goes on by itsel
   const alert = page.getByRole('alert');
   server.kill('SIGSTOP');
   try {
-    await alert.filter({ hasText: 'what you see is old' }).waitFor({ timeout: 7_000 });
+    await alert.filter({ hasText: 'what you see is old' }).waitFor();
   } finally {
     server.kill('SIGCONT');
   }

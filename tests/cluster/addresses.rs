@@ -1,15 +1,12 @@
 //! Machines with IPv6, with two addresses, and with an address that only leads to them.
 
 use crate::harness::hosts::{Host, Hosts, Network};
-use crate::harness::is_clean;
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
+use crate::harness::{SOON, is_clean, report_time};
 use std::process::Command;
-use std::time::Duration;
 
 const BLOCKS: usize = 1024;
-/// Longest time without an answer after one of two networks was cut.
-const GAP_CUT: Duration = Duration::from_secs(8);
 
 fn has_quorum_of_three(host: &Host) {
     host.wait_for("three monitors agree", |status| status["mon"]["quorum"].as_array().unwrap().len() == 3);
@@ -17,7 +14,7 @@ fn has_quorum_of_three(host: &Host) {
 
 #[test]
 fn three_machines_with_ipv6_alone_become_a_cluster() {
-    let Some(hosts) = Hosts::with_ipv6(3) else { return };
+    let hosts = Hosts::with_ipv6(3);
     hosts.make_cluster("1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
     has_quorum_of_three(third);
@@ -28,15 +25,15 @@ fn three_machines_with_ipv6_alone_become_a_cluster() {
     third.ok(&["image", "create", "vms/disk", "--size", "4MiB"]);
     let served = Served::on(third, "vms/disk");
     let load = Load::start(&served.socket, Blocks::zeros(BLOCKS));
-    load.wait_for_answers(500, Duration::from_secs(30));
+    load.wait_for_answers(500, SOON);
     first.switch_off();
-    load.wait_for_answers(500, Duration::from_secs(30));
+    load.wait_for_answers(500, SOON);
     load.stop().blocks.verify(&served.socket);
 }
 
 #[test]
 fn a_machine_with_two_addresses_is_reached_at_the_other_one() {
-    let Some(hosts) = Hosts::with_two_addresses(3) else { return };
+    let hosts = Hosts::with_two_addresses(3);
     hosts.make_cluster("1GiB");
     let [first, _, third] = hosts.all() else { panic!() };
     has_quorum_of_three(first);
@@ -44,15 +41,13 @@ fn a_machine_with_two_addresses_is_reached_at_the_other_one() {
     let served = Served::on(first, "vms/disk");
     let load = Load::start(&served.socket, Blocks::zeros(BLOCKS));
     for (network, address) in [(Network::Public, "10.77.0.3"), (Network::Cluster, "10.78.0.3")] {
-        load.wait_for_answers(500, Duration::from_secs(30));
+        load.wait_for_answers(500, SOON);
         load.longest_gap();
         third.cable(network, false);
         first.wait_for_health(&format!("n3 does not answer at {address}"));
         first.wait_for("all OSDs are reached", |status| status["osd"]["up"] == 3);
-        load.wait_for_answers(500, Duration::from_secs(30));
-        let gap = load.longest_gap();
-        eprintln!("{address} is cut off: {gap:?} without an answer");
-        assert!(gap < GAP_CUT, "{gap:?}");
+        load.wait_for_answers(500, SOON);
+        report_time(&format!("no answer while one of two networks is cut ({network:?})"), load.longest_gap());
         third.ok(&["image", "ls", "vms"]);
         third.cable(network, true);
         first.wait_for("all is well again", |status| {
@@ -72,7 +67,7 @@ fn in_network(host: &Host, script: &str) {
 /// As in a container, or behind a router that forwards ports.
 #[test]
 fn an_address_that_only_leads_to_a_machine_is_enough() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let [first, second, third] = hosts.all() else { panic!() };
     let (published, own) = ("10.99.0.3", third.address.as_str());
     for other in [first, second] {

@@ -3,7 +3,7 @@
 use crate::harness::debian::{Debian, package};
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::transcript::{self, words, writes};
-use crate::harness::{SOON, is_clean, soon, tools};
+use crate::harness::{SOON, is_clean, report_time, soon, tools};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -11,9 +11,7 @@ use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// Longest time from the first command to a disk on each machine.
-const TIME_MAX: Duration = Duration::from_secs(60);
-/// Most commands for that, without those that only look.
+/// Most commands to a disk on each machine, without those that only look.
 const COMMANDS_MAX: usize = 8;
 const CHECKS: [&str; 2] = ["cairn health", "cairn status"];
 
@@ -100,7 +98,7 @@ fn pids(machine: &Debian) -> BTreeMap<String, String> {
 
 #[test]
 fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let packages = package();
     let lintian = {
         let packages = packages.clone();
@@ -118,18 +116,23 @@ fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
         machine.ok(install);
         machine
     };
-    let machines = std::thread::scope(|scope| {
+    let machines: Vec<Debian> = std::thread::scope(|scope| {
         let booting: Vec<_> = hosts.all().iter().map(|host: &Host| scope.spawn(move || boot(host))).collect();
         booting.into_iter().map(|machine| machine.join().unwrap()).collect()
     });
     lintian.join().unwrap();
+    let notices = machines[0].ok("zcat /usr/share/doc/cairn/third-party-notices.gz");
+    for notice in
+        ["==== redb ", "==== libmimalloc-sys ", "Microsoft Corporation", "Copyright (c) Tokio Contributors"]
+    {
+        assert!(notices.contains(notice), "the notices lack {notice}");
+    }
 
     let mut reader = Reader { machines, token: String::new(), served: Vec::new(), commands: 0 };
     let begun = Instant::now();
     transcript::read("docs/machines.md", |machine, command, expected| reader.run(machine, command, expected));
-    let (took, commands) = (begun.elapsed(), reader.commands);
-    eprintln!("{commands} commands, {took:?}");
-    assert!(commands <= COMMANDS_MAX && took <= TIME_MAX, "{commands} commands, {took:?}");
+    report_time("from the first command to a disk on each of three machines", begun.elapsed());
+    assert!(reader.commands <= COMMANDS_MAX, "{} commands", reader.commands);
     let Reader { machines, mut served, .. } = reader;
     assert_eq!(served.len(), machines.len());
     for (n, machine) in machines.iter().enumerate() {

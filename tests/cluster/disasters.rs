@@ -3,7 +3,7 @@
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
-use crate::harness::{Cluster, SOON, is_clean, soon};
+use crate::harness::{Cluster, SOON, is_clean, report_time, soon};
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::process::{Command, Stdio};
@@ -11,15 +11,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 const BLOCKS: usize = 4096;
-/// Longest time without an answer after a machine was switched off: its connections end at once.
-const GAP_OFF: Duration = Duration::from_secs(2);
-/// Longest time without an answer after a machine has lost power: 1.5 s until the others notice, and then the time of
-/// a busy machine.
-const GAP_POWER: Duration = Duration::from_millis(2_500);
-/// Longest time without an answer after a cable was cut. Silence is noticed after 2.5 s.
-const GAP_CUT: Duration = Duration::from_secs(8);
-/// Longest time without an answer where nothing happens, on a busy machine.
-const GAP_QUIET: Duration = Duration::from_secs(2);
 
 /// Serves a new image on a machine, and starts a load on it.
 fn start_load(host: &Host) -> (Served, Load) {
@@ -40,7 +31,7 @@ fn recovered_bytes(host: &Host) -> f64 {
 
 #[test]
 fn a_load_elsewhere_survives_a_machine_and_its_cables() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
     first.wait_for("three monitors agree", |status| quorum(status) == 3);
     // Data that nobody changes while a machine is away: four times as much as the load does.
@@ -49,15 +40,13 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
         first.ok(&["object", "put", "vms", &format!("still-{n}"), "data"]);
     }
     let (served, load) = start_load(first);
-    load.wait_for_answers(1_000, Duration::from_secs(30));
+    load.wait_for_answers(1_000, SOON);
 
     load.longest_gap();
     second.switch_off();
-    load.wait_for_answers(1_000, Duration::from_secs(30));
+    load.wait_for_answers(1_000, SOON);
     first.wait_for_health("n2 does not answer");
-    let gap = load.longest_gap();
-    eprintln!("a machine is switched off: {gap:?} without an answer");
-    assert!(gap < GAP_OFF, "{gap:?}");
+    report_time("no answer after a machine is switched off", load.longest_gap());
     let before = recovered_bytes(first);
     second.switch_on();
     first.wait_for("all is clean again", is_clean);
@@ -72,13 +61,16 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
         let name = if network == Network::Public { "public" } else { "cluster" };
         let (host, silent) = ("on host n3 does not answer", format!("on the {name} network"));
         first.wait_for_health(&format!("{host} 2 OSDs {silent}"));
-        load.wait_for_answers(1_000, Duration::from_secs(30));
-        let gap = load.longest_gap();
-        // The OSD does not come back before its cable does.
+        load.wait_for_answers(1_000, SOON);
+        report_time(&format!("no answer after {what} is cut"), load.longest_gap());
+        first.wait_for("its OSD is down", |status| status["osd"]["up"] == 2);
         sleep(Duration::from_secs(5));
-        let later = load.longest_gap();
-        eprintln!("{what} is cut: {gap:?} without an answer, then {later:?}");
-        assert!(gap < GAP_CUT && later < GAP_QUIET, "{what}: {gap:?}, {later:?}");
+        report_time(&format!("no answer while {what} stays cut"), load.longest_gap());
+        // Only clients cannot reach an OSD without the public network, and it boots again.
+        if network == Network::Cluster {
+            let status = first.wait_for("the monitors answer", |_| true);
+            assert!(status["osd"]["up"].as_u64() < Some(3), "the OSD is back before its cable: {status}");
+        }
         cut(false);
         first.wait_for("all is clean again", |status| is_clean(status) && quorum(status) == 3);
     };
@@ -92,19 +84,17 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
 
 /// The machine that fails has the leading monitor and the active mgr.
 #[test]
-fn a_machine_without_power_stops_writes_for_two_seconds_at_most() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+fn a_load_elsewhere_survives_a_machine_without_power() {
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
     third.wait_for("three monitors agree", |status| quorum(status) == 3);
     let (served, load) = start_load(third);
     for lost in [first, second] {
-        load.wait_for_answers(1_000, Duration::from_secs(30));
+        load.wait_for_answers(1_000, SOON);
         load.longest_gap();
         lost.cut_power();
-        load.wait_for_answers(1_000, Duration::from_secs(30));
-        let gap = load.longest_gap();
-        eprintln!("{} loses power: {gap:?} without an answer", lost.name);
-        assert!(gap < GAP_POWER, "{gap:?}");
+        load.wait_for_answers(1_000, SOON);
+        report_time(&format!("no answer after {} loses power", lost.name), load.longest_gap());
         third.wait_for_health(&format!("{} does not answer", lost.name));
         lost.switch_on();
         third.wait_for("all is clean again", |status| is_clean(status) && quorum(status) == 3);
@@ -114,7 +104,7 @@ fn a_machine_without_power_stops_writes_for_two_seconds_at_most() {
 
 #[test]
 fn lost_monitors_are_rebuilt_from_the_osds() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
     second.wait_for("three monitors agree", |status| quorum(status) == 3);
     second.ok(&["osd", "blocklist", "add", "session:16912345"]);
@@ -136,16 +126,14 @@ fn lost_monitors_are_rebuilt_from_the_osds() {
     soon("all OSDs answer, and nothing is done without a yes", || said(first, "say --yes"));
     let answer = first.json(&[&rebuild[..], &["--yes"]].concat());
     assert_eq!(answer["mon"], "mon.n1");
-    let status = third.wait_for("all is as before", |status| is_clean(status) && quorum(status) == 3);
-    let took = begun.elapsed();
-    eprintln!("monitors rebuilt and all clean after {took:?}: {status}");
-    assert!(took < Duration::from_secs(120), "{took:?}");
+    third.wait_for("all is as before", |status| is_clean(status) && quorum(status) == 3);
+    report_time("from the loss of all monitors until all is clean", begun.elapsed());
 
     let fenced = third.ok(&["osd", "blocklist", "ls"]);
     assert!(fenced.contains("session:16912345"), "{fenced}");
     let revoked = third.ok(&["auth", "ls"]);
     assert!(revoked.contains("osd.77"), "{revoked}");
-    load.wait_for_answers(1_000, Duration::from_secs(30));
+    load.wait_for_answers(1_000, SOON);
     load.stop().blocks.verify(&served.socket);
 }
 
@@ -193,7 +181,7 @@ fn monitors_that_come_back_before_the_answer_are_not_replaced() {
 
 #[test]
 fn two_machines_and_a_witness_survive_each_of_them() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let [first, second, witness] = hosts.all() else { panic!() };
     first.init();
     second.join(&first.invite());
@@ -212,10 +200,10 @@ fn two_machines_and_a_witness_survive_each_of_them() {
     for (lost, on) in [(first, witness), (second, witness), (witness, first)] {
         let mut served = Served::on(on, "vms/disk");
         let load = Load::start(&served.socket, blocks);
-        load.wait_for_answers(500, Duration::from_secs(30));
+        load.wait_for_answers(500, SOON);
         load.longest_gap();
         lost.switch_off();
-        load.wait_for_answers(1_000, Duration::from_secs(30));
+        load.wait_for_answers(1_000, SOON);
         gaps.push((&lost.name, load.longest_gap()));
         lost.switch_on();
         on.wait_for("all is clean again", is_whole);
@@ -223,6 +211,7 @@ fn two_machines_and_a_witness_survive_each_of_them() {
         blocks.verify(&served.socket);
         assert!(served.stop().success());
     }
-    eprintln!("longest time without an answer when a machine is lost: {gaps:?}");
-    assert!(gaps.iter().all(|(_, gap)| *gap < GAP_OFF), "{gaps:?}");
+    gaps.iter().for_each(|(lost, gap)| {
+        report_time(&format!("no answer after {lost} of two machines and a witness is lost"), *gap)
+    });
 }

@@ -1,10 +1,10 @@
 //! Kills or pauses one daemon after the other, under a load that checks all answers. The user of the disk
-//! sees no error and waits only for a moment. When the daemon is back, only objects that have changed
+//! sees no error. When the daemon is back, only objects that have changed
 //! meanwhile are copied.
 
 use crate::harness::load::{BLOCK_LEN, Blocks, Ended, Load};
 use crate::harness::served::Served;
-use crate::harness::{Cluster, SOON, is_clean, soon};
+use crate::harness::{Cluster, SOON, is_clean, report_time, soon};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::thread::sleep;
@@ -18,11 +18,6 @@ const DISK_LEN: usize = 256 * MIB;
 /// that list the pool's images. The disk's objects have 4 MiB. Each may be sent twice, if it changes while it
 /// is recovered.
 const CHANGED_OBJECTS_MAX: f64 = 2.0 * (LOADED_LEN / (4 * MIB) + 3) as f64;
-
-/// Longest time without an answer after a daemon was killed.
-const GAP_KILLED: Duration = Duration::from_secs(2);
-/// Longest time without an answer after a daemon was paused. Only its silence shows that it has failed.
-const GAP_PAUSED: Duration = Duration::from_secs(5);
 
 /// A cluster with a disk in use.
 struct Scene {
@@ -50,7 +45,7 @@ impl Scene {
     /// Stops a daemon with `act`, waits until the cluster works without it, restarts it with `undo`, and
     /// waits until it is back.
     #[track_caller]
-    fn survive(&self, name: &str, act: &str, undo: &str, gap_max: Duration) {
+    fn survive(&self, name: &str, act: &str, undo: &str) {
         let before = self.recovered();
         self.load.longest_gap();
         let begun = Instant::now();
@@ -67,11 +62,10 @@ impl Scene {
         self.load.wait_for_answers(300, SOON);
         let again = self.load.longest_gap();
         let copied = self.copied_since(&before, name.starts_with("osd."));
-        eprintln!(
-            "{act} {name}: missed after {missed:.1?}, longest gap {out:.0?}; whole {back:.1?} after its return, \
-             longest gap {again:.0?}, {copied} objects copied"
-        );
-        assert!(out.max(again) < gap_max, "{act} {name}: gaps of {out:?} and {again:?}");
+        report_time(&format!("{act} {name}: until it is missed"), missed);
+        report_time(&format!("{act} {name}: no answer"), out);
+        report_time(&format!("{undo} {name}: until all is clean"), back);
+        report_time(&format!("{undo} {name}: no answer"), again);
         assert!(copied <= CHANGED_OBJECTS_MAX, "{copied} objects were copied");
     }
 
@@ -158,7 +152,7 @@ fn any_daemon_is_killed_and_the_disk_goes_on() {
     let (leader, follower) = monitors(&scene.cluster);
     let mgr = active_mgr(&scene.cluster);
     for name in [&leader, &follower, &mgr, "osd.0", "osd.1", "osd.2"] {
-        scene.survive(name, "kill", "start", GAP_KILLED);
+        scene.survive(name, "kill", "start");
     }
     scene.finish();
 }
@@ -169,7 +163,7 @@ fn a_process_hangs_and_the_disk_goes_on() {
     let (leader, _) = monitors(&scene.cluster);
     let mgr = active_mgr(&scene.cluster);
     for name in ["osd.1", &leader, &mgr] {
-        scene.survive(name, "pause", "resume", GAP_PAUSED);
+        scene.survive(name, "pause", "resume");
     }
     scene.finish();
 }

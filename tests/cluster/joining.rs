@@ -6,22 +6,17 @@ use crate::harness::{is_clean, tools};
 use cairn_net::{Fingerprint, JoinToken};
 use serde_json::Value;
 use std::thread::sleep;
-use std::time::{Duration, Instant};
-
-/// Longest time until a machine hears that nobody answers.
-const ANSWER_MAX: Duration = Duration::from_secs(20);
+use std::time::Duration;
 
 fn wrong(host: &Host, token: &str, more: &[&str], says: &str) {
-    let begun = Instant::now();
     let join = ["node", "join", token, "--address", &host.address, "--dir", "DIR", "--detach"];
     host.refused(&[&join[..], more].concat(), says);
     assert!(!host.path("cluster").exists(), "{says}: something is left behind");
-    assert!(begun.elapsed() < ANSWER_MAX, "{says}: after {:?}", begun.elapsed());
 }
 
 #[test]
 fn a_wrong_join_is_one_sentence_and_leaves_nothing_behind() {
-    let Some(hosts) = Hosts::new(2) else { return };
+    let hosts = Hosts::new(2);
     let [first, second] = hosts.all() else { panic!() };
     first.ok(&["node", "init", "--address", &first.address, "--dir", "DIR", "--detach"]);
     let text = first.invite();
@@ -52,7 +47,7 @@ fn a_wrong_join_is_one_sentence_and_leaves_nothing_behind() {
 
 #[test]
 fn machines_with_new_addresses_rejoin_by_one_command() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let [first, second, third] = hosts.all() else { panic!() };
     let rejoin = |host: &Host, more: &[&str]| {
         host.ok(&[&["node", "rejoin", "--dir", "DIR", "--detach"][..], more].concat());

@@ -166,9 +166,8 @@ fn daemons_do_not_hold_what_their_starter_had_open() {
     );
     let mut shell = std::process::Command::new("sh");
     shell.args(["-c", &script]).current_dir(cluster.path(""));
-    let begun = std::time::Instant::now();
-    shell.output().unwrap();
-    assert!(begun.elapsed() < std::time::Duration::from_secs(90), "{:?}", begun.elapsed());
+    // This does not end while a daemon has the pipe.
+    crate::harness::tools::output(&mut shell).unwrap();
     assert_eq!(cluster.alive().len(), 3);
     let lock = cluster.path("lock");
     crate::harness::tools::succeed("flock", &["-n", lock.to_str().unwrap(), "true"]);

@@ -2,11 +2,11 @@
 //! behind.
 
 use crate::harness::served::Served;
-use crate::harness::{Cluster, soon};
+use crate::harness::{Cluster, report_time, soon, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, ChildStderr, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Starts `cairn nbd serve` for an image that another client has locked.
 fn waiting(cluster: &Cluster, image: &str) -> (Child, BufReader<ChildStderr>) {
@@ -17,25 +17,25 @@ fn waiting(cluster: &Cluster, image: &str) -> (Child, BufReader<ChildStderr>) {
 }
 
 #[test]
-fn a_killed_gateway_is_fenced_and_replaced_within_seconds() {
+fn a_killed_gateway_is_fenced_and_replaced() {
     let cluster = Cluster::up("1GiB");
     cluster.ok(&["image", "create", "vms/a", "--size", "64MiB"]);
     let mut served = Served::start(&cluster, "vms/a");
     served.kill();
 
-    // A gateway that is stopped while it waits ends at once and does not delay others.
-    let (mut child, mut said) = waiting(&cluster, "vms/a");
+    // A gateway that is stopped while it waits ends without an error.
+    let (child, mut said) = waiting(&cluster, "vms/a");
     let mut line = String::new();
     said.read_line(&mut line).unwrap();
     assert!(line.starts_with("Waiting for the lock of vms/a: session "), "{line}");
     let asked = Instant::now();
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
-    assert!(child.wait().unwrap().success());
-    assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
+    assert!(tools::ended(child).status.success());
+    report_time("until a gateway that waits for the lock stops", asked.elapsed());
 
     let begun = Instant::now();
     let mut next = Served::start(&cluster, "vms/a");
-    assert!(begun.elapsed() < Duration::from_secs(8), "{:?}", begun.elapsed());
+    report_time("until a gateway has the lock of a killed one", begun.elapsed());
     assert!(next.stop().success());
 
     // Only the dead gateway is fenced. Operators can see and remove the entry.
@@ -68,13 +68,13 @@ fn a_gateway_that_is_refused_leaves_nothing_behind() {
         .refused(&["nbd", "serve", "vms/a", "--socket", "nowhere/a.sock"], "cannot listen on nowhere/a.sock");
     let begun = Instant::now();
     let mut first = Served::start(&cluster, "vms/a");
-    assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+    report_time("until a gateway serves", begun.elapsed());
 
     cluster.refused(&["nbd", "serve", "vms/a", "--socket", "second.sock"], "in use by session ");
     assert!(!cluster.path("second.sock").exists());
     let asked = Instant::now();
     assert!(first.stop().success());
-    assert!(asked.elapsed() < Duration::from_secs(1), "{:?}", asked.elapsed());
+    report_time("until a gateway stops", asked.elapsed());
     soon("its socket is gone", || !first.socket.exists());
     assert!(cluster.json(&["osd", "blocklist", "ls"])["blocklist"].as_array().unwrap().is_empty());
 }

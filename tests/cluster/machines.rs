@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 #[test]
 fn three_machines_become_a_cluster_and_one_may_be_lost() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let [first, second, third] = hosts.all() else { panic!() };
     let init = ["node", "init", "--dir", "DIR", "--detach"];
     first.refused(&init, "this machine has several addresses: 10.77.0.1, 10.78.0.1");
@@ -86,7 +86,7 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
 
 #[test]
 fn an_osd_that_was_given_up_is_created_again_in_its_directory() {
-    let Some(hosts) = Hosts::new(1) else { return };
+    let hosts = Hosts::new(1);
     let [host] = hosts.all() else { panic!() };
     host.init();
     host.ok(&["osd", "create", "--size", "1GiB", "--dir", "DIR"]);
@@ -101,7 +101,7 @@ fn an_osd_that_was_given_up_is_created_again_in_its_directory() {
 
 #[test]
 fn a_machine_alone_has_a_pool_if_it_is_asked_for() {
-    let Some(hosts) = Hosts::new(1) else { return };
+    let hosts = Hosts::new(1);
     let [host] = hosts.all() else { panic!() };
     let disk = host.attach_disk("", 1 << 30);
     let init = ["node", "init", "--single", "--address", &host.address, "--dir", "DIR", "--detach"];

@@ -8,6 +8,7 @@ mod description;
 mod disasters;
 mod documents;
 mod failures;
+mod full_index;
 mod guests;
 mod harness;
 mod identities;

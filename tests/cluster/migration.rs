@@ -24,8 +24,8 @@ done
 ";
 const ADDRESS: &str = "10.99.0.2";
 
-/// Attempts to move the VM. On a machine that is too busy, a guest goes on where it was.
-const TRIES: usize = 4;
+/// Pings in a row that a move may lose. They are those in the queue of the old machine.
+const LOST_PINGS_MAX: usize = 100;
 /// Time after which the console is opened again. It may have been that of a guest that was about to end.
 const CONSOLE_PATIENCE: Duration = Duration::from_secs(15);
 
@@ -38,8 +38,7 @@ impl Pings {
         Pings(ping.stdout(Stdio::piped()).spawn().unwrap())
     }
 
-    /// Prints how many were lost, and the longest time that one took. Both depend on what else the machine does.
-    /// Returns that time in milliseconds.
+    /// Checks that the network has followed the guest. Returns the longest time that a ping took, in milliseconds.
     fn stop(self) -> f64 {
         // The last ones are still on their way when it ends, and are not lost. They are to be later than the move.
         std::thread::sleep(Duration::from_millis(500));
@@ -50,6 +49,8 @@ impl Pings {
         let number = |line: &str| line.split_once("seq=")?.1.split(' ').next()?.parse().ok();
         let answered: BTreeSet<usize> = output.lines().filter_map(number).collect();
         let sent = answered.last().expect("an answer") + 1;
+        let lost = answered.iter().zip(answered.iter().skip(1)).map(|(before, next)| next - before - 1).max();
+        assert!(lost.expect("two answers") <= LOST_PINGS_MAX, "{lost:?} pings in a row were lost");
         println!("{} of {sent} pings were lost; the slowest took {slowest:.0} ms", sent - answered.len());
         slowest
     }
@@ -109,11 +110,12 @@ fn create(all: &[Host]) {
 
 #[test]
 fn a_running_vm_moves_there_and_back() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());
     create(all);
     let (first, boot, mut number) = next(all, &all[0]);
 
+    soon("the guest answers", || neighbour.reaches(ADDRESS));
     let pings = Pings::start(&neighbour);
     let mut from = first;
     for to in [None, Some(first)] {
@@ -121,9 +123,7 @@ fn a_running_vm_moves_there_and_back() {
         if let Some(to) = to {
             command.extend(["--to", &to.name]);
         }
-        let mut tries = (0..TRIES).map(|_| from.run(&command));
-        let output = tries.find(|output| output.status.success()).expect("it moves");
-        let moved: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let moved: Value = serde_json::from_str(&from.ok(&command)).unwrap();
         assert_eq!((&moved["state"], &moved["from"]), (&"started".into(), &from.name.as_str().into()));
         println!("moved in {} ms", moved["took_ms"]);
         let (host, same, later) = next(all, first);
@@ -148,6 +148,7 @@ fn a_running_vm_moves_there_and_back() {
         let vm = vm(first);
         let from = all.iter().find(|host| vm["node"] == host.name.as_str()).unwrap();
         let to = all.iter().find(|host| host.name != from.name).unwrap();
+        let (_, boot, number) = next(all, first);
         let mut moving = from.command(&["vm", "migrate", "web", "--to", &to.name]).spawn().unwrap();
         soon("the move has begun", || {
             let has_begun = why(first, "web").iter().any(|what| what.contains(step));
@@ -160,13 +161,14 @@ fn a_running_vm_moves_there_and_back() {
         }
         moving.wait().unwrap();
         is_alone(all, first);
-        let (host, now, _) = next(all, first);
-        println!(
-            "{} was hit when it {step}: {} has the guest, same: {}",
-            killed.name,
-            host.name,
-            now == boot
-        );
+        let (host, now, later) = next(all, first);
+        // The move may have been complete before the kill. Then the receiver had the only guest.
+        let was_complete = why(first, "web").iter().any(|what| what.starts_with("it is complete on"));
+        let goes_on = now == boot && later > number;
+        assert!(goes_on || now != boot, "the guest went back from {number} to {later}");
+        if is_receiver && !was_complete {
+            assert!(goes_on && host.name == from.name, "{step}: {:?}", why(first, "web"));
+        }
     }
 }
 
@@ -176,7 +178,7 @@ const MOVES: usize = 20;
 #[test]
 #[ignore = "a benchmark: docs/benchmarks/failover.md"]
 fn a_running_vm_moves_twenty_times() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());
     create(all);
     let (mut host, boot, _) = next(all, &all[0]);

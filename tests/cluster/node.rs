@@ -1,6 +1,6 @@
 //! The node agent with real processes: it starts daemons again, and they outlive it.
 
-use crate::harness::{Cluster, soon};
+use crate::harness::{Cluster, SOON, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use std::process::{Child, Stdio};
 use std::thread::sleep;
@@ -66,7 +66,7 @@ fn daemons_are_kept_running_and_outlive_their_agent() {
     sleep(A_WHILE);
     assert_eq!(pid_of(&cluster, "osd.0"), None);
     cluster.ok(&["dev", "start", "osd.0"]);
-    cluster.wait_until_clean(Duration::from_secs(60));
+    cluster.wait_until_clean(SOON);
 
     assert!(end(third, Signal::TERM));
     assert_eq!(daemons(&cluster), []);
@@ -74,7 +74,7 @@ fn daemons_are_kept_running_and_outlive_their_agent() {
 
     // After a restart of the machine the agent starts everything. `down` ends the agent as well.
     let mut last = agent(&cluster);
-    cluster.wait_until_clean(Duration::from_secs(60));
+    cluster.wait_until_clean(SOON);
     assert_eq!(cluster.json(&["down"])["stopped"].as_array().unwrap().len(), 3);
     assert!(last.wait().unwrap().success());
 }

@@ -3,7 +3,6 @@
 use crate::harness::served::Served;
 use crate::harness::tools::succeed;
 use crate::harness::{Cluster, SOON, is_clean};
-use std::time::Duration;
 
 const MIB: usize = 1 << 20;
 
@@ -27,7 +26,7 @@ fn an_osd_that_was_away_while_a_large_image_was_removed_comes_back() {
     let pid = |cluster: &Cluster| cluster.alive().into_iter().find(|(name, _)| name == "osd.2");
     let started = pid(&cluster);
     assert!(started.is_some());
-    cluster.wait_until_clean(Duration::from_secs(120));
+    cluster.wait_until_clean(SOON);
     assert_eq!(pid(&cluster), started, "it ran through");
     // Health warns about a pool with a single group.
     cluster.ok(&["pool", "rm", "one", "--confirm", "one"]);

@@ -1,10 +1,10 @@
 //! What the certificate of a hypervisor can do, and how soon it can do nothing any more.
 
-use crate::harness::Cluster;
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
+use crate::harness::{Cluster, SOON, report_time};
 use std::os::unix::fs::PermissionsExt;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// Requests that need more than the pool `vms`, and what the refusal says.
 const REFUSED: [(&str, &str); 17] = [
@@ -60,16 +60,13 @@ fn a_hypervisor_uses_its_pool_alone_and_nothing_after_it_is_revoked() {
     Served::start_as(&cluster, "hv1/cairn.toml", "vms/disk").kill();
     let mut served = Served::start_as(&cluster, "hv1/cairn.toml", "vms/disk");
     let load = Load::start(&served.socket, Blocks::zeros(64));
-    load.wait_for_answers(100, Duration::from_secs(30));
+    load.wait_for_answers(100, SOON);
 
     let revoked = Instant::now();
     cluster.ok(&["auth", "revoke", "hv1"]);
     let status = served.ended();
-    assert!(
-        !status.success() && revoked.elapsed() < Duration::from_secs(5),
-        "{status} {:?}",
-        revoked.elapsed()
-    );
+    report_time("until a gateway with a revoked certificate ends", revoked.elapsed());
+    assert!(!status.success(), "{status}");
     drop(load);
     cluster.refused(&as_hv1("image ls vms"), "is revoked");
     // Its disk is free for others.

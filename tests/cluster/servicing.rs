@@ -2,7 +2,7 @@
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::load::{Blocks, Load};
-use crate::harness::{is_clean, soon};
+use crate::harness::{SOON, is_clean, soon};
 use std::process::Stdio;
 use std::thread::sleep;
 use std::time::Duration;
@@ -30,7 +30,7 @@ fn cluster(hosts: &[Host]) {
 
 #[test]
 fn machines_and_disks_are_serviced_replaced_and_removed_under_load() {
-    let Some(hosts) = Hosts::new(3) else { return };
+    let hosts = Hosts::new(3);
     let [first, second, third] = hosts.all() else { panic!() };
     cluster(hosts.all());
     first.ok(&["image", "create", "vms/disk", "--size", "16MiB"]);
@@ -100,7 +100,7 @@ fn machines_and_disks_are_serviced_replaced_and_removed_under_load() {
     third.join(&token);
     soon("it is back", || names() == ["n1", "n2", "n3"]);
 
-    load.wait_for_answers(100, Duration::from_secs(30));
+    load.wait_for_answers(100, SOON);
     load.stop().blocks.verify(&socket);
     gateway.kill().unwrap();
     gateway.wait().unwrap();

@@ -1,11 +1,8 @@
-//! I/O that waits because of an operator's action. `cairn health` must report it soon and name the command
+//! I/O that waits because of an operator's action. `cairn health` must report it and name the command
 //! that lets the I/O continue.
 
-use crate::harness::{Cluster, soon};
+use crate::harness::{Cluster, report_time, soon};
 use std::time::{Duration, Instant};
-
-/// Longest time until health reports the problem.
-const TOLD_MAX: Duration = Duration::from_secs(10);
 
 /// The commands that `cairn health` names for errors, without those that only show something.
 fn named(cluster: &Cluster) -> Vec<String> {
@@ -31,7 +28,7 @@ fn health_names_the_command_that_lets_waiting_io_go_on() {
         stops.iter().for_each(|command| _ = cluster.ok(command));
         let begun = Instant::now();
         soon("health names a command", || !named(&cluster).is_empty());
-        assert!(begun.elapsed() < TOLD_MAX, "{stops:?}: told after {:?}", begun.elapsed());
+        report_time("until health says why I/O waits", begun.elapsed());
         let mut waits = cluster.command(&put).spawn().unwrap();
         std::thread::sleep(Duration::from_secs(1));
         assert!(waits.try_wait().unwrap().is_none(), "{stops:?} stop no I/O");

@@ -10,11 +10,9 @@ use std::io::Write;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::process::{Child, Output, Stdio};
 use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const MIB: usize = 1 << 20;
-/// Longest time for a command to end after a signal.
-const STOP_MAX: Duration = Duration::from_secs(5);
 
 fn noise(len: usize) -> Vec<u8> {
     (0..len as u64 / 8).flat_map(|n| (n + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes()).collect()
@@ -32,10 +30,8 @@ fn half_an_import(cluster: &Cluster, name: &str) -> Child {
 
 fn end(child: Child, signal: Signal) -> Output {
     kill_process(Pid::from_child(&child), signal).unwrap();
-    let begun = Instant::now();
-    let output = child.wait_with_output().unwrap();
-    assert!(begun.elapsed() < STOP_MAX, "it took {:?}", begun.elapsed());
-    output
+    // Its input stays open, so only the signal can end it.
+    crate::harness::tools::ended(child)
 }
 
 #[test]

@@ -130,7 +130,7 @@ fn the_page_shows_what_the_commands_print_to_who_has_the_link() {
 
 #[test]
 fn the_page_works_in_a_browser() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
     let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser/all.mjs");
     let result = first

@@ -31,7 +31,7 @@ fn goes_silent(neighbour: &Neighbour) {
 
 #[test]
 fn a_guest_runs_only_while_its_machine_has_a_lease() {
-    let Some(hosts) = Hosts::new(1) else { return };
+    let hosts = Hosts::new(1);
     let [host] = hosts.all() else { panic!("one machine") };
     host.init();
     host.ok(&["osd", "create", "--size", "1GiB", "--dir", "DIR"]);

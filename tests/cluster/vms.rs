@@ -4,7 +4,7 @@ use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::transcript::{self, words, writes};
 use crate::harness::vm::{console, processes, signal, why};
-use crate::harness::{SOON, is_clean, soon, tools};
+use crate::harness::{SOON, is_clean, report_time, soon, tools};
 use serde_json::Value;
 use std::sync::mpsc::Receiver;
 use std::thread::sleep;
@@ -32,9 +32,6 @@ const ADDRESS: &str = "10.99.0.2";
 const DOCUMENT: &str = "docs/virtual-machines.md";
 const IMAGE: &str = "debian-12-genericcloud-amd64.qcow2";
 const SWITCH_OFF: &str = "echo o > /proc/sysrq-trigger";
-
-/// Longest time from the loss of a machine until QEMU runs on another one.
-const FAILOVER_MAX: Duration = Duration::from_secs(10);
 
 /// Length of an outage of all networks in seconds: several leases. `CAIRN_OUTAGE_S` sets another one.
 const OUTAGE_S: u64 = 20;
@@ -111,8 +108,7 @@ impl Failover<'_> {
         let why = other.json(&["vm", "why", "web"]);
         let runs = why.as_array().unwrap().iter().rfind(|step| step["what"] == "it runs").unwrap();
         let took = Duration::from_millis(runs["time_ms"].as_u64().unwrap() - lost_ms);
-        println!("{node} was lost: the VM runs on {} after {took:.1?}", vm["node"]);
-        assert!(took < FAILOVER_MAX, "{took:?}");
+        report_time("from the loss of a machine until its VM runs elsewhere", took);
         let written = written.max(last(lines));
         let host = self.host(vm["node"].as_str().unwrap());
         let lines = console(host, "web");
@@ -213,7 +209,7 @@ fn create(all: &[Host]) -> (&Host, Receiver<String>) {
 
 #[test]
 fn a_vm_survives_its_machine() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());
     let test = Failover { hosts: all };
     let (lost, host, lines) = test.follow_the_document();
@@ -302,7 +298,7 @@ fn time_of(host: &Host, vm: &str, what: &str) -> u64 {
 
 #[test]
 fn vms_go_on_after_the_whole_network_or_all_power_was_lost() {
-    let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+    let hosts = Hosts::with_cluster(3, "1GiB");
     let all = hosts.all();
     let (host, lines) = create(all);
     host.ok(&["image", "create", "vms/blank", "--size", "1MiB"]);
@@ -375,7 +371,7 @@ const LOSSES: usize = 5;
 fn twenty_machines_are_lost() {
     let (mut times, mut with_leader) = (Vec::new(), Vec::new());
     for _ in 0..CLUSTERS {
-        let Some(hosts) = Hosts::with_cluster(3, "1GiB") else { return };
+        let hosts = Hosts::with_cluster(3, "1GiB");
         let test = Failover { hosts: hosts.all() };
         let (mut host, mut lines) = create(hosts.all());
         for loss in 0..LOSSES {

@@ -28,7 +28,7 @@ pub enum Network {
 pub struct Hosts {
     hosts: Vec<Host>,
     guard: Child,
-    _dir: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 /// One machine, named `n1` and so on.
@@ -53,18 +53,18 @@ fn ip(arguments: &str) {
 }
 
 impl Hosts {
-    /// Returns `None` without the rights for namespaces.
-    pub fn new(count: usize) -> Option<Self> {
+    /// Machines without a cluster.
+    pub fn new(count: usize) -> Self {
         Self::at(count, |n| NETWORKS.map(|prefix| format!("{prefix}{n}")))
     }
 
     /// Machines whose daemons use IPv6 alone.
-    pub fn with_ipv6(count: usize) -> Option<Self> {
+    pub fn with_ipv6(count: usize) -> Self {
         Self::at(count, |n| NETWORKS_V6.map(|prefix| format!("{prefix}{n}")))
     }
 
     /// Machines that are reached in both networks: what cannot use one of them uses the other.
-    pub fn with_two_addresses(count: usize) -> Option<Self> {
+    pub fn with_two_addresses(count: usize) -> Self {
         Self::at(count, |n| {
             let both = NETWORKS.map(|prefix| format!("{prefix}{n}")).join(",");
             [both.clone(), both]
@@ -72,11 +72,8 @@ impl Hosts {
     }
 
     /// `addresses`: those that a machine's daemons use for clients and between OSDs, by its number.
-    fn at(count: usize, addresses: impl Fn(usize) -> [String; 2]) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: namespaces need root");
-            return None;
-        }
+    fn at(count: usize, addresses: impl Fn(usize) -> [String; 2]) -> Self {
+        assert!(rustix::process::geteuid().is_root(), "this test needs root, for network namespaces");
         let dir = super::directory::create();
         let prefix = format!("cairn{}", std::process::id());
         let switch = format!("{prefix}-switch");
@@ -105,14 +102,14 @@ impl Hosts {
             let (name, switch) = (format!("n{n}"), switch.clone());
             Host { name, address, cluster_address, dir, namespace, switch, number: n }
         });
-        Some(Hosts { hosts: hosts.collect(), guard, _dir: dir })
+        Hosts { hosts: hosts.collect(), guard, dir }
     }
 
     /// A healthy cluster on all machines, each with an OSD of this size.
-    pub fn with_cluster(count: usize, osd_size: &str) -> Option<Self> {
-        let hosts = Hosts::new(count)?;
+    pub fn with_cluster(count: usize, osd_size: &str) -> Self {
+        let hosts = Hosts::new(count);
         hosts.make_cluster(osd_size);
-        Some(hosts)
+        hosts
     }
 
     /// Makes a healthy cluster of all machines, each with an OSD of this size.
@@ -377,9 +374,7 @@ impl Host {
 impl Drop for Hosts {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            for host in &self.hosts {
-                super::print_logs(&host.path("cluster/log"));
-            }
+            super::logs::print(self.dir.path());
         }
         drop(self.guard.stdin.take());
         let _ = self.guard.wait();

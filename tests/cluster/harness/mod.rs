@@ -16,6 +16,7 @@
 //! | VMs of a cluster | `vm` |
 //! | documents with commands and their output | `transcript` |
 //! | where the directories of clusters are | `directory` |
+//! | the daemons' logs, after a failure or a hang | `logs` |
 
 pub mod cd;
 pub mod cpio;
@@ -24,6 +25,7 @@ mod directory;
 pub mod guest;
 pub mod hosts;
 pub mod load;
+mod logs;
 pub mod metrics;
 pub mod nbd;
 pub mod served;
@@ -43,7 +45,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// Longest wait for something that normally happens soon, on a busy machine.
-pub const SOON: Duration = Duration::from_secs(60);
+pub const SOON: Duration = Duration::from_secs(120);
 
 /// Lets only one cluster run at a time. `cargo test` runs the tests of a binary as threads of one process.
 /// nextest runs each in its own process and has its own limit (`.config/nextest.toml`).
@@ -197,29 +199,12 @@ pub fn is_clean(status: &Value) -> bool {
 impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // A test may have several clusters.
-            for dir in std::fs::read_dir(self.dir.path()).into_iter().flatten().flatten() {
-                print_logs(&dir.path().join("log"));
-            }
+            logs::print(self.dir.path());
         }
         self.kill_all();
         // The guard's input ends, and it finds nothing left to stop.
         drop(self.guard.stdin.take());
         let _ = self.guard.wait();
-    }
-}
-
-/// Prints the end of every daemon's log after a failed test.
-fn print_logs(folder: &Path) {
-    let Ok(logs) = std::fs::read_dir(folder) else { return };
-    let mut logs: Vec<PathBuf> = logs.filter_map(|entry| Some(entry.ok()?.path())).collect();
-    logs.sort();
-    for log in logs {
-        let text = std::fs::read(&log).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let lines: Vec<&str> = text.lines().collect();
-        eprintln!("--- {}", log.display());
-        lines[lines.len().saturating_sub(20)..].iter().for_each(|line| eprintln!("{line}"));
     }
 }
 
@@ -240,6 +225,12 @@ fn guard(command: &mut Command) -> Child {
         .stderr(Stdio::null())
         .spawn()
         .unwrap()
+}
+
+/// Prints a time for `benches/outages`. Tests assert no real times, since those depend on what else the machine does.
+/// The simulators assert the promised ones.
+pub fn report_time(what: &str, time: Duration) {
+    eprintln!("time: {what}: {} ms", time.as_millis());
 }
 
 /// Waits until `test` returns true, and panics after [`SOON`].

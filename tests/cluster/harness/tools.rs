@@ -2,11 +2,11 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::path::PathBuf;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 /// Longest time for a program. It is shorter than the limit of a whole test, which ends without a word of where it was.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_secs(240);
 
 /// A folder of Debian's files that `./test` fetches once. The environment variable can name another one.
 pub fn cached(variable: &str, name: &str) -> PathBuf {
@@ -16,6 +16,13 @@ pub fn cached(variable: &str, name: &str) -> PathBuf {
     });
     assert!(folder.exists(), "this test needs {}: ./test creates it", folder.display());
     folder
+}
+
+/// Waits for the end of a program, and returns what it has printed to its pipes.
+#[track_caller]
+pub fn ended(mut child: Child) -> Output {
+    super::soon("the program ends", || child.try_wait().unwrap().is_some());
+    child.wait_with_output().unwrap()
 }
 
 /// Like [`Command::output`], but kills a program that does not end, and panics with its name.
