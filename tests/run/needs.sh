@@ -1,0 +1,185 @@
+# shellcheck shell=bash
+# What tests need besides cargo, and how to get it. A test that lacks something fails, so `./test` has to skip it: add
+# each new one to `tests_of`.
+
+# Debian leaves these out of a user's PATH.
+export PATH=$PATH:/usr/sbin:/sbin
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
+
+# shellcheck disable=SC2034 # for ./test
+NEEDS=(root ceph fio nbd qemu-utils e2fsprogs curl script nftables guests promtool schemathesis browser package)
+
+CLUSTER='cairn::cluster '
+BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
+VMS="$CLUSTER(migration|vm_process|vms)::|$BROWSER"
+NETLINK='netlink::tests::the_kernel_understands'
+
+# Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
+tests_of() {
+  case $1 in
+    root) echo "$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
+    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::)" ;;
+    nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
+    qemu-utils)
+      echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)"
+      ;;
+    e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
+    curl) echo "$CLUSTER(identities|users)::" ;;
+    script) echo 'disasters::monitors_that_come_back' ;;
+    nftables) echo "$VMS|$NETLINK" ;;
+    guests) echo "$VMS|${CLUSTER}guests::" ;;
+    promtool) echo 'metrics::tests::promtool::' ;;
+    schemathesis) echo "${CLUSTER}description::" ;;
+    browser) echo "$BROWSER" ;;
+    package) echo "${CLUSTER}debian::" ;;
+  esac
+}
+
+# Prints `program:package` for the programs of a need.
+programs_of() {
+  case $1 in
+    root) echo ip:iproute2 losetup:mount unshare:util-linux hostname:hostname kill:procps ;;
+    ceph) echo crushtool:ceph-base osdmaptool:ceph-base ;;
+    fio) echo fio:fio ;;
+    nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
+    qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
+    e2fsprogs) echo mkfs.ext4:e2fsprogs ;;
+    curl) echo curl:curl ;;
+    script) echo script:bsdutils ;;
+    nftables) echo nft:nftables ;;
+    guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static ldd:libc-bin xz:xz-utils ;;
+    browser) echo chromium:chromium node:nodejs npm:npm ;;
+    package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
+    shellcheck) echo shellcheck:shellcheck ;;
+  esac
+}
+
+missing_packages() {
+  local pair
+  for pair in $(programs_of "$1"); do
+    type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
+  done | sort -u
+}
+
+kernel=${CAIRN_GUEST_KERNEL:-$cache/guest-kernel}
+promtool=${CAIRN_PROMTOOL:-$cache/promtool}
+browser=${CAIRN_BROWSER_TOOLS:-$cache/browser}
+schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
+debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
+
+# Says what a need is, and how to get it.
+advice() {
+  local packages
+  packages=$(missing_packages "$1" | xargs)
+  if [ "$1" = root ] && ! has_namespaces; then
+    echo "root, with the right to create network namespaces: run ./test as root"
+  elif [ -n "$packages" ] && type -P apt-get >/dev/null; then
+    echo "$1: sudo apt-get install --no-install-recommends $packages"
+  elif [ -n "$packages" ]; then
+    echo "$1: install what Debian calls $packages"
+  else
+    case $1 in
+      guests)
+        echo "a kernel for guests: unpack vmlinuz and the modules virtio*, failover, net_failover, button and evdev" \
+          "of Debian's linux-image-cloud-amd64 into $kernel"
+        ;;
+      promtool) echo "promtool: set CAIRN_PROMTOOL to that program of Prometheus" ;;
+      schemathesis) echo "schemathesis: install Python 3 with venv and pip (Debian: python3-venv)" ;;
+      browser) echo "playwright-core and axe-core: \`npm ci\` of tests/browser/package.json has failed" ;;
+      package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
+    esac
+  fi
+}
+
+is_root() { [ "$(id -u)" = 0 ]; }
+has_namespaces() { is_root && unshare --net true 2>/dev/null; }
+may_install() { is_root && type -P apt-get >/dev/null; }
+
+update_lists() {
+  [ -z "${has_updated:-}" ] && may_install || return 0
+  has_updated=1
+  apt-get update -qq
+}
+
+apt_install() {
+  may_install && update_lists || return 1
+  local install=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends) version
+  # QEMU's packages depend on each other by exact version. Unless all come together, apt removes one for another.
+  [[ " $* " != *" qemu-system-x86 "* ]] || set -- "$@" qemu-utils ipxe-qemu seabios
+  echo "installing $*" >&2
+  "${install[@]}" "$@" >/dev/null && return
+  # A newer qemu-utils from elsewhere may stand in the way. Only a machine for CI is downgraded.
+  [ "${CI:-}" = true ] && [[ " $* " == *" qemu-utils "* ]] || return 1
+  version=$(apt-cache policy qemu-system-x86 | awk '/Candidate:/ { print $2 }')
+  "${install[@]}" --allow-downgrades "${@/%qemu-utils/qemu-utils=$version}" >/dev/null
+}
+
+# fetch TARGET FUNCTION: calls the function in an empty directory, and moves the `result` that it makes to the target.
+# So a fetch that is interrupted leaves nothing that looks complete.
+fetch() {
+  local work status=0
+  echo "fetching $1" >&2
+  mkdir -p "$(dirname "$1")" && work=$(mktemp -d "$1.XXXXXX") || return 1
+  { (cd "$work" && "$2") && rm -rf "$1" && mv -T "$work/result" "$1"; } || status=1
+  rm -rf "$work"
+  return "$status"
+}
+
+# Unpacks a Debian package into `files`, without installing it.
+unpack() {
+  apt-get download -qq -o APT::Sandbox::User="$(id -un)" "$1" && dpkg-deb -x ./*.deb files
+}
+
+make_kernel() {
+  unpack "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image-/ { print $2; exit }')" &&
+    mkdir result && cp files/boot/vmlinuz-* result/vmlinuz &&
+    find files -regextype posix-extended -regex '.*/(virtio.*|(net_)?failover|button|evdev)\.ko.*' -exec cp -t result {} +
+}
+
+# Installing the package would start the server.
+make_promtool() { unpack prometheus && mv files/usr/bin/promtool result; }
+
+make_browser() {
+  mkdir result && cp "$OLDPWD"/tests/browser/package*.json result && npm ci --prefix result --no-audit --no-fund --silent
+}
+
+make_debian() {
+  local mirror
+  # shellcheck disable=SC2016 # apt expands these
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -n 1)
+  mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv --dpkgopt=force-unsafe-io bookworm result \
+    "deb ${mirror:-http://deb.debian.org/debian} bookworm main" &&
+    rm -f result/etc/hostname # Each machine gets a name of its own.
+}
+
+# A virtual environment cannot be moved. The list of its packages comes last, and says that it is complete.
+get_schemathesis() {
+  python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv || return 1
+  echo "fetching $schemathesis" >&2
+  python3 -m venv --clear "$schemathesis" &&
+    "$schemathesis/bin/pip" install --quiet --disable-pip-version-check -r tests/cluster/schemathesis.txt &&
+    cp tests/cluster/schemathesis.txt "$schemathesis/packages.txt"
+}
+
+fetch_from_apt() { type -P apt-get >/dev/null && update_lists && fetch "$@"; }
+
+# Gets what a need lacks, as far as this user may. Fails if something is still missing.
+provide() {
+  local packages
+  [ "$1" != root ] || has_namespaces || return 1
+  mapfile -t packages < <(missing_packages "$1")
+  ((${#packages[@]} == 0)) || apt_install "${packages[@]}" || return 1
+  case $1 in
+    guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/button.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
+    promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
+    schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
+    browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
+    package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
+  esac
+}
+
+get_nextest() {
+  PATH=$PATH:$cache/nextest/bin
+  cargo nextest --version >/dev/null 2>&1 || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.143
+}
