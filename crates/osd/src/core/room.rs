@@ -17,6 +17,8 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// Index space of a log entry with usual names and results. The share of the logs allows for entries up to this.
 const SHORT_ENTRY_BYTES: u64 = 512;
+/// Start of the names of images' data objects. An image has few others.
+const IMAGE_DATA_PREFIX: &str = "rbd_data.";
 
 /// The space from which a change is paid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,8 +33,9 @@ enum Claim {
     Removal,
 }
 
-/// Price of a client's change, and the space from which it is paid.
-fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize) -> (Amount, Claim) {
+/// Price of a client's change, and the space from which it is paid. `is_trimming`: the group may still have clones of
+/// removed snapshots, which no request names.
+fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize, is_trimming: bool) -> (Amount, Claim) {
     let (request, footprint) = (&op.request, Footprint::of(change));
     let before = op.view.state().filter(|state| state.exists());
     let entry = Amount::of_entry_with(&request.object, result_len);
@@ -53,10 +56,10 @@ fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize) -> (Amount, C
     }
     // One fstrim makes as many of these as an image is large: discards under snapshots, and empty objects that hide
     // the parent of a clone. They would leave no reserve for the removal that ends the shortage.
-    let is_call = || request.ops.iter().any(|op| matches!(op.kind, OpKind::Call { .. }));
     let is_bulk = footprint.clones > 0
         || footprint.changes_data && !request.snaps.ids.is_empty()
-        || before.is_none() && !is_call();
+        || footprint.shard_copy_bytes > 0 && is_trimming
+        || before.is_none() && request.object.name.starts_with(IMAGE_DATA_PREFIX);
     let is_small = takes.fits(Amount { data: 0, index: OVERDRAFT_BYTES });
     (takes, if is_small && !is_bulk { Claim::Reserve } else { Claim::Try })
 }
@@ -108,7 +111,10 @@ impl Osd {
         let op = self.ops.get(&id)?;
         // This OSD's own operations free space.
         op.conn?;
-        let (takes, claim) = price(op, change, deletes, result_len);
+        let trimmed = self.groups.get(&op.pgid)?.pg.info().history.snaps_trimmed;
+        let pool = self.maps.current()?.pools.get(&op.pgid.pool);
+        let is_trimming = pool.is_some_and(|pool| trimmed < pool.snap_removed_at);
+        let (takes, claim) = price(op, change, deletes, result_len, is_trimming);
         if claim != Claim::Write && takes.data == 0 && self.config.pg.canary(Canary::DiscardsAreFree) {
             return None;
         }

@@ -1,9 +1,8 @@
 //! Deletion of what removed snapshots leave: clones that preserve an object for none that still exists.
 //!
 //! The primary goes through the objects of a group, one group after the other. It waits until the group is clean,
-//! unless that needs space or another OSD. It checks each clone with an
-//! operation of its own, which is ordered with those of clients. A new map with more removed snapshots, or a
-//! new interval, begins again; nothing is lost by that.
+//! unless space is short. It checks each clone with an operation of its own, which is ordered with those of
+//! clients. A new map with more removed snapshots, or a new interval, begins again; nothing is lost by that.
 
 use super::Osd;
 use super::client::{Op, Remembered};
@@ -15,7 +14,7 @@ use cairn_core::Steady;
 use cairn_pg::{
     Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, Outcome, Position, StateFlags,
 };
-use cairn_types::{EntityAddr, EntityName, Epoch, KeyHash, PgId, SnapId};
+use cairn_types::{EntityAddr, EntityName, Epoch, KeyHash, OsdFlag, PgId, SnapId};
 use cairn_wire::op::{OpFlags, OpKind, OpRequest};
 use cairn_wire::{ErrorCode, Payload};
 use smallvec::smallvec;
@@ -68,13 +67,14 @@ pub(super) fn is_trim(op: &Op) -> bool {
 }
 
 /// Returns whether a group in this state deletes clones. Recovery goes first, if it can go on: it may be waiting for
-/// this very space.
-fn is_due(state: StateFlags, lacks_objects: bool) -> bool {
+/// this very space. An absent OSD is waited for unless space is short, since each deletion shortens the time for
+/// which it can catch up by the log.
+fn is_due(state: StateFlags, lacks_objects: bool, is_space_short: bool) -> bool {
     let is_moving = state.recovering || state.recovery_wait || state.backfilling || state.backfill_wait;
     state.clean
         || state.recovery_toofull
         || state.backfill_toofull
-        || state.undersized && !is_moving && !lacks_objects
+        || is_space_short && state.undersized && !is_moving && !lacks_objects
 }
 
 impl Osd {
@@ -97,6 +97,9 @@ impl Osd {
         }
         self.trims.current = None;
         let Some(map) = self.maps.current() else { return };
+        let usage = self.fullness.usage();
+        let is_space_short = map.flags.has(OsdFlag::Full)
+            || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
         let mut waits = false;
         let mut next = None;
         let behind = self.trims.last.map_or(Bound::Unbounded, Bound::Excluded);
@@ -108,7 +111,7 @@ impl Osd {
             }
             // A listing lacks the objects that are not recovered yet.
             let lacks = !group.pg.missing().is_empty() || group.pg.arriving().next().is_some();
-            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks));
+            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks, is_space_short));
             if is_due && group.pg.is_serving() {
                 next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since, lacks));
                 break;
@@ -165,9 +168,12 @@ impl Osd {
         }
         let trim = self.trims.current.insert(trim);
         let pgid = trim.pgid;
-        // Its check would wait for its recovery, and so would all others.
+        // A check waits for the recovery of the clone and of its head, and all other checks would wait with it.
         let pg = self.groups.get(&pgid).map(|group| &group.pg);
-        while trim.clones.pop_front_if(|clone| pg.is_some_and(|pg| pg.is_degraded(clone))).is_some() {
+        let would_wait = |clone: &mut ObjectKey| {
+            pg.is_some_and(|pg| !pg.is_everywhere(clone) || !pg.is_everywhere(&clone.head()))
+        };
+        while trim.clones.pop_front_if(would_wait).is_some() {
             trim.is_incomplete = true;
         }
         if let Some(clone) = trim.clones.pop_front() {

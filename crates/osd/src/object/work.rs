@@ -386,7 +386,8 @@ impl<'v> Work<'v> {
         let (version, info) = (self.state.version, self.state.info);
         self.state = ObjectState { version, snaps: None, watchers: None, ..state.clone() };
         self.state.info.user_version = info.user_version;
-        self.state.info.snap_seq = info.snap_seq.max(state.info.snap_seq);
+        // It shares the clone's blocks, and is newer than its snapshots, also if the request names none.
+        self.state.info.snap_seq = info.snap_seq.max(state.info.snap_seq).max(clone.0);
         self.is_user_change = true;
         self.info_changed = false;
         self.watchers_changed = false;

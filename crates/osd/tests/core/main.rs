@@ -7,6 +7,7 @@ mod hostile;
 mod networks;
 mod pace;
 mod refill;
+mod reserve;
 mod scrub;
 mod slots;
 mod snapshots;

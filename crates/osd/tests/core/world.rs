@@ -146,6 +146,8 @@ pub struct World {
     pub log_entries_max: u64,
     /// Bytes in use, out of 1 GiB, for stores that are not empty.
     pub used_bytes: BTreeMap<OsdId, u64>,
+    /// Whether clients have used their share of each index.
+    pub is_index_full: bool,
     /// Stores whose index may be full for all they know, and the time of the checkpoint that ends this.
     pub vague_until: BTreeMap<OsdId, u64>,
     pub digest: u64,
@@ -240,6 +242,7 @@ impl World {
             snaps: SnapContext::default(),
             log_entries_max: 1 << 20,
             used_bytes: BTreeMap::new(),
+            is_index_full: false,
             vague_until: BTreeMap::new(),
             digest: 0xcbf2_9ce4_8422_2325,
             oldest: Epoch(1),
@@ -333,9 +336,10 @@ impl World {
         let used = Space { used_bytes, used_at_most_bytes: used_bytes, ..Space::default() };
         let is_vague = self.vague_until.get(&osd).is_some_and(|until| self.now < *until);
         let used_at_most_bytes = if is_vague { 1 << 36 } else { 0 };
+        let half = if self.is_index_full { 1 << 35 } else { 0 };
         Usage {
             data: Space { total_bytes: 1 << 30, ..used },
-            index: Space { total_bytes: 1 << 36, used_at_most_bytes, ..Space::default() },
+            index: Space { total_bytes: 1 << 36, used_bytes: half, used_at_most_bytes, reserve_bytes: half },
             log_entries_max: self.log_entries_max,
             step_bytes: 1 << 30,
         }
@@ -884,8 +888,9 @@ impl World {
         let age_ms = call.first_sent.map_or(0, |at| ((now - at) / MS).max(1));
         call.first_sent.get_or_insert(now);
         let call = &self.calls[&tid];
-        let takes_away = matches!(call.ops[..], [OpKind::Delete]);
-        let flags = if takes_away { OpFlags::FULL_TRY } else { OpFlags::default() };
+        let makes_room =
+            matches!(call.ops[..], [OpKind::Delete | OpKind::Zero { .. } | OpKind::Create { .. }]);
+        let flags = if makes_room { OpFlags::FULL_TRY } else { OpFlags::default() };
         let request = OpRequest {
             request: RequestId {
                 client: self.claims.get(&client).copied().unwrap_or(client),

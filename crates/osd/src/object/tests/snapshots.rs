@@ -56,6 +56,21 @@ fn an_object_is_preserved_once_for_all_snapshots_since_its_last_change() {
     assert_eq!(cluster.one(&at(&id, 5), write).code, ErrorCode::ROFS);
 }
 
+/// An object whose `snap_seq` is 0 is taken to share nothing, so its discards would not be priced.
+#[test]
+fn a_rollback_that_names_no_snapshots_leaves_an_object_that_is_newer_than_its_clone() {
+    let mut cluster = Cluster::new();
+    let id = object("o");
+    cluster.write(&id, 0, vec![1; 8192]);
+    cluster.snaps = context(&[5]);
+    cluster.ok(&id, OpKind::Delete);
+    cluster.snaps = context(&[]);
+    cluster.ok(&id, OpKind::Rollback { snap: SnapId(5) });
+    assert_eq!(cluster.state(&id).info.snap_seq, 5);
+    cluster.write(&id, 0, vec![2; 8192]);
+    assert_eq!(read(&mut cluster, &at(&id, 5)).unwrap(), vec![1; 8192]);
+}
+
 #[test]
 fn an_object_that_did_not_exist_then_is_not_found_at_a_snapshot() {
     let mut cluster = Cluster::new();
