@@ -161,7 +161,12 @@ fn a_running_vm_moves_there_and_back() {
         }
         moving.wait().unwrap();
         is_alone(all, first);
-        let (host, now, later) = next(all, first);
+        // A console begins with lines that it has shown before.
+        let (mut host, mut now, mut later) = (from, boot.clone(), number);
+        soon("the guest prints another line", || {
+            (host, now, later) = next(all, first);
+            (&now, later) != (&boot, number)
+        });
         // The move may have been complete before the kill. Then the receiver had the only guest.
         let was_complete = why(first, "web").iter().any(|what| what.starts_with("it is complete on"));
         let goes_on = now == boot && later > number;

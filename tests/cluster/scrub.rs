@@ -5,14 +5,22 @@ use crate::harness::tools::succeed;
 use crate::harness::{Cluster, SOON, soon};
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
+use std::sync::LazyLock;
 
 const BLOCK: usize = 4096;
 const BLOCKS: usize = 64 << 8; // 64 MiB
 
-/// Content of a block of the image. It differs from that of all others.
-fn block(number: usize) -> Vec<u8> {
-    let word = |at: usize| (number * BLOCK + at).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes();
-    (0..BLOCK).step_by(8).flat_map(word).collect()
+/// Content of the image. Each block differs from all others, already in its first word.
+static CONTENT: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let mut content = Vec::with_capacity(BLOCKS * BLOCK);
+    for at in (1..=BLOCKS * BLOCK).step_by(8) {
+        content.extend_from_slice(&at.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_le_bytes());
+    }
+    content
+});
+
+fn block(number: usize) -> &'static [u8] {
+    &CONTENT[number * BLOCK..][..BLOCK]
 }
 
 fn store(cluster: &Cluster, osd: usize) -> File {
@@ -23,12 +31,16 @@ fn store(cluster: &Cluster, osd: usize) -> File {
 /// Positions of the image's blocks in the store of an OSD.
 fn positions(cluster: &Cluster, osd: usize) -> Vec<(usize, u64)> {
     let store = store(cluster, osd);
-    let first_words = (0..BLOCKS).map(|number| (block(number)[..8].to_vec(), number));
-    let numbers: std::collections::HashMap<Vec<u8>, usize> = first_words.collect();
+    let first_words = (0..BLOCKS).map(|number| (&block(number)[..8], number));
+    let numbers: std::collections::HashMap<&[u8], usize> = first_words.collect();
     let (mut found, mut chunk) = (Vec::new(), vec![0; 256 * BLOCK]);
     for offset in (0..store.metadata().unwrap().len()).step_by(chunk.len()) {
         let len = store.read_at(&mut chunk, offset).unwrap();
         for (at, content) in chunk[..len].chunks_exact(BLOCK).enumerate() {
+            // Most of the store is empty.
+            if content[..8] == [0; 8] {
+                continue;
+            }
             if let Some(number) = numbers.get(&content[..8]).filter(|number| block(**number) == content) {
                 found.push((*number, offset + (at * BLOCK) as u64));
             }
@@ -55,9 +67,8 @@ fn rot(cluster: &Cluster, first: usize) -> usize {
 fn three_disks_that_rot_in_different_places_serve_an_image_and_are_repaired() {
     let cluster = Cluster::up("1GiB");
     cluster.ok(&["image", "create", "vms/disk", "--size", "64MiB"]);
-    let content: Vec<u8> = (0..BLOCKS).flat_map(block).collect();
     let path = cluster.path("disk.raw");
-    std::fs::write(&path, content).unwrap();
+    std::fs::write(&path, &*CONTENT).unwrap();
     let (path, mut served) = (path.to_str().unwrap(), Served::start(&cluster, "vms/disk"));
     let uri = served.uri();
     succeed("qemu-img", &["convert", "-n", "-f", "raw", "-O", "raw", path, &uri]);
