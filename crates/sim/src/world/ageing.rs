@@ -135,17 +135,16 @@ impl World {
         self.demand(Request::Pool(PoolCommand::RemoveSnap { name: POOL.into(), snap }));
     }
 
-    /// Removes the guest's snapshots once the faults are over, and its objects when it has all its answers. Its writes
-    /// may wait for a recovery that needs the space of the snapshots.
+    /// Removes the guest's snapshots and objects once the faults are over. It does not wait for its writes, which may
+    /// wait for a recovery that needs this space.
     pub(super) fn guest_leaves(&mut self) {
         let (Some(ageing), Some(pool)) = (self.shape.ageing, self.pool) else { return };
-        std::mem::take(&mut self.guest.snaps).into_iter().for_each(|snap| self.remove_snap(snap));
-        let is_ready =
-            self.clients.get(&GUEST).is_some_and(|client| client.id.is_some() && client.in_flight() == 0);
+        let is_ready = self.clients.get(&GUEST).is_some_and(|client| client.id.is_some());
         if self.guest.has_left || !is_ready {
             return;
         }
         self.guest.has_left = true;
+        std::mem::take(&mut self.guest.snaps).into_iter().for_each(|snap| self.remove_snap(snap));
         let hoards = (0..HOARDS).map(|n| format!("hoard.{n}"));
         for name in (0..ageing.objects).map(|n| n.to_string()).chain(hoards).chain(["header".to_owned()]) {
             let (object, now) = (named(pool, format!("{PREFIX}{name}")), self.line.now());
