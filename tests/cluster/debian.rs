@@ -7,7 +7,7 @@ use crate::harness::{SOON, is_clean, report_time, soon, tools};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -104,10 +104,11 @@ fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
         let packages = packages.clone();
         std::thread::spawn(move || {
             let package = std::fs::read_dir(packages).unwrap().next().unwrap().unwrap().path();
-            tools::succeed(
-                "lintian",
-                &["--allow-root", "--fail-on", "error,warning", package.to_str().unwrap()],
-            )
+            // Without the deadline of other tools: it formats each man page, which takes minutes.
+            let mut lintian = Command::new("lintian");
+            let output =
+                lintian.args(["--allow-root", "--fail-on", "error,warning"]).arg(package).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
         })
     };
     let install = "dpkg --install /mnt/*.deb";

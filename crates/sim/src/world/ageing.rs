@@ -40,7 +40,9 @@ pub(super) struct Guest {
     snaps: Vec<SnapId>,
     /// Number of objects that were written whole.
     written: u64,
-    /// Whether the removal of everything was requested.
+    /// Whether the removal of everything was requested once.
+    is_leaving: bool,
+    /// Whether that was done when no write was in flight, which could create its object again.
     has_left: bool,
 }
 
@@ -139,11 +141,12 @@ impl World {
     /// wait for a recovery that needs this space.
     pub(super) fn guest_leaves(&mut self) {
         let (Some(ageing), Some(pool)) = (self.shape.ageing, self.pool) else { return };
-        let is_ready = self.clients.get(&GUEST).is_some_and(|client| client.id.is_some());
-        if self.guest.has_left || !is_ready {
+        let Some(client) = self.clients.get(&GUEST).filter(|client| client.id.is_some()) else { return };
+        let is_idle = client.in_flight() == 0;
+        if self.guest.has_left || self.guest.is_leaving && !is_idle {
             return;
         }
-        self.guest.has_left = true;
+        (self.guest.is_leaving, self.guest.has_left) = (true, is_idle);
         std::mem::take(&mut self.guest.snaps).into_iter().for_each(|snap| self.remove_snap(snap));
         let hoards = (0..HOARDS).map(|n| format!("hoard.{n}"));
         for name in (0..ageing.objects).map(|n| n.to_string()).chain(hoards).chain(["header".to_owned()]) {
