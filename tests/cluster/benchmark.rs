@@ -12,7 +12,8 @@ const RUN: [&str; 5] = ["bench", "cluster", "vms", "--image-size", "64MiB"];
 fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
     let cluster = Cluster::up("1GiB");
     let picture = cluster.path("result.svg");
-    let options = ["--duration", "4s", "--recovery", "--svg", picture.to_str().unwrap()];
+    // The image is filled in an eighth of this time, and only what was filled can be recovered.
+    let options = ["--duration", "32s", "--recovery", "--svg", picture.to_str().unwrap()];
     let report = cluster.json(&[&RUN[..], &options].concat());
     let list = |name: &str| report[name].as_array().unwrap_or_else(|| panic!("{name} of {report}")).clone();
     let number = |value: &serde_json::Value| value.as_f64().unwrap_or_else(|| panic!("{value} of {report}"));
@@ -31,8 +32,9 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
     assert!(!list("notes").iter().any(|note| note.to_string().contains("other clients")), "{report}");
     // The network is measured from here to each OSD, and from each OSD to the next.
     assert_eq!((list("disks").len(), list("network").len()), (3, 6), "{report}");
-    // A change of 4 KiB causes the recovery of an object of 4 MiB. How many are changed depends on the machine's speed.
-    assert!(number(&report["recovery"]["bytes"]) >= f64::from(4 << 20), "{report}");
+    // Each change of 4 KiB causes the recovery of an object of 4 MiB. The image has 16 objects, and most of
+    // its 64 MiB must be recovered.
+    assert!(number(&report["recovery"]["bytes"]) >= f64::from(32 << 20), "{report}");
     let drawn = std::fs::read_to_string(&picture).unwrap();
     assert!(drawn.starts_with("<svg ") && drawn.contains("Recovery of osd."), "{drawn}");
 
