@@ -2,17 +2,21 @@
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};
-use crate::harness::vm::{console, processes, why};
+use crate::harness::vm::{processes, terminal, why};
 use crate::harness::{SOON, soon};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::io::Write;
 use std::process::{Child, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
 /// Writes numbers all over its disk, and reads each of them back. It never begins anew without another `boot`.
 const GUEST: &str = "
 ip address add 10.99.0.2/24 dev eth0; ip link set eth0 up
+cat /dev/console >/dev/null &
 boot=$(cat /proc/sys/kernel/random/boot_id); number=0
 while true; do
   number=$((number+1)); at=$((number % 2000))
@@ -28,6 +32,7 @@ const ADDRESS: &str = "10.99.0.2";
 const LOST_PINGS_MAX: usize = 100;
 /// Time after which the console is opened again. It may have been that of a guest that was about to end.
 const CONSOLE_PATIENCE: Duration = Duration::from_secs(15);
+const TYPE_AGAIN: Duration = Duration::from_secs(1);
 
 /// Pings the guest a hundred times per second.
 struct Pings(Child);
@@ -59,19 +64,31 @@ impl Pings {
 /// Where the VM is, and the next number that its guest writes, with the guest's boot.
 #[track_caller]
 fn next<'a>(all: &'a [Host], by: &Host) -> (&'a Host, String, u64) {
+    static WORDS: AtomicU32 = AtomicU32::new(0);
     let begun = Instant::now();
     while begun.elapsed() < SOON {
         let vm = vm(by);
         let Some(host) = all.iter().find(|host| vm["node"] == host.name.as_str()) else { continue };
-        let (lines, until) = (console(host, "web"), Instant::now() + CONSOLE_PATIENCE);
-        // The first line on a new machine may lack a letter, as behind a cable that was moved.
-        let mut is_first = true;
-        while let Ok(line) = lines.recv_timeout(until.saturating_duration_since(Instant::now())) {
+        let ((mut keys, lines), until) = (terminal(host, "web"), Instant::now() + CONSOLE_PATIENCE);
+        // A console begins with old lines. Those behind the echo of a new word are new.
+        let word = format!("<{}>", WORDS.fetch_add(1, Ordering::Relaxed));
+        let (mut is_new, mut type_at) = (false, Instant::now());
+        while Instant::now() < until {
+            if !is_new && Instant::now() >= type_at {
+                // A guest that boots does not listen yet, and a console that has ended is noticed below.
+                let _ = writeln!(keys, "{word}");
+                type_at = Instant::now() + TYPE_AGAIN;
+            }
+            let line = match lines.recv_timeout(TYPE_AGAIN) {
+                Ok(line) => line,
+                Err(RecvTimeoutError::Timeout) => continue,
+                Err(RecvTimeoutError::Disconnected) => break,
+            };
             assert!(!line.starts_with("guest: wrong"), "{line}");
             let said = line.strip_prefix("guest: synced ").and_then(|line| line.split_once(' '));
-            if let Some((boot, number)) = said
-                && !std::mem::take(&mut is_first)
-            {
+            if line.contains(&word) {
+                is_new = true;
+            } else if is_new && let Some((boot, number)) = said {
                 return (host, boot.to_owned(), number.parse().unwrap());
             }
         }
@@ -161,12 +178,7 @@ fn a_running_vm_moves_there_and_back() {
         }
         moving.wait().unwrap();
         is_alone(all, first);
-        // A console begins with lines that it has shown before.
-        let (mut host, mut now, mut later) = (from, boot.clone(), number);
-        soon("the guest prints another line", || {
-            (host, now, later) = next(all, first);
-            (&now, later) != (&boot, number)
-        });
+        let (host, now, later) = next(all, first);
         // The move may have been complete before the kill. Then the receiver had the only guest.
         let was_complete = why(first, "web").iter().any(|what| what.starts_with("it is complete on"));
         let goes_on = now == boot && later > number;

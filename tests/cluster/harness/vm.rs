@@ -3,7 +3,7 @@
 use super::SOON;
 use super::hosts::Host;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Instant;
 
@@ -34,10 +34,16 @@ pub fn why(host: &Host, vm: &str) -> Vec<String> {
     steps.as_array().unwrap().iter().map(|step| step["what"].as_str().unwrap().to_owned()).collect()
 }
 
-/// The lines of a guest's console.
+/// The lines of a guest's console. They begin with those that it has shown before.
 pub fn console(host: &Host, vm: &str) -> Receiver<String> {
+    terminal(host, vm).1
+}
+
+/// The keyboard and the lines of a guest's console.
+pub fn terminal(host: &Host, vm: &str) -> (ChildStdin, Receiver<String>) {
     let mut command = host.command(&["vm", "console", vm]);
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let keys = child.stdin.take().unwrap();
     let output = BufReader::new(child.stdout.take().unwrap());
     let (sender, lines) = channel();
     std::thread::spawn(move || {
@@ -46,7 +52,7 @@ pub fn console(host: &Host, vm: &str) -> Receiver<String> {
         }
         child.wait()
     });
-    lines
+    (keys, lines)
 }
 
 /// The start of the guest's kernel that runs now.
