@@ -157,4 +157,6 @@ pub enum Canary {
     TrimAheadOfMap,
     /// A primary admits discards and other small changes without space for them. The OSD does it.
     DiscardsAreFree,
+    /// A replica that misses an object is sent its deletion like any other change.
+    KeepDeletedMissing,
 }

@@ -26,6 +26,10 @@ pub enum OpKind {
     Write,
     /// Reads and changes the object, so it waits until earlier writes are durable everywhere.
     ReadWrite,
+    /// As `ReadWrite`, but does not wait for replicas that miss the object if it only deletes it.
+    Removal,
+    /// Deletes a clone, or nothing. It overtakes operations that wait, and does not need the head.
+    Trim,
 }
 
 /// Client's operation. Only the driver knows its contents.

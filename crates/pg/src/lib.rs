@@ -19,6 +19,7 @@ mod piece;
 mod read_lease;
 mod recovery;
 mod redo;
+mod removal;
 mod replicate;
 mod requests;
 mod scrub;

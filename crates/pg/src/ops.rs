@@ -5,6 +5,7 @@ use crate::config::Canary as Bug;
 use crate::effect::{Effect, Reply};
 use crate::event::{ClientOp, OpId, OpKind, Outcome, Timer};
 use crate::message::Body;
+use crate::removal::only_deleted;
 use crate::state::State;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg};
@@ -126,7 +127,8 @@ impl Pg {
             self.out.push(Effect::Reply { op: op.id, reply: Reply::Busy });
             return;
         }
-        self.ops.enqueue(op, false);
+        let overtakes = op.kind == OpKind::Trim;
+        self.ops.enqueue(op, overtakes);
         self.work();
     }
 
@@ -147,6 +149,12 @@ impl Pg {
     pub fn is_waited_for(&self, object: &ObjectKey) -> bool {
         self.ops.objects.get(object).is_some_and(|queue| !queue.waiting.is_empty())
             || self.ops.lacking.values().any(|lacking| lacking == object)
+    }
+
+    /// Returns whether the deletion of the object waits for its turn.
+    pub fn is_to_be_deleted(&self, object: &ObjectKey) -> bool {
+        let queue = self.ops.objects.get(object);
+        queue.is_some_and(|queue| queue.waiting.iter().any(|op| op.kind == OpKind::Removal))
     }
 
     /// Returns whether no known copy has the object.
@@ -209,6 +217,13 @@ impl Pg {
         let (kind, request, id) = (op.kind, op.request, op.id);
         let (writing, reading, in_flight) = (queue.writing, queue.reading, queue.in_flight);
 
+        if kind == OpKind::Trim {
+            if writing || reading > 0 || in_flight > 0 {
+                return false;
+            }
+            self.execute_first(object, |queue| queue.writing = true);
+            return true;
+        }
         if self.is_unfound(object) {
             self.refuse_unfound(object);
             return false;
@@ -265,11 +280,13 @@ impl Pg {
         if writing || reading > 0 {
             return false;
         }
-        if self.is_degraded(object) {
+        let is_new = || self.log.find_request(&request).is_none() && self.recall(object).is_none();
+        let skips_recovery = kind == OpKind::Removal && self.may_delete(object) && is_new();
+        if self.is_degraded(object) && !skips_recovery {
             self.recover_first(object);
             return false;
         }
-        if self.is_moving(object) || self.backfill.blocks(object) {
+        if self.is_moving(object) && !skips_recovery || self.backfill.blocks(object) {
             return false;
         }
         if !self.config.canary(Bug::ApplyResendTwice)
@@ -287,7 +304,7 @@ impl Pg {
             self.take_first(object);
             return true;
         }
-        if kind == OpKind::ReadWrite && in_flight > 0 {
+        if kind != OpKind::Write && in_flight > 0 {
             return false;
         }
         self.execute_first(object, |queue| queue.writing = true);
@@ -347,10 +364,15 @@ impl Pg {
         if let Some(queue) = self.ops.objects.get_mut(&object) {
             match op.kind {
                 OpKind::Read => queue.reading -= 1,
-                OpKind::Write | OpKind::ReadWrite => queue.writing = false,
+                OpKind::Write | OpKind::ReadWrite | OpKind::Removal | OpKind::Trim => queue.writing = false,
             }
         }
         self.ops.mark_ready(&object);
+        if op.kind == OpKind::Trim {
+            self.ops.lacking.remove(&id);
+            self.end_trim(&op, again.is_none().then_some(outcome));
+            return self.work();
+        }
         if let Some(again) = again {
             if again == Again::AtRest {
                 // Such an operation waits until nothing of the object is in progress.
@@ -360,6 +382,7 @@ impl Pg {
             self.work();
             return;
         }
+        let is_early = op.kind == OpKind::Removal && (self.is_degraded(&object) || self.is_moving(&object));
         match outcome {
             // The value was read before this moment, and no other primary can have written before the lease
             // expires. So it is the newest value at this moment.
@@ -379,6 +402,21 @@ impl Pg {
                 op.kind = OpKind::ReadWrite;
                 self.ops.enqueue(op, true);
             }
+            // Recovery may have come to the object meanwhile. Then the deletion waits for its next chance.
+            Outcome::Change { changes, .. }
+                if op.kind == OpKind::Removal
+                    && only_deleted(&changes).is_some()
+                    && !self.may_delete(&object) =>
+            {
+                self.ops.enqueue(op, true);
+            }
+            // It does more than delete, or fails, and so waits for recovery like any other change.
+            Outcome::Change { ref changes, .. } if only_deleted(changes).is_none() && is_early => {
+                self.ops.enqueue(ClientOp { kind: OpKind::ReadWrite, ..op }, true);
+            }
+            Outcome::Failed(_) if is_early => {
+                self.ops.enqueue(ClientOp { kind: OpKind::ReadWrite, ..op }, true)
+            }
             Outcome::Change { changes, payload, result } => {
                 self.submit(&op, Some((changes, payload)), result);
             }
@@ -387,6 +425,19 @@ impl Pg {
             Outcome::Unreadable { .. } | Outcome::Lacks(_) => self.ops.enqueue(op, true),
         }
         self.work();
+    }
+
+    /// Orders the deletion of a clone. One that would have to wait is answered `Busy`, so that it delays no other.
+    fn end_trim(&mut self, op: &ClientOp, outcome: Option<Outcome>) {
+        match outcome {
+            Some(Outcome::Change { changes, payload, result })
+                if only_deleted(&changes).is_some_and(|clone| self.may_delete(clone)) =>
+            {
+                self.submit(op, Some((changes, payload)), result);
+            }
+            Some(Outcome::Answer(bytes)) => self.reply_done(op.id, bytes),
+            _ => self.out.push(Effect::Reply { op: op.id, reply: Reply::Busy }),
+        }
     }
 
     /// Marks a version of an object that cannot be read here as missing. Returns `None` if that does not help,

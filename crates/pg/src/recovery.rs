@@ -451,6 +451,8 @@ impl Pg {
                     self.send(*osd, Body::Push { object: object.clone(), version, piece: piece.clone() });
                 }
                 let (waiting, next) = (targets.clone(), piece.next);
+                // A deletion may go ahead now.
+                self.ops.mark_ready(&object);
                 self.recovery.moving.insert(object, Moving::Pushing { targets, waiting, version, next });
             }
             // The object cannot be read here, so it is missing here, too, and is pulled from another copy.

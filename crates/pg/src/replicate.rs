@@ -7,6 +7,7 @@ use crate::event::{ClientOp, ObjectChange, OpId};
 use crate::log::{EntryKind, LogEntry};
 use crate::message::Body;
 use crate::missing::{MissingItem, MissingSet};
+use crate::removal::only_deleted;
 use crate::state::State;
 use crate::version::Version;
 use crate::{Draft, Pg, StoreChange, Then};
@@ -22,8 +23,8 @@ pub(crate) struct Replication {
     in_flight: BTreeMap<Version, InFlight>,
     /// Number of operations to be answered.
     arrivals: usize,
-    /// Rolled-back changes among `in_flight` that were applied again. Until they are durable, only one copy
-    /// may have their object.
+    /// Changes among `in_flight` that were sent as `Redo`. Until they are durable, only one copy may have their
+    /// object.
     redone: BTreeSet<Version>,
 }
 
@@ -98,6 +99,7 @@ impl Pg {
             Some((changes, payload)) => (changes, Some(payload)),
             None => (SmallVec::new(), None),
         };
+        let lacking = only_deleted(&changes).map(|object| self.end_recovery(object)).unwrap_or_default();
         let count = changes.len();
         let mut entries: Vec<LogEntry> = Vec::with_capacity(count.max(1));
         for change in changes {
@@ -139,8 +141,14 @@ impl Pg {
             if within {
                 waiting.push(osd);
             }
-            let payload = payload.clone().filter(|_| within);
             let entries = entries.clone();
+            if lacking.contains(&osd) {
+                // The group is not clean before that replica has recorded that it misses nothing.
+                self.replication.redone.insert(last);
+                self.send(osd, Body::Redo { follows, entries, within, trim_to, committed_to });
+                continue;
+            }
+            let payload = payload.clone().filter(|_| within);
             self.send(osd, Body::RepOp { follows, entries, payload, trim_to, committed_to });
         }
         if self.config.canary(Bug::AckWithOneReplicaNotDurable) && waiting.len() > 1 {

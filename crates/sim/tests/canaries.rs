@@ -38,22 +38,22 @@ macro_rules! canaries {
 }
 
 canaries! {
-    acknowledge_before_persisting: "acknowledge-before-persisting", 269;
-    one_replica_not_durable: "one-replica-not-durable", 1;
-    forget_up_thru: "forget-up-thru", 1;
-    activate_without_up_thru: "activate-without-up-thru", 1;
-    read_without_lease: "read-without-lease", 1;
-    skip_divergent_rollback: "skip-divergent-rollback", 1;
+    acknowledge_before_persisting: "acknowledge-before-persisting", 293;
+    one_replica_not_durable: "one-replica-not-durable", 7;
+    forget_up_thru: "forget-up-thru", 30;
+    activate_without_up_thru: "activate-without-up-thru", 2;
+    read_without_lease: "read-without-lease", 2;
+    skip_divergent_rollback: "skip-divergent-rollback", 5;
     apply_resend_twice: "apply-resend-twice", 1;
-    forget_missing_object: "forget-missing-object", 1;
-    trim_log_too_far: "trim-log-too-far", 8;
-    forget_blocklist: "forget-blocklist", 1;
-    take_lock_without_blocklist: "take-lock-without-blocklist", 1;
+    forget_missing_object: "forget-missing-object", 2;
+    trim_log_too_far: "trim-log-too-far", 52;
+    forget_blocklist: "forget-blocklist", 4;
+    take_lock_without_blocklist: "take-lock-without-blocklist", 9;
     store_record_not_durable: "store-record-not-durable", 1;
-    skip_checksum: "skip-checksum", 1;
+    skip_checksum: "skip-checksum", 7;
     store_reuses_early: "store-reuses-early", 1;
     accept_old_ballot: "accept-old-ballot", 4;
-    count_twice_in_a_quorum: "count-twice-in-a-quorum", 32;
+    count_twice_in_a_quorum: "count-twice-in-a-quorum", 64;
     log_acknowledges_before_persisting: "log-acknowledges-before-persisting", 1;
     forget_promise: "forget-promise", 28;
     trim_paxos_log_too_far: "trim-paxos-log-too-far", 1;
@@ -62,5 +62,5 @@ canaries! {
     free_shared_block_early: "free-shared-block-early", 1;
     wrong_overlap: "wrong-overlap", 1;
     trim_ahead_of_map: "trim-ahead-of-map", 1;
-    discards_are_free: "discards-are-free", 1;
+    discards_are_free: "discards-are-free", 5;
 }

@@ -331,7 +331,12 @@ impl Osd {
         self.next_op += 1;
         let id = OpId(self.next_op);
         let is_own_of_clone = conn.is_none() && request.object.snap != SnapId::HEAD;
-        let kind = if is_own_of_clone { Kind::ReadWrite } else { kind_of(&request).unwrap_or(Kind::Read) };
+        let deletes = matches!(request.ops.last().map(|op| &op.kind), Some(OpKind::Delete));
+        let kind = match kind_of(&request) {
+            _ if is_own_of_clone => Kind::Trim,
+            Ok(_) if deletes => Kind::Removal,
+            kind => kind.unwrap_or(Kind::Read),
+        };
         // Operations on all versions of an object are ordered together.
         let object = ObjectKey::new(request.object.clone()).head();
         let load = Load::of(&request, &payload);

@@ -147,7 +147,7 @@ impl Osd {
                 // answer.
                 let outcome = match op.kind {
                     Kind::Read => Outcome::Answer(Bytes::new()),
-                    Kind::Write | Kind::ReadWrite => {
+                    Kind::Write | Kind::ReadWrite | Kind::Removal | Kind::Trim => {
                         let result = remembered.encode();
                         match self.lacks_room_for_entry(id, result.len()) {
                             None => Outcome::Failed(result),

@@ -10,7 +10,7 @@ use super::{Amount, Config, Osd};
 use crate::object::{Footprint, ObjectState};
 use cairn_core::Steady;
 use cairn_pg::{Blob, Body, Canary, OpId};
-use cairn_types::{OsdFlag, PgId, PoolFlag};
+use cairn_types::{OsdFlag, PgId, PoolFlag, Ratio};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::{OpFlags, OpKind};
 use std::collections::{BTreeSet, VecDeque};
@@ -204,8 +204,12 @@ impl Osd {
     }
 
     fn is_too_large(&self, incoming: &Incoming) -> bool {
-        let Body::Push { piece, .. } = &incoming.message.body else { return false };
-        !self.fullness.fits(Amount::of_piece(&piece.data), self.peers.promised(), self.config.recovery_full)
+        let Body::Push { object, piece, .. } = &incoming.message.body else { return false };
+        // A primary needs an object to delete it, and has the space back at once.
+        let is_leaving =
+            self.groups.get(&incoming.pgid).is_some_and(|group| group.pg.is_to_be_deleted(object));
+        let share = if is_leaving { Ratio::ONE.0 } else { self.config.recovery_full };
+        !self.fullness.fits(Amount::of_piece(&piece.data), self.peers.promised(), share)
     }
 
     /// Drops pieces that wait for space and belong to a past interval.

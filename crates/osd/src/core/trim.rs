@@ -69,11 +69,13 @@ pub(super) fn is_trim(op: &Op) -> bool {
 /// Returns whether a group in this state deletes clones. Recovery goes first, if it can go on: it may be waiting for
 /// this very space. An absent OSD is waited for unless space is short, since each deletion shortens the time for
 /// which it can catch up by the log.
-fn is_due(state: StateFlags, lacks_objects: bool, is_space_short: bool) -> bool {
+fn is_due(state: StateFlags, lacks_objects: bool, is_space_short: bool, is_full: bool) -> bool {
     let is_moving = state.recovering || state.recovery_wait || state.backfilling || state.backfill_wait;
     state.clean
         || state.recovery_toofull
         || state.backfill_toofull
+        // A group whose pieces wait at a full replica still counts as recovering.
+        || is_full
         || is_space_short && state.undersized && !is_moving && !lacks_objects
 }
 
@@ -98,8 +100,8 @@ impl Osd {
         self.trims.current = None;
         let Some(map) = self.maps.current() else { return };
         let usage = self.fullness.usage();
-        let is_space_short = map.flags.has(OsdFlag::Full)
-            || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
+        let is_full = map.flags.has(OsdFlag::Full);
+        let is_space_short = map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
         let mut waits = false;
         let mut next = None;
         let behind = self.trims.last.map_or(Bound::Unbounded, Bound::Excluded);
@@ -111,7 +113,8 @@ impl Osd {
             }
             // A listing lacks the objects that are not recovered yet.
             let lacks = !group.pg.missing().is_empty() || group.pg.arriving().next().is_some();
-            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks, is_space_short));
+            let is_due =
+                group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks, is_space_short, is_full));
             if is_due && group.pg.is_serving() {
                 next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since, lacks));
                 break;
@@ -168,11 +171,8 @@ impl Osd {
         }
         let trim = self.trims.current.insert(trim);
         let pgid = trim.pgid;
-        // A check waits for the recovery of the clone and of its head, and all other checks would wait with it.
         let pg = self.groups.get(&pgid).map(|group| &group.pg);
-        let would_wait = |clone: &mut ObjectKey| {
-            pg.is_some_and(|pg| !pg.is_everywhere(clone) || !pg.is_everywhere(&clone.head()))
-        };
+        let would_wait = |clone: &mut ObjectKey| pg.is_some_and(|pg| !pg.may_delete(clone));
         while trim.clones.pop_front_if(would_wait).is_some() {
             trim.is_incomplete = true;
         }
@@ -224,7 +224,7 @@ impl Osd {
         let Some(op) = self.ops.get(&id) else { return };
         let (Some(group), Some(map)) = (self.groups.get(&op.pgid), self.maps.current()) else { return };
         let clone = ObjectKey::new(op.request.object.clone());
-        if !group.pg.is_everywhere(&clone) {
+        if !group.pg.may_delete(&clone) {
             return self.executed(id, Outcome::Lacks(clone));
         }
         let Some(state) = op.view.state() else { return self.need(id, smallvec![ReadNeeded::Attrs]) };

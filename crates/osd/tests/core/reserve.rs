@@ -39,20 +39,46 @@ fn clones_are_deleted_without_an_osd_only_when_space_is_short() {
     assert!(world.run_until(20, |world| world.clones() == 40), "{} clones", world.clones());
 }
 
-#[test]
-fn a_head_that_waits_for_space_delays_the_deletion_of_no_other_clone() {
-    let (mut world, snap) = with_clones();
-    lose_an_osd(&mut world);
-    (0..10).for_each(|n| drop(world.write(1, &format!("o{n}"), 0, b"third")));
+/// Brings an OSD back that is too full to recover anything.
+fn return_full(world: &mut World) {
     world.used_bytes.insert(AWAY, (1 << 30) / 100 * 99);
     world.start(AWAY);
     assert!(world.run_until(5, |world| world.map().is_up(AWAY)));
     world.run(5 * SECOND);
+}
+
+#[test]
+fn clones_are_deleted_while_their_heads_wait_for_space() {
+    let (mut world, snap) = with_clones();
+    lose_an_osd(&mut world);
+    (0..40).for_each(|n| drop(world.write(1, &format!("o{n}"), 0, b"third")));
+    return_full(&mut world);
+    // These wait for recovery, ahead of the deletions.
+    for n in 0..40 {
+        world.call(1, &format!("o{n}"), vec![OpKind::Truncate { size: 1 }], Payload::none());
+    }
     world.remove_snapshot(snap);
-    let others_are_gone = |world: &World| world.clones() == 3 * 10;
-    assert!(world.run_until(60, others_are_gone), "{} clones\n{}", world.clones(), world.state());
+    assert!(world.run_until(60, |world| world.clones() == 0), "{} clones\n{}", world.clones(), world.state());
     world.fill(AWAY, 0);
-    assert!(world.run_until(60, |world| world.clones() == 0), "{} clones", world.clones());
+    assert!(world.run_until_clean(60), "{}", world.state());
+    world.check_copies();
+}
+
+#[test]
+fn objects_that_a_full_osd_misses_are_deleted() {
+    let mut world = World::started(5, 3);
+    let names: Vec<String> = (0..40).map(|n| format!("o{n}")).collect();
+    names.iter().step_by(2).for_each(|name| drop(world.write(1, name, 0, &[1; 8192])));
+    lose_an_osd(&mut world);
+    names.iter().for_each(|name| drop(world.write(1, name, 0, b"second")));
+    return_full(&mut world);
+    let led = names.iter().filter(|name| world.primary(&world.object(name)) == Some(AWAY)).count();
+    assert!((1..40).contains(&led), "the OSD is the primary of some, and a replica of others");
+    for name in &names {
+        assert_eq!(world.ask(1, name, vec![OpKind::Delete], Payload::none()).0.code, ErrorCode::OK, "{name}");
+        assert_eq!(world.read(1, name).0, ErrorCode::NOENT);
+    }
+    assert!(world.run_until_clean(60), "{}", world.state());
     world.check_copies();
 }
 

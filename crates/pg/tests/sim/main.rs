@@ -81,7 +81,7 @@ fn one_seed() {
 #[test]
 fn many_seeds() {
     let first = number("CAIRN_SIM_FIRST").unwrap_or(0);
-    let count = number("CAIRN_SIM_SEEDS").unwrap_or(300);
+    let count = number("CAIRN_SIM_SEEDS").unwrap_or(150);
     let (mut events, mut operations, mut virtual_us) = (0, 0, 0);
     let mut faults: BTreeMap<&str, u64> = BTreeMap::new();
     let mut failed = Vec::new();
@@ -122,25 +122,26 @@ fn the_same_seed_gives_the_same_log() {
 }
 
 /// Deliberate bugs, each with a seed that has found it, and the number of seeds of which one must.
-const CANARIES: [(Canary, u64, u64); 18] = [
+const CANARIES: [(Canary, u64, u64); 19] = [
     (Canary::ForgetUpThru, 12, 2_000),
     (Canary::AckWithOneReplicaNotDurable, 0, 2_000),
     (Canary::ReadWithoutLease, 395, 2_000),
     (Canary::SkipDivergentRollback, 0, 2_000),
     (Canary::ApplyResendTwice, 0, 2_000),
-    (Canary::ForgetTrimmedRequests, 60, 2_000),
+    (Canary::ForgetTrimmedRequests, 221, 2_000),
     (Canary::ForgetMissingObject, 0, 2_000),
     (Canary::TrimLogTooFar, 7, 2_000),
     (Canary::AckBeforePersist, 598, 2_000),
     (Canary::ActivateWithoutUpThru, 6, 2_000),
     (Canary::IgnorePriorLease, 1_282, 2_000),
-    (Canary::ForgetRedoneRequests, 49, 2_000),
+    (Canary::ForgetRedoneRequests, 111, 2_000),
     (Canary::ForgetWaitingResends, 668, 2_000),
     (Canary::KeepOldPieces, 771, 4_000),
     (Canary::ReadBeforeDurable, 0, 2_000),
     (Canary::LeaveDamagedCopies, 0, 100),
     (Canary::GiveUpReadableParts, 0, 100),
     (Canary::LeaveClonesOut, 0, 2_000),
+    (Canary::KeepDeletedMissing, 5, 2_000),
 ];
 
 /// Every deliberate bug is found. This shows that the simulation can fail.

@@ -143,7 +143,8 @@ impl World {
             kind: match action {
                 Action::Read | Action::ReadSnap => OpKind::Read,
                 Action::Set(_) => OpKind::Write,
-                Action::Append(_) | Action::Delete => OpKind::ReadWrite,
+                Action::Append(_) => OpKind::ReadWrite,
+                Action::Delete => OpKind::Removal,
             },
         };
         let life = self.nodes[&primary].life;
