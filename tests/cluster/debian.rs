@@ -104,8 +104,11 @@ fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
         let packages = packages.clone();
         std::thread::spawn(move || {
             let package = std::fs::read_dir(packages).unwrap().next().unwrap().unwrap().path();
-            // Without the deadline of other tools: it formats each man page, which takes minutes.
             let mut lintian = Command::new("lintian");
+            // To format each man page takes minutes. `./test --long package` does it.
+            if std::env::var_os("CAIRN_LINT_MANUAL").is_none() {
+                lintian.args(["--dont-check-part", "documentation/manual"]);
+            }
             let output =
                 lintian.args(["--allow-root", "--fail-on", "error,warning"]).arg(package).output().unwrap();
             assert!(output.status.success(), "{output:?}");

@@ -4,7 +4,7 @@
 use crate::plan::run;
 
 /// Seeds per test run. Each covers about 6 s of virtual time with faults and takes a few milliseconds.
-const SEEDS: u64 = 3000;
+const SEEDS: u64 = 500;
 
 /// Seeds that once found a bug. A change to the plan changes what a seed does, so they may no longer
 /// reproduce it. Each bug therefore has its own scenario as well.

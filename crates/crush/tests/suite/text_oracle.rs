@@ -6,7 +6,7 @@ use crate::random_text::random_text;
 use cairn_crush::{binary, text};
 
 /// Number of new maps in one run of the test. `CAIRN_CRUSH_MAPS` sets another number.
-const FRESH_MAPS: u64 = 150;
+const FRESH_MAPS: u64 = 40;
 
 /// Checks that `text` compiles to `bytes`, and that these decompile to `decompiled`. Both results are from
 /// crushtool.

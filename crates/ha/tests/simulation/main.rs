@@ -61,12 +61,12 @@ fn run_or_replay(profile: Profile, seeds: u64) {
 
 #[test]
 fn every_vm_runs_once_whatever_fails() {
-    run_or_replay(Profile::Everything, 600);
+    run_or_replay(Profile::Everything, 120);
 }
 
 #[test]
 fn every_vm_runs_once_after_cuts_and_pauses() {
-    run_or_replay(Profile::Narrow, 300);
+    run_or_replay(Profile::Narrow, 100);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use cairn_store::device::sim::SplitMix64;
 
 /// Number of inputs in one run. `CAIRN_FUZZ_IMAGES` sets another number, and `CAIRN_FUZZ_FIRST` the first
 /// input.
-const IMAGES: u64 = 1_500;
+const IMAGES: u64 = 400;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))

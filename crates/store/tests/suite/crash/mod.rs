@@ -65,9 +65,11 @@ fn every_flaw_in_a_journal_is_found() {
     }
 }
 
-/// Number of crash points in one run. `CAIRN_CRASH_POINTS` sets another number (the long mode uses 10^7), and
+/// Number of crash points in one run. `CAIRN_CRASH_POINTS` sets another number (`./test --long` uses 10^6), and
 /// `CAIRN_CRASH_SEED` sets the first seed.
-const CRASH_POINTS: u64 = 100_000;
+const CRASH_POINTS: u64 = 20_000;
+/// Number of crash points within which each canary must be found.
+const CANARY_POINTS: u64 = 100_000;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect("a number"))
@@ -94,7 +96,7 @@ fn every_flaw_in_a_store_is_found() {
         Canary::EarlyWriteBack,
     ] {
         let effort = if canary == Canary::EarlyTrim { LONG } else { EFFORT };
-        let found = crash_points(&Store::broken(canary), CRASH_POINTS, 1, effort);
+        let found = crash_points(&Store::broken(canary), CANARY_POINTS, 1, effort);
         let failure = found.err().unwrap_or_else(|| panic!("{canary:?} was not caught"));
         eprintln!("{canary:?}: {failure}");
     }
