@@ -77,7 +77,7 @@ ranges! {
     seeds_of_monitors_hold: Monitors, 1..=30;
     image_seeds_hold: Images, 1..=10;
     full_seeds_hold: Full, 1..=10;
-    ageing_seeds_hold: Ageing, 1..=6;
+    ageing_seeds_hold: Ageing, 1..=8;
     first_heavy_seeds_hold: Heavy, 1..=25;
     second_heavy_seeds_hold: Heavy, 26..=50;
     wide_seeds_hold: Wide, 1..=1;
@@ -100,10 +100,4 @@ once_failed! {
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307];
     seeds_of_monitors_that_once_failed_hold: Monitors, [329, 563];
-}
-
-#[test]
-#[ignore = "fails: deletions of degraded objects wait for a recovery that waits for their space"]
-fn space_comes_back_when_a_full_replica_misses_every_object() {
-    hold(7..=7, Profile::Ageing);
 }

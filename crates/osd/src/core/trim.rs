@@ -66,17 +66,10 @@ pub(super) fn is_trim(op: &Op) -> bool {
     op.conn.is_none() && op.request.object.snap != SnapId::HEAD
 }
 
-/// Returns whether a group in this state deletes clones. Recovery goes first, if it can go on: it may be waiting for
-/// this very space. An absent OSD is waited for unless space is short, since each deletion shortens the time for
-/// which it can catch up by the log.
-fn is_due(state: StateFlags, lacks_objects: bool, is_space_short: bool, is_full: bool) -> bool {
-    let is_moving = state.recovering || state.recovery_wait || state.backfilling || state.backfill_wait;
-    state.clean
-        || state.recovery_toofull
-        || state.backfill_toofull
-        // A group whose pieces wait at a full replica still counts as recovering.
-        || is_full
-        || is_space_short && state.undersized && !is_moving && !lacks_objects
+/// Returns whether a group in this state deletes clones. Recovery goes first, unless it may be waiting for this very
+/// space. An absent OSD is waited for, too, since each deletion shortens the time for which it can catch up by the log.
+fn is_due(state: StateFlags, is_space_short: bool) -> bool {
+    state.clean || state.recovery_toofull || state.backfill_toofull || is_space_short
 }
 
 impl Osd {
@@ -100,8 +93,8 @@ impl Osd {
         self.trims.current = None;
         let Some(map) = self.maps.current() else { return };
         let usage = self.fullness.usage();
-        let is_full = map.flags.has(OsdFlag::Full);
-        let is_space_short = map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
+        let is_space_short = map.flags.has(OsdFlag::Full)
+            || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
         let mut waits = false;
         let mut next = None;
         let behind = self.trims.last.map_or(Bound::Unbounded, Bound::Excluded);
@@ -113,8 +106,7 @@ impl Osd {
             }
             // A listing lacks the objects that are not recovered yet.
             let lacks = !group.pg.missing().is_empty() || group.pg.arriving().next().is_some();
-            let is_due =
-                group.stats.as_ref().is_some_and(|stats| is_due(stats.state, lacks, is_space_short, is_full));
+            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, is_space_short));
             if is_due && group.pg.is_serving() {
                 next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since, lacks));
                 break;
