@@ -12,13 +12,16 @@
 //!
 //! If the target has many objects that the primary lacks, its list ends early, and so does the step.
 //!
+//! A target without space must not hold up writes, and may be full of objects that only a backfill removes. So its
+//! step is given up, and a sweep removes what it has of no use. Neither changes how far it is complete.
+//!
 //! An object that no copy has does not hold up the others: the target records it as missing, too.
 
 use crate::config::Canary as Bug;
 use crate::event::{SlotKind, SlotPriority};
 use crate::message::Body;
 use crate::missing::MissingItem;
-use crate::recovery::Purpose;
+use crate::recovery::{Moving, Purpose};
 use crate::slots::SlotState;
 use crate::steps::{first_step, in_steps, missing_bytes, removal_bytes};
 use crate::version::{Position, Version};
@@ -50,6 +53,8 @@ pub(crate) struct Backfill {
     target: Option<OsdId>,
     /// Last target without space. The others are tried first.
     refused_by: Option<OsdId>,
+    /// Whether that target has refused since its last sweep began.
+    wants_sweep: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -67,12 +72,14 @@ enum Step {
     Push { end: Position, left: BTreeSet<ObjectKey>, lost: BTreeSet<ObjectKey> },
     /// Waiting for the target to record the end of the step.
     Record { end: Position },
+    /// Listing both sides from `begin` on, to remove outdated objects from a target without space.
+    Sweep { begin: Position, mine: Option<Page>, theirs: Option<Page>, is_stale: bool },
 }
 
 impl Backfill {
     /// Returns whether a step is in progress, as opposed to waiting for a slot.
     pub fn is_moving(&self) -> bool {
-        !matches!(self.step, Step::Idle)
+        !matches!(self.step, Step::Idle | Step::Sweep { .. })
     }
 
     /// Returns whether the target is recording the end of a step.
@@ -84,12 +91,14 @@ impl Backfill {
     pub fn will_change(&mut self, object: &ObjectKey) {
         if let Step::Compare { begin, end, is_stale, .. } = &mut self.step {
             *is_stale |= !begin.covers(object) && end.covers(object);
+        } else if let Step::Sweep { is_stale, .. } = &mut self.step {
+            *is_stale = true;
         }
     }
 
     /// Records that the target of the next slot has no space.
     pub fn refused(&mut self, by: OsdId) {
-        self.refused_by = Some(by);
+        (self.refused_by, self.wants_sweep) = (Some(by), true);
     }
 
     /// Returns whether writes to the object have to wait for the step.
@@ -99,7 +108,7 @@ impl Backfill {
                 !begin.covers(object) && end.covers(object)
             }
             Step::Push { left, lost, .. } => left.contains(object) || lost.contains(object),
-            Step::Idle | Step::Next { .. } | Step::Record { .. } => false,
+            Step::Idle | Step::Next { .. } | Step::Record { .. } | Step::Sweep { .. } => false,
         }
     }
 }
@@ -111,6 +120,7 @@ impl Pg {
             return;
         }
         match &self.backfill.step {
+            Step::Idle if self.backfill.wants_sweep => self.begin_sweep(),
             Step::Idle if self.peering.has_backfill_targets() && self.is_recovered_but_unfound() => {
                 self.begin_backfill();
             }
@@ -122,6 +132,75 @@ impl Pg {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether the target has recorded all that it is known to miss.
+    fn has_recorded_missing(&self, target: OsdId) -> bool {
+        let peer = self.peering.peers.get(&target);
+        peer.is_some_and(|peer| peer.missing.iter().all(|(object, _)| peer.last_backfill.covers(object)))
+    }
+
+    /// Ends a step whose pieces may wait for space for ever, and with them the writes to their objects.
+    pub(crate) fn give_up_step(&mut self) {
+        if self.slots.state(SlotKind::Backfill) != SlotState::TooFull {
+            return;
+        }
+        let (Step::Push { left, lost, .. }, Some(target)) = (&self.backfill.step, self.backfill.target)
+        else {
+            return;
+        };
+        let is_sent = |object| matches!(self.recovery.moving.get(object), Some(Moving::Pushing { .. }));
+        if !lost.is_empty() || !left.iter().all(is_sent) || !self.has_recorded_missing(target) {
+            return;
+        }
+        self.recovery.moving.retain(|object, _| !left.contains(object));
+        if let Some(peer) = self.peering.peers.get_mut(&target) {
+            peer.sent_through = peer.last_backfill.clone();
+        }
+        self.backfill.step = Step::Idle;
+        self.mark_all_ops_ready();
+    }
+
+    fn begin_sweep(&mut self) {
+        self.backfill.wants_sweep = false;
+        self.backfill.target = self.backfill.refused_by;
+        let peer = self.backfill.target.and_then(|target| self.peering.peers.get(&target));
+        if let Some(begin) = peer.map(|peer| peer.last_backfill.clone()) {
+            self.sweep(begin);
+        }
+    }
+
+    fn sweep(&mut self, begin: Position) {
+        self.backfill.step = Step::Idle;
+        let Some(target) = self.backfill.target else { return };
+        // A listing lacks what is not recovered here yet. The target may have the only copy of it.
+        let lacks = !self.missing.is_empty() || self.arriving().next().is_some();
+        if begin == Position::Max || lacks || !self.has_recorded_missing(target) {
+            return;
+        }
+        self.send(target, Body::BackfillScan { begin: begin.clone(), end: Position::Max });
+        self.list(Purpose::BackfillMine, begin.clone(), Position::Max, self.config.backfill_scan_max);
+        self.backfill.step = Step::Sweep { begin, mine: None, theirs: None, is_stale: false };
+    }
+
+    fn swept(&mut self) {
+        let Some(target) = self.backfill.target else { return };
+        let Step::Sweep { mine: Some(mine), theirs: Some(theirs), is_stale, .. } = &self.backfill.step else {
+            return;
+        };
+        let peer = self.peering.peers.get(&target).filter(|_| !is_stale && self.missing.is_empty());
+        let Some(through) = peer.map(|peer| peer.last_backfill.clone()) else {
+            self.backfill.step = Step::Idle;
+            return;
+        };
+        let end = mine.end.clone().min(theirs.end.clone());
+        let (mine, mut theirs) = (mine.up_to(&end), theirs.up_to(&end));
+        theirs.retain(|object, version| mine.get(object) != Some(version));
+        if !theirs.is_empty() {
+            let remove = theirs.into_keys().collect();
+            self.send(target, Body::BackfillProgress { through, remove, missing: Vec::new() });
+        }
+        self.sweep(end);
     }
 
     fn begin_backfill(&mut self) {
@@ -200,6 +279,13 @@ impl Pg {
                 };
                 self.backfill.step = Step::Drain { begin: begin.clone(), end };
             }
+            Purpose::BackfillMine if matches!(self.backfill.step, Step::Sweep { .. }) => {
+                let page = self.page(Position::Max, objects);
+                if let Step::Sweep { mine, .. } = &mut self.backfill.step {
+                    *mine = Some(page);
+                    self.swept();
+                }
+            }
             Purpose::BackfillMine => {
                 let Step::Compare { end, .. } = &self.backfill.step else { return };
                 let page = self.page(end.clone(), objects);
@@ -237,6 +323,11 @@ impl Pg {
         {
             *theirs = Some(Page { end, objects });
             self.compared();
+        } else if let Step::Sweep { begin: b, theirs, .. } = &mut self.backfill.step
+            && b == begin
+        {
+            *theirs = Some(Page { end, objects });
+            self.swept();
         }
     }
 

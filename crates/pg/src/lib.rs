@@ -550,6 +550,7 @@ impl Pg {
         if self.state != State::Active {
             return;
         }
+        self.give_up_step();
         self.pump_ops();
         self.recover();
         if self.ops.has_ready() {

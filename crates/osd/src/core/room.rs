@@ -192,6 +192,17 @@ impl Osd {
     /// Holds back a piece of an object that another copy sends, if it does not fit yet. Clients' writes must
     /// be applied in order, but a recovered object delays only operations that change it.
     pub(super) fn unless_too_large(&mut self, incoming: Incoming) -> Option<Incoming> {
+        if let (Body::BackfillScan { .. }, Some(group)) =
+            (&incoming.message.body, self.groups.get(&incoming.pgid))
+        {
+            // Pieces of a step that was given up must not arrive behind the listing.
+            let complete = &group.pg.info().last_backfill;
+            self.admission.pushes.retain(|push| {
+                let is_beyond =
+                    matches!(&push.message.body, Body::Push { object, .. } if !complete.covers(object));
+                push.pgid != incoming.pgid || !is_beyond || push.message.epoch > incoming.message.epoch
+            });
+        }
         if !self.is_too_large(&incoming)
             && !self.admission.pushes.iter().any(|push| is_of_same_object(push, &incoming))
         {
