@@ -8,13 +8,9 @@ mod quoted_commands;
 mod schedules;
 mod web;
 
+use cairn_alloc as _;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
-
-/// An operation allocates some tens of times, for messages, keys and records. With the system's allocator
-/// this took a seventh of an OSD's time at depth 32 (`docs/decisions/allocator.md`).
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Distributed block storage for hypervisors.
 #[derive(Parser)]

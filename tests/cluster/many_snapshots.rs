@@ -19,9 +19,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-/// The allocator of `cairn`, whose client is measured here.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// The allocator of `cairn`, whose client is measured here.
+use cairn_alloc as _;
 
 const GIB: u64 = 1 << 30;
 const MIB: usize = 1 << 20;
