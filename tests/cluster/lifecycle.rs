@@ -58,8 +58,8 @@ fn what_was_stored_is_there_after_all_processes_were_killed_at_once() {
 /// A killed process keeps its files locked until its last write is done, and seems to be running until then.
 #[test]
 fn a_daemon_that_ends_after_up_found_it_running_is_started() {
-    let cluster = Cluster::new();
-    cluster.json(&UP);
+    // With more monitors, `up` could hear HEALTH_OK from the others and end before the kill.
+    let cluster = Cluster::small("1GiB");
     cluster.ok(&["dev", "pause", "mon.a"]);
     let pid_of = |name: &str| cluster.alive().into_iter().find(|(is, _)| is == name).map(|(_, pid)| pid);
     let paused = pid_of("mon.a").unwrap();
