@@ -5,10 +5,13 @@ use crate::provider::ProviderMap;
 use crate::users::UserMap;
 use crate::{
     AuthList, Config, FailureReport, NodeId, NodeMap, NodeReport, NodeStatus, NoticeMap, Once, Reply,
-    Request, ScheduleMap, Status, StopCheck, Task, TaskId, TreeNode, WhatIf, WholeVm,
+    Request, ScheduleMap, Status, StopCheck, Task, TaskId, TreeNode, Versions, WhatIf, WholeVm,
 };
 use cairn_ha::NoPlace;
-use cairn_types::{Digest, EntityAddr, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap};
+use cairn_types::{
+    Build, Digest, EntityAddr, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap, UnitSince,
+    VariantSince,
+};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -57,6 +60,18 @@ pub enum Answer {
     TimedOut,
     /// Too many calls are waiting. Retry shortly or try another monitor.
     Busy,
+}
+
+impl Answer {
+    /// The answer to a call that a monitor with this build cannot read.
+    pub fn too_new_for(mon: &impl std::fmt::Display, build: &Build) -> Answer {
+        let why = format!(
+            "{mon} runs cairn {}, which does not have this request: install the new cairn on all machines, and run \
+             `cairn upgrade`",
+            build.version
+        );
+        Answer::Refused { code: ErrorCode::OPNOTSUPP, why }
+    }
 }
 
 /// A read query.
@@ -121,6 +136,9 @@ pub enum Query {
     Provider,
     /// The same with the secret, for those who ask it.
     ProviderToAsk,
+    /// The builds of all processes.
+    #[serde(with = "UnitSince::<2>")]
+    Versions,
 }
 
 /// The result of a query.
@@ -153,6 +171,8 @@ pub enum Reading {
     Users(Option<UserMap>),
     Activity(ActivityLog),
     Provider(ProviderMap),
+    #[serde(with = "VariantSince::<2>")]
+    Versions(Versions),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

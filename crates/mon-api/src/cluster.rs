@@ -1,6 +1,6 @@
-//! Requests about cluster flags, full ratios and the blocklist.
+//! Requests about cluster flags, full ratios, levels and the blocklist.
 
-use cairn_types::{Fenced, OsdFlag, Ratios};
+use cairn_types::{Fenced, Levels, OsdFlag, Ratios, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -30,4 +30,7 @@ pub enum ClusterCommand {
         /// The fenced client.
         who: Fenced,
     },
+    /// Raises the levels to at least these. It cannot be undone.
+    #[serde(with = "VariantSince::<2>")]
+    Raise(Levels),
 }

@@ -30,6 +30,7 @@ mod stop;
 mod tasks;
 pub mod timing;
 pub mod users;
+mod versions;
 mod vms;
 
 pub use auth::{AuthCommand, AuthList};
@@ -56,4 +57,5 @@ pub use tasks::{
     BLINK_MAX_S, Blink, NewDisk, Outcome, Output, Progress, TASK_TEXT_LEN_MAX, Task, TaskCommand, TaskId,
     TaskMap, TaskState, VmAction, Work,
 };
+pub use versions::{Process, Versions};
 pub use vms::{VmCommand, VmMap, WhatIf, WholeVm};

@@ -4,7 +4,7 @@
 
 use crate::{Answer, Call, CallTag, DaemonNews, Need, Once, PoolCommand, Publication, Reply, Request};
 use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
-use cairn_types::{Epoch, OsdId};
+use cairn_types::{Epoch, Level, OsdId};
 use cairn_wire::{
     CodecError, Frame, FrameError, Kind, Message as WireMessage, MessageError, PAYLOAD_LEN_MAX, Payload,
     RequestId,
@@ -91,15 +91,39 @@ pub enum ReadError {
 const LARGE: Configuration<LittleEndian, Fixint, Limit<PAYLOAD_LEN_MAX>> =
     bincode::config::standard().with_fixed_int_encoding().with_limit::<PAYLOAD_LEN_MAX>();
 
-/// Returns a frame with `message`. The fields go into the payload if they are too large for the body.
+/// Returns a frame with all of `message`, at the lowest level that has it. The fields go into the payload if they are
+/// too large for the body.
 pub fn to_frame<M: WireMessage>(message: &M) -> Result<Frame, FrameError> {
     match Frame::new(message, Payload::none()) {
-        Err(FrameError::TooLong { .. } | FrameError::Codec(CodecError::TooLong { .. })) => {}
-        done => return done,
+        Err(FrameError::TooLong { .. } | FrameError::Codec(CodecError::TooLong { .. })) => {
+            Level::FIRST.or_higher(|level| large_frame(level, message))
+        }
+        done => done,
     }
+}
+
+/// Like [`to_frame`], for a peer with this level: newer fields are left out. A newer variant is an error.
+pub fn to_frame_at<M: WireMessage>(level: Level, message: &M) -> Result<Frame, FrameError> {
+    let level = level.min(Level::NEWEST);
+    match Frame::at(level, message, Payload::none()) {
+        Err(FrameError::TooLong { .. } | FrameError::Codec(CodecError::TooLong { .. })) => {
+            level.scope(|| large_frame(level, message))
+        }
+        done => done,
+    }
+}
+
+/// Encodes within the scope of `level`, which the frame then states for its payload.
+fn large_frame<M: WireMessage>(level: Level, message: &M) -> Result<Frame, FrameError> {
     let fields = bincode::serde::encode_to_vec(message, LARGE).map_err(CodecError::from)?;
     let large = MonLarge { kind: M::KIND.0, version: M::VERSION, oldest_reader: M::OLDEST_READER };
-    Frame::new(&large, Payload::of(0, fields.into()))
+    Frame::at(level, &large, Payload::of(0, fields.into()))
+}
+
+/// Returns the lowest level that has all of a value.
+pub fn level_of(value: &impl Serialize) -> Level {
+    let encode = || bincode::serde::encode_into_std_write(value, &mut std::io::sink(), LARGE);
+    Level::NEWEST.measure(encode).1
 }
 
 /// Returns the kind of the message in a frame, also for large messages.
@@ -127,7 +151,7 @@ pub fn from_frame<M: WireMessage>(frame: &Frame) -> Result<M, ReadError> {
         return Err(error.into());
     }
     let [segment] = frame.payload().segments() else { return Err(ReadError::Payload) };
-    let (message, used) = bincode::serde::decode_from_slice(segment.data(), LARGE)?;
+    let (message, used) = frame.level().scope(|| bincode::serde::decode_from_slice(segment.data(), LARGE))?;
     match version == M::VERSION && used != segment.data().len() {
         true => Err(ReadError::Payload),
         false => Ok(message),

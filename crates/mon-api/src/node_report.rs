@@ -2,7 +2,7 @@
 //! of each machine in memory.
 
 use crate::NodeId;
-use cairn_types::{HostName, Timestamp};
+use cairn_types::{HostName, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -39,6 +39,9 @@ pub struct NodeReport {
     pub disks: Vec<Disk>,
     /// Addresses of other machines that do not answer, although these machines answer at another one.
     pub unreachable: Vec<IpAddr>,
+    /// Whether the file of the agent's program was replaced since the agent started.
+    #[serde(default, with = "Since::<2>")]
+    pub is_program_replaced: bool,
 }
 
 /// A disk of a machine.

@@ -5,8 +5,8 @@ use super::core::{Attempt, Effect, Event, Outcome, Sent, Session, Ticket};
 use super::{CallError, LookUp, Monitors, Update, Wants};
 use cairn_core::Core;
 use cairn_mon_api::{
-    DaemonNews, Query, Reading, Reply, Request,
-    message::{MonAnswer, MonPublication, ReadError, from_frame, kind_of, to_frame},
+    Answer, DaemonNews, Query, Reading, Reply, Request,
+    message::{MonAnswer, MonPublication, ReadError, from_frame, kind_of, to_frame, to_frame_at},
 };
 use cairn_net::{ConnectError, Connection, Delivery, Endpoint, Expect, Receive, own_addresses, random_u64};
 use cairn_types::EntityKind;
@@ -358,16 +358,21 @@ impl Driver {
     }
 
     fn send(&self, message: &Sent) -> Option<Event> {
+        let (attempt, connection) = self.connection.as_ref()?;
+        let level = connection.build().level;
         let (frame, tag) = match message {
+            // Without some of its fields, a request would mean something else.
             Sent::Call(call) => (to_frame(call), Some(call.tag)),
-            Sent::News(news) => (to_frame(news), None),
-            Sent::Subscribe(subscribe) => (to_frame(subscribe), None),
+            Sent::News(news) => (to_frame_at(level, news), None),
+            Sent::Subscribe(subscribe) => (to_frame_at(level, subscribe), None),
         };
         match (frame, tag) {
+            (Ok(frame), Some(tag)) if frame.level() > level => {
+                let answer = Answer::too_new_for(&connection.peer().name, connection.build());
+                Some(Event::Answer(*attempt, MonAnswer { tag, answer }))
+            }
             (Ok(frame), _) => {
-                if let Some((_, connection)) = &self.connection
-                    && let Err(error) = connection.try_send(Lane::Control, frame)
-                {
+                if let Err(error) = connection.try_send(Lane::Control, frame) {
                     // The end of the connection is reported through the inbox.
                     tracing::debug!(%error, "the send queue of a monitor is full");
                     connection.abort();

@@ -7,7 +7,7 @@ use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
     NodeId, NodeMap, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Status, StopCheck, Task, TaskId,
-    TreeNode, WholeVm,
+    TreeNode, Versions, WholeVm,
 };
 use cairn_types::{Digest, Health, HostName, MgrMap, MonMap, OsdId, OsdMap};
 use std::collections::BTreeMap;
@@ -46,6 +46,11 @@ impl MonClient {
     /// Reads the results of the health checks.
     pub async fn health(&self) -> Result<Health, CallError> {
         read!(self, Query::Health, Reading::Health)
+    }
+
+    /// Reads the builds of all processes. Monitors of the first level refuse it with `OPNOTSUPP`.
+    pub async fn versions(&self) -> Result<Versions, CallError> {
+        read!(self, Query::Versions, Reading::Versions)
     }
 
     /// Reads the status summary.

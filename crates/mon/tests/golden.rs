@@ -14,3 +14,8 @@ fn every_kind_encodes_as_recorded() {
 fn every_recorded_form_is_read() {
     recorded::read_kinds(KINDS);
 }
+
+#[test]
+fn every_level_has_its_recorded_layout() {
+    recorded::compare_layouts(|layouts| cairn_mon::message::visit_kinds(layouts));
+}

@@ -4,6 +4,8 @@
 
 #[path = "simulation/hostile.rs"]
 mod hostile;
+#[path = "simulation/levels.rs"]
+mod levels;
 
 use crate::harness::{Client, Habit, MS, Weather, World, addr};
 use cairn_mon_api::{

@@ -2,7 +2,7 @@
 
 use crate::endpoint::Endpoint;
 use crate::pki::Identity;
-use cairn_types::{HostName, SocketAddrs};
+use cairn_types::{Build, HostName, SocketAddrs};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ pub struct Config {
     pub incarnation: u64,
     /// Host name that peers receive.
     pub host: Option<HostName>,
+    /// Build that peers receive. Without one, they take this process for one of the first level.
+    pub build: Option<Build>,
     /// Limits and timeouts.
     pub tuning: Tuning,
 }
@@ -39,7 +41,15 @@ impl Config {
     pub fn new(identity: Identity, listen: Option<SocketAddr>) -> Self {
         let (carrier, tuning) = Default::default();
         let listen = listen.map(SocketAddrs::from);
-        Config { identity, carrier, listen, incarnation: 0, host: host_name(), tuning }
+        Config {
+            identity,
+            carrier,
+            listen,
+            incarnation: 0,
+            host: host_name(),
+            build: Some(crate::own_build()),
+            tuning,
+        }
     }
 }
 

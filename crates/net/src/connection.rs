@@ -9,7 +9,7 @@ use crate::queue::SendQueue;
 use crate::receive::{Receive, Sink};
 use crate::ticks::Ticks;
 use bytes::BytesMut;
-use cairn_types::{EntityName, KeyHash};
+use cairn_types::{Build, EntityName, KeyHash};
 use cairn_wire::{Frame, GoodbyeReason, KeepAlive, Lane, Payload};
 use parking_lot::Mutex;
 use std::fmt;
@@ -46,6 +46,7 @@ pub struct Connection {
 
 pub(crate) struct Shared {
     peer: Peer,
+    build: Build,
     carrier: Carrier,
     queues: [Option<SendQueue>; Lane::ALL.len()],
     /// Whether anything was received since the last check.
@@ -118,6 +119,11 @@ impl Connection {
         &self.shared.peer
     }
 
+    /// Build of the peer. It reads only messages up to its level.
+    pub fn build(&self) -> &Build {
+        &self.shared.build
+    }
+
     /// Transport protocol of the connection.
     pub fn carrier(&self) -> Carrier {
         self.shared.carrier
@@ -182,8 +188,20 @@ impl fmt::Debug for Connection {
 pub(crate) struct ReadyLane {
     pub(crate) lane: Lane,
     pub(crate) stream: Stream,
+    pub(crate) rest: Rest,
+}
+
+/// What came on a lane behind the peer's hello or welcome.
+pub(crate) struct Rest {
+    pub(crate) build: Build,
     /// Bytes that were read after the handshake.
     pub(crate) inbox: BytesMut,
+}
+
+impl Rest {
+    pub(crate) fn new(build: Option<Build>, inbox: BytesMut) -> Rest {
+        Rest { build: build.unwrap_or_else(Build::untold), inbox }
+    }
 }
 
 /// References that tie a connection to its endpoint.
@@ -211,6 +229,7 @@ pub(crate) fn start(
     let connection = Connection {
         shared: Arc::new(Shared {
             peer,
+            build: lanes.first().map_or_else(Build::untold, |ready| ready.rest.build.clone()),
             carrier: if quic.is_some() { Carrier::Quic } else { Carrier::Tcp },
             queues,
             heard: AtomicBool::new(true),
@@ -225,7 +244,7 @@ pub(crate) fn start(
         }),
     };
     let mut tasks = JoinSet::new();
-    for ReadyLane { lane, mut stream, inbox } in lanes {
+    for ReadyLane { lane, mut stream, rest: Rest { inbox, .. } } in lanes {
         if lane == Lane::Control
             && let Err(error) = stream.limit_unacknowledged(tuning.unacknowledged_max)
         {

@@ -1,7 +1,7 @@
 //! Cluster health as a list of failed checks, with the codes that operators know from Ceph.
 
-use crate::text::serde_as_text;
-use serde::{Deserialize, Serialize};
+use crate::Level;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -57,15 +57,17 @@ macro_rules! codes {
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
         pub enum HealthCode {
             $($(#[$doc])* $variant,)*
+            /// A code of a newer release. It is displayed and passed on under its own name.
+            Unknown(UnknownCode),
         }
 
         impl HealthCode {
             /// All codes, in display order.
             pub const ALL: &'static [HealthCode] = &[$(HealthCode::$variant),*];
 
-            /// The code as operators write it, such as `OSD_DOWN`.
+            /// The code as operators write it, such as `OSD_DOWN`. Only `to_string` has that of an unknown one.
             pub fn as_str(self) -> &'static str {
-                match self { $(HealthCode::$variant => $text,)* }
+                match self { $(HealthCode::$variant => $text,)* HealthCode::Unknown(_) => "UNKNOWN" }
             }
         }
     };
@@ -144,11 +146,37 @@ codes! {
     NotifyFailed = "NOTIFY_FAILED",
     /// An image does not get its scheduled snapshots.
     ScheduleFailed = "SCHEDULE_FAILED",
+    /// The cluster's processes run different builds, or another one than is installed.
+    MixedVersions = "MIXED_VERSIONS",
+}
+
+/// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct UnknownCode([u8; 40]);
+
+impl UnknownCode {
+    fn new(name: &str) -> Option<UnknownCode> {
+        let mut padded = [0; 40];
+        padded.get_mut(..name.len())?.copy_from_slice(name.as_bytes());
+        let is_name =
+            name.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_');
+        (is_name && !name.is_empty()).then_some(UnknownCode(padded))
+    }
+}
+
+impl HealthCode {
+    /// The level that a program needs to read this code. From level 2 on, programs read any code.
+    pub fn level(self) -> Level {
+        if self <= HealthCode::ScheduleFailed { Level::FIRST } else { Level(2) }
+    }
 }
 
 impl fmt::Display for HealthCode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+        match self {
+            HealthCode::Unknown(name) => f.write_str(String::from_utf8_lossy(&name.0).trim_end_matches('\0')),
+            known => f.write_str(known.as_str()),
+        }
     }
 }
 
@@ -172,7 +200,56 @@ impl FromStr for HealthCode {
     }
 }
 
-serde_as_text!(HealthCode, String, |code| code.to_string(), |text: String| text.parse().ok());
+/// The code under which a program of the first level is told of checks whose codes it cannot read.
+const STAND_IN: HealthCode = HealthCode::OsdMapFlags;
+
+impl Serialize for HealthCode {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !serializer.is_human_readable() {
+            self.level().need()?;
+        }
+        let is_readable = serializer.is_human_readable() || self.level().is_in_scope();
+        serializer.serialize_str(&if is_readable { *self } else { STAND_IN }.to_string())
+    }
+}
+
+impl<'de> Deserialize<'de> for HealthCode {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let is_text = deserializer.is_human_readable();
+        let name = String::deserialize(deserializer)?;
+        let code = name.parse().ok().or_else(|| UnknownCode::new(&name).map(HealthCode::Unknown));
+        let code = code.filter(|code| is_text || code.level().is_in_scope());
+        code.ok_or_else(|| de::Error::custom("not a valid HealthCode"))
+    }
+}
+
+/// Encodes checks. For a program of the first level, those with newer codes become part of [`STAND_IN`].
+fn serialize_checks<S: Serializer>(
+    checks: &BTreeMap<HealthCode, HealthCheck>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let is_readable = |code: &HealthCode| code.level().is_in_scope();
+    if serializer.is_human_readable() || checks.keys().all(is_readable) {
+        return checks.serialize(serializer);
+    }
+    let (mut readable, newer): (BTreeMap<_, _>, BTreeMap<_, _>) =
+        checks.clone().into_iter().partition(|(code, _)| is_readable(code));
+    for (code, mut check) in newer {
+        code.level().need()?;
+        check.summary = format!("{code}: {}", check.summary);
+        if let Some(other) = readable.remove(&STAND_IN) {
+            check = HealthCheck {
+                severity: other.severity.max(check.severity),
+                summary: format!("{}; {}", other.summary, check.summary),
+                count: other.count.saturating_add(check.count),
+                detail: [other.detail, check.detail].concat(),
+                next_step: format!("{}; {}", other.next_step, check.next_step),
+            };
+        }
+        readable.insert(STAND_IN, check);
+    }
+    readable.serialize(serializer)
+}
 
 /// A failed check.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -195,6 +272,7 @@ pub struct Health {
     /// Severity of the worst check.
     pub status: HealthStatus,
     /// Failed checks by code.
+    #[serde(serialize_with = "serialize_checks")]
     pub checks: BTreeMap<HealthCode, HealthCheck>,
 }
 

@@ -4,11 +4,13 @@
 //! number. Nothing in this crate reads a clock, draws random numbers or does I/O.
 
 mod addr;
+mod build;
 mod digest;
 mod entity;
 mod extents;
 mod health;
 mod ids;
+mod level;
 mod mgr_map;
 mod mon_map;
 mod object;
@@ -28,18 +30,22 @@ mod weight;
 pub use addr::{
     EntityAddr, IpAddrs, ParseEntityAddrError, ParseIpAddrsError, ParseSocketAddrsError, SocketAddrs,
 };
+pub use build::Build;
 pub use digest::{Digest, IoRates, OsdStat, PgCounts, PgProblem, PoolStat};
 pub use entity::{EntityKind, EntityName, Fsid, ParseEntityNameError, ParseFsidError};
 pub use extents::subtract;
-pub use health::{Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity};
+pub use health::{
+    Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity, UnknownCode,
+};
 pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, ShardId, SnapId};
+pub use level::{Level, Since, UnitSince, VariantSince};
 pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};
 pub use object::{ObjectId, ObjectKey};
 pub use osd_map::{
-    AuthEntity, AuthKey, BlocklistEntry, CrushBlob, Fenced, KeyHash, MapFault, OsdFlag, OsdFlags, OsdInfo,
-    OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool, PoolAccess, PoolFlag,
-    PoolFlags, PoolSnaps, Ratio, Ratios, Rights,
+    AuthEntity, AuthKey, BlocklistEntry, CrushBlob, Fenced, KeyHash, Levels, MapFault, OsdFlag, OsdFlags,
+    OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool, PoolAccess,
+    PoolFlag, PoolFlags, PoolSnaps, Ratio, Ratios, Rights,
 };
 pub use osd_set::OsdSet;
 pub use pg_placement::PgPlacement;

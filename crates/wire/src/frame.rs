@@ -5,6 +5,8 @@ use crate::lane::Lane;
 use crate::message::{self, Kind, Message, MessageError};
 use crate::payload::{BLOCK_LEN, Payload, PayloadError, Segment, block_count};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use cairn_types::Level;
+use serde::de::DeserializeOwned;
 
 /// Length of the header of every frame, in bytes.
 pub const FRAME_HEADER_LEN: usize = 36;
@@ -128,7 +130,17 @@ pub enum FrameError {
 impl Frame {
     /// Encodes `message` and attaches `payload`. Fails if a limit is exceeded.
     pub fn new<M: Message>(message: &M, payload: Payload) -> Result<Self, FrameError> {
-        let frame = Frame { kind: M::KIND, message: message::encode(message)?, payload };
+        Frame::checked(M::KIND, message::encode(message)?, payload)
+    }
+
+    /// Like [`Frame::new`], for a peer with this level: newer fields are left out. A newer variant is an error.
+    pub fn at<M: Message>(level: Level, message: &M, payload: Payload) -> Result<Self, FrameError> {
+        let level = level.clamp(Level::FIRST, Level::NEWEST);
+        Frame::checked(M::KIND, message::encode_at(message, level)?, payload)
+    }
+
+    fn checked(kind: Kind, message: Bytes, payload: Payload) -> Result<Self, FrameError> {
+        let frame = Frame { kind, message, payload };
         let (body_len, payload_len) = (frame.body_len(), frame.payload.len());
         if frame.payload.segments().len() > SEGMENTS_MAX {
             return Err(FrameError::TooManySegments { count: frame.payload.segments().len() });
@@ -140,6 +152,16 @@ impl Frame {
     /// Kind of the message.
     pub fn kind(&self) -> Kind {
         self.kind
+    }
+
+    /// Level of the message. A peer with a lower one cannot read it.
+    pub fn level(&self) -> Level {
+        message::level(&self.message)
+    }
+
+    /// Decodes the first field of the message, to answer a request whose other fields are unknown.
+    pub fn first_field<T: DeserializeOwned>(&self) -> Option<T> {
+        Some(crate::codec::decode_prefix(self.message.get(message::MESSAGE_HEADER_LEN..)?).ok()?.0)
     }
 
     /// Decodes the message.

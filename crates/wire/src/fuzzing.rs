@@ -6,6 +6,7 @@ use crate::handshake::Handshake;
 use crate::lane::Lane;
 use crate::{codec, registry};
 use bytes::BytesMut;
+use cairn_types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -54,10 +55,10 @@ pub fn wire_frame(data: &[u8]) {
     }
 
     let mut buf = BytesMut::from(stream);
-    if let Ok(Some(decoded)) = Handshake::decode(&mut buf) {
+    if let Ok(Some(decoded)) = Handshake::decode_with_build(&mut buf) {
         let mut out = BytesMut::new();
-        decoded.encode(&mut out);
-        assert_eq!(Handshake::decode(&mut out), Ok(Some(decoded)));
+        decoded.0.encode_with_build(decoded.1.as_ref(), &mut out);
+        assert_eq!(Handshake::decode_with_build(&mut out), Ok(Some(decoded)));
     }
 }
 
@@ -65,7 +66,7 @@ pub fn wire_frame(data: &[u8]) {
 /// `None` if the result does not decode. `below` returns a random number below its argument.
 pub fn garble<T: Serialize + DeserializeOwned>(value: &T, mut below: impl FnMut(u64) -> u64) -> Option<T> {
     let mut bytes = Vec::new();
-    codec::encode(value, &mut bytes).ok()?;
+    Level::NEWEST.scope(|| codec::encode(value, &mut bytes)).ok()?;
     let len = bytes.len() as u64;
     for _ in 0..=below(3) {
         let at = below(len) as usize;
@@ -81,7 +82,7 @@ pub fn garble<T: Serialize + DeserializeOwned>(value: &T, mut below: impl FnMut(
             }
         }
     }
-    codec::decode(&bytes).ok()
+    Level::NEWEST.scope(|| codec::decode(&bytes)).ok()
 }
 
 /// Default number of damaged messages in a run of the tests; `CAIRN_HOSTILE_INPUTS` overrides it.

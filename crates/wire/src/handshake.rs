@@ -5,11 +5,11 @@
 
 use crate::lane::{Lane, LaneSet};
 use bytes::{Buf, BufMut, BytesMut};
-use cairn_types::{EntityName, Fsid, HostName};
+use cairn_types::{Build, EntityName, Fsid, HostName, Level};
 
 /// Oldest protocol version that this code supports.
 pub const PROTOCOL_MIN: u32 = 3;
-/// Newest protocol version that this code supports. `docs/format/wire.md` says when to raise it.
+/// Newest protocol version that this code supports. Messages grow by levels, which do not change it.
 pub const PROTOCOL_MAX: u32 = 3;
 /// Feature bits that this code supports. None is defined yet.
 pub const FEATURES: u64 = 0;
@@ -157,6 +157,11 @@ pub enum HandshakeError {
 impl Handshake {
     /// Appends the message to `out`.
     pub fn encode(&self, out: &mut BytesMut) {
+        self.encode_with_build(None, out);
+    }
+
+    /// Appends the message to `out`. A hello or a welcome also tells the sender's build.
+    pub fn encode_with_build(&self, build: Option<&Build>, out: &mut BytesMut) {
         let start = out.len();
         out.put_slice(&MAGIC);
         out.put_u8(match self {
@@ -167,8 +172,17 @@ impl Handshake {
         out.put_u8(0);
         out.put_u16_le(0);
         match self {
-            Handshake::Hello(hello) => hello.put(out),
-            Handshake::Welcome(welcome) => welcome.put(out),
+            Handshake::Hello(hello) => {
+                hello.put(out);
+                if hello.host.is_none() && build.is_some() {
+                    out.put_u8(0);
+                }
+                put_build(build, out);
+            }
+            Handshake::Welcome(welcome) => {
+                welcome.put(out);
+                put_build(build, out);
+            }
             Handshake::Refusal(refusal) => refusal.put(out),
         }
         let body_len = (out.len() - start - PRELUDE_LEN) as u16; // all fields together are far below 64 KiB
@@ -179,6 +193,13 @@ impl Handshake {
 
     /// Removes a message from the front of `buf`, or returns `None` if more bytes are needed.
     pub fn decode(buf: &mut BytesMut) -> Result<Option<Handshake>, HandshakeError> {
+        Ok(Handshake::decode_with_build(buf)?.map(|(message, _)| message))
+    }
+
+    /// Like [`Handshake::decode`]. Also returns the sender's build, if it tells one.
+    pub fn decode_with_build(
+        buf: &mut BytesMut,
+    ) -> Result<Option<(Handshake, Option<Build>)>, HandshakeError> {
         // Reject other protocols at their first bytes, without waiting for more.
         let known = buf.len().min(MAGIC.len());
         if buf[..known] != MAGIC[..known] {
@@ -207,15 +228,37 @@ impl Handshake {
         if zero != 0 {
             return Err(HandshakeError::Field { field: "reserved byte" });
         }
-        let body = &bytes[PRELUDE_LEN..summed_len];
-        let message = match kind {
-            1 => Handshake::Hello(Hello::take(body)?),
-            2 => Handshake::Welcome(Welcome::take(body)?),
-            3 => Handshake::Refusal(Refusal::take(body)?),
+        let mut body = &bytes[PRELUDE_LEN..summed_len];
+        Ok(Some(match kind {
+            1 => (Handshake::Hello(Hello::take(&mut body)?), take_build(body)),
+            2 => (Handshake::Welcome(Welcome::take(&mut body)?), take_build(body)),
+            3 => (Handshake::Refusal(Refusal::take(body)?), None),
             _ => return Err(HandshakeError::Field { field: "kind" }),
-        };
-        Ok(Some(message))
+        }))
     }
+}
+
+fn put_build(build: Option<&Build>, out: &mut BytesMut) {
+    let Some(Build { version, level, role }) = build else { return };
+    out.put_u8(level.0);
+    for text in [version, role] {
+        // Whatever the texts are, the peer must learn the level.
+        let text = if Build::is_text(text.as_bytes()) { text } else { "?" };
+        out.put_u8(text.len() as u8);
+        out.put_slice(text.as_bytes());
+    }
+}
+
+/// Reads a build. A peer whose build is missing or invalid gets only what every release can read.
+fn take_build(body: &[u8]) -> Option<Build> {
+    let (&level, mut rest) = body.split_first().filter(|(level, _)| Level(**level) >= Level::FIRST)?;
+    let mut text = || {
+        let (&len, after) = rest.split_first()?;
+        let text;
+        (text, rest) = after.split_at_checked(len.into())?;
+        Build::is_text(text).then(|| String::from_utf8_lossy(text).into_owned())
+    };
+    Some(Build { level: Level(level), version: text()?, role: text()? })
 }
 
 fn long_enough(body: &[u8], min: usize) -> Result<(), HandshakeError> {
@@ -278,23 +321,23 @@ impl Hello {
         }
     }
 
-    fn take(mut body: &[u8]) -> Result<Self, HandshakeError> {
+    fn take(body: &mut &[u8]) -> Result<Self, HandshakeError> {
         long_enough(body, HELLO_LEN_MIN)?;
         let (version_min, version_max) = (body.get_u32_le(), body.get_u32_le());
         let (features, required) = (body.get_u64_le(), body.get_u64_le());
-        let fsid = Fsid(take_array(&mut body));
-        let connection = take_array(&mut body);
+        let fsid = Fsid(take_array(body));
+        let connection = take_array(body);
         let lane = Lane::from_number(body.get_u8()).ok_or(HandshakeError::Field { field: "lane" })?;
         let lanes = LaneSet::from_bits(body.get_u8())
             .filter(|lanes| lanes.contains(lane))
             .ok_or(HandshakeError::Field { field: "lane set" })?;
         body.advance(2);
         let incarnation = body.get_u64_le();
-        let name = take_name(&mut body)?;
+        let name = take_name(body)?;
         if version_min > version_max {
             return Err(HandshakeError::Field { field: "version range" });
         }
-        let host = take_host(&mut body)?;
+        let host = take_host(body)?;
         let offer = Offer { version_min, version_max, features, required, fsid, name, incarnation };
         Ok(Hello { offer, connection, lane, lanes, host })
     }
@@ -309,12 +352,12 @@ impl Welcome {
         put_name(&self.name, out);
     }
 
-    fn take(mut body: &[u8]) -> Result<Self, HandshakeError> {
+    fn take(body: &mut &[u8]) -> Result<Self, HandshakeError> {
         long_enough(body, WELCOME_LEN_MIN)?;
         let (version, features) = (body.get_u32_le(), body.get_u64_le());
-        let fsid = Fsid(take_array(&mut body));
+        let fsid = Fsid(take_array(body));
         let incarnation = body.get_u64_le();
-        let name = take_name(&mut body)?;
+        let name = take_name(body)?;
         Ok(Welcome { version, features, fsid, name, incarnation })
     }
 }

@@ -1,7 +1,8 @@
-//! Encoding of a message: version, oldest reader, length, fields.
+//! Encoding of a message: version, oldest reader, length, level, fields.
 
 use crate::codec::{self, CodecError};
 use bytes::Bytes;
+use cairn_types::Level;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::fmt;
@@ -80,6 +81,14 @@ pub enum MessageError {
         /// Version that this code has.
         ours: u8,
     },
+    /// A newer release wrote the message at a level that this one does not have.
+    #[error("{kind} has level {level}, but this side has {}; upgrade this side", Level::NEWEST)]
+    Level {
+        /// Kind of the message.
+        kind: Kind,
+        /// Level of the message.
+        level: Level,
+    },
     /// An older release wrote the message in a version that is no longer supported.
     #[error(
         "{kind} version {version} is older than {oldest}, the oldest supported version; upgrade the other side"
@@ -104,14 +113,28 @@ pub enum MessageError {
     },
 }
 
-/// Encodes a message with its header.
+/// Encodes a message with its header, at the lowest level that has all of it.
 pub(crate) fn encode<M: Message>(message: &M) -> Result<Bytes, CodecError> {
+    Level::FIRST.or_higher(|level| encode_in_scope(message, level))
+}
+
+/// Encodes a message with its header at a level, without the fields of higher ones.
+pub(crate) fn encode_at<M: Message>(message: &M, level: Level) -> Result<Bytes, CodecError> {
+    level.scope(|| encode_in_scope(message, level))
+}
+
+fn encode_in_scope<M: Message>(message: &M, level: Level) -> Result<Bytes, CodecError> {
     let mut out = Vec::with_capacity(MESSAGE_HEADER_LEN + 64);
-    out.extend([M::VERSION, M::OLDEST_READER, 0, 0, 0, 0]);
+    out.extend([M::VERSION, M::OLDEST_READER, 0, 0, 0, level.0 - Level::FIRST.0]);
     codec::encode(message, &mut out)?;
-    let len = (out.len() - MESSAGE_HEADER_LEN) as u32; // at most VALUE_LEN_MAX
-    out[2..MESSAGE_HEADER_LEN].copy_from_slice(&len.to_le_bytes());
+    let len = (out.len() - MESSAGE_HEADER_LEN) as u32; // at most VALUE_LEN_MAX, which takes three bytes
+    out[2..5].copy_from_slice(&len.to_le_bytes()[..3]);
     Ok(out.into())
+}
+
+/// Returns the level in the header of a message.
+pub(crate) fn level(bytes: &[u8]) -> Level {
+    Level(bytes.get(5).map_or(0, |above| *above).saturating_add(Level::FIRST.0))
 }
 
 /// Decodes a message with its header from all of `bytes`, following the versioning rules of the format.
@@ -120,19 +143,23 @@ pub(crate) fn decode<M: Message>(bytes: &[u8]) -> Result<M, MessageError> {
     let Some((header, fields)) = bytes.split_first_chunk::<MESSAGE_HEADER_LEN>() else {
         return Err(MessageError::Truncated { kind, len: bytes.len() });
     };
-    let [version, oldest_reader, l0, l1, l2, l3] = *header;
-    let claimed = u32::from_le_bytes([l0, l1, l2, l3]) as usize;
+    let [version, oldest_reader, l0, l1, l2, _] = *header;
+    let claimed = u32::from_le_bytes([l0, l1, l2, 0]) as usize;
     if claimed != fields.len() {
         return Err(MessageError::Length { kind, claimed, present: fields.len() });
     }
+    let level = level(header);
+    if level > Level::NEWEST {
+        return Err(MessageError::Level { kind, level });
+    }
     if version < M::VERSION {
-        return M::decode_older(version, fields);
+        return level.scope(|| M::decode_older(version, fields));
     }
     if version > M::VERSION && oldest_reader > M::VERSION {
         return Err(MessageError::TooNew { kind, version, oldest_reader, ours: M::VERSION });
     }
     let in_kind = |source| MessageError::Fields { kind, version, source };
-    let (message, used) = codec::decode_prefix(fields).map_err(in_kind)?;
+    let (message, used) = level.scope(|| codec::decode_prefix(fields)).map_err(in_kind)?;
     if version == M::VERSION && used != fields.len() {
         return Err(in_kind(CodecError::Trailing { left: fields.len() - used }));
     }

@@ -39,6 +39,12 @@ pub struct KindEntry {
     pub round_trip: fn(&[u8]) -> Result<Bytes, MessageError>,
 }
 
+/// Receives the type of each kind of a table.
+pub trait KindVisitor {
+    /// Receives one type, with the name of its kind.
+    fn visit<M: Message>(&mut self, name: &str);
+}
+
 /// Returns the entry of `kind`, or `None` if it is not in this crate's table.
 pub fn entry(kind: Kind) -> Option<&'static KindEntry> {
     KINDS.binary_search_by_key(&kind, |entry| entry.kind).ok().map(|at| &KINDS[at])
@@ -48,7 +54,7 @@ pub fn entry(kind: Kind) -> Option<&'static KindEntry> {
 #[doc(hidden)]
 pub fn round_trip<M: Message>(bytes: &[u8]) -> Result<Bytes, MessageError> {
     let decoded: M = message::decode(bytes)?;
-    message::encode(&decoded).map_err(|source| MessageError::Fields {
+    message::encode_at(&decoded, message::level(bytes)).map_err(|source| MessageError::Fields {
         kind: M::KIND,
         version: M::VERSION,
         source,
@@ -105,6 +111,11 @@ macro_rules! kinds {
             },
             round_trip: $crate::registry::round_trip::<$message>,
         },)*];
+
+        /// Shows the types of all kinds of this crate to a visitor.
+        pub fn visit_kinds(visitor: &mut impl $crate::registry::KindVisitor) {
+            $(visitor.visit::<$message>($name);)*
+        }
 
         const _: () = assert!(
             $crate::registry::in_order(KINDS, $first, $last),

@@ -6,3 +6,5 @@ mod frame;
 mod golden;
 #[path = "handshake.rs"]
 mod handshake;
+#[path = "levels.rs"]
+mod levels;

@@ -85,3 +85,8 @@ fn frames_encode_as_recorded() {
         assert!(buf.is_empty());
     }
 }
+
+#[test]
+fn every_level_has_its_recorded_layout() {
+    recorded::compare_layouts(|layouts| cairn_wire::registry::visit_kinds(layouts));
+}

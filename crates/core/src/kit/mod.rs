@@ -6,13 +6,16 @@
 //! | several cores: virtual time, and a network that loses, delays and reorders | `timeline`, `network` |
 //! | the only source of random numbers | `rng` |
 //! | texts that must stay as recorded | `golden` |
+//! | layouts of stored and sent types | `schema` |
 
 mod driver;
 mod golden;
 pub mod network;
 pub mod rng;
+mod schema;
 pub mod timeline;
 
 pub use driver::Driver;
 pub use golden::golden;
 pub use rng::Rng;
+pub use schema::Schema;

@@ -12,7 +12,7 @@ pub(super) fn add(page: &mut Page, overview: &Overview) {
     page.add(&HEALTH_STATUS, [], status.health.status as u64);
     for (code, check) in &status.health.checks {
         let severity = HealthStatus::from(check.severity).to_string();
-        page.add(&HEALTH_DETAIL, [code.as_str(), &severity], true);
+        page.add(&HEALTH_DETAIL, [&code.to_string(), &severity], true);
     }
     page.add(&MON_MAP_EPOCH, [], u64::from(mons.epoch.0));
     for name in mons.mons.keys() {

@@ -82,7 +82,7 @@ fn document((id, at, event): &(u64, Timestamp, NoticeEvent)) -> Value {
     let mut document = match event {
         NoticeEvent::Health { code, level, summary, next_step } => json!({
             "type": "health",
-            "code": code.as_str(),
+            "code": code.to_string(),
             "severity": level.as_ref().map(|level| severity(level).to_string()),
             "summary": summary,
             "next_step": next_step,

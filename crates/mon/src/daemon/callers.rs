@@ -5,9 +5,10 @@ use super::inbox::{ConnId, Room};
 use crate::monitor::Subscriber;
 use cairn_mon_api::{
     Answer, CallTag, Publication,
-    message::{MonAnswer, MonPublication, to_frame},
+    message::{MonAnswer, MonPublication, to_frame_at},
 };
-use cairn_net::{Connection, Peer};
+use cairn_net::Connection;
+use cairn_types::Level;
 use cairn_wire::{Frame, GoodbyeReason, Lane, Message};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,8 +33,8 @@ pub(super) struct Callers {
     connections: BTreeMap<ConnId, Connection>,
     calls: BTreeMap<CallTag, Waiting>,
     next_tag: u64,
-    /// The most recent publications and their encoded frames.
-    recent: VecDeque<(MonPublication, Option<Frame>)>,
+    /// The most recent publications and their encoded frames, for subscribers of a level.
+    recent: VecDeque<(Level, MonPublication, Option<Frame>)>,
 }
 
 impl Callers {
@@ -48,9 +49,9 @@ impl Callers {
     }
 
     /// Ends the connections of these peers, after they have got what is sent already.
-    pub fn close_all(&mut self, is_meant: impl Fn(&Peer) -> bool) {
+    pub fn close_all(&mut self, is_meant: impl Fn(&Connection) -> bool) {
         let connections = self.connections.values();
-        for connection in connections.filter(|connection| is_meant(connection.peer())) {
+        for connection in connections.filter(|connection| is_meant(connection)) {
             connection.close(GoodbyeReason::Done);
         }
     }
@@ -74,7 +75,7 @@ impl Callers {
     pub fn answer_to(&self, id: ConnId, tag: CallTag, answer: Answer) {
         let Some(connection) = self.connections.get(&id) else { return };
         let answer = access::answer(&connection.peer().name, answer);
-        send(connection, encode(&MonAnswer { tag, answer }));
+        send(connection, encode(connection.build().level, &MonAnswer { tag, answer }));
     }
 
     /// Sends new maps or settings to a subscriber. Many subscribers get the same publication, also one after
@@ -82,13 +83,14 @@ impl Callers {
     pub fn publish(&mut self, subscriber: Subscriber, publication: Publication) {
         let Some(connection) = self.connections.get(&ConnId(subscriber.0)) else { return };
         let publication = MonPublication(publication);
-        let known = self.recent.iter().find(|(known, _)| *known == publication);
+        let level = connection.build().level;
+        let known = self.recent.iter().find(|(at, known, _)| *at == level && *known == publication);
         let frame = match known {
-            Some((_, frame)) => frame.clone(),
+            Some((.., frame)) => frame.clone(),
             None => {
-                let frame = encode(&publication);
+                let frame = encode(level, &publication);
                 self.recent.truncate(RECENT_MAX - 1);
-                self.recent.push_front((publication, frame.clone()));
+                self.recent.push_front((level, publication, frame.clone()));
                 frame
             }
         };
@@ -96,9 +98,9 @@ impl Callers {
     }
 }
 
-fn encode<M: Message>(message: &M) -> Option<Frame> {
-    to_frame(message)
-        .inspect_err(|error| tracing::error!(%error, "an answer or map is too large for a message"))
+fn encode<M: Message>(level: Level, message: &M) -> Option<Frame> {
+    to_frame_at(level, message)
+        .inspect_err(|error| tracing::error!(%error, "cannot encode an answer or map"))
         .ok()
 }
 

@@ -12,12 +12,12 @@ use crate::monitor::{Effect, Event, Monitor, Notice, PeerMessage, Subscriber, Su
 use crate::service::ClusterState;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{
-    Answer, AuthList,
+    Answer, AuthList, Process,
     message::{MonCall, MonNews, MonSubscribe, ReadError, from_frame, kind_of},
 };
 use cairn_net::{Connection, Endpoint, Incoming, Peer, Receive};
 use cairn_paxos::MonId;
-use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Rights};
+use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Levels, Rights};
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{ErrorCode, Frame, GoodbyeReason, Kind, LaneSet, Message, MessageError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -81,12 +81,16 @@ pub(super) struct Driver {
     peers_at: Epoch,
     /// The entities that may connect, whose connections were checked last.
     auth: AuthList,
-    /// Epoch of the OSD map with that list.
+    /// The levels with which connections were checked last.
+    levels: Levels,
+    /// Epoch of the OSD map with both.
     auth_at: Epoch,
     senders: Senders,
     inbox: Inbox,
     /// Incoming connections, including those still in the handshake.
     live: BTreeSet<ConnId>,
+    /// The peers of incoming connections that the core knows of.
+    processes: BTreeMap<ConnId, Process>,
     /// The newest incoming connection from each other monitor.
     monitors: BTreeMap<EntityName, (ConnId, Option<Connection>)>,
     next_conn: u64,
@@ -119,11 +123,13 @@ impl Driver {
             peers,
             peers_at: Epoch(0),
             auth: AuthList::new(),
+            levels: Levels::default(),
             auth_at: Epoch(0),
             endpoint,
             senders,
             inbox,
             live: BTreeSet::new(),
+            processes: BTreeMap::new(),
             monitors: BTreeMap::new(),
             next_conn: 0,
             greetings: JoinSet::new(),
@@ -140,6 +146,8 @@ impl Driver {
         let mut stop = pin!(stop);
         let mut alarm = cairn_clock::Alarm::default();
         self.handle(Event::Tick);
+        let (name, host) = (self.name.clone(), cairn_net::host_name());
+        self.handle(Event::Connected(Process { name, host, build: cairn_net::own_build() }));
         while self.end.is_none() {
             let wake_at = self.wake_at();
             let Driver { done, inbox, greetings, endpoint, .. } = &mut self;
@@ -294,6 +302,8 @@ impl Driver {
                 _ => RefusalCode::IDENTITY,
             };
             Some((code, denied.to_string()))
+        } else if let Some(why) = self.levels.too_old(&who, incoming.build()) {
+            Some((RefusalCode::VERSION, why))
         } else if incoming.lanes() != lanes_of(&who) {
             Some((RefusalCode::LANES, format!("a monitor has other lanes for {}", who.kind())))
         } else if self.live.len() >= MAX_CONNECTIONS && who.kind() != EntityKind::Mon {
@@ -316,6 +326,10 @@ impl Driver {
             return;
         }
         self.live.insert(id);
+        let process =
+            Process { name: who.clone(), host: incoming.host().cloned(), build: incoming.build().clone() };
+        self.processes.insert(id, process.clone());
+        self.handle(Event::Connected(process));
         let handler = self.senders.handler(id, &who);
         let greeting = async move { (id, incoming.accept(Receive::Handler(handler)).await.ok()) };
         if who.kind() == EntityKind::Mon {
@@ -341,9 +355,14 @@ impl Driver {
             // Otherwise the connection is closed already.
             Some(connection) if self.live.contains(&id) => self.note(id, &connection),
             Some(_) => {}
-            None => {
-                self.live.remove(&id);
-            }
+            None => self.forget(id),
+        }
+    }
+
+    fn forget(&mut self, id: ConnId) {
+        self.live.remove(&id);
+        if let Some(process) = self.processes.remove(&id) {
+            self.handle(Event::Disconnected(process));
         }
     }
 
@@ -363,7 +382,7 @@ impl Driver {
     }
 
     fn closed(&mut self, id: ConnId) {
-        self.live.remove(&id);
+        self.forget(id);
         self.monitors.retain(|_, (newest, _)| *newest != id);
         self.callers.forget(id);
         self.handle(Event::Unsubscribe { subscriber: Subscriber(id.0) });
@@ -384,14 +403,17 @@ impl Driver {
             return;
         }
         self.auth_at = map.epoch;
-        if self.auth.changes(&map.auth).next().is_none() {
+        if self.levels == map.levels && self.auth.changes(&map.auth).next().is_none() {
             return;
         }
-        self.auth = map.auth.clone();
-        let is_rejected = |peer: &Peer| map.rights(&peer.name, &peer.key).is_none();
+        (self.auth, self.levels) = (map.auth.clone(), map.levels);
+        let is_rejected = |connection: &Connection| {
+            let Peer { name, key, .. } = connection.peer();
+            map.rights(name, key).is_none() || map.levels.too_old(name, connection.build()).is_some()
+        };
         self.callers.close_all(is_rejected);
         let monitors = self.monitors.values().filter_map(|(_, connection)| connection.as_ref());
-        monitors.filter(|connection| is_rejected(connection.peer())).for_each(Connection::abort);
+        monitors.filter(|connection| is_rejected(connection)).for_each(Connection::abort);
     }
 
     fn take_frame(&mut self, inbound: Inbound) {
@@ -426,7 +448,20 @@ impl Driver {
                 }
             }
             MonCall::KIND => {
-                let MonCall { tag, call } = from_frame(frame)?;
+                let MonCall { tag, call } = match from_frame(frame) {
+                    Ok(call) => call,
+                    // It may be that of a newer release, whose connection also carries its maps and leases.
+                    Err(error) => {
+                        let tag =
+                            frame.first_field().filter(|_| frame.kind() == MonCall::KIND).ok_or(error)?;
+                        self.callers.answer_to(
+                            from,
+                            tag,
+                            Answer::too_new_for(&self.name, &cairn_net::own_build()),
+                        );
+                        return Ok(());
+                    }
+                };
                 let allowed = match self.monitor.state() {
                     Some(state) => access::call(state.osd_map(), who, rights, &call),
                     // The core carries out no call until the monitor has a state.

@@ -5,7 +5,7 @@
 use crate::message::MonPeer;
 use crate::monitor::PeerMessage;
 use cairn_mon_api::DaemonNews;
-use cairn_mon_api::message::to_frame;
+use cairn_mon_api::message::{to_frame, to_frame_at};
 use cairn_net::{CloseReason, Connection, Endpoint, Expect, Handler, Receive};
 use cairn_types::{EntityKind, EntityName, MonId, MonMap, SocketAddrs};
 use cairn_wire::{Frame, GoodbyeReason, Lane, LaneSet};
@@ -123,9 +123,20 @@ impl Peers {
             PeerMessage::Log(_) | PeerMessage::MonMap(_) | PeerMessage::Moved(_) => Lane::Control,
             // Leases are small, and end within seconds.
             PeerMessage::Lease { .. } | PeerMessage::News(DaemonNews::Renewal { .. }) => Lane::Control,
-            PeerMessage::Call { .. } | PeerMessage::Answer { .. } | PeerMessage::News(_) => Lane::Client,
+            PeerMessage::Call { .. }
+            | PeerMessage::Answer { .. }
+            | PeerMessage::News(_)
+            | PeerMessage::Builds(_) => Lane::Client,
         };
-        match to_frame(&MonPeer { from: self.own, message }) {
+        let (level, message) = (connection.build().level, MonPeer { from: self.own, message });
+        let frame = match message.message {
+            // Without some of their fields, these would mean something else.
+            PeerMessage::Call { .. } | PeerMessage::Log(_) | PeerMessage::Builds(_) => to_frame(&message),
+            _ => to_frame_at(level, &message),
+        };
+        match frame {
+            // The core learns that monitor's build in a moment.
+            Ok(frame) if frame.level() > level => {}
             Ok(frame) => {
                 if let Err(error) = connection.try_send(lane, frame) {
                     tracing::debug!(peer = %link.name, %error, "a message to a monitor is dropped");
@@ -143,7 +154,7 @@ async fn tell(endpoint: Arc<Endpoint>, name: EntityName, addr: SocketAddrs, mess
     let (expect, receive) = (Expect::Entity(name.clone()), Receive::Handler(Arc::new(OneWay)));
     let told = async {
         let connection = endpoint.connect(addr, &expect, LaneSet::CLIENT, receive).await.ok()?;
-        connection.send(Lane::Control, to_frame(&message).ok()?).await.ok()?;
+        connection.send(Lane::Control, to_frame_at(connection.build().level, &message).ok()?).await.ok()?;
         connection.close(GoodbyeReason::Done);
         Some(connection.closed().await)
     };

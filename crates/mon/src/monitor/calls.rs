@@ -85,6 +85,11 @@ impl Monitor {
         for tag in over {
             self.answer_own(tag, Answer::TimedOut, out);
         }
+        let due = self.calls.waiting.iter().filter(|(_, waiting)| waiting.retry_at <= now);
+        let too_new = due.filter_map(|(tag, waiting)| Some((*tag, self.too_new_for_leader(&waiting.call)?)));
+        for (tag, answer) in too_new.collect::<Vec<_>>() {
+            self.answer_own(tag, answer, out);
+        }
         let Monitor { calls, lead, node, incarnation, .. } = self;
         for (&tag, waiting) in calls.waiting.iter_mut().filter(|(_, call)| call.retry_at <= now) {
             waiting.retry_at = now + waiting.pause;

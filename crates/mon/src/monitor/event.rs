@@ -2,10 +2,11 @@
 
 use crate::service::ClusterState;
 use cairn_mon_api::message::MonSubscribe;
-use cairn_mon_api::{Answer, Call, CallTag, DaemonNews, Publication};
+use cairn_mon_api::{Answer, Call, CallTag, DaemonNews, Process, Publication};
 use cairn_paxos::{Message, MonId, Payload, Poison, Record, Slot};
-use cairn_types::{EntityName, HostName, MonMap, SocketAddrs};
+use cairn_types::{EntityName, HostName, MonMap, SocketAddrs, VariantSince};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use thiserror::Error;
 
 /// The driver's identifier of a subscriber. Each subscriber is one connection.
@@ -49,6 +50,9 @@ pub enum PeerMessage {
         /// The lease with the machine's orders.
         answer: Box<cairn_ha::Answer>,
     },
+    /// For the leader: the processes that are connected to the sender.
+    #[serde(with = "VariantSince::<2>")]
+    Builds(BTreeSet<Process>),
 }
 
 /// A subscriber with its subscription.
@@ -110,6 +114,10 @@ pub enum Event {
     MonMap(MonMap),
     /// The process is about to stop.
     Resign,
+    /// A process has connected. At the start this is also the monitor's own.
+    Connected(Process),
+    /// A connection of [`Event::Connected`] has ended.
+    Disconnected(Process),
 }
 
 /// A complete cluster state that must become durable. It replaces the previous one.

@@ -6,14 +6,17 @@ use bincode::config::{Configuration, Fixint, Limit, LittleEndian};
 use cairn_mon_api::{CallTag, Reply};
 use cairn_paxos::limits::{PAYLOAD_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use cairn_paxos::{MonId, Payload};
+use cairn_types::Level;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Version of the encoding of log entries.
+/// Version of the encoding of log entries at the first level.
 const ENTRY_VERSION: u16 = 8;
-/// Version of the encoding of the state.
+/// Version of the encoding of the state at the first level.
 const STATE_VERSION: u16 = 10;
+/// At a higher level, the version of both is that level plus this.
+const LEVELS_FROM: u16 = 0x100;
 const VERSION_LEN: usize = 2;
 
 const ENTRY: Configuration<LittleEndian, Fixint, Limit<PAYLOAD_BYTES_MAX>> =
@@ -52,6 +55,9 @@ pub enum FormatError {
         /// Version that this program reads.
         known: u16,
     },
+    /// A newer release has written it.
+    #[error("a newer cairn has written it at level {0}, but this one reads up to level {newest}", newest = Level::NEWEST)]
+    Level(Level),
     /// The data is too short to contain a version.
     #[error("it has {len} bytes, fewer than a version takes")]
     Short {
@@ -69,9 +75,13 @@ pub enum FormatError {
     },
 }
 
-/// Encodes an entry. Rejects it if it is larger than the log accepts.
+/// Encodes an entry at the lowest level that has all of it. Rejects it if it is larger than the log accepts.
 pub fn encode_entry(entry: &Entry) -> Result<Payload, Refusal> {
-    let bytes = encode(ENTRY_VERSION, entry);
+    encode_entry_from(Level::FIRST, entry)
+}
+
+pub(super) fn encode_entry_from(level: Level, entry: &Entry) -> Result<Payload, Refusal> {
+    let bytes = encode(ENTRY_VERSION, level, entry);
     if bytes.len() > PAYLOAD_BYTES_MAX {
         return Err(Refusal::TooLarge { len_bytes: bytes.len(), most_bytes: PAYLOAD_BYTES_MAX });
     }
@@ -80,21 +90,35 @@ pub fn encode_entry(entry: &Entry) -> Result<Payload, Refusal> {
 
 /// Encodes a state.
 pub fn encode_state(state: &ClusterState) -> Payload {
-    encode(STATE_VERSION, state).into()
+    encode(STATE_VERSION, state.level(), state).into()
 }
 
-fn encode<T: Serialize>(version: u16, value: &T) -> Vec<u8> {
-    let mut bytes = version.to_le_bytes().to_vec();
+/// Returns the level of an encoded entry, state or history.
+pub fn level_of_payload(bytes: &[u8]) -> Level {
+    let version = bytes.first_chunk().map_or(0, |version| u16::from_le_bytes(*version));
+    let level = version.checked_sub(LEVELS_FROM).and_then(|level| u8::try_from(level).ok());
+    level.map_or(Level::FIRST, Level).max(Level::FIRST)
+}
+
+fn version_at(level: Level, first: u16) -> u16 {
+    if level == Level::FIRST { first } else { LEVELS_FROM + u16::from(level.0) }
+}
+
+fn encode<T: Serialize>(first: u16, lowest: Level, value: &T) -> Vec<u8> {
+    let (bytes, written) = lowest.or_higher(|level| {
+        let mut bytes = version_at(level, first).to_le_bytes().to_vec();
+        let written = bincode::serde::encode_into_std_write(value, &mut bytes, STATE);
+        (bytes, written)
+    });
     // Encoding fails only for sequences of unknown length, for errors of custom types and for failed writes.
     // The types have none of the first two, writing to a `Vec` does not fail, and the tests encode each type.
-    let written = bincode::serde::encode_into_std_write(value, &mut bytes, STATE);
     debug_assert!(written.is_ok(), "the state has a binary form: {written:?}");
     bytes
 }
 
 /// Encodes a part of the OSD map history.
 pub fn encode_history(part: &HistoryPart) -> Payload {
-    encode(STATE_VERSION, part).into()
+    encode(STATE_VERSION, Level::FIRST, part).into()
 }
 
 /// Decodes a part of the OSD map history.
@@ -120,10 +144,14 @@ fn decode<T: DeserializeOwned, C: bincode::config::Config>(
     let (version, body) =
         bytes.split_first_chunk::<VERSION_LEN>().ok_or(FormatError::Short { len: bytes.len() })?;
     let found = u16::from_le_bytes(*version);
-    if found != known {
+    let level = level_of_payload(bytes);
+    if level > Level::NEWEST {
+        return Err(FormatError::Level(level));
+    }
+    if found != version_at(level, known) {
         return Err(FormatError::Version { found, known });
     }
-    let (value, used) = bincode::serde::decode_from_slice(body, config)?;
+    let (value, used) = level.scope(|| bincode::serde::decode_from_slice(body, config))?;
     match body.len() - used {
         0 => Ok(value),
         left => Err(FormatError::Trailing { left }),

@@ -6,20 +6,22 @@
 //! against everything decided so far. A rejection, or the answer that nothing needs to change, is therefore
 //! as reliable as a read.
 
-use super::{Effect, Entry, Monitor, Now, Origin, encode_entry, fresh};
+use super::format::encode_entry_from;
+use super::{Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
 use crate::service::nodes::Unreachable;
 use crate::service::timing::REPORT_LIFETIME_MS;
+use crate::service::versions::may_raise;
 use crate::service::watch::{Due, Watch, ms};
 use crate::service::{ApplyError, ClusterState, Draft, Refusal};
 use cairn_ha::Renewal;
 use cairn_mon_api::{
-    Answer, AuthCommand, Call, DaemonNews, LeaderCommand, MonCommand, NodeId, NodeStatus, Once, Query,
-    Request,
+    Answer, AuthCommand, Call, ClusterCommand, DaemonNews, LeaderCommand, MonCommand, NodeId, NodeStatus,
+    Once, Query, Request,
 };
 use cairn_paxos::{
     Change, Event as LogEvent, Outcome, Payload, ProposalId, Request as LogRequest, Slot, Steady,
 };
-use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, MonId, MonStep, Rights};
+use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, Level, MonId, MonStep, Rights};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -267,6 +269,11 @@ impl Lead {
         self.watch.nodes.unreachable(now.steady)
     }
 
+    /// Machines on which another program was installed since their agents started.
+    pub fn replaced(&self, now: Now) -> BTreeSet<HostName> {
+        self.watch.nodes.replaced(now.steady)
+    }
+
     /// Handles a decided entry. If it is the one in progress, returns the answers that waited for it. If that
     /// entry was based on an outdated state, its requests are queued again.
     pub fn landed(
@@ -384,6 +391,31 @@ fn keep_quorum(
     Ok(Some(lost))
 }
 
+/// Returns the level to which a request raises the cluster's, if it does.
+fn raises(state: &ClusterState, request: &Request) -> Option<Level> {
+    let Request::Cluster(ClusterCommand::Raise(levels)) = request else { return None };
+    Some(levels.cluster).filter(|level| *level > state.level() && *level <= Level::NEWEST)
+}
+
+/// Encodes an entry. Rejects one with anything above the cluster's level, which an older monitor could not read. So no
+/// command needs to check the level of what it stores.
+fn encode_within_level(
+    state: &ClusterState,
+    entry: &Entry,
+    canary: Option<LevelCanary>,
+) -> Result<Payload, Refusal> {
+    if canary == Some(LevelCanary::WritesNewestForm) {
+        return encode_entry_from(Level::NEWEST, entry);
+    }
+    let payload = encode_entry_from(Level::FIRST, entry)?;
+    let (needed, has) =
+        (level_of_payload(payload.as_slice()), entry.transaction.level().unwrap_or(state.level()));
+    match needed <= has || canary == Some(LevelCanary::AcceptsNewFeature) {
+        true => Ok(payload),
+        false => Err(Refusal::NeedsLevel { needed, has }),
+    }
+}
+
 impl Monitor {
     /// Checks whether this monitor leads and may answer from its own state.
     pub(super) fn may_lead(&self) -> bool {
@@ -432,10 +464,14 @@ impl Monitor {
 
     /// Combines waiting requests into an entry and proposes it, unless one is in progress.
     fn draft(&mut self, out: &mut Vec<Effect>) {
-        let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
+        let (Some(lead), Some(state)) = (&self.lead, &self.state) else { return };
         if lead.flight.is_some() || lead.queue.is_empty() {
             return;
         }
+        let canary = self.level_canary();
+        let is_raised = lead.queue.iter().take(lead.batch).any(|item| raises(state, &item.request).is_some());
+        let versions = (is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
+        let Some(lead) = &mut self.lead else { return };
         let mut items = Vec::new();
         let mut draft = Draft::new(state, self.now.wall);
         let mut voting = voting(state, self.node.responsive());
@@ -444,6 +480,9 @@ impl Monitor {
         while items.len() < lead.batch && draft.work() < DRAFT_WORK_MAX {
             let Some(item) = lead.queue.pop_front() else { break };
             let result = keep_quorum(state, &voting, &item.request).and_then(|lost| {
+                if let Some((versions, level)) = versions.as_ref().zip(raises(state, &item.request)) {
+                    may_raise(versions, level)?;
+                }
                 let reply = match item.once {
                     Some(once) => draft.run_once(once, &item.request),
                     None => draft.run(&item.request),
@@ -454,6 +493,7 @@ impl Monitor {
             // An earlier leader may have accepted the same request when more monitors ran, and its entry may be on
             // the way. So this answer counts only with an entry of its own.
             needs_entry |= matches!(result, Err(Refusal::LosesQuorum { .. }));
+            needs_entry |= result.is_err() && raises(state, &item.request).is_some();
             match (item.origin, result) {
                 (Some(origin), Ok(reply)) => answers.push((origin, reply)),
                 (Some(origin), Err(refusal)) => refused.push((origin, refusal.answer())),
@@ -476,7 +516,7 @@ impl Monitor {
             }
             return;
         };
-        match encode_entry(&Entry { transaction, answers }) {
+        match encode_within_level(state, &Entry { transaction, answers }, canary) {
             Ok(payload) => {
                 lead.batch = MAX_CALLS_PER_ENTRY;
                 let (id, born) =
@@ -485,13 +525,13 @@ impl Monitor {
                 lead.flight = Some(Flight { id, born, payload: payload.clone(), items, refused });
                 self.tell_log(LogEvent::Propose { id, born, request: LogRequest::App(payload) });
             }
-            Err(too_large) => self.shrink(items, &too_large, out),
+            Err(refusal) => self.shrink(items, &refusal, out),
         }
     }
 
-    /// Reduces the number of calls in the next entry after one was too large. Rejects a call that is too
-    /// large by itself.
-    fn shrink(&mut self, items: Vec<Item>, too_large: &Refusal, out: &mut Vec<Effect>) {
+    /// Reduces the number of calls in the next entry after one was too large, or above the cluster's level.
+    /// Rejects a call that is so by itself.
+    fn shrink(&mut self, items: Vec<Item>, refusal: &Refusal, out: &mut Vec<Effect>) {
         let Some(lead) = &mut self.lead else { return };
         self.touched = true;
         if items.len() > 1 {
@@ -501,7 +541,7 @@ impl Monitor {
         lead.batch = MAX_CALLS_PER_ENTRY;
         items.iter().for_each(|item| lead.forget(item));
         for origin in items.into_iter().filter_map(|item| item.origin) {
-            self.deliver(origin, too_large.answer(), out);
+            self.deliver(origin, refusal.answer(), out);
         }
     }
 

@@ -12,9 +12,12 @@
 //! | reads | `query` |
 //! | maps for subscribers | `publish` |
 //! | leases of machines for their VMs | `leases` |
+//! | builds of connected processes | `builds` |
 //! | encoding of log entries and states | `format` |
 
+mod builds;
 mod calls;
+mod canary;
 mod discovery;
 mod event;
 mod format;
@@ -28,12 +31,13 @@ pub use cairn_core::Now;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{Answer, DaemonNews};
 pub use calls::{CALL_TIMEOUT_MS, MAX_CALLS};
+pub use canary::LevelCanary;
 pub use event::{
     Checkpoint, Effect, Event, Fault, Notice, PeerMessage, Save, Subscriber, Subscription, WriteBatch,
 };
 pub use format::{
     Entry, FormatError, Origin, decode_entry, decode_history, decode_state, encode_entry, encode_history,
-    encode_state,
+    encode_state, level_of_payload,
 };
 pub use lead::{MAX_CALLS_PER_ENTRY, MAX_QUEUED};
 pub use publish::{MAX_SUBSCRIBERS, MAX_UNACKNOWLEDGED_EPOCHS};
@@ -41,6 +45,7 @@ pub use publish::{MAX_SUBSCRIBERS, MAX_UNACKNOWLEDGED_EPOCHS};
 use crate::service::timing::DIGEST_LIFETIME_MS;
 use crate::service::watch::ms;
 use crate::service::{ApplyError, ClusterState, Genesis};
+use builds::Builds;
 use cairn_paxos::{
     Applied, Apply, DurableState, Event as LogEvent, Message, MonId, Node, Outcome, Params, Payload,
     ProposalId, Slot, StateError, Timing,
@@ -162,6 +167,9 @@ pub struct Monitor {
     subscribers: Subscribers,
     discovery: Discovery,
     moved: Moved,
+    builds: Builds,
+    #[cfg(feature = "canary")]
+    canary: Option<LevelCanary>,
     /// The mgr statistics and their arrival time, in milliseconds of this monitor's monotonic time.
     digest: Option<(Digest, u64)>,
     /// Slot of the newest checkpoint, which may still be in the process of being written.
@@ -203,6 +211,7 @@ impl Core for Monitor {
         }
         self.announce_map(out);
         self.announce_addr(out);
+        self.send_builds(out);
         self.publish(out);
         let batch = std::mem::take(&mut self.batch);
         // After a fault, the log's records may need a state that is not written. What is on disk is sound.
@@ -216,7 +225,7 @@ impl Core for Monitor {
     fn next_wakeup(&self) -> Option<Steady> {
         let own =
             [self.calls.wake_at(), self.lead_wake_at(), Some(self.discovery.wake_at()), self.moved.wake_at()];
-        own.into_iter().chain([self.node.next_wakeup()]).flatten().min()
+        own.into_iter().chain([self.node.next_wakeup(), self.builds_due().map(|(_, at)| at)]).flatten().min()
     }
 }
 
@@ -253,6 +262,9 @@ impl Monitor {
             subscribers: Subscribers::default(),
             discovery: Discovery::new(mon_map, now.steady),
             moved: Moved::new(listen, now.steady),
+            builds: Builds::default(),
+            #[cfg(feature = "canary")]
+            canary: None,
             digest: None,
             checkpointed: applied,
             saving: false,
@@ -287,6 +299,8 @@ impl Monitor {
             Event::Unsubscribe { subscriber } => self.subscribers.remove(subscriber),
             Event::MonMap(map) => self.take_mon_map(map, out),
             Event::Resign => self.tell_log(LogEvent::Resign),
+            Event::Connected(process) => self.builds.connected(process),
+            Event::Disconnected(process) => self.builds.disconnected(&process),
         }
     }
 
@@ -312,6 +326,7 @@ impl Monitor {
             }
             PeerMessage::News(news) => self.take_news(from, news, out),
             PeerMessage::Lease { to, answer } => self.publish_lease(&to, answer, out),
+            PeerMessage::Builds(processes) => self.take_builds(from, processes),
         }
     }
 
@@ -398,10 +413,12 @@ impl Monitor {
                     self.lead = Some(Lead::new(state, self.now));
                 }
                 self.calls.retry_now(self.now);
+                self.builds.leader_changed();
                 out.push(Effect::Notice(Notice::Leads));
             }
             cairn_paxos::Notice::BecameFollower { leader } => {
                 self.lead = None;
+                self.builds.leader_changed();
                 if leader.is_some() {
                     self.calls.retry_now(self.now);
                 }
@@ -513,6 +530,19 @@ impl Monitor {
     #[cfg(feature = "canary")]
     pub fn set_canary(&mut self, canary: Option<cairn_paxos::Canary>) {
         self.node.set_canary(canary);
+    }
+
+    /// Switches a deliberate bug in the handling of levels on or off.
+    #[cfg(feature = "canary")]
+    pub fn set_level_canary(&mut self, canary: Option<LevelCanary>) {
+        self.canary = canary;
+    }
+
+    fn level_canary(&self) -> Option<LevelCanary> {
+        #[cfg(feature = "canary")]
+        return self.canary;
+        #[cfg(not(feature = "canary"))]
+        None
     }
 
     /// Makes the leader propose `command`. For tests. Has no effect on other monitors.

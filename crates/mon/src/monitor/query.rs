@@ -3,7 +3,7 @@
 use super::{Effect, Monitor, Origin, encode_state};
 use crate::service::health::{self, Quorum, View};
 use crate::service::{ClusterState, Refusal};
-use crate::service::{status, stop};
+use crate::service::{status, stop, versions};
 use cairn_mon_api::{Answer, Query, Reading};
 use std::collections::BTreeMap;
 
@@ -47,8 +47,17 @@ impl Monitor {
         let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, now };
         Ok(match query {
             Query::Version => Reading::Version(state.version()),
-            Query::Status => Reading::Status(status::status(view)),
-            Query::Health => Reading::Health(health::health(view)),
+            Query::Status => {
+                let mut status = status::status(view);
+                versions::check(&self.versions(), &mut status.health);
+                Reading::Status(status)
+            }
+            Query::Health => {
+                let mut health = health::health(view);
+                versions::check(&self.versions(), &mut health);
+                Reading::Health(health)
+            }
+            Query::Versions => Reading::Versions(self.versions()),
             Query::Digest => Reading::Digest(self.fresh_digest().cloned()),
             Query::NodeStopChecks => Reading::NodeStopChecks(stop::check_nodes(view)),
             Query::OsdStopCheck(osds) => Reading::OsdStopCheck(stop::check_osds(view, osds)?),

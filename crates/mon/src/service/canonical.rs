@@ -4,6 +4,7 @@
 //! field in a fixed order, because the state uses only ordered maps. The hash protects against bugs and
 //! damage, not against an attacker.
 
+use cairn_types::Level;
 use serde::Serialize;
 use std::io;
 
@@ -15,7 +16,7 @@ pub(super) fn hash(value: &impl Serialize) -> u64 {
     let mut hasher = Fnv(OFFSET);
     let config = bincode::config::standard().with_fixed_int_encoding();
     let done = bincode::serde::encode_into_std_write(value, &mut hasher, config);
-    debug_assert!(done.is_ok(), "the state has a binary form: {done:?}");
+    debug_assert!(done.is_ok() || !Level::NEWEST.is_in_scope(), "the state has a binary form: {done:?}");
     hasher.0
 }
 

@@ -26,6 +26,7 @@
 //! | a state from the OSDs' maps, if all monitors are lost | `rebuild` |
 //! | health, status | `health`, `status` |
 //! | whether machines and OSDs may be stopped | `stop` |
+//! | builds, and whether the level may rise | `versions` |
 //! | timeouts and ratios; limits | `timing`; `limits` |
 
 mod activity;
@@ -53,6 +54,7 @@ mod tasks;
 pub mod timing;
 mod transaction;
 mod users;
+pub mod versions;
 pub mod vms;
 pub mod watch;
 

@@ -72,7 +72,7 @@ impl ClusterState {
     pub fn backup(&self) -> ClusterState {
         let MonMap { fsid, created, .. } = *self.mon_map();
         let genesis = Genesis { fsid, now: created, mons: BTreeMap::new(), auth: Default::default() };
-        let empty = ClusterState::new(genesis);
+        let empty = ClusterState::at_level(genesis, self.level());
         let mut services = self.services.clone();
         let slow = services.osd.records.iter().filter_map(|(osd, record)| {
             let affinity_before_slow = Some(record.affinity_before_slow?);

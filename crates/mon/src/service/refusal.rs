@@ -3,7 +3,8 @@
 use cairn_crush::build::EditError;
 use cairn_mon_api::{Answer, ConfigSection, Query};
 use cairn_types::{
-    EntityName, Epoch, Fenced, MapFault, OsdFlag, OsdId, OsdUuid, PgId, PoolFlag, Ratio, SnapId, Weight,
+    EntityName, Epoch, Fenced, Level, MapFault, OsdFlag, OsdId, OsdUuid, PgId, PoolFlag, Ratio, SnapId,
+    Weight,
 };
 use cairn_wire::ErrorCode;
 use thiserror::Error;
@@ -170,6 +171,18 @@ pub enum Refusal {
     OfService { code: ErrorCode, why: String },
     #[error("the change would make a map that cannot be: {0}")]
     Map(#[from] MapFault),
+    #[error("this needs level {needed}, but the cluster has level {has}: `cairn upgrade finish` raises it")]
+    NeedsLevel { needed: Level, has: Level },
+    #[error("there is no level {level} in this release, whose newest is {}", Level::NEWEST)]
+    NoLevel { level: Level },
+    #[error("level {level} is too new for {who}: install the new cairn there, and run `cairn upgrade`")]
+    StillOld { level: Level, who: String },
+    #[error(
+        "it is unknown whether {who} can read level {level}: start what is down, or remove it from the cluster"
+    )]
+    BuildUnknown { level: Level, who: String },
+    #[error("the program on {on} was replaced, perhaps by an older one: run `systemctl reload cairn` there")]
+    ProgramReplaced { on: String },
 }
 
 impl Refusal {
@@ -216,7 +229,10 @@ impl Refusal {
             | Refusal::LosesQuorum { .. }
             | Refusal::MonJoins { .. }
             | Refusal::MonLeaves { .. }
+            | Refusal::BuildUnknown { .. }
             | Refusal::MachinesUnknown => ErrorCode::AGAIN,
+            Refusal::StillOld { .. } | Refusal::ProgramReplaced { .. } => ErrorCode::BUSY,
+            Refusal::NeedsLevel { .. } | Refusal::NoLevel { .. } => ErrorCode::OPNOTSUPP,
             Refusal::TooMany { .. } | Refusal::TooManyPgs { .. } => ErrorCode::RANGE,
             Refusal::PgNumFixed { .. } | Refusal::UnknownQuery { .. } => ErrorCode::OPNOTSUPP,
             Refusal::TooLarge { .. } => ErrorCode::OVERFLOW,

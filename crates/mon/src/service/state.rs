@@ -1,11 +1,11 @@
 //! The state that all monitors agree on.
 
 use super::canonical;
-use super::osd::{Block, HistoryPart, OsdMapHistory, OsdRecord};
+use super::osd::{Block, HistoryPart, OsdMapHistory, OsdRecord, OsdState};
 use super::services::Services;
 use super::{ApplyError, Remembered, Transaction};
 use cairn_mon_api::{AuthList, Config};
-use cairn_types::{EntityAddr, Fenced, Fsid, MapFault, MgrMap, MonMap, OsdId, OsdMap, Timestamp};
+use cairn_types::{EntityAddr, Fenced, Fsid, Level, MapFault, MgrMap, MonMap, OsdId, OsdMap, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -39,6 +39,19 @@ impl ClusterState {
     pub fn new(genesis: Genesis) -> Self {
         let services = Services::new(&genesis);
         ClusterState { version: 0, services, last_client: 0, remembered: Remembered::default() }
+    }
+
+    /// Like [`ClusterState::new`], for a cluster that has an older level than the newest.
+    pub fn at_level(genesis: Genesis, level: Level) -> Self {
+        let osd = OsdState::at_level(&genesis, level);
+        let mut state = ClusterState::new(genesis);
+        state.services.osd = osd;
+        state
+    }
+
+    /// The highest level of anything that the cluster may store.
+    pub fn level(&self) -> Level {
+        self.osd_map().levels.cluster
     }
 
     /// The number of transactions applied so far.
@@ -128,6 +141,6 @@ impl ClusterState {
 
     /// Returns a hash of the whole state, for comparing monitors.
     pub fn hash(&self) -> u64 {
-        canonical::hash(self)
+        self.level().or_higher(|_| canonical::hash(self))
     }
 }

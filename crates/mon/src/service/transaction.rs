@@ -2,7 +2,7 @@
 
 use super::services::Change;
 use cairn_mon_api::Reply;
-use cairn_types::{Epoch, MapFault, SharedMap, Timestamp};
+use cairn_types::{Epoch, Level, MapFault, SharedMap, Timestamp};
 use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +28,14 @@ impl Transaction {
     /// Checks whether the transaction changes nothing but the version.
     pub fn is_empty(&self) -> bool {
         self.changes.is_empty() && self.last_client.is_none() && self.remember.is_empty()
+    }
+
+    /// The cluster's level after the transaction, if it changes the levels.
+    pub fn level(&self) -> Option<Level> {
+        self.changes.iter().find_map(|change| match change {
+            Change::Osd(change) => Some(change.map.as_ref()?.levels?.cluster),
+            _ => None,
+        })
     }
 }
 

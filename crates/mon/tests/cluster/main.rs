@@ -2,6 +2,7 @@
 //! rejected peers.
 
 mod hostile;
+mod levels;
 mod open_files;
 mod support;
 

@@ -4,6 +4,7 @@
 mod check;
 mod clients;
 mod lone;
+mod releases;
 mod world;
 
 pub use check::Checker;

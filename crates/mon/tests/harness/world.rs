@@ -4,13 +4,14 @@ use super::{Checker, Client, addr, genesis};
 use cairn_core::Core;
 use cairn_core::kit::Rng;
 use cairn_mon::monitor::{
-    Checkpoint, Effect, Event, MAX_UNACKNOWLEDGED_EPOCHS, Monitor, Notice, Now, PeerMessage, Save, Setup,
-    Subscriber, Subscription, WriteBatch,
+    Checkpoint, Effect, Event, LevelCanary, MAX_UNACKNOWLEDGED_EPOCHS, Monitor, Notice, Now, PeerMessage,
+    Save, Setup, Subscriber, Subscription, WriteBatch,
 };
-use cairn_mon_api::message::MonSubscribe;
+use cairn_mon::service::ClusterState;
+use cairn_mon_api::message::{MonSubscribe, level_of};
 use cairn_mon_api::{Answer, Call, CallTag, DaemonNews, MonCommand, Need, Publication, Request};
 use cairn_paxos::{DurableState, Message, MonId, Record, Steady, Timing};
-use cairn_types::{Epoch, MonMap, OsdMap, SocketAddrs, Timestamp};
+use cairn_types::{Epoch, Level, MonMap, OsdMap, SocketAddrs, Timestamp};
 use cairn_wire::fuzzing::garble;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -95,6 +96,8 @@ pub struct Host {
     seen: Option<u64>,
     followers: BTreeMap<Subscriber, Follower>,
     pub retired: bool,
+    /// Level of the installed program, in a world of several releases.
+    pub level: Option<Level>,
     /// Address on which the monitor listens, if that of the map may be wrong.
     pub listen: Option<SocketAddrs>,
     /// Addresses at which other monitors are looked for, if not at those of the map.
@@ -148,14 +151,18 @@ pub struct World {
     pub lies: u64,
     /// Receives every message before it is delivered to a monitor.
     pub listener: Option<Listener>,
+    /// The highest level that any monitor has written.
+    pub written: Level,
+    #[cfg_attr(not(feature = "canary"), allow(dead_code))]
+    canary: Option<LevelCanary>,
 }
 
 /// A callback with the receiving host, the time, the sender and the message.
 pub type Listener = Box<dyn FnMut(&Host, u64, MonId, &PeerMessage)>;
 
 impl World {
-    pub fn new(seed: u64, count: u16) -> Self {
-        let mut world = World {
+    fn empty(seed: u64, canary: Option<LevelCanary>) -> Self {
+        World {
             rng: Rng::new(seed),
             now_us: 0,
             queue: BTreeMap::new(),
@@ -175,11 +182,30 @@ impl World {
             liar: None,
             lies: 0,
             listener: None,
-        };
+            written: Level::FIRST,
+            canary,
+        }
+    }
+
+    /// A cluster of the first level, whose three monitors run programs with these levels.
+    pub fn of_releases(seed: u64, levels: [Level; 3], canary: Option<LevelCanary>) -> Self {
+        let (mut world, state) =
+            (World::empty(seed, canary), ClusterState::at_level(genesis(3), Level::FIRST));
+        for (n, level) in (0..).zip(levels) {
+            world.add_host(
+                Setup::with_state(MonId(n), 0, Timing::default(), &state).expect("sound"),
+                Some(level),
+            );
+        }
+        world
+    }
+
+    pub fn new(seed: u64, count: u16) -> Self {
+        let mut world = World::empty(seed, None);
         for n in 0..count {
             let setup =
                 Setup::founding(MonId(n.into()), 0, Timing::default(), genesis(count)).expect("sound");
-            world.add_host(setup);
+            world.add_host(setup, None);
         }
         world
     }
@@ -188,10 +214,10 @@ impl World {
     pub fn add_joining(&mut self, id: MonId) {
         let maps = self.hosts.values().filter_map(|host| Some(host.monitor.as_ref()?.mon_map()));
         let map = maps.max_by_key(|map| map.epoch).expect("a monitor").clone();
-        self.add_host(Setup::joining(id, 0, Timing::default(), map));
+        self.add_host(Setup::joining(id, 0, Timing::default(), map), None);
     }
 
-    fn add_host(&mut self, setup: Setup) {
+    fn add_host(&mut self, setup: Setup, level: Option<Level>) {
         let host = Host {
             monitor: None,
             disk: setup.log,
@@ -206,6 +232,7 @@ impl World {
             seen: None,
             followers: BTreeMap::new(),
             retired: false,
+            level,
             listen: None,
             dialed: BTreeMap::new(),
         };
@@ -240,7 +267,12 @@ impl World {
         let monitor = Monitor::start(setup, host.now(now_us)).expect("what the monitor wrote, it can read");
         host.monitor = Some(monitor);
         host.followers.clear();
+        #[cfg(feature = "canary")]
+        if let Some(canary) = self.canary.filter(|_| !self.is_old(id)) {
+            self.host(id).monitor.as_mut().expect("it runs").set_level_canary(Some(canary));
+        }
         self.handle(id, Event::Tick);
+        self.introduce(id);
         for (n, need) in [(1, Need::EveryEpoch), (2, Need::Newest)] {
             self.host(id).followers.insert(Subscriber(n), Follower::default());
             self.subscribe(id, Subscriber(n), need, Epoch(0));
@@ -261,6 +293,7 @@ impl World {
 
     /// Simulates a power failure. Some of the oldest unflushed batches may have reached the disk.
     pub fn crash(&mut self, id: MonId) {
+        self.take_leave(id);
         let keep = self.rng.next();
         let host = self.host(id);
         if host.monitor.take().is_none() {
@@ -299,6 +332,10 @@ impl World {
     fn call_for(&mut self, client: Option<usize>, at: MonId, call: Call) -> u64 {
         let tag = self.next_tag;
         self.next_tag += 1;
+        // Clients do not send what a monitor cannot read.
+        if self.is_old(at) && level_of(&call) > Level::FIRST {
+            return tag;
+        }
         self.tags.insert(tag, (client, at));
         self.handle(at, Event::Call { tag: CallTag(tag), call });
         tag
@@ -396,6 +433,7 @@ impl World {
     }
 
     fn write(&mut self, id: MonId, work: Unflushed) {
+        self.check_levels(id, &work.batch, work.save.as_ref());
         self.writes += 1;
         let latency = 50 + self.rng.below(self.weather.flush_us.max(200));
         let host = self.hosts.get_mut(&id).expect("a host");
@@ -500,7 +538,9 @@ impl World {
                     };
                     let changed = liar.and_then(lies);
                     self.lies += u64::from(changed.is_some());
-                    let message = changed.unwrap_or(message);
+                    let Some(message) = self.as_read_by(to, from, changed.unwrap_or(message)) else {
+                        continue;
+                    };
                     if let (Some(listener), Some(host)) = (&mut self.listener, self.hosts.get(&to)) {
                         listener(host, self.now_us, from, &message);
                     }

@@ -3,13 +3,13 @@
 use super::Core;
 use super::handshakes::{Handshakes, Place};
 use crate::carrier::{Stream, quic, tcp};
-use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, start};
+use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
 use crate::error::CloseReason;
 use crate::pki::{PeerId, tls};
 use crate::receive::Receive;
 use crate::sockets::Sockets;
 use bytes::BytesMut;
-use cairn_types::{EntityName, HostName, KeyHash};
+use cairn_types::{Build, EntityName, HostName, KeyHash};
 use cairn_wire::LaneSet;
 use cairn_wire::handshake::{
     Handshake, Hello, Offer, PROTOCOL_MAX, PROTOCOL_MIN, Refusal, RefusalCode, Welcome,
@@ -75,6 +75,11 @@ impl Incoming {
         self.hello.host.as_ref()
     }
 
+    /// Build of the peer.
+    pub fn build(&self) -> &Build {
+        &self.lanes[0].rest.build
+    }
+
     /// Lanes that the peer requests.
     pub fn lanes(&self) -> LaneSet {
         self.hello.lanes
@@ -87,7 +92,7 @@ impl Incoming {
             lane.stream.move_here().map_err(CloseReason::of_io)?;
         }
         let mut buf = BytesMut::new();
-        Handshake::Welcome(self.welcome.clone()).encode(&mut buf);
+        Handshake::Welcome(self.welcome.clone()).encode_with_build(self.core.config.build.as_ref(), &mut buf);
         let bytes = buf.freeze();
         let all = async {
             for lane in &mut self.lanes {
@@ -172,11 +177,11 @@ fn refuse(code: RefusalCode, text: String) -> Refusal {
 
 /// Reads the hello of a stream. Returns `None` if the peer sends anything else. Only peers with a certificate
 /// of this cluster get here.
-async fn read_hello(stream: &mut Stream, addr: SocketAddr) -> Option<(Hello, BytesMut)> {
+async fn read_hello(stream: &mut Stream, addr: SocketAddr) -> Option<(Hello, Rest)> {
     let mut buf = BytesMut::new();
     loop {
-        match Handshake::decode(&mut buf) {
-            Ok(Some(Handshake::Hello(hello))) => return Some((hello, buf)),
+        match Handshake::decode_with_build(&mut buf) {
+            Ok(Some((Handshake::Hello(hello), build))) => return Some((hello, Rest::new(build, buf))),
             Ok(None) => {}
             Ok(Some(_)) => {
                 tracing::warn!(%addr, "a peer did not start with a hello");
@@ -238,8 +243,8 @@ impl Listener {
                     let has_place = place.is_some();
                     place.into_iter().for_each(|place| socket.put_in(place));
                     let mut stream = Stream::Tls(Box::new(socket));
-                    let (hello, inbox) = read_hello(&mut stream, addr).await?;
-                    Some((found, has_place, hello, stream, inbox))
+                    let (hello, rest) = read_hello(&mut stream, addr).await?;
+                    Some((found, has_place, hello, stream, rest))
                 }
                 Err((error, mut socket)) => {
                     match verifier.outcome() {
@@ -253,8 +258,7 @@ impl Listener {
                 }
             }
         };
-        let Ok(Some((found, has_place, hello, stream, inbox))) =
-            tokio::time::timeout(within, handshake).await
+        let Ok(Some((found, has_place, hello, stream, rest))) = tokio::time::timeout(within, handshake).await
         else {
             return;
         };
@@ -278,7 +282,7 @@ impl Listener {
             Err(refusal) => return say_no(vec![stream], refusal, within).await,
         };
         let key = (found, hello.connection);
-        let ready = ReadyLane { lane: hello.lane, stream, inbox };
+        let ready = ReadyLane { lane: hello.lane, stream, rest };
         match self.join(&key, hello, ready) {
             Joined::Complete(half) => self.hand_on((addr, key.0.key), half, welcome, None).await,
             Joined::Refused(stream, refusal) => say_no(vec![stream], refusal, within).await,
@@ -343,7 +347,7 @@ impl Listener {
             while half.as_ref().is_none_or(|half| !half.complete()) {
                 let mut stream =
                     Stream::Quic(Box::new(quic::QuicStream::new(connection.accept_bi().await.ok()?)));
-                let (hello, inbox) = read_hello(&mut stream, addr).await?;
+                let (hello, rest) = read_hello(&mut stream, addr).await?;
                 let fits = half.as_ref().is_none_or(|half| half.takes(&hello));
                 let welcome = self.agree(&hello, &found).and_then(|welcome| {
                     let text = "this lane belongs to another connection";
@@ -356,7 +360,7 @@ impl Listener {
                         return None;
                     }
                 }
-                let ready = ReadyLane { lane: hello.lane, stream, inbox };
+                let ready = ReadyLane { lane: hello.lane, stream, rest };
                 half.get_or_insert_with(|| Half { hello, lanes: Vec::new() }).lanes.push(ready);
             }
             Some((found.key, half?, agreed?, connection))

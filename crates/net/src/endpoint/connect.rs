@@ -2,14 +2,14 @@
 
 use super::Core;
 use crate::carrier::{Stream, quic, tcp};
-use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, start};
+use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
 use crate::error::{ConnectError, PeerRefusal, StrangerError};
 use crate::pki::{AuthError, Expect, PeerId, tls};
 use crate::race::first_of;
 use crate::receive::Receive;
 use aws_lc_rs::rand::SecureRandom;
 use bytes::BytesMut;
-use cairn_types::SocketAddrs;
+use cairn_types::{Build, SocketAddrs};
 use cairn_wire::LaneSet;
 use cairn_wire::handshake::{Handshake, Hello, Welcome};
 use std::io;
@@ -146,8 +146,11 @@ pub(super) async fn open_tcp(
     let stream = stream.map_err(|error| tls_error(addr, &error))?;
     let mut stream = Stream::Tls(Box::new(stream));
     let lane = hello.lane;
-    let (welcome, inbox) = greet(addr, &mut stream, hello, &found, |error| tls_error(addr, &error)).await?;
-    Ok((found, ReadyLane { lane, stream, inbox }, welcome))
+    let (welcome, rest) = greet(addr, &mut stream, (hello, core.config.build.as_ref()), &found, |error| {
+        tls_error(addr, &error)
+    })
+    .await?;
+    Ok((found, ReadyLane { lane, stream, rest }, welcome))
 }
 
 /// Returns the authenticated peer, or the reason for not trusting it. If the peer showed no
@@ -180,20 +183,22 @@ fn tls_error(addr: SocketAddr, error: &io::Error) -> ConnectError {
 async fn greet(
     addr: SocketAddr,
     stream: &mut Stream,
-    hello: Hello,
+    (hello, build): (Hello, Option<&Build>),
     found: &PeerId,
     io_error: impl Fn(io::Error) -> ConnectError,
-) -> Result<(Welcome, BytesMut), ConnectError> {
+) -> Result<(Welcome, Rest), ConnectError> {
     let mut buf = BytesMut::new();
-    Handshake::Hello(hello).encode(&mut buf);
+    Handshake::Hello(hello).encode_with_build(build, &mut buf);
     // A peer that does not trust this side may have closed already. Its reason is read below.
     let _ = stream.write_all(buf.split().freeze()).await;
     loop {
-        let answer = Handshake::decode(&mut buf)
+        let answer = Handshake::decode_with_build(&mut buf)
             .map_err(|error| ConnectError::Stranger { addr, source: error.into() })?;
         match answer {
-            Some(Handshake::Welcome(welcome)) if welcome.name == found.name => return Ok((welcome, buf)),
-            Some(Handshake::Refusal(refusal)) => return Err(ConnectError::Denied { addr, refusal }),
+            Some((Handshake::Welcome(welcome), build)) if welcome.name == found.name => {
+                return Ok((welcome, Rest::new(build, buf)));
+            }
+            Some((Handshake::Refusal(refusal), _)) => return Err(ConnectError::Denied { addr, refusal }),
             Some(_) => {
                 return Err(ConnectError::Stranger { addr, source: StrangerError::OutOfPlace });
             }
@@ -235,18 +240,20 @@ pub(super) async fn connect_quic(
     for lane in lanes.iter() {
         let hello =
             Hello { offer: core.offer.clone(), connection: id, lane, lanes, host: core.config.host.clone() };
-        let (connection, found) = (connection.clone(), found.clone());
+        let (connection, found, build) = (connection.clone(), found.clone(), core.config.build.clone());
         tasks.spawn(async move {
             let streams = connection.open_bi().await.map_err(|_| ConnectError::Lost { addr })?;
             let mut stream = Stream::Quic(Box::new(quic::QuicStream::new(streams)));
-            let answer = greet(addr, &mut stream, hello, &found, |_| ConnectError::Lost { addr }).await?;
+            let answer =
+                greet(addr, &mut stream, (hello, build.as_ref()), &found, |_| ConnectError::Lost { addr })
+                    .await?;
             Ok::<_, ConnectError>((lane, stream, answer))
         });
     }
     let mut opened = Vec::with_capacity(lanes.count());
     while let Some(result) = tasks.join_next().await {
         match result.expect("a handshake does not panic and is not aborted") {
-            Ok((lane, stream, (welcome, inbox))) => opened.push((ReadyLane { lane, stream, inbox }, welcome)),
+            Ok((lane, stream, (welcome, rest))) => opened.push((ReadyLane { lane, stream, rest }, welcome)),
             // The connection has a more precise reason than the stream.
             Err(ConnectError::Lost { .. }) => return Err(lost(connection.close_reason())),
             Err(other) => return Err(other),

@@ -57,6 +57,11 @@ impl Core {
 }
 
 impl Endpoint {
+    /// The configuration with which it was opened.
+    pub fn config(&self) -> &Config {
+        &self.core.config
+    }
+
     /// Opens the sockets, and starts accepting connections if the configuration has a listening address.
     pub async fn bind(config: Config) -> Result<Endpoint, BindError> {
         let identity = &config.identity;

@@ -142,7 +142,7 @@ pub(super) struct Answer {
 /// Answer to a change as a group's log keeps it, so that a resend gets the same one. Encoded as the version
 /// (1) followed by this struct in the message codec.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct Remembered {
+pub(crate) struct Remembered {
     pub code: ErrorCode,
     pub user_version: u64,
     pub results: List<OpResult>,

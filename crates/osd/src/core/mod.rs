@@ -58,6 +58,8 @@ mod view;
 mod watch;
 
 pub use amount::Amount;
+#[cfg(test)]
+pub(crate) use client::Remembered;
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, Query, StopReason};

@@ -9,10 +9,10 @@ use crate::core::{ConnId, Event};
 use crate::message;
 use crate::object::Sender;
 use cairn_net::{CloseReason, Connection, Endpoint, Handler, Incoming, Receive};
-use cairn_types::{EntityAddr, EntityKind, OsdId, SessionId};
+use cairn_types::{EntityAddr, EntityKind, Epoch, OsdId, SessionId};
 use cairn_wire::handshake::RefusalCode;
-use cairn_wire::op::{NotifyAck, OpRequest};
-use cairn_wire::{Frame, Lane, Message as _};
+use cairn_wire::op::{NotifyAck, OpReply, OpRequest};
+use cairn_wire::{ErrorCode, Frame, Lane, Message as _, Payload, RequestId};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -52,6 +52,9 @@ pub struct PeerHandler {
 enum RejectedFrame {
     #[error("{0} is not for an OSD to answer, on the {1} lane")]
     Kind(cairn_wire::Kind, Lane),
+    /// This one is answered instead, since the connection carries the client's other operations.
+    #[error("an operation of a newer release")]
+    Unknown(RequestId),
     #[error(transparent)]
     Message(#[from] cairn_wire::MessageError),
     #[error(transparent)]
@@ -67,7 +70,9 @@ impl PeerHandler {
         }
         match (frame.kind(), lane) {
             (OpRequest::KIND, Lane::Client) => {
-                let request = Box::new(frame.message::<OpRequest>()?);
+                let unknown =
+                    |error| frame.first_field().map_or(RejectedFrame::Message(error), RejectedFrame::Unknown);
+                let request = Box::new(frame.message::<OpRequest>().map_err(unknown)?);
                 let payload = frame.into_payload();
                 Ok(Event::ClientRequest { conn, request, payload })
             }
@@ -95,6 +100,14 @@ impl Handler for PeerHandler {
         let Some(frame) = maps::answer(self, connection, frame) else { return };
         match self.event(lane, frame) {
             Ok(event) => self.shared.handle(event),
+            Err(RejectedFrame::Unknown(request)) => {
+                let (code, results) = (ErrorCode::OPNOTSUPP, Default::default());
+                let reply = OpReply { request, epoch: Epoch(0), code, user_version: 0, results };
+                let sent = Frame::new(&reply, Payload::none()).map(|frame| connection.try_send(lane, frame));
+                if !matches!(sent, Ok(Ok(()))) {
+                    connection.abort();
+                }
+            }
             Err(error) => {
                 tracing::warn!(peer = %connection.peer().name, %error, "the connection is ended");
                 connection.abort();
@@ -162,6 +175,11 @@ pub async fn accept(shared: Arc<Shared>, endpoint: Arc<Endpoint>, is_public: boo
             };
             if let Some(why) = revoked(&shared, &who) {
                 return incoming.refuse(RefusalCode::REVOKED, why).await;
+            }
+            if let Some(why) =
+                shared.serving_map().and_then(|map| map.levels.too_old(incoming.name(), incoming.build()))
+            {
+                return incoming.refuse(RefusalCode::VERSION, why).await;
             }
             let conn = shared.next_conn();
             let handler = Arc::new(PeerHandler { shared: shared.clone(), conn, who, unsent: Arc::default() });

@@ -343,6 +343,15 @@ impl Shared {
                 let others = inner.conns.values().filter(|outlet| outlet.peer.is_some());
                 let revoked = others.filter(|outlet| inner.has_revoked(&outlet.connection));
                 revoked.for_each(|outlet| outlet.connection.abort());
+                let levels = inner.osd.map().map(|map| map.levels).unwrap_or_default();
+                let is_too_old =
+                    |peer: &&Connection| levels.too_old(&peer.peer().name, peer.build()).is_some();
+                inner
+                    .conns
+                    .values()
+                    .map(|outlet| &outlet.connection)
+                    .filter(is_too_old)
+                    .for_each(Connection::abort);
             }
             Update::MgrMap(map) => {
                 let active = map.active.map(|(name, info)| (name, info.addr));

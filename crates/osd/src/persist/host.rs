@@ -77,7 +77,7 @@ fn map_of(key: &[u8]) -> Option<(u8, Epoch, u16)> {
 
 /// Stored form of the superblock. It is a separate type, so that a new field in the core's type does not
 /// change the format unnoticed.
-type Stored = (Fsid, OsdUuid, OsdId, Option<Epoch>, Option<(Epoch, Epoch)>, Vec<u64>);
+pub(super) type Stored = (Fsid, OsdUuid, OsdId, Option<Epoch>, Option<(Epoch, Epoch)>, Vec<u64>);
 
 /// Operation that replaces the superblock. The collection must exist: see [`create_host`].
 pub fn superblock_op(superblock: &Superblock) -> Op {

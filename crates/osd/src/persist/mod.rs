@@ -44,7 +44,7 @@ pub enum PersistError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// A value does not decode.
-    #[error("{what} in the store does not decode: {source}; destroy the OSD and let it be filled again")]
+    #[error("{}", source.advice(what))]
     Form {
         /// Description of the value.
         what: String,

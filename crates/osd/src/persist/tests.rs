@@ -367,3 +367,32 @@ fn what_an_object_that_is_gone_has_is_not_answered_as_nothing() {
     let Step::Done(QueryAnswer::Reads(results)) = answered else { panic!("{answered:?}") };
     assert!(matches!(results[..], [ReadResult::Unreadable]), "{results:?}");
 }
+
+#[test]
+fn every_level_has_its_recorded_layout() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    cairn_core::kit::Schema::compare(&folder, "stored", |schema| {
+        schema.add::<host::Stored>("superblock");
+        schema.add::<OsdMap>("map");
+        schema.add::<OsdMapIncremental>("increment");
+        schema.add::<PgInfo>("info");
+        schema.add::<LogEntry>("log entry");
+        schema.add::<cairn_pg::PastIntervals>("past intervals");
+        schema.add::<KeptRequest>("remembered request");
+        schema.add::<(ObjectKey, MissingItem)>("missing object");
+        schema.add::<crate::core::Remembered>("remembered answer");
+    });
+}
+
+#[test]
+fn a_map_keeps_the_old_form_until_the_level_rises_and_a_newer_one_is_not_called_damaged() {
+    let mut map = OsdMap::new(Fsid([1; 16]), Timestamp(0), CrushBlob::new(1, Vec::new()));
+    assert_eq!(form::encode(&map)[0], 10);
+    map.levels.cluster = cairn_types::Level(2);
+    let mut bytes = form::encode(&map).to_vec();
+    assert_eq!((bytes[0], form::decode::<OsdMap>(&bytes).unwrap()), (130, map));
+    bytes[0] = 129 + cairn_types::Level::NEWEST.0;
+    let source = form::decode::<OsdMap>(&bytes).unwrap_err();
+    let error = PersistError::Form { what: "the map of e1".to_owned(), source }.to_string();
+    assert!(error.starts_with("a newer cairn has written") && error.ends_with("install the newer one again"));
+}

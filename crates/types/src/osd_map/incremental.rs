@@ -1,10 +1,10 @@
 //! The difference between one epoch of the OSD map and the next.
 
 use super::{
-    AuthEntity, BlocklistEntry, CrushBlob, Fenced, MapFault, OsdFlags, OsdInfo, OsdMap, Pool, PoolSnaps,
-    Ratios,
+    AuthEntity, BlocklistEntry, CrushBlob, Fenced, Levels, MapFault, OsdFlags, OsdInfo, OsdMap, Pool,
+    PoolSnaps, Ratios,
 };
-use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Timestamp, Weight};
+use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Since, Timestamp, Weight};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -57,6 +57,9 @@ pub struct OsdMapIncremental {
     pub blocklist: BTreeMap<Fenced, Option<BlocklistEntry>>,
     /// Changes to the entities that may connect.
     pub auth: BTreeMap<EntityName, Option<AuthEntity>>,
+    /// New levels; `None` keeps the current ones.
+    #[serde(default, with = "Since::<2>")]
+    pub levels: Option<Levels>,
 }
 
 impl OsdMapIncremental {
@@ -83,6 +86,7 @@ impl OsdMapIncremental {
             upmap_items: BTreeMap::new(),
             blocklist: BTreeMap::new(),
             auth: BTreeMap::new(),
+            levels: None,
         }
     }
 }
@@ -112,6 +116,7 @@ impl OsdMap {
         map.modified = change.modified;
         map.flags = change.flags.unwrap_or(map.flags);
         map.ratios = change.ratios.unwrap_or(map.ratios);
+        map.levels = change.levels.unwrap_or(map.levels);
         if let Some(crush) = &change.crush {
             map.crush = crush.clone();
         }
@@ -164,6 +169,7 @@ impl OsdMap {
         let mut change = OsdMapIncremental::empty(next.epoch, next.fsid, next.modified);
         change.flags = (self.flags != next.flags).then_some(next.flags);
         change.ratios = (self.ratios != next.ratios).then_some(next.ratios);
+        change.levels = (self.levels != next.levels).then_some(next.levels);
         change.crush = (self.crush != next.crush).then(|| next.crush.clone());
         change.pool_max = (self.pool_max != next.pool_max).then_some(next.pool_max);
         for (&pool, before, info) in self.pools.changes(&next.pools) {

@@ -8,6 +8,7 @@
 //! | flags | `flags` |
 //! | clients that OSDs reject | `blocklist` |
 //! | who may connect, and do what | `auth` |
+//! | levels that daemons and clients must have | `levels` |
 //! | the CRUSH map inside | `crush` |
 //! | difference between two epochs | `incremental` |
 
@@ -17,6 +18,7 @@ mod check;
 mod crush;
 mod flags;
 mod incremental;
+mod levels;
 mod osd;
 mod pool;
 
@@ -25,10 +27,11 @@ pub use blocklist::{BlocklistEntry, Fenced, ParseFencedError};
 pub use crush::CrushBlob;
 pub use flags::{OsdFlag, OsdFlags, PoolFlag, PoolFlags};
 pub use incremental::OsdMapIncremental;
+pub use levels::Levels;
 pub use osd::{OsdInfo, OsdUuid};
 pub use pool::{Pool, PoolSnaps};
 
-use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Timestamp};
+use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use thiserror::Error;
@@ -114,6 +117,9 @@ pub struct OsdMap {
     pub blocklist: SharedMap<Fenced, BlocklistEntry>,
     /// Entities that may connect.
     pub auth: SharedMap<EntityName, AuthEntity>,
+    /// Levels that daemons and clients must have.
+    #[serde(default, with = "Since::<2>")]
+    pub levels: Levels,
 }
 
 /// Reason for which a map or a change is invalid.
@@ -237,6 +243,7 @@ impl OsdMap {
             upmap_items: SharedMap::new(),
             blocklist: SharedMap::new(),
             auth: SharedMap::new(),
+            levels: Levels::default(),
         }
     }
 

@@ -3,8 +3,9 @@
 //! An encoding may change only together with its version. `CAIRN_GOLDEN=write` records missing encodings. It
 //! never overwrites one, because released code may use it.
 
-use cairn_core::kit::golden;
-use cairn_wire::registry::KindEntry;
+use cairn_core::kit::{Schema, golden};
+use cairn_wire::Message;
+use cairn_wire::registry::{KindEntry, KindVisitor};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -57,4 +58,23 @@ pub fn read_kinds(kinds: &[KindEntry]) {
         read.insert(number);
     }
     assert_eq!(read.len(), kinds.len(), "every kind has a recorded form");
+}
+
+/// Adds kinds of messages to a schema.
+pub struct Layouts<'a>(&'a mut Schema);
+
+impl KindVisitor for Layouts<'_> {
+    fn visit<M: Message>(&mut self, name: &str) {
+        self.0.add::<M>(&format!(
+            "{} {name}, version {}, oldest reader {}",
+            M::KIND.0,
+            M::VERSION,
+            M::OLDEST_READER
+        ));
+    }
+}
+
+/// Checks that every field and variant of every kind is as recorded, at each level.
+pub fn compare_layouts(visit: fn(&mut Layouts<'_>)) {
+    Schema::compare(&folder(), "messages", |schema| visit(&mut Layouts(schema)));
 }

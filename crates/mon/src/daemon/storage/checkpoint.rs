@@ -49,6 +49,7 @@ impl Checkpoints {
         let bytes = read_file(&path, known.len, known.crc32)?;
         let damaged = |path: PathBuf| StorageError::Damaged { path, offset: 0, what: Damage::Checkpoint };
         let (maps, state) = format::read_head::<Vec<MapsRef>>(&bytes).map_err(|_| damaged(path.clone()))?;
+        super::check_level(&path, state)?;
         if maps.is_empty() {
             return Ok((checkpoints, Some(Checkpoint { slot: known.slot, state: state.into() })));
         }

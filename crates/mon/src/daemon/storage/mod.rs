@@ -24,7 +24,8 @@ pub use format::MonIdentity;
 pub(super) use writer::{Done, Durable, Writer};
 
 use crate::monitor::Checkpoint;
-use cairn_paxos::{DurableState, Payload, Record};
+use cairn_paxos::{Command, DurableState, Payload, Proposal, Record, Request};
+use cairn_types::Level;
 use checkpoint::Checkpoints;
 use format::{Base, Batch, CheckpointRef, FORM, LOG_HEADER_LEN, LOG_MAGIC};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -78,6 +79,18 @@ pub enum StorageError {
         path: PathBuf,
         /// Version found in the file.
         found: u16,
+    },
+    /// A newer release has written the file.
+    #[error(
+        "a newer cairn has written {} at level {level}, but this one reads up to level {}: install the newer one again",
+        path.display(),
+        Level::NEWEST
+    )]
+    Level {
+        /// The log or checkpoint file.
+        path: PathBuf,
+        /// Level found in the file.
+        level: Level,
     },
     /// Data that was durable is damaged.
     #[error(
@@ -260,7 +273,20 @@ fn read_log(path: &Path, bytes: &[u8]) -> Result<Contents, StorageError> {
         return Err(damaged(at, Damage::Frame));
     }
     contents.len = at;
+    for accepted in contents.log.accepted.values() {
+        if let Command::Proposal(Proposal { request: Request::App(entry), .. }) = &accepted.command {
+            check_level(path, entry.as_slice())?;
+        }
+    }
     Ok(contents)
+}
+
+/// Rejects an entry or state of a newer release, before anything is written and before it is taken for damage.
+fn check_level(path: &Path, payload: &[u8]) -> Result<(), StorageError> {
+    match crate::monitor::level_of_payload(payload) {
+        level if level > Level::NEWEST => Err(StorageError::Level { path: path.to_owned(), level }),
+        _ => Ok(()),
+    }
 }
 
 fn first_bytes(base: &Base) -> Result<Vec<u8>, StorageError> {

@@ -431,3 +431,42 @@ fn serde_bytes_of(bytes: &[u8]) -> impl serde::Serialize + use<'_> {
     }
     Raw(bytes)
 }
+
+#[test]
+fn every_level_has_its_recorded_layout() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    cairn_core::kit::Schema::compare(&folder, "stored", |schema| {
+        schema.add::<Base>("first frame of a log");
+        schema.add::<Batch>("other frames");
+        schema.add::<Vec<format::MapsRef>>("head of a checkpoint");
+        schema.add::<crate::monitor::Entry>("entry");
+        schema.add::<ClusterState>("state");
+        schema.add::<crate::service::osd::HistoryPart>("history of maps");
+    });
+}
+
+#[test]
+fn files_of_a_newer_release_get_one_sentence_and_stay_as_they_are() {
+    let newer = || Payload::from(vec![Level::NEWEST.0 + 1, 1, 9, 9]);
+    let (id, ballot) =
+        (cairn_paxos::ProposalId { session: 1, seq: 1 }, Ballot { round: 1, leader: MonId(0) });
+    let command =
+        Command::Proposal(Proposal { id, born: Slot(0), request: cairn_paxos::Request::App(newer()) });
+    let entry = (vec![Record::Accept(Accepted { slot: Slot(1), ballot, command })], None);
+    for (records, checkpoint) in [entry, (decided(1), Some(Checkpoint { slot: Slot(1), state: newer() }))] {
+        let dir = made();
+        open(&dir).storage.append(records, checkpoint.as_ref(), None).expect("it is written");
+        // A start would cut this off, and remove that.
+        let mut log = OpenOptions::new().append(true).open(log_path(dir.path(), 1)).expect("a log");
+        log.append(b"torn").expect("it is written");
+        fs::write(checkpoint_path(dir.path(), 77), "unused").expect("it is written");
+        let contents =
+            || files(&dir).iter().map(|name| fs::read(dir.path().join(name)).ok()).collect::<Vec<_>>();
+        let before = contents();
+        let error = Storage::open(dir.path()).err().expect("it is refused").to_string();
+        assert!(
+            error.starts_with("a newer cairn has written") && error.ends_with("install the newer one again")
+        );
+        assert_eq!(contents(), before);
+    }
+}

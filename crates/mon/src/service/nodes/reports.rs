@@ -46,6 +46,15 @@ impl Watch {
         }
     }
 
+    /// Returns the machines whose program was replaced, by reports that are not too old.
+    pub fn replaced(&self, now: Steady) -> BTreeSet<HostName> {
+        let is_replaced = |(_, Received { at_ms, report, .. }): &(&NodeId, &Received)| {
+            report.is_program_replaced && u128::from(ms(now).saturating_sub(*at_ms)) <= SILENT_MAX.as_millis()
+        };
+        let replaced = self.reports.iter().filter(is_replaced);
+        replaced.filter_map(|(id, _)| Some(self.nodes.get(id)?.0.clone())).collect()
+    }
+
     /// Returns the addresses that other machines do not reach, by reports that are not too old.
     pub fn unreachable(&self, now: Steady) -> Unreachable {
         let mut found = Unreachable::new();

@@ -1,10 +1,10 @@
-//! Cluster flags, full ratios and the blocklist.
+//! Cluster flags, full ratios, levels and the blocklist.
 
 use super::limits::{MAX_BLOCKLIST, MAX_BLOCKLIST_MS, MAX_FENCED_SESSIONS};
 use super::{Block, Command, Draft, OsdState, Refusal, Working};
 use crate::service::vms::fence::{is_fenced, vm_of};
 use cairn_mon_api::{ClusterCommand, Reply};
-use cairn_types::{BlocklistEntry, Fenced, OsdFlag, Ratio, Ratios, Timestamp};
+use cairn_types::{BlocklistEntry, Fenced, Level, Levels, OsdFlag, Ratio, Ratios, Timestamp};
 use cairn_wire::ErrorCode;
 use std::net::IpAddr;
 
@@ -22,6 +22,16 @@ impl Command<OsdState> for ClusterCommand {
                     return Err(Refusal::BadRatios { nearfull, backfillfull, full });
                 }
                 map.ratios = *ratios;
+            }
+            ClusterCommand::Raise(Levels { cluster, clients }) => {
+                let (cluster, clients) = (map.levels.cluster.max(*cluster), map.levels.clients.max(*clients));
+                if cluster.max(clients) > Level::NEWEST {
+                    return Err(Refusal::NoLevel { level: cluster.max(clients) });
+                }
+                if clients > cluster {
+                    return Err(Refusal::NeedsLevel { needed: clients, has: cluster });
+                }
+                map.levels = Levels { cluster, clients };
             }
             ClusterCommand::Block { who, addr, for_ms } => {
                 // A client that breaks a lock gives the owner's address. An operator does not.

@@ -43,7 +43,9 @@ use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
 use cairn_mon_api::{LeaderCommand, Query, Reading, Reply};
-use cairn_types::{Epoch, Fenced, Health, OsdId, OsdMap, OsdMapIncremental, SharedMap, Timestamp, Weight};
+use cairn_types::{
+    Epoch, Fenced, Health, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Timestamp, Weight,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,15 +111,22 @@ pub struct OsdChange {
     pub trim_to: Option<Epoch>,
 }
 
+impl OsdState {
+    pub(super) fn at_level(genesis: &Genesis, level: Level) -> Self {
+        let mut map = OsdMap::new(genesis.fsid, genesis.now, crush::first_map());
+        map.auth = genesis.auth.clone();
+        map.levels.cluster = level;
+        OsdState { maps: OsdMapHistory::new(map), records: SharedMap::new(), blocks: SharedMap::new() }
+    }
+}
+
 impl Service for OsdState {
     type Draft = Working;
     type Change = OsdChange;
     type Watch = Watch;
 
     fn new(genesis: &Genesis) -> Self {
-        let mut map = OsdMap::new(genesis.fsid, genesis.now, crush::first_map());
-        map.auth = genesis.auth.clone();
-        OsdState { maps: OsdMapHistory::new(map), records: SharedMap::new(), blocks: SharedMap::new() }
+        OsdState::at_level(genesis, Level::NEWEST)
     }
 
     fn draft(&self) -> Working {
