@@ -28,6 +28,15 @@ pub struct Start {
     pub boot: String,
 }
 
+/// The part of [`Start`] that an agent needs of a process that it did not start.
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+pub struct Name {
+    /// Name of the VM.
+    pub vm: VmName,
+    /// The start of the machine.
+    pub boot: String,
+}
+
 /// The directory of one incarnation.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct RunDir(PathBuf);
@@ -70,6 +79,11 @@ impl RunDir {
 
     /// Reads what the process has to know.
     pub fn start(&self) -> io::Result<Start> {
+        read_json(&self.file("start.json"))
+    }
+
+    /// Reads whose directory this is, also if another release describes hardware differently.
+    pub fn name(&self) -> io::Result<Name> {
         read_json(&self.file("start.json"))
     }
 

@@ -1,6 +1,6 @@
 //! The end of a VM's process.
 
-use super::{Message, Request, SOCKET, lines, send};
+use super::{Message, Request, SOCKET, known, lines, send};
 use crate::run_dir::RunDir;
 use cairn_ha::Guest;
 use std::io;
@@ -89,7 +89,13 @@ async fn converse(
                 send(&mut write, &Message::Guest(guest)).await?;
             }
             line = lines.next() => {
-                let Some(request) = line? else { return Ok(()) };
+                let Some(line) = line? else { return Ok(()) };
+                let Some(request) = known(line) else {
+                    let why = "the VM's process has another version of cairn, without this request: move the VM, or \
+                               stop and start it";
+                    send(&mut write, &Message::Failed(why.to_owned())).await?;
+                    continue;
+                };
                 let (answer, answered) = oneshot::channel();
                 if requests.send(Asked { request, answer }).await.is_err() {
                     return Ok(());

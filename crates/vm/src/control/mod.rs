@@ -15,6 +15,7 @@ pub use processes::Processes;
 use crate::lines::Lines;
 use cairn_core::Steady;
 use cairn_ha::{Guest, Order};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use tokio::io::AsyncWriteExt;
@@ -60,6 +61,11 @@ enum Message {
     Done,
     /// The oldest request without an answer has failed, for this reason.
     Failed(String),
+}
+
+/// Returns `None` for a document of another release. It must not end the connection, which carries the lease.
+fn known<T: DeserializeOwned>(document: serde_json::Value) -> Option<T> {
+    serde_json::from_value(document).ok()
 }
 
 fn lines(read: OwnedReadHalf) -> Lines<OwnedReadHalf> {

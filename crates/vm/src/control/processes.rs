@@ -1,6 +1,6 @@
 //! The node agent's end: starts, finds, tells and kills the processes of the VMs of a machine.
 
-use super::{Action, Message, Request, SOCKET, lines, send};
+use super::{Action, Message, Request, SOCKET, known, lines, send};
 use crate::run_dir::{RunDir, Start, boot_id};
 use cairn_conf::Layout;
 use cairn_core::Steady;
@@ -40,7 +40,8 @@ pub struct Processes {
 
 #[derive(Debug)]
 struct Running {
-    vm: VmName,
+    /// `None` if its files do not tell. It still gets its orders and its lease.
+    vm: Option<VmName>,
     /// The newest order. Older ones that the process has not read do not matter any more.
     orders: watch::Sender<Option<(Order, Steady)>>,
 }
@@ -68,15 +69,16 @@ impl Processes {
             let Some(number) = name.to_str().and_then(|name| name.parse().ok()) else { continue };
             let (incarnation, run) = (Incarnation(number), processes.run_dir(Incarnation(number)));
             let is_alive = run.is_alive()?;
-            match run.start() {
-                Ok(start) if is_alive || start.boot == processes.boot => {
-                    found.insert(incarnation, run.guest(is_alive));
-                    if is_alive {
-                        processes.attend(start.vm, incarnation, None)?;
-                    }
+            let name = run.name();
+            // A live VM is kept whatever its files say: another release may have written them.
+            if is_alive || name.as_ref().is_ok_and(|name| name.boot == processes.boot) {
+                found.insert(incarnation, run.guest(is_alive));
+                if is_alive {
+                    processes.attend(name.ok().map(|name| name.vm), incarnation, None)?;
                 }
+            } else {
                 // The machine was restarted, or an agent ended before it started the process.
-                _ => run.remove()?,
+                run.remove()?;
             }
         }
         Ok((processes, found, received))
@@ -111,11 +113,16 @@ impl Processes {
         unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
         let child = command.spawn()?;
         std::fs::write(run.file("pid"), child.id().to_string())?;
-        self.attend(vm.clone(), incarnation, Some(child))
+        self.attend(Some(vm.clone()), incarnation, Some(child))
     }
 
     /// Watches a process, and connects to it.
-    fn attend(&mut self, vm: VmName, incarnation: Incarnation, child: Option<Child>) -> io::Result<()> {
+    fn attend(
+        &mut self,
+        vm: Option<VmName>,
+        incarnation: Incarnation,
+        child: Option<Child>,
+    ) -> io::Result<()> {
         let (orders, told) = watch::channel(None);
         self.running.insert(incarnation, Running { vm, orders });
         let (run, events) = (self.run_dir(incarnation), self.events.clone());
@@ -174,7 +181,7 @@ impl Processes {
 
     /// Does something to a VM that runs on this machine.
     pub fn act(&self, vm: &VmName, action: Action) -> impl Future<Output = io::Result<()>> + use<> {
-        let running = self.running.iter().rev().find(|(_, running)| running.vm == *vm);
+        let running = self.running.iter().rev().find(|(_, running)| running.vm.as_ref() == Some(vm));
         let socket = running.map(|(&incarnation, _)| self.run_dir(incarnation).file(SOCKET));
         async move {
             let socket = socket.ok_or_else(|| io::Error::other("the VM does not run on this machine"))?;
@@ -191,10 +198,10 @@ async fn act(socket: PathBuf, action: Action) -> io::Result<()> {
     let mut lines = lines(read);
     send(&mut write, &Request::Act(action)).await?;
     while let Some(message) = lines.next().await? {
-        match message {
-            Message::Guest(_) => {}
-            Message::Done => return Ok(()),
-            Message::Failed(why) => return Err(io::Error::other(why)),
+        match known(message) {
+            Some(Message::Guest(_)) | None => {}
+            Some(Message::Done) => return Ok(()),
+            Some(Message::Failed(why)) => return Err(io::Error::other(why)),
         }
     }
     Err(io::Error::other("the VM's process has ended"))
@@ -239,10 +246,11 @@ async fn tell(
                 }
             }
             line = lines.next() => {
-                let event = match line? {
+                let Some(line) = line? else { return Ok(()) };
+                let event = match known(line) {
                     Some(Message::Guest(guest)) => Event::Guest { incarnation, guest },
                     Some(Message::Done | Message::Failed(_)) => Event::Handled { incarnation },
-                    None => return Ok(()),
+                    None => continue,
                 };
                 // The agent has ended if nobody receives it.
                 let _ = events.send(event);

@@ -98,3 +98,66 @@ async fn runs_before_a_restart_of_the_machine_are_forgotten() {
     assert!(Processes::open(&layout).unwrap().1.is_empty());
     assert!(!run.path().exists());
 }
+
+#[test]
+fn every_level_has_its_recorded_layout() {
+    let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    cairn_core::kit::Schema::compare(&folder, "documents", |schema| {
+        schema.add::<Start>("start.json");
+        schema.add::<Guest>("guest.json");
+        schema.add::<Request>("request");
+        schema.add::<Message>("message");
+        schema.add::<crate::migration::Message>("message of a migration");
+    });
+}
+
+#[tokio::test]
+async fn a_running_vm_is_kept_whatever_its_files_say() {
+    let other_hardware = format!(r#"{{"vm":"web","hardware":{{"gpus":1}},"boot":"{}"}}"#, boot_id().unwrap());
+    for text in [other_hardware.as_str(), "", "[]"] {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = layout(&dir);
+        let run = RunDir::new(&RunDir::parent(&layout), SEVEN);
+        let _alive = run.create(&start()).unwrap();
+        run.set_guest(Guest::Running).unwrap();
+        std::fs::write(run.file("start.json"), text).unwrap();
+        let mut host = Host::listen(&run).unwrap();
+
+        let (processes, found, _events) = Processes::open(&layout).unwrap();
+        assert_eq!(found, [(SEVEN, Guest::Running)].into(), "{text}");
+        processes.tell(SEVEN, Order::Keep, Steady(5));
+        assert_eq!(host.next().await.request, Request::Order { order: Order::Keep, until: Steady(5) });
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_request_fails_and_the_lease_goes_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let run = RunDir::new(dir.path(), SEVEN);
+    let _alive = run.create(&start()).unwrap();
+    let mut host = Host::listen(&run).unwrap();
+    let (read, mut write) = tokio::net::UnixStream::connect(run.file(SOCKET)).await.unwrap().into_split();
+    let mut lines = lines(read);
+    assert_eq!(lines.next().await.unwrap(), Some(Message::Guest(Guest::Starting)));
+    send(&mut write, &serde_json::json!({"Act": "Levitate"})).await.unwrap();
+    assert!(
+        matches!(lines.next().await.unwrap(), Some(Message::Failed(why)) if why.contains("another version"))
+    );
+    let order = Request::Order { order: Order::Keep, until: Steady(5) };
+    send(&mut write, &order).await.unwrap();
+    assert_eq!(host.next().await.request, order);
+}
+
+#[tokio::test]
+async fn an_unknown_message_does_not_end_the_connection() {
+    let dir = tempfile::tempdir().unwrap();
+    let layout = layout(&dir);
+    let run = RunDir::new(&RunDir::parent(&layout), SEVEN);
+    let _alive = run.create(&start()).unwrap();
+    let listener = tokio::net::UnixListener::bind(run.file(SOCKET)).unwrap();
+    let (_processes, _, mut events) = Processes::open(&layout).unwrap();
+    let (_read, mut write) = listener.accept().await.unwrap().0.into_split();
+    send(&mut write, &serde_json::json!({"Temperature": 40})).await.unwrap();
+    send(&mut write, &Message::Guest(Guest::Running)).await.unwrap();
+    assert_eq!(next(&mut events).await, Event::Guest { incarnation: SEVEN, guest: Guest::Running });
+}
