@@ -6,6 +6,7 @@ mod member;
 #[cfg(test)]
 mod quoted_commands;
 mod schedules;
+mod version;
 mod web;
 
 use cairn_alloc as _;
@@ -14,7 +15,7 @@ use std::process::ExitCode;
 
 /// Distributed block storage for hypervisors.
 #[derive(Parser)]
-#[command(name = "cairn", version, about, arg_required_else_help = true)]
+#[command(name = "cairn", version = version::text(), about, arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
     context: cmd::Context,
@@ -35,6 +36,9 @@ enum Command {
     Health,
     /// Print cluster events as they happen
     Watch,
+    /// List the build and level of each process
+    Versions,
+    Upgrade(cmd::upgrade::Args),
     Ui(cmd::ui::Args),
     /// Print a dashboard for Grafana, and alert rules for Prometheus
     #[command(subcommand)]
@@ -121,6 +125,8 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Status => cmd::done(cmd::status::run(&context)),
         Command::Health => cmd::health::run(&context),
         Command::Watch => cmd::done(cmd::watch::run(&context)),
+        Command::Versions => cmd::done(cmd::versions::run(&context)),
+        Command::Upgrade(args) => cmd::done(cmd::upgrade::run(&context, &args)),
         Command::Ui(args) => cmd::done(cmd::ui::run(&context, &args)),
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
         Command::Notify(command) => cmd::notify::run(&context, command),
@@ -152,6 +158,7 @@ fn main() -> ExitCode {
     // Daemons and clients of a large cluster need more than the usual 1,024 sockets. A failure here is
     // ignored, since opening a socket beyond the limit reports its own error.
     let _ = cairn_net::raise_open_files();
+    version::act_as(cairn_types::Build::COMMAND);
     match run(Cli::parse()) {
         Ok(code) => code,
         Err(error) => cmd::failed(&error),

@@ -6,7 +6,7 @@ use super::task;
 use anyhow::{Context as _, bail};
 use cairn_mon_api::Work;
 use cairn_node::plan::{Plan, Seen, Step};
-use cairn_types::OsdId;
+use cairn_types::{EntityKind, OsdId};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -19,9 +19,18 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 /// Carries out a job. `command` is the one that does, and that goes on with it after an interruption.
 pub async fn carry_out(session: &Session, plan: &mut (dyn Plan + Send), command: &str) -> anyhow::Result<()> {
     // Only machines tell others how far they are.
-    let told = watch::Sender::default();
+    carry_out_telling(session, plan, command, &watch::Sender::default()).await
+}
+
+/// Like [`carry_out`]. `told` gets the current step.
+pub async fn carry_out_telling(
+    session: &Session,
+    plan: &mut (dyn Plan + Send),
+    command: &str,
+    told: &watch::Sender<String>,
+) -> anyhow::Result<()> {
     tokio::select! {
-        outcome = steps(session, plan, command, &told) => outcome,
+        outcome = steps(session, plan, command, told) => outcome,
         interrupt = tokio::signal::ctrl_c() => {
             interrupt.context("cannot listen for Ctrl-C")?;
             bail!("interrupted; what is done stays so, and `{command}` goes on")
@@ -47,6 +56,9 @@ pub async fn steps(
     let mut progress = spinner();
     let mut last: Option<(Work, Instant)> = None;
     loop {
+        if let Some(versions) = plan.versions() {
+            *versions = session.mon.builds(&[EntityKind::Mon, EntityKind::Mgr]).await?;
+        }
         match plan.next(&look(session, plan.stops(), plan.needs_reports()).await?) {
             Step::Change(requests) => {
                 for request in requests {

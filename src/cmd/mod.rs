@@ -27,7 +27,9 @@ pub mod store;
 pub mod task;
 pub mod ui;
 pub mod up;
+pub mod upgrade;
 pub mod user;
+pub mod versions;
 pub mod vm;
 pub mod watch;
 

@@ -98,7 +98,7 @@ impl Machine {
                     public: node.address.all().collect(),
                     cluster: between.into_iter().flat_map(IpAddrs::all).collect(),
                     authority: layout.ca_key().exists().then_some(node.authority),
-                    version: env!("CARGO_PKG_VERSION").to_owned(),
+                    version: crate::version::build().to_owned(),
                     labels: None,
                 };
                 session.mon.change(Request::Node(command)).await?;

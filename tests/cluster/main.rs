@@ -35,6 +35,7 @@ mod snapshots;
 mod stopped;
 mod transfer;
 mod ui;
+mod upgrades;
 mod users;
 mod vm_process;
 mod vms;

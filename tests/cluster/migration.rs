@@ -63,7 +63,7 @@ impl Pings {
 
 /// Where the VM is, and the next number that its guest writes, with the guest's boot.
 #[track_caller]
-fn next<'a>(all: &'a [Host], by: &Host) -> (&'a Host, String, u64) {
+pub fn next<'a>(all: &'a [Host], by: &Host) -> (&'a Host, String, u64) {
     static WORDS: AtomicU32 = AtomicU32::new(0);
     let begun = Instant::now();
     while begun.elapsed() < SOON {
@@ -116,7 +116,7 @@ fn is_alone(all: &[Host], by: &Host) {
 }
 
 /// Creates a VM with the guest.
-fn create(all: &[Host]) {
+pub fn create(all: &[Host]) {
     let initramfs = all[0].path("initramfs");
     let kernel = write_system(&initramfs, GUEST);
     let small = ["vm", "create", "web", "--disk", "1MiB", "--memory", "128MiB", "--cpus", "1"];

@@ -11,7 +11,7 @@ NEEDS=(root ceph fio nbd qemu-utils e2fsprogs curl script nftables guests promto
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(migration|vm_process|vms)::|$BROWSER"
+VMS="$CLUSTER(migration|upgrades|vm_process|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -19,7 +19,7 @@ tests_of() {
   case $1 in
     root) echo "$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
-    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::)" ;;
+    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
       echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)"

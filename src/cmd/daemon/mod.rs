@@ -59,6 +59,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
         Err(error) => tracing::warn!(%error, "cannot raise the limit of open files"),
     }
     let conf = DaemonConf::load(&args.dir.join("daemon.toml"))?;
+    crate::version::act_as(conf.name.kind().as_str());
     let identity = conf.load_identity()?;
     conf.identity.clone().follow(&identity);
     // The pid file is locked until the process ends.
@@ -68,7 +69,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let runtime = runtime.context("cannot start the runtime")?;
     cairn_net::block_on(&runtime, async {
         let stop = stopping::asked_to()?;
-        tracing::info!(name = %conf.name, listen = %conf.listen, version = env!("CARGO_PKG_VERSION"), "starting");
+        tracing::info!(name = %conf.name, listen = %conf.listen, version = crate::version::build(), "starting");
         match (args.kind, &conf.role) {
             (Kind::Mon, Role::Mon(own)) => mon::run(&conf, own, identity, stop).await?,
             (Kind::Osd, Role::Osd(own)) => osd::run(&conf, own, identity, stop).await?,

@@ -69,6 +69,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
 }
 
 async fn serve(context: &Context, args: &Serve) -> anyhow::Result<()> {
+    crate::version::act_as("gateway");
     let mut stop = pin!(stopping::asked_to()?);
     let is_read_only = args.read_only || args.name.snap.is_some();
     if let (Some(snap), true) = (&args.name.snap, args.create.is_some()) {

@@ -37,6 +37,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
 /// Runs the node agent until this process is asked to end. Calls `begun` when it has taken its place.
 pub async fn serve(layout: &Layout, begun: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     log::start();
+    crate::version::act_as(cairn_types::Build::AGENT);
     let signals = Signals::listen()?;
     let service = Service::start(layout).await?;
     begun()?;

@@ -16,6 +16,9 @@ pub struct Args {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     log::start();
+    if let Ok(name) = RunDir::at(&args.dir).name() {
+        crate::version::act_as(&cairn_types::Build::vm_role(&name.vm));
+    }
     let options = options(context)?;
     // The runtime has only this thread, which stays until the process ends.
     session::block_on(async {

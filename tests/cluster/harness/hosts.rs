@@ -39,6 +39,8 @@ pub struct Host {
     /// Address for other OSDs.
     pub cluster_address: String,
     dir: PathBuf,
+    /// Its `cairn`.
+    cairn: PathBuf,
     /// Name of its network namespace.
     pub namespace: String,
     /// Namespace of the switches.
@@ -100,7 +102,8 @@ impl Hosts {
             let dir = dir.path().join(format!("n{n}"));
             std::fs::create_dir(&dir).unwrap();
             let (name, switch) = (format!("n{n}"), switch.clone());
-            Host { name, address, cluster_address, dir, namespace, switch, number: n }
+            let cairn = env!("CARGO_BIN_EXE_cairn").into();
+            Host { name, address, cluster_address, dir, cairn, namespace, switch, number: n }
         });
         Hosts { hosts: hosts.collect(), guard, dir }
     }
@@ -123,6 +126,11 @@ impl Hosts {
             host.ok(&["osd", "create", "--size", osd_size, "--dir", "DIR"]);
         }
         first.wait_for("the pool is clean", is_clean);
+    }
+
+    /// Gives each machine a `cairn` of its own in this directory, which [`Host::put_program`] makes.
+    pub fn run_programs_in(&mut self, dir: &Path) {
+        self.hosts.iter_mut().for_each(|host| host.cairn = dir.join(format!("cairn-{}", host.name)));
     }
 
     /// All machines, in order.
@@ -174,6 +182,14 @@ impl Host {
         self.dir.join(name)
     }
 
+    /// Replaces the machine's own `cairn` by a program on the same file system. Processes keep the one that they run.
+    pub fn put_program(&self, program: &Path) {
+        assert_ne!(self.cairn, Path::new(env!("CARGO_BIN_EXE_cairn")));
+        let new = self.cairn.with_extension("new");
+        std::fs::hard_link(program, &new).unwrap();
+        std::fs::rename(new, &self.cairn).unwrap();
+    }
+
     /// A program on this machine.
     pub fn program(&self, name: &str) -> Command {
         let mut command = Command::new("ip");
@@ -198,7 +214,7 @@ impl Host {
         let place = |word: &&str| {
             if *word == "DIR" { cluster.to_str().unwrap().to_owned() } else { (*word).to_owned() }
         };
-        let mut command = self.program(env!("CARGO_BIN_EXE_cairn"));
+        let mut command = self.program(self.cairn.to_str().unwrap());
         command.args(arguments.iter().map(place));
         command
     }
@@ -267,6 +283,16 @@ impl Host {
         let said = String::from_utf8_lossy(&output.stderr);
         let is_one = said.starts_with("cairn: ") && said.lines().count() == 1;
         assert!(is_one && said.contains(says), "{arguments:?}: {}: {said}", output.status);
+    }
+
+    /// Like [`Host::refused`], for a command that tells its steps first.
+    #[track_caller]
+    pub fn refused_after_steps(&self, arguments: &[&str], says: &str) {
+        let output = self.run(arguments);
+        let said = String::from_utf8_lossy(&output.stderr);
+        let is_said =
+            said.lines().last().is_some_and(|last| last.starts_with("cairn: ") && last.contains(says));
+        assert!(is_said && !output.status.success(), "{arguments:?}: {said}");
     }
 
     /// The status by the monitors that this machine reaches; `None` without a quorum.

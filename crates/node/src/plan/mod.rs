@@ -1,4 +1,4 @@
-//! Jobs of many steps on several machines: removing a machine, replacing a disk, restarting daemons.
+//! Jobs of many steps on several machines: removing a machine, replacing a disk, restarting daemons, upgrading.
 //!
 //! A [`Plan`] looks at the cluster and returns the next step. Whoever carries it out looks again afterwards. So a job that
 //! was interrupted goes on where it was when it is asked for again.
@@ -8,15 +8,17 @@ mod replace;
 mod restart;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 pub use remove::RemoveNode;
 pub use replace::ReplaceOsd;
 pub use restart::RestartNode;
+pub use upgrade::Upgrade;
 
 use cairn_crush::placement::{OsdState, Osds, Overrides, PgMapping, Placement, Pool};
 use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
 use cairn_ha::State;
-use cairn_mon_api::{NodeMap, NodeReport, NodeStatus, Request, Status, StopCheck, TreeNode, Work};
+use cairn_mon_api::{NodeMap, NodeReport, NodeStatus, Request, Status, StopCheck, TreeNode, Versions, Work};
 use cairn_types::{Digest, HostName, MonMap, OsdId, OsdMap, PgState, Weight};
 use std::collections::BTreeMap;
 
@@ -63,6 +65,11 @@ pub trait Plan {
     /// Whether the job needs the reports of the machines now.
     fn needs_reports(&self) -> bool {
         false
+    }
+
+    /// Where to put the builds of the cluster's processes before each step, if the job needs them.
+    fn versions(&mut self) -> Option<&mut Versions> {
+        None
     }
 
     /// Returns the next step. A step that was returned must be carried out, or the job ends.

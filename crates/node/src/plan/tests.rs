@@ -1,5 +1,7 @@
 //! Each job is carried out on a model of a cluster that does at once what a step asks for.
 
+mod upgrade;
+
 use super::*;
 use cairn_ha::{Batch, Command, Incarnation, Spec, VmName};
 use cairn_mon_api::{

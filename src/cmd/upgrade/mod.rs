@@ -1,0 +1,48 @@
+//! `cairn upgrade`.
+
+mod levels;
+mod rolling;
+
+use super::Context;
+
+/// Restart the cluster's processes with this build, while its VMs run
+///
+/// Install the new cairn on all machines first. Mgrs and monitors restart one by one. Then, machine by machine, the VMs
+/// move away, the OSDs restart, and the VMs return. If it is interrupted, run it again. Until `cairn upgrade finish`,
+/// the previous release can be installed again.
+#[derive(clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Args {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Move no VM; each keeps its old process until it moves or stops
+    #[arg(long)]
+    keep_vms: bool,
+    /// Also restart an OSD whose pool has no copy to spare; I/O to that pool waits meanwhile
+    #[arg(long)]
+    allow_pause: bool,
+}
+
+#[derive(clap::Subcommand)]
+enum Command {
+    /// Raise the cluster's level, so that new features can be used; there is no way back
+    ///
+    /// It names the daemons that are still too old. Old clients, gateways and VM processes keep working.
+    Finish,
+    /// Refuse clients below the cluster's level from now on; there is no way back
+    ///
+    /// Only a feature that old clients would misread asks for this. Without --yes it lists the connected ones.
+    RequireClients {
+        /// Do it: their I/O stops
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
+    match args.command {
+        None => rolling::run(context, args),
+        Some(Command::Finish) => levels::finish(context),
+        Some(Command::RequireClients { yes }) => levels::require_clients(context, yes),
+    }
+}
