@@ -117,7 +117,7 @@ const USED_BY_CORES: [&str; 6] = [
 ];
 
 /// Parts of cores with a contract of their own. `docs/cores.md` has the reason for each.
-const PARTS: [&str; 1] = ["crates/paxos/src/node.rs"];
+const PARTS: [&str; 2] = ["crates/paxos/src/node.rs", "crates/client/src/core/compat.rs"];
 
 fn sources(folder: &Path, found: &mut Vec<(PathBuf, String)>) {
     for entry in std::fs::read_dir(folder).unwrap() {
@@ -143,7 +143,7 @@ fn library_sources() -> Vec<(PathBuf, String)> {
 #[test]
 fn cores_keep_the_contract() {
     let all = library_sources();
-    let is_core = |text: &str| text.contains(" Core for ");
+    let is_core = |text: &str| text.contains(" Core for ") || text.contains("::Core for ");
     let in_root = |path: &str| Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     let cores = all.iter().filter(|(_, text)| is_core(text)).map(|(path, _)| path.parent().unwrap());
     assert_eq!(cores.collect::<BTreeSet<_>>(), CORES.map(in_root).iter().map(PathBuf::as_path).collect());

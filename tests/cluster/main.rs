@@ -25,6 +25,7 @@ mod model;
 mod node;
 mod notices;
 mod power;
+mod programs;
 mod recovery;
 mod reference;
 mod rights;

@@ -9,7 +9,7 @@ use cairn_crush::placement::object_hash;
 use cairn_mon_api::{ClusterCommand, Need, PoolCommand, Query, Reading, Reply, Request};
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::{Epoch, Fenced, ObjectId, OsdMap, PoolId, SessionId, SnapId};
+use cairn_types::{EntityAddr, Epoch, Fenced, ObjectId, OsdMap, PoolId, SessionId, SnapId, SocketAddrs};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
@@ -40,13 +40,14 @@ pub struct Client {
 struct Shared {
     handle: Handle,
     mon: MonClient,
+    monitors: Vec<SocketAddrs>,
     session: u64,
     last_number: AtomicU64,
 }
 
 impl Shared {
-    fn new(handle: Handle, mon: MonClient, session: u64) -> Shared {
-        Shared { handle, mon, session, last_number: AtomicU64::new(0) }
+    fn new(handle: Handle, mon: MonClient, monitors: Vec<SocketAddrs>, session: u64) -> Shared {
+        Shared { handle, mon, monitors, session, last_number: AtomicU64::new(0) }
     }
 }
 
@@ -85,7 +86,8 @@ impl Client {
                 }
             }
         });
-        let client = Client { shared: Arc::new(Shared::new(handle, mon, session)) };
+        let monitors = options.monitors.addrs().to_vec();
+        let client = Client { shared: Arc::new(Shared::new(handle, mon, monitors, session)) };
         client.refresh().await?;
         Ok(client)
     }
@@ -93,7 +95,7 @@ impl Client {
     /// Creates a client with another source of maps, for tests.
     #[cfg(test)]
     pub(crate) fn over(handle: Handle, mon: MonClient, session: u64) -> Client {
-        Client { shared: Arc::new(Shared::new(handle, mon, session)) }
+        Client { shared: Arc::new(Shared::new(handle, mon, Vec::new(), session)) }
     }
 
     /// Returns a pool by name.
@@ -153,6 +155,11 @@ impl Client {
     /// Connection to the monitors.
     pub fn mon(&self) -> &MonClient {
         &self.shared.mon
+    }
+
+    /// The monitors' addresses with which the client was created.
+    pub(crate) fn monitors(&self) -> &[SocketAddrs] {
+        &self.shared.monitors
     }
 
     /// Session number of this client, unique within the cluster.
@@ -371,6 +378,11 @@ impl ObjectIo for Pool {
 
     fn client_id(&self) -> u64 {
         self.client.session()
+    }
+
+    #[allow(deprecated)]
+    fn addr(&self) -> EntityAddr {
+        self.client.addr()
     }
 
     fn pool_id(&self) -> PoolId {

@@ -10,9 +10,11 @@
 //! | measurements by OSDs on their machines | [`Prober`] in `probe` |
 //! | state machine: which OSD gets each request, and when to resend | [`core`] |
 //! | connections, timers, callers | `driver` |
+//! | adapters for programs of older releases | [`compat`] |
 
 pub mod bench;
 mod client;
+pub mod compat;
 pub mod core;
 mod driver;
 mod error;
@@ -24,6 +26,8 @@ pub mod objects;
 mod probe;
 
 pub use client::{Client, ClientOptions, Pool};
+#[allow(deprecated)]
+pub use compat::BLOCKLIST_DURATION;
 pub use error::ClientError;
 pub use io::{
     Ack, At, FENCE_DURATION, InvalidOp, Listing, Notice, Notified, ObjectIo, OpAnswer, OpError, Watch,

@@ -15,9 +15,11 @@
 //! | watches and notifications | `watches` |
 //! | checks of requests and replies | `check` |
 //! | limits and timeouts | `limits` |
+//! | the interface of release 8da68bb | `compat` |
 
 mod backoff;
 mod check;
+mod compat;
 mod effect;
 pub mod limits;
 mod ops;
@@ -28,12 +30,14 @@ mod tests;
 mod watches;
 
 pub use check::{check, cost_bytes};
+#[allow(deprecated)]
+pub use compat::{Core, Now};
 pub use effect::{ConnId, Effect, Event, NoticeId, Submit};
 pub use target::MapError;
 
 use crate::io::OpError;
 use backoff::Backoffs;
-use cairn_core::{Core, Now, Steady};
+use cairn_core::Steady;
 use cairn_types::{
     EntityName, Epoch, HostName, KeyHash, OsdId, OsdMap, OsdMapIncremental, PoolId, SessionId,
 };
@@ -70,7 +74,7 @@ pub struct Objecter<C> {
     host: Option<HostName>,
     /// Name and key in the client's certificate.
     certificate: Option<(EntityName, KeyHash)>,
-    now: Now,
+    now: cairn_core::Now,
     maps: Option<Maps>,
     /// Unanswered requests by tid, which is the order of submission.
     ops: BTreeMap<u64, Pending<C>>,
@@ -90,7 +94,7 @@ pub struct Objecter<C> {
     effects: Vec<Effect<C>>,
 }
 
-impl<C> Core for Objecter<C> {
+impl<C> cairn_core::Core for Objecter<C> {
     type Event = Event<C>;
     type Effect = Effect<C>;
 
@@ -98,7 +102,7 @@ impl<C> Core for Objecter<C> {
         Event::Tick
     }
 
-    fn handle(&mut self, now: Now, event: Event<C>, effects: &mut Vec<Effect<C>>) {
+    fn handle(&mut self, now: cairn_core::Now, event: Event<C>, effects: &mut Vec<Effect<C>>) {
         self.now = now;
         std::mem::swap(&mut self.effects, effects);
         match event {
@@ -138,7 +142,7 @@ impl<C> Objecter<C> {
             client,
             host,
             certificate: None,
-            now: Now::default(),
+            now: cairn_core::Now::default(),
             maps: None,
             ops: BTreeMap::new(),
             last_tid: 0,

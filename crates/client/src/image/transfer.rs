@@ -2,6 +2,7 @@
 
 use super::layout::data_ranges;
 use super::{Image, ImageError, Piece, object_map};
+use crate::compat::{Input, Output};
 use crate::io::ObjectIo;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -80,19 +81,19 @@ impl<R: AsyncRead + Unpin + Send> Source for Pipe<R> {
     }
 }
 
-/// Fills an image from a source. Zeros are not written: the image must be new, so that it already reads as
+/// Fills an image from a [`Source`]. Zeros are not written: the image must be new, so that it already reads as
 /// zeros. Data beyond the end of the image is an error.
 ///
 /// # Errors
 /// If the source cannot be read, or the image cannot be written.
 pub async fn import<I: ObjectIo>(
     image: &Image<I>,
-    source: &mut impl Source,
+    source: &mut impl Input,
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
     // The next chunks are read while others are being written.
     let chunks = stream::try_unfold((source, 0), |(source, read_to)| async move {
-        match source.next().await {
+        match source.chunk_after(read_to).await {
             Ok(None) => Ok(None),
             Ok(Some(chunk)) => {
                 let end = chunk.offset + chunk.data.len() as u64;
@@ -101,9 +102,9 @@ pub async fn import<I: ObjectIo>(
             Err(error) => Err(ImageError::Source { offset: read_to, why: error.to_string() }),
         }
     });
-    let mut writes = std::pin::pin!(
-        chunks.map_ok(|chunk| write_chunk(image, chunk)).try_buffer_unordered(WRITES_AT_A_TIME)
-    );
+    // Without the box, the compiler cannot prove that this function's future is `Send`.
+    let mut writes =
+        chunks.map_ok(|chunk| write_chunk(image, chunk)).try_buffer_unordered(WRITES_AT_A_TIME).boxed();
     let mut done = 0;
     while let Some(end) = writes.try_next().await? {
         done = end.max(done);
@@ -156,13 +157,13 @@ impl<W: AsyncWrite + Unpin + Send> Destination for Pipe<W> {
     }
 }
 
-/// Copies an image to a destination.
+/// Copies an image to a [`Destination`].
 ///
 /// # Errors
 /// If the image cannot be read, or the destination cannot be written.
 pub async fn export<I: ObjectIo>(
     image: &Image<I>,
-    destination: &mut impl Destination,
+    destination: &mut impl Output,
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
     let size = image.size();
@@ -187,13 +188,13 @@ pub async fn export<I: ObjectIo>(
         while let Some(pieces) = reads.try_next().await? {
             for piece in pieces {
                 let len = piece.len();
-                destination.write(piece).await.map_err(|error| failed(offset, error))?;
+                destination.write_piece(piece).await.map_err(|error| failed(offset, error))?;
                 offset += len;
             }
             progress.done(offset);
         }
     }
-    destination.end().await.map_err(|error| failed(offset, error))
+    destination.end_pieces().await.map_err(|error| failed(offset, error))
 }
 
 /// Copies the data of an image to another one, which must be new.

@@ -1,0 +1,36 @@
+//! Programs that were written for the crate `cairn-client` of each release, compiled with today's crate.
+
+#[allow(deprecated)]
+#[path = "../releases/8da68bb/client.rs"]
+mod of_8da68bb;
+
+#[allow(deprecated)]
+#[path = "../releases/80fdb4b4/client.rs"]
+mod of_80fdb4b4;
+
+use crate::harness::Cluster;
+use cairn_client::{Client, ClientOptions, FENCE_DURATION, ObjectIo};
+use cairn_conf::ClientConf;
+use cairn_types::EntityAddr;
+
+#[tokio::test]
+async fn the_program_of_8da68bb_runs() {
+    let cluster = Cluster::small("256MiB");
+    let conf = cluster.path(".cairn/cairn.toml");
+    of_8da68bb::run(&conf, &cluster.path("")).await.unwrap();
+
+    // That release fenced all clients at an IP address this way. Fencing nobody instead would allow two writers.
+    let conf = ClientConf::load(&conf).unwrap();
+    let options = ClientOptions { identity: conf.load_identity().unwrap(), monitors: conf.monitors.into() };
+    let pool = Client::connect(&options).await.unwrap().pool("vms").await.unwrap();
+    let whole_host = EntityAddr { socket: ([127, 0, 0, 1], 0).into(), nonce: 0 };
+    #[allow(deprecated)]
+    let refused = pool.blocklist(whole_host, FENCE_DURATION).await.unwrap_err();
+    assert!(refused.to_string().contains("names no session"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_program_of_80fdb4b4_runs() {
+    let cluster = Cluster::small("256MiB");
+    of_80fdb4b4::run(&cluster.path(".cairn/cairn.toml"), &cluster.path("")).await.unwrap();
+}
