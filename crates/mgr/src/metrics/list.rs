@@ -93,6 +93,7 @@ metrics! {
     NUM_OBJECTS_UNFOUND = Gauge "num_objects_unfound" [] "Objects without a known copy";
 
     PG_TOTAL = Gauge "pg_total" ["pool_id"] "Placement groups";
+    PG_UNFOUND = Gauge "pg_unfound" ["pool_id"] "Placement groups in recovery_unfound or backfill_unfound";
     PG_UNKNOWN = Gauge "pg_unknown" ["pool_id"] "Placement groups without a report";
 
     POOL_METADATA = Gauge "pool_metadata" ["pool_id" "name" "type" "application"] "1 for each pool";

@@ -69,6 +69,8 @@ fn add_groups(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
         let (id, pg_num) = (id.0.to_string(), u64::from(pool.pg_num));
         page.add(&PG_TOTAL, [&id], pg_num);
         page.add(&PG_UNKNOWN, [&id], pg_num.saturating_sub(count(&|_| true)));
+        let unfound = PgState::RECOVERY_UNFOUND | PgState::BACKFILL_UNFOUND;
+        page.add(&PG_UNFOUND, [&id], count(&|state| state.has_any(unfound)));
         for word in (0..STATE_WORDS).map(|bit| PgState(1 << bit)) {
             page.add_pg_state(word, &id, count(&|state| state.has(word)));
         }
