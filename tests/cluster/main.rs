@@ -28,6 +28,7 @@ mod power;
 mod programs;
 mod recovery;
 mod reference;
+mod releases;
 mod rights;
 mod schedules;
 mod scrub;

@@ -7,7 +7,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root ceph fio nbd qemu-utils e2fsprogs curl script nftables guests promtool schemathesis browser package)
+NEEDS=(root namespace ceph fio nbd qemu-utils e2fsprogs curl script nftables guests promtool schemathesis browser package)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
@@ -18,6 +18,7 @@ NETLINK='netlink::tests::the_kernel_understands'
 tests_of() {
   case $1 in
     root) echo "$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    namespace) echo "$CLUSTER(interfaces::|releases::.*cluster)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
@@ -25,7 +26,7 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)"
       ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
-    curl) echo "$CLUSTER(identities|users)::" ;;
+    curl) echo "$CLUSTER(identities::|interfaces::|releases::clusters|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "$VMS|${CLUSTER}guests::" ;;
@@ -40,6 +41,7 @@ tests_of() {
 programs_of() {
   case $1 in
     root) echo ip:iproute2 losetup:mount unshare:util-linux hostname:hostname kill:procps ;;
+    namespace) echo ip:iproute2 unshare:util-linux xz:xz-utils ;;
     ceph) echo crushtool:ceph-base osdmaptool:ceph-base ;;
     fio) echo fio:fio ;;
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
@@ -80,6 +82,7 @@ advice() {
     echo "$1: install what Debian calls $packages"
   else
     case $1 in
+      namespace) echo "a network namespace: allow \`unshare --map-root-user --net\`, or run ./test as root" ;;
       guests)
         echo "a kernel for guests: unpack vmlinuz and the modules virtio*, failover, net_failover, button and evdev" \
           "of Debian's linux-image-cloud-amd64 into $kernel"
@@ -171,6 +174,7 @@ provide() {
   mapfile -t packages < <(missing_packages "$1")
   ((${#packages[@]} == 0)) || apt_install "${packages[@]}" || return 1
   case $1 in
+    namespace) has_namespaces || unshare --map-root-user --net true 2>/dev/null ;;
     guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/button.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
     promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;

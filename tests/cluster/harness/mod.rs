@@ -5,6 +5,7 @@
 //! | a cluster of real processes in its own directory, both removed when dropped | here |
 //! | several machines, each with its own network | `hosts` |
 //! | the same with a fresh Debian and systemd | `debian` |
+//! | the clusters that a release has left | `released` |
 //! | an image served by `cairn nbd serve` | `served` |
 //! | an NBD client that shows each reply to the test | `nbd` |
 //! | a load that checks the content of all blocks and measures outages | `load` |
@@ -28,6 +29,7 @@ pub mod load;
 mod logs;
 pub mod metrics;
 pub mod nbd;
+pub mod released;
 pub mod served;
 pub mod sinks;
 pub mod stalls;
