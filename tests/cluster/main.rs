@@ -14,6 +14,7 @@ mod harness;
 mod identities;
 mod images;
 mod incarnations;
+mod interfaces;
 mod joining;
 mod lifecycle;
 mod locks;
