@@ -195,6 +195,26 @@ impl Pool {
         &self.client
     }
 
+    /// Like [`ObjectIo::operate`], for an object in any namespace. A `locator` that is not empty places the
+    /// object instead of its name.
+    pub async fn operate_in(
+        &self,
+        namespace: &str,
+        locator: &str,
+        name: &str,
+        ops: Vec<Op>,
+        data: Payload,
+    ) -> Result<OpAnswer, OpError> {
+        check(Some(name), &ops, &data).map_err(|why| OpError::Invalid { object: name.to_owned(), why })?;
+        let object = ObjectId {
+            hash: object_hash(namespace, locator, name),
+            namespace: namespace.to_owned(),
+            key: locator.to_owned(),
+            ..self.object(name)
+        };
+        self.handle().operate(object, None, ops, data, OpFlags::default(), self.timeout).await
+    }
+
     /// Returns the id of an object in the default namespace.
     fn object(&self, name: &str) -> ObjectId {
         ObjectId {

@@ -55,7 +55,7 @@ pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
 pub use in_use::check_unused;
-pub use layout::is_zero;
+pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts};
 pub use mirror::{Mirror, Shipment, Standing, demote, promote, remove_copied, send, set_line, standing};
