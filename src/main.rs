@@ -27,6 +27,7 @@ struct Cli {
 enum Command {
     Up(cmd::up::Args),
     Down(cmd::down::Args),
+    Upgrade(cmd::upgrade::Args),
     /// Start, stop, kill, pause and resume single daemons of a cluster on this machine
     #[command(subcommand)]
     Dev(cmd::dev::Command),
@@ -121,6 +122,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Daemon(args) => cmd::done(cmd::daemon::run(&args)),
         Command::Generate(args) => cmd::done(cmd::generate::run(Cli::command(), &args)),
         Command::Down(args) => cmd::done(cmd::down::run(&context, &args)),
+        Command::Upgrade(args) => cmd::done(cmd::upgrade::run(&context, &args)),
         Command::Dev(command) => cmd::dev::run(&context, command),
         Command::Status => cmd::done(cmd::status::run(&context)),
         Command::Health => cmd::health::run(&context),

@@ -1,6 +1,7 @@
 //! The directory of a cluster on this machine, as commands name it.
 
 pub mod disks;
+pub mod legacy;
 pub mod machine;
 pub mod osd;
 pub mod store;
@@ -42,6 +43,12 @@ pub fn start_command(layout: &Layout) -> String {
 
 /// Opens a directory that must have a cluster. Where there is none at the default, it is that of the machine.
 pub fn open(dir: &Path) -> anyhow::Result<Layout> {
+    legacy::refuse(&Layout::new(dir))?;
+    open_any_release(dir)
+}
+
+/// Like [`open`], but also for a cluster that must be converted before it can start.
+pub fn open_any_release(dir: &Path) -> anyhow::Result<Layout> {
     let (layout, of_node) = (Layout::new(dir), Layout::new(NODE_DIR));
     let layout = match dir == Path::new(DEFAULT_DIR) && !layout.exists() && of_node.exists() {
         true => of_node,

@@ -54,6 +54,10 @@ fn open(path: &Path, access: Access) -> anyhow::Result<Arc<FileMedium>> {
 fn about(path: &Path) -> impl Fn(StoreError) -> anyhow::Error + '_ {
     |error| match error {
         StoreError::Open(_) => error.into(),
+        StoreError::Version { found: 1, .. } => anyhow!(
+            "{} is a store of release 8da68bb; convert its cluster with `cairn upgrade --from-dir DIR --yes`",
+            path.display()
+        ),
         error => anyhow!("{}: {error}", path.display()),
     }
 }

@@ -10,7 +10,7 @@
 mod attend;
 pub mod bring_up;
 pub mod create;
-mod progress;
+pub mod progress;
 
 use super::session::{Session, block_on};
 use super::{Context, Format, print, print_json, text};
@@ -55,6 +55,7 @@ pub struct Args {
 /// Starts the cluster, after creating it if it does not exist.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
     let layout = Layout::new(&args.dir);
+    local::legacy::refuse(&layout)?;
     match layout.exists() {
         true => create::check_same(&layout, args)?,
         false => create::create(&layout, args)?,

@@ -1,9 +1,11 @@
 //! `cairn upgrade`.
 
+mod from_dir;
 mod levels;
 mod rolling;
 
 use super::Context;
+use std::path::PathBuf;
 
 /// Restart the cluster's processes with this build, while its VMs run
 ///
@@ -21,6 +23,12 @@ pub struct Args {
     /// Also restart an OSD whose pool has no copy to spare; I/O to that pool waits meanwhile
     #[arg(long)]
     allow_pause: bool,
+    /// Convert the stopped cluster of release 8da68bb in this directory instead; the old data stays in DIR.8da68bb
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["keep_vms", "allow_pause"])]
+    from_dir: Option<PathBuf>,
+    /// Convert it; without this, --from-dir only checks the data and says what it would do
+    #[arg(long, requires = "from_dir")]
+    yes: bool,
 }
 
 #[derive(clap::Subcommand)]
@@ -41,7 +49,10 @@ enum Command {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     match args.command {
-        None => rolling::run(context, args),
+        None => match &args.from_dir {
+            Some(dir) => from_dir::run(context, dir, args.yes),
+            None => rolling::run(context, args),
+        },
         Some(Command::Finish) => levels::finish(context),
         Some(Command::RequireClients { yes }) => levels::require_clients(context, yes),
     }
