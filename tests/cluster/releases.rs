@@ -72,9 +72,9 @@ fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
     let test = "releases::a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years";
     isolated(test, "80fdb4b4", 20 * YEAR_S, |mut clusters| {
         let certificate = clusters.path("far/mon.a/cert.pem");
-        let expired = std::fs::read(&certificate).unwrap();
+        let expired = std::fs::read_to_string(&certificate).unwrap();
         clusters.start(&[FAR]);
-        assert_ne!(std::fs::read(&certificate).unwrap(), expired);
+        assert_ne!(std::fs::read_to_string(&certificate).unwrap(), expired);
         answers_are_the_same(&clusters, |command| command.contains("--conf far"));
         data_is_the_same(&clusters, |command| command.contains("--conf far"));
     });

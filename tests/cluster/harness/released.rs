@@ -9,6 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::time::UNIX_EPOCH;
 
 /// Tells a test that it already runs in its namespace.
 const INSIDE: &str = "CAIRN_TEST_ISOLATED";
@@ -30,13 +31,15 @@ pub fn document(release: &str, name: &str) -> Value {
 /// Runs the calling test again in a new process, which calls `body`. `test` is its full name. That process and its
 /// children have their own network, and their clocks show `later_s` seconds after the kill.
 pub fn isolated(test: &str, release: &'static str, later_s: i64, body: impl FnOnce(Released)) {
+    let start_s = document(release, "interrupted.json")["killed_s"].as_i64().unwrap() + later_s;
     if std::env::var_os(INSIDE).is_some() {
+        let shown_s = UNIX_EPOCH.elapsed().unwrap().as_secs();
+        assert!(shown_s.abs_diff(start_s as u64) < 86_400, "the library for the clock is not loaded");
         tools::succeed("ip", &["link", "set", "lo", "up"]);
         return body(Released::unpack(release));
     }
     // Like the library, this call bypasses libc, and any other library that changes the time.
-    let now_s = clock_gettime(ClockId::Realtime).tv_sec;
-    let ahead_s = document(release, "interrupted.json")["killed_s"].as_i64().unwrap() + later_s - now_s;
+    let ahead_s = start_s - clock_gettime(ClockId::Realtime).tv_sec;
     let scratch = Cluster::new();
     let (library, source) = (scratch.path("clock.so"), path("../cluster/clock_ahead.c"));
     let ahead = format!("-DAHEAD_S={ahead_s}LL");
@@ -51,8 +54,9 @@ pub fn isolated(test: &str, release: &'static str, later_s: i64, body: impl FnOn
     }
     command.arg("--net").arg(std::env::current_exe().unwrap());
     command.args([test, "--exact", "--include-ignored", "--nocapture"]);
-    let output =
-        command.env(INSIDE, "1").env("LD_PRELOAD", &library).stderr(Stdio::inherit()).output().unwrap();
+    // A path in LD_PRELOAD must have no blanks.
+    command.env("LD_PRELOAD", "clock.so").env("LD_LIBRARY_PATH", scratch.path(""));
+    let output = command.env(INSIDE, "1").stderr(Stdio::inherit()).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && printed.contains(" 1 passed;"), "{}: {printed}", output.status);
 }

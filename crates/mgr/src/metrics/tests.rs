@@ -65,6 +65,7 @@ fn names_and_labels_are_those_that_operators_know() {
         "cairn_pg_peering{pool_id=\"1\"} 1.0",
         "cairn_pg_unknown{pool_id=\"1\"} 2.0",
         "cairn_pg_degraded{pool_id=\"1\"} 0.0",
+        "cairn_pg_unfound{pool_id=\"1\"} 0.0",
         "cairn_pool_metadata{pool_id=\"1\",name=\"vms\",type=\"replicated\",application=\"\"} 1.0",
         "cairn_pool_stored{pool_id=\"1\"} 2000.0",
         "cairn_pool_objects{pool_id=\"1\"} 20.0",

@@ -8,6 +8,7 @@ use super::*;
 use crate::fixture::{CLIENT, POOL, map, object};
 use crate::io::OpAnswer;
 use bytes::Bytes;
+use cairn_core::{Core, Now};
 use cairn_types::{BlocklistEntry, EntityAddr, Fenced, OsdFlag, SessionId, Timestamp};
 use cairn_wire::op::{
     Backoff, NotifyAck, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult, WatchAction, WatchEvent,
