@@ -39,7 +39,6 @@ enum Command {
     Watch,
     /// List the build and level of each process
     Versions,
-    Upgrade(cmd::upgrade::Args),
     Ui(cmd::ui::Args),
     /// Print a dashboard for Grafana, and alert rules for Prometheus
     #[command(subcommand)]
@@ -128,7 +127,6 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Health => cmd::health::run(&context),
         Command::Watch => cmd::done(cmd::watch::run(&context)),
         Command::Versions => cmd::done(cmd::versions::run(&context)),
-        Command::Upgrade(args) => cmd::done(cmd::upgrade::run(&context, &args)),
         Command::Ui(args) => cmd::done(cmd::ui::run(&context, &args)),
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
         Command::Notify(command) => cmd::notify::run(&context, command),

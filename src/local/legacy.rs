@@ -1,4 +1,4 @@
-//! Directories of release 8da68bb, which only `cairn upgrade --from-dir` reads.
+//! Directories of release 8da68bb, which only `cairn upgrade --from-dir DIR` reads.
 
 use anyhow::{Context, bail};
 use cairn_conf::{DaemonConf, Layout, Role};

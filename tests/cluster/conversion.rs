@@ -130,8 +130,6 @@ async fn check_images(disks: &Pool, acknowledged: &BTreeSet<usize>) {
     let open = async |name| Image::open(disks, name, OpenMode::ReadWrite(LockPolicy::Keep)).await.unwrap();
     let (blank, busy, system) = (open("blank").await, open("busy").await, open("system").await);
     assert_eq!((blank.size(), blank.info().order, system.info().order), (1 << 30, 22, 16));
-    // No later image can get the id in the name of the orphan.
-    assert!(u64::from_str_radix(&blank.info().id, 16).unwrap() >> 32 > 0x20);
 
     let mut expected = vec![0; (2 << 20) + 1000];
     expected[..400_000].copy_from_slice(&pattern("system", 1, 400_000));
@@ -270,6 +268,10 @@ fn refusals_change_nothing() {
     fs::rename(cluster.path(".cairn/osd.1/store"), cluster.path("away")).unwrap();
     cluster.refused(&CONVERT, "of pool 'things': cannot read");
     fs::rename(cluster.path("away"), cluster.path(".cairn/osd.1/store")).unwrap();
+    // It has the only replica of some objects.
+    fs::rename(cluster.path(".cairn/osd.0/store"), cluster.path("away")).unwrap();
+    cluster.refused(&CONVERT, "no OSD has its newest version, cannot read");
+    fs::rename(cluster.path("away"), cluster.path(".cairn/osd.0/store")).unwrap();
     assert!(files(&cluster.path("")) == before, "the old files have changed");
 
     (0..3).for_each(|osd| damage(&cluster, osd, 1));

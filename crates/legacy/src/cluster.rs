@@ -91,7 +91,11 @@ impl Cluster {
         self.map().pools.iter().map(|(&id, settings)| {
             let pg =
                 |seed| self.pg(id, seed).map_err(|why| Error::Pg { pool: settings.name.clone(), seed, why });
-            Ok(PoolReader { settings, pgs: (0..settings.pg_num).map(pg).collect::<Result<_, _>>()? })
+            Ok(PoolReader {
+                settings,
+                unreadable: &self.unreadable,
+                pgs: (0..settings.pg_num).map(pg).collect::<Result<_, _>>()?,
+            })
         })
     }
 
@@ -138,6 +142,7 @@ pub struct PoolReader<'a> {
     /// The pool's entry in the OSD map.
     pub settings: &'a Pool,
     pgs: Vec<Pg<'a>>,
+    unreadable: &'a BTreeMap<i32, String>,
 }
 
 impl PoolReader<'_> {
@@ -166,7 +171,8 @@ impl PoolReader<'_> {
     pub fn read(&self, entry: &Entry) -> Result<Option<Object>, Error> {
         let failed =
             |why| Error::Object { pool: self.settings.name.clone(), object: entry.name.to_string(), why };
-        self.pgs[entry.seed as usize].read(&entry.key).map_err(failed)
+        let with_stores = |why| self.unreadable.values().fold(why, |all, next| format!("{all}, {next}"));
+        self.pgs[entry.seed as usize].read(&entry.key).map_err(with_stores).map_err(failed)
     }
 }
 

@@ -9,8 +9,6 @@ pub const DIRECTORY: &str = "rbd_directory";
 pub const ID_PREFIX: &str = "rbd_id.";
 /// Start of the name of an image's header. The id follows.
 pub const HEADER_PREFIX: &str = "rbd_header.";
-/// Start of the names of an image's data objects. The id and an index follow.
-pub const DATA_PREFIX: &str = "rbd_data.";
 
 /// Layering and the exclusive lock: the features with which that release created images.
 const FEATURES: u64 = 1 | 4;

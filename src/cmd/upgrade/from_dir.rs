@@ -1,4 +1,4 @@
-//! `cairn upgrade --from-dir`: converts a stopped cluster of release 8da68bb.
+//! `cairn upgrade --from-dir DIR`: converts a stopped cluster of release 8da68bb.
 //!
 //! | step | module |
 //! |---|---|
@@ -72,10 +72,10 @@ pub fn run(context: &Context, dir: &Path, yes: bool) -> anyhow::Result<()> {
     let old = Old::open(&layout)?;
     let survey = Survey::of(&old)?;
     let contents = format!(
-        "{} pools, {} images and {} other objects ({})",
-        survey.pools.len(),
-        survey.images(),
-        survey.objects,
+        "{}, {} and {} ({})",
+        counted(survey.pools.len() as u64, "pool"),
+        counted(survey.images() as u64, "image"),
+        counted(survey.objects, "other object"),
         text::size(survey.bytes())
     );
     let Some(work) = work else {
@@ -101,6 +101,10 @@ pub fn run(context: &Context, dir: &Path, yes: bool) -> anyhow::Result<()> {
     })?;
     work.swap(&new)?;
     say(format!("Converted {name}: {contents}."), Some(&survey))
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn check_stopped(layout: &Layout, dir: &Path) -> anyhow::Result<()> {

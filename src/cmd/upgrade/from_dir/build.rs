@@ -4,7 +4,7 @@ use super::copy::copy_pool;
 use super::survey::{NewOsd, Old, Survey};
 use crate::cmd::pool_client::{OPERATION_TIMEOUT, options_of};
 use crate::cmd::progress;
-use crate::cmd::session::{Session, unexpected};
+use crate::cmd::session::Session;
 use crate::cmd::store::random_uuid;
 use crate::cmd::up::bring_up::{Daemons, osds_and_mgrs};
 use crate::cmd::up::create::found_monitors;
@@ -16,7 +16,7 @@ use cairn_conf::{
     ClientConf, ClusterPlan, DaemonPlan, Layout, create_cluster, create_daemon, free_ports, read_ca,
 };
 use cairn_legacy::{OsdMap, Pool};
-use cairn_mon_api::{OsdCommand, PoolCommand, PoolSetting, Reply, Request};
+use cairn_mon_api::{OsdCommand, PoolCommand, PoolSetting, Request};
 use cairn_mon_client::MonClient;
 use cairn_net::Validity;
 use cairn_types::{EntityKind, Fsid, PoolFlag, Weight};
@@ -25,8 +25,6 @@ use std::time::{Duration, Instant, SystemTime};
 /// Time for the monitors, and then for the OSDs, to start.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Most session numbers that are skipped. Each takes one change of the monitors' state.
-const SKIPPED_SESSIONS_MAX: u64 = 100_000;
 
 /// Builds the new cluster in `layout`. Its daemons end with this process, however that ends.
 pub async fn build(layout: &Layout, old: &Old, survey: &Survey) -> anyhow::Result<()> {
@@ -78,10 +76,6 @@ async fn fill(daemons: &mut Daemons, old: &Old, survey: &Survey) -> anyhow::Resu
         }))
         .await?;
     }
-    // The id of an image has a session number. A new image must not get the objects that an old one has left.
-    if let Some(last) = survey.orphan_sessions.range(..=SKIPPED_SESSIONS_MAX).next_back() {
-        while next_session(mon).await? < *last {}
-    }
 
     let client = Client::connect(&options_of(&conf)?).await?;
     let bar = progress::bar("copying", "bytes");
@@ -119,13 +113,6 @@ async fn start(daemons: &mut Daemons, conf: &ClientConf) -> anyhow::Result<Sessi
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(session)
-}
-
-async fn next_session(mon: &MonClient) -> anyhow::Result<u64> {
-    match mon.change(Request::Session).await? {
-        Reply::Session { client } => Ok(client),
-        reply => Err(unexpected(&reply)),
-    }
 }
 
 /// Creates the pools with their old numbers, on which placement depends. Each gap is filled and freed again.

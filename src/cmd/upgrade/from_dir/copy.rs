@@ -1,7 +1,6 @@
 //! Writes the objects and images of one pool through the client.
 //!
-//! Images are created anew, not copied as objects. So they get an object map, no lock, and an id that the new
-//! cluster will not give out again.
+//! Images are created anew, not copied as objects. So they get an object map, and no lock of a dead client.
 
 use super::survey::{Fate, OldImage, PoolSurvey};
 use anyhow::Context;
@@ -51,7 +50,7 @@ pub async fn copy_pool(
         written.with_context(|| format!("cannot write object {}", entry.name))
     };
     let entries = stream::iter(from.entries()).err_into::<anyhow::Error>();
-    entries.try_for_each_concurrent(OBJECTS_AT_A_TIME, |entry| copy(entry)).await?;
+    entries.try_for_each_concurrent(OBJECTS_AT_A_TIME, copy).await?;
     for image in images {
         image.close().await?;
     }

@@ -4,7 +4,7 @@ use crate::cmd::progress;
 use anyhow::{Context, bail};
 use cairn_client::image::data_ranges;
 use cairn_conf::{DaemonConf, Layout, Role};
-use cairn_legacy::image::{self, DATA_PREFIX, DIRECTORY, HEADER_PREFIX, Header, ID_PREFIX};
+use cairn_legacy::image::{self, DIRECTORY, HEADER_PREFIX, Header, ID_PREFIX};
 use cairn_legacy::{Cluster, Entry, Object, ObjectName, PoolReader};
 use cairn_types::{OsdId, Weight};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,8 @@ const OBJECT_BYTES: u64 = 1024;
 const DAEMON_BYTES: u64 = 16 << 20;
 /// Smallest store on which an OSD can be created. Release 8da68bb accepted smaller ones.
 const STORE_BYTES_MIN: u64 = 64 << 20;
-/// A store fills its log when it is created. The log has at most a quarter of it, and at most this size.
+/// A store fills its log when it is created. The log has a sixteenth of it, within these bounds.
+const LOG_BYTES_MIN: u64 = 16 << 20;
 const LOG_BYTES_MAX: u64 = 256 << 20;
 
 /// The old cluster and its configuration.
@@ -168,15 +169,6 @@ impl PoolSurvey {
     }
 }
 
-/// The session of the client that created the image to which this object once belonged.
-fn session_of(name: &ObjectName) -> Option<u64> {
-    let name = plain_name(name)?;
-    let id =
-        name.strip_prefix(DATA_PREFIX).or_else(|| name.strip_prefix(HEADER_PREFIX))?.split('.').next()?;
-    // Eight digits of a counter follow the session.
-    Some(u64::from_str_radix(id, 16).ok()? >> 32)
-}
-
 /// What the old cluster has, and what the new one needs.
 pub struct Survey {
     /// In the order of [`Cluster::pools`].
@@ -186,8 +178,6 @@ pub struct Survey {
     pub hosts: usize,
     /// Number of objects that belong to no image.
     pub objects: u64,
-    /// Sessions whose numbers are in the names of objects that have lost their image.
-    pub orphan_sessions: BTreeSet<u64>,
     /// Estimated space of the new cluster in the file system.
     pub needed_bytes: u64,
     /// What the operator should know, as sentences.
@@ -204,7 +194,6 @@ impl Survey {
             osds: old.osds.clone(),
             hosts: hosts.len(),
             objects: 0,
-            orphan_sessions: BTreeSet::new(),
             needed_bytes: 0,
             notes: old.cluster.faults().iter().map(left_out).collect(),
         };
@@ -222,7 +211,6 @@ impl Survey {
                 let Some(object) = pool.read(&entry)? else { continue };
                 if matches!(fate, Fate::Copied) {
                     survey.objects += 1;
-                    survey.orphan_sessions.extend(session_of(&entry.name));
                 }
                 found.count(&object);
             }
@@ -267,7 +255,8 @@ impl Survey {
                 self.notes
                     .push(format!("the store of {} grows to {size}, which the new format needs", osd.id));
             }
-            self.needed_bytes += bytes + bytes / 32 + DAEMON_BYTES + LOG_BYTES_MAX.min(osd.store_bytes / 4);
+            let log_bytes = (osd.store_bytes / 16).clamp(LOG_BYTES_MIN, LOG_BYTES_MAX);
+            self.needed_bytes += bytes + bytes / 32 + DAEMON_BYTES + log_bytes;
         }
     }
 
