@@ -28,6 +28,10 @@ pub struct Upgrade {
     versions: Versions,
     /// Machines that VMs have left in this run, as far as they could.
     emptied: BTreeSet<HostName>,
+    /// Machines whose VMs are yet to return.
+    awaited: BTreeSet<HostName>,
+    /// OSDs that this run has restarted. The monitors may list their old builds for another second.
+    restarted: BTreeSet<OsdId>,
     /// The OSD whose stop the next look checks.
     next_osd: Option<OsdId>,
     /// The OSD that was restarted last, and the epoch in which it was up before.
@@ -153,6 +157,7 @@ impl Upgrade {
                 self.wait(seen, format!("waiting until the VMs have left {node}"), SETTLE_MS)?;
             }
             self.emptied.insert(node.clone());
+            self.awaited.insert(node.clone());
         }
         if let Some(osd) = seen.osds_of(node.as_str()).into_iter().find(|osd| self.is_old(&(*osd).into())) {
             return self.restart_osd(seen, node, osd);
@@ -164,6 +169,12 @@ impl Upgrade {
     }
 
     fn restart_osd(&mut self, seen: &Seen, node: &HostName, osd: OsdId) -> Then {
+        if self.restarted.contains(&osd) {
+            self.wait(seen, format!("waiting until {osd} tells its new build"), RESTART_MS)?;
+            return Err(Step::Blocked(format!(
+                "{osd} has restarted with an old program: compare `cairn versions` with `cairn --version` on {node}"
+            )));
+        }
         if self.next_osd.replace(osd) != Some(osd) {
             return Err(Step::Wait(format!("looking whether {osd} may be restarted")));
         }
@@ -173,6 +184,7 @@ impl Upgrade {
                 "the cluster cannot do without {osd} for a moment: {risk}; `cairn upgrade --allow-pause` accepts that"
             )));
         }
+        self.restarted.insert(osd);
         self.last = seen.osd_map.osds.get(&osd).map(|info| (osd, info.up_from));
         Err(Step::Work(node.clone(), Work::RestartDaemon(osd.into())))
     }
@@ -189,7 +201,7 @@ impl Upgrade {
         }
         // A VM that is sent on before it is back would stay away.
         let is_away = |(_, vm): &(&VmName, &Vm)| {
-            vm.placement.home.as_ref().is_some_and(|home| self.emptied.contains(home))
+            vm.placement.home.as_ref().is_some_and(|home| self.awaited.contains(home))
         };
         if let Some((name, vm)) = seen.vms.vms.iter().filter(is_away).max_by_key(|(_, vm)| moves(vm)) {
             if moves(vm) && vm.placement.failed_moves < FAILED_MOVES_MAX {
@@ -198,6 +210,7 @@ impl Upgrade {
             }
             self.wait(seen, "waiting until the VMs are back".to_owned(), SETTLE_MS)?;
         }
+        self.awaited.clear();
         others.into_iter().try_for_each(|(node, info)| self.upgrade_machine(seen, node, info))
     }
 }

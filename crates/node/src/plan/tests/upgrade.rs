@@ -4,6 +4,7 @@ use super::*;
 use cairn_ha::Leave;
 use cairn_mon_api::Process;
 use cairn_types::{Build, Level};
+use std::collections::VecDeque;
 
 const NEW: &str = "0.2.0";
 
@@ -65,16 +66,20 @@ impl Model {
 
     /// Returns what the job does, without its waits. It is killed after so many of these steps.
     fn run(&mut self, mut plan: Upgrade, steps_max: usize) -> Vec<String> {
-        let mut steps = Vec::new();
+        let (mut steps, mut told) = (Vec::new(), VecDeque::from([self.versions.clone()]));
         for _ in 0..200 {
             self.seen.status.time.0 += 1_000;
             self.seen.digest.as_mut().expect("a mgr").osdmap_epoch = Epoch(9);
-            *plan.versions().expect("it needs them") = self.versions.clone();
+            // Monitors tell their leader of new builds a moment later.
+            *plan.versions().expect("it needs them") = told.pop_front().expect("a list");
+            told.push_back(self.versions.clone());
             match plan.next(&self.seen) {
                 Step::Change(requests) => {
                     let left = requests.iter().take(steps_max - steps.len()).collect::<Vec<_>>();
                     steps.extend(left.into_iter().map(|request| self.change(request)));
                 }
+                // The driver does not repeat the last task either.
+                Step::Work(node, order) if steps.last() == Some(&format!("{node}: {order}")) => {}
                 Step::Work(node, order) => {
                     let name = order.daemon().expect("a restart");
                     self.versions.processes.retain(|process| process.name != name);
