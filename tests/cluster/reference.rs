@@ -9,6 +9,10 @@ use std::process::{Command, Stdio};
 
 /// The commands in an order in which each can succeed. The cluster has three OSDs and one monitor.
 const COMMANDS: &str = "
+    versions
+    upgrade
+    upgrade finish
+    upgrade require-clients --yes
     mon ls
     mon add b
     mon rm b

@@ -9,6 +9,7 @@ use crate::harness::tools::run;
 use crate::harness::vm::{processes, signal};
 use crate::harness::{is_clean, report_time, soon};
 use crate::migration::{create, next};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -58,6 +59,7 @@ impl Programs {
         hosts.run_programs_in(self.dir.path());
         hosts.all().iter().for_each(|host| host.put_program(&self.old));
         hosts.make_cluster("1GiB");
+        leader(&hosts.all()[0]);
         hosts
     }
 }
@@ -142,7 +144,11 @@ fn other_builds(host: &Host) -> BTreeSet<String> {
     assert_eq!(versions["unknown"], json!([]), "{versions:#}");
     let processes = versions["processes"].as_array().unwrap().iter();
     let other = processes.filter(|process| process["version"] != versions["program"]["version"]);
-    other.map(|process| process["role"].as_str().unwrap().to_owned()).collect()
+    // The consoles of `goes_on` end only with the next line that the guest prints.
+    other
+        .map(|process| process["role"].as_str().unwrap().to_owned())
+        .filter(|role| role != "command")
+        .collect()
 }
 
 fn roles(roles: &[&str]) -> BTreeSet<String> {
@@ -191,8 +197,8 @@ fn an_upgrade_that_is_killed_at_each_step_goes_on_and_restarts_no_vm() {
 }
 
 fn leader(host: &Host) -> String {
-    let status =
-        host.wait_for("all monitors are back", |status| status["mon"]["quorum"] == json!(["n1", "n2", "n3"]));
+    let status = host
+        .wait_for("all monitors are back", |status| status["mon"]["quorum"].as_array().unwrap().len() == 3);
     status["mon"]["leader"].as_str().unwrap().to_owned()
 }
 
@@ -309,19 +315,25 @@ fn the_power_fails_while_the_level_rises() {
         files.filter_map(|entry| entry.ok()?.metadata().ok()).map(|file| file.len()).sum::<u64>()
     };
     for writes in 1.. {
+        let monitors: Vec<_> = all.iter().map(|host| processes(host, "daemon mon")[0].0).collect();
         let mut finish = n1.command(&["upgrade", "finish"]).spawn().unwrap();
         let (mut written, mut seen) = (logs(n1), 0);
         while seen < writes && finish.try_wait().unwrap().is_none() {
             seen += u32::from(std::mem::replace(&mut written, logs(n1)) != written);
         }
+        // Switching off takes longer than the rest of the request.
+        for pid in monitors {
+            kill_process(Pid::from_raw(pid as i32).unwrap(), Signal::STOP).unwrap();
+        }
         all.iter().for_each(Host::switch_off);
-        finish.wait().unwrap();
+        let is_finished = finish.wait().unwrap().success();
         all.iter().for_each(Host::switch_on);
         n1.wait_for("the cluster is back", |status| {
             is_clean(status) && status["health"]["status"] == "HEALTH_OK"
         });
         let level = n1.json(&["versions"])["level"].clone();
-        println!("cut after {seen} writes of a monitor: level {level}");
+        println!("cut after {seen} writes of a monitor: answered {is_finished}, level {level}");
+        assert!(level == 2 || !is_finished, "an acknowledged level was lost");
         if level == 2 {
             break;
         }

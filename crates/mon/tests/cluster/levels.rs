@@ -88,6 +88,7 @@ impl Message for FutureCall {
 fn an_unknown_request_gets_an_error_and_the_connection_stays() {
     test(async {
         let cluster = Cluster::start(&["a"]);
+        cluster.client("client.admin").await.0.status().await.expect("it listens and leads");
         let newer = Build { version: "9.0.0".to_owned(), level: Level(99), role: Build::COMMAND.to_owned() };
         let mut caller = connect(&cluster, "client.admin", Some(newer)).await.expect("it connects");
         let (_, MonAnswer { tag, answer }) = caller.ask(&FutureCall(CallTag(7), 1, 9_999)).await;

@@ -79,6 +79,8 @@ impl Unflushed {
 struct Follower {
     map: Option<OsdMap>,
     said: Epoch,
+    /// Time at which its last acknowledgement arrives. A connection keeps them in order.
+    arrives_us: u64,
 }
 
 pub struct Host {
@@ -489,7 +491,8 @@ impl World {
         if must || self.rng.permille(300) {
             follower.said = have;
             let start = host.start;
-            let at = self.now_us + 1 + self.rng.below(2 * MS);
+            let at = follower.arrives_us.max(self.now_us + 1 + self.rng.below(2 * MS));
+            follower.arrives_us = at;
             self.schedule(at, What::Subscribe { mon: id, start, subscriber, need, have });
         }
     }

@@ -1,6 +1,7 @@
 //! OSD processes with real stores, connections, monitor and client, on loopback.
 
 mod keys;
+mod levels;
 mod probe;
 mod slow_reader;
 mod support;
