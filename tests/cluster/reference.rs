@@ -11,6 +11,7 @@ use std::process::{Command, Stdio};
 const COMMANDS: &str = "
     versions
     upgrade
+    upgrade --conf .cairn/cairn.toml finish
     upgrade finish
     upgrade require-clients --yes
     mon ls

@@ -13,7 +13,6 @@ use std::path::PathBuf;
 /// move away, the OSDs restart, and the VMs return. If it is interrupted, run it again. Until `cairn upgrade finish`,
 /// the previous release can be installed again.
 #[derive(clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
@@ -48,6 +47,12 @@ enum Command {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
+    // clap's own check would also refuse --conf and --format before a subcommand.
+    if args.command.is_some() && (args.keep_vms || args.allow_pause || args.from_dir.is_some()) {
+        anyhow::bail!(
+            "--keep-vms, --allow-pause and --from-dir belong to `cairn upgrade` without a subcommand"
+        );
+    }
     match args.command {
         None => match &args.from_dir {
             Some(dir) => from_dir::run(context, dir, args.yes),
