@@ -73,6 +73,8 @@ fn install(host: &Host, program: &Path) {
 fn reload(host: &Host) {
     signal(host, "node run", "-HUP");
     soon("the agent has ended", || processes(host, "node run").is_empty());
+    // As RestartSec in the unit.
+    std::thread::sleep(Duration::from_millis(200));
     host.switch_on();
     soon("the agent runs", || !processes(host, "node run").is_empty());
 }
@@ -140,8 +142,12 @@ fn upgrade_with_kills(host: &Host) -> BTreeSet<String> {
 
 /// The roles of the processes that run another build than this machine's program.
 fn other_builds(host: &Host) -> BTreeSet<String> {
-    let versions = host.json(&["versions"]);
-    assert_eq!(versions["unknown"], json!([]), "{versions:#}");
+    let mut versions = Value::Null;
+    // A monitor tells its leader of a new process within a second.
+    soon("the builds of all processes are known", || {
+        versions = host.json(&["versions"]);
+        versions["unknown"] == json!([])
+    });
     let processes = versions["processes"].as_array().unwrap().iter();
     let other = processes.filter(|process| process["version"] != versions["program"]["version"]);
     // The consoles of `goes_on` end only with the next line that the guest prints.
@@ -294,6 +300,10 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let said = String::from_utf8(old(&["status"]).stderr).unwrap();
     assert!(said.contains("needs level 2 of its clients: install a newer cairn"), "{said}");
     goes_on(all, guest);
+    let logs =
+        all.iter().filter_map(|host| std::fs::read_to_string(host.path("cluster/log/vm.web.log")).ok());
+    let ends = logs.map(|log| log.matches("effect=Thaw").count()).sum::<usize>();
+    println!("the guest went on {ends} times after its lease had ended or a move had failed");
 }
 
 #[test]
