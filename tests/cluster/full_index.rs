@@ -91,9 +91,11 @@ fn filled(level: impl Fn(&Usage) -> u64) -> Cluster {
     assert!(busy.write(0) && busy.served.stop().success());
     cluster.ok(&["down"]);
     (0..3).for_each(|osd| fill(&cluster, osd, &level));
-    // It does not become healthy.
-    cluster.run(&["up", "--detach", "--timeout", "1s"]);
+    // It does not become healthy, so `up` waits. A short timeout could end before an OSD is up, which stops them all.
+    let mut up = cluster.command(&["up", "--detach", "--timeout", "300s"]).spawn().unwrap();
     cluster.wait_until_clean(SOON);
+    up.kill().unwrap();
+    up.wait().unwrap();
     cluster
 }
 

@@ -48,6 +48,8 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
         let found = disks.as_array().unwrap().iter().find(|found| found["path"] == disk.as_str())?.clone();
         Some((found["state"].as_str()?.to_owned(), found["content"].as_str()?.to_owned()))
     };
+    // A report that finds no leader is lost, and the next one comes after 10 s.
+    soon("n3 has reported", || first.run(&["node", "disks", "n3"]).status.success());
     soon("the disk is reported", || state(first) == Some(("data".to_owned(), "unknown data".to_owned())));
     let on_disk = ["osd", "create", "--node", "n3", "--device", &disk];
     second.refused(&on_disk, "is not empty");
