@@ -1,6 +1,6 @@
 //! The builds that the processes of a cluster run.
 
-use cairn_types::{Build, EntityKind, EntityName, HostName, Levels};
+use cairn_types::{Build, EntityKind, EntityName, HostName, Level, Levels};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,6 +20,11 @@ impl Process {
     /// Whether the cluster has started it: a daemon, a node agent, or the process of a VM.
     pub fn is_member(&self) -> bool {
         self.name.kind() != EntityKind::Client || self.build.role == Build::AGENT || self.vm().is_some()
+    }
+
+    /// Whether it must have the cluster's level. VMs need not: they are clients.
+    pub fn is_daemon_or_agent(&self) -> bool {
+        self.is_member() && self.vm().is_none()
     }
 
     /// Name of the VM that it runs.
@@ -55,4 +60,12 @@ pub struct Versions {
     pub silent: BTreeSet<EntityName>,
     /// Machines on which another program was installed since their agents started.
     pub replaced: BTreeSet<HostName>,
+}
+
+impl Versions {
+    /// Whether a monitor of the first level runs, whose clients are not listed.
+    pub fn hides_clients(&self) -> bool {
+        let mut mons = self.processes.iter().filter(|process| process.name.kind() == EntityKind::Mon);
+        mons.any(|mon| mon.build.level == Level::FIRST)
+    }
 }

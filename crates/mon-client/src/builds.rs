@@ -40,9 +40,7 @@ impl MonClient {
             versions.silent.remove(&process.name);
             versions.processes.insert(process);
         }
-        let is_old =
-            |process: &Process| process.name.kind() == EntityKind::Mon && process.build.level == Level::FIRST;
-        if !is_listed || versions.processes.iter().any(is_old) {
+        if !is_listed || versions.hides_clients() {
             self.add_agents(&mut versions, is_listed).await?;
         }
         Ok(versions)

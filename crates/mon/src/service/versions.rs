@@ -3,7 +3,7 @@
 use super::health::add;
 use super::{ClusterState, Refusal};
 use cairn_ha::Phase;
-use cairn_mon_api::{Process, Versions};
+use cairn_mon_api::{NodeInfo, Process, Versions};
 use cairn_types::{Build, EntityKind, EntityName, Health, HealthCode, HostName, Level, Severity};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,13 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 const NAMED_MAX: usize = 10;
 
 /// Compares the connected processes with those that the state has.
-pub fn versions(
-    state: &ClusterState,
-    mut processes: BTreeSet<Process>,
-    replaced: BTreeSet<HostName>,
-) -> Versions {
+pub fn versions(state: &ClusterState, told: BTreeSet<Process>, replaced: BTreeSet<HostName>) -> Versions {
+    let mut processes = told.into_iter().map(|process| check_role(state, process)).collect();
     name_untold(state, &mut processes);
-    let is_known = |process: &&Process| process.is_member() && process.vm().is_none();
+    let is_known = |process: &&Process| process.is_daemon_or_agent();
     let known: BTreeSet<&EntityName> =
         processes.iter().filter(is_known).map(|process| &process.name).collect();
     let (map, mgrs) = (state.osd_map(), state.mgr_map());
@@ -31,35 +28,61 @@ pub fn versions(
     Versions { levels: map.levels, processes, silent, replaced }
 }
 
+/// Returns the machine whose certificate a client has.
+fn machine_of<'a>(state: &'a ClusterState, process: &Process) -> Option<&'a NodeInfo> {
+    let name: HostName =
+        process.name.id().parse().ok().filter(|_| process.name.kind() == EntityKind::Client)?;
+    state.services.nodes.nodes.get(&name)
+}
+
+/// A client tells its role itself. Only a machine is believed to be an agent or a VM, since those can hold up an
+/// upgrade and raise a warning.
+fn check_role(state: &ClusterState, mut process: Process) -> Process {
+    if process.name.kind() == EntityKind::Client
+        && process.is_member()
+        && machine_of(state, &process).is_none()
+    {
+        process.build = process.build.as_role(Build::CLIENT);
+    }
+    process
+}
+
 /// Gives roles to a machine's clients of the first level, which tell none. If it has one, then its agent and its VMs
 /// that have not told another build are such clients.
 fn name_untold(state: &ClusterState, processes: &mut BTreeSet<Process>) {
-    let is_of_machine = |process: &&Process| {
-        let node = process.name.id().parse().ok().and_then(|name| state.services.nodes.nodes.get(&name));
-        process.name.kind() == EntityKind::Client && process.build == Build::untold() && node.is_some()
-    };
-    for untold in processes.iter().filter(is_of_machine).cloned().collect::<Vec<_>>() {
-        let is_here = |node: &HostName| node.as_str() == untold.name.id();
-        let vms = state.services.vms.ha.vms.iter().filter(|(_, vm)| {
-            matches!(vm.placement.phase, Phase::Started | Phase::Migrate)
-                && vm.placement.occupies().is_some_and(is_here)
-        });
-        let mut nodes = state.services.nodes.nodes.iter();
-        let has_old_agent = nodes.any(|(name, node)| is_here(name) && node.version == untold.build.version);
-        let agent = has_old_agent.then(|| Build::AGENT.to_owned());
-        for role in vms.map(|(name, _)| Build::vm_role(name)).chain(agent) {
-            if !processes.iter().any(|told| told.name == untold.name && told.build.role == role) {
-                processes.remove(&untold);
-                processes.insert(Process { build: untold.build.as_role(role), ..untold.clone() });
-            }
+    let first = Build::untold();
+    let untold = processes.iter().filter(|process| process.build == first);
+    let untold: Vec<_> =
+        untold.filter_map(|process| Some((process.clone(), machine_of(state, process)?))).collect();
+    if untold.is_empty() {
+        return;
+    }
+    // The roles that each machine has, and that none of its processes has told.
+    let mut missing: BTreeMap<&str, BTreeSet<String>> = BTreeMap::new();
+    for (name, vm) in state.services.vms.ha.vms.iter() {
+        if let (Phase::Started | Phase::Migrate, Some(node)) = (vm.placement.phase, vm.placement.occupies()) {
+            missing.entry(node.as_str()).or_default().insert(Build::vm_role(name));
+        }
+    }
+    for (process, _) in untold.iter().filter(|(_, node)| node.version == first.version) {
+        missing.entry(process.name.id()).or_default().insert(Build::AGENT.to_owned());
+    }
+    for told in processes.iter().filter(|told| told.name.kind() == EntityKind::Client) {
+        if let Some(roles) = missing.get_mut(told.name.id()) {
+            roles.remove(&told.build.role);
+        }
+    }
+    for (process, _) in &untold {
+        for role in missing.remove(process.name.id()).unwrap_or_default() {
+            processes.remove(process);
+            processes.insert(Process { build: first.as_role(role), ..process.clone() });
         }
     }
 }
 
 /// Rejects a level that a daemon or an agent may lack. VMs are clients, which keep working.
 pub fn may_raise(versions: &Versions, level: Level) -> Result<(), Refusal> {
-    let is_old =
-        |process: &&Process| process.is_member() && process.vm().is_none() && process.build.level < level;
+    let is_old = |process: &&Process| process.is_daemon_or_agent() && process.build.level < level;
     let old: BTreeSet<String> = versions.processes.iter().filter(is_old).map(ToString::to_string).collect();
     if !old.is_empty() {
         return Err(Refusal::StillOld { level, who: list(old.into_iter()) });
@@ -109,4 +132,26 @@ pub fn check(versions: &Versions, health: &mut Health) {
         builds.chain(replaced).collect(),
         step,
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::service::nodes::tests::cluster;
+
+    #[test]
+    fn a_client_that_is_no_machine_holds_up_nothing_whatever_role_it_tells() {
+        let process = |name: &str, build| Process { name: name.parse().expect("a name"), host: None, build };
+        let new = Build { version: "0.2.0".to_owned(), level: Level::NEWEST, role: "mon".to_owned() };
+        for role in [Build::AGENT.to_owned(), Build::vm_role(&"web")] {
+            let told =
+                [process("mon.a", new.clone()), process("client.guest", Build::untold().as_role(role))];
+            let versions =
+                Versions { silent: BTreeSet::new(), ..versions(&cluster(), told.into(), BTreeSet::new()) };
+            assert_eq!(may_raise(&versions, Level::NEWEST), Ok(()));
+            let mut health = Health::default();
+            check(&versions, &mut health);
+            assert_eq!(health, Health::default());
+        }
+    }
 }
