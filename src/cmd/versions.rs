@@ -34,13 +34,6 @@ fn role(process: &Process) -> &str {
     }
 }
 
-/// Whether a monitor runs that does not tell its clients.
-fn hides_clients(versions: &Versions) -> bool {
-    let is_old =
-        |process: &Process| process.name.kind() == EntityKind::Mon && process.build.level == Level::FIRST;
-    versions.processes.iter().any(is_old)
-}
-
 pub fn document(versions: &Versions) -> serde_json::Value {
     let process = |process: &Process| {
         let Process { name, host, build: Build { version, level, .. } } = process;
@@ -53,7 +46,7 @@ pub fn document(versions: &Versions) -> serde_json::Value {
         "processes": versions.processes.iter().map(process).collect::<Vec<_>>(),
         "unknown": versions.silent,
         "replaced": versions.replaced,
-        "lists_all_clients": !hides_clients(versions),
+        "lists_all_clients": !versions.hides_clients(),
     })
 }
 
@@ -72,14 +65,14 @@ fn text(versions: &Versions) -> String {
     let _ =
         writeln!(text, "\nThe cluster has level {}. Clients need level {}.", levels.cluster, levels.clients);
     let _ = writeln!(text, "This program is {own}, with level {}.", Level::NEWEST);
-    if hides_clients(versions) {
+    if versions.hides_clients() {
         text += "VMs and other clients of old monitors are not listed.\n";
     }
     for node in &versions.replaced {
         let _ = writeln!(text, "The program on {node} was replaced: run `systemctl reload cairn` there.");
     }
     if versions.processes.iter().any(|process| process.is_member() && process.build.version != own) {
-        text += "Once it is installed on all machines, `cairn upgrade` restarts what runs another build.\n";
+        text += "Install it on all machines and run `cairn upgrade`, or restart a cluster of `cairn up`.\n";
     } else if levels.cluster < Level::NEWEST {
         text += "`cairn upgrade finish` raises the level. After that there is no way back.\n";
     }

@@ -188,7 +188,7 @@ fn an_upgrade_that_is_killed_at_each_step_goes_on_and_restarts_no_vm() {
     reload(n1);
     n1.wait_for_health("the agent of n1");
     install(n2, &programs.new);
-    n1.refused_after_steps(&["upgrade"], "the agents of n3 do not run cairn");
+    n1.refused_after_steps(&["upgrade"], "does not run on n3: install it there");
     install(n3, &programs.new);
     soon("all agents are new", || !other_builds(n1).contains("agent"));
     assert_eq!(other_builds(n1), roles(&["gateway", "mgr", "mon", "osd", "vm web"]));

@@ -38,9 +38,12 @@ pub fn finish(context: &Context) -> anyhow::Result<()> {
         let versions = versions::read(&session).await?;
         if versions.levels.cluster < level {
             // The leader checks this too, but an old one could not even read the request.
-            let old = below(&versions, level, |process| process.is_member() && process.vm().is_none());
+            let old = below(&versions, level, Process::is_daemon_or_agent);
             if !old.is_empty() {
-                bail!("level {level} is too new for {}: run `cairn upgrade` first", old.join(", "));
+                bail!(
+                    "level {level} is too new for {}: run `cairn upgrade` first, or restart a cluster of `cairn up`",
+                    old.join(", ")
+                );
             }
             raise(&session, Levels { cluster: level, ..versions.levels }).await?;
         }

@@ -87,9 +87,9 @@ impl Upgrade {
             return Ok(());
         }
         let (names, version) = (lacking.join(", "), self.version.clone());
-        self.wait(seen, format!("waiting until the agents of {names} run cairn {version}"), SETTLE_MS)?;
+        self.wait(seen, format!("waiting for cairn {version} on {names}"), SETTLE_MS)?;
         Err(Step::Blocked(format!(
-            "the agents of {names} do not run cairn {version}: install it there; without the package, replace the \
+            "cairn {version} does not run on {names}: install it there; without the package, replace the \
              program and run `systemctl reload cairn`"
         )))
     }

@@ -154,9 +154,7 @@ fn an_operators_maintenance_stays() {
 fn nothing_restarts_unless_the_cluster_can_do_without_it() {
     let mut model = Model::new(Leave::Migrate);
     model.seen.nodes.nodes.get_mut(&node("n3")).expect("a node").version = "old".to_owned();
-    assert!(
-        matches!(&model.run_all()[..], [why] if why.starts_with("the agents of n3 do not run cairn 0.2.0"))
-    );
+    assert!(matches!(&model.run_all()[..], [why] if why.starts_with("cairn 0.2.0 does not run on n3")));
 
     let mut model = Model::new(Leave::Migrate);
     model.seen.status.mon.quorum.pop();
