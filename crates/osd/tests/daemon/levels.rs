@@ -54,7 +54,7 @@ fn an_unknown_operation_gets_an_error_and_an_old_client_is_served_until_it_is_sh
         let levels = Levels { cluster: Level::NEWEST, clients: Level::NEWEST };
         client.mon().change(Request::Cluster(ClusterCommand::Raise(levels))).await.expect("it is raised");
         assert!(matches!(answers.recv().await, Some(Delivery::Closed { .. })));
-        let refused = connect(&cluster, &client).await.err().expect("a refusal");
+        let refused = connect(&cluster, &client).await.expect_err("a refusal");
         assert!(
             refused.is_refusal() && refused.to_string().contains("needs level 2 of its clients"),
             "{refused}"
