@@ -94,6 +94,21 @@ impl Upgrade {
         )))
     }
 
+    /// Refuses before the first restart what would stop the job at an OSD, when VMs have already moved.
+    fn check_pools(&self, seen: &Seen) -> Then {
+        // Old monitors do not know the builds of OSDs.
+        let has_old_osd =
+            self.versions.hides_clients() || self.old().any(|process| process.name.kind() == EntityKind::Osd);
+        match seen.osd_map.pools.values().find(|pool| pool.size <= pool.min_size) {
+            Some(pool) if has_old_osd && !self.may_pause => Err(Step::Blocked(format!(
+                "pool '{}' has no replica to spare (size {}, min_size {}), so its I/O waits while an OSD restarts: \
+                 `cairn upgrade --allow-pause` accepts that",
+                pool.name, pool.size, pool.min_size
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Waits until the cluster has recovered from the last restart. `kinds` are those whose builds must be known.
     fn recover(&mut self, seen: &Seen, kinds: &[EntityKind]) -> Then {
         let mons = seen.mon_map.mons.keys().filter(|name| !seen.status.mon.quorum.contains(name));
@@ -191,6 +206,7 @@ impl Upgrade {
 
     fn go_on(&mut self, seen: &Seen) -> Then {
         self.check_installed(seen)?;
+        self.check_pools(seen)?;
         self.recover(seen, &[EntityKind::Mon, EntityKind::Mgr])?;
         self.restart_control(seen)?;
         self.recover(seen, &[EntityKind::Osd, EntityKind::Client])?;

@@ -165,3 +165,12 @@ fn nothing_restarts_unless_the_cluster_can_do_without_it() {
     assert!(matches!(&model.run_all()[CONTROL.len()..], [why] if why.contains("--allow-pause")));
     assert_eq!(model.run(Upgrade::new(NEW, false, true), usize::MAX), MACHINES);
 }
+
+#[test]
+fn a_pool_without_a_spare_replica_is_named_before_any_restart() {
+    let mut model = Model::new(Leave::Migrate);
+    model.seen.osd_map.pools.insert(PoolId(2), cairn_types::Pool::new("one", 1, PGS));
+    assert!(matches!(&model.run_all()[..], [why] if why.starts_with("pool 'one' has no replica to spare")));
+    assert_eq!(model.run(Upgrade::new(NEW, false, true), usize::MAX), [&CONTROL[..], &MACHINES].concat());
+    assert_eq!(model.run_all(), [""; 0], "no OSD is left to restart");
+}
