@@ -35,7 +35,9 @@ pub fn now_ms() -> u64 {
 /// The configuration for a command.
 pub fn conf(context: &Context) -> anyhow::Result<ClientConf> {
     let env = std::env::var_os(CONF_ENV).filter(|path| !path.is_empty()).map(PathBuf::from);
-    Ok(ClientConf::load(&find(context.conf.as_deref(), env.as_deref())?)?)
+    let path = find(context.conf.as_deref(), env.as_deref())?;
+    crate::local::legacy::refuse_client(&path)?;
+    Ok(ClientConf::load(&path)?)
 }
 
 /// The monitors' addresses. They are read again from the configuration file if it changes, since some

@@ -45,16 +45,33 @@ impl Places {
 
 /// Whether the directory has a cluster of 8da68bb. The monitors decide, or the stores if no monitor is readable.
 pub fn is_legacy(layout: &Layout) -> bool {
-    let names = layout.daemons().unwrap_or_default();
-    let roles =
-        || names.iter().filter_map(|name| Some(DaemonConf::load(&layout.daemon_conf(name)).ok()?.role));
-    let by_monitor = roles().find_map(|role| match role {
+    has_old_monitor(layout).unwrap_or_else(|| {
+        roles(layout).any(|role| matches!(role, Role::Osd(osd) if cairn_legacy::is_old_store(&osd.store)))
+    })
+}
+
+fn roles(layout: &Layout) -> impl Iterator<Item = Role> {
+    let names = layout.daemons().unwrap_or_default().into_iter();
+    names.filter_map(|name| Some(DaemonConf::load(&layout.daemon_conf(&name)).ok()?.role))
+}
+
+/// `None` if no monitor is readable.
+fn has_old_monitor(layout: &Layout) -> Option<bool> {
+    roles(layout).find_map(|role| match role {
         Role::Mon(mon) => cairn_legacy::is_old_monitor(&mon.data),
         _ => None,
-    });
-    by_monitor.unwrap_or_else(|| {
-        roles().any(|role| matches!(role, Role::Osd(osd) if cairn_legacy::is_old_store(&osd.store)))
     })
+}
+
+/// Fails if a client's configuration lies in a cluster of 8da68bb, whose monitors speak another protocol. It opens no
+/// store: a disk that hangs must not hold up every command.
+pub fn refuse_client(conf: &Path) -> anyhow::Result<()> {
+    let dir = conf.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let layout = Layout::new(dir);
+    if conf.file_name() == layout.client_conf().file_name() && has_old_monitor(&layout) == Some(true) {
+        refuse(&layout)?;
+    }
+    Ok(())
 }
 
 /// The command that converts a directory.

@@ -243,7 +243,10 @@ fn an_interrupted_conversion_is_completed_by_the_same_command() {
 fn refusals_change_nothing() {
     let cluster = old_cluster();
     let before = files(&cluster.path(""));
-    for command in ["up --detach", "node run --dir .cairn", "dev start osd.0", "osd create", "mon add d"] {
+    let local = ["up --detach", "node run --dir .cairn", "dev start osd.0", "osd create", "mon add d"];
+    for command in
+        local.into_iter().chain(["status", "versions", "upgrade", "upgrade finish", "image ls vms"])
+    {
         cluster.refused(&command.split(' ').collect::<Vec<_>>(), COMMAND);
     }
     let daemon = cluster.run(&["daemon", "mon", "--dir", ".cairn/mon.a"]);
