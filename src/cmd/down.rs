@@ -38,6 +38,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let (dir, start) = (layout.dir().display(), local::start_command(&layout));
     match ended.len() {
         0 => print(&format!("No daemon of {dir} was running.\n"))?,
+        1 => print(&format!("Stopped 1 daemon of {dir}. Start it again with `{start}`.\n"))?,
         count => print(&format!("Stopped {count} daemons of {dir}. Start them again with `{start}`.\n"))?,
     }
     if !killed.is_empty() {

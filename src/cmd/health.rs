@@ -1,7 +1,7 @@
 //! `cairn health`.
 
 use super::session::{Session, block_on};
-use super::{Context, Format, print, print_json};
+use super::{Context, Format, print, print_json, versions};
 use cairn_types::{Health, HealthStatus, Severity};
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -13,7 +13,12 @@ const EXIT_ERR: u8 = 4;
 
 /// Prints the failed health checks and what to do about them.
 pub fn run(context: &Context) -> anyhow::Result<ExitCode> {
-    let health = block_on(async { Ok(Session::open(context).await?.mon.health().await?) })?;
+    let health = block_on(async {
+        let session = Session::open(context).await?;
+        let mut health = session.mon.health().await?;
+        versions::complete_health(&session, &mut health).await;
+        Ok(health)
+    })?;
     match context.format {
         Format::Json => print_json(&health)?,
         Format::Text => print(&text(&health))?,

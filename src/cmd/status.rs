@@ -1,14 +1,19 @@
 //! `cairn status`.
 
 use super::session::{Session, block_on};
-use super::text::bytes;
-use super::{Context, Format, print, print_json};
+use super::text::{bytes, counted};
+use super::{Context, Format, print, print_json, versions};
 use cairn_mon_api::Status;
 use std::fmt::Write;
 
 /// Prints the status summary of the cluster.
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let status = block_on(async { Ok(Session::open(context).await?.mon.status().await?) })?;
+    let status = block_on(async {
+        let session = Session::open(context).await?;
+        let mut status = session.mon.status().await?;
+        versions::complete_health(&session, &mut status.health).await;
+        Ok(status)
+    })?;
     match context.format {
         Format::Json => print_json(&status),
         Format::Text => print(&text(&status)),
@@ -25,19 +30,32 @@ fn text(status: &Status) -> String {
     }
     let _ = writeln!(out, "\n  services:");
     let leader = mon.leader.as_ref().map_or("no leader".to_owned(), |leader| format!("leader {leader}"));
-    let _ = writeln!(out, "    mon: {} daemons, quorum {} ({leader})", mon.total, mon.quorum.join(","));
+    let _ = writeln!(
+        out,
+        "    mon: {}, quorum {} ({leader})",
+        counted(mon.total, "daemon"),
+        mon.quorum.join(",")
+    );
     let active = mgr.active.as_ref().map_or("none active".to_owned(), |name| format!("{name}(active)"));
     let standbys = match mgr.standbys.is_empty() {
         true => String::new(),
         false => format!(", standbys: {}", mgr.standbys.join(", ")),
     };
     let _ = writeln!(out, "    mgr: {active}{standbys}");
-    let _ = writeln!(out, "    osd: {} osds: {} up, {} in; epoch {}", osd.total, osd.up, osd.r#in, osd.epoch);
+    let _ = writeln!(
+        out,
+        "    osd: {}: {} up, {} in; epoch {}",
+        counted(osd.total, "osd"),
+        osd.up,
+        osd.r#in,
+        osd.epoch
+    );
     if !osd.flags.is_empty() {
         let _ = writeln!(out, "         flags {}", osd.flags.join(","));
     }
-    let _ = writeln!(out, "\n  data:\n    pools:   {} pools, {} pgs", pool.total, pg.total);
-    let _ = writeln!(out, "    objects: {} objects, {}", pool.objects, bytes(pool.stored_bytes));
+    let _ =
+        writeln!(out, "\n  data:\n    pools:   {}, {}", counted(pool.total, "pool"), counted(pg.total, "pg"));
+    let _ = writeln!(out, "    objects: {}, {}", counted(pool.objects, "object"), bytes(pool.stored_bytes));
     let (used, avail, total) = (usage.used_bytes, usage.avail_bytes, usage.total_bytes);
     let _ = writeln!(out, "    usage:   {} used, {} / {} avail", bytes(used), bytes(avail), bytes(total));
     for (what, count) in [("degraded", pg.degraded), ("misplaced", pg.misplaced)] {
@@ -47,7 +65,7 @@ fn text(status: &Status) -> String {
         }
     }
     if pg.unfound > 0 {
-        let _ = writeln!(out, "             {} objects unfound", pg.unfound);
+        let _ = writeln!(out, "             {} unfound", counted(pg.unfound, "object"));
     }
     let mut states: Vec<_> = pg.states.iter().collect();
     states.sort_by_key(|(state, count)| (std::cmp::Reverse(**count), **state));
@@ -114,7 +132,7 @@ mod tests {
             "    mon: 3 daemons, quorum a,b (leader a)\n",
             "    mgr: x(active), standbys: y\n",
             "    osd: 3 osds: 2 up, 3 in; epoch e9\n         flags noout\n",
-            "    pools:   1 pools, 32 pgs\n",
+            "    pools:   1 pool, 32 pgs\n",
             "    objects: 4 objects, 1.5 KiB\n",
             "             3/12 objects degraded (25.000%)\n",
             "    pgs:     30 active+clean\n",

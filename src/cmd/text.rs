@@ -98,6 +98,11 @@ pub fn age(ms: u64) -> String {
     }
 }
 
+/// A number with a noun whose plural is regular: `1 pool`, `2 pools`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// The URI of an NBD server's unix socket. All characters are escaped that have a meaning for a shell, for
 /// QEMU or in a URI.
 pub fn nbd_unix_uri(socket: &Path) -> String {

@@ -77,6 +77,14 @@ fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
         assert_ne!(std::fs::read_to_string(&certificate).unwrap(), expired);
         answers_are_the_same(&clusters, |command| command.contains("--conf far"));
         data_is_the_same(&clusters, |command| command.contains("--conf far"));
+
+        clusters.ok("down --dir far");
+        let up = || String::from_utf8(clusters.ok("up --detach --timeout 2m --dir far")).unwrap();
+        let said = up();
+        assert!(said.contains("run `cairn upgrade finish`") && said.contains(" 1 monitor, "), "{said}");
+        clusters.ok("upgrade finish --conf far/cairn.toml");
+        assert!(!up().contains("upgrade"));
+        clusters.ok("down --dir far");
     });
 }
 

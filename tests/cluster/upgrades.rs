@@ -251,6 +251,7 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
 
     let fio = Fio::start(&served);
     install(n1, &programs.new);
+    n1.wait_for_health("MIXED_VERSIONS: a newer cairn is installed, but monitors still run 0.1.0");
     restart_monitor(n1);
     lead(all, |leader| leader != "n1", "old-leads");
     n1.refused(&["upgrade", "finish"], "level 2 is too new for");

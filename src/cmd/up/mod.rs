@@ -13,7 +13,7 @@ pub mod create;
 pub mod progress;
 
 use super::session::{Session, block_on};
-use super::{Context, Format, print, print_json, text};
+use super::{Context, Format, print, print_json, text, versions};
 use crate::local::{self, DEFAULT_DIR};
 use anyhow::bail;
 use bring_up::Daemons;
@@ -121,6 +121,8 @@ struct Up {
     status: cairn_mon_api::Status,
     is_well: bool,
     took: Duration,
+    /// The next step of an upgrade that is not complete.
+    upgrade: Option<&'static str>,
 }
 
 async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) -> anyhow::Result<Up> {
@@ -135,7 +137,10 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     let status = progress::wait_until_well(&session, daemons, &progress, until).await?;
     progress.clear();
     let is_well = progress::is_settled(&status.health);
-    Ok(Up { conf, status, is_well, took: begun.elapsed() })
+    let took = begun.elapsed();
+    // The cluster is up, with or without this advice.
+    let upgrade = versions::read(&session).await.ok().and_then(|listing| listing.next_step());
+    Ok(Up { conf, status, is_well, took, upgrade })
 }
 
 /// Prints that the cluster is up and what to do next.
@@ -157,17 +162,20 @@ fn say(context: &Context, args: &Args, layout: &Layout, up: &Up) -> anyhow::Resu
     }
     let (mon, osd) = (&status.mon, &status.osd);
     let mut out = format!(
-        "Cluster {} is up after {:.1} s: {} monitors, {} of {} OSDs up, {} placement groups. {}\n",
+        "Cluster {} is up after {:.1} s: {}, {} of {} up, {}. {}\n",
         status.fsid,
         up.took.as_secs_f64(),
-        mon.quorum.len(),
+        text::counted(mon.quorum.len() as u64, "monitor"),
         osd.up,
-        osd.total,
-        status.pg.total,
+        text::counted(osd.total, "OSD"),
+        text::counted(status.pg.total, "placement group"),
         status.health.status,
     );
     for check in status.health.checks.values() {
         out += &format!("  {}\n    next: {}\n", check.summary, check.next_step);
+    }
+    if let Some(step) = up.upgrade {
+        out += &format!("To complete the upgrade, {step}.\n");
     }
     let conf = match args.dir == Path::new(DEFAULT_DIR) {
         true => String::new(),

@@ -13,6 +13,7 @@ mod survey;
 mod work_dir;
 
 use crate::cmd::session::block_on;
+use crate::cmd::text::counted;
 use crate::cmd::{Context, print_line, text};
 use crate::local::legacy::{self, Places};
 use crate::local::{dir_option, start_command};
@@ -101,10 +102,6 @@ pub fn run(context: &Context, dir: &Path, yes: bool) -> anyhow::Result<()> {
     })?;
     work.swap(&new)?;
     say(format!("Converted {name}: {contents}."), Some(&survey))
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn check_stopped(layout: &Layout, dir: &Path) -> anyhow::Result<()> {

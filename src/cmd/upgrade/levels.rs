@@ -35,15 +35,13 @@ pub fn finish(context: &Context) -> anyhow::Result<()> {
     let level = Level::NEWEST;
     let before = block_on(async {
         let session = Session::open(context).await?;
-        let versions = versions::read(&session).await?;
+        let listing = versions::read(&session).await?;
+        let versions = &listing.versions;
         if versions.levels.cluster < level {
             // The leader checks this too, but an old one could not even read the request.
-            let old = below(&versions, level, Process::is_daemon_or_agent);
+            let old = below(versions, level, Process::is_daemon_or_agent);
             if !old.is_empty() {
-                bail!(
-                    "level {level} is too new for {}: run `cairn upgrade` first, or restart a cluster of `cairn up`",
-                    old.join(", ")
-                );
+                bail!("level {level} is too new for {}: first {}", old.join(", "), listing.how_to_restart());
             }
             raise(&session, Levels { cluster: level, ..versions.levels }).await?;
         }
@@ -59,7 +57,7 @@ pub fn finish(context: &Context) -> anyhow::Result<()> {
 pub fn require_clients(context: &Context, yes: bool) -> anyhow::Result<()> {
     let (level, old) = block_on(async {
         let session = Session::open(context).await?;
-        let versions = versions::read(&session).await?;
+        let versions = versions::read(&session).await?.versions;
         let Levels { cluster, clients } = versions.levels;
         if cluster < Level::NEWEST {
             bail!(

@@ -12,7 +12,7 @@ use std::io::{IsTerminal, Write as _};
 use tokio::sync::watch;
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let versions = block_on(async {
+    let listing = block_on(async {
         let session = Session::open(context).await?;
         let (told, steps) = watch::channel(String::new());
         tokio::spawn(show(steps));
@@ -20,7 +20,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         job::carry_out_telling(&session, &mut plan, "cairn upgrade", &told).await?;
         versions::read(&session).await
     })?;
-    print_line(context.format, &outcome(&versions), &versions::document(&versions))
+    print_line(context.format, &outcome(&listing.versions), &listing.document())
 }
 
 /// Prints a line for each step. A terminal has a spinner for those that only wait.
