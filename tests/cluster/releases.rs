@@ -77,8 +77,12 @@ fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
         assert_ne!(std::fs::read_to_string(&certificate).unwrap(), expired);
         answers_are_the_same(&clusters, |command| command.contains("--conf far"));
         data_is_the_same(&clusters, |command| command.contains("--conf far"));
+    });
+}
 
-        clusters.ok("down --dir far");
+#[test]
+fn up_names_the_last_step_for_a_cluster_of_80fdb4b4() {
+    isolated("releases::up_names_the_last_step_for_a_cluster_of_80fdb4b4", "80fdb4b4", 60, |clusters| {
         let up = || String::from_utf8(clusters.ok("up --detach --timeout 2m --dir far")).unwrap();
         let said = up();
         assert!(said.contains("run `cairn upgrade finish`") && said.contains(" 1 monitor, "), "{said}");
