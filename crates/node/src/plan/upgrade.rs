@@ -4,6 +4,7 @@
 //! the VMs leave and the OSDs restart. A VM gets a new process by moving.
 
 use super::{Plan, Seen, Step};
+use cairn_ha::timing::RETURN_AFTER;
 use cairn_ha::{Leave, Vm, VmName};
 use cairn_mon_api::{NodeCommand, NodeInfo, Process, Request, Versions, Work};
 use cairn_types::{EntityKind, EntityName, Epoch, HostName, OsdId, Timestamp};
@@ -15,6 +16,9 @@ const MARK: &str = "upgrade";
 const RESTART_MS: u64 = 60_000;
 /// Time after which something that a short delay would explain is taken as it is, in milliseconds.
 const SETTLE_MS: u64 = 15_000;
+/// Time after which a VM that does not return is left where it is, in milliseconds. The monitors have just got a new
+/// leader, for which no machine has been up for long.
+const RETURN_MS: u64 = RETURN_AFTER.as_millis() as u64 + SETTLE_MS;
 /// Moves of a VM that fail before it is left where it is.
 const FAILED_MOVES_MAX: u8 = 4;
 
@@ -191,7 +195,7 @@ impl Upgrade {
             )));
         }
         if self.next_osd.replace(osd) != Some(osd) {
-            return Err(Step::Wait(format!("looking whether {osd} may be restarted")));
+            return Err(Step::Wait(format!("checking whether {osd} may be restarted")));
         }
         if let Some(risk) = seen.stop_check.risks.first().filter(|_| !self.may_pause) {
             self.wait(seen, format!("waiting until {osd} may be restarted: {risk}"), SETTLE_MS)?;
@@ -224,7 +228,7 @@ impl Upgrade {
                 self.waits = None;
                 return Err(Step::Wait(format!("VM {name} moves back")));
             }
-            self.wait(seen, "waiting until the VMs are back".to_owned(), SETTLE_MS)?;
+            self.wait(seen, "waiting until the VMs are back".to_owned(), RETURN_MS)?;
         }
         self.awaited.clear();
         others.into_iter().try_for_each(|(node, info)| self.upgrade_machine(seen, node, info))

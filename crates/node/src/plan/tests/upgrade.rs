@@ -144,6 +144,20 @@ fn no_vm_is_shut_down_and_none_holds_the_upgrade_up() {
 }
 
 #[test]
+fn the_next_machine_waits_for_as_long_as_a_new_leader_keeps_vms_away() {
+    let mut model = Model { has_room: false, ..Model::new(Leave::Migrate) };
+    model.run(Upgrade::new(NEW, false, false), CONTROL.len() + 3);
+    let vm: VmName = "web".parse().expect("a name");
+    let placement = &mut model.seen.vms.vms.get_mut(&vm).expect("a VM").placement;
+    (placement.node, placement.home) = (Some(node("n1")), Some(node("n2")));
+    model.versions.processes.retain(|process| process.vm().is_none());
+
+    let left = model.seen.status.time;
+    assert_eq!(model.run(Upgrade::new(NEW, false, false), 4), MACHINES[3..]);
+    assert!(u128::from(model.seen.status.time.since_ms(left)) > cairn_ha::timing::RETURN_AFTER.as_millis());
+}
+
+#[test]
 fn an_operators_maintenance_stays() {
     let mut model = Model::new(Leave::Migrate);
     model.seen.nodes.nodes.get_mut(&node("n2")).expect("a node").maintenance_since = Some(Timestamp(1));
