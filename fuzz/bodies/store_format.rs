@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 use cairn_store::format::codec::Reader;
+use cairn_store::format::extension::Extension;
+use cairn_store::format::family::{Family, Member};
 use cairn_store::format::mutation::Mutation;
 use cairn_store::format::record::{HEADER_BYTES, Header};
 use cairn_store::format::superblock::Superblock;
@@ -16,6 +18,15 @@ pub fn decode(input: &[u8]) {
     }
     if let Ok(shard) = Shard::decode(bytes.clone()) {
         assert_eq!(shard.encode(), input, "a shard");
+    }
+    if let Ok(family) = Family::decode(bytes.clone()) {
+        assert_eq!(family.encode(), input, "a family");
+    }
+    if let Ok(member) = Member::decode(bytes.clone()) {
+        assert_eq!(member.encode(), input, "a member");
+    }
+    if let Ok(extension) = Extension::decode(bytes.clone()) {
+        assert!(input.starts_with(&extension.encode()[..16 * (1 + extension.runs.len())]), "an extension");
     }
     if let Ok(checkpoint) = Checkpoint::decode(bytes.clone()) {
         assert_eq!(checkpoint.encode(), input, "a checkpoint");

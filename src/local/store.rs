@@ -3,14 +3,15 @@
 
 use crate::cmd::store::{PROBE_BYTES, refuse_content};
 use anyhow::{Context, bail};
-use cairn_conf::{ClientConf, DaemonConf, Layout, Role};
-use cairn_osd::daemon::{NewOsd, create};
+use cairn_conf::{ClientConf, DaemonConf, Layout, OsdConf, Role};
+use cairn_osd::daemon::{Memory, NewOsd, create};
 use cairn_store::CreateOptions;
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
 use cairn_types::{OsdId, OsdMap};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The state of an OSD's store, by its directory and by the OSD map.
@@ -105,6 +106,26 @@ pub async fn make(layout: &Layout, conf: &DaemonConf, osd: OsdId, disk: Option<&
             .with_context(|| format!("cannot create {}", half.display()))?;
     }
     std::fs::rename(&half, &own.store).with_context(|| format!("cannot create {}", own.store.display()))
+}
+
+/// What decides about the memory of an OSD of this machine.
+pub fn memory(own: &OsdConf) -> Memory {
+    // The device may have grown since it was set up. It is not opened: a disk that hangs would stop the caller.
+    let len = own.store.metadata().ok().and_then(|found| {
+        if found.is_file() {
+            return Some(found.len());
+        }
+        let (major, minor) = (libc::major(found.rdev()), libc::minor(found.rdev()));
+        let sectors = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/size")).ok()?;
+        Some(512 * sectors.trim().parse::<u64>().ok()?)
+    });
+    Memory {
+        store_bytes: len.unwrap_or(own.store_bytes),
+        machine_bytes: cairn_node::load::report(cairn_clock::now().wall).memory_bytes,
+        target_bytes: own.memory_target_bytes,
+        read_cache_bytes: own.read_cache_bytes,
+        index_cache_bytes: own.index_cache_bytes,
+    }
 }
 
 /// The path of an OSD's store, which may not exist yet.

@@ -76,6 +76,8 @@ impl DaemonPlan {
                 store: PathBuf::from("store"),
                 store_bytes: self.store_bytes,
                 read_cache_bytes: None,
+                index_cache_bytes: None,
+                memory_target_bytes: None,
                 location: [("root", "default"), ("host", self.host.as_str())]
                     .map(|(level, name)| (level.to_owned(), name.to_owned()))
                     .into(),

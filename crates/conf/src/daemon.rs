@@ -65,6 +65,12 @@ pub struct OsdConf {
     /// Memory in bytes for data that was read, if it is not the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_cache_bytes: Option<usize>,
+    /// Memory in bytes for the index of its store, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub index_cache_bytes: Option<usize>,
+    /// Memory in bytes for the whole OSD, if it is not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_target_bytes: Option<u64>,
     /// Location in the CRUSH hierarchy, by level, such as `host = "n1"`.
     pub location: BTreeMap<String, String>,
 }

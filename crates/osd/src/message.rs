@@ -507,6 +507,7 @@ fn sample_report() -> OsdReport {
             commit_us: 900,
             damaged_objects: 3,
             metadata_percent: 12,
+            metadata_bytes: 0,
         },
         counters,
         pgs: vec![pg],

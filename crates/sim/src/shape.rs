@@ -133,6 +133,8 @@ pub struct Ageing {
     pub object_bytes: u64,
     /// Whether it also fills the reserve of the index, with small changes marked FULL_TRY.
     pub hoards: bool,
+    /// Number of the snapshot from which on the stores are upgraded, so that their index grows; `None`: never.
+    pub upgrades_at: Option<u64>,
 }
 
 /// The cluster of a run, and its load.
@@ -394,7 +396,13 @@ impl Shape {
     /// The cluster of `Full`, in which the index runs out first, or about when the data region does.
     fn aged(seed: u64) -> Shape {
         let rng = &mut Rng::fork(seed, "ageing");
-        let ageing = Ageing { objects: rng.between(2, 4), object_bytes: 2 << 20, hoards: rng.permille(500) };
+        let upgrades_at = [None, Some(0), Some(60)][(seed / 50 % 3) as usize];
+        let ageing = Ageing {
+            objects: rng.between(2, 4),
+            object_bytes: 2 << 20,
+            hoards: rng.permille(500),
+            upgrades_at,
+        };
         let data_bytes =
             [ageing.objects * ageing.object_bytes + (2 << 20), DATA_BYTES][rng.below(2) as usize];
         Shape {
@@ -405,8 +413,8 @@ impl Shape {
             ballast: 8,
             index_bytes: INDEX_BYTES * 3 / 4,
             ageing: Some(ageing),
-            // A scrub reads each clone whole.
-            scrubs: false,
+            // Only those of upgraded stores move blocks.
+            scrubs: upgrades_at.is_some(),
             ..Shape::draw(seed, Profile::Full)
         }
     }

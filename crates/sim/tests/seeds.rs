@@ -78,6 +78,7 @@ ranges! {
     image_seeds_hold: Images, 1..=10;
     full_seeds_hold: Full, 1..=10;
     ageing_seeds_hold: Ageing, 1..=8;
+    ageing_seeds_with_a_growing_index_hold: Ageing, 96..=103;
     first_heavy_seeds_hold: Heavy, 1..=25;
     second_heavy_seeds_hold: Heavy, 26..=50;
     wide_seeds_hold: Wide, 1..=1;

@@ -34,6 +34,8 @@ pub struct Allocator {
     busy: Runs,
     used_blocks: u64,
     busy_blocks: u64,
+    /// Blocks of the extensions of the index. They are busy, and never used.
+    index_blocks: u64,
     dirty_chunks: BTreeSet<u32>,
     /// The chunk marked dirty last. Consecutive changes are often in the same chunk.
     last_dirty: Option<u32>,
@@ -49,6 +51,7 @@ impl Allocator {
             busy: Runs::new(blocks),
             used_blocks: 0,
             busy_blocks: 0,
+            index_blocks: 0,
             dirty_chunks: BTreeSet::new(),
             last_dirty: None,
         }
@@ -118,7 +121,12 @@ impl Allocator {
 
     /// Number of blocks that are reserved, or freed and waiting for a checkpoint.
     pub fn waiting_blocks(&self) -> u64 {
-        self.busy_blocks - self.used_blocks
+        self.busy_blocks - self.used_blocks - self.index_blocks
+    }
+
+    /// Number of blocks that the index has taken.
+    pub fn index_blocks(&self) -> u64 {
+        self.index_blocks
     }
 
     /// Whether a device block is in the region.
@@ -178,6 +186,36 @@ impl Allocator {
         self.busy.set(first, count);
         self.busy_blocks += count;
         Some(Run { unit: self.base + first, count })
+    }
+
+    /// As [`Self::reserve`], but prefers the blocks at or around a device block.
+    pub fn reserve_near(&mut self, unit: u64, wanted: u64) -> Option<Run> {
+        let near = if self.contains(unit) { self.busy.find_near(unit - self.base, wanted) } else { None };
+        let near = near.map(|first| Run { unit: self.base + first, count: wanted });
+        near.filter(|run| self.claim(*run)).or_else(|| self.reserve(wanted))
+    }
+
+    /// Reserves exactly these blocks. Returns `false`, and changes nothing, unless all are free.
+    pub fn claim(&mut self, run: Run) -> bool {
+        let is_free =
+            self.contains(run.unit) && self.busy.free_from(run.unit - self.base, run.count) == run.count;
+        if is_free {
+            self.busy.set(run.unit - self.base, run.count);
+            self.busy_blocks += run.count;
+        }
+        is_free
+    }
+
+    /// As [`Self::claim`], for an existing extension of the index.
+    pub fn claim_for_index(&mut self, run: Run) -> bool {
+        let is_free = self.claim(run);
+        self.index_blocks += if is_free { run.count } else { 0 };
+        is_free
+    }
+
+    /// As [`Self::reserve`], for a new extension of the index.
+    pub fn reserve_for_index(&mut self, wanted: u64) -> Option<Run> {
+        self.reserve(wanted).inspect(|run| self.index_blocks += run.count)
     }
 
     /// Returns reserved blocks that were not used.

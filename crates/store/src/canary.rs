@@ -27,4 +27,6 @@ pub enum Canary {
     EarlySharedFree,
     /// The block after those that two versions of an object share counts as shared, too.
     WrongOverlap,
+    /// Blocks are moved to a copy that was made before their last change.
+    StaleMove,
 }

@@ -327,6 +327,7 @@ impl Dump {
             for (place, slot) in shard.slots.iter().enumerate().filter(|(_, slot)| !slot.is_hole()) {
                 let offset = (u64::from(number) * SHARD_BLOCKS as u64 + place as u64) * BLOCK_BYTES;
                 let device_offset = slot.unit.saturating_mul(BLOCK_BYTES);
+                let others = others + self.state.relatives(nid, offset / BLOCK_BYTES)?;
                 let refs = others + if slot.shared { self.state.refs(slot.unit)? } else { 1 };
                 let in_log = u64::from(self.state.pending.get(slot.unit).is_some());
                 let crc = format!("{:08x}", slot.crc);
@@ -440,6 +441,9 @@ fn step(mutation: &Mutation) -> String {
             unit.saturating_mul(BLOCK_BYTES),
             if payload.is_some() { ", content in the log" } else { "" }
         ),
+        Mutation::Move { nid, block, unit, count } => {
+            format!("move {nid}: blocks {block}+{count} to unit {unit}")
+        }
         Mutation::Unmap { nid, block, count } => format!("unmap {nid}: blocks {block}+{count}"),
         Mutation::Share { from_nid, from_block, nid, block, count } => {
             format!("share {from_nid} with {nid}: blocks {from_block}+{count} as {block}")

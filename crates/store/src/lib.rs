@@ -26,7 +26,10 @@ mod txn;
 
 #[cfg(any(test, feature = "canary"))]
 pub use canary::Canary;
-pub use engine::{CreateOptions, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
+pub use engine::{
+    Attempts, Capacity, CreateOptions, Engine, Event, OpenOptions, ReadData, ReadRequest, ScrubRange, Stat,
+    Usage,
+};
 pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use raw::{RawError, RawSpeed};
 pub use size::RecordSize;

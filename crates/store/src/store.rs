@@ -7,7 +7,7 @@
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::{Device, Wait, Waker};
 use crate::engine::runner::Threaded;
-use crate::engine::{Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
+use crate::engine::{Attempts, Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
 use crate::pace::TURN_EVERY;
@@ -39,6 +39,9 @@ type OnRead = Box<dyn FnOnce(Result<ReadData, ReadError>) + Send>;
 /// caller learns that there will be none.
 type Question = Box<dyn FnOnce(&mut Engine<FileDevice>) + Send>;
 
+/// A question that is run until it returns that it has delivered its answer.
+type Lookup = Box<dyn FnMut(&mut Engine<FileDevice>) -> bool + Send>;
+
 /// Delivers the answer of a query, or an error if it is dropped without one.
 struct Asker<F: FnOnce(Result<T, StoreError>), T> {
     done: Option<F>,
@@ -50,7 +53,7 @@ impl<F: FnOnce(Result<T, StoreError>), T> Asker<F, T> {
         Asker { done: Some(done), answer: std::marker::PhantomData }
     }
 
-    fn tell(mut self, answer: T) {
+    fn tell(&mut self, answer: T) {
         if let Some(done) = self.done.take() {
             done(Ok(answer));
         }
@@ -131,6 +134,7 @@ enum Request {
     Submit(Transaction, OnCommit),
     Read(ReadRequest, OnRead),
     Ask(Question),
+    LookUp(Lookup),
 }
 
 impl Request {
@@ -258,10 +262,26 @@ impl Store {
         question: impl FnOnce(&mut Engine<FileDevice>) -> T + Send + 'static,
         done: impl FnOnce(Result<T, StoreError>) + Send + 'static,
     ) -> Result<(), StoreError> {
-        let asker = Asker::new(done);
+        let mut asker = Asker::new(done);
         self.push(Request::Ask(Box::new(move |engine| {
             let answer = question(engine);
             asker.tell(answer);
+        })))
+    }
+
+    /// As [`Self::query`], but the store's thread does not wait for the device: `question` is repeated as
+    /// [`Engine::attempt`] describes. Later requests may overtake it.
+    ///
+    /// # Errors
+    /// As [`Self::query`].
+    pub fn look_up<T: 'static>(
+        &self,
+        question: impl Fn(&mut Engine<FileDevice>) -> T + Send + 'static,
+        done: impl FnOnce(Result<T, StoreError>) + Send + 'static,
+    ) -> Result<(), StoreError> {
+        let (mut asker, mut attempts) = (Asker::new(done), Attempts::default());
+        self.push(Request::LookUp(Box::new(move |engine| {
+            engine.attempt(&mut attempts, &question).map(|answer| asker.tell(answer)).is_some()
         })))
     }
 
@@ -394,7 +414,9 @@ impl Store {
         let mut queue = self.handle.shared.lock();
         queue.check()?;
         match request {
-            Request::Read(..) | Request::Ask(_) if self.is_own_thread() => queue.follow_ups.push(request),
+            Request::Read(..) | Request::Ask(_) | Request::LookUp(_) if self.is_own_thread() => {
+                queue.follow_ups.push(request)
+            }
             _ => queue.requests.push_back(request),
         }
         Ok(queue)
@@ -546,6 +568,8 @@ impl Completions {
 struct Held {
     /// Requests that the thread has taken but not given to the engine yet.
     waiting: VecDeque<Request>,
+    /// Questions that wait for the device.
+    lookups: Vec<Lookup>,
     completions: Completions,
 }
 
@@ -587,7 +611,7 @@ fn serve(shared: &Shared, mut engine: Engine<FileDevice>) {
         match request {
             Request::Submit(_, done) => refuse_commit(done),
             Request::Read(_, done) => refuse_read(done),
-            Request::Ask(_) => {}
+            Request::Ask(_) | Request::LookUp(_) => {}
         }
     }
 }
@@ -610,7 +634,12 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
             queue.closed
         };
         take_in(engine, held)?;
-        if closed && held.waiting.is_empty() && engine.unfinished() == 0 && !is_last_checkpoint {
+        if closed
+            && held.waiting.is_empty()
+            && held.lookups.is_empty()
+            && engine.unfinished() == 0
+            && !is_last_checkpoint
+        {
             engine.request_checkpoint();
             is_last_checkpoint = true;
         }
@@ -637,6 +666,7 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
 
 /// Passes requests to the engine as far as it has room, and answers queries in between.
 fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), StoreError> {
+    held.lookups.retain_mut(|lookup| !lookup(engine));
     while let Some(request) = held.waiting.front() {
         let bytes = request.bytes();
         if !held.completions.load.has_room(bytes) {
@@ -651,6 +681,12 @@ fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), Store
             Some(Request::Read(request, done)) => {
                 let token = held.completions.insert(Completion::Read(done));
                 engine.read(token, request)
+            }
+            Some(Request::LookUp(mut lookup)) => {
+                if !lookup(engine) {
+                    held.lookups.push(lookup);
+                }
+                Ok(())
             }
             Some(Request::Ask(question)) => {
                 question(engine);

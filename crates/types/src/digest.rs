@@ -1,7 +1,7 @@
 //! Cluster statistics that the active mgr collects for the monitors. They are not part of the replicated log:
 //! they are for display and steer nothing.
 
-use crate::{Epoch, OsdId, PgId, PgState, PoolId, Timestamp, Unheard, saturating_sum};
+use crate::{Epoch, OsdId, PgId, PgState, PoolId, Since, Timestamp, Unheard, saturating_sum};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -87,6 +87,9 @@ pub struct OsdStat {
     /// Share of its store's space for metadata that clients have used, in percent. At 100, they write nothing,
     /// however much data space is free. `used_bytes` says so, too.
     pub metadata_percent: u8,
+    /// Bytes of its device that are set aside for its metadata. `used_bytes` has those beyond the index region.
+    #[serde(default, with = "Since::<2>")]
+    pub metadata_bytes: u64,
 }
 
 /// Rates over the last few seconds.

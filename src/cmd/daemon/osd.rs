@@ -17,8 +17,8 @@ pub async fn run(
         cluster: conf.at(own.cluster_listen),
         ..OsdOptions::new(identity, &own.store, super::monitors(conf))
     };
-    if let Some(bytes) = own.read_cache_bytes {
-        options.open.read_cache_bytes = bytes;
-    }
+    let memory = crate::local::store::memory(own);
+    tracing::info!(mib = memory.total_bytes() >> 20, "memory target");
+    memory.apply(&mut options.open);
     daemon::run(options, stop).await
 }

@@ -43,6 +43,8 @@ fn text(map: &OsdMap, digest: &Digest) -> String {
             ),
             figure(|stat| stat.pgs.to_string()),
             state.to_owned(),
+            // Last, because scripts count the other columns.
+            figure(|stat| bytes(stat.metadata_bytes)),
         ]
     };
     let osds = map
@@ -51,7 +53,7 @@ fn text(map: &OsdMap, digest: &Digest) -> String {
         .map(|(osd, info)| row(osd.to_string(), info.weight.to_string(), digest.osds.get(osd), state(info)));
     let sum = row("TOTAL".to_owned(), String::new(), Some(&all), "");
     columns(
-        ["OSD", ">REWEIGHT", ">SIZE", ">USED", ">AVAIL", ">%USE", ">VAR", ">PGS", "STATE"],
+        ["OSD", ">REWEIGHT", ">SIZE", ">USED", ">AVAIL", ">%USE", ">VAR", ">PGS", "STATE", ">META"],
         osds.chain([sum]),
     )
 }
@@ -66,17 +68,29 @@ mod tests {
         let mut map = OsdMap::new(Fsid([1; 16]), Timestamp(0), CrushBlob::new(1, Vec::new()));
         map.osds.insert(OsdId(0), OsdInfo::new(OsdUuid([0; 16])));
         map.osds.insert(OsdId(1), OsdInfo::new(OsdUuid([1; 16])));
-        let stat = OsdStat { total_bytes: 8 << 30, used_bytes: 2 << 30, pgs: 32, ..OsdStat::default() };
+        let stat = OsdStat {
+            total_bytes: 8 << 30,
+            used_bytes: 2 << 30,
+            pgs: 32,
+            metadata_bytes: 9 << 20,
+            ..OsdStat::default()
+        };
         let mut digest = Digest::default();
         digest.osds.insert(OsdId(0), stat);
         let text = text(&map, &digest);
         let fields: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(
             fields[1],
-            ["osd.0", "1.00000", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32", "down"]
+            [
+                "osd.0", "1.00000", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32", "down", "9",
+                "MiB"
+            ]
         );
-        assert_eq!(fields[2], ["osd.1", "1.00000", "-", "-", "-", "-", "-", "-", "down"]);
-        assert_eq!(fields[3], ["TOTAL", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32"]);
+        assert_eq!(fields[2], ["osd.1", "1.00000", "-", "-", "-", "-", "-", "-", "down", "-"]);
+        assert_eq!(
+            fields[3],
+            ["TOTAL", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32", "9", "MiB"]
+        );
         let document = serde_json::to_value(Osds::new(&map, &digest)).unwrap();
         assert_eq!(document["osds"][0]["avail_bytes"], 6_u64 << 30);
         assert_eq!(document["osds"][1].get("total_bytes"), None);

@@ -6,9 +6,9 @@ use crate::cmd::store::random_uuid;
 use anyhow::bail;
 use cairn_conf::{ClientConf, ClusterPlan, DaemonConf, Layout, NodeConf, Role, create_cluster};
 use cairn_mon::daemon::{self, Seed};
-use cairn_mon::service::Genesis;
+use cairn_mon::service::{ClusterState, Genesis};
 use cairn_mon_api::AuthList;
-use cairn_types::{AuthEntity, EntityAddr, EntityKind, Fsid, Rights, Timestamp};
+use cairn_types::{AuthEntity, EntityAddr, EntityKind, Fsid, Level, Rights, Timestamp};
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
@@ -28,11 +28,17 @@ pub fn create(layout: &Layout, args: &Args) -> anyhow::Result<()> {
         osd_bytes: args.osd_size.unwrap_or(OSD_BYTES_DEFAULT),
         seed: u64::from_le_bytes(fsid[8..].try_into().expect("16 bytes have 8 behind the eighth")),
     };
-    create_cluster(layout, &plan, |staged| found_monitors(staged, plan.fsid))
+    create_cluster(layout, &plan, |staged| {
+        found_at(staged, plan.fsid, args.level.map_or(Level::NEWEST, Level))
+    })
 }
 
 /// Writes the cluster's initial state to each monitor.
 pub fn found_monitors(layout: &Layout, fsid: Fsid) -> anyhow::Result<()> {
+    found_at(layout, fsid, Level::NEWEST)
+}
+
+fn found_at(layout: &Layout, fsid: Fsid, level: Level) -> anyhow::Result<()> {
     let mut founders = Vec::new();
     for name in layout.daemons()?.into_iter().filter(|name| name.kind() == EntityKind::Mon) {
         founders.push(DaemonConf::load(&layout.daemon_conf(&name))?);
@@ -56,10 +62,11 @@ pub fn found_monitors(layout: &Layout, fsid: Fsid) -> anyhow::Result<()> {
             auth.insert(first.name().clone(), AuthEntity::new(first.key(), Rights::Operator));
         }
     }
-    let genesis = Genesis { fsid, now: Timestamp(now_ms()), mons, auth };
+    let state =
+        Box::new(ClusterState::at_level(Genesis { fsid, now: Timestamp(now_ms()), mons, auth }, level));
     for conf in &founders {
         let Role::Mon(own) = &conf.role else { continue };
-        daemon::create(&own.data, &conf.name, Seed::Founding(genesis.clone()))?;
+        daemon::create(&own.data, &conf.name, Seed::Rebuilt(state.clone()))?;
     }
     Ok(())
 }

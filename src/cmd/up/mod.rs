@@ -44,6 +44,9 @@ pub struct Args {
     /// Size of each OSD of a new cluster, in a sparse file [default: 10GiB]
     #[arg(long, value_name = "SIZE", value_parser = text::parse_size)]
     osd_size: Option<u64>,
+    /// Level of a new cluster, for tests of what an upgrade leaves until it is finished
+    #[arg(long, hide = true, value_parser = clap::value_parser!(u8).range(1..=i64::from(cairn_types::Level::NEWEST.0)))]
+    level: Option<u8>,
     /// Run the daemons in the background
     #[arg(long)]
     detach: bool,

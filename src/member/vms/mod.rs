@@ -80,7 +80,7 @@ async fn run(
         .context("the kernel's boot_id is no number")?;
     let (fetched, mut hardware) = mpsc::unbounded_channel();
     let mut driver = Driver {
-        core: Agent::new(BootId(boot), capacity::read()),
+        core: Agent::new(BootId(boot), capacity::read(layout)),
         processes,
         links,
         starting: BTreeMap::new(),
@@ -115,7 +115,7 @@ async fn run(
                 driver.handle(Event::ShutDown);
             }
             _ = looks.tick(), if driver.core.needs_lease() => {
-                driver.handle(Event::Capacity(capacity::read()));
+                driver.handle(Event::Capacity(capacity::read(layout)));
             }
         }
     }

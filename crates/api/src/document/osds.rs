@@ -41,6 +41,8 @@ pub struct Usage {
     pub used_bytes: u64,
     /// Bytes that are free.
     pub avail_bytes: u64,
+    /// Bytes that are set aside for metadata. Only those beyond the index region count as used.
+    pub metadata_bytes: u64,
     /// Placement groups of which it has a copy.
     pub pgs: u32,
     /// Operations that wait for longer than normal.
@@ -68,6 +70,7 @@ impl Usage {
             total_bytes: stat.total_bytes,
             used_bytes: stat.used_bytes,
             avail_bytes: stat.total_bytes.saturating_sub(stat.used_bytes),
+            metadata_bytes: stat.metadata_bytes,
             pgs: stat.pgs,
             slow_ops: stat.slow_ops,
             commit_latency_us: stat.commit_us,
@@ -90,6 +93,7 @@ pub fn total(map: &OsdMap, digest: &Digest) -> OsdStat {
     known.fold(OsdStat::default(), |sum, (_, stat)| OsdStat {
         total_bytes: sum.total_bytes + stat.total_bytes,
         used_bytes: sum.used_bytes + stat.used_bytes,
+        metadata_bytes: sum.metadata_bytes + stat.metadata_bytes,
         pgs: sum.pgs + stat.pgs,
         slow_ops: sum.slow_ops + stat.slow_ops,
         commit_us: sum.commit_us.max(stat.commit_us),

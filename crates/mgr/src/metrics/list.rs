@@ -72,6 +72,7 @@ metrics! {
     OSD_WEIGHT = Gauge "osd_weight" ["cairn_daemon"] "Reweight of an OSD";
     OSD_STAT_BYTES = Gauge "osd_stat_bytes" ["cairn_daemon"] "Size of an OSD's store";
     OSD_STAT_BYTES_USED = Gauge "osd_stat_bytes_used" ["cairn_daemon"] "Bytes in use on an OSD";
+    OSD_METADATA_BYTES = Gauge "osd_metadata_bytes" ["cairn_daemon"] "Bytes set aside for metadata on an OSD";
     OSD_NUMPG = Gauge "osd_numpg" ["cairn_daemon"] "Placement groups on an OSD";
     OSD_SLOW_OPS = Gauge "osd_slow_ops" ["cairn_daemon"] "Slow operations";
     OSD_COMMIT_LATENCY_MS = Gauge "osd_commit_latency_ms" ["cairn_daemon"] "Mean time until a change is durable on an OSD";

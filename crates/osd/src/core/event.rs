@@ -36,6 +36,19 @@ pub struct Usage {
     pub log_entries_max: u64,
     /// Limit of a long list's bytes that one transaction stores or removes.
     pub step_bytes: u64,
+    /// Present if the index grows into the space for data. Only that can then run out.
+    pub growth: Option<Growth>,
+    /// A number that changes while the disk completes its requests.
+    pub device_progress: u64,
+}
+
+/// Usage of an index that can grow.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Growth {
+    /// Bytes of the device that are set aside for its entries.
+    pub metadata_bytes: u64,
+    /// The part of them that counts as used space for data.
+    pub overflow_bytes: u64,
 }
 
 /// Share of the index that clients have used, in percent, from which on it determines the reported usage. A store
@@ -52,16 +65,24 @@ impl Usage {
     /// Usage reported to the cluster, bytes: of data or index, whichever runs out first.
     pub fn used_bytes(&self) -> u64 {
         let (data, (used, total)) = (self.data, self.metadata());
-        if used < total / 100 * INDEX_COUNTS_PERCENT {
+        if self.growth.is_some() || used < total / 100 * INDEX_COUNTS_PERCENT {
             return data.used_bytes;
         }
         let share = u128::from(data.total_bytes) * u128::from(used) / u128::from(total);
         data.used_bytes.max(u64::try_from(share).unwrap_or(u64::MAX).min(data.total_bytes))
     }
 
-    /// Share of the index that clients have used, in percent.
+    /// Bytes of the device that are set aside for the entries of the index.
+    pub fn metadata_bytes(&self) -> u64 {
+        let fixed = self.index.used_bytes.saturating_mul(cairn_store::limits::INDEX_FILL_SHARE);
+        self.growth.map_or(fixed, |growth| growth.metadata_bytes)
+    }
+
+    /// Share of the space for metadata that clients have used, in percent.
     pub fn metadata_percent(&self) -> u8 {
-        let (used, total) = self.metadata();
+        let free = self.data.total_bytes.saturating_sub(self.data.used_bytes);
+        let growing = |growth: Growth| (growth.overflow_bytes, (growth.overflow_bytes + free).max(1));
+        let (used, total) = self.growth.map_or(self.metadata(), growing);
         u8::try_from(u128::from(used) * 100 / u128::from(total)).unwrap_or(u8::MAX).min(100)
     }
 

@@ -153,8 +153,15 @@ impl Fullness {
 
     /// Free space below a share of the store, in millionths.
     pub fn left(&self, share: u32) -> FreeSpace {
-        let Usage { data, index, .. } = self.usage;
-        self.left_below(Amount { data: within(data, share), index: within(index, share) })
+        let Usage { data, index, growth, .. } = self.usage;
+        let most = within(data, share);
+        let index = match growth {
+            None => within(index, share),
+            // It ends with the space for data, into which it has grown.
+            Some(growth) if growth.overflow_bytes > 0 && data.used_bytes >= most => 0,
+            Some(_) => within(index, Ratio::ONE.0),
+        };
+        self.left_below(Amount { data: most, index })
     }
 
     /// Free space for recovered objects. `share` limits only their data: without recovery, operations on a missing

@@ -63,7 +63,7 @@ pub(crate) use client::Remembered;
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, Query, StopReason};
-pub use event::{Event, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
+pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
 pub use message::{Lease, PeerMessage, Received};
 pub use superblock::{Incarnations, Superblock};
 
@@ -344,6 +344,7 @@ impl Osd {
             Event::Queried { token, answer } => self.queried(token, answer),
             Event::Usage(usage) => {
                 let was_full = self.counts_as_full();
+                self.store_waits.progressed(usage.device_progress);
                 self.fullness.told(usage);
                 self.fullness.repeat_if_vague(self.now.steady, self.config.failsafe_full);
                 if !was_full && self.counts_as_full() {

@@ -29,6 +29,7 @@ impl Osd {
             commit_us: self.store_waits.mean_commit_us(self.now.steady.0),
             damaged_objects: self.damaged_objects,
             metadata_percent: self.fullness.usage().metadata_percent(),
+            metadata_bytes: self.fullness.usage().metadata_bytes(),
         };
         let pgs = self.led().filter_map(report).collect();
         let report = OsdReport {

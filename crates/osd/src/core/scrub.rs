@@ -180,7 +180,8 @@ impl Osd {
         }
         let is_requested = self.scrubs.requested.contains(&pgid);
         let has_clients = self.has_active_clients();
-        let paced_us = self.scrub_pace_us(len);
+        // The tally leaves the size of clones out, and most of their blocks are read with the head.
+        let paced_us = self.scrub_pace_us(if object.snap == cairn_types::SnapId::HEAD { len } else { 0 });
         let Some(scrub) = self.scrubs.current.as_mut().filter(|scrub| scrub.pgid == pgid) else { return };
         let Step::Running { since } = scrub.step else { return };
         let took_us = now.0.saturating_sub(since.0);

@@ -31,6 +31,12 @@ pub(super) struct StoreWaits {
     last_query: u64,
     /// Pending reads in the order of their tokens. Some may have been answered.
     reads: VecDeque<(QueryToken, Duration)>,
+    /// The last [`super::Usage::device_progress`], and `ran` when it was read.
+    progress: (u64, Duration),
+    /// The latest `ran` after which the disk is known to have completed requests.
+    worked_after: Duration,
+    /// `ran` when the store last answered a write, and a query.
+    answered_at: (Duration, Duration),
 }
 
 impl StoreWaits {
@@ -46,6 +52,7 @@ impl StoreWaits {
 
     pub fn persisted(&mut self, now_us: u64) {
         if let Some((_, at_us)) = self.writes.pop_front() {
+            self.answered_at.0 = self.ran;
             self.commits += 1;
             self.commits_us += now_us.saturating_sub(at_us);
         }
@@ -81,7 +88,27 @@ impl StoreWaits {
 
     /// Returns the purpose of an answered query.
     pub fn answered(&mut self, token: QueryToken) -> Option<Asked> {
+        self.answered_at.1 = self.ran;
         self.queries.remove(&token)
+    }
+
+    /// Takes a reading of the disk's progress.
+    pub fn progressed(&mut self, progress: u64) {
+        let (before, read_at) = std::mem::replace(&mut self.progress, (progress, self.ran));
+        if progress != before {
+            self.worked_after = read_at;
+        }
+    }
+
+    /// Time for which the store has hung, milliseconds. Waiting in the queue of a disk that works does not count,
+    /// unless nothing of a kind is answered for `patience`: the disk may serve reads while a checkpoint hangs.
+    fn hung_ms(&mut self, patience: Duration) -> u64 {
+        let waited_ms = self.oldest_ms();
+        let write = self.writes.front().map(|(at, _)| self.answered_at.0.max(*at));
+        let read = self.reads.front().map(|(_, at)| self.answered_at.1.max(*at));
+        let since =
+            write.into_iter().chain(read).map(|at| at + patience).fold(self.worked_after, Duration::min);
+        waited_ms.min((self.ran - since).as_millis() as u64)
     }
 
     /// Age of the oldest unanswered request, milliseconds.
@@ -96,7 +123,7 @@ impl StoreWaits {
 impl Osd {
     /// Checks the store. While it hangs, this OSD reports itself dead and sends no heartbeats.
     pub(super) fn tick_store(&mut self) {
-        let for_ms = self.store_waits.oldest_ms();
+        let for_ms = self.store_waits.hung_ms(Duration::from_millis(self.config.store_dead_ms));
         if for_ms >= self.config.store_dead_ms {
             return self.stop(StopReason::StoreHangs { for_ms });
         }
@@ -111,6 +138,20 @@ impl Osd {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_busy_disk_hangs_only_from_its_last_completion_on() {
+        let hung_s = |works_until: u64, now: u64| {
+            let mut waits = StoreWaits::default();
+            waits.handed_in(0);
+            for second in 1..=now {
+                waits.run_until(Steady(second * 1_000_000));
+                waits.progressed(second.min(works_until));
+            }
+            waits.hung_ms(Duration::from_secs(60)) / 1_000
+        };
+        assert_eq!([hung_s(0, 9), hung_s(30, 30), hung_s(20, 30), hung_s(70, 70)], [9, 1, 11, 10]);
+    }
     use cairn_types::{PgId, PoolId};
 
     #[test]

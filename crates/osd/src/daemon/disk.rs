@@ -83,6 +83,11 @@ impl Disk {
         }
     }
 
+    /// Upgrades the store before later transactions. A failure stops it, which those report.
+    pub fn upgrade(&mut self) {
+        let _ = self.store.query(|engine| engine.upgrade(), drop);
+    }
+
     /// Continues the deletion of a removed group.
     pub fn sweep(&mut self, pgid: PgId) {
         let inbox = self.begin();
@@ -91,7 +96,7 @@ impl Disk {
                 swept.and_then(|next| next).map_or_else(failed, |next| StoreCompletion::Sweep(pgid, next)),
             );
         };
-        let _ = self.store.query(move |engine| sweep(engine, pgid), done);
+        let _ = self.store.look_up(move |engine| sweep(engine, pgid), done);
     }
 
     pub fn ask(&mut self, token: QueryToken, pgid: PgId, query: Query) {
@@ -158,7 +163,7 @@ fn step(store: &Store, answering: Answering, token: QueryToken, inbox: Arc<Inbox
         proceed(&next, step.and_then(|step| step), token, inbox)
     };
     // If the store has stopped, `done` is called with an error.
-    let _ = store.query(move |engine| answering.step(engine), done);
+    let _ = store.look_up(move |engine| answering.clone().step(engine), done);
 }
 
 /// Acts on the result of a step.

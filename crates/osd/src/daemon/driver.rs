@@ -385,6 +385,9 @@ impl Shared {
                 None => inner.events.push_back(Event::GroupRemoved { pgid }),
             },
             Effect::KeepMaps { full, increments, remove_before } => {
+                if Writer::needs_upgrade(full.as_deref(), &increments) {
+                    inner.disk.upgrade();
+                }
                 let write = inner.disk.writer.maps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| inner.disk.commit(write));
             }

@@ -20,10 +20,12 @@ mod driver;
 mod entropy;
 mod link;
 mod maps;
+mod memory;
 mod probe;
 mod reporter;
 
 pub use create::{CreateError, NewOsd, create};
+pub use memory::Memory;
 
 use crate::core::{Config, LOG_BYTES_MIN, Setup, StopReason, Usage};
 use crate::persist::{PersistError, load_host, look, superblock_op};
@@ -51,9 +53,6 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// Time that a stopping OSD gives its connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Default memory for data that was read, in bytes. Guests have caches of their own, so this serves what several
-/// of them read, such as the image that their disks are clones of.
-const READ_CACHE_BYTES: usize = 128 << 20;
 /// Limit of map batches that wait for the core.
 const UPDATES_MAX: usize = 16;
 
@@ -87,7 +86,7 @@ impl OsdOptions {
             open: OpenOptions {
                 stops_at_refusal: true,
                 keeps_damage: true,
-                read_cache_bytes: READ_CACHE_BYTES,
+                read_cache_bytes: memory::READ_CACHE_BYTES,
                 ..OpenOptions::default()
             },
             public: any,

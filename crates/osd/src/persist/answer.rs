@@ -22,13 +22,13 @@ const STEP_OBJECTS: usize = 128;
 const STEP_PACKED_ENTRIES: usize = 128;
 
 /// Query in progress.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Answering {
     pgid: PgId,
     state: State,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum State {
     Reads { object: ObjectKey, needed: SmallVec<[ReadNeeded; 2]> },
     Object(Packing),
@@ -37,7 +37,7 @@ enum State {
 }
 
 /// Piece of an object in preparation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Packing {
     object: ObjectKey,
     from: Progress,
@@ -48,7 +48,7 @@ struct Packing {
 }
 
 /// Contents of the piece.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Chosen {
     stat: Stat,
     version: Version,

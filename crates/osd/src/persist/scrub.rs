@@ -1,4 +1,7 @@
-//! Complete read of an object, to compare it with other copies.
+//! Verifies an object and makes its digest, to compare it with other copies.
+//!
+//! The digest is the CRC-32 of attributes, data and omap. That of the data follows from the checksums of its blocks,
+//! so a block that several versions share is read only for the first.
 
 use super::answer::{Reading, Step, version_of};
 use crate::core::QueryAnswer;
@@ -7,25 +10,31 @@ use bytes::Bytes;
 use cairn_pg::{CopyState, ObjectKey, Version};
 use cairn_store::device::Device;
 use cairn_store::limits::BLOCK_BYTES;
-use cairn_store::{Engine, ReadData, ReadError, ReadRequest, Stat, StoreError};
-use cairn_types::PgId;
+use cairn_store::{Engine, ReadData, ReadError, ReadRequest, ScrubRange, Stat, StoreError};
+use cairn_types::{ObjectId, PgId, SnapId};
 use crc32fast::Hasher;
+use std::sync::LazyLock;
 
 /// Bytes read at once. Reads of clients wait for one of these at most.
 const READ_BYTES: u64 = 512 << 10;
 /// Omap entries read at once.
 const STEP_ENTRIES: usize = 128;
 
-/// Read in progress.
-#[derive(Debug)]
+/// Scrub of one version in progress.
+#[derive(Clone, Debug)]
 pub(super) struct Scrubbing {
     pub pgid: PgId,
     object: ObjectKey,
     found: Option<Found>,
+    /// The parts of the head that are yet to be read. They come before the oldest clone, so that the store sees the
+    /// head whole and can defragment it. Damage in them is found again with each version that it concerns.
+    ahead: std::ops::Range<u64>,
+    /// The reads in flight, and the checksums of the blocks that they complete.
+    range: ScrubRange,
 }
 
 /// What was read so far.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Found {
     version: Version,
     len: u64,
@@ -44,6 +53,19 @@ fn add(digest: &mut Hasher, bytes: &[u8]) {
     digest.update(bytes);
 }
 
+/// CRC-32 of some bytes and a block after them, from the CRC-32 of each.
+fn append_block(before: u32, block: u32) -> u32 {
+    // `combine` is linear in the first checksum, and too slow to call for each block.
+    static SHIFTED: LazyLock<[u32; 32]> = LazyLock::new(|| {
+        std::array::from_fn(|bit| {
+            let mut hasher = Hasher::new_with_initial(1 << bit);
+            hasher.combine(&Hasher::new_with_initial_len(0, BLOCK_BYTES));
+            hasher.finalize()
+        })
+    });
+    SHIFTED.iter().enumerate().fold(block, |crc, (bit, shifted)| crc ^ (shifted * (before >> bit & 1)))
+}
+
 impl Found {
     fn new(version: Version, stat: &Stat) -> Found {
         let mut digest = Hasher::new();
@@ -57,66 +79,105 @@ impl Found {
         Found { version, len, digest, offset: 0, is_single: false, damaged, has_lost, last_key }
     }
 
-    /// Lengths of the next reads, from `offset` on.
-    fn next_reads(&self) -> Vec<u64> {
-        let len = READ_BYTES.min(self.len.saturating_sub(self.offset));
-        if !self.is_single {
-            return vec![len];
+    /// Goes past whole blocks. Those that are damaged stay out of the digest.
+    fn pass(&mut self, checksums: &[u32]) {
+        let mut digest = self.digest.clone().finalize();
+        for checksum in checksums {
+            let before = self.damaged.iter().rfind(|(from, _)| *from <= self.offset);
+            if before.is_none_or(|(from, len)| from + len <= self.offset) {
+                digest = append_block(digest, *checksum);
+            }
+            self.offset += BLOCK_BYTES;
         }
-        let blocks = (0..len).step_by(BLOCK_BYTES as usize);
-        blocks.map(|at| BLOCK_BYTES.min(len - at)).collect()
+        self.digest = Hasher::new_with_initial(digest);
     }
 }
 
-fn done(copy: CopyState) -> Result<Step, StoreError> {
-    Ok(Step::Done(QueryAnswer::Scrubbed(copy)))
-}
-
-fn unreadable(object: &ObjectKey, error: &ReadError) -> Result<Step, StoreError> {
-    tracing::error!(%object, %error, "a scrub found damage");
-    done(CopyState::Unreadable)
+fn done(copy: CopyState) -> Step {
+    Step::Done(QueryAnswer::Scrubbed(copy))
 }
 
 impl Scrubbing {
     pub fn new(pgid: PgId, object: ObjectKey) -> Scrubbing {
-        Scrubbing { pgid, object, found: None }
+        Scrubbing { pgid, object, found: None, ahead: 0..0, range: ScrubRange::default() }
+    }
+
+    fn head(&self) -> ObjectKey {
+        ObjectKey::new(ObjectId { snap: SnapId::HEAD, ..ObjectId::clone(&self.object) })
     }
 
     /// Runs the next step, on the store's thread.
-    pub fn step<D: Device>(mut self, engine: &mut Engine<D>) -> Result<Step, StoreError> {
-        let stat = match engine.stat(self.pgid, &self.object) {
-            Ok(stat) => stat,
-            Err(ReadError::NoObject { .. }) if self.found.is_none() => return done(CopyState::Absent),
-            Err(ReadError::NoObject { .. }) => return done(CopyState::Changed),
+    pub fn step<D: Device>(self, engine: &mut Engine<D>) -> Result<Step, StoreError> {
+        let (pgid, object, is_first) = (self.pgid, self.object.clone(), self.found.is_none());
+        let step = match self.advance(engine) {
+            Ok(step) => step,
+            Err(ReadError::NoObject { .. }) => {
+                done(if is_first { CopyState::Absent } else { CopyState::Changed })
+            }
             Err(ReadError::Store(error)) => return Err(error),
-            Err(error) => return unreadable(&self.object, &error),
+            Err(error) => {
+                tracing::error!(%object, %error, "a scrub found damage");
+                done(CopyState::Unreadable)
+            }
         };
-        let Some(version) = version_of(&self.object, &stat) else { return done(CopyState::Unreadable) };
-        let found = self.found.get_or_insert_with(|| Found::new(version, &stat));
+        if matches!(step, Step::Done(_)) && object.snap == SnapId::HEAD {
+            engine.end_scrub(pgid);
+        }
+        Ok(step)
+    }
+
+    fn advance<D: Device>(mut self, engine: &mut Engine<D>) -> Result<Step, ReadError> {
+        let (pgid, object) = (self.pgid, self.object.clone());
+        let stat = engine.stat(pgid, &object)?;
+        let Some(version) = version_of(&object, &stat) else { return Ok(done(CopyState::Unreadable)) };
+        let Some(found) = &mut self.found else {
+            let head_len = match engine.stat(pgid, &self.head()) {
+                Err(ReadError::NoObject { .. }) => 0,
+                head => head?.size,
+            };
+            if engine.begin_scrub(pgid, &object) && object.snap != SnapId::HEAD {
+                self.ahead = 0..head_len;
+            }
+            self.found = Some(Found::new(version, &stat));
+            return Ok(Step::Again(self.into()));
+        };
         if (found.version, found.len) != (version, stat.size) {
-            return done(CopyState::Changed);
+            return Ok(done(CopyState::Changed));
+        }
+        let request = |object: &ObjectKey, (offset, len)| ReadRequest {
+            pg: pgid,
+            object: object.clone(),
+            offset,
+            len,
+            bypass_cache: true,
+        };
+        if !self.ahead.is_empty() {
+            return Ok(Step::Read(
+                vec![request(&self.head(), (self.ahead.start, READ_BYTES))],
+                Reading::scrub(self),
+            ));
         }
         if found.offset < found.len {
-            let mut offset = found.offset;
-            let mut request = |len: u64| {
-                let request = ReadRequest {
-                    pg: self.pgid,
-                    object: self.object.clone(),
-                    offset,
-                    len,
-                    bypass_cache: true,
-                };
-                offset += len;
-                request
-            };
-            let requests = found.next_reads().into_iter().map(&mut request).collect();
-            return Ok(Step::Read(requests, Reading::scrub(self)));
+            self.range = engine.scrub_range(pgid, &object, found.offset, READ_BYTES)?;
+            let ScrubRange { checksums, unverified } = &mut self.range;
+            if checksums.is_empty() {
+                // The checksum of a last part of a block covers the zeros after it, so the digest needs its data.
+                unverified.push((found.offset, found.len - found.offset));
+            } else if found.is_single {
+                let blocks = unverified
+                    .iter()
+                    .flat_map(|(from, len)| (*from..from + len).step_by(BLOCK_BYTES as usize));
+                *unverified = blocks.map(|offset| (offset, BLOCK_BYTES)).collect();
+            }
+            let requests: Vec<ReadRequest> =
+                unverified.iter().map(|range| request(&object, *range)).collect();
+            return Ok(if requests.is_empty() {
+                self.read(Vec::new())?
+            } else {
+                Step::Read(requests, Reading::scrub(self))
+            });
         }
-        let page = match engine.omap_list(self.pgid, &self.object, found.last_key.as_deref(), STEP_ENTRIES) {
-            Ok(page) => page,
-            Err(ReadError::Store(error)) => return Err(error),
-            Err(error) => return unreadable(&self.object, &error),
-        };
+        let page = engine.omap_list(pgid, &object, found.last_key.as_deref(), STEP_ENTRIES)?;
         for (key, value) in &page {
             add(&mut found.digest, key);
             add(&mut found.digest, value);
@@ -127,35 +188,39 @@ impl Scrubbing {
         }
         let (len, digest) = (found.len, found.digest.clone().finalize());
         let (damaged, has_lost) = (std::mem::take(&mut found.damaged), found.has_lost);
-        done(CopyState::Read { version, len, digest, damaged, has_lost })
+        Ok(done(CopyState::Read { version, len, digest, damaged, has_lost }))
     }
 
     /// Handles the results of the reads.
     pub fn read(mut self, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
-        if let Some(found) = &mut self.found {
-            let lens = found.next_reads();
-            let is_single = found.is_single || lens.first().is_some_and(|len| *len <= BLOCK_BYTES);
-            found.is_single = false;
-            for (len, read) in lens.into_iter().zip(reads) {
-                match read {
-                    Ok(read) => found.digest.update(&read.data),
-                    Err(ReadError::Store(error)) => return Err(error),
-                    // The next step finds that it was removed.
-                    Err(ReadError::NoObject { .. }) => break,
-                    Err(_) if !is_single => {
-                        found.is_single = true;
-                        break;
-                    }
-                    Err(error) => {
-                        tracing::error!(object = %self.object, %error, "a scrub found damage");
-                        match found.damaged.last_mut() {
-                            Some((from, before)) if *from + *before == found.offset => *before += len,
-                            _ => found.damaged.push((found.offset, len)),
-                        }
+        let Some(found) = self.found.as_mut().filter(|_| self.ahead.is_empty()) else {
+            self.ahead.start += READ_BYTES;
+            return Ok(Step::Again(self.into()));
+        };
+        let ScrubRange { checksums, unverified } = std::mem::take(&mut self.range);
+        found.is_single =
+            unverified.iter().zip(&reads).any(|((_, len), read)| *len > BLOCK_BYTES && read.is_err());
+        // The next step finds that it was removed.
+        if found.is_single || reads.iter().any(|read| matches!(read, Err(ReadError::NoObject { .. }))) {
+            return Ok(Step::Again(self.into()));
+        }
+        for ((offset, len), read) in unverified.into_iter().zip(reads) {
+            match read {
+                Ok(read) if checksums.is_empty() => found.digest.update(&read.data),
+                Ok(_) => {}
+                Err(ReadError::Store(error)) => return Err(error),
+                Err(error) => {
+                    tracing::error!(object = %self.object, %error, "a scrub found damage");
+                    match found.damaged.last_mut() {
+                        Some((from, before)) if *from + *before == offset => *before += len,
+                        _ => found.damaged.push((offset, len)),
                     }
                 }
-                found.offset += len;
             }
+        }
+        match checksums.is_empty() {
+            true => found.offset = found.len,
+            false => found.pass(&checksums),
         }
         Ok(Step::Again(self.into()))
     }

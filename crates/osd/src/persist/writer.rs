@@ -5,7 +5,7 @@ use crate::core::Superblock;
 use crate::object::BadChange;
 use cairn_pg::{PersistToken, PgTransaction};
 use cairn_store::Transaction;
-use cairn_types::{Epoch, OsdMap, OsdMapIncremental, PgId};
+use cairn_types::{Epoch, Level, OsdMap, OsdMapIncremental, PgId};
 use std::collections::BTreeMap;
 
 /// Purpose of a transaction, which decides what follows when it is durable.
@@ -43,6 +43,13 @@ impl Writer {
     /// Replaces the superblock.
     pub fn superblock(superblock: &Superblock) -> (Transaction, Purpose) {
         (Transaction { ops: vec![superblock_op(superblock)] }, Purpose::Superblock)
+    }
+
+    /// Whether the store must be upgraded before it gets these maps. An older release then refuses it by its
+    /// superblock, before it writes anything.
+    pub fn needs_upgrade(full: Option<&OsdMap>, increments: &[OsdMapIncremental]) -> bool {
+        let changed = increments.iter().filter_map(|change| change.levels);
+        full.map(|map| map.levels).into_iter().chain(changed).any(|levels| levels.cluster > Level::FIRST)
     }
 
     /// Stores maps and removes those before an epoch. Returns `None` if nothing changes.

@@ -342,6 +342,7 @@ impl World {
             index: Space { total_bytes: 1 << 36, used_bytes: half, used_at_most_bytes, reserve_bytes: half },
             log_entries_max: self.log_entries_max,
             step_bytes: 1 << 30,
+            ..Usage::default()
         }
     }
 

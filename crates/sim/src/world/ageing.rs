@@ -46,6 +46,13 @@ pub(super) struct Guest {
     has_left: bool,
 }
 
+impl Guest {
+    /// Whether stores are upgraded by now. Until then they behave as at level 1.
+    pub fn lets_upgrade(&self, ageing: Option<Ageing>) -> bool {
+        ageing.is_none_or(|ageing| ageing.upgrades_at.is_some_and(|seq| seq <= self.seq))
+    }
+}
+
 impl World {
     /// Asks the monitors for the numbers of all snapshots of the run.
     pub(super) fn number_snapshots(&mut self) {

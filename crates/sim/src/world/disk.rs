@@ -16,7 +16,8 @@ use cairn_store::engine::runner::Inline;
 use cairn_store::format::superblock::Superblock as StoreSuperblock;
 use cairn_store::fsck::{self, FsckOptions};
 use cairn_store::{
-    CreateOptions, Engine, Event, OpenOptions, ReadData, ReadError, StoreError, SubmitError, Transaction,
+    Attempts, CreateOptions, Engine, Event, OpenOptions, ReadData, ReadError, StoreError, SubmitError,
+    Transaction,
 };
 use cairn_types::{OsdId, PgId};
 use std::collections::{BTreeMap, VecDeque};
@@ -53,6 +54,10 @@ pub(super) struct Disk {
     pub hangs: bool,
     /// Requests that wait until the disk answers again.
     held: Vec<Ev>,
+    /// Queries that wait for a page of the index.
+    lookups: Vec<(QueryToken, Box<Answering>, Attempts)>,
+    /// Whether a map has asked for the upgrade of the store.
+    pub is_upgrade_due: bool,
 }
 
 fn options(shuffle: u64) -> SimOptions {
@@ -106,6 +111,8 @@ impl Disk {
             times: 1,
             hangs: false,
             held: Vec::new(),
+            lookups: Vec::new(),
+            is_upgrade_due: false,
         })
     }
 
@@ -126,6 +133,7 @@ impl Disk {
         self.reads.clear();
         self.polls = false;
         self.held.clear();
+        self.lookups.clear();
         Ok(host)
     }
 
@@ -233,6 +241,13 @@ impl Disk {
         self.engine.as_mut()
     }
 
+    /// Upgrades the store if that is due. A failure stops it, which the next poll reports.
+    pub fn upgrade(&mut self) {
+        if let Some(engine) = self.engine.as_mut().filter(|_| self.is_upgrade_due) {
+            let _ = engine.upgrade();
+        }
+    }
+
     pub fn commit(&mut self, (transaction, purpose): (Transaction, Purpose)) {
         let token = self.next_token;
         self.next_token += 1;
@@ -335,6 +350,8 @@ impl World {
                 Event::Read { token, result } => self.gathered(osd, life, token, result),
             }
         }
+        let lookups = self.living_osd(osd, life).map(|node| std::mem::take(&mut node.disk.lookups));
+        lookups.into_iter().flatten().for_each(|lookup| self.store_look_up(osd, life, lookup));
         if again {
             self.wake_store(osd);
         }
@@ -417,9 +434,24 @@ impl World {
         if node.disk.hangs {
             return node.disk.held.push(Ev::StoreQuery { osd, life, token, answering });
         }
+        self.store_look_up(osd, life, (token, answering, Attempts::default()));
+    }
+
+    fn store_look_up(
+        &mut self,
+        osd: OsdId,
+        life: u64,
+        (token, answering, mut attempts): (QueryToken, Box<Answering>, Attempts),
+    ) {
+        let Some(node) = self.living_osd(osd, life) else { return };
         let Some(engine) = node.disk.engine() else { return };
-        let step = answering.step(engine);
-        self.store_stepped(osd, life, token, step);
+        match engine.attempt(&mut attempts, |engine| answering.clone().step(engine)) {
+            Some(step) => self.store_stepped(osd, life, token, step),
+            None => {
+                node.disk.lookups.push((token, answering, attempts));
+                self.wake_store(osd);
+            }
+        }
     }
 
     fn store_stepped(&mut self, osd: OsdId, life: u64, token: QueryToken, step: Result<Step, StoreError>) {

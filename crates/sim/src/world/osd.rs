@@ -361,6 +361,10 @@ impl World {
                 }
             },
             Effect::KeepMaps { full, increments, remove_before } => {
+                node.disk.is_upgrade_due |= Writer::needs_upgrade(full.as_deref(), &increments);
+                if self.guest.lets_upgrade(self.shape.ageing) {
+                    node.disk.upgrade();
+                }
                 let write = node.disk.writer.maps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| node.disk.commit(write));
                 self.wake_store(osd);

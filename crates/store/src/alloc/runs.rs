@@ -111,6 +111,18 @@ impl Runs {
         Some((first, count.min(wanted)))
     }
 
+    /// First of `wanted` free bits: at `near`, or else in its group.
+    pub fn find_near(&mut self, near: u64, wanted: u64) -> Option<u64> {
+        if self.free_from(near, wanted) == wanted {
+            return Some(near);
+        }
+        let group = (near / GROUP_BITS) as usize;
+        if u64::from(self.longest[group]) < wanted || u64::from(self.exact(group)) < wanted {
+            return None;
+        }
+        self.fitting_run(group, wanted).map(|(first, _)| first)
+    }
+
     fn first_group_with(&mut self, enough: u16) -> Option<usize> {
         for top in 0..self.tops.len() {
             if self.tops[top] < enough {
@@ -218,7 +230,7 @@ impl Runs {
     }
 
     /// Number of consecutive free bits from `first` on, at most `limit`.
-    fn free_from(&self, first: u64, limit: u64) -> u64 {
+    pub fn free_from(&self, first: u64, limit: u64) -> u64 {
         let mut count = 0;
         while count < limit {
             let bit = first + count;

@@ -28,6 +28,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -95,9 +96,7 @@ impl CheckedRegion {
     /// I/O errors of the device.
     pub fn create(device: Arc<dyn BlockingDevice>, start: u64, len_bytes: u64) -> io::Result<Self> {
         let (table_blocks, data_blocks) = layout(len_bytes);
-        for block in 0..table_blocks {
-            device.write_at(start + (1 + block) * BLOCK, &table_block(block, &[]))?;
-        }
+        write_empty_table(&*device, start, 0..table_blocks)?;
         // Only the first sector of block 0 ever changes. Write the rest now.
         device.write_at(start + (1 + table_blocks) * BLOCK, &[0; BLOCK as usize])?;
         let region = CheckedRegion {
@@ -441,8 +440,23 @@ impl redb::StorageBackend for CheckedRegion {
     }
 }
 
+/// Writes table blocks without entries, for the region at `start`.
+pub(crate) fn write_empty_table(
+    device: &dyn BlockingDevice,
+    start: u64,
+    blocks: Range<u64>,
+) -> io::Result<()> {
+    let most = crate::limits::IO_BYTES_MAX / BLOCK as usize;
+    for first in blocks.clone().step_by(most) {
+        let piece: Vec<Vec<u8>> =
+            (first..blocks.end).take(most).map(|block| table_block(block, &[])).collect();
+        device.write_at(start + (1 + first) * BLOCK, &piece.concat())?;
+    }
+    Ok(())
+}
+
 /// Numbers of table blocks and data blocks in a region.
-fn layout(len_bytes: u64) -> (u64, u64) {
+pub(crate) fn layout(len_bytes: u64) -> (u64, u64) {
     let blocks = (len_bytes / BLOCK).saturating_sub(1);
     let table_blocks = blocks.div_ceil(ENTRIES_PER_BLOCK + 1);
     (table_blocks, blocks - table_blocks)

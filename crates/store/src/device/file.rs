@@ -13,6 +13,7 @@ use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, StatxFlags};
 use rustix::io::Errno;
 
 use super::threads::ThreadQueue;
+use super::trim::{self, Trimmer};
 use super::uring::UringQueue;
 use super::{AlignedBuf, BlockingDevice, BufferPool, Completion, Device, Geometry, Io, Wait, Waker};
 
@@ -86,6 +87,7 @@ pub struct FileMedium {
     geometry: Geometry,
     /// Whether transfers bypass the page cache.
     direct: bool,
+    is_block_device: bool,
     bounce: BufferPool,
     /// Held while a sector is read, patched and written back.
     patching: Mutex<()>,
@@ -139,6 +141,7 @@ impl FileMedium {
             path: path.to_owned(),
             geometry,
             direct,
+            is_block_device: kind.is_block_device(),
             bounce: BufferPool::new(BOUNCE_POOL_BYTES),
             patching: Mutex::new(()),
         }))
@@ -214,6 +217,9 @@ impl FileMedium {
         if !self.geometry.discard {
             return Ok(());
         }
+        if self.is_block_device {
+            return trim::discard(self.fd(), offset, len);
+        }
         loop {
             match rustix::fs::fallocate(&self.file, PUNCH, offset, len) {
                 Err(Errno::INTR) => {}
@@ -239,8 +245,7 @@ impl FileMedium {
     }
 }
 
-/// Frees space and keeps the length. On a block device the kernel writes zeros and unmaps. Files and devices
-/// thus use the same call, and io_uring supports it.
+/// Frees space of a file and keeps its length.
 pub(super) const PUNCH: FallocateFlags = FallocateFlags::PUNCH_HOLE.union(FallocateFlags::KEEP_SIZE);
 
 fn geometry(file: &File, block_device: bool, direct: bool, access: Access) -> io::Result<Geometry> {
@@ -260,7 +265,7 @@ fn geometry(file: &File, block_device: bool, direct: bool, access: Access) -> io
     let discard = access == Access::ReadWrite
         && if block_device {
             device_number(file, true)
-                .and_then(|device| queue_setting(device, "write_zeroes_max_bytes"))
+                .and_then(|device| queue_setting(device, "discard_max_bytes"))
                 .unwrap_or(0)
                 > 0
         } else {
@@ -415,6 +420,8 @@ impl fmt::Debug for FileMedium {
 #[derive(Debug)]
 pub struct FileDevice {
     medium: Arc<FileMedium>,
+    /// For a block device that can discard.
+    trimmer: Option<Trimmer>,
     queue: Queue,
 }
 
@@ -459,7 +466,12 @@ impl FileDevice {
                 ThreadQueue::new(Arc::clone(&medium), QUEUE_ENTRIES).map_err(system("start threads for"))?,
             ),
         };
-        Ok(FileDevice { medium, queue })
+        let failed = system("start threads for");
+        let mut device = FileDevice { medium, trimmer: None, queue };
+        if device.medium.is_block_device && device.medium.geometry.discard {
+            device.trimmer = Some(Trimmer::new(Arc::clone(&device.medium), device.waker()).map_err(failed)?);
+        }
+        Ok(device)
     }
 
     /// The open medium.
@@ -504,6 +516,9 @@ impl Device for FileDevice {
     fn submit(&mut self, tag: u64, io: Io) {
         self.check(&io);
         assert!(self.room() > 0, "the device's queue is full");
+        if let (Io::Discard { offset, len }, Some(trimmer)) = (&io, &mut self.trimmer) {
+            return trimmer.submit(tag, *offset, *len);
+        }
         match &mut self.queue {
             Queue::Uring(queue) => queue.submit(tag, io),
             Queue::Threads(queue) => queue.submit(tag, io),
@@ -514,14 +529,20 @@ impl Device for FileDevice {
         match &mut self.queue {
             Queue::Uring(queue) => queue.poll(wait, done),
             Queue::Threads(queue) => queue.poll(wait, done),
+        }?;
+        if let Some(trimmer) = &mut self.trimmer {
+            trimmer.poll(done);
         }
+        Ok(())
     }
 
     fn in_flight(&self) -> usize {
-        match &self.queue {
-            Queue::Uring(queue) => queue.in_flight(),
-            Queue::Threads(queue) => queue.in_flight(),
-        }
+        let trims = self.trimmer.as_ref().map_or(0, |trimmer| trimmer.in_flight);
+        trims
+            + match &self.queue {
+                Queue::Uring(queue) => queue.in_flight(),
+                Queue::Threads(queue) => queue.in_flight(),
+            }
     }
 
     fn write_durable_now(&mut self, offset: u64, buf: &AlignedBuf) -> io::Result<()> {

@@ -15,10 +15,12 @@
 
 mod buffer;
 pub mod checked;
+pub(crate) mod fetch;
 pub mod file;
 pub mod overlay;
 pub mod sim;
 mod threads;
+mod trim;
 mod uring;
 
 use std::fmt;

@@ -145,8 +145,17 @@ impl<D: Device> Engine<D> {
             Step::Committing { cut, freed } => match self.runner.finished() {
                 None => Step::Committing { cut, freed },
                 Some(Err(error)) => {
-                    self.fail(error);
-                    Step::None
+                    self.hurry_discards();
+                    match self.state.grow_index(&mut self.superblock, error) {
+                        Ok(batch) => {
+                            self.runner.start(self.state.index(), batch);
+                            Step::Committing { cut, freed }
+                        }
+                        Err(error) => {
+                            self.fail(error);
+                            Step::None
+                        }
+                    }
                 }
                 Some(Ok(index_bytes)) => {
                     if let Err(error) = self.committed(cut, freed, index_bytes) {

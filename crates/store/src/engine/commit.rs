@@ -1,6 +1,6 @@
 //! Sequencing and group commit.
 
-use super::{Engine, Event, Purpose, Queued};
+use super::{Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
 use crate::error::{StoreError, TransactionError};
@@ -71,7 +71,8 @@ impl Body {
 /// A sequenced transaction that is not in a record yet.
 #[derive(Debug)]
 pub struct Staged {
-    pub token: u64,
+    /// `None` for the engine's own.
+    pub token: Option<u64>,
     seq: u64,
     body: Body,
     /// Log space that it needs if it gets a record of its own.
@@ -106,7 +107,7 @@ pub enum Commit {
 
 impl Commit {
     pub fn tokens(&self) -> usize {
-        if let Commit::Recording(group) = self { group.tokens.len() } else { 0 }
+        if let Commit::Recording(group) = self { group.tokens.len().max(1) } else { 0 }
     }
 
     pub fn take_tokens(&mut self) -> Vec<u64> {
@@ -132,9 +133,14 @@ impl<D: Device> Engine<D> {
             if is_full || self.queue.is_empty() {
                 return;
             }
-            let Some(Queued { token, transaction, payload_bytes }) = self.queue.front() else { return };
-            let (token, payload_bytes) = (*token, *payload_bytes);
-            let result = self.state.plan(transaction, self.body_bytes_max());
+            let first = &mut self.queue[0];
+            let (token, payload_bytes, mut attempts) =
+                (first.token, first.payload_bytes, std::mem::take(&mut first.attempts));
+            let most = self.body_bytes_max();
+            let result =
+                self.attempt(&mut attempts, |engine| engine.state.plan(&engine.queue[0].transaction, most));
+            self.queue[0].attempts = attempts;
+            let Some(result) = result else { return self.look_ahead() };
             let plan = match result {
                 Ok(plan) => plan,
                 Err(PlanError::AfterCheckpoint) => {
@@ -153,35 +159,15 @@ impl<D: Device> Engine<D> {
                     continue;
                 }
             };
-            // The log must have room for everything staged without another checkpoint, because a checkpoint
-            // waits for what is staged.
-            let record_bytes = self.log.record_bytes(plan.record_bytes);
-            let longest = self.log.record_bytes(self.body_bytes_max());
-            if !self.log.has_room_for_all(self.staged_bytes + record_bytes, longest) {
+            if !self.log_has_room(plan.record_bytes) {
                 self.state.abandon(plan);
                 return;
             }
+            let Some(body) = self.apply(&plan.mutations, plan.record_bytes - plan.logged_bytes) else {
+                return;
+            };
             self.queue.pop_front();
-            let seq = self.last_seq + 1;
-            let mut body = Body::with_capacity(plan.record_bytes - plan.logged_bytes);
-            for mutation in &plan.mutations {
-                body.put(mutation);
-                if let Err(misfit) = self.state.apply(mutation, seq) {
-                    // Never expected: the plan was made for exactly this state.
-                    let cause = match misfit {
-                        Misfit::Store(error) => error,
-                        Misfit::Contradiction(why) => {
-                            StoreError::Damaged(crate::error::Damage::Record { seq, offset: 0, why })
-                        }
-                    };
-                    let transaction = crate::Transaction::default();
-                    self.queue.push_front(Queued { token, transaction, payload_bytes });
-                    self.fail(cause);
-                    return;
-                }
-            }
-            let body = body.finish();
-            self.last_seq = seq;
+            let seq = self.last_seq;
             for key in &plan.keys {
                 self.unstable.insert(key.clone(), seq);
             }
@@ -209,7 +195,7 @@ impl<D: Device> Engine<D> {
             self.staged_bytes += record_bytes;
             let keys = plan.keys;
             self.staged.push_back(Staged {
-                token,
+                token: Some(token),
                 seq,
                 body,
                 record_bytes,
@@ -219,6 +205,58 @@ impl<D: Device> Engine<D> {
                 keys,
             });
         }
+    }
+
+    /// Sequences mutations of the engine itself, whose data is written but not flushed. Returns `false` if the log
+    /// has no room for them.
+    pub(super) fn sequence_own(&mut self, mutations: &[Mutation]) -> bool {
+        let bytes = crate::size::record_bytes(mutations);
+        if !self.log_has_room(bytes) {
+            return false;
+        }
+        if let Some(body) = self.apply(mutations, bytes) {
+            let (seq, record_bytes, keys) = (self.last_seq, self.log.record_bytes(body.len), SmallVec::new());
+            self.staged_bytes += record_bytes;
+            self.staged.push_back(Staged {
+                token: None,
+                seq,
+                body,
+                record_bytes,
+                payload_bytes: 0,
+                arriving: 0,
+                unflushed: true,
+                keys,
+            });
+        }
+        true
+    }
+
+    /// Whether the log has room for one more transaction and everything staged. A checkpoint cannot make it later,
+    /// because it waits for what is staged.
+    fn log_has_room(&self, body_bytes: usize) -> bool {
+        let longest = self.log.record_bytes(self.body_bytes_max());
+        self.log.has_room_for_all(self.staged_bytes + self.log.record_bytes(body_bytes), longest)
+    }
+
+    /// Applies and encodes the next transaction. Returns `None` if that has stopped the store.
+    fn apply(&mut self, mutations: &[Mutation], encoded_bytes: usize) -> Option<Body> {
+        let seq = self.last_seq + 1;
+        let mut body = Body::with_capacity(encoded_bytes);
+        for mutation in mutations {
+            body.put(mutation);
+            if let Err(misfit) = self.state.apply(mutation, seq) {
+                // Never expected: the plan was made for exactly this state.
+                self.fail(match misfit {
+                    Misfit::Store(error) => error,
+                    Misfit::Contradiction(why) => {
+                        StoreError::Damaged(crate::error::Damage::Record { seq, offset: 0, why })
+                    }
+                });
+                return None;
+            }
+        }
+        self.last_seq = seq;
+        Some(body.finish())
     }
 
     fn refuse(&mut self, token: u64, payload_bytes: usize, error: TransactionError) {
@@ -289,7 +327,7 @@ impl<D: Device> Engine<D> {
             first_seq = if first_seq == 0 { staged.seq } else { first_seq };
             group.last_seq = staged.seq;
             self.staged_bytes -= staged.record_bytes;
-            group.tokens.push(staged.token);
+            group.tokens.extend(staged.token);
             group.payload_bytes += staged.payload_bytes;
             group.keys.extend(staged.keys);
         }

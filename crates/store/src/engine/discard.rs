@@ -12,6 +12,9 @@ use crate::limits::{BLOCK_BYTES, DISCARD_BYTES_MAX, DISCARD_BYTES_MIN};
 use crate::state::Freed;
 use std::collections::VecDeque;
 
+/// Length of the aligned areas that are discarded when a short run was the last in use, in blocks: 256 KiB.
+const AREA_BLOCKS: u64 = 64;
+
 /// Runs that are free in the last checkpoint, but are not allocated before they are discarded.
 #[derive(Debug, Default)]
 pub struct Discards {
@@ -25,9 +28,13 @@ impl<D: Device> Engine<D> {
         freed.sort_unstable_by_key(|freed| freed.unit);
         let (least, most) = ((DISCARD_BYTES_MIN / BLOCK_BYTES) as usize, DISCARD_BYTES_MAX / BLOCK_BYTES);
         let can_discard = self.device.geometry().discard;
+        let mut areas = Vec::new();
         for run in freed.chunk_by(|a, b| a.unit + 1 == b.unit && a.discard == b.discard) {
             if !(can_discard && run[0].discard && run.len() >= least) {
                 self.discarded(Run { unit: run[0].unit, count: run.len() as u64 });
+                if can_discard && run[0].discard {
+                    areas.extend([run[0].unit, run[run.len() - 1].unit].map(|unit| unit / AREA_BLOCKS));
+                }
                 continue;
             }
             for piece in run.chunks(most as usize) {
@@ -35,6 +42,10 @@ impl<D: Device> Engine<D> {
                 self.discards.waiting.push_back(Run { unit: piece[0].unit, count });
             }
         }
+        // Old snapshots free their blocks one by one.
+        areas.dedup();
+        let areas = areas.into_iter().map(|area| Run { unit: area * AREA_BLOCKS, count: AREA_BLOCKS });
+        self.discards.waiting.extend(areas.filter(|area| self.state.alloc.claim(*area)));
     }
 
     /// Starts the next discard, if none is in flight.

@@ -11,10 +11,13 @@
 //! - A checkpoint's index is committed only when everything that it refers to is durable, in place and
 //!   flushed (`checkpoint`). Only then does the log release its records, and the allocator its freed blocks.
 //! - A read never sees a transaction that is not durable (`read`).
+//! - A request that needs a block or a page of the index from the device waits alone (`attempt`).
 //! - After an error of a write, a flush or the index nothing more is written (`fail`).
 
+mod attempt;
 mod checkpoint;
 mod commit;
+mod defrag;
 mod discard;
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -22,16 +25,21 @@ pub(crate) mod log;
 pub(crate) mod open;
 mod query;
 mod read;
+mod reshape;
 pub mod runner;
 pub(crate) mod scratch;
+mod scrub;
 mod writeback;
 
+pub use attempt::Attempts;
 pub use open::{CreateOptions, OpenOptions};
-pub use query::{Stat, Usage};
+pub use query::{Capacity, Stat, Usage};
 pub use read::{ReadData, ReadRequest};
+pub use scrub::ScrubRange;
 
 use crate::alloc::Run;
 use crate::canary::Canary;
+use crate::device::fetch::Fetch;
 use crate::device::{BufferPool, Completion, Device, Io, Wait, WriteBuf};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::format::superblock::Superblock;
@@ -41,6 +49,7 @@ use crate::state::State;
 use crate::state::pending::Due;
 use crate::txn::Transaction;
 use bytes::Bytes;
+use cairn_types::PgId;
 use checkpoint::Checkpointing;
 use commit::{Commit, Staged};
 use discard::Discards;
@@ -91,6 +100,13 @@ enum Purpose {
         piece: usize,
     },
     Discard(Run),
+    /// A read for which a lookup was given up.
+    Fetch(Arc<Fetch>),
+    /// The copy of blocks that are to be moved.
+    Copy {
+        id: u64,
+        offset: u64,
+    },
 }
 
 /// Counters since open.
@@ -122,6 +138,9 @@ struct Queued {
     token: u64,
     transaction: Transaction,
     payload_bytes: usize,
+    attempts: Attempts,
+    /// Whether [`Engine::look_ahead`] is done with it.
+    is_prefetched: bool,
 }
 
 /// The open store of one OSD.
@@ -159,8 +178,13 @@ pub struct Engine<D: Device> {
     /// Whether no transaction has arrived since [`Self::rest`].
     is_resting: bool,
     reads: Reads,
-    /// Purposes of the device operations in flight, by tag.
-    purposes: Slab<Purpose>,
+    scrubs: BTreeMap<PgId, scrub::Scrub>,
+    /// Unfinished moves, by the number of their read.
+    moves: BTreeMap<u64, defrag::Move>,
+    /// Whether a fetch has completed during this poll. The caller may have an attempt to repeat, and must not sleep.
+    has_fetched: bool,
+    /// Purposes of the device operations in flight, by tag, each with its number in `queued_ios`.
+    purposes: Slab<(Purpose, u64)>,
     /// Number of device operations queued since open.
     queued_ios: u64,
     /// Operations for which the device had no room yet.
@@ -188,7 +212,13 @@ impl<D: Device> Engine<D> {
             return Err(SubmitError::Busy);
         }
         self.queue_bytes += payload_bytes;
-        self.queue.push_back(Queued { token, transaction, payload_bytes });
+        self.queue.push_back(Queued {
+            token,
+            transaction,
+            payload_bytes,
+            attempts: Attempts::default(),
+            is_prefetched: false,
+        });
         self.is_resting = false;
         Ok(())
     }
@@ -213,8 +243,9 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// If the store has stopped. Unfinished requests then end with the same error, in `events`.
     pub fn poll(&mut self, wait: Wait, events: &mut Vec<Event>) -> Result<(), StoreError> {
+        self.has_fetched = false;
         self.work();
-        if self.events.is_empty() && self.failure.is_none() {
+        if self.events.is_empty() && self.failure.is_none() && !self.has_fetched {
             self.reap(if self.is_busy() { wait } else { Wait::No });
             self.work();
         }
@@ -227,8 +258,9 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// As [`Self::poll`].
     pub fn poll_or_sleep(&mut self, wait: Wait, events: &mut Vec<Event>) -> Result<(), StoreError> {
+        self.has_fetched = false;
         self.work();
-        if self.events.is_empty() && self.failure.is_none() {
+        if self.events.is_empty() && self.failure.is_none() && !self.has_fetched {
             self.reap(if self.wants_turns() && wait != Wait::No { Wait::EventFor(TURN_EVERY) } else { wait });
             self.work();
         }
@@ -236,9 +268,9 @@ impl<D: Device> Engine<D> {
         self.check()
     }
 
-    /// Number of unfinished transactions and reads.
+    /// Number of unfinished transactions, reads and moves.
     pub fn unfinished(&self) -> usize {
-        self.queue.len() + self.staged.len() + self.commit.tokens() + self.reads.len()
+        self.queue.len() + self.staged.len() + self.commit.tokens() + self.reads.len() + self.moves.len()
     }
 
     /// Number of transactions that wait to be sequenced or to be written in a record.
@@ -249,6 +281,12 @@ impl<D: Device> Engine<D> {
     /// Counters since open.
     pub fn counters(&self) -> Counters {
         self.counters
+    }
+
+    /// Number of device operations since open before the oldest unfinished one. It grows while the device works, however
+    /// long the queue is, and stands still if it never completes one of them.
+    pub fn device_progress(&self) -> u64 {
+        self.purposes.iter().map(|(_, (_, number))| number - 1).min().unwrap_or(self.queued_ios)
     }
 
     /// Identity and layout of the store.
@@ -298,6 +336,7 @@ impl<D: Device> Engine<D> {
             }
             let before = self.progress();
             self.sequence();
+            self.step_moves();
             self.step_commit();
             self.step_checkpoint();
             self.write_back();
@@ -337,7 +376,7 @@ impl<D: Device> Engine<D> {
     }
 
     fn complete(&mut self, Completion { tag, buf, result }: Completion) {
-        let Some(purpose) = self.purposes.try_remove(tag as usize) else { return };
+        let Some((purpose, _)) = self.purposes.try_remove(tag as usize) else { return };
         match purpose {
             Purpose::Direct { seq, unit } => {
                 if self.wrote("write data", unit * BLOCK_BYTES, result) {
@@ -366,6 +405,15 @@ impl<D: Device> Engine<D> {
                 }
             }
             Purpose::Read { read, piece } => self.piece_read(read, piece, buf, result),
+            Purpose::Fetch(fetch) => {
+                self.has_fetched = true;
+                fetch.get_or_init(|| result.ok().and(buf).map(|buf| buf.to_vec()));
+            }
+            Purpose::Copy { id, offset } => {
+                if self.wrote("write data", offset, result) {
+                    self.moves.entry(id).and_modify(|of| of.writing -= 1);
+                }
+            }
             Purpose::Discard(run) => {
                 if let Err(error) = result {
                     // The blocks are free all the same; only the medium keeps the space.
@@ -407,7 +455,7 @@ impl<D: Device> Engine<D> {
         self.failure = Some(cause.clone());
         let poisoned = StoreError::Poisoned(Arc::new(cause));
         let queued = self.queue.drain(..).map(|queued| queued.token);
-        let staged = self.staged.drain(..).map(|staged| staged.token);
+        let staged = self.staged.drain(..).filter_map(|staged| staged.token);
         let mut tokens: Vec<u64> = self.commit.take_tokens();
         tokens.extend(staged);
         tokens.extend(queued);
@@ -421,13 +469,18 @@ impl<D: Device> Engine<D> {
         self.queue_bytes = 0;
         self.discards = Discards::default();
         self.backlog.clear();
+        self.moves.clear();
     }
 
     fn queue_io(&mut self, purpose: Purpose, io: Io) {
         self.queued_ios += 1;
-        let tag = self.purposes.insert(purpose) as u64;
+        // All writers wait for these, and one scattered read may have queued hundreds.
+        let is_urgent = matches!(purpose, Purpose::Record { .. } | Purpose::DataFlush);
+        let tag = self.purposes.insert((purpose, self.queued_ios)) as u64;
         if self.backlog.is_empty() && self.device.room() > 0 {
             self.device.submit(tag, io);
+        } else if is_urgent {
+            self.backlog.push_front((tag, io));
         } else {
             self.backlog.push_back((tag, io));
         }

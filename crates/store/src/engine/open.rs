@@ -7,7 +7,6 @@ use super::log::Log;
 use super::read::Reads;
 use super::runner::IndexRunner;
 use super::{Counters, Engine};
-use crate::alloc::Allocator;
 use crate::device::{BlockingDevice, BufferPool, Device};
 use crate::error::{Damage, StoreError};
 use crate::format::codec::{Malformed, Reader};
@@ -193,21 +192,18 @@ impl<D: Device> Engine<D> {
         let checkpoint = Checkpoint { next_seq: 1, next_nid: 1, ..Checkpoint::default() };
         Index::create(Arc::clone(&device), (superblock.index_offset, superblock.index_bytes), checkpoint)?;
         device.sync().map_err(flush_failed)?;
-        for place in superblock.places().into_iter().rev() {
-            device.write_at(place, &superblock.encode()).map_err(failed("write the superblock", place))?;
-            device.sync().map_err(flush_failed)?;
-        }
+        superblock.write(&*device)?;
         Ok(superblock)
     }
 
     /// Opens the store on a device: loads the last checkpoint, then replays every valid record of the log.
-    /// Writes nothing, except that the index library marks itself as open.
+    /// Before that, the store takes the rest of a device that has grown, and an index that has shrunk gives space back.
     ///
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(device: D, options: &OpenOptions, runner: Box<dyn IndexRunner>) -> Result<Self, StoreError> {
         let blocking = device.blocking();
-        let superblock = Superblock::read(&*blocking)?;
+        let mut superblock = Superblock::read(&*blocking)?;
         superblock.check_writable()?;
         if let Some(wanted) = options.cluster.filter(|wanted| *wanted != superblock.cluster) {
             let (found, wanted) = (hex(&superblock.cluster), hex(&wanted));
@@ -217,6 +213,7 @@ impl<D: Device> Engine<D> {
         if sector_bytes > superblock.log_unit_bytes {
             return Err(StoreError::Sector { made: superblock.log_unit_bytes, found: sector_bytes });
         }
+        super::reshape::prepare(&blocking, &mut superblock)?;
         let (mut state, log, last_seq) = load(&blocking, &superblock, options)?;
         state.keeps_damage = options.keeps_damage;
         if log.usage().0 > 0 {
@@ -249,6 +246,9 @@ impl<D: Device> Engine<D> {
             is_writing_back: false,
             is_resting: false,
             reads: Reads::default(),
+            scrubs: BTreeMap::new(),
+            moves: BTreeMap::new(),
+            has_fetched: false,
             purposes: Slab::new(),
             queued_ios: 0,
             backlog: VecDeque::new(),
@@ -269,10 +269,7 @@ pub(crate) fn load(
     superblock: &Superblock,
     options: &OpenOptions,
 ) -> Result<(State, Log, u64), StoreError> {
-    let region = (superblock.index_offset, superblock.index_bytes);
-    let index = Arc::new(Index::open(Arc::clone(device), region, options.page_cache_bytes)?);
-    let alloc = Allocator::new(superblock.data_offset / BLOCK_BYTES, superblock.data_blocks);
-    let (mut state, checkpoint) = State::open(index, Arc::clone(device), alloc, options)?;
+    let (mut state, checkpoint) = State::open(device, superblock, options)?;
     let position = checkpoint.log_position;
     if position >= superblock.log_bytes || !position.is_multiple_of(superblock.log_unit_bytes.into()) {
         return Err(Damage::Entry { table: "meta", key: "checkpoint".into() }.into());

@@ -1,4 +1,5 @@
-//! Queries that need no object data. They are answered at once, from memory or the index.
+//! Queries that need no object data. They are answered at once, from memory or the index. Outside of
+//! [`Engine::attempt`] they may wait for the device.
 //!
 //! They see every sequenced transaction, durable or not. A caller that must only see durable changes queries
 //! after the acknowledgements that it depends on.
@@ -51,7 +52,7 @@ pub struct Usage {
     pub index_used_bytes: u64,
     /// Bytes of index entries as of the last checkpoint.
     pub index_settled_bytes: u64,
-    /// Maximum bytes of index entries.
+    /// Maximum bytes of index entries in the index region. See [`Capacity`] for more.
     pub index_bytes: u64,
     /// Bytes of index entries reserved for transactions that only remove.
     pub index_reserve_bytes: u64,
@@ -70,7 +71,26 @@ pub struct Usage {
     pub read_cache_bytes: u64,
 }
 
+/// How far the index can exceed [`Usage::index_bytes`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Capacity {
+    /// Not at all, until [`Engine::upgrade`].
+    Fixed,
+    /// It takes blocks of the data region when it needs them: up to [`crate::limits::INDEX_FILL_SHARE`] bytes for
+    /// each further byte of entries.
+    Growing {
+        /// Bytes that it has taken. They are not in [`Usage::used_bytes`].
+        taken_bytes: u64,
+    },
+}
+
 impl<D: Device> Engine<D> {
+    /// How far the index can grow.
+    pub fn index_capacity(&self) -> Capacity {
+        let taken_bytes = self.state.alloc.index_blocks() * BLOCK_BYTES;
+        if self.superblock.is_upgraded() { Capacity::Growing { taken_bytes } } else { Capacity::Fixed }
+    }
+
     /// Space and memory used by the store.
     pub fn usage(&self) -> Usage {
         let alloc = &self.state.alloc;
@@ -133,7 +153,7 @@ impl<D: Device> Engine<D> {
         })
     }
 
-    fn head(&mut self, pg: PgId, object: &ObjectId) -> Result<Arc<Head>, ReadError> {
+    pub(super) fn head(&mut self, pg: PgId, object: &ObjectId) -> Result<Arc<Head>, ReadError> {
         self.check()?;
         let head = self.state.head(&object_key(pg, object))?;
         head.ok_or_else(|| ReadError::NoObject { pg, object: Box::new(object.clone()) })

@@ -1,24 +1,21 @@
 //! Reads of object data.
 
-use super::{Engine, Event, Purpose};
+use super::{Attempts, Engine, Event, Purpose};
 use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
-use crate::error::{ReadError, StoreError, SubmitError};
+use crate::error::{ReadError, SubmitError};
 use crate::format::values::Slot;
 use crate::key::object_key;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
-use crate::state::shards_of;
 use bytes::{Bytes, BytesMut};
 use cairn_types::{ObjectId, ObjectKey, PgId};
-use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::io;
-use std::ops::Range;
 use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
-/// Number of retries of a read whose blocks are overwritten meanwhile. After that the engine waits for the
-/// device, so that nothing can change during the read.
+/// Number of retries of a read whose blocks are overwritten meanwhile. After that it fetches
+/// them one by one, and again only those that change.
 const TRIES_MAX: u32 = 8;
 
 /// Maximum number of gaps between the blocks in memory that are read from the device one by one. If adjacent blocks
@@ -56,7 +53,7 @@ pub struct ReadData {
 #[derive(Debug, Default)]
 pub struct Reads {
     active: BTreeMap<u64, Box<Active>>,
-    /// Reads that wait for a transaction to become durable.
+    /// Reads that wait for a transaction to become durable, or for a page of the index.
     waiting: Vec<u64>,
     next: u64,
 }
@@ -81,6 +78,9 @@ struct Active {
     /// error names the right one.
     is_single: bool,
     error: Option<ReadError>,
+    attempts: Attempts,
+    /// All its slots, if it belongs to a scrub.
+    scrubbed: Vec<Slot>,
 }
 
 #[derive(Debug)]
@@ -164,31 +164,44 @@ impl<D: Device> Engine<D> {
             tries: 0,
             is_single: false,
             error: None,
+            attempts: Attempts::default(),
+            scrubbed: Vec::new(),
         });
         self.reads.active.insert(id, active);
         self.start_read(id);
         Ok(())
     }
 
-    /// Resumes reads that waited for a transaction.
+    /// Resumes reads that waited.
     pub(super) fn step_reads(&mut self) {
         if self.reads.waiting.is_empty() {
             return;
         }
         for id in std::mem::take(&mut self.reads.waiting) {
-            self.start_read(id);
+            match self.reads.active.get(&id) {
+                Some(active) if active.attempts.is_waiting() => self.reads.waiting.push(id),
+                _ => self.start_read(id),
+            }
         }
     }
 
     fn start_read(&mut self, id: u64) {
         let Some(mut active) = self.reads.active.remove(&id) else { return };
-        if self.unstable.contains_key(&active.key) {
+        let mut attempts = std::mem::take(&mut active.attempts);
+        let resolved = match self.unstable.contains_key(&active.key) {
+            true => None,
+            false => self.attempt(&mut attempts, |engine| engine.resolve(id, &mut active)),
+        };
+        let Some(resolved) = resolved else {
+            active.attempts = attempts;
             self.reads.active.insert(id, active);
-            self.reads.waiting.push(id);
-            return;
-        }
-        match self.resolve(&mut active) {
-            Err(error) => self.events.push(Event::Read { token: active.token, result: Err(error) }),
+            return self.reads.waiting.push(id);
+        };
+        match resolved {
+            Err(error) => {
+                active.error = Some(error);
+                self.finish_read(id, *active);
+            }
             Ok(()) => {
                 for (piece, content) in active.pieces.iter().enumerate() {
                     if let Piece::Device { slots, .. } = content {
@@ -199,7 +212,7 @@ impl<D: Device> Engine<D> {
                     }
                 }
                 if active.outstanding == 0 {
-                    self.finish_read(*active);
+                    self.finish_read(id, *active);
                 } else {
                     self.reads.active.insert(id, active);
                 }
@@ -208,7 +221,9 @@ impl<D: Device> Engine<D> {
     }
 
     /// Locates the requested data.
-    fn resolve(&mut self, active: &mut Active) -> Result<(), ReadError> {
+    fn resolve(&mut self, id: u64, active: &mut Active) -> Result<(), ReadError> {
+        self.state.copying.remove(&id);
+        active.scrubbed.clear();
         let ReadRequest { pg, ref object, offset, len, .. } = active.request;
         let Some(head) = self.state.head(&active.key)? else {
             return Err(ReadError::NoObject { pg, object: Box::new(ObjectId::clone(object)) });
@@ -224,7 +239,13 @@ impl<D: Device> Engine<D> {
         if active.len == 0 {
             return Ok(());
         }
-        let slots = self.slots(head.nid, active.first_block..end.div_ceil(BLOCK_BYTES))?;
+        let slots = self.state.slots(head.nid, active.first_block..end.div_ceil(BLOCK_BYTES))?;
+        if self.is_scrubbing(&active.request) {
+            active.scrubbed = slots.to_vec();
+            if Self::may_move(&active.request) {
+                self.consider_move(id, head.nid, active.first_block, &slots);
+            }
+        }
         let is_adjacent = |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && a.unit + 1 == b.unit;
         let mut done = 0;
         for run in slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)) {
@@ -241,17 +262,6 @@ impl<D: Device> Engine<D> {
             done += run.len();
         }
         Ok(())
-    }
-
-    fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<[Slot; 4]>, StoreError> {
-        let mut slots = SmallVec::new();
-        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
-            match self.state.shard(nid, number)? {
-                Some(shard) => slots.extend_from_slice(&shard.slots[places]),
-                None => slots.extend(places.map(|_| Slot::HOLE)),
-            }
-        }
-        Ok(slots)
     }
 
     /// Whether adjacent blocks are best read with one request, although some may be in memory. See [`GAPS_MAX`].
@@ -387,10 +397,10 @@ impl<D: Device> Engine<D> {
                 found,
             });
         }
-        self.finish_read(*active);
+        self.finish_read(id, *active);
     }
 
-    fn finish_read(&mut self, mut active: Active) {
+    fn finish_read(&mut self, id: u64, mut active: Active) {
         let result = match active.error.take() {
             Some(error) => {
                 if let ReadError::Corrupt { device_offset, .. } | ReadError::Device { device_offset, .. } =
@@ -409,6 +419,15 @@ impl<D: Device> Engine<D> {
         };
         if let Ok(read) = &result {
             self.counters.read_bytes += read.data.len() as u64;
+        }
+        if !active.scrubbed.is_empty() {
+            let (pg, slots) = (active.request.pg, &active.scrubbed);
+            if result.is_ok() {
+                self.verified(pg, slots.iter().map(|slot| slot.unit));
+            }
+            if !result.as_ref().is_ok_and(|read| self.start_move(id, pg, slots, &read.data)) {
+                self.state.copying.remove(&id);
+            }
         }
         self.events.push(Event::Read { token: active.token, result });
     }
@@ -488,7 +507,7 @@ fn assemble(pieces: Vec<Piece>, skip: usize, len: usize) -> ReadData {
     ReadData { data, checksums }
 }
 
-fn crc_of_zeros() -> u32 {
+pub(super) fn crc_of_zeros() -> u32 {
     // CRC-32 of 4096 zero bytes. A test verifies it.
     0xc71c_0011
 }

@@ -1,7 +1,7 @@
 //! Encoding and decoding of little-endian fields.
 
 use crate::limits::NUMBER_MAX;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// The input is too short, too long, or has an impossible value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -22,7 +22,7 @@ impl Reader {
     /// Reads `N` bytes and copies them.
     pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
         let field = self.rest.first_chunk::<N>().copied().ok_or(Malformed)?;
-        let _ = self.rest.split_to(N);
+        self.rest.advance(N);
         Ok(field)
     }
 
@@ -39,6 +39,20 @@ impl Reader {
     /// Reads a 64-bit integer.
     pub fn u64(&mut self) -> Result<u64, Malformed> {
         self.array().map(u64::from_le_bytes)
+    }
+
+    /// Reads an integer in the shortest form of LEB128.
+    pub(crate) fn varint(&mut self) -> Result<u64, Malformed> {
+        let mut value = 0;
+        for shift in (0..u64::BITS).step_by(7) {
+            let byte = self.u8()?;
+            value |= u64::from(byte & 0x7f) << shift;
+            if byte < 0x80 {
+                let is_exact = value >> shift == u64::from(byte) && (byte != 0 || shift == 0);
+                return if is_exact { Ok(value) } else { Err(Malformed) };
+            }
+        }
+        Err(Malformed)
     }
 
     /// Reads a 64-bit number of a transaction, object or omap, at most [`NUMBER_MAX`].
@@ -74,6 +88,15 @@ impl Reader {
     pub fn end(self) -> Result<(), Malformed> {
         if self.rest.is_empty() { Ok(()) } else { Err(Malformed) }
     }
+}
+
+/// Appends an integer in the shortest form of LEB128.
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
 }
 
 /// Appends little-endian fields to a buffer.

@@ -15,8 +15,11 @@ pub struct Features {
 }
 
 impl Features {
-    /// The features that this version knows: none yet.
-    pub const KNOWN: Features = Features { compat: 0, ro_compat: 0, incompat: 0 };
+    /// The `incompat` bit of what stores have from level 2 on: families, moves, and extensions of the index.
+    pub const LEVEL_2: u64 = 1 << 2;
+
+    /// The features that this version knows.
+    pub const KNOWN: Features = Features { compat: 0, ro_compat: 0, incompat: Features::LEVEL_2 };
 
     /// Unknown features that prevent reading the store.
     pub fn unknown_incompat(&self) -> Option<FeatureBits> {

@@ -12,6 +12,8 @@ use crate::device::sim::{SimDevice, SimOptions};
 use crate::device::{Wait, checked};
 use crate::engine::runner::Inline;
 use crate::format::codec::{Malformed, Put, Reader};
+use crate::format::extension::{Extension, Link};
+use crate::format::family::{Family, Member};
 use crate::format::features::Features;
 use crate::key::{object_key, object_of, pg_key};
 use crate::{CreateOptions, Edit, Engine, JournalChange, Op, OpenOptions, Transaction};
@@ -292,6 +294,7 @@ fn mutations() -> Vec<(&'static str, Mutation)> {
         ("mutation_10_drop_omap_key", Mutation::DropOmapKey { omap: 9, key: "key".into() }),
         ("mutation_11_drop_omap", Mutation::DropOmap { omap: 9 }),
         ("mutation_12_journal", Mutation::Journal(PG, journal())),
+        ("mutation_13_move", Mutation::Move { nid, block, unit, count }),
     ]
 }
 
@@ -312,6 +315,34 @@ fn journals() {
     refused_or_the_same("chunk of a journal", &chunk, nothing, |bytes| {
         decode_chunk(Bytes::copy_from_slice(bytes), 7).ok().map(|entries| encode_chunk(&entries))
     });
+}
+
+#[test]
+fn families() {
+    let mut family = Family::default();
+    for (members, place, unit) in
+        [(3, 0, 70_000), (3, 1, 70_001), (2, 2, 70_002), (1, 2, 9), (1 << 63, 255, 9)]
+    {
+        family.add(members, place, Slot { unit, crc: 0x0102_0304 + unit as u32, shared: unit == 9 });
+    }
+    golden("family", &family.encode());
+    assert_eq!(Family::decode(family.encode().into()).as_ref(), Ok(&family));
+    refused_or_the_same("family", &family.encode(), nothing, |bytes| {
+        Family::decode(Bytes::copy_from_slice(bytes)).ok().map(|family| family.encode())
+    });
+    let member = Member { family: 0x0102_0304, bit: 63 }.encode();
+    golden("member", &member);
+    refused_or_the_same("member", &member, nothing, |bytes| {
+        Member::decode(Bytes::copy_from_slice(bytes)).ok().map(Member::encode)
+    });
+}
+
+#[test]
+fn extensions() {
+    let extension =
+        Extension { older: Link { unit: 0x0102, crc: 0x0304_0506 }, runs: vec![900..1_000, 7..8] };
+    golden("extension", &extension.encode());
+    assert_eq!(Extension::decode(extension.encode().into()), Ok(extension));
 }
 
 fn recode_mutation(bytes: &[u8]) -> Option<Vec<u8>> {
@@ -335,7 +366,7 @@ fn every_mutation() {
         }
         assert_eq!(Mutation::decode(&mut Reader::new(Bytes::from(bytes))), Ok(mutation));
     }
-    for kind in (0..=u8::MAX).filter(|kind| !(1..=12).contains(kind)) {
+    for kind in (0..=u8::MAX).filter(|kind| !(1..=13).contains(kind)) {
         let mut reader = Reader::new(Bytes::from([vec![kind], vec![1; 64]].concat()));
         assert_eq!(Mutation::decode(&mut reader), Err(Malformed), "kind {kind}");
     }

@@ -2,6 +2,8 @@
 //! constant times the length of their input.
 
 pub mod codec;
+pub mod extension;
+pub mod family;
 pub mod features;
 #[cfg(test)]
 mod golden;

@@ -96,6 +96,18 @@ pub enum Mutation {
     },
     /// Changes the journal of a collection.
     Journal(PgId, JournalChange),
+    /// Moves blocks of an object to a copy that was durable before the record. The other members of its families
+    /// that have these blocks follow.
+    Move {
+        /// The object's number.
+        nid: u64,
+        /// First block in the object.
+        block: u64,
+        /// New device block of the first one. The others follow it.
+        unit: u64,
+        /// Number of blocks. None is a hole.
+        count: u64,
+    },
 }
 
 impl Mutation {
@@ -138,6 +150,10 @@ impl Mutation {
                 [*from_nid, *from_block, *nid, *block, *count]
                     .into_iter()
                     .for_each(|field| out.put_u64(field));
+            }
+            Mutation::Move { nid, block, unit, count } => {
+                out.put_u8(13);
+                [*nid, *block, *unit, *count].into_iter().for_each(|field| out.put_u64(field));
             }
             Mutation::PutOmap { omap, key, value } => {
                 out.put_u8(9);
@@ -215,6 +231,14 @@ impl Mutation {
                 let header = reader.bytes(JOURNAL_ENTRY_BYTES_MAX)?;
                 let entries = take_entries(reader, at)?;
                 Mutation::Journal(pg, JournalChange { header, first, end, at, entries })
+            }
+            13 => {
+                let (nid, block, unit, count) = (reader.u64()?, reader.u64()?, reader.u64()?, reader.u64()?);
+                check_blocks(block, count)?;
+                if unit == 0 || unit > UNITS_MAX - count {
+                    return Err(Malformed);
+                }
+                Mutation::Move { nid, block, unit, count }
             }
             _ => return Err(Malformed),
         })

@@ -1,6 +1,7 @@
 //! The superblock. There are two copies: at the start of the device and after the log.
 
 use super::codec::{Malformed, Put, Reader};
+use super::extension::Link;
 use super::features::Features;
 use crate::device::BlockingDevice;
 use crate::error::StoreError;
@@ -23,7 +24,7 @@ const CRC_AT: usize = SECTOR - 4;
 /// Offset at which the fields end.
 const FIELDS_END: usize = 132;
 
-/// Identity and layout of a store. Written when the store is created.
+/// Identity and layout of a store.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Superblock {
     /// Features that the store uses beyond this version.
@@ -54,7 +55,7 @@ pub struct Superblock {
     pub reserved: Reserved,
 }
 
-/// The part of a superblock that is zero in this version. It is written back as it was found.
+/// The part of a superblock that is zero unless a feature uses it. It is written back as it was found.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Reserved([u8; CRC_AT - FIELDS_END]);
 
@@ -82,6 +83,48 @@ impl Superblock {
     /// [`StoreError::ReadOnlyFeatures`] when it must not.
     pub fn check_writable(&self) -> Result<(), StoreError> {
         self.features.unknown_ro_compat().map_or(Ok(()), |bits| Err(StoreError::ReadOnlyFeatures(bits)))
+    }
+
+    /// Whether the store uses [`Features::LEVEL_2`].
+    pub fn is_upgraded(&self) -> bool {
+        self.features.incompat & Features::LEVEL_2 != 0
+    }
+
+    /// The newest extension of the index.
+    pub(crate) fn newest_extension(&self) -> Link {
+        let [a, b, c, d, e, f, g, h, i, j, k, l, ..] = self.reserved.0;
+        let link = Link {
+            unit: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
+            crc: u32::from_le_bytes([i, j, k, l]),
+        };
+        if self.is_upgraded() { link } else { Link::default() }
+    }
+
+    pub(crate) fn set_newest_extension(&mut self, link: Link) {
+        self.reserved.0[..8].copy_from_slice(&link.unit.to_le_bytes());
+        self.reserved.0[8..12].copy_from_slice(&link.crc.to_le_bytes());
+    }
+
+    /// Writes both copies durably. The first one counts, so it comes last.
+    pub(crate) fn write(&self, device: &dyn BlockingDevice) -> Result<(), StoreError> {
+        for offset in self.places().into_iter().rev() {
+            let failed = |source| StoreError::Device {
+                action: "write the superblock",
+                offset,
+                source: Arc::new(source),
+            };
+            device.write_at(offset, &self.encode()).map_err(failed)?;
+            device.sync().map_err(|source| StoreError::Flush(Arc::new(source)))?;
+        }
+        Ok(())
+    }
+
+    /// Whether the second copy is another valid superblock of this store, which an unfinished [`Self::write`] left.
+    pub(crate) fn was_interrupted(&self, device: &dyn BlockingDevice) -> bool {
+        let mut block = vec![0; SUPERBLOCK_BYTES as usize];
+        let identity = |of: &Superblock| (of.store, of.cluster, of.osd, of.data_offset);
+        device.read_at(self.places()[1], &mut block).is_ok()
+            && matches!(Superblock::decode(&block), Ok(Some(second)) if second != *self && identity(&second) == identity(self))
     }
 
     /// Encodes the superblock as one block.

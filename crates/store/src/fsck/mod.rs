@@ -9,6 +9,7 @@ mod repair;
 #[cfg(test)]
 mod tests;
 mod walk;
+mod window;
 
 pub use finding::Finding;
 
@@ -129,7 +130,7 @@ pub fn check(
     options: &FsckOptions,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<FsckReport, StoreError> {
-    let superblock = Superblock::read(&**device)?;
+    let mut superblock = Superblock::read(&**device)?;
     if options.repair {
         superblock.check_writable()?;
     }
@@ -151,7 +152,7 @@ pub fn check(
     repair::superblocks(&**device, &superblock, &bad_copies)?;
     report.is_repair_withheld = findings.hides_references;
     if !findings.hides_references {
-        repair::index(device, &superblock)?;
+        repair::index(device, &mut superblock)?;
     }
     // Another check finds what remains. Damaged data, which it does not look for, is added to that.
     let mut after = Findings::default();
@@ -183,7 +184,9 @@ pub(crate) fn reading_only(device: &Arc<dyn BlockingDevice>) -> Arc<dyn Blocking
 fn check_superblocks(device: &dyn BlockingDevice, superblock: &Superblock) -> Vec<u64> {
     let good = superblock.encode();
     let mut bad = Vec::new();
-    for place in superblock.places() {
+    // The next start completes such a change.
+    let copies = if superblock.was_interrupted(device) { 1 } else { 2 };
+    for place in superblock.places().into_iter().take(copies) {
         let mut block = vec![0; SUPERBLOCK_BYTES as usize];
         // An unreadable copy counts as a wrong one. Writing it may also make it readable.
         if device.read_at(place, &mut block).is_err() || block != good {

@@ -2,6 +2,7 @@
 
 use super::walk::walk;
 use super::{Findings, reading_only};
+use crate::alloc::Run;
 use crate::device::BlockingDevice;
 use crate::engine::OpenOptions;
 use crate::engine::open::load;
@@ -10,6 +11,7 @@ use crate::format::superblock::Superblock;
 use crate::format::values::Checkpoint;
 use crate::index::Batch;
 use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX};
+use crate::state::State;
 use std::sync::Arc;
 
 /// Rewrites damaged superblock copies.
@@ -26,7 +28,7 @@ pub(super) fn superblocks(
 }
 
 /// Corrects the free map and the counts, and removes orphans. Only for an index that can be read completely.
-pub(super) fn index(device: &Arc<dyn BlockingDevice>, superblock: &Superblock) -> Result<(), StoreError> {
+pub(super) fn index(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> Result<(), StoreError> {
     checkpoint(device, superblock)?;
     let (mut state, _, _) = load(device, superblock, &OpenOptions::default())?;
     let mut findings = Findings::default();
@@ -57,13 +59,13 @@ pub(super) fn index(device: &Arc<dyn BlockingDevice>, superblock: &Superblock) -
         },
         ..Batch::default()
     };
-    state.index().commit(&batch)?;
+    commit(&mut state, superblock, batch)?;
     drop(state);
     device.sync().map_err(flush_error)
 }
 
 /// Makes a checkpoint as the engine does, but blocking. Afterwards the log is no longer needed.
-fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &Superblock) -> Result<(), StoreError> {
+fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> Result<(), StoreError> {
     let (mut state, log, last_seq) = load(device, superblock, &OpenOptions::default())?;
     // After a process was killed, the records just read may be in the device's cache only. They must be
     // durable before any block is overwritten.
@@ -82,7 +84,20 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &Superblock) -> Resu
     }
     device.sync().map_err(flush_error)?;
     let (batch, _) = state.take_batch(last_seq + 1, log.position_after(last_seq));
-    state.index().commit(&batch).map(drop)
+    commit(&mut state, superblock, batch)
+}
+
+fn commit(state: &mut State, superblock: &mut Superblock, mut batch: Batch) -> Result<(), StoreError> {
+    while let Err(error) = state.index().commit(&batch) {
+        // The free map may be wrong, so the index takes only blocks that no object has.
+        let device = Arc::clone(&state.device);
+        let found = walk(state, superblock, &*device, false, &mut Findings::default(), &mut |_, _| {}).alloc;
+        for unit in (found.base()..found.base() + found.blocks()).filter(|unit| found.is_used(*unit)) {
+            state.alloc.claim(Run { unit, count: 1 });
+        }
+        batch = state.grow_index(superblock, error)?;
+    }
+    Ok(())
 }
 
 fn device_error(action: &'static str, offset: u64) -> impl FnOnce(std::io::Error) -> StoreError {

@@ -3,7 +3,7 @@ use crate::device::Wait;
 use crate::device::sim::{SimDevice, SimOptions, SplitMix64};
 use crate::engine::runner::Inline;
 use crate::format::values::{Checkpoint, Shard, Slot};
-use crate::index::{Batch, Index};
+use crate::index::{Batch, Index, Space, Stored};
 use crate::limits::BLOCK_BYTES;
 use crate::{CreateOptions, Edit, Engine, Op, Transaction};
 use bytes::Bytes;
@@ -126,7 +126,7 @@ fn tamper(
     batch: impl FnOnce(&Index, Checkpoint) -> Batch,
 ) {
     let region = (superblock.index_offset, superblock.index_bytes);
-    let index = Index::open(Arc::clone(device), region, 1 << 20).unwrap();
+    let index = Index::open(Arc::clone(device), &Space::of_region(region), 1 << 20).unwrap();
     let (checkpoint, _) = index.load(|_, _| true).unwrap();
     index.commit(&batch(&index, checkpoint)).unwrap();
 }
@@ -264,7 +264,7 @@ fn a_repair_removes_orphaned_entries() {
         let mut shard = Shard::default();
         shard.slots[3] = Slot { unit, crc: 1, shared: false };
         Batch {
-            shards: vec![((77, 2), Some(Arc::new(shard)))],
+            shards: vec![((77, 2), Some(whole(shard)))],
             omap: Arc::new([((78, "key".into()), Some("value".into()))].into()),
             checkpoint: Checkpoint { next_nid: 100, ..checkpoint },
             ..Batch::default()
@@ -305,9 +305,9 @@ fn wrong_counts_of_common_shards_are_corrected() {
         let snapshot = index.snapshot().unwrap();
         nid = snapshot.head(&crate::key::object_key(PG, &object(2))).unwrap().unwrap().nid;
         assert_eq!(snapshot.shard_refs((nid, 0)).unwrap(), 3);
-        let shard = snapshot.shard(nid, 0).unwrap().map(Arc::new);
+        let Some(Stored::Whole(shard)) = snapshot.shard((nid, 0)).unwrap() else { panic!("it is common") };
         Batch {
-            common_shards: vec![((70, 1), shard)],
+            common_shards: vec![((70, 1), Some(shard))],
             shard_refs: vec![((nid, 0), 2), ((70, 1), 1)],
             checkpoint,
             ..Batch::default()
@@ -378,10 +378,10 @@ fn ambiguous_damage_is_not_repaired() {
         Batch {
             heads: vec![(crate::key::object_key(lost, &object(3)), Some(Arc::new(head)))],
             shards: vec![
-                ((50, 0), Some(Arc::new(shard.clone()))),
+                ((50, 0), Some(whole(shard.clone()))),
                 (
                     (50, 1),
-                    Some(Arc::new(Shard {
+                    Some(whole(Shard {
                         common: None,
                         slots: {
                             let mut slots = [Slot::HOLE; 256];
@@ -403,4 +403,8 @@ fn ambiguous_damage_is_not_repaired() {
     }
     assert!(report.findings.iter().any(|finding| matches!(finding, Finding::BeyondEnd { .. })), "{text}");
     assert!(report.repaired.is_empty(), "{text}");
+}
+
+fn whole(shard: Shard) -> Arc<Stored> {
+    Arc::new(Stored::Whole(Arc::new(shard)))
 }

@@ -1,12 +1,17 @@
 //! Visits everything that a store refers to, and compares it with the counts and the free map of the store.
+//!
+//! Memory is bounded: numbers and reference counts that do not fit into a [`Window`] take further walks.
 
+use super::window::Window;
 use super::{Finding, Findings};
 use crate::alloc::{Allocator, CHUNK_BLOCKS};
 use crate::device::BlockingDevice;
+use crate::device::sim::SplitMix64;
 use crate::error::{Damage, ReadError, StoreError};
+use crate::format::family::Member;
 use crate::format::journal::JournalHead;
 use crate::format::superblock::Superblock;
-use crate::format::values::{Head, ShardKey, Slot};
+use crate::format::values::{Head, Shard, ShardKey, Slot};
 use crate::key::{object_of, pg_of};
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, SHARD_BLOCKS};
 use crate::state::State;
@@ -57,11 +62,13 @@ struct Walker<'a> {
     done: u64,
     total: u64,
     walk: Walk,
-    sharing: BTreeMap<u64, Sharing>,
+    sharing: Window<Sharing>,
     /// Numbers of objects that have each common shard.
     common: BTreeMap<ShardKey, u32>,
-    nids: BTreeSet<u64>,
-    omaps: BTreeSet<u64>,
+    /// Sum of the fingerprints of all shards that are members of families.
+    members: u64,
+    nids: Window<()>,
+    omaps: Window<()>,
     buf: Vec<u8>,
 }
 
@@ -100,10 +107,11 @@ pub(super) fn walk(
             orphan_omaps: Vec::new(),
             orphan_journals: Vec::new(),
         },
-        sharing: BTreeMap::new(),
+        sharing: Window::new(),
         common: BTreeMap::new(),
-        nids: BTreeSet::new(),
-        omaps: BTreeSet::new(),
+        members: 0,
+        nids: Window::new(),
+        omaps: Window::new(),
         buf: Vec::new(),
     };
     if let Err(error) = walker.everything() {
@@ -113,8 +121,14 @@ pub(super) fn walk(
     walker.walk
 }
 
+/// Sums of these compare two sets of members without storing them.
+fn fingerprint(Member { family, bit }: Member) -> u64 {
+    SplitMix64::new(family.rotate_left(6) ^ u64::from(bit)).next_u64()
+}
+
 impl Walker<'_> {
-    fn everything(&mut self) -> Result<(), StoreError> {
+    /// Visits all objects, and checks what is in the windows.
+    fn objects(&mut self) -> Result<(), StoreError> {
         let mut after: Option<Bytes> = None;
         loop {
             let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -126,8 +140,31 @@ impl Walker<'_> {
             }
         }
         self.orphans()?;
+        self.refs()
+    }
+
+    /// Visits all objects again for the next windows, and keeps only what these show.
+    fn again(&mut self) -> Result<(), StoreError> {
+        self.walk.alloc = Allocator::new(self.walk.alloc.base(), self.walk.alloc.blocks());
+        (self.deep, self.walk.objects, self.walk.blocks) = (false, 0, 0);
+        self.common.clear();
+        let known = std::mem::take(self.findings);
+        let result = self.objects();
+        let found = std::mem::replace(self.findings, known);
+        let known: BTreeSet<String> = self.findings.list.iter().map(Finding::to_string).collect();
+        self.findings.left_out = self.findings.left_out.max(found.left_out);
+        let new = found.list.into_iter().filter(|finding| !known.contains(&finding.to_string()));
+        new.for_each(|finding| self.findings.add(finding));
+        result
+    }
+
+    fn everything(&mut self) -> Result<(), StoreError> {
+        self.objects()?;
+        self.families()?;
+        while self.sharing.advance() | self.nids.advance() | self.omaps.advance() {
+            self.again()?;
+        }
         self.journals()?;
-        self.refs()?;
         self.shard_refs()?;
         self.free_map();
         let found = self.state.objects();
@@ -169,21 +206,51 @@ impl Walker<'_> {
             Err(error) => return self.findings.entry(error),
         };
         self.walk.last_number = self.walk.last_number.max(head.nid).max(head.omap);
-        if head.omap != 0 && !self.omaps.insert(head.omap) {
+        if head.omap != 0 && self.omaps.insert(head.omap, ()) {
             self.findings.add(Finding::NumberTwice { object: object.clone(), number: head.omap });
         }
-        if !self.nids.insert(head.nid) {
+        if self.nids.insert(head.nid, ()) {
             self.findings.add(Finding::NumberTwice { object, number: head.nid });
             return Ok(());
         }
         self.blocks(&object, &head)
     }
 
+    /// The references that a shard holds. Those of a family count for the first member that has each block.
+    fn references(&mut self, key: ShardKey) -> Result<Option<Arc<Shard>>, StoreError> {
+        let Some(member) = self.state.member(key)? else { return self.state.shard(key.0, key.1) };
+        self.members = self.members.wrapping_add(fingerprint(member));
+        let (family, mut shard) = (self.state.family(member.family)?, Shard::default());
+        let own =
+            family.blocks.iter().filter(|block| block.members.trailing_zeros() == u32::from(member.bit));
+        own.for_each(|block| shard.slots[usize::from(block.place)] = block.reference());
+        Ok(Some(Arc::new(shard)))
+    }
+
+    /// Checks that each member of each family is a shard of exactly one object.
+    fn families(&mut self) -> Result<(), StoreError> {
+        let mut sum = 0_u64;
+        let listed = self.state.each_family(|family, members| {
+            let members = (0..u64::BITS as u8).filter(|bit| members >> bit & 1 == 1);
+            sum = members.map(|bit| fingerprint(Member { family, bit })).fold(sum, u64::wrapping_add);
+        });
+        if listed.is_ok() && sum != self.members {
+            self.findings.add(Finding::Entry(Damage::Entry { table: "families", key: "members".into() }));
+        }
+        listed.or_else(|error| self.findings.entry(error))
+    }
+
+    /// Whether an object may have a device block.
+    fn is_data(&self, unit: u64) -> bool {
+        let State { alloc, space, .. } = &*self.state;
+        alloc.contains(unit) && (alloc.is_used(unit) || !space.contains(unit))
+    }
+
     fn blocks(&mut self, object: &str, head: &Head) -> Result<(), StoreError> {
         let mut run = Run::new();
         let mut unmarked: Option<(u64, u64, u64)> = None;
         for number in self.state.shards_of(head.nid)? {
-            let shard = match self.state.shard(head.nid, number) {
+            let shard = match self.references((head.nid, number)) {
                 Ok(Some(shard)) => shard,
                 Ok(None) => continue,
                 Err(error) => {
@@ -202,7 +269,7 @@ impl Walker<'_> {
             for (place, slot) in shard.slots.iter().enumerate().filter(|(_, slot)| !slot.is_hole()) {
                 let offset = (u64::from(number) * SHARD_BLOCKS as u64 + place as u64) * BLOCK_BYTES;
                 let Some(device_offset) =
-                    slot.unit.checked_mul(BLOCK_BYTES).filter(|_| self.state.alloc.contains(slot.unit))
+                    slot.unit.checked_mul(BLOCK_BYTES).filter(|_| self.is_data(slot.unit))
                 else {
                     let device_offset = slot.unit.saturating_mul(BLOCK_BYTES);
                     self.findings.add(Finding::OutOfRange { object: object.into(), offset, device_offset });
@@ -263,8 +330,11 @@ impl Walker<'_> {
             }
             return true;
         }
+        if !self.sharing.keys.contains(&slot.unit) {
+            return false;
+        }
         let object = object.into();
-        let Some(sharing) = self.sharing.get_mut(&slot.unit) else {
+        let Some(sharing) = self.sharing.entries.get_mut(&slot.unit) else {
             // The first user did not mark it as shared.
             self.sharing.insert(slot.unit, Sharing { count: 2, crc: slot.crc, is_marked: false });
             self.findings.add(Finding::CrossLinked { object, offset, device_offset });
@@ -318,18 +388,19 @@ impl Walker<'_> {
     }
 
     fn orphans(&mut self) -> Result<(), StoreError> {
+        let known = self.walk.orphan_shards.len();
         let (nids, orphans) = (&self.nids, &mut self.walk.orphan_shards);
         self.state.each_shard(|nid, shard| {
-            if !nids.contains(&nid) {
+            if nids.lacks(nid) {
                 orphans.push((nid, shard));
             }
         })?;
-        for &(nid, shard) in &self.walk.orphan_shards {
+        for &(nid, shard) in &self.walk.orphan_shards[known..] {
             self.findings.add(Finding::OrphanShard { nid, shard });
             self.walk.last_number = self.walk.last_number.max(nid);
         }
         for omap in self.state.omap_numbers()? {
-            if !self.omaps.contains(&omap) {
+            if self.omaps.lacks(omap) {
                 self.findings.add(Finding::OrphanOmap(omap));
                 self.walk.orphan_omaps.push(omap);
                 self.walk.last_number = self.walk.last_number.max(omap);
@@ -360,8 +431,8 @@ impl Walker<'_> {
     }
 
     fn refs(&mut self) -> Result<(), StoreError> {
-        let mut said = self.state.all_refs()?;
-        for (&unit, sharing) in &self.sharing {
+        let mut said = self.state.refs_in(self.sharing.keys.clone())?;
+        for (&unit, sharing) in &self.sharing.entries {
             let found = said.remove(&unit).unwrap_or(1);
             // If some users do not mark the block as shared, no count is right. That was reported before.
             if sharing.is_marked && sharing.count != found {

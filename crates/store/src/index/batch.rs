@@ -1,12 +1,14 @@
 //! The changes that a checkpoint writes to the index.
 
-use super::database::Instance;
+use super::database::{Instance, Place};
+use super::shards::{FAMILIES, Stored};
 use super::{
     BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, HEADS, Index, JournalBatch, META, OMAP, REFS, SHARD_REFS,
     SHARDS, journal,
 };
 use crate::error::{IndexError, StoreError};
-use crate::format::values::{Checkpoint, Head, Shard, ShardKey, ShardValue};
+use crate::format::family::Family;
+use crate::format::values::{Checkpoint, Head, Shard, ShardKey};
 use crate::key::pg_key;
 use crate::pace::Pace;
 use crate::state::OmapEntries;
@@ -16,14 +18,16 @@ use std::sync::Arc;
 
 /// All changes between two checkpoints, in their final state. It is cheap to create: values are shared with
 /// the running state, and encoded by the thread that commits.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Batch {
     /// Collections that were created (`true`) or removed (`false`).
     pub collections: Vec<(PgId, bool)>,
     /// Heads by key; `None` for those that were removed.
     pub heads: Vec<(Bytes, Option<Arc<Head>>)>,
     /// Shards by object and index; `None` for empty ones.
-    pub shards: Vec<(ShardKey, Option<Arc<Shard>>)>,
+    pub shards: Vec<(ShardKey, Option<Arc<Stored>>)>,
+    /// Families by number; `None` for those without members.
+    pub families: Vec<(u64, Option<Arc<Family>>)>,
     /// Shards that several objects have in common; `None` for those that none has any more.
     pub common_shards: Vec<(ShardKey, Option<Arc<Shard>>)>,
     /// Numbers of objects that have a common shard. Those that none has are removed.
@@ -48,30 +52,45 @@ impl Index {
     /// Commits a batch durably, all or nothing. Returns the total length of the index entries afterwards, in
     /// bytes. Snapshots of the commit before the last must be gone.
     pub fn commit(&self, batch: &Batch) -> Result<u64, StoreError> {
-        super::guarded(&self.panicked, || self.commit_unguarded(batch))
+        let bytes = super::guarded(&self.panicked, || self.commit_unguarded(batch))?;
+        let snapshot = self.snapshot()?;
+        self.instances().snapshot = Some(snapshot);
+        Ok(bytes)
     }
 
     fn commit_unguarded(&self, batch: &Batch) -> Result<u64, StoreError> {
-        let former = self.instances().former.take();
-        drop(former);
-        if let Some(bytes) = self.try_commit(&self.current(), batch)? {
+        let mut instances = self.instances();
+        (instances.snapshot, instances.unfit) = (None, None);
+        let former = instances.former.take();
+        let place = instances.place.clone();
+        drop((instances, former));
+        if let Some(bytes) = self.try_commit(&place, &self.current(), batch)? {
             return Ok(bytes);
         }
-        let whole = Arc::new(self.place.open_whole()?);
-        let former = std::mem::replace(&mut self.instances().current, Arc::clone(&whole));
+        let whole = Arc::new(place.open_whole()?);
+        let Some(bytes) = self.try_commit(&place, &whole, batch)? else {
+            self.instances().unfit = Some(batch.clone());
+            return Err(place.full());
+        };
+        let former = std::mem::replace(&mut self.instances().current, whole);
         self.instances().former = Some(former);
-        self.try_commit(&whole, batch)?.ok_or_else(|| self.place.full())
+        Ok(bytes)
     }
 
     /// Returns `None` if the batch is not durable, because the library has outgrown the region.
-    fn try_commit(&self, instance: &Instance, batch: &Batch) -> Result<Option<u64>, StoreError> {
+    fn try_commit(
+        &self,
+        place: &Place,
+        instance: &Instance,
+        batch: &Batch,
+    ) -> Result<Option<u64>, StoreError> {
         if instance.is_outgrown() {
             return Ok(None);
         }
         let before = instance.checkpoint()?;
         let bytes = self.write(instance, batch)?;
         // The library also needs pages for its own records, after the commit is durable.
-        let is_durable = !instance.is_outgrown() || self.place.durable_checkpoint()? != before;
+        let is_durable = !instance.is_outgrown() || place.durable_checkpoint()? != before;
         Ok(is_durable.then_some(bytes))
     }
 
@@ -103,22 +122,12 @@ impl Index {
                 }
                 tally.sub(old.map(|old| key.len() + old.value().len()));
             }
-            for (table, shards, encode) in [
-                (SHARDS, &batch.shards, ShardValue::encode as fn(&Shard) -> Vec<u8>),
-                (COMMON_SHARDS, &batch.common_shards, Shard::encode as fn(&Shard) -> Vec<u8>),
-            ] {
-                let mut table = txn.open_table(table).map_err(IndexError)?;
-                for (key, shard) in shards {
-                    let (value, old);
-                    if let Some(shard) = shard {
-                        value = encode(shard);
-                        old = table.insert(*key, &value[..]).map_err(IndexError)?;
-                        tally.add(12 + value.len());
-                    } else {
-                        old = table.remove(*key).map_err(IndexError)?;
-                    }
-                    tally.sub(old.map(|old| 12 + old.value().len()));
-                }
+            put_all(txn.open_table(SHARDS).map_err(IndexError)?, &batch.shards, Stored::encode, &mut tally)?;
+            let table = txn.open_table(COMMON_SHARDS).map_err(IndexError)?;
+            put_all(table, &batch.common_shards, Shard::encode, &mut tally)?;
+            if !batch.families.is_empty() {
+                let table = txn.open_table(FAMILIES).map_err(IndexError)?;
+                put_all(table, &batch.families, Family::encode, &mut tally)?;
             }
             let mut table = txn.open_table(SHARD_REFS).map_err(IndexError)?;
             for &(key, count) in &batch.shard_refs {
@@ -178,6 +187,27 @@ impl Index {
         txn.commit().map_err(IndexError)?;
         Ok(tally.bytes)
     }
+}
+
+/// Sets and removes entries of a table whose keys have a fixed length.
+fn put_all<K: for<'a> redb::Key<SelfType<'a> = K> + 'static, V>(
+    mut table: redb::Table<'_, K, &'static [u8]>,
+    entries: &[(K, Option<Arc<V>>)],
+    encode: fn(&V) -> Vec<u8>,
+    tally: &mut Tally<'_>,
+) -> Result<(), StoreError> {
+    let key_bytes = K::fixed_width().unwrap_or(0);
+    for (key, value) in entries {
+        let old = match value.as_deref().map(encode) {
+            Some(value) => {
+                tally.add(key_bytes + value.len());
+                table.insert(key, &value[..])
+            }
+            None => table.remove(key),
+        };
+        tally.sub(old.map_err(IndexError)?.map(|old| key_bytes + old.value().len()));
+    }
+    Ok(())
 }
 
 /// Progress of a commit.

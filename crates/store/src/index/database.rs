@@ -4,7 +4,7 @@
 //! of the region unused. Instead the region lets it go on in memory, and the commit is repeated by a second instance
 //! that finds a file as long as the region. For the device this is the same as a crash and a restart.
 
-use super::{CHECKPOINT, META, device_error};
+use super::{CHECKPOINT, META, Space, device_error};
 use crate::device::BlockingDevice;
 use crate::device::checked::CheckedRegion;
 use crate::device::overlay::Overlay;
@@ -50,6 +50,16 @@ impl Instance {
 }
 
 impl Place {
+    pub fn new(device: &Arc<dyn BlockingDevice>, space: &Space, cache_bytes: usize) -> Self {
+        let (offset, len) = (space.offset(), space.len_bytes());
+        Place { device: space.joined(device), offset, len, cache_bytes, pace: Arc::default() }
+    }
+
+    /// Length of the library's file on the device, in bytes.
+    pub fn len_bytes(&self) -> Result<u64, StoreError> {
+        self.region()?.len().map_err(device_error("open the index", self.offset))
+    }
+
     /// Maximum length of the library's file, in bytes.
     pub fn capacity_bytes(&self) -> u64 {
         CheckedRegion::capacity_bytes(self.len)

@@ -22,7 +22,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 type Chunks<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
 /// Changes of one journal between two checkpoints.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct JournalBatch {
     /// Range and header at the checkpoint.
     pub head: JournalHead,

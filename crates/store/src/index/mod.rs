@@ -3,22 +3,29 @@
 
 mod batch;
 mod database;
+mod free_map;
 mod journal;
+mod shards;
+mod space;
 
 pub use batch::Batch;
 pub use journal::JournalBatch;
+pub use shards::{Stored, damaged_family};
+pub use space::Space;
 
 use crate::device::BlockingDevice;
+use crate::device::fetch::Miss;
 use crate::error::{Damage, IndexError, StoreError};
-use crate::format::values::{Checkpoint, Head, Shard, ShardKey, ShardValue};
+use crate::format::values::{Checkpoint, Head, ShardKey};
 use crate::key::{pg_key, pg_of};
+use crate::limits::INDEX_FILL_SHARE;
 use crate::pace::Pace;
 use bytes::Bytes;
 use cairn_types::PgId;
 use database::{Instance, Place};
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable, TableDefinition};
 use std::collections::BTreeSet;
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Range, RangeInclusive};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -38,7 +45,6 @@ const CHECKPOINT: u8 = 0;
 /// The open index.
 #[derive(Debug)]
 pub struct Index {
-    place: Place,
     instances: Mutex<Instances>,
     /// Pace of commits.
     pub pace: Arc<Pace>,
@@ -47,10 +53,18 @@ pub struct Index {
 
 #[derive(Debug)]
 struct Instances {
+    place: Place,
+    /// A snapshot of the last commit, made on its thread because that reads pages.
+    snapshot: Option<Snapshot>,
     current: Arc<Instance>,
     /// The one that the last commit has replaced. A snapshot may read from it until the next commit.
     former: Option<Arc<Instance>>,
+    /// The batch of the last commit, if that did not fit.
+    unfit: Option<Batch>,
 }
+
+/// Page cache while an index is compacted, in bytes.
+const COMPACT_CACHE_BYTES: usize = 64 << 20;
 
 /// Page cache while an index is created, in bytes.
 const CREATE_CACHE_BYTES: usize = 1 << 20;
@@ -63,6 +77,7 @@ pub struct Snapshot {
     heads: ReadOnlyTable<&'static [u8], &'static [u8]>,
     shards: ReadOnlyTable<(u64, u32), &'static [u8]>,
     common_shards: ReadOnlyTable<(u64, u32), &'static [u8]>,
+    families: Option<ReadOnlyTable<u64, &'static [u8]>>,
     shard_refs: ReadOnlyTable<(u64, u32), u32>,
     omap: ReadOnlyTable<(u64, &'static [u8]), &'static [u8]>,
     refs: ReadOnlyTable<u64, u32>,
@@ -81,10 +96,10 @@ impl Index {
     /// Creates an empty index with its first checkpoint.
     pub fn create(
         device: Arc<dyn BlockingDevice>,
-        (offset, len): (u64, u64),
+        region: (u64, u64),
         checkpoint: Checkpoint,
     ) -> Result<(), StoreError> {
-        let place = Place { device, offset, len, cache_bytes: CREATE_CACHE_BYTES, pace: Arc::default() };
+        let place = Place::new(&device, &Space::of_region(region), CREATE_CACHE_BYTES);
         let index = Index::start(place, Place::create)?;
         let panicked = Arc::clone(&index.panicked);
         guarded(&panicked, move || index.commit(&Batch { checkpoint, ..Batch::default() }).map(drop))
@@ -93,17 +108,46 @@ impl Index {
     /// Opens the index with a page cache of `cache_bytes`.
     pub fn open(
         device: Arc<dyn BlockingDevice>,
-        (offset, len): (u64, u64),
+        space: &Space,
         cache_bytes: usize,
     ) -> Result<Self, StoreError> {
-        Index::start(Place { device, offset, len, cache_bytes, pace: Arc::default() }, Place::open)
+        Index::start(Place::new(&device, space, cache_bytes), Place::open)
+    }
+
+    /// Moves the pages of a closed index to its front if it has twice the space that its entries may need, and drops
+    /// the extensions that are then unused.
+    pub fn compact(device: &Arc<dyn BlockingDevice>, space: &mut Space) -> Result<(), StoreError> {
+        let place = Place::new(device, space, COMPACT_CACHE_BYTES);
+        guarded(&Panicked::default(), || {
+            let mut instance = place.open()?;
+            let checkpoint = instance.checkpoint()?.and_then(|bytes| Checkpoint::decode(bytes.into()).ok());
+            if checkpoint.is_some_and(|of| of.index_bytes < place.capacity_bytes() / INDEX_FILL_SHARE / 2) {
+                tracing::info!("compacting the index");
+                instance.db.compact().map_err(IndexError)?;
+                drop(instance);
+                space.shrink_to(place.len_bytes()?);
+            }
+            Ok(())
+        })
+    }
+
+    /// The batch of the last commit if that failed for lack of space. It can be repeated after [`Self::extend`].
+    pub fn unfit_batch(&self) -> Option<Batch> {
+        self.instances().unfit.take()
+    }
+
+    /// Lets the next commit use a space that has grown.
+    pub fn extend(&self, device: &Arc<dyn BlockingDevice>, space: &Space) {
+        let place = &mut self.instances().place;
+        (place.device, place.len) = (space.joined(device), space.len_bytes());
     }
 
     fn start(place: Place, how: fn(&Place) -> Result<Instance, StoreError>) -> Result<Self, StoreError> {
         let panicked = Panicked::default();
         let current = Arc::new(guarded(&panicked, || how(&place))?);
-        let instances = Mutex::new(Instances { current, former: None });
-        Ok(Index { pace: Arc::clone(&place.pace), place, instances, panicked })
+        let pace = Arc::clone(&place.pace);
+        let instances = Mutex::new(Instances { place, snapshot: None, current, former: None, unfit: None });
+        Ok(Index { pace, instances, panicked })
     }
 
     fn instances(&self) -> MutexGuard<'_, Instances> {
@@ -114,11 +158,6 @@ impl Index {
         Arc::clone(&self.instances().current)
     }
 
-    /// Maximum total length of keys and values, in bytes; see [`crate::limits::INDEX_FILL_SHARE`].
-    pub fn entry_bytes_max(&self) -> u64 {
-        self.place.capacity_bytes() / crate::limits::INDEX_FILL_SHARE
-    }
-
     /// The library's panic, if there was one. The store must then stop, whichever thread it happened on.
     pub fn panicked(&self) -> Option<&StoreError> {
         self.panicked.get()
@@ -126,12 +165,19 @@ impl Index {
 
     /// A snapshot of the last checkpoint, which can be read while another is written.
     pub fn snapshot(&self) -> Result<Snapshot, StoreError> {
+        if let Some(snapshot) = self.instances().snapshot.take() {
+            return Ok(snapshot);
+        }
         guarded(&self.panicked, || {
             let txn = self.current().db.begin_read().map_err(IndexError)?;
             Ok(Snapshot {
                 heads: txn.open_table(HEADS).map_err(IndexError)?,
                 shards: txn.open_table(SHARDS).map_err(IndexError)?,
                 common_shards: txn.open_table(COMMON_SHARDS).map_err(IndexError)?,
+                families: match txn.open_table(shards::FAMILIES) {
+                    Err(redb::TableError::TableDoesNotExist(_)) => None,
+                    table => Some(table.map_err(IndexError)?),
+                },
                 shard_refs: txn.open_table(SHARD_REFS).map_err(IndexError)?,
                 omap: txn.open_table(OMAP).map_err(IndexError)?,
                 refs: txn.open_table(REFS).map_err(IndexError)?,
@@ -146,7 +192,7 @@ impl Index {
     /// map. `chunk` returns whether a chunk is valid.
     pub fn load(
         &self,
-        mut chunk: impl FnMut(u32, &[u8]) -> bool,
+        chunk: impl FnMut(u32, &[u8]) -> bool + Send,
     ) -> Result<(Checkpoint, BTreeSet<PgId>), StoreError> {
         guarded(&self.panicked, || {
             let txn = self.current().db.begin_read().map_err(IndexError)?;
@@ -165,12 +211,7 @@ impl Index {
                     key: format!("{:02x?}", key.value()),
                 })?);
             }
-            for entry in txn.open_table(BITMAP).map_err(IndexError)?.iter().map_err(IndexError)? {
-                let (key, value) = entry.map_err(IndexError)?;
-                if !chunk(key.value(), value.value()) {
-                    return Err(Damage::Entry { table: "bitmap", key: key.value().to_string() }.into());
-                }
-            }
+            free_map::load(&txn.open_table(BITMAP).map_err(IndexError)?, chunk)?;
             Ok((checkpoint, collections))
         })
     }
@@ -186,24 +227,6 @@ impl Snapshot {
                 table: "heads",
                 key: format!("{:?}", crate::key::object_of(key)),
             })?))
-        })
-    }
-
-    /// One shard of an object.
-    pub fn shard(&self, nid: u64, number: u32) -> Result<Option<Shard>, StoreError> {
-        guarded(&self.panicked, || {
-            let damaged =
-                |table, (nid, number): ShardKey| Damage::Entry { table, key: format!("{nid}.{number}") };
-            let Some(value) = self.shards.get((nid, number)).map_err(IndexError)? else { return Ok(None) };
-            let value = ShardValue::decode(Bytes::copy_from_slice(value.value()));
-            let key = match value.map_err(|_| damaged("shards", (nid, number)))? {
-                ShardValue::Own(shard) => return Ok(Some(*shard)),
-                ShardValue::Common(key) => key,
-            };
-            let value = self.common_shards.get(key).map_err(IndexError)?;
-            let shard = value.and_then(|value| Shard::decode(Bytes::copy_from_slice(value.value())).ok());
-            let shard = shard.ok_or_else(|| damaged("common_shards", key))?;
-            Ok(Some(Shard { common: Some(key), ..shard }))
         })
     }
 
@@ -265,10 +288,14 @@ impl Snapshot {
         })
     }
 
-    /// Calls `visit` for all reference counts, in order.
-    pub fn each_refs(&self, mut visit: impl FnMut(u64, u32)) -> Result<(), StoreError> {
+    /// Calls `visit` for the reference counts of some units, in order.
+    pub fn each_refs(
+        &self,
+        units: RangeInclusive<u64>,
+        mut visit: impl FnMut(u64, u32),
+    ) -> Result<(), StoreError> {
         guarded(&self.panicked, || {
-            for entry in self.refs.iter().map_err(IndexError)? {
+            for entry in self.refs.range(units).map_err(IndexError)? {
                 let (unit, count) = entry.map_err(IndexError)?;
                 visit(unit.value(), count.value());
             }
@@ -364,8 +391,10 @@ fn guarded<T>(panicked: &Panicked, work: impl FnOnce() -> Result<T, StoreError>)
     if let Some(error) = panicked.get() {
         return Err(error.clone());
     }
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|payload| Err(panicked.get_or_init(|| StoreError::of_panic(&*payload)).clone()))
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|payload| match payload.downcast_ref::<Miss>() {
+        Some(miss) => Err((*miss).into()),
+        None => Err(panicked.get_or_init(|| StoreError::of_panic(&*payload)).clone()),
+    })
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use super::{SPENT_STEP, State, shard_of};
 use crate::error::StoreError;
 use crate::format::mutation::Mutation;
 use crate::format::values::{Head, Shard, ShardKey, Slot};
+use crate::index::Stored;
 use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -67,15 +68,19 @@ impl State {
                 self.heads.put(key.clone(), None, self.generation);
             }
             Mutation::Map { nid, block, unit, crcs, payload } => {
+                self.outdate_copies(*nid, *block, crcs.len() as u64);
                 self.map(*nid, *block, *unit, crcs, payload.as_ref(), seq)?;
             }
             Mutation::Unmap { nid, block, count } => {
+                self.outdate_copies(*nid, *block, *count);
                 let holes = vec![Slot::HOLE; *count as usize];
                 self.replace(*nid, *block, &holes, true)?;
             }
             Mutation::Share { from_nid, from_block, nid, block, count } => {
+                self.outdate_copies(*nid, *block, *count);
                 self.share((*from_nid, *from_block), (*nid, *block), *count)?;
             }
+            Mutation::Move { nid, block, unit, count } => self.relocate(*nid, *block, *unit, *count)?,
             Mutation::PutOmap { omap, key, value } => {
                 self.added_bytes += (8 + key.len() + value.len()) as u64;
                 self.put_omap(*omap, key, Some(Bytes::copy_from_slice(value)));
@@ -116,12 +121,7 @@ impl State {
             .map(|(at, &crc)| Slot { unit: unit + at as u64, crc, shared: false })
             .collect();
         self.added_bytes += 16 * crcs.len() as u64;
-        if !self.damaged.is_empty() {
-            for slot in &slots {
-                self.damaged.remove(&slot.unit);
-            }
-        }
-        self.read_cache.forget(unit, slots.len() as u64);
+        self.forget_content(unit, slots.len() as u64);
         self.replace(nid, block, &slots, false)?;
         let Some(payload) = payload else {
             // Earlier logged content of these blocks must not be written over the new data.
@@ -132,6 +132,15 @@ impl State {
             self.pending.insert(slot.unit, Bytes::copy_from_slice(content), seq);
         }
         Ok(())
+    }
+
+    /// Forgets what is known about units that get new content.
+    pub(super) fn forget_content(&mut self, unit: u64, count: u64) {
+        while let Some(&damaged) = self.damaged.range(unit..unit + count).next() {
+            self.damaged.remove(&damaged);
+        }
+        self.read_cache.forget(unit, count);
+        self.device.forget(unit * BLOCK_BYTES..(unit + count).saturating_mul(BLOCK_BYTES));
     }
 
     /// Replaces the slots of blocks and releases the old ones. A slot that keeps its unit keeps its reference
@@ -149,52 +158,63 @@ impl State {
             let count = (SHARD_BLOCKS - first).min(slots.len() - done);
             let new = &slots[done..done + count];
             done += count;
-            let snapshot = &self.snapshot;
-            let old = self.shards.take(&(nid, number), || snapshot.shard(nid, number))?;
+            let (key, first_freed) = ((nid, number), self.freed.len());
+            if let Some(member) = self.member(key)? {
+                self.replace_in_family((key, member), first, new, discard)?;
+                self.forget_freed(first_freed);
+                continue;
+            }
+            let old = self.take_shard(key)?;
             if old.is_none() && new.iter().all(Slot::is_hole) {
                 continue;
             }
             let mut shard = old.unwrap_or_default();
             self.unshare(&mut shard, first..first + count)?;
-            let first_freed = self.freed.len();
             // This copies the shard only while a checkpoint shares it.
             for (slot, new) in Arc::make_mut(&mut shard).slots[first..first + count].iter_mut().zip(new) {
-                if slot.unit != new.unit {
-                    // In live operation the block is reserved. During replay it must be free, because blocks
-                    // freed since the checkpoint are not allocated before the next one.
-                    if self.is_replaying && self.alloc.is_waiting(new.unit) {
-                        return Err(Misfit::Contradiction(
-                            "it uses a block that was freed since the checkpoint",
-                        ));
-                    }
-                    if !new.is_hole() && !self.alloc.mark_used(new.unit) {
-                        return Err(Misfit::Contradiction(
-                            "it uses a block that is in use or does not exist",
-                        ));
-                    }
-                    self.let_go(*slot, discard)?;
-                } else if slot.shared && self.refs(slot.unit)? > 1 {
-                    return Err(Misfit::Contradiction("it overwrites a block that is shared"));
-                }
-                *slot = *new;
+                self.exchange(std::mem::replace(slot, *new), *new, discard)?;
             }
-            for run in self.freed[first_freed..].chunk_by(|a, b| a.unit + 1 == b.unit) {
-                self.pending.free_run(run[0].unit, run.len() as u64);
-            }
-            self.put_shard((nid, number), shard);
+            self.forget_freed(first_freed);
+            self.put_shard(key, shard);
         }
         Ok(())
     }
 
+    /// Gives up the reference of one slot for that of another, which nothing else uses.
+    pub(super) fn exchange(&mut self, old: Slot, new: Slot, discard: bool) -> Result<(), Misfit> {
+        if old.unit == new.unit {
+            if old.shared && self.refs(old.unit)? > 1 {
+                return Err(Misfit::Contradiction("it overwrites a block that is shared"));
+            }
+            return Ok(());
+        }
+        // In live operation the block is reserved. During replay it must be free, because blocks freed since the
+        // checkpoint are not allocated before the next one.
+        if self.is_replaying && self.alloc.is_waiting(new.unit) {
+            return Err(Misfit::Contradiction("it uses a block that was freed since the checkpoint"));
+        }
+        if !new.is_hole() && !self.alloc.mark_used(new.unit) {
+            return Err(Misfit::Contradiction("it uses a block that is in use or does not exist"));
+        }
+        self.let_go(old, discard)
+    }
+
+    /// Drops the logged content of the blocks in `freed` from index `first` on.
+    pub(super) fn forget_freed(&mut self, first: usize) {
+        for run in self.freed[first..].chunk_by(|a, b| a.unit + 1 == b.unit) {
+            self.pending.free_run(run[0].unit, run.len() as u64);
+        }
+    }
+
     pub(super) fn put_shard(&mut self, key: ShardKey, shard: Arc<Shard>) {
-        let value = (!shard.is_empty()).then_some(shard);
+        let value = (!shard.is_empty()).then(|| Arc::new(Stored::Whole(shard)));
         // Its key, and a run that is split in two.
         self.added_bytes += if value.is_some() { 64 } else { 0 };
         self.shards.put(key, value, self.generation);
     }
 
     /// Removes one reference to a block. The caller informs `pending` of freed blocks.
-    fn let_go(&mut self, slot: Slot, discard: bool) -> Result<(), Misfit> {
+    pub(super) fn let_go(&mut self, slot: Slot, discard: bool) -> Result<(), Misfit> {
         if slot.is_hole() {
             return Ok(());
         }
@@ -233,7 +253,10 @@ impl State {
         while done < count {
             let ((number, first), (to_number, _)) = (shard_of(from.1 + done), shard_of(to.1 + done));
             let here = (SHARD_BLOCKS - first).min((count - done) as usize);
-            if !self.share_shard((from.0, number), (to.0, to_number), first..first + here)? {
+            let (source, target, places) = ((from.0, number), (to.0, to_number), first..first + here);
+            if !self.share_in_family(source, target, places.clone())?
+                && !self.share_shard(source, target, places)?
+            {
                 self.share_blocks((from.0, from.1 + done), (to.0, to.1 + done), here as u64)?;
             }
             done += here as u64;
@@ -247,9 +270,7 @@ impl State {
         while (slots.len() as u64) < count {
             let (number, first) = shard_of(from.1 + slots.len() as u64);
             let here = first..(first + count as usize - slots.len()).min(SHARD_BLOCKS);
-            let snapshot = &self.snapshot;
-            let Some(mut shard) = self.shards.take(&(from.0, number), || snapshot.shard(from.0, number))?
-            else {
+            let Some(mut shard) = self.take_shard((from.0, number))? else {
                 slots.extend(here.map(|_| Slot::HOLE));
                 continue;
             };
@@ -270,8 +291,7 @@ impl State {
             let count = (SHARD_BLOCKS - first).min(slots.len() - done);
             let new = &slots[done..done + count];
             done += count;
-            let snapshot = &self.snapshot;
-            let old = self.shards.take(&(to.0, number), || snapshot.shard(to.0, number))?;
+            let old = self.take_shard((to.0, number))?;
             if old.is_none() && new.iter().all(Slot::is_hole) {
                 continue;
             }
@@ -286,7 +306,7 @@ impl State {
                 let old = std::mem::replace(slot, *new);
                 self.let_go(old, true)?;
             }
-            self.freed[first_freed..].iter().for_each(|freed| self.pending.free(freed.unit));
+            self.forget_freed(first_freed);
             self.put_shard((to.0, number), shard);
         }
         Ok(())

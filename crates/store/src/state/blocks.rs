@@ -213,7 +213,7 @@ impl Planner<'_> {
     /// Gives an object a damaged block of its own in place of one that it shares. The others may still be able
     /// to read theirs, but without the change that was left out.
     fn spoil_copy(&mut self, nid: u64, block: u64) -> Result<(), PlanError> {
-        let (unit, _) = self.reserve(1)?;
+        let (unit, _) = self.reserve(0, 1)?;
         let zeros = Bytes::from_static(&[0; BLOCK]);
         let crc = !crc32fast::hash(&zeros);
         self.plan.direct.push((unit, zeros));
@@ -265,7 +265,7 @@ impl Planner<'_> {
             return Ok(!slot.is_hole());
         }
         let key = (nid, shard_of(block).0);
-        if self.sharing.contains(&key) {
+        if self.sharing.contains(&key) || self.state.relatives(nid, block)? > 0 {
             return Ok(false);
         }
         let is_common = self.shard(key)?.map_or(Ok(false), |shard| self.state.is_common(&shard))?;
@@ -303,7 +303,8 @@ impl Planner<'_> {
                         wanted += 1;
                     }
                 }
-                self.reserve(wanted as u64)?
+                let before = if shard_of(block).1 > 0 { self.slot(nid, block - 1)? } else { Slot::HOLE };
+                self.reserve(if before.is_hole() { old.unit } else { before.unit + 1 }, wanted as u64)?
             };
             let span = data.slice(at * BLOCK..(at + count) * BLOCK);
             // Nothing reads the blocks after the last write of a transaction, and a write changes no block
@@ -313,7 +314,7 @@ impl Planner<'_> {
                 self.set_slot(nid, block, Slot { unit, crc: crcs[at + step], shared: false })?;
                 self.blocks.insert(unit, span.slice(step * BLOCK..(step + 1) * BLOCK));
             }
-            let payload = if direct {
+            let payload = if direct || (self.is_bulk && unit != old.unit) {
                 self.plan.direct.push((unit, span));
                 None
             } else {
@@ -337,11 +338,19 @@ impl Planner<'_> {
         self.is_own(nid, block, slot)
     }
 
-    fn reserve(&mut self, wanted: u64) -> Result<(u64, usize), PlanError> {
+    /// Reserves up to `wanted` blocks, near a device block unless that is 0.
+    fn reserve(&mut self, near: u64, wanted: u64) -> Result<(u64, usize), PlanError> {
+        // The plan's own reservations are busy and not used yet, but no checkpoint will free them.
+        let own: u64 = self.plan.reserved.iter().map(|run| run.count).sum();
+        let (state, owed) = (&*self.state, self.state.owed_blocks());
+        let is_vague = owed > 0 && state.index_usage().0 > state.index_settled_bytes();
+        let checkpoint_helps = state.alloc.waiting_blocks() > own || is_vague;
+        // Who limits the index by itself has admitted the transaction, and waits rather than being refused.
+        let owed = if checkpoint_helps || (state.limits_index && !self.removes) { owed } else { 0 };
+        let keep = owed + if self.removes { 0 } else { RESERVE_BLOCKS };
         let alloc = &mut self.state.alloc;
-        let keep = if self.removes { 0 } else { RESERVE_BLOCKS };
         let run = if alloc.free_blocks() > keep {
-            alloc.reserve(wanted.min(alloc.free_blocks() - keep))
+            alloc.reserve_near(near, wanted.min(alloc.free_blocks() - keep))
         } else {
             None
         };
@@ -351,15 +360,9 @@ impl Planner<'_> {
                 Ok((run.unit, run.count as usize))
             }
             None => {
-                // The plan's own reservations are busy and not used yet, but no checkpoint will free them.
-                let own: u64 = self.plan.reserved.iter().map(|run| run.count).sum();
                 let free = (own + alloc.free_blocks().saturating_sub(keep)) * BLOCK_BYTES;
                 let error = TransactionError::NoSpace { wanted: (own + wanted) * BLOCK_BYTES, free };
-                Err(if alloc.waiting_blocks() > own {
-                    PlanError::AfterCheckpoint
-                } else {
-                    PlanError::Refused(error)
-                })
+                Err(if checkpoint_helps { PlanError::AfterCheckpoint } else { PlanError::Refused(error) })
             }
         }
     }

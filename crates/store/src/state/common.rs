@@ -1,6 +1,8 @@
 //! Shards that several objects have in common. A clone refers to those of its source, and takes a few bytes of the
 //! index, until one of both changes: that one gets a copy of its own. A common shard refers to its blocks once,
 //! however many objects have it.
+//!
+//! An upgraded store makes families instead. Its common shards last until their objects change.
 
 use super::{Misfit, State};
 use crate::error::{Damage, StoreError};

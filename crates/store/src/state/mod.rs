@@ -6,28 +6,37 @@ mod apply;
 mod blocks;
 mod cache;
 mod common;
+mod family;
 mod journal;
 pub mod pending;
 mod plan;
+mod prefetch;
 mod read_cache;
+mod relocate;
+mod room;
 mod walk;
 
 pub use apply::{Freed, Misfit};
 pub use journal::JournalEntries;
 pub use plan::{PlanError, RESERVE_BLOCKS};
 pub use read_cache::ReadCache;
+pub use relocate::Copying;
 
 use crate::alloc::{Allocator, Run};
 use crate::device::BlockingDevice;
+use crate::device::fetch::Fetching;
 use crate::engine::OpenOptions;
 use crate::error::{ReadError, StoreError};
+use crate::format::family::{Block, Family};
+use crate::format::superblock::Superblock;
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey, Slot};
-use crate::index::{Batch, Index, Snapshot};
-use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
+use crate::index::{Batch, Index, Snapshot, Space, Stored};
+use crate::limits::{BLOCK_BYTES, NUMBER_MAX, SHARD_BLOCKS};
 use bytes::Bytes;
 use cache::Cache;
 use cairn_types::PgId;
 use pending::Pending;
+use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::mem;
@@ -51,11 +60,24 @@ const DAMAGED_MAX: usize = 1 << 16;
 pub struct State {
     index: Arc<Index>,
     snapshot: Snapshot,
-    device: Arc<dyn BlockingDevice>,
+    /// The device, for reads that may be given up.
+    pub device: Arc<Fetching>,
+    /// The blocks of the index.
+    pub space: Space,
+    /// See [`Superblock::is_upgraded`].
+    is_upgraded: bool,
+    /// Generation during which the store was upgraded, until the index has it.
+    upgrading: Option<u64>,
     collections: BTreeSet<PgId>,
     collection_changes: Vec<(PgId, bool)>,
     heads: Cache<Bytes, Head>,
-    shards: Cache<ShardKey, Shard>,
+    shards: Cache<ShardKey, Stored>,
+    families: Cache<u64, Family>,
+    next_family: u64,
+    /// Number of blocks in the families that changed since the last batch was taken.
+    dirty_family_blocks: usize,
+    /// Blocks that have not changed since a read began to copy them, by the number of that read.
+    pub copying: BTreeMap<u64, Copying>,
     common: common::CommonShards,
     /// Omap entries changed since the last batch was taken.
     omap: OmapEntries,
@@ -108,15 +130,23 @@ pub struct State {
 impl State {
     /// Loads the state of the last checkpoint.
     pub fn open(
-        index: Arc<Index>,
-        device: Arc<dyn BlockingDevice>,
-        mut alloc: Allocator,
+        device: &Arc<dyn BlockingDevice>,
+        superblock: &Superblock,
         options: &OpenOptions,
     ) -> Result<(Self, Checkpoint), StoreError> {
+        let mut alloc = Allocator::new(superblock.data_offset / BLOCK_BYTES, superblock.data_blocks);
+        let space = Space::load(&**device, superblock, &mut alloc)?;
+        let device = Arc::new(Fetching::new(Arc::clone(device)));
+        let index = Arc::new(Index::open(device.clone(), &space, options.page_cache_bytes)?);
+        let snapshot = index.snapshot()?;
         let (checkpoint, collections) = index.load(|chunk, bitmap| alloc.load_chunk(chunk, bitmap))?;
         let cache_bytes = options.cache_bytes;
         let mut state = State {
-            snapshot: index.snapshot()?,
+            next_family: snapshot.family_before(NUMBER_MAX)?.map_or(0, |last| last + 1),
+            snapshot,
+            space,
+            is_upgraded: superblock.is_upgraded(),
+            upgrading: None,
             index,
             device,
             collections,
@@ -125,9 +155,14 @@ impl State {
                 let parts = head.map_or(0, |head| head.xattrs.encoded_bytes() + head.omap_header.len());
                 key.len() + size_of::<Head>() + 160 + parts
             }),
-            shards: Cache::new(cache_bytes - cache_bytes / 4, |_, shard: Option<&Shard>| {
-                128 + shard.map_or(0, |_| size_of::<Shard>())
+            shards: Cache::new(cache_bytes / 8 * 3, |_, shard: Option<&Stored>| {
+                128 + if matches!(shard, Some(Stored::Whole(_))) { size_of::<Shard>() } else { 0 }
             }),
+            families: Cache::new(cache_bytes / 8 * 3, |_, family: Option<&Family>| {
+                128 + family.map_or(0, |family| family.blocks.capacity() * size_of::<Block>())
+            }),
+            dirty_family_blocks: 0,
+            copying: BTreeMap::new(),
             common: common::CommonShards::default(),
             omap: BTreeMap::new(),
             committing_omap: Arc::default(),
@@ -164,6 +199,17 @@ impl State {
         self.is_replaying = false;
     }
 
+    /// Uses the forms of an upgraded store from now on.
+    pub fn upgrade(&mut self) {
+        (self.is_upgraded, self.upgrading) = (true, Some(self.generation));
+    }
+
+    /// Whether blocks may be moved. A move takes a family along, so its replay needs the same families. That is not
+    /// so while the log has records from before the upgrade.
+    pub fn can_relocate(&self) -> bool {
+        self.is_upgraded && self.upgrading.is_none()
+    }
+
     /// All collections, in order.
     pub fn collections(&self) -> &BTreeSet<PgId> {
         &self.collections
@@ -190,16 +236,44 @@ impl State {
         Ok((key, head))
     }
 
+    /// The stored form of a shard; `None` if the object has no blocks there.
+    pub fn stored(&mut self, key: ShardKey) -> Result<Option<Stored>, StoreError> {
+        let snapshot = &self.snapshot;
+        Ok(self.shards.get(&key, || snapshot.shard(key))?.as_deref().cloned())
+    }
+
     /// A shard of an object; `None` if the object has no blocks there.
     pub fn shard(&mut self, nid: u64, number: u32) -> Result<Option<Arc<Shard>>, StoreError> {
-        let snapshot = &self.snapshot;
-        self.shards.get(&(nid, number), || snapshot.shard(nid, number))
+        Ok(match self.stored((nid, number))? {
+            None => None,
+            Some(Stored::Whole(shard)) => Some(shard),
+            Some(Stored::Member(member)) => Some(Arc::new(self.family(member.family)?.shard(member))),
+        })
     }
 
     /// Location of an object's block.
     pub fn slot(&mut self, nid: u64, block: u64) -> Result<Slot, StoreError> {
-        let (number, place) = shard_of(block);
-        Ok(self.shard(nid, number)?.map_or(Slot::HOLE, |shard| shard.slots[place]))
+        Ok(self.slots(nid, block..block + 1)?[0])
+    }
+
+    /// Locations of an object's blocks.
+    pub fn slots(&mut self, nid: u64, blocks: Range<u64>) -> Result<SmallVec<[Slot; 4]>, StoreError> {
+        let mut slots = SmallVec::new();
+        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
+            match self.stored((nid, number))? {
+                None => slots.extend(places.map(|_| Slot::HOLE)),
+                Some(Stored::Whole(shard)) => slots.extend_from_slice(&shard.slots[places]),
+                Some(Stored::Member(member)) => {
+                    let family = self.family(member.family)?;
+                    slots.extend(
+                        places.map(|place| {
+                            family.block(member, place).map_or(Slot::HOLE, |block| block.slot())
+                        }),
+                    );
+                }
+            }
+        }
+        Ok(slots)
     }
 
     /// Reference count of a unit that may be shared.
@@ -352,7 +426,7 @@ impl State {
         Ok(changed.max(stored))
     }
 
-    /// Reads and verifies a block, from memory or, blocking, from the device. `what` provides the object's
+    /// Reads and verifies a block, from memory or from the device. `what` provides the object's
     /// name and the byte offset for errors.
     pub fn read_block(&self, slot: Slot, what: impl FnOnce() -> (Box<str>, u64)) -> Result<Bytes, ReadError> {
         if slot.is_hole() {
@@ -369,7 +443,8 @@ impl State {
         }
         let mut block = vec![0; BLOCK_BYTES as usize];
         let device_offset = slot.unit * BLOCK_BYTES;
-        if let Err(source) = self.device.read_at(device_offset, &mut block) {
+        let read = self.device.read(device_offset, &mut block, |data| crc32fast::hash(data) == slot.crc);
+        if let Err(source) = read.map_err(StoreError::from)? {
             let (object, offset) = what();
             return Err(ReadError::Device { object, offset, device_offset, source: Arc::new(source) });
         }
@@ -389,36 +464,15 @@ impl State {
         self.damaged.insert(unit);
     }
 
-    /// Whether the index has room for `bytes` more. Transactions that only remove (`removes`) may use the
-    /// reserve, and need no room if they add nothing.
-    pub fn index_has_room(&self, bytes: u64, removes: bool) -> bool {
-        if !self.limits_index || (removes && bytes == 0) {
-            return true;
-        }
-        let most = self.index.entry_bytes_max();
-        let most = if removes { most } else { most - most / crate::limits::INDEX_RESERVE_SHARE };
-        self.index_bytes + self.committing_bytes + self.added_bytes + bytes <= most
-    }
-
-    /// Used and maximum length of the index entries, in bytes.
-    pub fn index_usage(&self) -> (u64, u64) {
-        (self.index_bytes + self.committing_bytes + self.added_bytes, self.index.entry_bytes_max())
-    }
-
-    /// Length of the index entries at the last checkpoint, in bytes.
-    pub fn index_settled_bytes(&self) -> u64 {
-        self.index_bytes
-    }
-
     /// Number of index entries changed since the last batch.
     pub fn dirty_entries(&self) -> usize {
         let others = self.omap.len() + self.journal_changes + self.refs_dirty / REFS_PER_ENTRY;
-        self.heads.dirty_len() + self.shards.dirty_len() + others
+        self.heads.dirty_len() + self.shards.dirty_len() + self.dirty_family_blocks / SHARD_BLOCKS + others
     }
 
     /// Memory of cached index entries, in bytes.
     pub fn cached_bytes(&self) -> usize {
-        self.heads.bytes() + self.shards.bytes()
+        self.heads.bytes() + self.shards.bytes() + self.families.bytes()
     }
 
     /// Takes everything changed since the last batch as a new batch. After it, the log continues with
@@ -427,6 +481,7 @@ impl State {
     pub fn take_batch(&mut self, next_seq: u64, log_position: u64) -> (Batch, Vec<Freed>) {
         let current = self.generation;
         self.refs_dirty = 0;
+        self.dirty_family_blocks = 0;
         self.committing_omap = Arc::new(mem::take(&mut self.omap));
         let journals = self.take_journals();
         let refs = self.refs.iter().filter(|(_, (_, changed))| *changed == current);
@@ -435,6 +490,7 @@ impl State {
             collections: mem::take(&mut self.collection_changes),
             heads: self.heads.take_dirty(),
             shards: self.shards.take_dirty(),
+            families: self.families.take_dirty(),
             common_shards,
             shard_refs,
             dropped_omaps: mem::take(&mut self.dropped_omaps),
@@ -462,6 +518,10 @@ impl State {
         let generation = self.generation - 1;
         self.heads.committed(generation);
         self.shards.committed(generation);
+        self.families.committed(generation);
+        self.upgrading.take_if(|upgrading| *upgrading <= generation);
+        // Pages of the former snapshot may be written over from now on.
+        self.device.forget(0..u64::MAX);
         // The committing thread has dropped its reference, so this does not copy.
         self.spent_omap = Arc::unwrap_or_clone(mem::take(&mut self.committing_omap)).into_iter();
         self.journals_committed();

@@ -9,8 +9,8 @@ use crate::format::mutation::Mutation;
 use crate::format::values::{Head, Shard, ShardKey};
 use crate::key::{object_key, object_key_buf, pg_key};
 use crate::limits::{
-    BLOCK_BYTES, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX, OMAP_KEY_BYTES_MAX,
-    OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
+    BLOCK_BYTES, DIRECT_BYTES_MIN, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX,
+    OMAP_KEY_BYTES_MAX, OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use crate::size::{head_bytes, record_bytes};
 use crate::txn::{Edit, JournalChange, Op, Transaction};
@@ -85,6 +85,8 @@ pub(super) struct Planner<'a> {
     /// Whether the current edit is a write and no later one accesses blocks. Its changes to blocks then
     /// need not be tracked, because nothing reads them.
     pub is_last_write: bool,
+    /// Whether the transaction writes so much that even short ranges go directly to blocks that are new anyway.
+    pub is_bulk: bool,
     /// Number of later edits that access blocks.
     block_edits_left: usize,
     /// Number of later edits that read omap entries.
@@ -114,6 +116,8 @@ impl State {
     pub fn plan(&mut self, transaction: &Transaction, record_bytes_max: usize) -> Result<Plan, PlanError> {
         let next_nid = self.next_nid;
         let removes = only_frees(transaction);
+        let writes = transaction.edits().filter(|edit| matches!(edit, Edit::Write { .. }));
+        let written: usize = writes.map(Edit::payload_bytes).sum();
         let mut planner = Planner {
             state: self,
             plan: Plan { mutations: Vec::with_capacity(4), ..Plan::default() },
@@ -129,6 +133,7 @@ impl State {
             removes,
             shard_copies: 0,
             is_last_write: false,
+            is_bulk: written >= DIRECT_BYTES_MIN,
             block_edits_left: transaction.edits().filter(|edit| has_blocks(edit)).count(),
             omap_reads_left: transaction.edits().filter(|edit| reads_omap(edit)).count(),
             record_bytes_max,
@@ -167,7 +172,7 @@ impl<'a> Planner<'a> {
                 _ => PlanError::AfterCheckpoint,
             });
         }
-        Ok(())
+        Ok(self.plan.mutations.iter().try_for_each(|mutation| self.state.prefetch_mutation(mutation))?)
     }
 
     /// Whether the bound computed before planning covers what the transaction actually takes.

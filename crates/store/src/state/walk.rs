@@ -5,7 +5,7 @@ use super::{OmapEntries, State};
 use crate::error::StoreError;
 use cairn_types::PgId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
+use std::ops::{Bound, RangeInclusive};
 
 impl State {
     /// Indices of the shards that an object has, in order.
@@ -45,15 +45,31 @@ impl State {
         Ok(())
     }
 
-    /// Reference counts of all shared units that have at least 2.
-    pub fn all_refs(&self) -> Result<BTreeMap<u64, u32>, StoreError> {
+    /// Reference counts of those of `units` that have at least 2.
+    pub fn refs_in(&self, units: RangeInclusive<u64>) -> Result<BTreeMap<u64, u32>, StoreError> {
         let mut all = BTreeMap::new();
-        self.snapshot.each_refs(|unit, count| {
-            all.insert(unit, count);
-        })?;
-        all.extend(self.refs.iter().map(|(unit, (count, _))| (*unit, *count)));
+        if !units.is_empty() {
+            self.snapshot.each_refs(units.clone(), |unit, count| _ = all.insert(unit, count))?;
+            all.extend(self.refs.range(units).map(|(unit, (count, _))| (*unit, *count)));
+        }
         all.retain(|_, count| *count >= 2);
         Ok(all)
+    }
+
+    /// Calls `visit` with the number and the members of every family.
+    pub fn each_family(&self, mut visit: impl FnMut(u64, u64)) -> Result<(), StoreError> {
+        let changed: BTreeMap<_, _> = self.families.pinned(Bound::Unbounded).collect();
+        let mut end = u64::MAX;
+        while let Some(number) = self.snapshot.family_before(end)? {
+            end = number;
+            if !changed.contains_key(&number) {
+                visit(number, self.snapshot.family(number)?.unwrap_or_default().members());
+            }
+        }
+        changed
+            .into_iter()
+            .for_each(|(number, family)| visit(*number, family.map_or(0, |family| family.members())));
+        Ok(())
     }
 
     /// Numbers of all omaps that have entries, or had some at the last checkpoint.

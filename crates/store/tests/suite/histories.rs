@@ -100,7 +100,7 @@ fn open(image: Image, rng: &mut SplitMix64, canary: Option<Canary>) -> (SimHandl
     let options = OpenOptions {
         cache_bytes: if is_small { 16 << 10 } else { 1 << 20 },
         read_cache_bytes: if is_small { 1 << 20 } else { 64 << 10 },
-        page_cache_bytes: 1 << 20,
+        page_cache_bytes: if is_small { 0 } else { 1 << 20 },
         buffer_bytes: 4 << 20,
         ..OpenOptions::default()
     };
@@ -715,6 +715,10 @@ fn entry_bytes(edit: &Edit) -> u64 {
 fn run(seed: u64, steps: u64, canary: Option<Canary>) -> Seen {
     let mut world = World::new(seed, canary);
     for step in 0..steps {
+        // Odd seeds go on with the shards that the store has made before.
+        if step == steps / 4 && seed % 2 == 1 {
+            world.engine.upgrade().expect("upgrade");
+        }
         let result = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| world.step()));
         if let Err(panic) = result {
             eprintln!("CAIRN_MODEL_SEED={seed} failed at step {step}, after {:?}", world.seen);

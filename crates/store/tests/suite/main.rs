@@ -1,11 +1,13 @@
 //! Tests of the store. They are one program, because each would compile the store's generic code again.
 
+mod ageing;
 mod clones;
 mod crash;
 mod device;
 mod failure;
 mod fuzz_smoke;
 mod fuzz_store_image;
+mod growth;
 mod histories;
 mod model;
 mod sim_store;

@@ -91,6 +91,13 @@ impl Sim {
         open(image).unwrap_or_else(|error| panic!("open: {error}"))
     }
 
+    pub fn on_device(device: SimDevice) -> Self {
+        let handle = device.handle();
+        let engine =
+            Engine::open(device, &OpenOptions::default(), Box::new(Inline::default())).expect("open");
+        Sim { device: handle, engine, next_token: 0 }
+    }
+
     /// Submits a transaction without waiting for it.
     pub fn submit(&mut self, ops: Vec<Op>) -> u64 {
         self.next_token += 1;

@@ -56,6 +56,44 @@ fn zeros_and_holes_have_the_same_digest() {
     assert_eq!(scrub(&cluster, &object("none")), CopyState::Absent);
 }
 
+/// An OSD of 80fdb4b4 hashes the data itself.
+#[test]
+fn the_digest_is_the_checksum_of_the_content() {
+    let (cluster, id) = (Cluster::new(), object("a"));
+    let content: Vec<u8> = (0..700_001_u32).map(|at| (at % 251) as u8).collect();
+    put(&cluster, &id, write(&id, content.clone()));
+    let CopyState::Read { digest, .. } = scrub(&cluster, &id) else { panic!("it can be read") };
+    assert_eq!(digest, crc32fast::hash(&[vec![0; 4], content].concat()));
+}
+
+#[test]
+fn a_shared_block_is_read_once_and_its_damage_found_in_every_version() {
+    let (cluster, head) = (Cluster::new(), object("a"));
+    cluster.store.query(|engine| engine.upgrade().unwrap(), drop).unwrap();
+    put(&cluster, &head, write(&head, (1..=256_u64).flat_map(|n| n.to_le_bytes().repeat(512)).collect()));
+    let clones =
+        (1..=19).map(|snap| ObjectKey::new(ObjectId { snap: SnapId(snap), ..ObjectId::clone(&head) }));
+    let versions: Vec<ObjectKey> = clones.chain([head.clone()]).collect();
+    for (block, clone) in (0..19).zip(&versions) {
+        put(&cluster, clone, Op::edit(PG, clone.clone(), Edit::Clone { source: head.clone() }));
+        let edit = Edit::Write { offset: block * BLOCK, data: vec![9; 4_096].into(), checksums: None };
+        put(&cluster, &head, Op::edit(PG, head.clone(), edit));
+    }
+    let damage = |id: &ObjectKey| match scrub(&cluster, id) {
+        CopyState::Read { damaged, .. } => damaged,
+        other => panic!("{other:?}"),
+    };
+    assert!(versions.iter().all(|id| damage(id).is_empty()));
+    assert_eq!(cluster.store.counters().unwrap().read_bytes, (256 + 19) * BLOCK);
+
+    let path = cluster.dir.path().join("store");
+    let (stored, file) = (std::fs::read(&path).unwrap(), OpenOptions::new().write(true).open(&path).unwrap());
+    let block = 201_u64.to_le_bytes().repeat(512);
+    let at = stored.chunks_exact(BLOCK as usize).position(|found| found == block).unwrap() as u64;
+    file.write_all_at(b"rotten", at * BLOCK).and_then(|()| file.sync_all()).unwrap();
+    versions.iter().for_each(|id| assert_eq!(damage(id), [(200 * BLOCK, BLOCK)], "{id}"));
+}
+
 #[test]
 fn damaged_blocks_are_named_and_the_others_can_be_sent() {
     let cluster = Cluster::new();

@@ -105,6 +105,7 @@ struct State {
     shuffle: Option<SplitMix64>,
     faults: FaultPlan,
     stats: SimStats,
+    blocking_reads: u64,
     next_id: OpId,
     wake: bool,
 }
@@ -148,6 +149,7 @@ impl SimDevice {
                 shuffle: options.shuffle.map(SplitMix64::new),
                 faults: FaultPlan::default(),
                 stats: SimStats::default(),
+                blocking_reads: 0,
                 next_id: 0,
                 wake: false,
             }),
@@ -229,6 +231,11 @@ impl SimHandle {
     /// Operations done so far.
     pub fn stats(&self) -> SimStats {
         self.shared.lock().stats
+    }
+
+    /// Number of reads for which their caller has waited.
+    pub fn blocking_reads(&self) -> u64 {
+        self.shared.lock().blocking_reads
     }
 
     /// Blocking access to the medium.
@@ -564,6 +571,7 @@ impl BlockingDevice for SimBlocking {
         }
         let mut state = self.shared.lock();
         state.assert_no_overlap(offset, out.len() as u64, false);
+        state.blocking_reads += 1;
         state.stats.reads += 1;
         state.stats.read_bytes += out.len() as u64;
         let fault = state.faults.strike(OpKind::Read, offset, out.len() as u64);

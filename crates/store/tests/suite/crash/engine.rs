@@ -170,6 +170,10 @@ impl Subject for Store {
     }
 
     fn submit(&self, store: &mut Open, token: u64, transaction: Transaction) -> Result<(), String> {
+        // At some point in most workloads, with records of the former kind in the log.
+        if transaction.payload_bytes().is_multiple_of(5) {
+            store.engine.upgrade().map_err(|error| error.to_string())?;
+        }
         store.engine.submit(token, transaction).map_err(|error| error.to_string())?;
         if token.is_multiple_of(CHECKPOINT_EVERY) {
             store.engine.request_checkpoint();

@@ -1,0 +1,95 @@
+//! Divides the memory target of an OSD among its caches.
+
+use cairn_store::OpenOptions;
+
+/// Memory for connections, logs of placement groups, buffers and unwritten changes, in bytes.
+const BASE_BYTES: u64 = 256 << 20;
+/// Share (1 / n) of the store's size that its free map and the checksums of its index take in memory.
+const TABLES_SHARE: u64 = 10_000;
+/// Memory for all caches on a small store, in bytes.
+const CACHES_BYTES: u64 = 256 << 20;
+/// The same if the target leaves less.
+const CACHES_BYTES_MIN: u64 = 8 << 20;
+/// Share (1 / n) of the store's size that the pages of its index take when it is full of fresh data.
+const INDEX_SHARE: u64 = 512;
+/// Share (1 / n) of the machine's memory up to which the default grows with the store.
+const MACHINE_SHARE: u64 = 16;
+/// Memory for data that was read, in bytes. Guests have caches of their own, so this serves what several of them read,
+/// such as the image that their disks are clones of.
+pub(super) const READ_CACHE_BYTES: usize = 128 << 20;
+/// Memory for decoded index entries beyond which pages get most. A page covers more data, but costs CPU time.
+const DECODED_BYTES: usize = 96 << 20;
+
+/// What decides about the memory of an OSD. All values are bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Memory {
+    /// Size of its store.
+    pub store_bytes: u64,
+    /// Memory of its machine.
+    pub machine_bytes: u64,
+    /// Memory for the whole OSD, if it is not the default.
+    pub target_bytes: Option<u64>,
+    /// Memory for data that was read, if it does not follow from the target.
+    pub read_cache_bytes: Option<usize>,
+    /// Memory for the index, if it does not follow from the target.
+    pub index_cache_bytes: Option<usize>,
+}
+
+impl Memory {
+    fn fixed_bytes(&self) -> u64 {
+        BASE_BYTES + self.store_bytes / TABLES_SHARE
+    }
+
+    /// Memory for data that was read, and for the index.
+    fn caches(&self) -> (usize, usize) {
+        let least = self.fixed_bytes() + CACHES_BYTES;
+        let default =
+            (least + self.store_bytes / INDEX_SHARE).min(self.machine_bytes / MACHINE_SHARE).max(least);
+        let caches =
+            self.target_bytes.unwrap_or(default).saturating_sub(self.fixed_bytes()).max(CACHES_BYTES_MIN);
+        let caches = usize::try_from(caches).unwrap_or(usize::MAX);
+        let read = READ_CACHE_BYTES.min(caches / 2);
+        (self.read_cache_bytes.unwrap_or(read), self.index_cache_bytes.unwrap_or(caches - read))
+    }
+
+    /// Memory that the OSD is expected to use.
+    pub fn total_bytes(&self) -> u64 {
+        let (read, index) = self.caches();
+        self.fixed_bytes().saturating_add(read.saturating_add(index) as u64)
+    }
+
+    /// Sets the caches of the store.
+    pub fn apply(&self, options: &mut OpenOptions) {
+        let (read, index) = self.caches();
+        options.read_cache_bytes = read;
+        options.cache_bytes = (index / 4 * 3).min(DECODED_BYTES + index / 8);
+        options.page_cache_bytes = index - options.cache_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_grows_with_the_store_as_far_as_the_machine_allows() {
+        let mib = |(store_gib, machine_gib): (u64, u64)| {
+            Memory { store_bytes: store_gib << 30, machine_bytes: machine_gib << 30, ..Memory::default() }
+                .total_bytes()
+                >> 20
+        };
+        assert_eq!([(1, 64), (1_024, 64), (8_192, 64), (8_192, 8)].map(mib), [514, 2_664, 4_096, 1_350]);
+    }
+
+    #[test]
+    fn caches_get_what_the_target_leaves() {
+        for (target, caches_mib) in [(2 << 30, 1_792), (320 << 20, 64), (4, 8)] {
+            let mut options = OpenOptions::default();
+            Memory { target_bytes: Some(target), ..Memory::default() }.apply(&mut options);
+            assert_eq!(
+                options.cache_bytes + options.page_cache_bytes + options.read_cache_bytes,
+                caches_mib << 20
+            );
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Discards on block devices. io_uring can only have ranges zeroed, which SATA disks do not turn into TRIM. So a
+//! thread makes the blocking call.
+
+use super::file::FileMedium;
+use super::{Completion, Waker};
+use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+
+/// `_IO(0x12, 119)` of `linux/fs.h`.
+const BLKDISCARD: libc::Ioctl = libc::_IO(0x12, 119);
+
+/// Discards a range of a block device, and waits for it.
+pub(super) fn discard(device: BorrowedFd<'_>, offset: u64, len: u64) -> io::Result<()> {
+    let range = [offset, len];
+    // SAFETY: this request reads two u64 at its argument, and keeps no pointer.
+    let result = unsafe { libc::ioctl(device.as_raw_fd(), BLKDISCARD, range.as_ptr()) };
+    if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// The thread and its queue.
+#[derive(Debug)]
+pub(super) struct Trimmer {
+    /// Tag, offset and length of each discard. `None` only during drop.
+    jobs: Option<Sender<(u64, u64, u64)>>,
+    results: Receiver<Completion>,
+    thread: Option<JoinHandle<()>>,
+    pub in_flight: usize,
+}
+
+impl Trimmer {
+    pub fn new(medium: Arc<FileMedium>, waker: Arc<dyn Waker>) -> io::Result<Self> {
+        let ((jobs, next), (done, results)) = (channel(), channel());
+        let thread = std::thread::Builder::new().name("store-trim".into()).spawn(move || {
+            for (tag, offset, len) in next {
+                let result = medium.check_write(offset, len).and_then(|()| medium.discard(offset, len));
+                let _ = done.send(Completion { tag, buf: None, result });
+                waker.wake();
+            }
+        })?;
+        Ok(Trimmer { jobs: Some(jobs), results, thread: Some(thread), in_flight: 0 })
+    }
+
+    pub fn submit(&mut self, tag: u64, offset: u64, len: u64) {
+        let sent = self.jobs.as_ref().is_some_and(|jobs| jobs.send((tag, offset, len)).is_ok());
+        assert!(sent, "the thread runs until the queue is dropped");
+        self.in_flight += 1;
+    }
+
+    /// Appends the completed discards to `done`.
+    pub fn poll(&mut self, done: &mut Vec<Completion>) {
+        for completion in self.results.try_iter() {
+            self.in_flight -= 1;
+            done.push(completion);
+        }
+    }
+}
+
+impl Drop for Trimmer {
+    /// Waits for the thread, because it holds the device.
+    fn drop(&mut self) {
+        self.jobs = None;
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Changes of the superblock: new features, a larger device, and an index that grows or shrinks.
+
+use super::Engine;
+use crate::alloc::Allocator;
+use crate::device::{BlockingDevice, Device};
+use crate::error::StoreError;
+use crate::format::features::Features;
+use crate::format::superblock::Superblock;
+use crate::index::{Index, Space};
+use crate::limits::BLOCK_BYTES;
+use std::sync::Arc;
+
+impl<D: Device> Engine<D> {
+    /// Lets the store use [`Features::LEVEL_2`] from now on, so that older releases no longer open it. Waits for the
+    /// device. Stored objects take the new forms when they change.
+    ///
+    /// # Errors
+    /// If the superblock cannot be written, which stops the store.
+    pub fn upgrade(&mut self) -> Result<(), StoreError> {
+        self.check()?;
+        if self.superblock.is_upgraded() {
+            return Ok(());
+        }
+        self.superblock.features.incompat |= Features::LEVEL_2;
+        match self.superblock.write(&*self.device.blocking()) {
+            Ok(()) => self.state.upgrade(),
+            Err(error) => self.fail(error),
+        }
+        self.request_checkpoint();
+        self.check()
+    }
+}
+
+/// Adapts a store that is about to be opened to its device and its content.
+pub(super) fn prepare(
+    device: &Arc<dyn BlockingDevice>,
+    superblock: &mut Superblock,
+) -> Result<(), StoreError> {
+    let before = superblock.clone();
+    let device_bytes = device.geometry().len_bytes / BLOCK_BYTES * BLOCK_BYTES;
+    if device_bytes > superblock.device_bytes {
+        tracing::info!(from = superblock.device_bytes, to = device_bytes, "the store grows with its device");
+        superblock.device_bytes = device_bytes;
+        superblock.data_blocks = (device_bytes - superblock.data_offset) / BLOCK_BYTES;
+    }
+    if superblock.newest_extension().unit != 0 {
+        let mut alloc = Allocator::new(superblock.data_offset / BLOCK_BYTES, superblock.data_blocks);
+        let mut space = Space::load(&**device, superblock, &mut alloc)?;
+        Index::compact(device, &mut space)?;
+        superblock.set_newest_extension(space.newest());
+    }
+    if *superblock != before || before.was_interrupted(&**device) {
+        superblock.write(&**device)?;
+    }
+    Ok(())
+}
