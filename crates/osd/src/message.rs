@@ -7,7 +7,8 @@
 use crate::core::{Amount, Credit, Lease, PeerMessage, Received};
 use crate::object::{self, ANSWER_LEN_MAX, BadChange};
 use cairn_pg::{
-    Activation, Body, CopyState, EntryKind, LogEntry, Message, MissingItem, Piece, Progress, Version,
+    Activation, Body, CopyState, EntryKind, LogEntry, Message, MissingItem, Piece, Progress, RefusedDelta,
+    Version,
 };
 use cairn_store::Transaction;
 use cairn_store::limits::RECORD_BYTES_MAX;
@@ -360,7 +361,7 @@ impl GroupMessage {
                 }
                 can_have(pgid, [&**object]) && can_be(from)
             }
-            Body::PushReply { object, next, .. } => {
+            Body::PushReply { object, next, .. } | Body::DeltaRefused(RefusedDelta { object, next, .. }) => {
                 can_have(pgid, [&**object]) && next.as_ref().is_none_or(can_be)
             }
             Body::Push { object, version, piece } => {

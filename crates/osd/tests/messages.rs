@@ -145,7 +145,7 @@ fn what_cannot_be_is_refused() {
         assert!(said.contains(why), "{said}");
     }
     let (from, next) = (Progress::Data(4096), Some(Progress::Data(4096)));
-    let piece = Piece { from, next, data: Blob::default() };
+    let piece = Piece { from, next, data: Blob::default(), bases: Vec::new() };
     let push = Body::Push { object: a(), version: v(1), piece };
     assert!(refusal(Lane::Recovery, group(push)).contains("ends before it begins"));
     assert!(refusal(Lane::Control, group(Body::QueryInfo)).contains("control lane"));

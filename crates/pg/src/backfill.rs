@@ -149,8 +149,10 @@ impl Pg {
         else {
             return;
         };
-        let is_sent = |object| matches!(self.recovery.moving.get(object), Some(Moving::Pushing { .. }));
-        if !lost.is_empty() || !left.iter().all(is_sent) || !self.has_recorded_missing(target) {
+        let waits = |object| {
+            matches!(self.recovery.moving.get(object), Some(Moving::Pushing { .. } | Moving::Queued { .. }))
+        };
+        if !lost.is_empty() || !left.iter().all(waits) || !self.has_recorded_missing(target) {
             return;
         }
         self.recovery.moving.retain(|object, _| !left.contains(object));
@@ -383,8 +385,14 @@ impl Pg {
         }
         let left = push.iter().map(|(object, _)| object.clone()).collect();
         self.backfill.step = Step::Push { end, left, lost: BTreeSet::new() };
+        let mut last_head = None;
         for (object, version) in push {
-            self.read_to_push(object, version, BTreeSet::from([target]));
+            let head = object.head();
+            if last_head.replace(head.clone()) == Some(head) {
+                self.recovery.moving.insert(object, Moving::Queued { version });
+            } else {
+                self.read_to_push(object, version, BTreeSet::from([target]));
+            }
         }
     }
 
@@ -401,16 +409,25 @@ impl Pg {
 
     pub(crate) fn backfill_pushed(&mut self, object: &ObjectKey) {
         if let Step::Push { left, .. } = &mut self.backfill.step {
-            left.remove(object);
+            let next = left.remove(object).then(|| self.queued_behind(object).next()).flatten();
+            if let Some(((next, version), target)) = next.zip(self.backfill.target) {
+                self.read_to_push(next, version, BTreeSet::from([target]));
+            }
             self.check_pushed();
         }
     }
 
     /// Handles an object of the step that cannot be read here: it is recovered first, and the step is
-    /// repeated.
+    /// repeated. Its newer versions wait for that.
     pub(crate) fn backfill_lost(&mut self, object: &ObjectKey) {
+        let newer: Vec<ObjectKey> = self.queued_behind(object).map(|(newer, _)| newer).collect();
         if let Step::Push { left, lost, .. } = &mut self.backfill.step {
-            lost.extend(left.take(object));
+            if left.contains(object) {
+                for version in newer.iter().chain([object]) {
+                    self.recovery.moving.remove(version);
+                    lost.extend(left.take(version));
+                }
+            }
             self.check_pushed();
         }
     }
@@ -470,6 +487,8 @@ impl Pg {
         if self.state == State::ReplicaActive
             && let Some(to) = self.primary()
         {
+            // Pieces of a step that was given up must not be stored behind the listing.
+            self.recovery.deltas.cancel(|object| !self.info.last_backfill.covers(object));
             let purpose = Purpose::BackfillScan { to, begin: begin.clone(), end: end.clone() };
             self.list(purpose, begin, end, self.config.backfill_scan_max);
         }

@@ -159,4 +159,6 @@ pub enum Canary {
     DiscardsAreFree,
     /// A replica that misses an object is sent its deletion like any other change.
     KeepDeletedMissing,
+    /// A delta is stored without a check of its bases.
+    TrustBases,
 }

@@ -1,6 +1,7 @@
 //! Requests of a group to its driver, as data.
 
 use crate::blob::Blob;
+use crate::delta::Base;
 use crate::event::{ClientOp, ListRange, OpId, PersistToken, ReadToken, Reservation, SlotPriority};
 use crate::info::PgInfo;
 use crate::interval::PastIntervals;
@@ -76,6 +77,22 @@ pub enum StoreChange {
     },
     /// Remove the object if it exists.
     Remove(ObjectKey),
+}
+
+impl StoreChange {
+    /// Objects that the change creates, modifies or removes.
+    pub fn changed(&self) -> SmallVec<[&ObjectKey; 1]> {
+        match self {
+            StoreChange::Apply { objects, .. } => objects.iter().map(|(object, _)| object).collect(),
+            // A piece that does not complete the object is stored beside it.
+            StoreChange::Put { piece, .. } if piece.next.is_some() => SmallVec::new(),
+            StoreChange::Discard(_) => SmallVec::new(),
+            StoreChange::Restore { object, clone, .. } => SmallVec::from_slice(&[object, clone]),
+            StoreChange::Put { object, .. }
+            | StoreChange::Remove(object)
+            | StoreChange::Relabel { object, .. } => SmallVec::from_iter([object]),
+        }
+    }
 }
 
 /// Changes of the stored log, in the order of these fields.
@@ -253,6 +270,19 @@ pub enum Effect {
         step_bytes: usize,
         /// Ranges (offset, length) that no copy has. They are left out, and the piece says so.
         lost: Vec<(u64, u64)>,
+        /// Whether the piece may have bases. Never together with `lost`.
+        is_delta: bool,
+    },
+    /// Check that the store has the bases of a delta. The delta is stored as soon as the answer says so.
+    CheckBases {
+        /// Token to return with the answer.
+        token: ReadToken,
+        /// Object of the delta.
+        object: ObjectKey,
+        /// Clones to compare by version and digest.
+        bases: Vec<Base>,
+        /// Whether to read their blocks, too, to find damage.
+        reads_data: bool,
     },
     /// Read an object completely, with its attributes and omap, and return what was found.
     ScrubObject {

@@ -246,6 +246,13 @@ pub enum Event {
         /// read.
         object: Option<(Version, Piece)>,
     },
+    /// Answer to [`crate::Effect::CheckBases`].
+    BasesChecked {
+        /// Token of the check.
+        token: ReadToken,
+        /// Whether the store has all bases as described, and intact.
+        are_usable: bool,
+    },
     /// Answer to [`crate::Effect::List`].
     Listed {
         /// Token of the listing.

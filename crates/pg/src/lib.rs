@@ -6,6 +6,7 @@
 mod backfill;
 mod blob;
 mod config;
+mod delta;
 mod effect;
 mod event;
 mod info;
@@ -14,6 +15,7 @@ mod log;
 mod message;
 mod missing;
 mod ops;
+mod order;
 mod peering;
 mod piece;
 mod read_lease;
@@ -34,6 +36,7 @@ pub use blob::Blob;
 pub use cairn_types::ObjectKey;
 pub use cairn_wire::RequestId;
 pub use config::{Canary, Config};
+pub use delta::{Base, RefusedDelta};
 pub use effect::{
     Effect, LogChange, MonitorRequest, PersistedPg, PgTransaction, Reply, Scrubbed, StoreChange,
 };
@@ -56,13 +59,13 @@ pub use version::{Position, Version};
 
 use backfill::Backfill;
 use cairn_core::{Core, Now, Steady};
-use cairn_types::{Epoch, OsdId, PgId, Timestamp};
+use cairn_types::{Epoch, Level, OsdId, PgId, Timestamp};
 use event::Timer;
 use ops::Ops;
 use peering::{Peering, unsettled};
 use piece::Partial;
 use read_lease::Leases;
-use recovery::Recovery;
+use recovery::{Recovery, Wanted};
 use replicate::Replication;
 use requests::RequestClock;
 use scrub::Scrub;
@@ -75,6 +78,7 @@ use std::collections::{BTreeMap, VecDeque};
 pub struct Pg {
     whoami: OsdId,
     config: Config,
+    level: Level,
     now: Steady,
     /// Only recorded, to show it and to choose what to scrub next.
     wall: Timestamp,
@@ -142,6 +146,8 @@ enum Then {
     PullNext(ObjectKey),
     /// The last piece of a pulled object is durable here.
     Recovered(ObjectKey),
+    /// All changes before a delta are durable: check its bases.
+    CheckBases(ReadToken),
 }
 
 /// Transaction in preparation.
@@ -181,6 +187,7 @@ impl Core for Pg {
             Event::Executed { op, outcome } => self.on_executed(op, outcome),
             Event::Persisted(token) => self.on_persisted(token),
             Event::ObjectRead { token, object } => self.on_object_read(token, object),
+            Event::BasesChecked { token, are_usable } => self.on_bases_checked(token, are_usable),
             Event::Listed { token, objects } => self.on_listed(token, objects),
             Event::Scrub { begins } => {
                 self.scrub.is_running &= !begins;
@@ -229,6 +236,7 @@ impl Pg {
             whoami,
             recovery: Recovery::new(config.recovery_limit),
             config,
+            level: Level::FIRST,
             now,
             wall: Timestamp::default(),
             timers: BTreeMap::new(),
@@ -365,19 +373,33 @@ impl Pg {
     /// Sends a message when everything handed to the store so far is durable. State that peers are told must
     /// survive a crash.
     fn send_when_durable(&mut self, to: OsdId, body: Body) {
+        self.when_durable(Then::Send(to, body));
+    }
+
+    fn when_durable(&mut self, then: Then) {
         let interval = self.interval();
         match self.after_persist.back_mut() {
-            Some((_, last)) if last.interval == interval => last.then.push(Then::Send(to, body)),
-            Some(_) => {
-                self.persist(Draft { then: SmallVec::from_iter([Then::Send(to, body)]), ..Draft::default() })
-            }
-            None => self.send(to, body),
+            Some((_, last)) if last.interval == interval => last.then.push(then),
+            Some(_) => self.persist(Draft { then: SmallVec::from_iter([then]), ..Draft::default() }),
+            None => self.act(then),
+        }
+    }
+
+    fn act(&mut self, then: Then) {
+        match then {
+            Then::Send(to, body) => self.send(to, body),
+            Then::Committed(version) => self.committed(self.whoami, version),
+            Then::Activated => self.activate_peers(),
+            Then::PullNext(object) => self.pull_next(&object),
+            Then::Recovered(object) => self.recovered_here(&object),
+            Then::CheckBases(token) => self.check_bases(token),
         }
     }
 
     /// Hands a transaction to the store, with the current info.
     fn persist(&mut self, draft: Draft) {
         let Draft { objects, log, requests, missing, then } = draft;
+        self.recovery.deltas.will_change(&objects);
         self.info.last_update = self.log.head();
         self.info.log_tail = self.log.tail();
         self.info.tally = self.log.tally();
@@ -411,15 +433,7 @@ impl Pg {
             if interval != self.interval() {
                 continue;
             }
-            for then in then {
-                match then {
-                    Then::Send(to, body) => self.send(to, body),
-                    Then::Committed(version) => self.committed(self.whoami, version),
-                    Then::Activated => self.activate_peers(),
-                    Then::PullNext(object) => self.pull_next(&object),
-                    Then::Recovered(object) => self.recovered_here(&object),
-                }
-            }
+            then.into_iter().for_each(|then| self.act(then));
         }
         self.work();
     }
@@ -487,9 +501,12 @@ impl Pg {
                 Body::Missing { missing, more } => self.on_missing(from, missing, more),
                 Body::RepOpReply { version } => self.committed(from, version),
                 Body::PullFailed { object, need } => self.on_pull_failed(from, &object, need),
-                Body::Push { object, version, piece } => self.on_pulled(from, object, version, piece),
+                Body::Push { object, version, piece } => self.on_piece(from, object, version, piece),
                 Body::PushReply { object, version, next } => {
-                    self.on_push_reply(from, &object, version, next);
+                    self.on_push_reply(from, &object, version, next, true);
+                }
+                Body::DeltaRefused(RefusedDelta { object, version, next }) => {
+                    self.on_push_reply(from, &object, version, next, false);
                 }
                 Body::SlotGranted { kind, round } => self.on_slot_granted(from, kind, round),
                 Body::SlotRefused { kind, round } => self.on_slot_refused(from, kind, round),
@@ -523,10 +540,10 @@ impl Pg {
                 {
                     self.on_redo(from, entries, within, trim_to, committed_to);
                 }
-                Body::Pull { object, need, from: at, step_bytes, lost } => {
-                    self.read_for_pull(from, object, need, at, step_bytes, lost);
+                Body::Pull { object, need, from: at, step_bytes, lost, is_delta } => {
+                    self.read_for_pull(from, object, need, Wanted { from: at, step_bytes, lost, is_delta });
                 }
-                Body::Push { object, version, piece } => self.on_push(from, object, version, piece),
+                Body::Push { object, version, piece } => self.on_piece(from, object, version, piece),
                 Body::ReserveSlot { kind, priority, round } => {
                     self.on_reserve_slot(from, kind, priority, round);
                 }

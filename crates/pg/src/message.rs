@@ -1,6 +1,7 @@
 //! Messages between the OSDs of a group, as plain data. The OSD transports them.
 
 use crate::blob::Blob;
+use crate::delta::RefusedDelta;
 use crate::event::{SlotKind, SlotPriority};
 use crate::info::{History, PgInfo};
 use crate::log::{LogEntry, LogSegment};
@@ -9,7 +10,7 @@ use crate::piece::{Piece, Progress};
 use crate::requests::SentRequests;
 use crate::scrub::CopyState;
 use crate::version::{Position, Version};
-use cairn_types::{Epoch, ObjectKey, OsdId};
+use cairn_types::{Epoch, ObjectKey, OsdId, Since, VariantSince};
 use cairn_wire::Lane;
 use serde::{Deserialize, Serialize};
 
@@ -96,8 +97,16 @@ pub enum Body {
     RepOpReply { version: Version },
     /// From the primary to a copy that should have this version of the object: requests the piece that begins
     /// at `from`, of up to `step_bytes`. No copy has the ranges `lost` (offset, length): they are left out, and
-    /// the object says so.
-    Pull { object: ObjectKey, need: Version, from: Progress, step_bytes: u32, lost: Vec<(u64, u64)> },
+    /// the object says so. With `is_delta`, the piece may have bases.
+    Pull {
+        object: ObjectKey,
+        need: Version,
+        from: Progress,
+        step_bytes: u32,
+        lost: Vec<(u64, u64)>,
+        #[serde(default, with = "Since::<2>")]
+        is_delta: bool,
+    },
     /// To the primary: the copy does not have that version.
     PullFailed { object: ObjectKey, need: Version },
     /// Piece of an object, as an answer to a pull, or from the primary to a copy that misses the object.
@@ -137,6 +146,9 @@ pub enum Body {
     /// From the primary to a copy that is damaged or wrong: requests to count the object as missing. The
     /// answer is [`Body::PullFailed`].
     MarkMissing { object: ObjectKey, need: Version },
+    /// To the primary, in place of a [`Body::PushReply`]: the copy cannot use the bases, and needs all data.
+    #[serde(with = "VariantSince::<2>")]
+    DeltaRefused(RefusedDelta),
 }
 
 impl Body {
@@ -151,6 +163,7 @@ impl Body {
             | Body::PullFailed { .. }
             | Body::Push { .. }
             | Body::PushReply { .. }
+            | Body::DeltaRefused(_)
             | Body::ScrubObject { .. }
             | Body::ObjectScrubbed { .. }
             | Body::MarkMissing { .. } => Lane::Recovery,

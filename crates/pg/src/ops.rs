@@ -145,10 +145,9 @@ impl Pg {
         }
     }
 
-    /// Returns whether an operation waits for its turn on the object, or for the object itself.
+    /// Returns whether an operation waits for its turn on the object, or for one of its versions. These move in order.
     pub fn is_waited_for(&self, object: &ObjectKey) -> bool {
-        self.ops.objects.get(object).is_some_and(|queue| !queue.waiting.is_empty())
-            || self.ops.lacking.values().any(|lacking| lacking == object)
+        self.ops.objects.get(&object.head()).is_some_and(|queue| !queue.waiting.is_empty())
     }
 
     /// Returns whether the deletion of the object waits for its turn.

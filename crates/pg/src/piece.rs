@@ -5,12 +5,13 @@
 //! during the transfer. Pieces from a past interval are useless, and are discarded when the next one begins.
 
 use crate::blob::Blob;
+use crate::delta::Base;
 use crate::missing::MissingItem;
 use crate::steps::{in_steps, removal_bytes};
 use crate::version::Version;
 use crate::{Draft, Pg, StoreChange};
 use bytes::Bytes;
-use cairn_types::ObjectKey;
+use cairn_types::{ObjectKey, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -37,12 +38,15 @@ pub struct Piece {
     pub next: Option<Progress>,
     /// Contents, opaque to the group.
     pub data: Blob,
+    /// Older clones that have the rest of the contents. A piece with bases is a delta.
+    #[serde(default, with = "Since::<2>")]
+    pub bases: Vec<Base>,
 }
 
 impl Piece {
     /// Piece that is a whole object.
     pub fn whole(data: Blob) -> Piece {
-        Piece { from: Progress::START, next: None, data }
+        Piece { from: Progress::START, next: None, data, bases: Vec::new() }
     }
 
     /// Returns whether this is the object's first piece.
@@ -71,6 +75,7 @@ impl Pg {
             Some(next) => drop(self.partial.insert(object.clone(), Some((version, next.clone())))),
             None => {
                 self.partial.remove(&object);
+                self.recovery.deltas.received(&object, self.now);
                 if self.missing.remove(&object).is_some() {
                     draft.missing.push((object.clone(), None::<MissingItem>));
                 }

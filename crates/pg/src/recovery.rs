@@ -5,6 +5,7 @@
 //! read a part, another continues there. Copies that count the object as missing because of damage come last.
 
 use crate::config::Canary as Bug;
+use crate::delta::Deltas;
 use crate::effect::{Effect, MonitorRequest};
 use crate::event::{ListRange, ReadToken, SlotKind};
 use crate::message::Body;
@@ -32,6 +33,7 @@ pub(crate) struct Recovery {
     pub lost: BTreeMap<ObjectKey, Vec<(u64, u64)>>,
     /// Copies that cannot send the next piece of the object.
     tried: BTreeMap<ObjectKey, BTreeSet<OsdId>>,
+    pub deltas: Deltas,
     reads: BTreeMap<ReadToken, Purpose>,
     next_read: u64,
 }
@@ -49,11 +51,36 @@ pub(crate) enum Moving {
     Held,
     /// The last piece has arrived and is not durable yet.
     Storing,
+    /// A backfill sends this version when the older ones have arrived.
+    Queued { version: Version },
     /// A piece is being read here for these copies.
     Reading { targets: BTreeSet<OsdId>, version: Version },
     /// A piece was sent to `targets`. Those in `waiting` have not confirmed that it is durable. The next
-    /// piece begins at `next`.
-    Pushing { targets: BTreeSet<OsdId>, waiting: BTreeSet<OsdId>, version: Version, next: Option<Progress> },
+    /// piece begins at `next`. `is_refused`: one of them cannot use the delta.
+    Pushing {
+        targets: BTreeSet<OsdId>,
+        waiting: BTreeSet<OsdId>,
+        version: Version,
+        next: Option<Progress>,
+        is_refused: bool,
+    },
+}
+
+/// Piece to read.
+pub(crate) struct Wanted {
+    pub from: Progress,
+    /// A store with this limit must be able to store the piece in one transaction.
+    pub step_bytes: u32,
+    /// Ranges to leave out.
+    pub lost: Vec<(u64, u64)>,
+    pub is_delta: bool,
+}
+
+impl Wanted {
+    /// Piece with all its data, for this copy.
+    pub fn all_from(from: Progress) -> Wanted {
+        Wanted { from, step_bytes: u32::MAX, lost: Vec::new(), is_delta: false }
+    }
 }
 
 /// Purpose of a read.
@@ -88,6 +115,7 @@ impl Recovery {
             unfound: BTreeSet::new(),
             lost: BTreeMap::new(),
             tried: BTreeMap::new(),
+            deltas: Deltas::default(),
             reads: BTreeMap::new(),
             next_read: 0,
         }
@@ -123,9 +151,13 @@ impl Recovery {
         missing.len() <= unfound.len() && missing.iter().all(|(object, _)| unfound.contains(object))
     }
 
-    pub fn token(&mut self, purpose: Purpose) -> ReadToken {
+    pub fn next_token(&mut self) -> ReadToken {
         self.next_read += 1;
-        let token = ReadToken(self.next_read);
+        ReadToken(self.next_read)
+    }
+
+    pub fn token(&mut self, purpose: Purpose) -> ReadToken {
+        let token = self.next_token();
         self.reads.insert(token, purpose);
         token
     }
@@ -194,12 +226,15 @@ impl Pg {
 
     /// Returns whether the object is being sent to other copies.
     pub fn is_being_pushed(&self, object: &ObjectKey) -> bool {
-        matches!(self.recovery.moving.get(object), Some(Moving::Reading { .. } | Moving::Pushing { .. }))
+        matches!(
+            self.recovery.moving.get(object),
+            Some(Moving::Queued { .. } | Moving::Reading { .. } | Moving::Pushing { .. })
+        )
     }
 
     /// Returns whether the object can be sent to this copy now. While a backfill target records its missing
     /// objects, they must not change.
-    fn may_push(&self, peer: &Peer, object: &ObjectKey) -> bool {
+    pub(crate) fn may_push(&self, peer: &Peer, object: &ObjectKey) -> bool {
         peer.missing.contains(object) && (peer.last_backfill.covers(object) || !self.backfill.is_recording())
     }
 
@@ -233,7 +268,9 @@ impl Pg {
 
     fn next_to_recover(&self) -> Option<ObjectKey> {
         let idle = |object: &&ObjectKey| {
-            !self.recovery.moving.contains_key(object) && !self.recovery.unfound.contains(object)
+            !self.is_moving(object)
+                && !self.is_unfound(object)
+                && !self.is_moving(&self.first_to_recover(object))
         };
         let of_peer = |peer: &Peer| {
             let mut missing = peer.missing.oldest_first().filter(idle);
@@ -245,6 +282,10 @@ impl Pg {
 
     pub(crate) fn start_recovery(&mut self, object: &ObjectKey) {
         if self.is_moving(object) || self.recovery.unfound.contains(object) {
+            return;
+        }
+        let object = &self.first_to_recover(object);
+        if self.is_moving(object) {
             return;
         }
         if let Some(need) = self.missing.get(object).map(|item| item.need) {
@@ -313,16 +354,16 @@ impl Pg {
         if from == self.whoami {
             let (purpose, lost) =
                 (Purpose::PullHere { object: object.clone(), need }, self.lost_parts(object));
-            self.read(purpose, object.clone(), next, u32::MAX, lost);
+            self.read(purpose, object.clone(), Wanted { lost, ..Wanted::all_from(next) });
         } else {
-            self.send(from, self.pull(object, need, next));
+            self.send(from, self.pull(object, need, next, self.wants_delta(object)));
         }
     }
 
     /// Request for the piece that begins at `from`.
-    pub(crate) fn pull(&self, object: &ObjectKey, need: Version, from: Progress) -> Body {
+    pub(crate) fn pull(&self, object: &ObjectKey, need: Version, from: Progress, is_delta: bool) -> Body {
         let lost = self.lost_parts(object);
-        Body::Pull { object: object.clone(), need, from, step_bytes: self.step_bytes(), lost }
+        Body::Pull { object: object.clone(), need, from, step_bytes: self.step_bytes(), lost, is_delta }
     }
 
     fn lost_parts(&self, object: &ObjectKey) -> Vec<(u64, u64)> {
@@ -335,6 +376,7 @@ impl Pg {
     }
 
     pub(crate) fn read_to_push(&mut self, object: ObjectKey, version: Version, targets: BTreeSet<OsdId>) {
+        self.recovery.deltas.refused.remove(&object);
         self.read_piece_to_push(object, version, targets, Progress::START);
     }
 
@@ -348,33 +390,19 @@ impl Pg {
         let peers = targets.iter().filter_map(|osd| self.peering.peers.get(osd));
         let step_bytes = peers.map(|peer| peer.step_bytes).min().unwrap_or(u32::MAX);
         self.recovery.moving.insert(object.clone(), Moving::Reading { targets, version });
-        self.read(Purpose::Push(object.clone()), object, from, step_bytes, Vec::new());
+        let wanted = Wanted { step_bytes, is_delta: self.wants_delta(&object), ..Wanted::all_from(from) };
+        self.read(Purpose::Push(object.clone()), object, wanted);
     }
 
-    /// Reads the piece that begins at `from`. A store with the limit `step_bytes` must be able to store it in
-    /// one transaction. The ranges `lost` are left out.
-    pub(crate) fn read(
-        &mut self,
-        purpose: Purpose,
-        object: ObjectKey,
-        from: Progress,
-        step_bytes: u32,
-        lost: Vec<(u64, u64)>,
-    ) {
+    pub(crate) fn read(&mut self, purpose: Purpose, object: ObjectKey, wanted: Wanted) {
+        let Wanted { from, step_bytes, lost, is_delta } = wanted;
         let token = self.recovery.token(purpose);
         let step_bytes = self.config.step_bytes.min(step_bytes as usize);
-        self.out.push(Effect::ReadObject { token, object, from, step_bytes, lost });
+        let is_delta = is_delta && lost.is_empty();
+        self.out.push(Effect::ReadObject { token, object, from, step_bytes, lost, is_delta });
     }
 
-    pub(crate) fn read_for_pull(
-        &mut self,
-        to: OsdId,
-        object: ObjectKey,
-        need: Version,
-        from: Progress,
-        step_bytes: u32,
-        lost: Vec<(u64, u64)>,
-    ) {
+    pub(crate) fn read_for_pull(&mut self, to: OsdId, object: ObjectKey, need: Version, wanted: Wanted) {
         // The result of rolled-back changes is usable for this purpose.
         let is_undone = |item: &MissingItem| !item.undone.is_empty() && item.have == need;
         let is_useless = |item: &MissingItem| !is_undone(item) && !item.may_be_damaged(need);
@@ -382,7 +410,7 @@ impl Pg {
             self.send(to, Body::PullFailed { object, need });
             return;
         }
-        self.read(Purpose::Pull { to, object: object.clone(), need }, object, from, step_bytes, lost);
+        self.read(Purpose::Pull { to, object: object.clone(), need }, object, wanted);
     }
 
     /// Reports to the primary that a pull failed. If this copy should have the object, its loss is durable
@@ -453,11 +481,13 @@ impl Pg {
                 let (waiting, next) = (targets.clone(), piece.next);
                 // A deletion may go ahead now.
                 self.ops.mark_ready(&object);
-                self.recovery.moving.insert(object, Moving::Pushing { targets, waiting, version, next });
+                let pushing = Moving::Pushing { targets, waiting, version, next, is_refused: false };
+                self.recovery.moving.insert(object, pushing);
             }
             // The object cannot be read here, so it is missing here, too, and is pulled from another copy.
             _ => {
                 self.backfill_lost(&object);
+                self.ops.mark_ready(&object);
                 self.lost_here(object, version, Draft::default());
             }
         }
@@ -472,12 +502,22 @@ impl Pg {
         self.out.push(Effect::Damaged(object));
     }
 
+    /// Returns whether this is the piece that was requested.
+    pub(crate) fn is_pulling(
+        &self,
+        from: OsdId,
+        object: &ObjectKey,
+        version: Version,
+        piece: &Piece,
+    ) -> bool {
+        matches!(self.recovery.moving.get(object),
+            Some(Moving::Pulling { from: source, need, next })
+                if *source == from && *need == version && *next == piece.from)
+    }
+
     /// Handles a piece of a pulled object.
     pub(crate) fn on_pulled(&mut self, from: OsdId, object: ObjectKey, version: Version, piece: Piece) {
-        let expected = matches!(self.recovery.moving.get(&object),
-            Some(Moving::Pulling { from: source, need, next })
-                if *source == from && *need == version && *next == piece.from);
-        if !expected {
+        if !self.is_pulling(from, &object, version, &piece) {
             return self.redo_pulled(from, &object, version);
         }
         let (moving, then) = match &piece.next {
@@ -558,8 +598,9 @@ impl Pg {
         object: &ObjectKey,
         version: Version,
         next: Option<Progress>,
+        is_stored: bool,
     ) {
-        let Some(Moving::Pushing { targets, waiting, version: pushed, next: expected }) =
+        let Some(Moving::Pushing { targets, waiting, version: pushed, next: expected, is_refused }) =
             self.recovery.moving.get_mut(object)
         else {
             return;
@@ -567,18 +608,27 @@ impl Pg {
         if *pushed != version || *expected != next || !waiting.remove(&from) {
             return;
         }
+        *is_refused |= !is_stored;
+        let (is_refused, is_complete) = (*is_refused, is_stored && next.is_none());
+        if is_complete {
+            targets.remove(&from);
+        }
         let targets = waiting.is_empty().then(|| std::mem::take(targets));
-        if next.is_none()
-            && let Some(peer) = self.peering.peers.get_mut(&from)
-        {
+        if is_complete && let Some(peer) = self.peering.peers.get_mut(&from) {
             peer.missing.remove(object);
         }
         match (targets, next) {
             (None, _) => {}
+            // Other targets may have stored the delta, and a piece with all data may end elsewhere.
+            (Some(targets), _) if is_refused => {
+                self.recovery.deltas.refused.insert(object.clone());
+                self.read_piece_to_push(object.clone(), version, targets, Progress::START);
+            }
             (Some(targets), Some(next)) => {
                 self.read_piece_to_push(object.clone(), version, targets, next);
             }
             (Some(_), None) => {
+                self.recovery.deltas.refused.remove(object);
                 self.recovery.moving.remove(object);
                 self.ops.mark_ready(object);
                 self.backfill_pushed(object);

@@ -16,7 +16,7 @@ use crate::config::Canary as Bug;
 use crate::log::{EntryKind, LogEntry};
 use crate::missing::MissingItem;
 use crate::piece::Progress;
-use crate::recovery::{Moving, Purpose};
+use crate::recovery::{Moving, Purpose, Wanted};
 use crate::version::Version;
 use crate::{Draft, Pg};
 use cairn_types::{ObjectKey, OsdId};
@@ -43,9 +43,9 @@ impl Pg {
         self.recovery.moving.insert(object.clone(), Moving::Redoing { from, version });
         if from == self.whoami {
             let purpose = Purpose::Redo(object.clone());
-            self.read(purpose, object.clone(), Progress::START, u32::MAX, Vec::new());
+            self.read(purpose, object.clone(), Wanted::all_from(Progress::START));
         } else {
-            self.send(from, self.pull(object, version, Progress::START));
+            self.send(from, self.pull(object, version, Progress::START, false));
         }
         true
     }

@@ -5,7 +5,7 @@
 //! copy besides, which each end counts for itself.
 
 use crate::object::{Footprint, shared_blocks};
-use cairn_pg::{Blob, Body, LogEntry, Message, PgTransaction, StoreChange};
+use cairn_pg::{Blob, Body, LogEntry, Message, PgTransaction, Piece, StoreChange};
 use cairn_store::limits::{SHARED_BLOCK_BYTES, XATTRS_BYTES_MAX};
 use cairn_types::ObjectId;
 use cairn_wire::BLOCK_LEN;
@@ -88,10 +88,13 @@ impl Amount {
         Amount { data: blocks * block, index }
     }
 
-    /// Space that a piece of a recovered object takes. Each of its blocks may come to be shared with a clone.
-    pub(super) fn of_piece(piece: &Blob) -> Amount {
-        let own = Amount::of_blob(piece);
-        own.plus(Amount { data: 0, index: own.data / BLOCK_LEN as u64 * (SHARED_BLOCK_BYTES - PLACE_BYTES) })
+    /// Space that a piece of a recovered object takes. Each of its blocks may come to be shared with a clone. Those
+    /// of its bases take no data space.
+    pub(super) fn of_piece(piece: &Piece) -> Amount {
+        let own = Amount::of_blob(&piece.data);
+        let shared: u64 = piece.bases.iter().flat_map(|base| &base.ranges).map(|(_, len)| len).sum();
+        let index = own.data * (SHARED_BLOCK_BYTES - PLACE_BYTES) + shared * SHARED_BLOCK_BYTES;
+        own.plus(Amount { data: 0, index: index / BLOCK_LEN as u64 })
     }
 
     /// Space that a change of `object` may take beyond [`Amount::of_change`]. `xattrs_len`: bytes of the attributes
@@ -160,7 +163,7 @@ impl Amount {
                 let surcharge = objects.last().map(|(object, _)| Amount::surcharge_at_most(payload, object));
                 Amount::of_change(payload).plus(surcharge.unwrap_or_default())
             }
-            StoreChange::Put { piece, .. } => Amount::of_piece(&piece.data),
+            StoreChange::Put { piece, .. } => Amount::of_piece(piece),
             StoreChange::Remove(_)
             | StoreChange::Discard(_)
             | StoreChange::Relabel { .. }

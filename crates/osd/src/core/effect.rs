@@ -5,7 +5,7 @@ use super::superblock::Superblock;
 use super::{Attempt, ConnId, MonitorTag, QueryToken};
 use crate::object::ReadNeeded;
 use cairn_mon_api::{DaemonNews, Request};
-use cairn_pg::{ListRange, ObjectKey, PgTransaction, Progress};
+use cairn_pg::{Base, ListRange, ObjectKey, PgTransaction, Progress};
 use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, OsdMapIncremental, OsdReport, PgId};
 use cairn_wire::op::{Backoff, OpReply, WatchEvent};
 use cairn_wire::{GoodbyeReason, Lane, Payload};
@@ -36,6 +36,24 @@ pub enum Query {
         step_bytes: usize,
         /// Ranges (offset, length) that no copy has. They are left out, and the piece says so.
         lost: Vec<(u64, u64)>,
+    },
+    /// As [`Query::Object`], without the data that older clones have: the piece names them as its bases.
+    Delta {
+        /// Object to read.
+        object: ObjectKey,
+        /// Position where the piece begins.
+        from: Progress,
+        /// Limit for the record of a transaction that stores the piece, bytes.
+        step_bytes: usize,
+    },
+    /// Whether the store has the bases of a delta from another copy.
+    Bases {
+        /// Object of the delta.
+        object: ObjectKey,
+        /// Clones to compare by version and digest; at least one.
+        bases: Vec<Base>,
+        /// Whether to read their blocks, too, to find damage.
+        reads_data: bool,
     },
     /// Objects with their versions, in order, without the group's own metadata.
     List {

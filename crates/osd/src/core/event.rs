@@ -135,9 +135,14 @@ pub enum MonitorAnswer {
 pub enum QueryAnswer {
     /// To [`super::Query::Reads`]: one result for each read, in their order.
     Reads(SmallVec<[ReadResult; 2]>),
-    /// To [`super::Query::Object`]: the stored version of the object, and the piece; `None` if the object is
-    /// absent or damaged.
+    /// To [`super::Query::Object`] and [`super::Query::Delta`]: the stored version of the object, and the piece;
+    /// `None` if the object is absent or damaged.
     Object(Option<(Version, Piece)>),
+    /// To [`super::Query::Bases`].
+    Bases {
+        /// Whether all are there as described, and intact.
+        are_usable: bool,
+    },
     /// To [`super::Query::List`]: objects with their versions, in order.
     Listed(Vec<(ObjectKey, Version)>),
     /// To [`super::Query::Scrub`].

@@ -35,6 +35,8 @@ pub(super) enum Asked {
     Listing { op: OpId, max: usize, missing: Vec<ObjectKey> },
     /// An object for another copy.
     Object { pgid: PgId, token: ReadToken },
+    /// Bases of a delta from another copy.
+    Bases { pgid: PgId, token: ReadToken },
     /// Objects for a backfill.
     Objects { pgid: PgId, token: ReadToken },
     /// State of an object for a scrub.
@@ -283,6 +285,12 @@ impl Osd {
                 let object = if let QueryAnswer::Object(object) = answer { object } else { None };
                 self.tell(pgid, PgEvent::ObjectRead { token, object });
             }
+            (Some(Asked::Bases { pgid, token }), QueryAnswer::Bases { are_usable: true }) => {
+                self.admit_delta(pgid, token);
+            }
+            (Some(Asked::Bases { pgid, token }), _) => {
+                self.tell(pgid, PgEvent::BasesChecked { token, are_usable: false });
+            }
             (Some(Asked::Objects { pgid, token }), QueryAnswer::Listed(objects)) => {
                 self.tell(pgid, PgEvent::Listed { token, objects });
             }
@@ -355,7 +363,7 @@ impl Osd {
                 self.remember(pgid, object, state);
                 continue;
             }
-            for object in super::group::changed(change) {
+            for object in change.changed() {
                 self.cache.remove(pgid, object);
             }
         }

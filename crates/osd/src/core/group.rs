@@ -73,7 +73,8 @@ impl Group {
 
     /// Marks the objects of a transaction that is handed to the store as unstable.
     pub fn handed_in(&mut self, txn: &PgTransaction) {
-        let objects: SmallVec<[ObjectKey; 1]> = txn.objects.iter().flat_map(changed).cloned().collect();
+        let objects: SmallVec<[ObjectKey; 1]> =
+            txn.objects.iter().flat_map(StoreChange::changed).cloned().collect();
         for object in &objects {
             self.unstable.insert(object.clone(), txn.token);
         }
@@ -106,19 +107,5 @@ impl Group {
     /// Forgets waiting executions, which a new interval has voided.
     pub fn forget_waiting(&mut self) {
         self.waiting.clear();
-    }
-}
-
-/// Objects that a change touches.
-pub(super) fn changed(change: &StoreChange) -> SmallVec<[&ObjectKey; 1]> {
-    match change {
-        StoreChange::Apply { objects, .. } => objects.iter().map(|(object, _)| object).collect(),
-        // A piece that does not complete the object is stored beside it.
-        StoreChange::Put { piece, .. } if piece.next.is_some() => SmallVec::new(),
-        StoreChange::Discard(_) => SmallVec::new(),
-        StoreChange::Restore { object, clone, .. } => SmallVec::from_slice(&[object, clone]),
-        StoreChange::Put { object, .. }
-        | StoreChange::Remove(object)
-        | StoreChange::Relabel { object, .. } => SmallVec::from_iter([object]),
     }
 }

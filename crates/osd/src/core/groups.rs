@@ -57,6 +57,9 @@ impl Osd {
             }
             return;
         };
+        if let (PgEvent::ActOnMap, Some(map)) = (&event, self.maps.current()) {
+            group.pg.set_level(map.levels.cluster);
+        }
         self.executing = match &event {
             PgEvent::Executed { op, .. } => Some(*op),
             _ => None,
@@ -106,14 +109,19 @@ impl Osd {
             PgEffect::Monitor(MonitorRequest::PgTemp(acting)) => {
                 self.wishes.pg_temp.insert(pgid, acting);
             }
-            PgEffect::ReadObject { token, object, from, step_bytes, lost: _ }
-                if self.is_pushed_from_here(pgid, &object) =>
-            {
-                self.wait_for_turn(pgid, object, Piece::Read { token, from, step_bytes });
+            PgEffect::ReadObject { token, object, from, step_bytes, lost, is_delta } => {
+                let query = match is_delta {
+                    true => Query::Delta { object: object.clone(), from, step_bytes },
+                    false => Query::Object { object: object.clone(), from, step_bytes, lost },
+                };
+                if self.is_pushed_from_here(pgid, &object) {
+                    self.wait_for_turn(pgid, object, Piece::Read { token, query });
+                } else {
+                    self.ask(pgid, query, Asked::Object { pgid, token });
+                }
             }
-            PgEffect::ReadObject { token, object, from, step_bytes, lost } => {
-                let query = Query::Object { object, from, step_bytes, lost };
-                self.ask(pgid, query, Asked::Object { pgid, token });
+            PgEffect::CheckBases { token, object, bases, reads_data } => {
+                self.ask(pgid, Query::Bases { object, bases, reads_data }, Asked::Bases { pgid, token });
             }
             PgEffect::List { token, range } => {
                 self.ask(pgid, Query::List { range }, Asked::Objects { pgid, token });

@@ -14,7 +14,7 @@
 use super::execute::Asked;
 use super::{Osd, Query};
 use cairn_core::Steady;
-use cairn_pg::{Message, ObjectKey, Progress, ReadToken, Reservation};
+use cairn_pg::{Message, ObjectKey, ReadToken, Reservation};
 use cairn_types::{OsdId, PgId};
 use std::collections::VecDeque;
 
@@ -35,7 +35,7 @@ const RESTORE_PIECES: usize = 4;
 #[derive(Clone, Debug)]
 pub(super) enum Piece {
     /// Read here, to be sent to others.
-    Read { token: ReadToken, from: Progress, step_bytes: usize },
+    Read { token: ReadToken, query: Query },
     /// Request to another copy, for the copy here.
     Pull { to: OsdId, message: Box<Message> },
 }
@@ -161,10 +161,7 @@ impl Osd {
 
     fn begin_piece(&mut self, pgid: PgId, object: ObjectKey, piece: Piece) {
         match piece {
-            Piece::Read { token, from, step_bytes } => {
-                let query = Query::Object { object, from, step_bytes, lost: Vec::new() };
-                self.ask(pgid, query, Asked::Object { pgid, token });
-            }
+            Piece::Read { token, query } => self.ask(pgid, query, Asked::Object { pgid, token }),
             Piece::Pull { to, message } => self.send_to_group(pgid, to, *message),
         }
     }

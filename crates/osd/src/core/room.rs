@@ -9,7 +9,7 @@ use super::peers::Incoming;
 use super::{Amount, Config, Osd};
 use crate::object::{Footprint, ObjectState};
 use cairn_core::Steady;
-use cairn_pg::{Blob, Body, Canary, OpId};
+use cairn_pg::{Blob, Body, Canary, Event as PgEvent, ObjectKey, OpId, Piece, ReadToken};
 use cairn_types::{OsdFlag, PgId, PoolFlag, Ratio};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::{OpFlags, OpKind};
@@ -71,6 +71,8 @@ pub(super) struct Admission {
     reserved: Amount,
     /// Objects from other copies that wait for space.
     pushes: VecDeque<Incoming>,
+    /// Deltas whose space was taken while their bases were checked.
+    deltas: Vec<(PgId, ReadToken)>,
     /// Whether one of them has come since the last reading of the store's usage.
     has_new_push: bool,
     /// First and last time that a change did not fit although the map did not say full.
@@ -81,6 +83,7 @@ impl Admission {
     /// Drops the waiting objects of a group that is removed.
     pub fn forget(&mut self, pgid: PgId) {
         self.pushes.retain(|push| push.pgid != pgid);
+        self.deltas.retain(|(of, _)| *of != pgid);
     }
 }
 
@@ -216,11 +219,30 @@ impl Osd {
 
     fn is_too_large(&self, incoming: &Incoming) -> bool {
         let Body::Push { object, piece, .. } = &incoming.message.body else { return false };
+        !self.fits(incoming.pgid, object, piece)
+    }
+
+    fn fits(&self, pgid: PgId, object: &ObjectKey, piece: &Piece) -> bool {
         // A primary needs an object to delete it, and has the space back at once.
-        let is_leaving =
-            self.groups.get(&incoming.pgid).is_some_and(|group| group.pg.is_to_be_deleted(object));
+        let is_leaving = self.groups.get(&pgid).is_some_and(|group| group.pg.is_to_be_deleted(object));
         let share = if is_leaving { Ratio::ONE.0 } else { self.config.recovery_full };
-        !self.fullness.fits(Amount::of_piece(&piece.data), self.peers.promised(), share)
+        self.fullness.fits(Amount::of_piece(piece), self.peers.promised(), share)
+    }
+
+    /// Lets a group store a delta whose bases are usable, as soon as it fits.
+    pub(super) fn admit_delta(&mut self, pgid: PgId, token: ReadToken) {
+        if self.delta_waits(pgid, token) {
+            self.fullness.ask(&mut self.out);
+            self.admission.deltas.push((pgid, token));
+            self.admission.has_new_push = true;
+        } else {
+            self.tell(pgid, PgEvent::BasesChecked { token, are_usable: true });
+        }
+    }
+
+    fn delta_waits(&self, pgid: PgId, token: ReadToken) -> bool {
+        let delta = self.groups.get(&pgid).and_then(|group| group.pg.waiting_delta(token));
+        delta.is_some_and(|(object, piece)| !self.fits(pgid, object, piece))
     }
 
     /// Drops pieces that wait for space and belong to a past interval.
@@ -232,6 +254,14 @@ impl Osd {
 
     /// Retries the waiting pieces after a new reading of the store's usage.
     pub(super) fn found_room(&mut self) {
+        for (pgid, token) in std::mem::take(&mut self.admission.deltas) {
+            if self.delta_waits(pgid, token) {
+                self.admission.deltas.push((pgid, token));
+            } else {
+                self.admit_delta(pgid, token);
+                self.settle();
+            }
+        }
         for push in std::mem::take(&mut self.admission.pushes) {
             // Pieces of one object stay in order.
             if self.is_too_large(&push)
@@ -244,7 +274,9 @@ impl Osd {
             // Counts the space of this piece before the next is checked.
             self.settle();
         }
-        let waiting: BTreeSet<PgId> = self.admission.pushes.iter().map(|push| push.pgid).collect();
+        let deltas = self.admission.deltas.iter().map(|(pgid, _)| *pgid);
+        let waiting: BTreeSet<PgId> =
+            self.admission.pushes.iter().map(|push| push.pgid).chain(deltas).collect();
         // Grants may be from a time with more free space. They are reclaimed only once for a piece, because a full
         // store would otherwise exchange announcements all the time.
         if std::mem::take(&mut self.admission.has_new_push) && !waiting.is_empty() {
@@ -256,7 +288,7 @@ impl Osd {
 
     /// Retries the waiting pieces after another OSD has given credit back.
     pub(super) fn credit_returned(&mut self) {
-        if !self.admission.pushes.is_empty() {
+        if !self.admission.pushes.is_empty() || !self.admission.deltas.is_empty() {
             self.fullness.ask(&mut self.out);
         }
     }

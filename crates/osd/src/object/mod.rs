@@ -8,6 +8,7 @@
 //!
 //! To end an expired watch, the OSD executes a request with one `Unwatch` in the name of the client.
 
+mod bases;
 mod bounds;
 mod change;
 mod class;
@@ -21,6 +22,8 @@ pub(crate) mod tests;
 mod view;
 mod work;
 
+pub use bases::BASES_MAX;
+pub(crate) use bases::{extend_over, whole_blocks};
 pub use bounds::OMAP_PAGE_LEN_MAX;
 pub(crate) use change::shared_blocks;
 pub use change::{BadChange, CHANGE_META_LEN_MAX, apply, check, removal};

@@ -5,6 +5,7 @@
 //! the last one has come.
 
 use super::OWN_POOL;
+use super::bases::share;
 use super::change::{BadChange, bounded, in_object, whole_block_sums};
 use super::state::{LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, decode_lost, encode_version};
 use bytes::Bytes;
@@ -97,6 +98,11 @@ impl PieceLimit {
             }
         }
         (chosen, None)
+    }
+
+    /// Takes the ranges of a delta's bases from the budget.
+    pub fn take_ranges(&mut self, count: usize) {
+        self.bytes = self.bytes.saturating_sub(count * ENTRY_BYTES);
     }
 
     /// Takes an omap entry from the budget if it fits.
@@ -284,7 +290,7 @@ fn unpack_into(
         edits.push(Edit::OmapSet(entries));
     }
     let mut segments = piece.data.data.segments().iter();
-    let mut end_before = 0;
+    let (mut extents, mut writes, mut end_before) = (Vec::new(), Vec::new(), 0);
     for _ in 0..from.count(12)? {
         let (offset, len) = (from.u64()?, from.u32()?);
         let end = offset.checked_add(len.into()).filter(|end| *end <= size).ok_or(BadChange::Malformed)?;
@@ -295,8 +301,11 @@ fn unpack_into(
         let segment = segments.next().filter(|segment| segment.data().len() == len as usize);
         let segment = segment.ok_or(BadChange::Data { expected: len.into() })?;
         let (data, checksums) = (segment.data().clone(), whole_block_sums(offset, segment));
-        edits.push(Edit::Write { offset, data, checksums });
+        extents.push((offset, len.into()));
+        writes.push(Edit::Write { offset, data, checksums });
     }
+    edits.extend(share(&piece.bases, object, size, &extents)?);
+    edits.extend(writes);
     let clone = SnapId(from.u64()?);
     let count = from.count(12)?;
     let (mut ranges, mut end_before) = (Vec::with_capacity(count), 0);

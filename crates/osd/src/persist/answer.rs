@@ -1,6 +1,7 @@
 //! Answers to the core's queries, for any storage engine. They run in short steps, since everything else
 //! waits for the store's thread.
 
+use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
 use super::scrub::Scrubbing;
 use super::{OWN_POOL, meta_object};
 use crate::core::{Query, QueryAnswer};
@@ -9,7 +10,7 @@ use crate::object::{
     VERSION_XATTR, decode_version, note_lost, pack,
 };
 use bytes::Bytes;
-use cairn_pg::{ListRange, ObjectKey, Piece, Position, Progress, Version};
+use cairn_pg::{Base, ListRange, ObjectKey, Piece, Position, Progress, Version};
 use cairn_store::device::Device;
 use cairn_store::{Edit, Engine, Op, ReadData, ReadError, ReadRequest, Stat, StoreError, Transaction};
 use cairn_types::{ObjectId, PgId, SnapId, subtract};
@@ -32,6 +33,7 @@ pub struct Answering {
 enum State {
     Reads { object: ObjectKey, needed: SmallVec<[ReadNeeded; 2]> },
     Object(Packing),
+    Bases { object: ObjectKey, bases: Vec<Base>, reads_data: bool },
     List { range: ListRange, found: Vec<(ObjectKey, Version)> },
     Scrub(Scrubbing),
 }
@@ -44,6 +46,7 @@ struct Packing {
     step_bytes: usize,
     /// Ranges that no copy has.
     lost: Vec<(u64, u64)>,
+    is_delta: bool,
     chosen: Option<Chosen>,
 }
 
@@ -55,6 +58,9 @@ struct Chosen {
     room: PieceLimit,
     extents: Vec<(u64, u64)>,
     shared: Shared,
+    /// Unfinished search for `bases`.
+    search: Option<Box<BaseSearch>>,
+    bases: Vec<Base>,
     omap: Vec<(Bytes, Bytes)>,
     next: Option<Progress>,
 }
@@ -81,6 +87,7 @@ enum Then {
     /// Answers so far; `None` stands for the next read.
     Reads(SmallVec<[Option<ReadResult>; 2]>),
     Object(PgId, Packing),
+    Bases(ObjectKey),
     Scrub(Scrubbing),
 }
 
@@ -96,8 +103,13 @@ impl Answering {
         let state = match query {
             Query::Reads { object, needed } => State::Reads { object, needed },
             Query::Object { object, from, step_bytes, lost } => {
-                State::Object(Packing { object, from, step_bytes, lost, chosen: None })
+                State::Object(Packing { object, from, step_bytes, lost, is_delta: false, chosen: None })
             }
+            Query::Delta { object, from, step_bytes } => {
+                let lost = Vec::new();
+                State::Object(Packing { object, from, step_bytes, lost, is_delta: true, chosen: None })
+            }
+            Query::Bases { object, bases, reads_data } => State::Bases { object, bases, reads_data },
             Query::List { range } => State::List { range, found: Vec::new() },
             Query::Scrub { object } => State::Scrub(Scrubbing::new(pgid, object)),
         };
@@ -132,6 +144,14 @@ impl Answering {
         match self.state {
             State::Reads { object, needed } => answer_reads(engine, pgid, &object, &needed),
             State::Object(packing) => object_step(engine, pgid, packing),
+            State::Bases { object, bases, reads_data } => {
+                Ok(match has_bases(engine, pgid, &object, &bases)? {
+                    true if reads_data => {
+                        Step::Read(reads_of(pgid, &object, &bases), Reading { then: Then::Bases(object) })
+                    }
+                    are_usable => Step::Done(QueryAnswer::Bases { are_usable }),
+                })
+            }
             State::List { range, found } => list_step(engine, pgid, range, found),
             State::Scrub(scrubbing) => scrubbing.step(engine),
         }
@@ -323,7 +343,7 @@ fn omap_range<D: Device>(
 
 fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) -> Result<Step, StoreError> {
     let absent = || Ok(Step::Done(QueryAnswer::Object(None)));
-    let Packing { object, from, step_bytes, lost, chosen } = packing;
+    let Packing { object, from, step_bytes, lost, is_delta, chosen } = packing;
     let mut chosen = match chosen {
         Some(chosen) => chosen,
         None => {
@@ -337,21 +357,35 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
                 return absent();
             }
             let mut room = PieceLimit::new(&stat, &from, step_bytes);
-            let (mut extents, mut next) = (Vec::new(), None);
+            let (mut extents, mut next, mut search) = (Vec::new(), None, None);
             if let Progress::Data(offset) = from {
                 let rest = stat.size.saturating_sub(offset);
                 let all = engine.extents(pgid, &object, offset, rest);
                 let Some(all) = unless_damaged(&object, all)? else { return absent() };
                 let (first, rest) = room.extents(&subtract(&all, &lost));
+                let span = (offset, rest.unwrap_or(stat.size).saturating_sub(offset));
+                search = is_delta.then(|| Box::new(BaseSearch::new(&object, span, first.clone())));
                 (extents, next) = (first, rest.map(Progress::Data));
             }
-            let Some(shared) = unless_damaged(&object, shared_with_clone(engine, pgid, &object, &extents))?
+            let sent = if is_delta { &[][..] } else { &extents };
+            let Some(shared) = unless_damaged(&object, shared_with_clone(engine, pgid, &object, sent))?
             else {
                 return absent();
             };
-            Chosen { stat, version, room, extents, shared, omap: Vec::new(), next }
+            Chosen { stat, version, room, extents, shared, search, bases: Vec::new(), omap: Vec::new(), next }
         }
     };
+    if let Some(mut search) = chosen.search.take() {
+        let Some(has_ended) = unless_damaged(&object, search.step(engine, pgid, &object))? else {
+            return absent();
+        };
+        if !has_ended {
+            chosen.search = Some(search);
+            let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
+            return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
+        }
+        chosen.leave_to_bases(*search, PieceLimit::new(&chosen.stat, &from, step_bytes));
+    }
     // The omap follows after all data.
     if chosen.next.is_none() {
         let last = match &from {
@@ -372,9 +406,12 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
             chosen.omap.push((key, value));
         }
         if chosen.next.is_none() && may_have_more {
-            let packing = Packing { object, from, step_bytes, lost, chosen: Some(chosen) };
+            let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
             return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
         }
+    }
+    if unless_damaged(&object, set_digests(engine, pgid, &object, &mut chosen.bases))?.is_none() {
+        return absent();
     }
     let read = |&(offset, len): &(u64, u64)| ReadRequest {
         pg: pgid,
@@ -384,7 +421,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
         bypass_cache: true,
     };
     let reads: Vec<ReadRequest> = chosen.extents.iter().map(read).collect();
-    let packing = Packing { object, from, step_bytes, lost, chosen: Some(chosen) };
+    let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
     let reading = Reading { then: Then::Object(pgid, packing) };
     if reads.is_empty() {
         return reading.finish(Vec::new());
@@ -491,6 +528,13 @@ impl Reading {
                 }
                 Ok(Step::Done(QueryAnswer::Reads(results)))
             }
+            Then::Bases(object) => {
+                let mut are_usable = true;
+                for read in reads {
+                    are_usable &= unless_damaged(&object, read)?.is_some();
+                }
+                Ok(Step::Done(QueryAnswer::Bases { are_usable }))
+            }
             Then::Scrub(scrubbing) => scrubbing.read(reads),
             Then::Object(pgid, packing) => packing.read(pgid, reads),
         }
@@ -501,7 +545,7 @@ impl Packing {
     /// Packs the piece. It ends before a damaged block, so that another copy can send the rest.
     fn read(self, pgid: PgId, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
         let absent = Step::Done(QueryAnswer::Object(None));
-        let Packing { object, from, step_bytes, lost, chosen: Some(mut chosen) } = self else {
+        let Packing { object, from, step_bytes, lost, is_delta, chosen: Some(mut chosen) } = self else {
             return Ok(absent);
         };
         let mut data = Vec::with_capacity(reads.len());
@@ -518,22 +562,35 @@ impl Packing {
                     let end = damaged_at.filter(|end| from < Progress::Data(*end));
                     let Some(end) = end else { return Ok(absent) };
                     chosen.end_at(end);
-                    let packing = Packing { object, from, step_bytes, lost, chosen: Some(chosen) };
+                    let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
                     return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
                 }
             }
         }
-        let Chosen { stat, version, extents, shared, omap, next, .. } = chosen;
+        let Chosen { stat, version, extents, shared, bases, omap, next, .. } = chosen;
         let packed = pack(&stat, &from, &extents, &data, &omap, &shared);
         if let Err(error) = &packed {
             tracing::error!(%object, %error, "an object cannot be packed");
         }
-        let piece = packed.ok().map(|data| (version, Piece { from, next, data }));
+        let piece = packed.ok().map(|data| (version, Piece { from, next, data, bases }));
         Ok(Step::Done(QueryAnswer::Object(piece)))
     }
 }
 
 impl Chosen {
+    /// Leaves out what bases have. The rest may need more of the receiver's record, since its extents are shorter.
+    fn leave_to_bases(&mut self, search: BaseSearch, mut room: PieceLimit) {
+        if search.bases.is_empty() {
+            return;
+        }
+        room.take_ranges(search.bases.iter().map(|base| base.ranges.len()).sum());
+        let (extents, rest) = room.extents(&search.own);
+        (self.room, self.extents, self.bases) = (room, extents, search.bases);
+        if let Some(end) = rest {
+            self.end_at(end);
+        }
+    }
+
     /// Ends the piece at an offset within its data.
     fn end_at(&mut self, end: u64) {
         let cut = |ranges: &mut Vec<(u64, u64)>| {
@@ -544,6 +601,8 @@ impl Chosen {
         };
         cut(&mut self.extents);
         cut(&mut self.shared.ranges);
+        self.bases.iter_mut().for_each(|base| cut(&mut base.ranges));
+        self.bases.retain(|base| !base.ranges.is_empty());
         self.omap.clear();
         self.next = Some(Progress::Data(end));
     }

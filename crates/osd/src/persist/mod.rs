@@ -12,6 +12,7 @@
 //! An ordinary write adds one entry to the journal, in the same transaction as its data.
 
 mod answer;
+mod bases;
 mod form;
 mod group;
 mod host;

@@ -14,6 +14,15 @@ const OBJECT_LEN: usize = 16 << 10;
 const DISK_BYTES_PER_MS: u64 = 4 << 10;
 const NEW: OsdId = OsdId(2);
 
+impl World {
+    /// Gives a stopped OSD an empty store.
+    pub fn replace_disk(&mut self, osd: OsdId) {
+        let store = &mut self.nodes.get_mut(&osd).expect("a node").store;
+        let old = store.durable.superblock;
+        *store = Store::new(Superblock::new(old.fsid, old.uuid, osd), store.reads_see_pending);
+    }
+}
+
 fn name(n: usize) -> String {
     format!("o{n}")
 }
@@ -33,9 +42,7 @@ fn refill_with_a_kill(seed: u64, victim: OsdId, after: usize) {
     world.disk_bytes_per_ms = Some(DISK_BYTES_PER_MS);
     world.kill(NEW, 4);
     assert!(world.run_until(5, |world| !world.map().is_up(NEW)));
-    let store = &mut world.nodes.get_mut(&NEW).expect("a node").store;
-    let old = store.durable.superblock;
-    *store = Store::new(Superblock::new(old.fsid, old.uuid, NEW), seed.is_multiple_of(2));
+    world.replace_disk(NEW);
     world.start(NEW);
     let until = world.now + 20 * SECOND;
     while objects_on(&world, NEW) < after {

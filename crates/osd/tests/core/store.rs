@@ -8,7 +8,7 @@ use cairn_osd::object::{
     apply, decode_version, encode_version, note_lost, pack, partial_object, restore, unpack,
 };
 use cairn_pg::{
-    CopyState, ListRange, ObjectKey, PersistedPg, PgTransaction, Piece, Progress, StoreChange, Version,
+    Base, CopyState, ListRange, ObjectKey, PersistedPg, PgTransaction, Piece, Progress, StoreChange, Version,
 };
 use cairn_store::limits::record_bytes_max;
 use cairn_store::{Edit, Op, ReadData, Stat, Transaction};
@@ -114,6 +114,8 @@ pub struct Store {
     pub pending: VecDeque<Write>,
     /// Whether queries see writes that are not durable yet. The core must work either way.
     pub reads_see_pending: bool,
+    /// Bytes of objects' data that were submitted.
+    pub written_bytes: u64,
 }
 
 impl State {
@@ -220,6 +222,16 @@ fn apply_edit(objects: &mut BTreeMap<ObjectKey, Object>, object: ObjectKey, edit
         }
         Edit::Truncate { size } => at(objects, object).data.resize(size as usize, 0),
         Edit::Dedupe { .. } => {}
+        Edit::CloneRange { source, source_offset, len, target_offset } => {
+            let source = objects.get(&source).expect("what is shared is there");
+            let mut data = source.read(source_offset, len).data.to_vec();
+            data.resize(len as usize, 0);
+            apply_edit(
+                objects,
+                object,
+                Edit::Write { offset: target_offset, data: data.into(), checksums: None },
+            );
+        }
         Edit::Remove => {
             objects.remove(&object).expect("what is removed is there");
         }
@@ -254,7 +266,13 @@ impl Store {
     pub fn new(superblock: Superblock, reads_see_pending: bool) -> Store {
         let (fulls, increments, groups) = Default::default();
         let state = State { superblock, fulls, increments, groups };
-        Store { durable: state.clone(), view: state, pending: VecDeque::new(), reads_see_pending }
+        Store {
+            durable: state.clone(),
+            view: state,
+            pending: VecDeque::new(),
+            reads_see_pending,
+            written_bytes: 0,
+        }
     }
 
     fn readable(&self) -> &State {
@@ -263,6 +281,7 @@ impl Store {
 
     pub fn submit(&mut self, write: Write) {
         self.view.apply(&write);
+        self.written_bytes += write.data_len();
         self.pending.push_back(write);
     }
 
@@ -298,8 +317,23 @@ impl State {
             Query::Object { object, from, step_bytes, lost } => {
                 let object = group.objects.get(object);
                 let piece =
-                    |object: &Object| Some((object.version(), piece(object, from, *step_bytes, lost)?));
+                    |object: &Object| Some((object.version(), piece(object, from, *step_bytes, lost, None)?));
                 QueryAnswer::Object(object.and_then(piece))
+            }
+            Query::Delta { object, from, step_bytes } => {
+                let mut older = group.objects.range(..object).rev();
+                let older =
+                    older.find(|(key, _)| key.head() == object.head()).map(|(key, older)| (key.snap, older));
+                let piece = |own: &Object| Some((own.version(), piece(own, from, *step_bytes, &[], older)?));
+                QueryAnswer::Object(group.objects.get(object).and_then(piece))
+            }
+            Query::Bases { object, bases, reads_data } => {
+                let is_usable = |base: &Base| {
+                    group.objects.get(&base.of(object)).is_some_and(|clone| {
+                        clone.version() == base.version && !(*reads_data && clone.damaged_at.is_some())
+                    })
+                };
+                QueryAnswer::Bases { are_usable: bases.iter().all(is_usable) }
             }
             Query::List { range } => QueryAnswer::Listed(list(group, range)),
             Query::Scrub { object } => QueryAnswer::Scrubbed(scrub(group.objects.get(object))),
@@ -332,8 +366,14 @@ fn changes(from: Option<&Object>, to: Option<&Object>) -> Changes {
     Changes { data, zeros: (cut > 0).then_some((now.len() as u64, cut)).into_iter().collect() }
 }
 
-/// Piece of an object, which ends before a damaged block.
-fn piece(object: &Object, from: &Progress, step_bytes: usize, lost: &[(u64, u64)]) -> Option<Piece> {
+/// Piece of an object, which ends before a damaged block. Blocks that are equal in `older` count as shared.
+fn piece(
+    object: &Object,
+    from: &Progress,
+    step_bytes: usize,
+    lost: &[(u64, u64)],
+    older: Option<(SnapId, &Object)>,
+) -> Option<Piece> {
     let mut stat = object.stat();
     if !lost.is_empty() {
         note_lost(&mut stat, lost).ok()?;
@@ -363,9 +403,22 @@ fn piece(object: &Object, from: &Progress, step_bytes: usize, lost: &[(u64, u64)
         }
         omap.push((key.clone(), value.clone()));
     }
+    let mut bases = Vec::new();
+    if let Some((clone, older)) = older {
+        let blocks = extents.iter().flat_map(|(at, len)| at.div_ceil(4096)..(at + len) / 4096);
+        let is_equal = |(at, len): &(u64, u64)| object.read(*at, *len).data == older.read(*at, *len).data;
+        let ranges: Vec<_> = blocks.map(|block| (block * 4096, 4096)).filter(is_equal).collect();
+        extents = subtract(&extents, &ranges);
+        bases.extend((!ranges.is_empty()).then(|| Base {
+            clone,
+            version: older.version(),
+            ranges,
+            digest: 0,
+        }));
+    }
     let reads: Vec<ReadData> = extents.iter().map(|(at, len)| object.read(*at, *len)).collect();
     let data = pack(&stat, from, &extents, &reads, &omap, &Shared::default()).expect("it does not change");
-    Some(Piece { from: from.clone(), next, data })
+    Some(Piece { from: from.clone(), next, data, bases })
 }
 
 /// Oldest version of an object that may show it as it was at a snapshot.

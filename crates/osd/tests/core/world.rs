@@ -150,6 +150,8 @@ pub struct World {
     pub is_index_full: bool,
     /// Stores whose index may be full for all they know, and the time of the checkpoint that ends this.
     pub vague_until: BTreeMap<OsdId, u64>,
+    /// Queries that stores have answered.
+    pub queries: Vec<Query>,
     pub digest: u64,
     pub oldest: Epoch,
     /// Write rate of each disk, bytes per millisecond. Without it the size of a write does not matter.
@@ -204,6 +206,7 @@ impl World {
         }
         let pool = Pool::new("vms", 3, 8);
         map.pool_max = POOL;
+        map.levels.cluster = Level::NEWEST;
         map.pools.insert(POOL, pool);
         let mut nodes = BTreeMap::new();
         for osd in (0..osds).map(OsdId) {
@@ -244,6 +247,7 @@ impl World {
             used_bytes: BTreeMap::new(),
             is_index_full: false,
             vague_until: BTreeMap::new(),
+            queries: Vec::new(),
             digest: 0xcbf2_9ce4_8422_2325,
             oldest: Epoch(1),
             disk_bytes_per_ms: None,
@@ -403,7 +407,12 @@ impl World {
 
     /// Damages a block of an object in the store of an OSD.
     pub fn rot(&mut self, osd: OsdId, name: &str, block: u64) {
-        let object = ObjectKey::new(self.object(name));
+        self.rot_version(osd, self.object(name), block);
+    }
+
+    /// The same for a head or a clone.
+    pub fn rot_version(&mut self, osd: OsdId, object: ObjectId, block: u64) {
+        let object = ObjectKey::new(object);
         let pg = self.pg_of(&object);
         let store = &mut self.nodes.get_mut(&osd).expect("a node").store;
         for state in [&mut store.durable, &mut store.view] {
@@ -629,7 +638,9 @@ impl World {
                 if self.is_alive(osd, life) {
                     let answer = self.nodes[&osd].store.query(pgid, &query);
                     let event = Box::new(Event::Queried { token, answer });
-                    let is_late = self.has_late_answers && !matches!(query, Query::Object { .. });
+                    let is_late =
+                        self.has_late_answers && !matches!(query, Query::Object { .. } | Query::Delta { .. });
+                    self.queries.push(query);
                     self.after(20, if is_late { 3 * SECOND } else { 300 }, Ev::Osd { osd, life, event });
                 }
             }

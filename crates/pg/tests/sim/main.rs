@@ -122,7 +122,7 @@ fn the_same_seed_gives_the_same_log() {
 }
 
 /// Deliberate bugs, each with a seed that has found it, and the number of seeds of which one must.
-const CANARIES: [(Canary, u64, u64); 19] = [
+const CANARIES: [(Canary, u64, u64); 20] = [
     (Canary::ForgetUpThru, 12, 2_000),
     (Canary::AckWithOneReplicaNotDurable, 0, 2_000),
     (Canary::ReadWithoutLease, 395, 2_000),
@@ -142,6 +142,7 @@ const CANARIES: [(Canary, u64, u64); 19] = [
     (Canary::GiveUpReadableParts, 0, 100),
     (Canary::LeaveClonesOut, 0, 2_000),
     (Canary::KeepDeletedMissing, 5, 2_000),
+    (Canary::TrustBases, 0, 2_000),
 ];
 
 /// Every deliberate bug is found. This shows that the simulation can fail.

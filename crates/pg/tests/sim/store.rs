@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use cairn_pg::{
-    Blob, CopyState, ListRange, LogEntry, ObjectKey, PersistedPg, PgTransaction, Piece, Progress,
+    Base, Blob, CopyState, ListRange, LogEntry, ObjectKey, PersistedPg, PgTransaction, Piece, Progress,
     StoreChange, Version,
 };
 use std::collections::{BTreeMap, VecDeque};
@@ -91,6 +91,10 @@ impl State {
                         "{object}"
                     );
                     content.extend_from_slice(&piece.data.meta);
+                    for base in &piece.bases {
+                        let (at, shared) = (base.ranges[0].0 as usize, self.part(object, base));
+                        content.splice(at..at, shared.expect("the base is there").iter().copied());
+                    }
                     if piece.next.is_some() {
                         self.partial.insert(object.clone(), (of, content));
                     } else {
@@ -130,7 +134,32 @@ impl State {
             _ => end,
         };
         let next = (end < content.len()).then_some(Progress::Data(end as u64));
-        Some((*version, Piece { from: from.clone(), next, data: content.slice(begin..end).into() }))
+        Some((
+            *version,
+            Piece { from: from.clone(), next, data: content.slice(begin..end).into(), bases: Vec::new() },
+        ))
+    }
+
+    /// Bytes that a base stands for, if the store has it.
+    fn part(&self, object: &ObjectKey, base: &Base) -> Option<&[u8]> {
+        let (version, content) = self.objects.get(&base.of(object))?;
+        let (offset, len) = base.ranges[0];
+        content.get(offset as usize..(offset + len) as usize).filter(|_| *version == base.version)
+    }
+
+    /// Leaves the first values of a piece to the next older clone, as far as it has the same.
+    pub fn make_delta(&self, object: &ObjectKey, piece: &mut Piece) {
+        let older =
+            self.objects.range(..object).next_back().filter(|(older, _)| older.head() == object.head());
+        let (Some((clone, (version, content))), &Progress::Data(from)) = (older, &piece.from) else { return };
+        let offset = SEQ_BYTES.max(from as usize);
+        let (seq, values) = piece.data.meta.split_at(offset - from as usize);
+        let len = values.iter().zip(content.iter().skip(offset)).take_while(|(a, b)| a == b).count();
+        if len > 0 {
+            let ranges = vec![(offset as u64, len as u64)];
+            piece.bases.push(Base { clone: clone.snap, version: *version, ranges, digest: 0 });
+            piece.data.meta = [seq, &values[len..]].concat().into();
+        }
     }
 
     pub fn list(&self, range: &ListRange) -> Vec<(ObjectKey, Version)> {
@@ -239,6 +268,11 @@ impl Store {
         let is_lost = |block: &usize| lost.iter().any(|(at, len)| (*at..at + len).contains(&(*block as u64)));
         let damaged = self.rotten.get(object).copied().filter(|block| !is_lost(block));
         self.readable().piece(object, from, step_bytes, damaged)
+    }
+
+    /// Returns whether a base is there and intact.
+    pub fn has_base(&self, object: &ObjectKey, base: &Base) -> bool {
+        self.readable().part(object, base).is_some() && !self.rotten.contains_key(&base.of(object))
     }
 
     /// Reads an object completely for a scrub.

@@ -29,6 +29,7 @@ mod reshape;
 pub mod runner;
 pub(crate) mod scratch;
 mod scrub;
+mod sums;
 mod writeback;
 
 pub use attempt::Attempts;

@@ -3,6 +3,7 @@
 
 mod bounds;
 mod classes;
+mod deltas;
 mod formats;
 pub(crate) mod harness;
 mod images;

@@ -248,10 +248,15 @@ impl LoneGroup {
                 };
                 self.todo.push_back(Event::Executed { op: op.id, outcome });
             }
-            Effect::ReadObject { token, object, from, step_bytes, lost } => {
+            Effect::ReadObject { token, object, from, step_bytes, lost, .. } => {
                 let query = Query::Object { object, from, step_bytes, lost };
                 let QueryAnswer::Object(object) = self.stored.query(pgid, &query) else { return };
                 self.todo.push_back(Event::ObjectRead { token, object });
+            }
+            Effect::CheckBases { token, object, bases, reads_data } => {
+                let query = Query::Bases { object, bases, reads_data };
+                let QueryAnswer::Bases { are_usable } = self.stored.query(pgid, &query) else { return };
+                self.todo.push_back(Event::BasesChecked { token, are_usable });
             }
             Effect::List { token, range } => {
                 let QueryAnswer::Listed(objects) = self.stored.query(pgid, &Query::List { range }) else {

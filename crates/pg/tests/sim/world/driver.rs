@@ -6,8 +6,11 @@ use crate::store::{Objects, SEQ_BYTES, seq_of};
 use bytes::Bytes;
 use cairn_core::Core;
 use cairn_pg::*;
-use cairn_types::{ObjectId, OsdId, SnapId};
+use cairn_types::{Level, ObjectId, OsdId, SnapId};
 use smallvec::SmallVec;
+
+/// Time at which the cluster's level rises.
+const RAISED_AT: u64 = 1_000 * MS;
 
 impl World {
     pub fn drive(&mut self, osd: OsdId, event: Event) {
@@ -16,6 +19,7 @@ impl World {
         let clock = node.clock(now);
         let life = node.life;
         let Some(pg) = node.pg.as_mut() else { return };
+        pg.set_level(if now < RAISED_AT { Level::FIRST } else { Level::NEWEST });
         let mut effects = Vec::new();
         pg.handle(clock, event, &mut effects);
         let (checked, wakes_at) = (pg.check(), pg.next_wakeup());
@@ -51,7 +55,7 @@ impl World {
             }
             Effect::Send { message, .. } => {
                 let mut bytes = Vec::new();
-                cairn_wire::codec::encode(message, &mut bytes).expect("a message");
+                Level::NEWEST.scope(|| cairn_wire::codec::encode(message, &mut bytes)).expect("a message");
                 ("message", bytes.len(), 2 * step_bytes)
             }
             _ => return,
@@ -119,9 +123,15 @@ impl World {
                 let delay = self.rng.between(1, 30) * MS;
                 self.after(delay, Ev::ToMonitor { osd, request });
             }
-            Effect::ReadObject { token, object, from, step_bytes, lost } => {
+            Effect::ReadObject { token, object, from, step_bytes, lost, is_delta } => {
                 let delay = self.rng.between(50, 2 * MS);
-                self.after(delay, Ev::Read { osd, life, token, object, from, step_bytes, lost });
+                self.after(delay, Ev::Read { osd, life, token, object, from, step_bytes, lost, is_delta });
+            }
+            Effect::CheckBases { token, object, bases, .. } => {
+                let are_usable = bases.iter().all(|base| self.nodes[&osd].store.has_base(&object, base));
+                self.count(if are_usable { "seen a delta" } else { "seen a useless delta" });
+                let delay = self.rng.between(50, 2 * MS);
+                self.after(delay, Ev::BasesChecked { osd, life, token, are_usable });
             }
             Effect::ScrubObject { token, object } => {
                 let delay = self.rng.between(50, 4 * MS);

@@ -44,6 +44,13 @@ pub(super) enum Ev {
         from: Progress,
         step_bytes: usize,
         lost: Vec<(u64, u64)>,
+        is_delta: bool,
+    },
+    BasesChecked {
+        osd: OsdId,
+        life: u64,
+        token: ReadToken,
+        are_usable: bool,
     },
     /// The copy of an object is read for a scrub.
     ReadCopy {
@@ -103,6 +110,7 @@ impl World {
             Ev::Hardened { osd, life, .. }
             | Ev::Execute { osd, life, .. }
             | Ev::Read { osd, life, .. }
+            | Ev::BasesChecked { osd, life, .. }
             | Ev::ReadCopy { osd, life, .. }
             | Ev::List { osd, life, .. }
             | Ev::Slot { osd, life, .. }
@@ -162,9 +170,16 @@ impl World {
                 }
             }
             Ev::Execute { osd, op, .. } => self.execute(osd, op),
-            Ev::Read { osd, token, object, from, step_bytes, lost, .. } => {
-                let object = self.nodes[&osd].store.piece(&object, &from, step_bytes, &lost);
-                self.drive(osd, Event::ObjectRead { token, object });
+            Ev::Read { osd, token, object, from, step_bytes, lost, is_delta, .. } => {
+                let store = &self.nodes[&osd].store;
+                let mut found = store.piece(&object, &from, step_bytes, &lost);
+                if is_delta && let Some((_, piece)) = &mut found {
+                    store.readable().make_delta(&object, piece);
+                }
+                self.drive(osd, Event::ObjectRead { token, object: found });
+            }
+            Ev::BasesChecked { osd, token, are_usable, .. } => {
+                self.drive(osd, Event::BasesChecked { token, are_usable });
             }
             Ev::ReadCopy { osd, token, object, .. } => {
                 let copy = self.nodes[&osd].store.scrub(&object);

@@ -1,0 +1,120 @@
+//! Bases of deltas: how the sender finds them in its store, and how the receiver checks them in its own.
+
+use super::answer::version_of;
+use crate::object::{BASES_MAX, extend_over, whole_blocks};
+use cairn_pg::{Base, ObjectKey};
+use cairn_store::device::Device;
+use cairn_store::{Engine, ReadError, ReadRequest, StoreError};
+use cairn_types::{ObjectId, PgId, subtract};
+
+/// Limit of older clones that an object is compared with. After a rollback it shares blocks with a distant one.
+const CLONES_MAX: usize = 64;
+/// Limit of clones compared in one step.
+const STEP_CLONES: usize = 4;
+
+/// Search for the older clones that have the blocks of a piece, from newer to older.
+#[derive(Clone, Debug)]
+pub(super) struct BaseSearch {
+    /// Range (offset, length) of the piece, with its holes.
+    span: (u64, u64),
+    /// Version that was compared last.
+    last: ObjectId,
+    compared: usize,
+    /// Extents that no base has.
+    pub own: Vec<(u64, u64)>,
+    /// Bases so far, without their digests.
+    pub bases: Vec<Base>,
+}
+
+impl BaseSearch {
+    pub fn new(object: &ObjectId, span: (u64, u64), extents: Vec<(u64, u64)>) -> BaseSearch {
+        BaseSearch { span, last: object.clone(), compared: 0, own: extents, bases: Vec::new() }
+    }
+
+    /// Compares the object with some more clones. Returns whether the search has ended.
+    pub fn step<D: Device>(
+        &mut self,
+        engine: &mut Engine<D>,
+        pgid: PgId,
+        object: &ObjectId,
+    ) -> Result<bool, ReadError> {
+        for _ in 0..STEP_CLONES {
+            if self.own.is_empty() || self.compared == CLONES_MAX || self.bases.len() == BASES_MAX {
+                return Ok(true);
+            }
+            let Some(clone) = engine.older_version(pgid, &self.last)? else { return Ok(true) };
+            let mut ranges = engine.shared_extents(pgid, object, &clone, &self.own)?;
+            if !ranges.is_empty()
+                && let Some(version) = version_of(&clone, &engine.stat(pgid, &clone)?)
+            {
+                if self.bases.is_empty() {
+                    // With the holes that both have, a sparse object needs as few ranges as a full one.
+                    let theirs = engine.extents(pgid, &clone, self.span.0, self.span.1)?;
+                    let holes = subtract(&subtract(&[self.span], &self.own), &theirs);
+                    ranges = extend_over(&ranges, holes.into_iter().filter_map(whole_blocks));
+                }
+                self.own = subtract(&self.own, &ranges);
+                self.bases.push(Base { clone: clone.snap, version, ranges, digest: 0 });
+            }
+            (self.last, self.compared) = (clone, self.compared + 1);
+        }
+        Ok(false)
+    }
+}
+
+/// Digest of the checksums of blocks; `None` stands for a hole.
+fn digest(sums: &[Option<u32>]) -> u32 {
+    let word = |sum: &Option<u32>| sum.map_or(0, |sum| 1 << 32 | u64::from(sum)).to_le_bytes();
+    crc32c::crc32c(&sums.iter().flat_map(word).collect::<Vec<u8>>())
+}
+
+/// Sets the digests. They are taken from the object itself, since a clone may be deleted at any time.
+pub(super) fn set_digests<D: Device>(
+    engine: &mut Engine<D>,
+    pgid: PgId,
+    object: &ObjectId,
+    bases: &mut [Base],
+) -> Result<(), ReadError> {
+    for base in bases {
+        base.digest = digest(&engine.sums_in(pgid, object, &base.ranges)?.0);
+    }
+    Ok(())
+}
+
+/// Returns whether the store has all bases with their versions and digests, and knows of no damage.
+pub(super) fn has_bases<D: Device>(
+    engine: &mut Engine<D>,
+    pgid: PgId,
+    object: &ObjectId,
+    bases: &[Base],
+) -> Result<bool, StoreError> {
+    let mut has = |base: &Base| {
+        let clone = base.of(object);
+        let version = version_of(&clone, &engine.stat(pgid, &clone)?);
+        let (sums, is_damaged) = engine.sums_in(pgid, &clone, &base.ranges)?;
+        Ok(version == Some(base.version) && digest(&sums) == base.digest && !is_damaged)
+    };
+    for base in bases {
+        match has(base) {
+            Ok(true) => {}
+            Err(ReadError::Store(error)) => return Err(error),
+            Ok(false) | Err(_) => return Ok(false),
+        }
+    }
+    Ok(true)
+}
+
+/// Reads that fail if a block of the bases is damaged; one for each.
+pub(super) fn reads_of(pg: PgId, object: &ObjectKey, bases: &[Base]) -> Vec<ReadRequest> {
+    let read = |base: &Base| {
+        let (&(offset, _), (last, len)) = (base.ranges.first()?, base.ranges.last()?);
+        Some(ReadRequest {
+            pg,
+            object: base.of(object),
+            offset,
+            len: last + len - offset,
+            bypass_cache: true,
+        })
+    };
+    bases.iter().filter_map(read).collect()
+}

@@ -1,0 +1,120 @@
+//! Recovery and backfill move the blocks that versions share once.
+
+use crate::core::world::{MS, World};
+use cairn_osd::core::Query;
+use cairn_types::{Level, ObjectId, OsdFlag, OsdId};
+use cairn_wire::op::OpKind;
+use cairn_wire::{Lane, Payload};
+
+const BLOCK: u64 = 4096;
+const BLOCKS: u64 = 4;
+const AWAY: OsdId = OsdId(2);
+
+fn stop(world: &mut World, osd: OsdId) {
+    world.kill(osd, 4);
+    assert!(world.run_until(5, |world| !world.map().is_up(osd)));
+}
+
+/// Blocks that an OSD writes from its start until all replicas are equal.
+fn blocks_to_catch_up(world: &mut World, osd: OsdId, meanwhile: impl FnOnce(&mut World)) -> u64 {
+    let before = world.nodes[&osd].store.written_bytes;
+    world.start(osd);
+    meanwhile(world);
+    world.check_copies();
+    (world.nodes[&osd].store.written_bytes - before) / BLOCK
+}
+
+/// Objects with one new block after each snapshot, which [`AWAY`] has missed.
+fn with_history(level: Level, objects: u64, snapshots: u64) -> World {
+    let mut world = World::new(objects, 3);
+    world.maps[0].levels.cluster = level;
+    world.start_all();
+    stop(&mut world, AWAY);
+    for round in 0..=snapshots {
+        let data = vec![round as u8; (if round == 0 { BLOCKS * BLOCK } else { BLOCK }) as usize];
+        (0..objects).for_each(|n| drop(world.write(1, &format!("o{n}"), round % BLOCKS * BLOCK, &data)));
+        world.take_snapshot();
+    }
+    world
+}
+
+#[test]
+fn each_block_is_written_once_and_not_read_again() {
+    for (objects, is_backfill) in [(1, true), (10, true), (1, false), (10, false)] {
+        let mut world = with_history(Level::NEWEST, objects, 19);
+        if is_backfill {
+            world.replace_disk(AWAY);
+        }
+        assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), objects * (BLOCKS + 19));
+        assert!(!world.queries.iter().any(|query| matches!(query, Query::Bases { reads_data: true, .. })));
+    }
+}
+
+#[test]
+fn a_head_that_a_client_waits_for_follows_its_clones() {
+    let mut world = with_history(Level::NEWEST, 10, 5);
+    let written = blocks_to_catch_up(&mut world, AWAY, |world| {
+        while !world.map().is_up(AWAY) {
+            world.run(MS);
+        }
+        for n in 0..10 {
+            world.call(1, &format!("o{n}"), vec![OpKind::Truncate { size: 0 }], Payload::none());
+        }
+    });
+    assert_eq!(written, 10 * (BLOCKS + 5));
+}
+
+#[test]
+fn the_first_level_has_no_deltas() {
+    let mut world = with_history(Level::FIRST, 10, 2);
+    assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), 10 * 3 * BLOCKS);
+    assert!(!world.queries.iter().any(|query| matches!(query, Query::Delta { .. })));
+}
+
+/// The OSD at this place of the acting set has an object's clone, and misses its head.
+fn with_missing_head(seed: u64, place: usize) -> (World, OsdId, ObjectId) {
+    let mut world = World::started(seed, 3);
+    world.write(1, "a", 0, &[1; (BLOCKS * BLOCK) as usize]);
+    let clone = ObjectId { snap: world.take_snapshot(), ..world.object("a") };
+    world.write(1, "a", 0, b"two");
+    let osd = world.acting(world.pg_of(&clone))[place];
+    stop(&mut world, osd);
+    world.write(1, "a", 0, b"three");
+    (world, osd, clone)
+}
+
+#[test]
+fn a_receiver_with_a_damaged_clone_gets_all_data() {
+    for place in [0, 1] {
+        let (mut world, osd, clone) = with_missing_head(1, place);
+        world.rot_version(osd, clone.clone(), 2);
+        let written = blocks_to_catch_up(&mut world, osd, |world| {
+            world.run(1_000 * MS);
+            world.remove_snapshot(clone.snap);
+        });
+        assert_eq!(written, BLOCKS);
+    }
+}
+
+/// A full cluster deletes clones during recovery: before the delta arrives, or while its bases are checked.
+#[test]
+fn a_receiver_whose_clone_is_deleted_meanwhile_gets_all_data() {
+    let mut refused = 0;
+    for seed in 0..16 {
+        let (mut world, osd, clone) = with_missing_head(seed, seed as usize / 2 % 2);
+        world.change(|map| map.flags = map.flags.with(OsdFlag::Full, true));
+        world.slow_lane = Some(Lane::Recovery);
+        let written = blocks_to_catch_up(&mut world, osd, |world| {
+            let is_time = |query: &Query| match query {
+                Query::Delta { .. } => seed < 4,
+                query => matches!(query, Query::Bases { .. }),
+            };
+            world.has_late_answers = seed >= 4;
+            assert!(world.run_until(20, |world| world.queries.iter().any(is_time)));
+            world.has_late_answers = false;
+            world.remove_snapshot(clone.snap);
+        });
+        refused += u64::from(written == BLOCKS);
+    }
+    assert!(refused > 8, "{refused}");
+}
