@@ -1,5 +1,7 @@
 //! Short run of the fuzz targets' bodies as part of the tests. `fuzz/` has the long runs.
 
+#[path = "../../../fuzz/bodies/object_clones.rs"]
+mod object_clones;
 #[path = "../../../fuzz/bodies/object_request.rs"]
 mod object_request;
 
@@ -19,5 +21,20 @@ fn whatever_a_client_asks_is_carried_out_by_every_copy_or_refused() {
         let input: Vec<u8> = (0..8 + rng.below(120)).map(|_| rng.next_u64() as u8).collect();
         let result = std::panic::catch_unwind(|| object_request::carry_out(&input));
         assert!(result.is_ok(), "input {seed}: {input:02x?}");
+    }
+}
+
+#[test]
+fn changed_keys_and_bases_are_valid_or_refused() {
+    let key = &include_bytes!("../../../fuzz/seeds/object_clones/key")[..];
+    let bases = &include_bytes!("../../../fuzz/seeds/object_clones/bases")[..];
+    cairn_wire::codec::decode::<Vec<cairn_pg::Base>>(bases).expect("the seed decodes");
+    for seed in [key, bases] {
+        for at in 0..seed.len() {
+            object_clones::decode(&seed[..at]);
+            for byte in [0, 1, 0x10, 0x20, 0x30, 0x40, 0xff] {
+                object_clones::decode(&[&seed[..at], &[byte], &seed[at + 1..]].concat());
+            }
+        }
     }
 }

@@ -161,4 +161,6 @@ pub enum Canary {
     KeepDeletedMissing,
     /// A delta is stored without a check of its bases.
     TrustBases,
+    /// A clone that outlives one of its snapshots leaves the clone index. The OSD does it.
+    ForgetKeptClones,
 }

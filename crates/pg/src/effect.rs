@@ -13,7 +13,7 @@ use crate::requests::{RequestMemory, RequestsChange};
 use crate::stats::PgStats;
 use crate::version::Version;
 use bytes::Bytes;
-use cairn_types::{Epoch, ObjectKey, OsdId};
+use cairn_types::{Epoch, ObjectKey, OsdId, SnapId};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
@@ -77,6 +77,19 @@ pub enum StoreChange {
     },
     /// Remove the object if it exists.
     Remove(ObjectKey),
+    /// Change this copy's clone index.
+    Index(IndexChange),
+}
+
+/// Change of the index from snapshots to clones. Each copy has its own, which the driver maintains.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct IndexChange {
+    /// Entries to remove, if they exist.
+    pub remove: Vec<(SnapId, ObjectKey)>,
+    /// Entries to add afterwards.
+    pub add: Vec<(SnapId, ObjectKey)>,
+    /// Whether every clone has an entry from now on.
+    pub completes: bool,
 }
 
 impl StoreChange {
@@ -86,7 +99,7 @@ impl StoreChange {
             StoreChange::Apply { objects, .. } => objects.iter().map(|(object, _)| object).collect(),
             // A piece that does not complete the object is stored beside it.
             StoreChange::Put { piece, .. } if piece.next.is_some() => SmallVec::new(),
-            StoreChange::Discard(_) => SmallVec::new(),
+            StoreChange::Discard(_) | StoreChange::Index(_) => SmallVec::new(),
             StoreChange::Restore { object, clone, .. } => SmallVec::from_slice(&[object, clone]),
             StoreChange::Put { object, .. }
             | StoreChange::Remove(object)
@@ -193,6 +206,7 @@ impl PersistedPg {
                 }
                 StoreChange::Apply { .. }
                 | StoreChange::Remove(_)
+                | StoreChange::Index(_)
                 | StoreChange::Relabel { .. }
                 | StoreChange::Restore { .. } => {}
             }

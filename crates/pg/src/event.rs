@@ -1,6 +1,7 @@
 //! Events that the driver hands to a group.
 
 use crate::blob::Blob;
+use crate::effect::IndexChange;
 use crate::interval::PgMap;
 use crate::message::Message;
 use crate::piece::Piece;
@@ -275,6 +276,8 @@ pub enum Event {
     },
     /// All that was preserved only for snapshots removed up to this epoch is deleted.
     SnapsTrimmed(Epoch),
+    /// Store a change of the clone index, in order with the group's transactions.
+    Index(IndexChange),
     /// A requested slot is granted.
     Reserved(Reservation),
     /// This OSD has no space for more objects: the slot is refused or revoked.

@@ -38,7 +38,7 @@ pub use cairn_wire::RequestId;
 pub use config::{Canary, Config};
 pub use delta::{Base, RefusedDelta};
 pub use effect::{
-    Effect, LogChange, MonitorRequest, PersistedPg, PgTransaction, Reply, Scrubbed, StoreChange,
+    Effect, IndexChange, LogChange, MonitorRequest, PersistedPg, PgTransaction, Reply, Scrubbed, StoreChange,
 };
 pub use event::{
     ClientOp, Event, ListRange, ObjectChange, OpId, OpKind, Outcome, PersistToken, ReadToken, Reservation,
@@ -196,6 +196,9 @@ impl Core for Pg {
             }
             Event::ObjectScrubbed { token, copy } => self.on_copy_read(token, copy),
             Event::SnapsTrimmed(epoch) => self.on_snaps_trimmed(epoch),
+            Event::Index(change) => {
+                self.persist(Draft { objects: vec![StoreChange::Index(change)], ..Draft::default() });
+            }
             Event::Reserved(reservation) => self.on_reserved(reservation),
             Event::ReservationRefused(reservation) => self.on_reservation_refused(reservation),
             Event::Tick => self.on_tick(),

@@ -29,7 +29,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 25] = [
+    pub const ALL: [(&'static str, Canary); 26] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -54,6 +54,7 @@ impl Canary {
         ("free-shared-block-early", Canary::Store(Store::EarlySharedFree)),
         ("wrong-overlap", Canary::Store(Store::WrongOverlap)),
         ("trim-ahead-of-map", Canary::Pg(Group::TrimAheadOfMap)),
+        ("forget-kept-clones", Canary::Pg(Group::ForgetKeptClones)),
         ("discards-are-free", Canary::Pg(Group::DiscardsAreFree)),
     ];
 
@@ -70,7 +71,7 @@ impl Canary {
             Canary::TakeLockWithoutBlocklist
             | Canary::TakeLockWithOldMap
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
-            | Canary::Pg(Group::TrimAheadOfMap) => Profile::Images,
+            | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
             _ => Profile::Narrow,
         }
@@ -79,7 +80,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first is found by a scenario (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store and the lock.
-    pub const TOO_RARE: [(&'static str, Canary); 10] = [
+    pub const TOO_RARE: [(&'static str, Canary); 11] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
         ("forget-redone-requests", Canary::Pg(Group::ForgetRedoneRequests)),
@@ -88,6 +89,7 @@ impl Canary {
         ("leave-damaged-copies", Canary::Pg(Group::LeaveDamagedCopies)),
         ("give-up-readable-parts", Canary::Pg(Group::GiveUpReadableParts)),
         ("leave-clones-out", Canary::Pg(Group::LeaveClonesOut)),
+        ("trust-bases", Canary::Pg(Group::TrustBases)),
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),
     ];

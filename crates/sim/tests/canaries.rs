@@ -62,5 +62,6 @@ canaries! {
     free_shared_block_early: "free-shared-block-early", 1;
     wrong_overlap: "wrong-overlap", 1;
     trim_ahead_of_map: "trim-ahead-of-map", 1;
+    forget_kept_clones: "forget-kept-clones", 1;
     discards_are_free: "discards-are-free", 5;
 }

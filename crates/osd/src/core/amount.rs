@@ -26,6 +26,11 @@ pub(super) fn names_len(object: &ObjectId) -> u64 {
     (object.namespace.len() + object.key.len() + object.name.len()) as u64
 }
 
+/// Index bytes of a clone's entry in the clone index.
+fn clone_entry_bytes(object: &ObjectId) -> u64 {
+    40 + names_len(object)
+}
+
 /// Space in a store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Amount {
@@ -104,7 +109,7 @@ impl Amount {
         // The price of a clone covers a copy of all its shards.
         let index = match footprint.clones {
             0 => footprint.shard_copy_bytes,
-            clones => clones * (key_bytes + xattrs_len),
+            clones => clones * (key_bytes + xattrs_len + clone_entry_bytes(object)),
         };
         Amount { data: footprint.block_copy_bytes, index: key_bytes + index }
     }
@@ -164,6 +169,9 @@ impl Amount {
                 Amount::of_change(payload).plus(surcharge.unwrap_or_default())
             }
             StoreChange::Put { piece, .. } => Amount::of_piece(piece),
+            StoreChange::Index(change) => {
+                Amount { data: 0, index: change.add.iter().map(|(_, clone)| clone_entry_bytes(clone)).sum() }
+            }
             StoreChange::Remove(_)
             | StoreChange::Discard(_)
             | StoreChange::Relabel { .. }

@@ -2,11 +2,11 @@
 
 use super::message::PeerMessage;
 use super::superblock::Superblock;
-use super::{Attempt, ConnId, MonitorTag, QueryToken};
+use super::{Attempt, CloneSearch, ConnId, MonitorTag, QueryToken};
 use crate::object::ReadNeeded;
 use cairn_mon_api::{DaemonNews, Request};
 use cairn_pg::{Base, ListRange, ObjectKey, PgTransaction, Progress};
-use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, OsdMapIncremental, OsdReport, PgId};
+use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, OsdMapIncremental, OsdReport, PgId, SnapRanges};
 use cairn_wire::op::{Backoff, OpReply, WatchEvent};
 use cairn_wire::{GoodbyeReason, Lane, Payload};
 use smallvec::SmallVec;
@@ -59,6 +59,13 @@ pub enum Query {
     List {
         /// Range of objects to list.
         range: ListRange,
+    },
+    /// A page of clones, and whether snapshots still need them.
+    Clones {
+        /// Where to look.
+        search: CloneSearch,
+        /// Removed snapshots of the pool.
+        removed: SnapRanges,
     },
     /// State of an object after a complete read.
     Scrub {

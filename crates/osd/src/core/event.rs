@@ -2,7 +2,7 @@
 
 use super::message::PeerMessage;
 use super::superblock::Superblock;
-use super::{Attempt, ConnId, MonitorTag, QueryToken};
+use super::{Attempt, ClonePage, ConnId, MonitorTag, QueryToken};
 use crate::object::{ReadResult, Sender};
 use cairn_mon_api::{MapBatch, Reply};
 use cairn_pg::{CopyState, ObjectKey, PersistToken, PersistedPg, Piece, Version};
@@ -145,6 +145,8 @@ pub enum QueryAnswer {
     },
     /// To [`super::Query::List`]: objects with their versions, in order.
     Listed(Vec<(ObjectKey, Version)>),
+    /// To [`super::Query::Clones`]; `None` if the search needs the clone index, and that is incomplete.
+    Clones(Option<ClonePage>),
     /// To [`super::Query::Scrub`].
     Scrubbed(CopyState),
     /// The data is damaged and cannot be read. Never the answer to [`super::Query::Object`] and

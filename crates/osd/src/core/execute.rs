@@ -41,8 +41,8 @@ pub(super) enum Asked {
     Objects { pgid: PgId, token: ReadToken },
     /// State of an object for a scrub.
     Scrub { pgid: PgId, token: ReadToken },
-    /// Objects among which clones are looked for.
-    Clones { pgid: PgId },
+    /// Clones for the turn with this number.
+    Clones { turn: u64 },
 }
 
 /// A clone of an object, or its head.
@@ -294,7 +294,7 @@ impl Osd {
             (Some(Asked::Objects { pgid, token }), QueryAnswer::Listed(objects)) => {
                 self.tell(pgid, PgEvent::Listed { token, objects });
             }
-            (Some(Asked::Clones { pgid }), answer) => self.clones_listed(pgid, answer),
+            (Some(Asked::Clones { turn }), answer) => self.clones_found(turn, answer),
             (Some(Asked::Scrub { pgid, token }), QueryAnswer::Scrubbed(copy)) => {
                 self.tell(pgid, PgEvent::ObjectScrubbed { token, copy });
             }

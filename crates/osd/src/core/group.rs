@@ -1,5 +1,6 @@
 //! State that the OSD keeps for a placement group besides the group itself.
 
+use super::backlog::Backlog;
 use super::client::Load;
 use super::scrub::ScrubResult;
 use cairn_core::Steady;
@@ -35,6 +36,8 @@ pub(super) struct Group {
     pub load: Load,
     /// Result of the last scrub here.
     pub scrub: ScrubResult,
+    /// Work that removed snapshots have left.
+    pub backlog: Backlog,
     /// OSDs that had a copy, with the last epoch of each. Computed in the interval that began with this
     /// epoch.
     pub had_copy: Option<(Epoch, BTreeMap<OsdId, Epoch>)>,
@@ -54,6 +57,7 @@ impl Group {
             stats: None,
             load: Load::default(),
             scrub: ScrubResult::default(),
+            backlog: Backlog::default(),
             had_copy: None,
             unstable: BTreeMap::new(),
             changed_by: VecDeque::new(),
@@ -86,6 +90,7 @@ impl Group {
     /// Marks the objects of transactions up to `token` as stable, since these are durable. Returns the
     /// executions that may now query the store.
     pub fn persisted(&mut self, token: PersistToken) -> SmallVec<[OpId; 2]> {
+        self.backlog.pending.take_if(|last| *last <= token);
         let mut ready = SmallVec::new();
         while let Some((_, objects)) = self.changed_by.pop_front_if(|(first, _)| *first <= token) {
             for object in objects {

@@ -84,7 +84,8 @@ impl Osd {
 
     fn carry_out(&mut self, pgid: PgId, effect: PgEffect) {
         match effect {
-            PgEffect::Persist(txn) => {
+            PgEffect::Persist(mut txn) => {
+                self.index_clones(pgid, &mut txn);
                 self.handed_in(pgid, &txn);
                 self.store_waits.handed_in(self.now.steady.0);
                 self.fullness.handed_in(Amount::of_transaction(&txn));
@@ -317,6 +318,7 @@ impl Osd {
         }
         self.cache.remove_group(pgid);
         self.admission.forget(pgid);
+        self.trims.end_turn(pgid, self.now.steady);
         self.reserver.forget(pgid);
         self.pace.forget(pgid);
         let ops: Vec<_> = self.ops.iter().filter(|(_, op)| op.pgid == pgid).map(|(id, _)| *id).collect();

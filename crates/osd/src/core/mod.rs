@@ -20,14 +20,16 @@
 //! | read leases | `lease` |
 //! | a disk that hangs | `stall` |
 //! | objects that no known copy has | `unfound` |
-//! | clones that removed snapshots leave | `trim` |
+//! | clones that removed snapshots leave; their index | `trim`, `backlog`; `clones` |
 //! | free space in this store and in those of other OSDs | `room`, `fullness`, `amount`, `credit` |
 
 mod amount;
+mod backlog;
 mod backoff;
 mod boot;
 mod cache;
 mod client;
+mod clones;
 mod config;
 mod credit;
 mod effect;
@@ -60,6 +62,7 @@ mod watch;
 pub use amount::Amount;
 #[cfg(test)]
 pub(crate) use client::Remembered;
+pub use clones::{ClonePage, CloneSearch, CloneUse, FoundClone};
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, Query, StopReason};
@@ -338,6 +341,7 @@ impl Osd {
                 let ready = group.persisted(token);
                 self.tell(pgid, PgEvent::Persisted(token));
                 ready.into_iter().for_each(|op| self.step(op));
+                self.trims_on_persisted(pgid, token);
             }
             Event::SuperblockSaved => self.measures.saved(self.now.steady.0),
             Event::GroupRemoved { pgid } => self.group_removed(pgid),
@@ -411,8 +415,8 @@ impl Osd {
         // Groups that were just created have members of their own.
         self.peers_on_map();
         self.watches_on_map();
+        self.trims_on_map(map_before.as_deref());
         self.clients_on_map(map_before);
-        self.trims_on_map();
         self.scrubs_on_map();
         self.retry_waiting_requests();
         self.tick_boot();

@@ -1,63 +1,71 @@
 //! Deletion of what removed snapshots leave: clones that preserve an object for none that still exists.
 //!
-//! The primary goes through the objects of a group, one group after the other. It waits until the group is clean,
-//! unless space is short. It checks each clone with an operation of its own, which is ordered with those of
-//! clients. A new map with more removed snapshots, or a new interval, begins again; nothing is lost by that.
+//! The groups take turns, one page of a search each ([`super::backlog`]). Every replica moves the entries of its clone
+//! index ([`super::clones`]). The primary also deletes clones, each with an operation of its own, which is ordered with
+//! those of clients. It waits until the group is clean, unless space is short.
 
 use super::Osd;
+use super::backlog::{Conditions, DUE_MAX, Next, RETRY_MS};
 use super::client::{Op, Remembered};
+use super::clones::{ClonePage, CloneSearch, CloneUse, has_index, move_entries};
 use super::effect::Query;
 use super::event::QueryAnswer;
 use super::execute::Asked;
 use crate::object::{ReadNeeded, Sender, removal};
 use cairn_core::Steady;
 use cairn_pg::{
-    Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, Outcome, Position, StateFlags,
+    Canary, Event as PgEvent, IndexChange, ObjectChange, ObjectKey, OpId, Outcome, PersistToken, Pg, State,
+    StateFlags,
 };
-use cairn_types::{EntityAddr, EntityName, Epoch, KeyHash, OsdFlag, PgId, SnapId};
+use cairn_types::{EntityAddr, EntityName, KeyHash, OsdFlag, OsdMap, PgId, Pool, SnapId, SnapRanges};
 use cairn_wire::op::{OpFlags, OpKind, OpRequest};
 use cairn_wire::{ErrorCode, Payload};
 use smallvec::smallvec;
-use std::collections::VecDeque;
-use std::ops::Bound;
+use std::borrow::Cow;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// Objects in one listing. A listing takes some milliseconds of the store's thread.
-const PAGE_LEN: usize = 256;
-/// Time after which groups that were not clean are looked at again, milliseconds.
-const RETRY_MS: u64 = 5_000;
+/// Time after which a clone with unreadable attributes is checked again, milliseconds.
+const UNREADABLE_RETRY_MS: u64 = 60_000;
 
 /// Progress of the deletions.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trims {
-    /// Time at which to look for a group that has something to delete.
+    /// Time at which to look for a group that has something to do.
     look_at: Option<Steady>,
-    current: Option<Trim>,
+    turn: Option<Turn>,
+    /// Number of the last turn.
+    turns: u64,
     /// Group that had the last turn. The next one is looked for behind it, so that none starves.
     last: Option<PgId>,
 }
 
-/// Deletions in one group.
+/// Work on one page of one group.
 #[derive(Clone, Debug)]
-struct Trim {
+struct Turn {
     pgid: PgId,
-    /// Interval of the group. In a later one this is void.
-    interval: Epoch,
-    /// Epoch of the newest removal of a snapshot that counts.
-    removed_at: Epoch,
-    /// Clones of the last page that were not checked yet.
+    search: CloneSearch,
+    /// Transaction that must be durable before the search, which need not see it earlier.
+    waits_for: Option<PersistToken>,
+    /// Clones that have changed since the turn began, until the page arrives. It may be wrong about them.
+    changed: Option<BTreeSet<ObjectKey>>,
+    /// Clones of the page that were not checked yet.
     clones: VecDeque<ObjectKey>,
-    /// Last object of the page, if there are more.
-    last: Option<ObjectKey>,
-    /// Operation that checks a clone.
-    op: Option<OpId>,
-    /// Whether a clone could not be checked.
-    is_incomplete: bool,
+    /// Operation that checks a clone, and the number of the clone.
+    op: Option<(OpId, SnapId)>,
+    next: Option<CloneSearch>,
 }
 
 impl Trims {
     pub fn wake_at(&self) -> Option<Steady> {
         self.look_at
+    }
+
+    /// Ends the turn of a group, if it has it.
+    pub fn end_turn(&mut self, pgid: PgId, now: Steady) {
+        if self.turn.take_if(|turn| turn.pgid == pgid).is_some() {
+            self.look_at = Some(now);
+        }
     }
 }
 
@@ -72,119 +80,173 @@ fn is_due(state: StateFlags, is_space_short: bool) -> bool {
     state.clean || state.recovery_toofull || state.backfill_toofull || is_space_short
 }
 
+fn is_active(pg: &Pg) -> bool {
+    matches!(pg.state(), State::Active | State::ReplicaActive)
+}
+
 impl Osd {
-    /// Looks for something to delete after a new map.
-    pub(super) fn trims_on_map(&mut self) {
+    fn removed_snaps<'a>(&self, pool: &'a Pool) -> Cow<'a, SnapRanges> {
+        let mut removed = Cow::Borrowed(&pool.removed_snaps);
+        if self.config.pg.canary(Canary::TrimAheadOfMap) {
+            for snap in pool.removed_snaps.beyond(&SnapRanges::default()) {
+                removed.to_mut().insert(SnapId(snap.0.saturating_sub(1)));
+            }
+        }
+        removed
+    }
+
+    /// Notes the snapshots that were removed since the map `before`.
+    pub(super) fn trims_on_map(&mut self, before: Option<&OsdMap>) {
         let Some(map) = self.maps.current() else { return };
-        if map.pools.values().any(|pool| !pool.removed_snaps.is_empty()) {
-            self.trims.look_at.get_or_insert(self.now.steady);
+        for (id, pool) in map.pools.iter().filter(|(_, pool)| pool.snap_seq != SnapId(0)) {
+            self.trims.look_at = Some(self.now.steady);
+            let old = before.and_then(|map| map.pools.get(id));
+            let Some(old) = old.filter(|old| old.snap_removed_at != pool.snap_removed_at) else { continue };
+            let (removed, old) = (self.removed_snaps(pool), self.removed_snaps(old));
+            let new: Vec<SnapId> = removed.beyond(&old).take(DUE_MAX + 1).collect();
+            for (_, group) in self.groups.iter_mut().filter(|(pgid, _)| pgid.pool == *id) {
+                new.iter().for_each(|snap| group.backlog.add(*snap));
+            }
         }
     }
 
-    /// Begins with the next group when it is time.
+    /// Notes a transaction that changes clones or their entries.
+    pub(super) fn clones_change(&mut self, pgid: PgId, token: PersistToken, change: &IndexChange) {
+        let pool = self.maps.current().and_then(|map| map.pools.get(&pgid.pool));
+        let (Some(group), Some(pool)) = (self.groups.get_mut(&pgid), pool) else { return };
+        group.backlog.pending = Some(token);
+        // Recovery brings clones whose snapshots were removed long ago.
+        for (snap, _) in change.add.iter().filter(|(snap, _)| pool.removed_snaps.contains(*snap)) {
+            group.backlog.add(*snap);
+            self.trims.look_at.get_or_insert(self.now.steady.plus_ms(RETRY_MS));
+        }
+        let turn = self.trims.turn.as_mut().filter(|turn| turn.pgid == pgid);
+        if let Some(changed) = turn.and_then(|turn| turn.changed.as_mut()) {
+            changed.extend(change.add.iter().chain(&change.remove).map(|(_, clone)| clone.clone()));
+        }
+    }
+
+    /// Gives the turn to the next group when it is time.
     pub(super) fn tick_trims(&mut self) {
-        if self.trims.look_at.is_none_or(|at| at > self.now.steady) {
+        if self.trims.look_at.take_if(|at| *at <= self.now.steady).is_none() || self.trims.turn.is_some() {
             return;
         }
-        self.trims.look_at = None;
-        if self.trims.current.as_ref().is_some_and(|trim| self.is_valid(trim)) {
-            return;
+        let mut order: Vec<PgId> = self.groups.keys().copied().collect();
+        let had_turn = order.partition_point(|pgid| Some(*pgid) <= self.trims.last);
+        order.rotate_left(had_turn);
+        for pgid in order {
+            let (Some(conditions), Some(group)) = (self.trim_conditions(pgid), self.groups.get_mut(&pgid))
+            else {
+                continue;
+            };
+            match group.backlog.next(conditions) {
+                Next::Nothing => {}
+                Next::Wait => self.trims.look_at = Some(self.now.steady.plus_ms(RETRY_MS)),
+                Next::Search(search) => {
+                    let (waits_for, changed) = (group.backlog.pending, Some(BTreeSet::new()));
+                    let (clones, op, next) = Default::default();
+                    self.trims.turn = Some(Turn { pgid, search, waits_for, changed, clones, op, next });
+                    (self.trims.last, self.trims.turns) = (Some(pgid), self.trims.turns + 1);
+                    return self.search_clones();
+                }
+            }
         }
-        self.trims.current = None;
-        let Some(map) = self.maps.current() else { return };
-        let usage = self.fullness.usage();
+    }
+
+    /// `None` if the pool has never had a snapshot.
+    fn trim_conditions(&self, pgid: PgId) -> Option<Conditions> {
+        let (map, group, usage) = (self.maps.current()?, self.groups.get(&pgid)?, self.fullness.usage());
+        let pool = map.pools.get(&pgid.pool).filter(|pool| pool.snap_seq != SnapId(0))?;
         let is_space_short = map.flags.has(OsdFlag::Full)
             || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
-        let mut waits = false;
-        let mut next = None;
-        let behind = self.trims.last.map_or(Bound::Unbounded, Bound::Excluded);
-        let before = self.groups.iter().take_while(|(pgid, _)| Some(**pgid) <= self.trims.last);
-        for (pgid, group) in self.groups.range((behind, Bound::Unbounded)).chain(before) {
-            let removed_at = map.pools.get(&pgid.pool).map_or(Epoch(0), |pool| pool.snap_removed_at);
-            if removed_at <= group.pg.info().history.snaps_trimmed || !self.leads(*pgid) {
-                continue;
-            }
-            // A listing lacks the objects that are not recovered yet.
-            let lacks = !group.pg.missing().is_empty() || group.pg.arriving().next().is_some();
-            let is_due = group.stats.as_ref().is_some_and(|stats| is_due(stats.state, is_space_short));
-            if is_due && group.pg.is_serving() {
-                next = Some((*pgid, removed_at, group.pg.info().history.same_interval_since, lacks));
-                break;
-            }
-            waits = true;
-        }
-        match next {
-            Some((pgid, removed_at, interval, is_incomplete)) => {
-                let (clones, last, op) = (VecDeque::new(), None, None);
-                self.trims.last = Some(pgid);
-                self.trims.current =
-                    Some(Trim { pgid, interval, removed_at, clones, last, op, is_incomplete });
-                self.list_clones(pgid, None);
-            }
-            None if waits => self.trims.look_at = Some(self.now.steady.plus_ms(RETRY_MS)),
-            None => {}
+        let (pg, history) = (&group.pg, &group.pg.info().history);
+        Some(Conditions {
+            now: self.now.steady,
+            interval: history.same_interval_since,
+            removed_at: pool.snap_removed_at,
+            trimmed: history.snaps_trimmed,
+            is_primary: self.leads(pgid),
+            is_active: is_active(pg),
+            may_delete: pg.is_serving()
+                && group.stats.as_ref().is_some_and(|stats| is_due(stats.state, is_space_short)),
+            lacks_objects: !pg.missing().is_empty(),
+            has_index: has_index(map),
+            has_room: self.left().at_least.index > 0,
+        })
+    }
+
+    /// Continues a turn that waits for this transaction.
+    pub(super) fn trims_on_persisted(&mut self, pgid: PgId, token: PersistToken) {
+        let turn = self.trims.turn.as_mut().filter(|turn| turn.pgid == pgid);
+        if turn.is_some_and(|turn| turn.waits_for.take_if(|last| *last <= token).is_some()) {
+            self.search_clones();
         }
     }
 
-    /// Returns whether the group is still in the interval in which the deletions began.
-    fn is_valid(&self, trim: &Trim) -> bool {
-        let group = self.groups.get(&trim.pgid);
-        self.leads(trim.pgid)
-            && group.is_some_and(|group| group.pg.info().history.same_interval_since == trim.interval)
+    fn search_clones(&mut self) {
+        let Some(Turn { pgid, search, waits_for: None, .. }) = &self.trims.turn else { return };
+        let pool = self.maps.current().and_then(|map| map.pools.get(&pgid.pool));
+        let removed = pool.map(|pool| self.removed_snaps(pool).into_owned()).unwrap_or_default();
+        let query = Query::Clones { search: search.clone(), removed };
+        self.ask(*pgid, query, Asked::Clones { turn: self.trims.turns });
     }
 
-    fn list_clones(&mut self, pgid: PgId, after: Option<ObjectKey>) {
-        let begin = after.map_or(Position::Min, Position::At);
-        let range = ListRange { begin, end: Position::Max, limit: PAGE_LEN };
-        self.ask(pgid, Query::List { range }, Asked::Clones { pgid });
-    }
-
-    /// Handles a page of a group's objects.
-    pub(super) fn clones_listed(&mut self, pgid: PgId, answer: QueryAnswer) {
-        let Some(trim) = self.trims.current.as_mut().filter(|trim| trim.pgid == pgid) else { return };
-        let QueryAnswer::Listed(objects) = answer else {
-            // An object is damaged. It may be repaired by the next time.
-            self.trims.current = None;
-            self.trims.look_at = Some(self.now.steady.plus_ms(RETRY_MS));
-            return;
+    /// Handles the page of the turn with this number.
+    pub(super) fn clones_found(&mut self, number: u64, answer: QueryAnswer) {
+        let Some(turn) = self.trims.turn.as_mut().filter(|_| number == self.trims.turns) else { return };
+        let (pgid, now) = (turn.pgid, self.now.steady);
+        let Some(group) = self.groups.get_mut(&pgid).filter(|group| is_active(&group.pg)) else {
+            return self.trims.end_turn(pgid, now);
         };
-        trim.last = objects.last().filter(|_| objects.len() == PAGE_LEN).map(|(object, _)| object.clone());
-        trim.clones =
-            objects.into_iter().map(|(object, _)| object).filter(|o| o.snap != SnapId::HEAD).collect();
-        self.continue_trim();
+        let QueryAnswer::Clones(Some(ClonePage { mut clones, next })) = answer else {
+            group.backlog.begin_build();
+            return self.trims.end_turn(pgid, now);
+        };
+        let changed = turn.changed.take().unwrap_or_default();
+        let (is_building, is_of_index) =
+            (group.backlog.is_building(), matches!(turn.search, CloneSearch::Index { .. }));
+        for found in clones.extract_if(.., |found| changed.contains(&found.clone)) {
+            if found.usage != CloneUse::KeptFor(found.under) {
+                group.backlog.retry(found.under, 0);
+            }
+        }
+        let completes = is_building && next.is_none();
+        let mut change = IndexChange { completes, ..move_entries(&clones, is_building) };
+        if self.config.pg.canary(Canary::ForgetKeptClones) {
+            change.add.retain(|(snap, clone)| *snap == clone.snap);
+        }
+        clones.retain(|found| found.usage == CloneUse::ToCheck && !is_building);
+        if group.pg.state() == State::Active {
+            turn.clones = clones.into_iter().map(|found| found.clone).collect();
+        } else {
+            group.backlog.has_left_clones |= !clones.is_empty();
+        }
+        turn.next = next;
+        if (is_building || is_of_index) && change != IndexChange::default() {
+            self.drive(pgid, PgEvent::Index(change));
+        }
+        self.continue_turn();
     }
 
-    /// Checks the next clone, or lists the next objects, or ends the group.
-    fn continue_trim(&mut self) {
-        let Some(trim) = self.trims.current.take() else { return };
-        if !self.is_valid(&trim) {
-            self.trims.look_at = Some(self.now.steady);
-            return;
-        }
-        let trim = self.trims.current.insert(trim);
-        let pgid = trim.pgid;
-        let pg = self.groups.get(&pgid).map(|group| &group.pg);
-        let would_wait = |clone: &mut ObjectKey| pg.is_some_and(|pg| !pg.may_delete(clone));
-        while trim.clones.pop_front_if(would_wait).is_some() {
-            trim.is_incomplete = true;
-        }
-        if let Some(clone) = trim.clones.pop_front() {
-            let op = self.check_clone(pgid, &clone);
-            if let Some(trim) = &mut self.trims.current {
-                trim.op = op;
+    /// Checks the next clone, or ends the turn.
+    fn continue_turn(&mut self) {
+        let is_up = self.is_up();
+        let Some(turn) = &mut self.trims.turn else { return };
+        let (pgid, now) = (turn.pgid, self.now.steady);
+        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        while let Some(clone) = turn.clones.pop_front() {
+            if is_up && group.pg.is_serving() && group.pg.may_delete(&clone) {
+                let op = self.check_clone(pgid, &clone).map(|op| (op, clone.snap));
+                return self.trims.turn.iter_mut().for_each(|turn| turn.op = op);
             }
-        } else if let Some(last) = trim.last.take() {
-            self.list_clones(pgid, Some(last));
-        } else {
-            let (removed_at, is_incomplete) = (trim.removed_at, trim.is_incomplete);
-            self.trims.current = None;
-            if is_incomplete {
-                self.trims.look_at = Some(self.now.steady.plus_ms(RETRY_MS));
-            } else {
-                self.trims.look_at = Some(self.now.steady);
-                self.tell(pgid, PgEvent::SnapsTrimmed(removed_at));
-            }
+            group.backlog.retry(clone.snap, RETRY_MS);
         }
+        let interval = group.pg.info().history.same_interval_since;
+        if let Some(removed_at) = group.backlog.advance(turn.next.take(), now, interval) {
+            // Only a primary acts on it.
+            self.tell(pgid, PgEvent::SnapsTrimmed(removed_at));
+        }
+        self.trims.end_turn(pgid, now);
     }
 
     fn check_clone(&mut self, pgid: PgId, clone: &ObjectKey) -> Option<OpId> {
@@ -214,19 +276,18 @@ impl Osd {
     /// Executes the check of a clone: deletes it if none of its snapshots exists any more.
     pub(super) fn execute_trim(&mut self, id: OpId) {
         let Some(op) = self.ops.get(&id) else { return };
-        let (Some(group), Some(map)) = (self.groups.get(&op.pgid), self.maps.current()) else { return };
+        let (Some(group), Some(map)) = (self.groups.get_mut(&op.pgid), self.maps.current()) else { return };
         let clone = ObjectKey::new(op.request.object.clone());
         if !group.pg.may_delete(&clone) {
             return self.executed(id, Outcome::Lacks(clone));
         }
+        if op.view.is_unreadable {
+            // The group recovers it if the log has its version, and otherwise the next scrub does.
+            group.backlog.retry(clone.snap, UNREADABLE_RETRY_MS);
+        }
         let Some(state) = op.view.state() else { return self.need(id, smallvec![ReadNeeded::Attrs]) };
-        let removed = map.pools.get(&op.pgid.pool).map(|pool| &pool.removed_snaps);
-        let is_ahead = self.config.pg.canary(Canary::TrimAheadOfMap);
-        let is_removed = |snap: &SnapId| {
-            removed.is_some_and(|removed| {
-                removed.contains(*snap) || is_ahead && removed.contains(SnapId(snap.0 + 1))
-            })
-        };
+        let removed = map.pools.get(&op.pgid.pool).map(|pool| self.removed_snaps(pool));
+        let is_removed = |snap: &SnapId| removed.as_ref().is_some_and(|removed| removed.contains(*snap));
         if !state.exists() || !state.snaps().iter().all(is_removed) {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         }
@@ -243,9 +304,11 @@ impl Osd {
 
     /// Handles the end of the check of a clone. `is_done`: it was carried out.
     pub(super) fn trim_done(&mut self, id: OpId, is_done: bool) {
-        if let Some(trim) = self.trims.current.as_mut().filter(|trim| trim.op == Some(id)) {
-            trim.is_incomplete |= !is_done;
-            self.continue_trim();
+        let Some(turn) = &mut self.trims.turn else { return };
+        let Some((_, snap)) = turn.op.take_if(|(op, _)| *op == id) else { return };
+        if !is_done && let Some(group) = self.groups.get_mut(&turn.pgid) {
+            group.backlog.retry(snap, RETRY_MS);
         }
+        self.continue_turn();
     }
 }

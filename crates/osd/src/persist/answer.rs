@@ -3,8 +3,8 @@
 
 use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
 use super::scrub::Scrubbing;
-use super::{OWN_POOL, meta_object};
-use crate::core::{Query, QueryAnswer};
+use super::{OWN_POOL, find_clones, meta_object};
+use crate::core::{CloneSearch, Query, QueryAnswer};
 use crate::object::{
     Changes, LOST_XATTR, OMAP_PAGE_LEN_MAX, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared,
     VERSION_XATTR, decode_version, note_lost, pack,
@@ -13,7 +13,7 @@ use bytes::Bytes;
 use cairn_pg::{Base, ListRange, ObjectKey, Piece, Position, Progress, Version};
 use cairn_store::device::Device;
 use cairn_store::{Edit, Engine, Op, ReadData, ReadError, ReadRequest, Stat, StoreError, Transaction};
-use cairn_types::{ObjectId, PgId, SnapId, subtract};
+use cairn_types::{ObjectId, PgId, SnapId, SnapRanges, subtract};
 use cairn_wire::BLOCK_LEN;
 use smallvec::SmallVec;
 
@@ -34,6 +34,7 @@ enum State {
     Reads { object: ObjectKey, needed: SmallVec<[ReadNeeded; 2]> },
     Object(Packing),
     Bases { object: ObjectKey, bases: Vec<Base>, reads_data: bool },
+    Clones { search: CloneSearch, removed: SnapRanges },
     List { range: ListRange, found: Vec<(ObjectKey, Version)> },
     Scrub(Scrubbing),
 }
@@ -110,6 +111,7 @@ impl Answering {
                 State::Object(Packing { object, from, step_bytes, lost, is_delta: true, chosen: None })
             }
             Query::Bases { object, bases, reads_data } => State::Bases { object, bases, reads_data },
+            Query::Clones { search, removed } => State::Clones { search, removed },
             Query::List { range } => State::List { range, found: Vec::new() },
             Query::Scrub { object } => State::Scrub(Scrubbing::new(pgid, object)),
         };
@@ -151,6 +153,9 @@ impl Answering {
                     }
                     are_usable => Step::Done(QueryAnswer::Bases { are_usable }),
                 })
+            }
+            State::Clones { search, removed } => {
+                Ok(Step::Done(QueryAnswer::Clones(find_clones(engine, pgid, &search, &removed)?)))
             }
             State::List { range, found } => list_step(engine, pgid, range, found),
             State::Scrub(scrubbing) => scrubbing.step(engine),

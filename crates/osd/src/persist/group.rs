@@ -1,7 +1,7 @@
 //! State of a group. Its log and info are in the journal of the group's collection; what changes seldom is in
 //! omap entries of one object there.
 
-use super::{FormError, OWN_POOL, PersistError, form};
+use super::{FormError, OWN_POOL, PersistError, clone_index, form};
 use crate::object::{
     BadChange, VERSION_XATTR, apply, encode_version, partial_object, remove, restore, unpack,
 };
@@ -171,6 +171,7 @@ impl GroupWriter {
                 }
                 StoreChange::Remove(object) => remove(pgid, object.clone(), &mut out.ops),
                 StoreChange::Discard(object) => remove(pgid, partial_object(object), &mut out.ops),
+                StoreChange::Index(change) => out.ops.push(clone_index::operation(pgid, change)),
                 StoreChange::Restore { object, clone, version } => {
                     restore(pgid, object, clone, *version, &mut out.ops);
                 }

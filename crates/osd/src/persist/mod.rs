@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | a group's info and log | journal of the group's collection | `group` |
 //! | a group's missing set, past intervals and remembered requests | omap of one object there | `group` |
+//! | a group's clone index | omap of another object there | `clone_index` |
 //! | the superblock | omap of one object in a collection of no pool | `host` |
 //! | maps | omap of the same object, in pieces | `host` |
 //!
@@ -13,6 +14,8 @@
 
 mod answer;
 mod bases;
+pub mod clone_index;
+mod clones;
 mod form;
 mod group;
 mod host;
@@ -23,6 +26,7 @@ mod usage;
 mod writer;
 
 pub use answer::{Answering, Reading, Step, sweep};
+pub use clones::{CloneStore, find_clones};
 pub use form::FormError;
 pub use group::{GroupWriter, LoadedGroup, begin_removal, load_group, meta_object, step_bytes};
 pub use host::{

@@ -10,7 +10,7 @@ const BLOCK: u64 = 4096;
 const BLOCKS: u64 = 4;
 const AWAY: OsdId = OsdId(2);
 
-fn stop(world: &mut World, osd: OsdId) {
+pub fn stop(world: &mut World, osd: OsdId) {
     world.kill(osd, 4);
     assert!(world.run_until(5, |world| !world.map().is_up(osd)));
 }

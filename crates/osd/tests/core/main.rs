@@ -13,6 +13,7 @@ mod scrub;
 mod slots;
 mod snapshots;
 mod storm;
+mod trim;
 mod unfound;
 mod world;
 

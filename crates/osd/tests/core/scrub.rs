@@ -18,7 +18,7 @@ fn scrub(world: &mut World, name: &str, begins: bool) -> ScrubStatus {
 }
 
 /// Scrubs the group of an object and returns the result.
-fn scrubbed(world: &mut World, name: &str) -> ScrubStatus {
+pub fn scrubbed(world: &mut World, name: &str) -> ScrubStatus {
     let mut status = scrub(world, name, true);
     for _ in 0..1_000 {
         if !status.is_pending {

@@ -36,6 +36,12 @@ impl World {
         self.snaps.ids = left.collect::<Vec<_>>().into();
     }
 
+    /// Number of entries in the clone indexes of all OSDs.
+    pub fn clone_entries(&self) -> usize {
+        let groups = self.nodes.values().flat_map(|node| node.store.durable.groups.values());
+        groups.flat_map(|group| group.index.values()).map(|index| index.omap.len()).sum()
+    }
+
     /// Number of clones in the stores of all OSDs.
     pub fn clones(&self) -> usize {
         let groups = self.nodes.values().flat_map(|node| node.store.durable.groups.values());
@@ -143,7 +149,7 @@ fn objects_that_are_recovered_during_a_listing_are_listed() {
 }
 
 /// Makes the state of an object unusable on its primary.
-fn spoil_attributes(world: &mut World, object: &ObjectId) {
+pub fn spoil_attributes(world: &mut World, object: &ObjectId) {
     let (pg, primary) = (world.pg_of(object), world.primary(object).expect("a primary"));
     let store = &mut world.nodes.get_mut(&primary).expect("a node").store;
     for state in [&mut store.durable, &mut store.view] {

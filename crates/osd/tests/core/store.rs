@@ -7,13 +7,16 @@ use cairn_osd::object::{
     Changes, LOST_XATTR, OWN_POOL, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared, VERSION_XATTR,
     apply, decode_version, encode_version, note_lost, pack, partial_object, restore, unpack,
 };
+use cairn_osd::persist::{CloneStore, clone_index, find_clones};
 use cairn_pg::{
     Base, CopyState, ListRange, ObjectKey, PersistedPg, PgTransaction, Piece, Progress, StoreChange, Version,
 };
 use cairn_store::limits::record_bytes_max;
-use cairn_store::{Edit, Op, ReadData, Stat, Transaction};
+use cairn_store::{Edit, Op, ReadData, ReadError, Stat, StoreError, Transaction};
 use cairn_types::{Epoch, ObjectId, OsdMap, OsdMapIncremental, PgId, SnapId, subtract};
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::sync::Arc;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -60,6 +63,37 @@ impl Object {
 pub struct Group {
     pub meta: Option<PersistedPg>,
     pub objects: BTreeMap<ObjectKey, Object>,
+    /// The object of the clone index, if there is one. It differs between replicas.
+    pub index: BTreeMap<ObjectKey, Object>,
+}
+
+thread_local! {
+    /// Names, keys and attributes that searches for clones have read, in all stores.
+    pub static VISITS: Cell<usize> = const { Cell::new(0) };
+}
+
+fn visit() {
+    VISITS.set(VISITS.get() + 1);
+}
+
+impl CloneStore for &Group {
+    fn list(&mut self, _: PgId, after: Option<&ObjectId>, limit: usize) -> Result<Vec<ObjectId>, StoreError> {
+        let from = after.map_or(Bound::Unbounded, |after| Bound::Excluded(ObjectKey::new(after.clone())));
+        let found = self.objects.range((from, Bound::Unbounded)).take(limit).inspect(|_| visit());
+        Ok(found.map(|(object, _)| ObjectId::clone(object)).collect())
+    }
+
+    fn stat(&mut self, pg: PgId, object: &ObjectId) -> Result<Stat, ReadError> {
+        visit();
+        let key = ObjectKey::new(object.clone());
+        let found = self.objects.get(&key).or(self.index.get(&key));
+        found.map(Object::stat).ok_or_else(|| ReadError::NoObject { pg, object: Box::new(object.clone()) })
+    }
+
+    fn index_keys(&mut self, _: PgId, after: &[u8], limit: usize) -> Result<Vec<Bytes>, ReadError> {
+        let keys = self.index[&clone_index::object()].omap.keys().filter(|key| &key[..] > after);
+        Ok(keys.take(limit).inspect(|_| visit()).cloned().collect())
+    }
 }
 
 impl Group {
@@ -158,6 +192,9 @@ impl State {
                         }
                         StoreChange::Put { object, version, piece } => {
                             unpack(piece, *pgid, object, *version, &mut changes).expect("an object");
+                        }
+                        StoreChange::Index(change) => {
+                            operate(&mut group.index, clone_index::operation(*pgid, change))
                         }
                         StoreChange::Discard(object) => {
                             changes.ops.push(Op::edit(*pgid, partial_object(object), Edit::Remove));
@@ -334,6 +371,9 @@ impl State {
                     })
                 };
                 QueryAnswer::Bases { are_usable: bases.iter().all(is_usable) }
+            }
+            Query::Clones { search, removed } => {
+                QueryAnswer::Clones(find_clones(&mut &*group, pgid, search, removed).expect("it never fails"))
             }
             Query::List { range } => QueryAnswer::Listed(list(group, range)),
             Query::Scrub { object } => QueryAnswer::Scrubbed(scrub(group.objects.get(object))),

@@ -2,7 +2,7 @@
 
 use crate::core::world::{MS, SECOND, World};
 use bytes::Bytes;
-use cairn_types::OsdId;
+use cairn_types::{Level, OsdId};
 use cairn_wire::op::OpKind;
 use cairn_wire::{ErrorCode, Payload};
 use std::collections::BTreeMap;
@@ -76,6 +76,7 @@ pub fn run(world: &mut World, appends: u32, has_snapshots: bool) {
                     world.start(*osd);
                 }
             }
+            12 if n > appends / 2 => world.change(|map| map.levels.cluster = Level::NEWEST),
             _ => {}
         }
     }
@@ -94,6 +95,7 @@ pub fn run(world: &mut World, appends: u32, has_snapshots: bool) {
         world.remove_snapshot(*snap);
     }
     assert!(world.run_until(60, |world| world.clones() == 0), "{} clones are left", world.clones());
+    assert!(world.run_until(20, |world| world.clone_entries() == 0), "entries of clones are left");
 }
 
 /// Reconnects all OSDs except one, so that at most one is isolated at a time.
@@ -128,6 +130,9 @@ fn storm(seed: u64) {
     // For half of the seeds, an object moves in as many pieces as it has omap entries.
     if seed.is_multiple_of(4) || seed % 4 == 1 {
         world.config.pg.step_bytes = 1;
+    }
+    if seed.is_multiple_of(3) {
+        world.maps[0].levels.cluster = Level::FIRST;
     }
     world.start_all();
     // Objects with omap entries cannot be preserved for snapshots.

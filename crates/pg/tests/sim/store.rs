@@ -107,6 +107,7 @@ impl State {
                 StoreChange::Relabel { object, version } => {
                     self.objects.get_mut(object).expect("the object is there").0 = *version;
                 }
+                StoreChange::Index(_) => {}
                 StoreChange::Remove(object) => drop(self.objects.remove(object)),
             }
         }
@@ -177,7 +178,7 @@ fn replaced(change: &StoreChange) -> Option<&ObjectKey> {
         StoreChange::Apply { objects, .. } => {
             objects.last().filter(|(_, version)| version.is_none()).map(|(object, _)| object)
         }
-        StoreChange::Discard(_) | StoreChange::Relabel { .. } => None,
+        StoreChange::Discard(_) | StoreChange::Relabel { .. } | StoreChange::Index(_) => None,
     }
 }
 
@@ -197,7 +198,7 @@ impl Store {
                 300 + data.meta.len()
             }
             StoreChange::Remove(object) | StoreChange::Discard(object) => 145 + names_len(object),
-            StoreChange::Relabel { .. } | StoreChange::Restore { .. } => 300,
+            StoreChange::Relabel { .. } | StoreChange::Restore { .. } | StoreChange::Index(_) => 300,
         });
         let log = &txn.log;
         let older = log.prepend.iter().flat_map(|(_, older)| older);
