@@ -155,11 +155,11 @@ impl Osd {
                     }
                 }
             }
-            self.begin_piece(pgid, object, piece);
+            self.begin_piece(pgid, piece);
         }
     }
 
-    fn begin_piece(&mut self, pgid: PgId, object: ObjectKey, piece: Piece) {
+    fn begin_piece(&mut self, pgid: PgId, piece: Piece) {
         match piece {
             Piece::Read { token, query } => self.ask(pgid, query, Asked::Object { pgid, token }),
             Piece::Pull { to, message } => self.send_to_group(pgid, to, *message),

@@ -89,8 +89,9 @@ fn a_receiver_with_a_damaged_clone_gets_all_data() {
         let (mut world, osd, clone) = with_missing_head(1, place);
         world.rot_version(osd, clone.clone(), 2);
         let written = blocks_to_catch_up(&mut world, osd, |world| {
-            world.run(1_000 * MS);
+            // The replicas are equal once the clone is deleted, which waits for the recovery.
             world.remove_snapshot(clone.snap);
+            assert!(world.run_until(20, |world| world.clones() == 0));
         });
         assert_eq!(written, BLOCKS);
     }

@@ -295,7 +295,6 @@ fn apply_edit(objects: &mut BTreeMap<ObjectKey, Object>, object: ObjectKey, edit
             object.header = Bytes::new();
         }
         Edit::OmapSetHeader(header) => at(objects, object).header = header,
-        other => panic!("not an edit of this test's: {other:?}"),
     }
 }
 
