@@ -3,7 +3,7 @@
 use super::{Ev, Kind, LOOK_EVERY_MS, World};
 use crate::plan::Proc;
 use crate::timeline::Instant;
-use cairn_osd::core::{Osd, Query, QueryAnswer};
+use cairn_osd::core::{CloneSearch, Osd, Query, QueryAnswer};
 use cairn_osd::persist::{Answering, Step};
 use cairn_pg::{ListRange, PgStats, Position, Progress};
 use cairn_store::device::Wait;
@@ -38,7 +38,7 @@ impl World {
             return;
         }
         self.guest_leaves();
-        let waits_for = self.unsettled();
+        let waits_for = self.unsettled().or_else(|| self.entries_left()).or_else(|| self.guest_unsettled());
         match waits_for {
             None => self.last_judgement(),
             // The rotted disk may have had the only copy of an object.
@@ -77,10 +77,25 @@ impl World {
         if clean != self.shape.pg_num as usize {
             return Some(format!("{clean} groups are clean; {}", self.group_states()));
         }
-        if let Some((pgid, osd)) = self.untrimmed() {
-            return Some(format!("{pgid} on {osd} may have objects of removed snapshots"));
+        self.untrimmed().map(|(pgid, osd)| format!("{pgid} on {osd} may have objects of removed snapshots"))
+    }
+
+    /// Names an entry that a clone index still has for a removed snapshot.
+    fn entries_left(&mut self) -> Option<String> {
+        let map = self.cores().find_map(|(_, core)| core.map().cloned())?;
+        for PgStats { pgid, acting, .. } in self.led().collect::<Vec<_>>() {
+            let removed = &map.pools.get(&pgid.pool)?.removed_snaps;
+            for osd in acting.into_iter().filter(|_| !removed.is_empty()) {
+                let search = CloneSearch::Index { only: None, after: Default::default() };
+                let query = Query::Clones { search, removed: removed.clone() };
+                if let Ok(QueryAnswer::Clones(Some(page))) = self.answer_now(osd, pgid, query)
+                    && let Some(found) = page.clones.first()
+                {
+                    return Some(format!("the clone index of {pgid} on {osd} has {found:?}"));
+                }
+            }
         }
-        self.guest_unsettled()
+        None
     }
 
     /// A group in which the objects of removed snapshots are not deleted yet, and its primary.
