@@ -48,6 +48,7 @@ programs_of() {
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
     e2fsprogs) echo mkfs.ext4:e2fsprogs ;;
     curl) echo curl:curl ;;
+    jq) echo jq:jq ;;
     script) echo script:bsdutils ;;
     nftables) echo nft:nftables ;;
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static ldd:libc-bin xz:xz-utils ;;
