@@ -13,6 +13,9 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use thiserror::Error;
 
+/// Limit of maps removed by one [`Effect::KeepMaps`]. Later ones remove the rest.
+pub const KEEP_MAPS_STEP: usize = 256;
+
 /// Query to the store. Its answer reflects at least every transaction for which [`super::Event::Persisted`]
 /// was handed in before the query.
 #[derive(Clone, PartialEq, Debug)]

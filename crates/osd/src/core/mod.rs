@@ -65,7 +65,7 @@ pub(crate) use client::Remembered;
 pub use clones::{ClonePage, CloneSearch, CloneUse, FoundClone};
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
-pub use effect::{Effect, Query, StopReason};
+pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
 pub use message::{Lease, PeerMessage, Received};
 pub use superblock::{Incarnations, Superblock};
@@ -393,6 +393,7 @@ impl Osd {
     fn take_maps(&mut self, batch: MapBatch) {
         self.oldest_needed = self.oldest_needed.max(batch.oldest);
         let (before, map_before) = (self.maps.epoch(), self.maps.current().cloned());
+        let oldest_before = self.maps.oldest();
         let taken = match self.maps.take(batch, self.config.full_map_interval) {
             Ok(taken) => taken,
             Err(MapsError::Gap) => return self.out.push(Effect::Subscribe { have: before }),
@@ -407,6 +408,11 @@ impl Osd {
         let trimmed = self.maps.trim(self.oldest_needed);
         let remove_before = trimmed.or(restart);
         self.out.push(Effect::KeepMaps { full, increments, remove_before });
+        // Each effect removes a limited number. An epoch has a change, and may have a whole map.
+        let epochs = remove_before.map_or(0, |first| first.min(before).0.saturating_sub(oldest_before.0));
+        for _ in 0..2 * epochs as usize / KEEP_MAPS_STEP {
+            self.out.push(Effect::KeepMaps { full: None, increments: Vec::new(), remove_before });
+        }
         self.settle();
         self.boot_on_map();
         self.peers_on_map();

@@ -2,6 +2,7 @@
 //! into pieces, since the store limits the length of a value.
 
 use super::{FormError, LoadedGroup, OWN_POOL, PersistError, Writer, form, load_group};
+pub use crate::core::KEEP_MAPS_STEP;
 use crate::core::Superblock;
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_mon_api::{MapBatch, limits::MAX_MAPS_PER_MESSAGE};
@@ -16,9 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Collection for data that belongs to no group.
 pub const HOST: PgId = PgId { pool: OWN_POOL, seed: 0 };
-
-/// Limit of maps removed by one transaction. Later ones remove the rest.
-pub const KEEP_MAPS_STEP: usize = 256;
 
 const SUPERBLOCK: &[u8] = b"s";
 const FULL: u8 = b'f';

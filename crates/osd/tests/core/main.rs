@@ -796,7 +796,7 @@ fn one_wrongly_taken_for_dead_comes_back_by_itself() {
 #[test]
 fn old_maps_are_forgotten_with_the_monitors() {
     let mut world = World::started(15, 3);
-    for _ in 0..30 {
+    for _ in 0..1_500 {
         world.change(|_| {});
         world.run(10 * MS);
     }

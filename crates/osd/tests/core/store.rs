@@ -175,8 +175,13 @@ impl State {
                 self.increments.extend(increments.iter().map(|change| (change.epoch, change.clone())));
                 if let Some(first) = remove_before {
                     assert!(self.fulls.contains_key(first), "a whole map to begin with");
-                    self.fulls = self.fulls.split_off(first);
-                    self.increments = self.increments.split_off(&first.next());
+                    let old = self.increments.range(..=first).take(cairn_osd::core::KEEP_MAPS_STEP).last();
+                    let is_done = old.is_none_or(|(last, _)| {
+                        self.increments.range(last.next()..first.next()).count() == 0
+                    });
+                    let until = if is_done { *first } else { *old.unwrap().0 };
+                    self.fulls = self.fulls.split_off(&until);
+                    self.increments = self.increments.split_off(&until.next());
                 }
             }
             Write::Group(pgid, txn) => {

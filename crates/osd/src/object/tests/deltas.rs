@@ -76,7 +76,7 @@ fn nineteen_snapshots_move_what_is_stored() {
         // What is not written directly is written in place later.
         let written = to.store.counters().unwrap().log_bytes + stored;
         println!("{changed} blocks: {:.2} device bytes per stored byte", written as f64 / stored as f64);
-        assert!(changed > 10 || written * 10 <= stored * 13, "{written} for {stored}");
+        assert!(written * 10 <= stored * 13, "{written} for {stored}");
     }
 }
 
