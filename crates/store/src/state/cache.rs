@@ -10,6 +10,9 @@ use std::sync::Arc;
 /// Number of entries examined to make room for a new one. It is large, so that the cache returns to its bound
 /// as soon as enough entries are clean.
 const LOOKS: usize = 64;
+/// Number of latest uses whose entries stay even if pinned ones fill the cache. What a transaction has looked up must
+/// still be there when it is applied.
+const RECENT: u64 = 16;
 
 /// Entries by key. A value of `None` means that the index has no such entry, or will have none.
 #[derive(Debug)]
@@ -25,6 +28,8 @@ pub struct Cache<K, V> {
     bound_bytes: usize,
     /// Key after which the search for entries to evict continues.
     hand: Option<K>,
+    /// Number of uses so far, without immediate repetitions.
+    uses: u64,
 }
 
 #[derive(Debug)]
@@ -33,6 +38,15 @@ struct Entry<V> {
     /// Generation of the last change; 0 if the index has this value.
     generation: u64,
     referenced: bool,
+    /// [`Cache::uses`] after its last use.
+    used_at: u64,
+}
+
+impl<V> Entry<V> {
+    fn touch(&mut self, uses: &mut u64) {
+        *uses += u64::from(self.used_at != *uses);
+        (self.referenced, self.used_at) = (true, *uses);
+    }
 }
 
 impl<K: Ord + Clone, V> Cache<K, V> {
@@ -46,6 +60,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             bytes: 0,
             bound_bytes,
             hand: None,
+            uses: 0,
         }
     }
 
@@ -56,7 +71,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         load: impl FnOnce() -> Result<Option<V>, E>,
     ) -> Result<Option<Arc<V>>, E> {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.referenced = true;
+            entry.touch(&mut self.uses);
             return Ok(entry.value.clone());
         }
         let value = load()?.map(Arc::new);
@@ -71,7 +86,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         K: Borrow<Q>,
     {
         let (key, entry) = self.entries.range_mut((Bound::Included(key), Bound::Included(key))).next()?;
-        entry.referenced = true;
+        entry.touch(&mut self.uses);
         Some((key, entry.value.as_ref()))
     }
 
@@ -101,7 +116,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 
     fn insert(&mut self, key: K, value: Option<Arc<V>>, generation: u64) -> Option<bool> {
         self.bytes += (self.cost)(&key, value.as_deref());
-        let new = Entry { value, generation, referenced: true };
+        self.uses += 1;
+        let new = Entry { value, generation, referenced: true, used_at: self.uses };
         match self.entries.get_mut(&key) {
             Some(entry) => {
                 let old = mem::replace(entry, new);
@@ -184,7 +200,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
                 }
                 looks -= 1;
                 self.hand = Some(key.clone());
-                if entry.generation != 0 {
+                if entry.generation != 0 || self.uses - entry.used_at < RECENT {
                     continue;
                 }
                 if mem::take(&mut entry.referenced) {
@@ -220,14 +236,14 @@ mod tests {
 
     #[test]
     fn the_cache_evicts_only_clean_entries() {
-        let mut cache: Cache<u32, u32> = Cache::new(10, |_, _| 1);
+        let mut cache: Cache<u32, u32> = Cache::new(30, |_, _| 1);
         for key in 0..8 {
             cache.put(key, Some(Arc::new(key)), 1);
         }
         for key in 0..100 {
             let expected = if key < 8 { key } else { key * 10 };
             assert_eq!(cache.get(&key, load(key)).unwrap().as_deref(), Some(&expected));
-            assert!(cache.bytes() <= 11, "{}", cache.bytes());
+            assert!(cache.bytes() <= 31, "{}", cache.bytes());
         }
         assert_eq!(cache.take_dirty().len(), 8);
         cache.put(3, None, 2);
@@ -239,7 +255,7 @@ mod tests {
             cache.pinned(Bound::Unbounded).map(|(key, value)| (*key, value.cloned())).collect::<Vec<_>>(),
             [(3, None)]
         );
-        assert!(cache.bytes() <= 10);
+        assert!(cache.bytes() <= 30);
         assert_eq!(cache.take_dirty(), [(3, None)]);
     }
 }
