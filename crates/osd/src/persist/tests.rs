@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 
 mod damage;
+mod deltas;
 
 const PG: PgId = PgId { pool: PoolId(3), seed: 0x18 };
 

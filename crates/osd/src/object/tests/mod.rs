@@ -3,7 +3,6 @@
 
 mod bounds;
 mod classes;
-mod deltas;
 mod formats;
 pub(crate) mod harness;
 mod images;

@@ -1,7 +1,7 @@
 //! Deltas between two real stores.
 
-use super::harness::{Cluster, PG, object};
 use crate::core::{Query, QueryAnswer};
+use crate::object::tests::harness::{Cluster, PG, object};
 use crate::object::{BadChange, unpack};
 use cairn_core::kit::Rng;
 use cairn_pg::{Base, Piece, Progress, Version};
