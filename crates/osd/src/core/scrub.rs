@@ -82,6 +82,10 @@ impl Osd {
     pub(super) fn scrubs_on_map(&mut self) {
         let at = self.now.steady.plus_ms(LOOK_MS);
         self.scrubs.wake_at.get_or_insert(at);
+        // A step of an earlier interval never ends.
+        if self.scrubs.current.is_some_and(|scrub| self.interval_of(scrub.pgid) != Some(scrub.interval)) {
+            self.scrubs.wake_at = Some(self.now.steady);
+        }
     }
 
     pub(super) fn tick_scrubs(&mut self) {

@@ -59,6 +59,22 @@ fn a_requested_scrub_repairs_damage_and_reports_it() {
 }
 
 #[test]
+fn a_scrub_goes_on_after_a_replica_has_died_in_it() {
+    let mut world = World::started(3, 3);
+    world.write(1, "a", 0, &[1; BLOCK]);
+    world.check_copies();
+    let replica = world.acting(world.pg_of(&world.object("a")))[1];
+    world.kill(replica, 0);
+    assert!(scrub(&mut world, "a", true).is_pending);
+    world.run(SECOND);
+    world.start(replica);
+    world.check_copies();
+    world.run(5 * SECOND);
+    let status = scrub(&mut world, "a", false);
+    assert_eq!((status.is_pending, status.objects), (false, 1));
+}
+
+#[test]
 fn a_damaged_object_is_served_from_the_good_parts_of_its_copies() {
     let mut world = World::started(4, 3);
     let content = vec![9; 6 * BLOCK];
