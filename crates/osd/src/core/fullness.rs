@@ -233,7 +233,8 @@ impl Fullness {
         }
         // The others keep at most half of the free space once they know how much there is. So no future event
         // could make this change fit.
-        if left.at_least == left.at_most && !takes.plus(takes).fits(left.at_most) {
+        let at_best = left.at_most.less(promised).max(left.at_most.share(2));
+        if !takes.fits(at_best) {
             return SpaceCheck::No;
         }
         self.ask(out);
@@ -295,6 +296,16 @@ mod tests {
         assert_eq!(ask(&mut fullness, 1, 0, &mut out), SpaceCheck::No);
         let only_index = Amount { data: 0, index: 1 };
         assert_eq!(fullness.has_room_for(only_index, data(50), 900_000, &mut out), SpaceCheck::Yes);
+    }
+
+    #[test]
+    fn a_change_that_can_never_fit_does_not_wait_for_an_exact_reading() {
+        let index = Space { used_at_most_bytes: 10, ..usage(800).index };
+        let mut fullness = Fullness::new(Usage { index, ..usage(800) });
+        assert_eq!(ask(&mut fullness, 80, 50, &mut Vec::new()), SpaceCheck::No);
+        fullness.handed_in(data(30));
+        assert_eq!(ask(&mut fullness, 80, 50, &mut Vec::new()), SpaceCheck::No);
+        assert_eq!(ask(&mut fullness, 40, 70, &mut Vec::new()), SpaceCheck::Unknown);
     }
 
     #[test]
