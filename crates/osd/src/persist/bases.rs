@@ -52,6 +52,13 @@ impl BaseSearch {
                     let theirs = engine.extents(pgid, &clone, self.span.0, self.span.1)?;
                     let holes = subtract(&subtract(&[self.span], &self.own), &theirs);
                     ranges = extend_over(&ranges, holes.into_iter().filter_map(whole_blocks));
+                } else if let [_, .., newer] = &self.bases[..] {
+                    // Each clone on the way to the origin of a rollback has all that the one before has, and more.
+                    let also = engine.shared_extents(pgid, object, &clone, &newer.ranges)?;
+                    if subtract(&newer.ranges, &also).is_empty() {
+                        ranges = subtract(&[self.span], &subtract(&subtract(&[self.span], &ranges), &also));
+                        self.bases.pop();
+                    }
                 }
                 self.own = subtract(&self.own, &ranges);
                 self.bases.push(Base { clone: clone.snap, version, ranges, digest: 0 });

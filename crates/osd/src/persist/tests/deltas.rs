@@ -105,6 +105,19 @@ fn holes_sizes_and_rollbacks_keep_their_sharing() {
     }
 }
 
+#[test]
+fn a_rollback_over_many_snapshots_keeps_its_sharing() {
+    let (mut from, id) = (Cluster::new(), object("o"));
+    from.write(&id, 0, vec![1; 100 << 12]);
+    for round in 0..40 {
+        snapshot(&mut from);
+        from.write(&id, 2 * round * BLOCK, vec![2; 4096]);
+    }
+    snapshot(&mut from);
+    from.ok(&id, OpKind::Rollback { snap: SnapId(1) });
+    assert_eq!(used(&backfill(&from, 1 << 20).0), 140 * BLOCK);
+}
+
 fn with_one_clone() -> (Cluster, ObjectKey, Piece) {
     let (mut cluster, id) = (Cluster::new(), object("o"));
     cluster.write(&id, 0, (0..32).flat_map(|block| [block + 100; 4096]).collect::<Vec<u8>>());
