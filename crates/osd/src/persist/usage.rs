@@ -15,6 +15,8 @@ const LOG_ENTRY_BYTES: u64 = 320;
 const INDEX_SETTLED_PERCENT: u64 = 50;
 /// Share (1 / n) of the free data space that a growing index is offered until the next reading.
 const OFFER_SHARE: u64 = 4;
+/// Number of readings without a change after which the size of the metadata is brought up to date.
+const QUIET_READINGS: u64 = 4;
 
 /// Reads the usage, on the store's thread.
 pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
@@ -30,6 +32,7 @@ pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
     if stored.index_used_bytes > stored.index_settled_bytes && stored.index_used_bytes >= vague_from {
         engine.request_checkpoint();
     }
+    engine.checkpoint_if_quiet(QUIET_READINGS);
     usage
 }
 

@@ -143,7 +143,11 @@ impl World {
         node.life = host.superblock.incarnations.newest();
         let (life, place) = (node.life, node.host);
         let record_bytes_max = cairn_store::limits::record_bytes_max(self.shape.log_bytes);
-        let mut config = Config { full_map_interval: 4, record_bytes_max, ..Config::default() };
+        let mut config = Config { record_bytes_max, ..Config::default() };
+        // Where the use of the index is judged, maps must take what they take in a real OSD.
+        if self.shape.ageing.is_none() {
+            config.full_map_interval = 4;
+        }
         // The index has 1.4 MB. Four logs of the usual least length fill it, and there may be eight.
         config.log_entries_least = 256;
         if self.shape.scrubs {

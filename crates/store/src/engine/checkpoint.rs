@@ -20,6 +20,8 @@ pub struct Checkpointing {
     was_wanted: bool,
     /// Blocks that the checkpoint may still write in place in this turn; `None` if nobody gives turns.
     pub turn_blocks: Option<usize>,
+    /// The last transaction that [`Engine::checkpoint_if_quiet`] has seen, and how many calls have seen it again.
+    quiet: (u64, u64),
 }
 
 #[derive(Debug, Default)]
@@ -58,6 +60,17 @@ impl<D: Device> Engine<D> {
     /// Requests a checkpoint of everything sequenced so far. If one is running, another follows it.
     pub fn request_checkpoint(&mut self) {
         self.checkpointing.wanted = true;
+    }
+
+    /// Requests a checkpoint if the log has transactions, but has got none during the last `calls` calls. The usage of
+    /// the index is exact after it.
+    pub fn checkpoint_if_quiet(&mut self, calls: u64) {
+        let (seq, repeats) = self.checkpointing.quiet;
+        let repeats = if seq == self.last_seq { repeats + 1 } else { 0 };
+        self.checkpointing.quiet = (self.last_seq, repeats);
+        if repeats == calls && self.log.usage().0 > 0 {
+            self.request_checkpoint();
+        }
     }
 
     /// Whether a checkpoint is running or requested, or space that it freed is still being returned.
