@@ -19,6 +19,11 @@ pub async fn run(
     };
     let memory = crate::local::store::memory(own);
     tracing::info!(mib = memory.total_bytes() >> 20, "memory target");
+    if memory.target_bytes.is_some_and(|target| target < memory.total_bytes()) {
+        tracing::warn!("memory_target_bytes is less than this OSD needs; raise it in daemon.toml");
+    } else if memory.target_bytes.is_some_and(|target| target > memory.machine_bytes) {
+        tracing::warn!("memory_target_bytes exceeds this machine's memory; lower it in daemon.toml");
+    }
     memory.apply(&mut options.open);
     daemon::run(options, stop).await
 }
