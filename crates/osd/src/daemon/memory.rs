@@ -19,6 +19,8 @@ const MACHINE_SHARE: u64 = 16;
 pub(super) const READ_CACHE_BYTES: usize = 128 << 20;
 /// Memory for decoded index entries beyond which pages get most. A page covers more data, but costs CPU time.
 const DECODED_BYTES: usize = 96 << 20;
+/// Memory that pages get first. Without the inner pages of the index, one miss takes several reads.
+const PAGES_BYTES_MIN: usize = 16 << 20;
 
 /// What decides about the memory of an OSD. All values are bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,7 +64,8 @@ impl Memory {
     pub fn apply(&self, options: &mut OpenOptions) {
         let (read, index) = self.caches();
         options.read_cache_bytes = read;
-        options.cache_bytes = (index / 4 * 3).min(DECODED_BYTES + index / 8);
+        let pages = (index / 4).max(PAGES_BYTES_MIN.min(index / 4 * 3));
+        options.cache_bytes = (index - pages).min(DECODED_BYTES + index / 8);
         options.page_cache_bytes = index - options.cache_bytes;
     }
 }
