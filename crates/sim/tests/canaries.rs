@@ -63,5 +63,5 @@ canaries! {
     wrong_overlap: "wrong-overlap", 1;
     trim_ahead_of_map: "trim-ahead-of-map", 1;
     forget_kept_clones: "forget-kept-clones", 1;
-    discards_are_free: "discards-are-free", 5;
+    discards_are_free: "discards-are-free", 17;
 }

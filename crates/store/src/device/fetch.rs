@@ -23,7 +23,7 @@ pub struct Miss {
 }
 
 impl From<Miss> for StoreError {
-    /// The error that ends a lookup. [`attempt`] discards it.
+    /// The error that ends a lookup. `attempt` discards it.
     fn from(Miss { offset, .. }: Miss) -> Self {
         StoreError::Device {
             action: "read without waiting",
