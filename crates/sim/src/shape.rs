@@ -135,6 +135,8 @@ pub struct Ageing {
     pub hoards: bool,
     /// Number of the snapshot from which on the stores are upgraded, so that their index grows; `None`: never.
     pub upgrades_at: Option<u64>,
+    /// Whether OSDs store whole maps as often as in other profiles. These then take half of the index.
+    pub has_dense_maps: bool,
 }
 
 /// The cluster of a run, and its load.
@@ -402,6 +404,7 @@ impl Shape {
             object_bytes: 2 << 20,
             hoards: rng.permille(500),
             upgrades_at,
+            has_dense_maps: false,
         };
         let data_bytes =
             [ageing.objects * ageing.object_bytes + (2 << 20), DATA_BYTES][rng.below(2) as usize];

@@ -1,7 +1,7 @@
 //! Seeds that must pass, and a check that a seed always gives the same run.
 
-use sim::run::{Options, plan_of, run, run_plan};
-use sim::shape::Profile;
+use sim::run::{Options, plan_of, run, run_plan, run_story};
+use sim::shape::{Profile, Shape};
 use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -102,4 +102,15 @@ once_failed! {
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307];
     seeds_of_monitors_that_once_failed_hold: Monitors, [329, 563];
+}
+
+#[test]
+fn ageing_seeds_hold_when_maps_crowd_the_index() {
+    let failure = |seed| {
+        let mut shape = Shape::draw(seed, Profile::Ageing);
+        shape.ageing.as_mut().unwrap().has_dense_maps = true;
+        let plan = plan_of(seed, Options { profile: Profile::Ageing, canary: None });
+        run_story(seed, shape, plan, None, None).failure.map(|failure| format!("seed {seed}: {failure}"))
+    };
+    assert_eq!((1..=8).chain([16, 39]).filter_map(failure).collect::<Vec<_>>(), [""; 0]);
 }

@@ -144,8 +144,7 @@ impl World {
         let (life, place) = (node.life, node.host);
         let record_bytes_max = cairn_store::limits::record_bytes_max(self.shape.log_bytes);
         let mut config = Config { record_bytes_max, ..Config::default() };
-        // Where the use of the index is judged, maps must take what they take in a real OSD.
-        if self.shape.ageing.is_none() {
+        if self.shape.ageing.is_none_or(|ageing| ageing.has_dense_maps) {
             config.full_map_interval = 4;
         }
         // The index has 1.4 MB. Four logs of the usual least length fill it, and there may be eight.
