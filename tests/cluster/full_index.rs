@@ -166,5 +166,7 @@ fn a_full_index_grows_once_the_upgrade_is_finished() {
     assert!((0..QUIET_MIB).all(|mib| quiet.discard(mib)));
     quiet.check(&[true; QUIET_MIB as usize]);
     assert_eq!(osd_pids(&cluster), before);
-    assert!(cluster.json(&["osd", "df"])["osds"][0]["metadata_bytes"].as_u64().unwrap() > 15 * MIB);
+    soon("the metadata is reported", || {
+        cluster.json(&["osd", "df"])["osds"][0]["metadata_bytes"].as_u64() > Some(15 * MIB)
+    });
 }

@@ -44,7 +44,7 @@ fn text(map: &OsdMap, digest: &Digest) -> String {
             figure(|stat| stat.pgs.to_string()),
             state.to_owned(),
             // Last, because scripts count the other columns.
-            figure(|stat| bytes(stat.metadata_bytes)),
+            figure(|stat| if stat.metadata_bytes == 0 { "-".to_owned() } else { bytes(stat.metadata_bytes) }),
         ]
     };
     let osds = map

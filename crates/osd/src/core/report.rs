@@ -2,7 +2,7 @@
 
 use super::{Effect, Osd};
 use cairn_pg::{StateFlags, Tally};
-use cairn_types::{OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
+use cairn_types::{Level, OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
 
 impl Osd {
     /// Counters since this OSD started.
@@ -21,6 +21,8 @@ impl Osd {
         let Some(up_from) = self.up_from() else { return };
         let slow_before = self.now.steady.0.saturating_sub(self.config.slow_op_ms * 1_000);
         let slow_ops = self.ops.values().filter(|op| op.arrived_us < slow_before).count() as u32;
+        // Mgrs and monitors pass it on, and older ones would reject the whole report.
+        let has_metadata = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(2));
         let stat = OsdStat {
             total_bytes: self.fullness.usage().total_bytes(),
             used_bytes: self.fullness.usage().used_bytes(),
@@ -29,7 +31,7 @@ impl Osd {
             commit_us: self.store_waits.mean_commit_us(self.now.steady.0),
             damaged_objects: self.damaged_objects,
             metadata_percent: self.fullness.usage().metadata_percent(),
-            metadata_bytes: self.fullness.usage().metadata_bytes(),
+            metadata_bytes: if has_metadata { self.fullness.usage().metadata_bytes() } else { 0 },
         };
         let pgs = self.led().filter_map(report).collect();
         let report = OsdReport {

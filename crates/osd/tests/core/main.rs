@@ -815,6 +815,23 @@ fn old_maps_are_forgotten_with_the_monitors() {
 }
 
 #[test]
+fn a_report_needs_no_higher_level_than_the_cluster_has() {
+    use cairn_types::Level;
+    for level in [Level::FIRST, Level(2)] {
+        let mut world = World::new(16, 3);
+        world.maps[0].levels.cluster = level;
+        world.start_all();
+        world.is_index_full = true;
+        world.run(6 * SECOND);
+        let report = cairn_osd::message::Report(world.nodes[&OsdId(0)].reports.last().unwrap().clone());
+        let sent = cairn_wire::Frame::new(&report, Payload::none()).unwrap();
+        let readable = cairn_wire::Frame::at(level, &report, Payload::none()).unwrap();
+        assert!(sent.message_bytes() == readable.message_bytes(), "level {level}");
+        assert_eq!(report.0.stat.metadata_bytes > 0, level > Level::FIRST);
+    }
+}
+
+#[test]
 fn the_mgr_is_told() {
     let mut world = World::started(16, 3);
     for n in 0..30 {
