@@ -30,8 +30,6 @@ const VALUES: [&str; 21] = [
     "cairn-join-1/10.0.0.1:12000/abababababababababababababababababababababababababababababababab/\
      1717171717171717171717171717171717171717171717171717171717171717/9ad2e565",
 ];
-/// Most placeholders in one command, since all combinations of values are tried.
-const HOLES_MAX: usize = 5;
 
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -144,32 +142,30 @@ fn is_hole(word: &str) -> bool {
 
 /// Checks that the command line accepts a command, or only misses arguments that the text omits.
 fn is_taken(cli: &mut Command, words: &[String]) -> Result<(), String> {
-    let holes: Vec<usize> = (0..words.len()).filter(|at| is_hole(&words[*at])).collect();
-    assert!(holes.len() <= HOLES_MAX, "{words:?}");
-    let mut first = None;
-    for mut choice in 0..VALUES.len().pow(holes.len() as u32) {
-        let mut words = words.to_vec();
-        for hole in &holes {
-            words[*hole] = VALUES[choice % VALUES.len()].to_owned();
-            choice /= VALUES.len();
-        }
-        match cli.try_get_matches_from_mut(&words) {
-            Ok(_) => return Ok(()),
-            Err(error) => match error.kind() {
-                ErrorKind::DisplayHelp
-                | ErrorKind::DisplayVersion
-                | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
-                | ErrorKind::MissingRequiredArgument
-                | ErrorKind::MissingSubcommand => return Ok(()),
-                // No value can make these valid, unless it is the command itself.
-                ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument if !holes.contains(&1) => {
-                    return Err(error.to_string());
-                }
-                _ => _ = first.get_or_insert(error.to_string()),
-            },
+    let hole = words.iter().position(|word| is_hole(word));
+    let Some(hole) = hole else { return parse(cli, words) };
+    let (mut words, mut first) = (words.to_vec(), None);
+    for value in VALUES {
+        words[hole] = value.to_owned();
+        // A value that does not fit fails before the later placeholders are tried.
+        match parse(cli, &words[..=hole]).and_then(|()| is_taken(cli, &words)) {
+            Ok(()) => return Ok(()),
+            Err(why) => _ = first.get_or_insert(why),
         }
     }
     Err(first.unwrap_or_default())
+}
+
+fn parse(cli: &mut Command, words: &[String]) -> Result<(), String> {
+    let Err(error) = cli.try_get_matches_from_mut(words) else { return Ok(()) };
+    match error.kind() {
+        ErrorKind::DisplayHelp
+        | ErrorKind::DisplayVersion
+        | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
+        | ErrorKind::MissingRequiredArgument
+        | ErrorKind::MissingSubcommand => Ok(()),
+        _ => Err(error.to_string()),
+    }
 }
 
 #[test]

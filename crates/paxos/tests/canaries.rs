@@ -8,6 +8,23 @@ use cairn_paxos::Canary;
 /// Seeds within which each canary must be found.
 const SEEDS: u64 = 2000;
 
+/// Where the search begins: a seed that has found the canary, since most changes leave it so.
+fn first_seed(canary: Canary) -> u64 {
+    match canary {
+        Canary::AcceptOldBallot => 80,
+        Canary::ForgetPromise => 149,
+        Canary::LeaseNotWaitedOut => 53,
+        Canary::ReadWithoutLease => 47,
+        Canary::ReadBeforeRecovery => 63,
+        Canary::LeaseFromArrival => 167,
+        Canary::DriftIgnored => 713,
+        Canary::LowestBallotWins => 446,
+        Canary::ApplyTwice => 105,
+        Canary::PromiseSpeaksForDecided => 42,
+        _ => 1,
+    }
+}
+
 #[test]
 fn the_simulation_finds_every_canary() {
     // A canary may also trigger an assertion in the core. That counts as found, and its panic message is
@@ -15,7 +32,8 @@ fn the_simulation_finds_every_canary() {
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
     for canary in Canary::ALL {
-        let found = (1..=SEEDS).find_map(|seed| {
+        let first = first_seed(canary);
+        let found = (first..=SEEDS).chain(1..first).find_map(|seed| {
             let run = catch_unwind(AssertUnwindSafe(|| crate::plan::run(seed, Some(canary), false).failure));
             run.unwrap_or_else(|_| Some("an assertion of the core".into())).map(|what| (seed, what))
         });

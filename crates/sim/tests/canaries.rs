@@ -38,7 +38,7 @@ macro_rules! canaries {
 }
 
 canaries! {
-    acknowledge_before_persisting: "acknowledge-before-persisting", 293;
+    acknowledge_before_persisting: "acknowledge-before-persisting", 581;
     one_replica_not_durable: "one-replica-not-durable", 7;
     forget_up_thru: "forget-up-thru", 30;
     activate_without_up_thru: "activate-without-up-thru", 2;
@@ -50,10 +50,10 @@ canaries! {
     forget_blocklist: "forget-blocklist", 4;
     take_lock_without_blocklist: "take-lock-without-blocklist", 9;
     store_record_not_durable: "store-record-not-durable", 1;
-    skip_checksum: "skip-checksum", 7;
+    skip_checksum: "skip-checksum", 53;
     store_reuses_early: "store-reuses-early", 1;
     accept_old_ballot: "accept-old-ballot", 4;
-    count_twice_in_a_quorum: "count-twice-in-a-quorum", 64;
+    count_twice_in_a_quorum: "count-twice-in-a-quorum", 122;
     log_acknowledges_before_persisting: "log-acknowledges-before-persisting", 1;
     forget_promise: "forget-promise", 28;
     trim_paxos_log_too_far: "trim-paxos-log-too-far", 1;

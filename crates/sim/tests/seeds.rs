@@ -81,7 +81,19 @@ ranges! {
     ageing_seeds_with_a_growing_index_hold: Ageing, 96..=103;
     first_heavy_seeds_hold: Heavy, 1..=25;
     second_heavy_seeds_hold: Heavy, 26..=50;
-    wide_seeds_hold: Wide, 1..=1;
+}
+
+/// A thousand PGs take minutes for each seed, so only `./test --long` has them.
+#[test]
+fn wide_seeds_hold() {
+    if std::env::var_os("CAIRN_SEEDS_TIMES").is_some() {
+        return hold(stretched(1..=1), Profile::Wide);
+    }
+    let shape = Shape { pg_num: 128, ..Shape::draw(1, Profile::Wide) };
+    let outcome =
+        run_story(1, shape, plan_of(1, Options { profile: Profile::Wide, canary: None }), None, None);
+    assert_eq!(outcome.failure.map(|failure| failure.to_string()), None);
+    assert!(outcome.figures.operations > 100);
 }
 
 /// Tests for seeds that once revealed a bug.

@@ -196,7 +196,7 @@ fn what_is_removed_is_not_missed_later() {
                 surplus(&left, &keep, now).iter().for_each(|at| _ = left.remove(at));
             }
             let unwanted = surplus(&all, &keep, now);
-            let missed = all.iter().find(|at| !unwanted.contains(at) && !left.contains(at));
+            let missed = all.difference(&left).find(|at| unwanted.binary_search(at).is_err());
             assert_eq!(missed, None, "seed {seed}: {keep} at {now}");
         }
         surplus(&left, &keep, now).iter().for_each(|at| _ = left.remove(at));
