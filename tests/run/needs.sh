@@ -88,7 +88,7 @@ advice() {
         echo "a kernel for guests: unpack vmlinuz and the modules virtio*, failover, net_failover, button and evdev" \
           "of Debian's linux-image-cloud-amd64 into $kernel"
         ;;
-      promtool) echo "promtool: set CAIRN_PROMTOOL to that program of Prometheus" ;;
+      promtool) echo "promtool: install the package prometheus, and set CAIRN_PROMTOOL=/usr/bin/promtool" ;;
       schemathesis) echo "schemathesis: install Python 3 with venv and pip (Debian: python3-venv)" ;;
       browser) echo "playwright-core and axe-core: \`npm ci\` of tests/browser/package.json has failed" ;;
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
