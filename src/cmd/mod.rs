@@ -34,7 +34,6 @@ pub mod vm;
 pub mod watch;
 
 pub mod job;
-pub mod new_file;
 mod output;
 pub mod pool_client;
 mod progress;
@@ -42,6 +41,7 @@ mod provider;
 pub mod session;
 mod text;
 
+pub use cairn_files::new_file;
 use output::{Format, ignore_broken_pipe, print, print_json, print_line, table};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,6 @@
 //! `cairn image diff` and `du`, and diffs in files: `export-diff`, `import-diff` and `merge-diff`.
 
 use super::name::{ImageAt, ImageName};
-use super::transfer::Output;
 use crate::cmd::daemon::stopping::unless_asked_to;
 use crate::cmd::output::columns;
 use crate::cmd::pool_client::pool;
@@ -14,6 +13,7 @@ use cairn_client::Pool;
 use cairn_client::image::{
     self, Change, Comparison, DiffHeader, Image, LockPolicy, OpenMode, Usage, check_diff,
 };
+use cairn_files::Output;
 use futures_util::TryStreamExt;
 use indicatif::ProgressBar;
 use serde_json::json;

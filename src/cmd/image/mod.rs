@@ -3,8 +3,6 @@
 mod change;
 pub mod clone;
 mod diff;
-mod file;
-mod foreign;
 mod mirror;
 mod name;
 mod show;

@@ -1,27 +1,20 @@
 //! `cairn image import` and `cairn image export`. A partial result never gets its final name.
 
 use super::clone::open;
-use super::file::{Input, Peeked, ZeroedFile};
-use super::foreign::{Foreign, ForeignDisk};
 use super::{ImageAt, ImageName};
 use crate::cmd::daemon::stopping::unless_asked_to;
-use crate::cmd::new_file::{Existing, NewFile};
 use crate::cmd::pool_client::pool;
 use crate::cmd::progress::bar;
 use crate::cmd::session::block_on;
 use crate::cmd::text::bytes;
 use crate::cmd::{Context, is_standard, print_line, text};
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use cairn_client::Pool;
-use cairn_client::image::{self, CreateOptions, IMAGE_BANNER, Image, ImageReader, Pipe, Source};
+use cairn_client::image::{self, CreateOptions, Image};
+use cairn_files::{Origin, Output};
 use cairn_types::ShellWord;
-use indicatif::ProgressBar;
 use serde_json::json;
-use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
-use tokio::io::AsyncRead;
 
 /// Create an image from a file, a device or the standard input
 ///
@@ -62,7 +55,7 @@ pub struct Export {
 pub fn import(context: &Context, args: &Import) -> anyhow::Result<()> {
     let name = &args.name;
     let size = block_on(copy_in(context, &args.file, name, args.size, args.raw))?;
-    let line = format!("Imported {} as image {name} ({}).", args.file.display(), bytes(size));
+    let line = format!("Imported {} as image {name} ({}).", Origin::of(&args.file), bytes(size));
     print_line(context.format, &line, &json!({"pool": name.pool, "name": name.image, "size": size}))
 }
 
@@ -74,78 +67,18 @@ pub async fn copy_in(
     size: Option<u64>,
     raw: bool,
 ) -> anyhow::Result<u64> {
-    let unreadable = || format!("cannot read {}", file.display());
-    let mut input = Input::open(file).with_context(unreadable)?;
-    let first = input.next().await.with_context(unreadable)?;
-    let start = first.as_ref().filter(|chunk| chunk.offset == 0).map_or(&[][..], |chunk| &chunk.data);
-    if start.starts_with(IMAGE_BANNER) && !raw {
-        if size.is_some() {
-            bail!("{} is an image with its own size; give none", file.display());
-        }
-        return copy_with_snaps(context, input.into_stream(first)?, name).await;
-    }
-    let foreign = Foreign::of(start).filter(|_| !raw);
-    if let (Some(disk @ Foreign::Disk(format)), Some(_)) = (foreign, input.len()) {
-        let disk = match ForeignDisk::open(file, format) {
-            Err(error) if is_missing(&error) => bail!("{}", disk.advice(file, name)),
-            opened => opened?,
-        };
-        let size = size_for(file, size, disk.size)?;
-        let options = CreateOptions::of_size(size);
-        return fill(context, name, options, async |image| disk.copy_to(image).await).await;
-    }
-    if let Some(foreign) = foreign {
-        bail!("{}", foreign.advice(file, name));
-    }
-    let size = match (input.len(), size) {
-        (Some(len), _) => size_for(file, size, len)?,
-        (None, Some(size)) => size,
-        (None, None) => bail!(
-            "the size of {} is unknown; give one, such as --size 10GiB",
-            if is_standard(file) { "the standard input".into() } else { file.display().to_string() }
-        ),
-    };
-    let mut source = Peeked { first, rest: input };
     let progress = bar("importing", "bytes");
-    progress.set_length(size);
-    let copy = async |image: &Image<Pool>| {
-        Ok(image::import(image, &mut source, &|done| progress.set_position(done)).await?)
+    let told = |step, done, all| {
+        progress.set_message(step);
+        progress.set_length(all);
+        progress.set_position(done);
     };
-    let filled = fill(context, name, CreateOptions::of_size(size), copy).await;
+    let (origin, shown) = (Origin::of(file), name.to_string());
+    let import = unless_asked_to(cairn_files::Import::open(&origin, &shown, size, raw, &told)).await?;
+    let filled =
+        fill(context, name, import.options(), async |image| import.copy_to(image, &told).await).await;
     progress.finish_and_clear();
     filled
-}
-
-/// Creates an image with its snapshots.
-async fn copy_with_snaps(
-    context: &Context,
-    source: impl AsyncRead + Unpin + Send,
-    name: &ImageName,
-) -> anyhow::Result<u64> {
-    let reader = ImageReader::begin(source).await?;
-    let options = CreateOptions { size: reader.size(), order: reader.order };
-    let progress = bar("importing", "bytes");
-    progress.set_length(options.size);
-    let done = |done| progress.set_position(done);
-    let filled = fill(context, name, options, async |image| Ok(reader.fill(image, &done).await?)).await;
-    progress.finish_and_clear();
-    filled
-}
-
-fn is_missing(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
-}
-
-/// The size of the image for a disk of `len` bytes.
-fn size_for(file: &Path, size: Option<u64>, len: u64) -> anyhow::Result<u64> {
-    match size {
-        Some(size) if len > size => bail!(
-            "{} has {len} bytes, more than the {size} of the image; without a size, it gets that of the file",
-            file.display()
-        ),
-        Some(size) => Ok(size),
-        None => Ok(text::whole_sectors(len.max(1))),
-    }
 }
 
 /// Creates an image and fills it with `copy`. If that fails, no image is left. Returns the image's size.
@@ -189,7 +122,7 @@ pub fn export(context: &Context, args: &Export) -> anyhow::Result<()> {
         let progress = bar("exporting", "bytes");
         progress.set_length(image.size());
         let copied = match args.export_format {
-            1 => output.fill(&image, &progress).await,
+            1 => output.fill(&image, &|_, done, _| progress.set_position(done)).await,
             _ => {
                 let pool = pool(context, &name.image.pool).await?;
                 let done = |done| progress.set_position(done);
@@ -212,57 +145,4 @@ pub fn export(context: &Context, args: &Export) -> anyhow::Result<()> {
         document["snapshot"] = json!(snap);
     }
     print_line(context.format, &line, &document)
-}
-
-/// The destination of an export.
-pub enum Output {
-    New(NewFile),
-    /// The standard output, a device or a pipe, which is written directly.
-    InPlace(File),
-}
-
-impl Output {
-    pub fn open(path: &Path) -> anyhow::Result<Output> {
-        let cannot = || format!("cannot create {}", path.display());
-        if is_standard(path) {
-            return Ok(Output::InPlace(io::stdout().as_fd().try_clone_to_owned()?.into()));
-        }
-        match std::fs::metadata(path) {
-            Ok(found) if found.is_file() || found.is_dir() => {
-                bail!("{}: it already exists; remove it or choose another name", cannot())
-            }
-            Ok(_) => Ok(Output::InPlace(File::options().write(true).open(path).with_context(cannot)?)),
-            Err(_) => Ok(Output::New(NewFile::create(path)?)),
-        }
-    }
-
-    /// Writes a stream. A new file gets its name when it is complete.
-    pub async fn stream<T>(
-        self,
-        write: impl AsyncFnOnce(tokio::fs::File) -> anyhow::Result<T>,
-    ) -> anyhow::Result<T> {
-        let (file, new) = match self {
-            Output::InPlace(file) => (file, None),
-            Output::New(new) => (new.file().try_clone()?, Some(new)),
-        };
-        let written = write(tokio::fs::File::from_std(file)).await?;
-        new.map_or(Ok(()), |new| new.publish(Existing::Keep))?;
-        Ok(written)
-    }
-
-    async fn fill(self, image: &Image<Pool>, progress: &ProgressBar) -> anyhow::Result<()> {
-        let done = |done| progress.set_position(done);
-        match self {
-            Output::InPlace(file) => {
-                let mut pipe = Pipe::new(tokio::fs::File::from_std(file));
-                Ok(image::export(image, &mut pipe, &done).await?)
-            }
-            Output::New(new) => {
-                let file = new.file().try_clone()?;
-                file.set_len(image.size()).context("cannot set the file's size")?;
-                image::export(image, &mut ZeroedFile::new(file), &done).await?;
-                new.publish(Existing::Keep)
-            }
-        }
-    }
 }

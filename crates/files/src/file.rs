@@ -1,6 +1,6 @@
 //! Files and block devices as source or destination of a copy. Holes are neither read nor written.
 
-use crate::cmd::is_standard;
+use crate::is_standard;
 use cairn_client::image::{CHUNK_LEN, Chunk, Destination, Piece, Pipe, Source};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;

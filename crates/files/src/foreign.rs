@@ -1,8 +1,6 @@
 //! Disk images in other formats than raw. They are recognised by their first bytes and converted by
 //! `qemu-img`.
 
-use super::ImageName;
-use crate::cmd::text;
 use anyhow::{Context, bail};
 use cairn_client::Pool;
 use cairn_client::image::Image;
@@ -10,9 +8,9 @@ use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Export, Listener, Server};
 use cairn_types::ShellWord;
 use serde_json::Value;
-use std::fs::DirBuilder;
 use std::io::{self, IsTerminal};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -60,7 +58,7 @@ impl Foreign {
     }
 
     /// Advice for a file that cannot be imported directly.
-    pub fn advice(self, file: &Path, name: &ImageName) -> String {
+    pub fn advice(self, file: &Path, name: &str) -> String {
         let shown = file.display();
         let word = file.to_string_lossy();
         match self {
@@ -68,13 +66,13 @@ impl Foreign {
                 "{shown} is compressed with {by}: `{reader} {} | cairn image import - {} --size SIZE` imports the content \
                  (--raw imports the compressed bytes)",
                 ShellWord(&word),
-                ShellWord(&name.to_string()),
+                ShellWord(name),
             ),
             Foreign::Diff => format!(
                 "{shown} has changes of an image: `cairn image import-diff {} {}` applies them to one that exists \
                  (--raw imports the bytes as they are)",
                 ShellWord(&word),
-                ShellWord(&name.to_string()),
+                ShellWord(name),
             ),
             Foreign::Disk(format) => format!(
                 "{shown} is a {format} image. qemu-img converts it, but only from a file: save it to a file, and \
@@ -123,8 +121,8 @@ impl ForeignDisk {
 
     /// Copies the disk to an image, which must be new.
     pub async fn copy_to(&self, image: &Image<Pool>) -> anyhow::Result<()> {
-        let dir = PrivateDir::create()?;
-        let socket = dir.0.join("image");
+        let dir = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir()?;
+        let socket = dir.path().join("image");
         let listener = Listener::unix(&socket)?;
         let export = Export {
             name: String::new(),
@@ -142,7 +140,7 @@ impl ForeignDisk {
             } else {
                 command.stdout(Stdio::null());
             }
-            let target = text::nbd_unix_uri(&socket);
+            let target = nbd_unix_uri(&socket);
             command.arg("--").arg(&self.file).arg(target);
             let status = status(&mut command).await;
             drop(stop);
@@ -174,24 +172,18 @@ async fn status(command: &mut Command) -> io::Result<ExitStatus> {
     }
 }
 
-/// A directory for a socket that no other user can access. It is removed with its content.
-struct PrivateDir(PathBuf);
-
-impl PrivateDir {
-    fn create() -> anyhow::Result<Self> {
-        let unique = format!("cairn-{}-{:x}", std::process::id(), crate::cmd::session::now_ms());
-        let path = std::env::temp_dir().join(unique);
-        // Fails if the directory exists, since it may then belong to another user.
-        let created = DirBuilder::new().mode(0o700).create(&path);
-        created.with_context(|| format!("cannot create {}", path.display()))?;
-        Ok(PrivateDir(path))
+/// The URI of an NBD server's unix socket. All characters are escaped that have a meaning for a shell, for
+/// QEMU or in a URI.
+pub fn nbd_unix_uri(socket: &Path) -> String {
+    let mut uri = "nbd+unix:///?socket=".to_owned();
+    for byte in socket.as_os_str().as_bytes() {
+        match byte {
+            b'/' | b'-' | b'_' | b'.' | b'~' => uri.push(char::from(*byte)),
+            byte if byte.is_ascii_alphanumeric() => uri.push(char::from(*byte)),
+            byte => uri += &format!("%{byte:02X}"),
+        }
     }
-}
-
-impl Drop for PrivateDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+    uri
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Files that appear under their final name only when they are complete.
 
-use super::is_standard;
+use crate::is_standard;
 use anyhow::{Context, bail};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs::{self, File};

@@ -1,0 +1,16 @@
+//! Users' files: disk images in other formats, archives, downloads and texts.
+
+mod file;
+mod foreign;
+mod import;
+pub mod new_file;
+mod origin;
+mod output;
+
+pub use foreign::nbd_unix_uri;
+pub use import::Import;
+pub use origin::{Origin, is_standard};
+pub use output::Output;
+
+/// Receives progress: a step such as `importing`, the bytes done, and the bytes in all (0 if unknown).
+pub type Told<'a> = &'a (dyn Fn(&'static str, u64, u64) + Send + Sync);
