@@ -6,6 +6,7 @@ mod import;
 pub mod new_file;
 mod origin;
 mod output;
+pub mod text;
 
 pub use foreign::nbd_unix_uri;
 pub use import::Import;
@@ -14,3 +15,17 @@ pub use output::Output;
 
 /// Receives progress: a step such as `importing`, the bytes done, and the bytes in all (0 if unknown).
 pub type Told<'a> = &'a (dyn Fn(&'static str, u64, u64) + Send + Sync);
+
+#[cfg(test)]
+#[expect(dead_code, reason = "the compiler makes this check")]
+fn futures_are_send(
+    origin: &Origin,
+    image: &cairn_client::image::Image<cairn_client::Pool>,
+    output: Output,
+    told: Told<'_>,
+) {
+    let _: &dyn Send = &async {
+        Import::open(origin, "", None, false, told).await?.copy_to(image, told).await?;
+        output.fill(image, told).await
+    };
+}

@@ -6,23 +6,33 @@ use crate::{Told, is_standard};
 use anyhow::{Context, bail};
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, Pipe};
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 use std::fs::File;
-use std::io;
+use std::io::{self, Seek};
 use std::os::fd::AsFd;
+use std::os::unix::fs::{FileExt, FileTypeExt};
 use std::path::Path;
+use tokio::task::spawn_blocking;
+
+/// Bytes at each end of a device in which partition tables, file systems, RAID and LVM have their signatures.
+const PROBE_LEN: u64 = 4 << 20;
 
 /// The destination of an export.
 #[derive(Debug)]
 pub enum Output {
     /// A file that does not exist yet.
     New(NewFile),
-    /// The standard output, a device or a pipe, which is written directly.
+    /// The standard output, a character device or a pipe, which is written directly.
     InPlace(File),
+    /// A block device, claimed against mounts and OSDs, and its size in bytes.
+    Device(File, u64),
 }
 
 impl Output {
-    /// Opens a path; `-` is the standard output.
-    pub fn open(path: &Path) -> anyhow::Result<Output> {
+    /// Opens a path; `-` is the standard output. A block device must not be in use, and without `force` it
+    /// must be empty.
+    pub fn open(path: &Path, force: bool) -> anyhow::Result<Output> {
         let cannot = || format!("cannot create {}", path.display());
         if is_standard(path) {
             return Ok(Output::InPlace(io::stdout().as_fd().try_clone_to_owned()?.into()));
@@ -30,6 +40,9 @@ impl Output {
         match std::fs::metadata(path) {
             Ok(found) if found.is_file() || found.is_dir() => {
                 bail!("{}: it already exists; remove it or choose another name", cannot())
+            }
+            Ok(found) if found.file_type().is_block_device() => {
+                claim(path, force).with_context(|| format!("cannot write to {}", path.display()))
             }
             Ok(_) => Ok(Output::InPlace(File::options().write(true).open(path).with_context(cannot)?)),
             Err(_) => Ok(Output::New(NewFile::create(path)?)),
@@ -41,29 +54,66 @@ impl Output {
         self,
         write: impl FnOnce(tokio::fs::File) -> F,
     ) -> anyhow::Result<T> {
-        let (file, new) = match self {
-            Output::InPlace(file) => (file, None),
-            Output::New(new) => (new.file().try_clone()?, Some(new)),
-        };
-        let written = write(tokio::fs::File::from_std(file)).await?;
-        new.map_or(Ok(()), |new| new.publish(Existing::Keep))?;
+        let written = write(self.file()?.into()).await?;
+        self.complete().await?;
         Ok(written)
     }
 
     /// Writes an image as a raw disk.
     pub async fn fill(self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
-        let done = |done| told("exporting", done, image.size());
+        let (file, size) = (self.file()?, image.size());
+        let done = |done| told("exporting", done, size);
         match self {
-            Output::InPlace(file) => {
-                let mut pipe = Pipe::new(tokio::fs::File::from_std(file));
-                Ok(image::export(image, &mut pipe, &done).await?)
+            Output::Device(_, len) if len < size => {
+                bail!("the device has {len} bytes, fewer than the {size} of the image; nothing was written")
             }
-            Output::New(new) => {
-                let file = new.file().try_clone()?;
-                file.set_len(image.size()).context("cannot set the file's size")?;
+            Output::InPlace(_) | Output::Device(..) => {
+                image::export(image, &mut Pipe::new(tokio::fs::File::from_std(file)), &done).await?;
+            }
+            Output::New(_) => {
+                file.set_len(size).context("cannot set the file's size")?;
                 image::export(image, &mut ZeroedFile::new(file), &done).await?;
-                new.publish(Existing::Keep)
+            }
+        }
+        self.complete().await
+    }
+
+    fn file(&self) -> io::Result<File> {
+        match self {
+            Output::New(new) => new.file().try_clone(),
+            Output::InPlace(file) | Output::Device(file, _) => file.try_clone(),
+        }
+    }
+
+    async fn complete(self) -> anyhow::Result<()> {
+        // Only a sync reports the errors of a device.
+        if !matches!(self, Output::InPlace(_)) {
+            let file = self.file()?;
+            spawn_blocking(move || file.sync_all()).await?.context("cannot write the export to its disk")?;
+        }
+        match self {
+            Output::New(new) => new.publish(Existing::Keep),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn claim(path: &Path, force: bool) -> anyhow::Result<Output> {
+    let mut file = match rustix::fs::open(path, OFlags::RDWR | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty())
+    {
+        Err(Errno::BUSY) => bail!("it is in use by a mount, an OSD, LVM, RAID or swap; name another device"),
+        opened => File::from(opened?),
+    };
+    let len = file.seek(io::SeekFrom::End(0))?;
+    file.rewind()?;
+    let mut probe = vec![0; PROBE_LEN.min(len) as usize];
+    if !force {
+        for offset in [0, len - probe.len() as u64] {
+            file.read_exact_at(&mut probe, offset)?;
+            if !image::is_zero(&probe) {
+                bail!("it is not empty; check its content, or overwrite it with --force");
             }
         }
     }
+    Ok(Output::Device(file, len))
 }

@@ -64,6 +64,9 @@ pub struct ExportDiff {
     /// Older snapshot, which the copy already has
     #[arg(long, value_name = "SNAPSHOT")]
     from_snap: Option<String>,
+    /// Overwrite a device that is not empty
+    #[arg(long)]
+    force: bool,
 }
 
 /// Apply a file of export-diff to an image that is not in use
@@ -88,6 +91,9 @@ pub struct MergeDiff {
     second: PathBuf,
     /// New file, or existing device or pipe; - is the standard output
     file: PathBuf,
+    /// Overwrite a device that is not empty
+    #[arg(long)]
+    force: bool,
 }
 
 async fn compare(
@@ -159,10 +165,10 @@ pub fn du(context: &Context, args: &Du) -> anyhow::Result<()> {
 }
 
 pub fn export(context: &Context, args: &ExportDiff) -> anyhow::Result<()> {
-    let ExportDiff { name, file, from_snap } = args;
+    let ExportDiff { name, file, from_snap, force } = args;
     let progress = bar("exporting", "bytes");
     let exported = block_on(unless_asked_to(async {
-        let output = Output::open(file)?;
+        let output = Output::open(file, *force)?;
         let comparison = compare(context, name, from_snap.as_ref()).await?;
         progress.set_length(comparison.size());
         let done = |done| progress.set_position(done);
@@ -228,12 +234,12 @@ pub fn import(context: &Context, args: &ImportDiff) -> anyhow::Result<()> {
 }
 
 pub fn merge(context: &Context, args: &MergeDiff) -> anyhow::Result<()> {
-    let MergeDiff { first, second, file } = args;
+    let MergeDiff { first, second, file, force } = args;
     let header = block_on(unless_asked_to(async {
         let inputs = [open(first)?, open(second)?].map(tokio::fs::File::from_std);
         let [first, second] = inputs;
         let merge = async |file| Ok(image::merge_diffs(first, second, file).await?);
-        Output::open(file)?.stream(merge).await
+        Output::open(file, *force)?.stream(merge).await
     }))?;
     if is_standard(file) {
         return Ok(());

@@ -50,6 +50,9 @@ pub struct Export {
     /// 1: a raw disk; 2: RBD's format for images with their snapshots
     #[arg(long, value_name = "FORMAT", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=2))]
     export_format: u8,
+    /// Overwrite a device that is not empty
+    #[arg(long)]
+    force: bool,
 }
 
 pub fn import(context: &Context, args: &Import) -> anyhow::Result<()> {
@@ -117,7 +120,7 @@ pub fn export(context: &Context, args: &Export) -> anyhow::Result<()> {
         bail!("format 2 has all snapshots of an image; name only the image, such as {}", name.image);
     }
     let size = block_on(unless_asked_to(async {
-        let output = Output::open(&args.file)?;
+        let output = Output::open(&args.file, args.force)?;
         let image = open(context, name).await?;
         let progress = bar("exporting", "bytes");
         progress.set_length(image.size());
