@@ -2,7 +2,8 @@
 
 use super::error::ImageError;
 use super::mirror::Mirror;
-use super::names::{LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, UNFINISHED};
+use super::names::{IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, UNFINISHED};
+use super::stream::ImportNote;
 use crate::io::{ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_types::{EntityAddr, SnapId};
@@ -97,6 +98,8 @@ pub struct Links {
     pub parent: Option<Parent>,
     /// Snapshot to which the image is being rolled back.
     pub rollback: Option<SnapId>,
+    /// Diff of which the image has a part.
+    pub import: Option<ImportNote>,
     /// Numbers of snapshots that are to be given back to the pool.
     pub left: Vec<SnapId>,
     /// What the image follows if it is a copy.
@@ -181,7 +184,8 @@ pub fn header_ops() -> Vec<Op> {
         call("rbd", "get_snapcontext", |_| {}),
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
-        OpKind::OmapGetValsByKeys { keys: vec![LINE.into(), MIRROR.into(), ROLLBACK.into()].into() }.into(),
+        OpKind::OmapGetValsByKeys { keys: [IMPORT, LINE, MIRROR, ROLLBACK].map(Bytes::from).to_vec().into() }
+            .into(),
         left_snaps(),
     ]
 }
@@ -240,6 +244,7 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
         snaps: SnapContext { seq, ids: ids?.into(), since: 0 },
         parent: read_parent(answer, 4)?,
         rollback: rollback.map(SnapId),
+        import: note(IMPORT).map(|mut from| ImportNote::decode(&mut from)).transpose()?.flatten(),
         left: read_left_snaps(answer, 7)?,
         mirror: note(MIRROR).map(|mut from| Mirror::decode(&mut from)).transpose()?,
         line: note(LINE).map(|mut from| from.u32()).transpose()?,

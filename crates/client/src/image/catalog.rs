@@ -13,7 +13,7 @@ use super::names::{
 };
 use super::object_map::create_map;
 use super::snapshots::full_name;
-use super::{Image, ImageError, OpenMode, clones, header_of, id_of, tasks};
+use super::{Image, ImageError, OpenMode, Purpose, clones, header_of, id_of, tasks};
 use crate::io::{ObjectIo, OpError};
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::{Op, OpFlags, OpKind};
@@ -167,9 +167,14 @@ pub(super) async fn taken(io: &impl ObjectIo, name: &str) -> ImageError {
 /// # Errors
 /// If the directory cannot be read.
 pub async fn list(io: &impl ObjectIo) -> Result<Vec<String>, ImageError> {
-    let mut names: Vec<String> = Vec::new();
+    Ok(directory(io).await?.into_iter().map(|(name, _)| name).collect())
+}
+
+/// Returns names and ids of all images, ordered by name.
+pub(super) async fn directory(io: &impl ObjectIo) -> Result<Vec<(String, String)>, ImageError> {
+    let mut names: Vec<(String, String)> = Vec::new();
     loop {
-        let after = names.last().map_or("", String::as_str);
+        let after = names.last().map_or("", |(name, _)| name);
         let answer = match call::run(io, DIRECTORY, vec![call::dir_list(after, LIST_CHUNK)]).await {
             Ok(answer) => answer,
             Err(error) if error.is_not_found() => return Ok(names),
@@ -177,7 +182,7 @@ pub async fn list(io: &impl ObjectIo) -> Result<Vec<String>, ImageError> {
         };
         let chunk = well_formed(call::read_dir_list(&answer), "", "directory", DIRECTORY)?;
         let is_last = (chunk.len() as u64) < LIST_CHUNK;
-        names.extend(chunk.into_iter().map(|(name, _)| name));
+        names.extend(chunk);
         if is_last {
             return Ok(names);
         }
@@ -225,9 +230,8 @@ async fn remove_if<I: ObjectIo>(
             if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
                 return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
             }
-            let image = Image::open_any(io, name, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
-            // The name may refer to another, newer image by now.
-            let id = image.inner.id.clone();
+            let mode = OpenMode::ReadWrite(LockPolicy::Keep);
+            let image = Image::open_header(io, name, id.clone(), header, mode, Purpose::Removal).await?;
             let parent = remove_opened(io, image, which, told).await?;
             forget(io, name, &id).await?;
             leave_parent(io, name, &id, parent).await;
@@ -260,7 +264,7 @@ pub(super) async fn remove_opened<I: ObjectIo>(
 ) -> Result<Option<ParentSpec>, ImageError> {
     let (name, id) = (&*image.inner.name, &*image.inner.id);
     let removed = async {
-        image.acquire_lock().await?;
+        image.inner.held().await.map(drop)?;
         // Only the owner of the lock creates snapshots, so this is the last word.
         let header = header_of(io, name, id).await?;
         check_snapshots(io, name, &header)?;

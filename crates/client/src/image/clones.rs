@@ -4,14 +4,14 @@
 //! then its entry there, and its header last. An entry whose clone is gone is removed when it is in the way.
 
 use super::call::{self, Header, call, output, run, run_even_full, well_formed};
-use super::catalog::{CreateOptions, begin_header, forget};
+use super::catalog::{CreateOptions, begin_header, directory, forget};
 use super::data::all_ended;
 use super::error::ImageError;
 use super::names::{DIRECTORY, data_object, header_object};
 use super::notice::{Part, Task};
 use super::object_map::Mark;
 use super::snapshots::{self, full_name};
-use super::trash::name_in_trash;
+use super::trash::{name_in_trash, trash};
 use super::{Image, Inner, OBJECTS_AT_A_TIME, header_of, id_of, shape_of, unfinished};
 use crate::io::{At, ObjectIo, OpError};
 use cairn_wire::ErrorCode;
@@ -60,12 +60,20 @@ impl fmt::Display for ImageRef {
     }
 }
 
-/// Name of an image with a known id.
+/// Name of an image with a known id, or the id if it has none.
 pub async fn name_of(io: &impl ObjectIo, id: &str) -> Result<String, ImageError> {
+    Ok(name_by_id(io, id).await?.unwrap_or_else(|| id.to_owned()))
+}
+
+/// Returns the current name of an image; `None` if it was removed or is in the trash.
+///
+/// # Errors
+/// If the directory of the pool cannot be read.
+pub async fn name_by_id(io: &impl ObjectIo, id: &str) -> Result<Option<String>, ImageError> {
     let get = call("rbd", "dir_get_name", |out| _ = out.string(id));
     match run(io, DIRECTORY, vec![get]).await {
-        Ok(answer) => well_formed(call::read_string(&answer, 0), id, "name", DIRECTORY),
-        Err(error) if error.is_not_found() => Ok(id.to_owned()),
+        Ok(answer) => well_formed(call::read_string(&answer, 0), id, "name", DIRECTORY).map(Some),
+        Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
@@ -200,6 +208,32 @@ pub async fn children<I: ObjectIo>(
     Ok(found)
 }
 
+/// Returns the clones in other pools of all images of this pool and its trash, each with its parent as `image@snap`.
+///
+/// # Errors
+/// If an operation fails.
+pub async fn clones_elsewhere<I: ObjectIo>(io: &I) -> Result<Vec<(String, ImageRef)>, ImageError> {
+    let mut images = directory(io).await?;
+    images.extend(trash(io).await?.into_iter().map(|entry| (entry.image.name, entry.id)));
+    let of_image = |(name, id): (String, String)| async move {
+        let snaps = match snapshots::all(io, &name, &id).await {
+            // It is being created or removed.
+            Err(ImageError::Op(error)) if error.is_not_found() => Vec::new(),
+            snaps => snaps?,
+        };
+        let mut found = Vec::new();
+        for snap in snaps {
+            if snap.children > 0 {
+                let (mut clones, _) = clones(io, &name, &id, &snap).await?;
+                clones.retain(|(_, child)| child.pool != io.pool_id());
+                found.extend(clones.into_iter().map(|(clone, _)| (format!("{name}@{}", snap.name), clone)));
+            }
+        }
+        Ok(found)
+    };
+    stream::iter(images).map(of_image).buffered(OBJECTS_AT_A_TIME).boxed().try_concat().await
+}
+
 /// Returns the names of a clone's snapshots that need its parent, if the clone itself no longer does.
 pub async fn snaps_with_parent<I: ObjectIo>(io: &I, clone: &Child) -> Result<Vec<String>, ImageError> {
     let (io, id) = (io.in_pool(clone.pool)?, &clone.image);
@@ -301,7 +335,12 @@ impl<I: ObjectIo> Inner<I> {
         let image = match known {
             Some(known) if known.overlap == overlap => return Ok(()),
             Some(known) => known.image.clone(),
-            None => open_parent(&self.io, spec).await?,
+            None => match open_parent(&self.io, spec).await {
+                Err(ImageError::Op(OpError::NoPool { pool }) | ImageError::Orphan { pool, .. }) => {
+                    return self.meet(ImageError::Orphan { image: self.full_name(), pool });
+                }
+                opened => opened?,
+            },
         };
         self.set_parent(Some(ParentLink { spec: spec.clone(), image, overlap }));
         Ok(())
@@ -330,7 +369,8 @@ impl<I: ObjectIo> Inner<I> {
     /// Ends the dependence on a parent, unless the header still has it: snapshots may need it.
     pub async fn leave_parent(&self, parent: &ParentSpec) -> Result<(), ImageError> {
         if shape_of(&self.io, &self.name, &self.id).await?.parent.is_none() {
-            leave(&self.io, &self.id, parent).await?;
+            // The parent's pool may be gone, or read-only for this client.
+            super::catalog::leave_parent(&self.io, &self.name, &self.id, Some(parent.clone())).await;
         }
         Ok(())
     }

@@ -69,17 +69,22 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Returns whether a request that failed can be repeated. The image may have been flattened, so that the
-    /// parent's snapshot could be removed. Clients that only read are not told.
+    /// parent's snapshot or pool could be removed. Clients that only read are not told.
     async fn has_left_parent(&self, error: &ImageError) -> Result<bool, ImageError> {
-        if self.snap.is_some() || !matches!(error, ImageError::SnapRemoved { .. }) {
-            return Ok(false);
+        let removed_pool = match error {
+            ImageError::SnapRemoved { .. } => None,
+            ImageError::Orphan { pool, .. } => Some(*pool),
+            ImageError::Op(OpError::NoPool { pool }) if *pool != self.io.pool_id() => Some(*pool),
+            _ => return Ok(false),
+        };
+        if self.snap.is_none() {
+            let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
+            if parent.is_none_or(|parent| parent.overlap.is_none()) {
+                self.set_parent(None);
+                return Ok(true);
+            }
         }
-        let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
-        let has_left = parent.is_none_or(|parent| parent.overlap.is_none());
-        if has_left {
-            self.set_parent(None);
-        }
-        Ok(has_left)
+        removed_pool.map_or(Ok(false), |pool| Err(ImageError::Orphan { image: self.full_name(), pool }))
     }
 
     /// Reads something, and again if the parent has changed meanwhile. An object that was not found may have been

@@ -2,7 +2,7 @@
 
 use super::clones::ImageRef;
 use crate::io::OpError;
-use cairn_types::{EntityAddr, ShellWord};
+use cairn_types::{EntityAddr, PoolId, ShellWord};
 use cairn_wire::ErrorCode;
 
 /// Error of an operation on an image.
@@ -161,6 +161,26 @@ pub enum ImageError {
     Source { offset: u64, why: String },
     #[error("cannot write the destination at byte {offset}: {why}")]
     Destination { offset: u64, why: String },
+    #[error(
+        "an import of a diff into image '{image}' is in progress or was interrupted; repeat \
+         `cairn image import-diff`, or undo it with `cairn image snap rollback`"
+    )]
+    ImportedInPart { image: String },
+    #[error(
+        "a rollback of image '{image}' was interrupted, and its snapshot was removed; roll back to another \
+         snapshot, or remove the image"
+    )]
+    RollbackAbandoned { image: String },
+    #[error(
+        "image '{image}' cannot be read: it is a clone, and its parent was removed with pool {pool}; \
+         `cairn image rm {}` removes it", ShellWord(.image)
+    )]
+    Orphan { image: String, pool: PoolId },
+    #[error(
+        "image '{image}' in the trash has the protected snapshot '{snap}'; restore the image and unprotect the \
+         snapshot, or delete both with `cairn image trash rm --force {}`", ShellWord(.image)
+    )]
+    ProtectedInTrash { image: String, snap: String },
 }
 
 impl ImageError {

@@ -2,7 +2,7 @@
 
 use super::clones::{ImageRef, ref_of};
 use super::layout::Layout;
-use super::{Image, ImageError, Piece, header_of};
+use super::{Image, ImageError, Piece, header_of, snapshots};
 use crate::io::{At, ObjectIo};
 use cairn_types::{ObjectId, SnapId};
 use cairn_wire::op::{OpFlags, OpKind, OpOutput};
@@ -31,11 +31,7 @@ pub struct LostPart {
 /// # Errors
 /// If the object or the header of its image cannot be read.
 pub async fn lost_parts(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<LostPart>, ImageError> {
-    let name = object.name.strip_prefix(DATA_PREFIX).and_then(|name| name.rsplit_once('.'));
-    let Some((id, index)) = name.and_then(|(id, index)| Some((id, u64::from_str_radix(index, 16).ok()?)))
-    else {
-        return Ok(Vec::new());
-    };
+    let Some((id, index)) = image_and_index(object) else { return Ok(Vec::new()) };
     let image = ref_of(io, id).await?;
     let header = header_of(io, &image.image, id).await?;
     let layout = Layout { order: header.order };
@@ -59,6 +55,38 @@ pub async fn lost_parts(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<Los
     let start = index * layout.object_len();
     let part = |(offset, len)| LostPart { image: image.clone(), snap, offset: start + offset, len };
     Ok(lost.into_iter().map(part).collect())
+}
+
+/// Returns the names of the snapshots that read this version of a data object, oldest first. A version serves all
+/// snapshots between two writes, so [`LostPart::snap`] is only the newest of them, and may have been removed.
+///
+/// # Errors
+/// As for [`lost_parts`].
+pub async fn lost_snapshots(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<String>, ImageError> {
+    let Some((id, _)) = image_and_index(object) else { return Ok(Vec::new()) };
+    let mut snaps = snapshots::all(io, id, id).await?;
+    snaps.retain(|snap| snap.id <= object.snap);
+    let mut names = Vec::new();
+    while let Some(snap) = snaps.pop() {
+        let (at, diff) = (At::Snap(snap.id), vec![OpKind::Diff { since: SnapId(0) }.into()]);
+        let answer = match io.operate_at(&object.name, at, diff, Payload::none(), OpFlags::default()).await {
+            // It was removed meanwhile.
+            Err(error) if error.code() == Some(ErrorCode::NODATA) => continue,
+            answer => answer?,
+        };
+        match answer.results.first().map(|result| &result.output) {
+            Some(OpOutput::Diff(diff)) if diff.exists && diff.until == object.snap => names.push(snap.name),
+            _ => break,
+        }
+    }
+    names.reverse();
+    Ok(names)
+}
+
+/// Id of the image to which a data object belongs, and its index there.
+fn image_and_index(object: &ObjectId) -> Option<(&str, u64)> {
+    let (id, index) = object.name.strip_prefix(DATA_PREFIX)?.rsplit_once('.')?;
+    Some((id, u64::from_str_radix(index, 16).ok()?))
 }
 
 impl<I: ObjectIo> Image<I> {

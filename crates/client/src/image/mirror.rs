@@ -296,13 +296,7 @@ impl<I: ObjectIo> Image<I> {
 
     /// Opens a copy to change it. Nobody else can, until it is closed.
     async fn open_copy(io: &I, name: &str) -> Result<Self, ImageError> {
-        let id = id_of(io, name).await?;
-        let header = header_of(io, name, &id).await?;
-        if header.is_unfinished {
-            return Err(unfinished(io, name));
-        }
-        let mode = OpenMode::ReadWrite(LockPolicy::Keep);
-        Self::open_header(io, name, id, header, mode, Purpose::Mirror).await
+        Self::open_as(io, name, OpenMode::ReadWrite(LockPolicy::Keep), Purpose::Mirror).await
     }
 
     /// Makes this copy what another image was at the last of its snapshots in `own`.
@@ -435,8 +429,8 @@ impl<I: ObjectIo> Inner<I> {
         if snaps.iter().any(|snap| snap.name == mirror.next) {
             // The snapshot is made when all of its content is there, and noted after that.
             mirror.head = mirror.next.clone();
-        } else if mirror.head.is_empty() {
-            // Everything is being sent again. What was complete before is still there.
+        } else if !is_whole && !snaps.iter().any(|snap| snap.name == mirror.head) {
+            // Everything is being sent again, or the snapshot was removed. What was complete before is still there.
             let newest = snaps.into_iter().rfind(|snap| snapshot_line(&snap.name).is_some());
             let Some(newest) = newest else { return Err(ImageError::CopyIncomplete { image }) };
             mirror.head = newest.name;

@@ -6,7 +6,8 @@
 //! | its objects and those of its parent | `data` |
 //! | creation, listing, renaming and removal of images | `catalog` |
 //! | images that are being filled | `filling` |
-//! | whether anybody uses the images of a pool | `in_use` |
+//! | who uses an image | `in_use` |
+//! | states in which an image cannot be used | `obstacles` |
 //! | snapshots | `snapshots` |
 //! | clones and their parents | `clones` |
 //! | the exclusive lock | `lock` |
@@ -40,6 +41,7 @@ mod mirror;
 mod names;
 mod notice;
 mod object_map;
+mod obstacles;
 mod snapshots;
 mod stream;
 mod tasks;
@@ -50,19 +52,20 @@ mod writes;
 
 pub use cairn_wire::rbd::{PROTECTED, Parent, ParentSpec, Snapshot};
 pub use catalog::{CreateOptions, begin, create, list, remove, rename};
-pub use clones::{ImageRef, children, clone, parent_name};
+pub use clones::{ImageRef, children, clone, clones_elsewhere, name_by_id, parent_name};
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
-pub use in_use::check_unused;
+pub use in_use::{Opener, check_unused, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
-pub use lost::{LostPart, lost_parts};
+pub use lost::{LostPart, lost_parts, lost_snapshots};
 pub use mirror::{Mirror, Shipment, Standing, demote, promote, remove_copied, send, set_line, standing};
 pub use names::{
     FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP, FEATURE_OPERATIONS,
     ORDER_DEFAULT,
 };
+pub use obstacles::{Interrupted, interrupted};
 pub use snapshots::{protect_snapshot, rename_snapshot, rollback, snapshots};
 pub use stream::{
     DiffHeader, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_image, import_diff,
@@ -189,6 +192,8 @@ struct Inner<I: ObjectIo> {
     /// Snapshot that is read; `None` for the current version.
     snap: Option<SnapId>,
     purpose: Purpose,
+    /// Reason for which the content must not be read or changed.
+    obstacle: RwLock<Option<ImageError>>,
     parent: RwLock<Option<Arc<ParentLink<I>>>>,
     /// Number of changes of `parent`. That an object does not exist has a meaning only with the parent of that time.
     parent_changes: AtomicU64,
@@ -204,6 +209,8 @@ struct Inner<I: ObjectIo> {
     lock: ImageLock,
     /// Watch on the header; not set if the image is open for reading only.
     watch: OnceLock<Watch>,
+    /// Watch on the name, by which a reader is known.
+    announcement: parking_lot::Mutex<Option<Watch>>,
 }
 
 /// What an image is opened for.
@@ -216,12 +223,17 @@ enum Purpose {
     Rollback,
     /// To let it follow an image of another cluster, or to end that.
     Mirror,
-    /// To remove or fill it.
+    /// To remove it or its snapshots, or to move it to the trash and back.
+    Removal,
+    /// To fill it.
     Any,
 }
 
-/// Returns the id of the image with this name.
-async fn id_of(io: &impl ObjectIo, name: &str) -> Result<String, ImageError> {
+/// Returns the id of the image with this name. The id never changes, and no other image of the cluster gets it.
+///
+/// # Errors
+/// [`ImageError::NotFound`], or if an operation fails.
+pub async fn id_of(io: &impl ObjectIo, name: &str) -> Result<String, ImageError> {
     let object = id_object(name);
     let get = call::call("rbd", "get_id", |_| {});
     match call::run(io, &object, vec![get]).await {
@@ -302,10 +314,14 @@ impl<I: ObjectIo> Image<I> {
     /// If the image does not exist, is [`ImageError::Unfinished`], has an unreadable header, or has features
     /// that this version cannot write.
     pub async fn open(io: &I, name: &str, mode: OpenMode) -> Result<Self, ImageError> {
+        Self::open_as(io, name, mode, Purpose::Use).await
+    }
+
+    async fn open_as(io: &I, name: &str, mode: OpenMode, purpose: Purpose) -> Result<Self, ImageError> {
         let id = id_of(io, name).await?;
         match header_of(io, name, &id).await? {
             Header { is_unfinished: true, .. } => Err(unfinished(io, name)),
-            header => Self::open_header(io, name, id, header, mode, Purpose::Use).await,
+            header => Self::open_header(io, name, id, header, mode, purpose).await,
         }
     }
 
@@ -348,9 +364,12 @@ impl<I: ObjectIo> Image<I> {
                 mode,
                 snap: match purpose {
                     Purpose::Snapshot(snap) => Some(snap),
-                    Purpose::Use | Purpose::Rollback | Purpose::Mirror | Purpose::Any => None,
+                    Purpose::Use | Purpose::Rollback | Purpose::Mirror | Purpose::Removal | Purpose::Any => {
+                        None
+                    }
                 },
                 purpose,
+                obstacle: RwLock::new(None),
                 parent: RwLock::new(None),
                 parent_changes: AtomicU64::new(0),
                 writes: Writes::new(links.snaps.clone()),
@@ -361,6 +380,7 @@ impl<I: ObjectIo> Image<I> {
                 served: tokio::sync::Mutex::default(),
                 lock: ImageLock::new(policy),
                 watch: OnceLock::new(),
+                announcement: parking_lot::Mutex::default(),
             }),
         };
         image.inner.check_links(&links).await?;
@@ -415,7 +435,7 @@ impl<I: ObjectIo> Image<I> {
     /// [`ImageError::InUse`] if the owner keeps the lock.
     pub async fn acquire_lock(&self) -> Result<(), ImageError> {
         self.inner.writable()?;
-        self.inner.held().await.map(drop)
+        self.inner.held_for_use().await.map(drop)
     }
 
     /// Releases the lock after the writes in progress. The next write acquires it again.
@@ -437,6 +457,7 @@ impl<I: ObjectIo> Image<I> {
     /// If the range is outside the image, or an operation fails.
     pub async fn read(&self, offset: u64, len: u64) -> Result<Vec<Piece>, ImageError> {
         let inner = &*self.inner;
+        inner.usable()?;
         inner.check_range(offset, len)?;
         let mut extents = inner.layout.extents(offset, len);
         let (Some(first), second) = (extents.next(), extents.next()) else { return Ok(Vec::new()) };
@@ -457,7 +478,7 @@ impl<I: ObjectIo> Image<I> {
         let inner = &*self.inner;
         inner.writable()?;
         inner.check_range(offset, data.len() as u64)?;
-        let _held = inner.held().await?;
+        let _held = inner.held_for_use().await?;
         inner
             .edit_range(offset, data.len() as u64, false, |extent| {
                 Edit::Write(data.slice(extent.at as usize..(extent.at + extent.len) as usize))
@@ -473,7 +494,7 @@ impl<I: ObjectIo> Image<I> {
         let inner = &*self.inner;
         inner.writable()?;
         inner.check_range(offset, len)?;
-        let _held = inner.held().await?;
+        let _held = inner.held_for_use().await?;
         inner.edit_range(offset, len, true, |_| Edit::Discard).await
     }
 
@@ -512,6 +533,7 @@ impl<I: ObjectIo> Image<I> {
         known: Option<&ReadMap>,
     ) -> Result<Vec<(u64, bool)>, ImageError> {
         let inner = &*self.inner;
+        inner.usable()?;
         inner.check_range(offset, len)?;
         let extents = inner.layout.extents(offset, len).take(objects_max);
         let parts: Vec<Vec<(u64, bool)>> = iter(extents.map(|extent| inner.allocated(extent, known)))
@@ -538,7 +560,7 @@ impl<I: ObjectIo> Image<I> {
         inner.writable()?;
         catalog::check_size(size, inner.layout)?;
         let alone = inner.alone.lock().await;
-        let held = inner.held().await?;
+        let held = inner.held_for_use().await?;
         inner.refresh().await?;
         let old = self.size();
         if size < old && !shrink {
@@ -585,6 +607,7 @@ impl<I: ObjectIo> Image<I> {
     pub async fn close(&self) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.lock.close();
+        inner.end_announcement().await;
         let Some(watch) = inner.watch.get() else { return Ok(()) };
         let released = inner.release_lock().await;
         let ended = inner.io.unwatch(watch).await;
@@ -633,6 +656,14 @@ impl<I: ObjectIo> Inner<I> {
         self.lock.held(self.subject()?, || self.acquired()).await
     }
 
+    /// As [`Inner::held`], to change the content.
+    async fn held_for_use(&self) -> Result<impl Sized + '_, ImageError> {
+        self.usable()?;
+        let held = self.held().await?;
+        // The last owner may have left an obstacle.
+        self.usable().map(|()| held)
+    }
+
     /// Releases the lock. A new snapshot gets its map first, because the next owner cannot make it.
     async fn release_lock(&self) -> Result<(), ImageError> {
         let _alone = self.alone.lock().await;
@@ -657,24 +688,6 @@ impl<I: ObjectIo> Inner<I> {
             self.io.spawn(async move { tasks::give_back(&io, &header, &links.left).await });
         }
         Ok(())
-    }
-
-    /// Fails if the image is not in the state for its purpose.
-    async fn check_links(&self, links: &Links) -> Result<(), ImageError> {
-        let image = || self.full_name();
-        match (self.purpose, &links.mirror) {
-            (Purpose::Mirror, None) => return Err(ImageError::NotACopy { image: image() }),
-            (Purpose::Use | Purpose::Rollback, Some(mirror)) if self.mode != OpenMode::ReadOnly => {
-                return Err(ImageError::IsCopy { image: image(), source_image: mirror.source.clone() });
-            }
-            _ => {}
-        }
-        let Some(snap) = links.rollback.filter(|_| matches!(self.purpose, Purpose::Use | Purpose::Any))
-        else {
-            return Ok(());
-        };
-        let snap = snapshots::by_id(&self.io, &self.name, &self.id, snap).await?.name;
-        Err(ImageError::RolledBackInPart { image: self.full_name(), snap })
     }
 
     /// Reads size and parent from the header again. All who wait for a reading in progress share the next one.

@@ -37,6 +37,7 @@ impl<I: ObjectIo> Image<I> {
     pub(super) async fn carry_out_as(&self, task: &Task, id: AskId) -> Result<Part, ImageError> {
         let inner = &self.inner;
         inner.writable()?;
+        inner.check_task(task)?;
         let mut attempt = 1;
         // Whether the task was done before the first owner was asked that did not answer.
         let mut was_done = None;
@@ -97,6 +98,10 @@ impl<I: ObjectIo> Inner<I> {
         Some(outcome)
     }
 
+    fn check_task(&self, task: &Task) -> Result<(), ImageError> {
+        if matches!(task, Task::RemoveSnap { .. } | Task::Unquiesce) { Ok(()) } else { self.usable() }
+    }
+
     /// Returns whether the image already is as a task would leave it.
     async fn is_done(&self, task: &Task) -> Result<bool, ImageError> {
         let (snap, is_wanted) = match task {
@@ -119,6 +124,7 @@ impl<I: ObjectIo> Inner<I> {
     pub async fn perform(self: &Arc<Self>, task: &Task, id: AskId) -> Result<Part, ImageError> {
         let _alone = self.alone.lock().await;
         let _held = self.held().await?;
+        self.check_task(task)?;
         if *task != Task::Unquiesce {
             self.settle_map().await;
         }

@@ -140,10 +140,10 @@ pub async fn move_to_trash<I: ObjectIo>(
         return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
     }
     let mode = OpenMode::ReadWrite(LockPolicy::Keep);
-    let image = Image::open_header(io, name, id.clone(), header, mode, Purpose::Use).await?;
+    let image = Image::open_header(io, name, id.clone(), header, mode, Purpose::Removal).await?;
     let kept_until = now.plus_ms(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)).min(TIME_MAX);
     let moved = async {
-        image.acquire_lock().await?;
+        image.inner.held().await.map(drop)?;
         let state = Trashed::MOVES;
         let entry = Trashed { source: BY_USER, name: name.into(), removed: now, kept_until, state };
         let stored = encoded(&entry);
@@ -264,9 +264,9 @@ impl InTrash {
         let name = &self.image.name;
         let header = header_of(io, name, &self.id).await?;
         let mode = OpenMode::ReadWrite(LockPolicy::Keep);
-        let image = Image::open_header(io, name, self.id.clone(), header, mode, Purpose::Use).await?;
+        let image = Image::open_header(io, name, self.id.clone(), header, mode, Purpose::Removal).await?;
         let claimed = async {
-            image.acquire_lock().await?;
+            image.inner.held().await.map(drop)?;
             self.check(io).await
         };
         match claimed.await {
@@ -342,8 +342,30 @@ impl InTrash {
     ///
     /// # Errors
     /// [`ImageError::SnapCloned`] if a snapshot has clones, [`ImageError::InUse`], [`ImageError::TrashChanged`], or
-    /// if an operation fails.
+    /// [`ImageError::ProtectedInTrash`]; or if an operation fails.
     pub async fn delete<I: ObjectIo>(&self, io: &I, told: impl Fn(u64, u64)) -> Result<(), ImageError> {
+        // A deletion that has begun cannot be undone, so it is completed.
+        self.delete_with(io, self.image.state == Trashed::IS_DELETED, told).await
+    }
+
+    /// As [`InTrash::delete`], but also deletes protected snapshots.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn delete_forced<I: ObjectIo>(
+        &self,
+        io: &I,
+        told: impl Fn(u64, u64),
+    ) -> Result<(), ImageError> {
+        self.delete_with(io, true, told).await
+    }
+
+    async fn delete_with<I: ObjectIo>(
+        &self,
+        io: &I,
+        is_forced: bool,
+        told: impl Fn(u64, u64),
+    ) -> Result<(), ImageError> {
         let name = &self.image.name;
         match watchers(io, &header_object(&self.id)).await {
             Ok(users) => {
@@ -360,7 +382,7 @@ impl InTrash {
         }
         let entry = match self.claim(io).await {
             Ok(image) => {
-                let entry = match self.condemn_with_snapshots(io, &image).await {
+                let entry = match self.condemn_with_snapshots(io, &image, is_forced).await {
                     Ok(entry) => entry,
                     Err(error) => {
                         image.close().await?;
@@ -393,17 +415,24 @@ impl InTrash {
         Ok(entry)
     }
 
-    /// Makes the deletion final, unless a snapshot has clones, and removes the snapshots.
+    /// Makes the deletion final, unless a snapshot must stay, and removes the snapshots.
     async fn condemn_with_snapshots<I: ObjectIo>(
         &self,
         io: &I,
         image: &Image<I>,
+        is_forced: bool,
     ) -> Result<InTrash, ImageError> {
         let snaps = snapshots::all(io, &self.image.name, &self.id).await?;
         for snap in snaps.iter().filter(|snap| snap.children > 0) {
             if let Some(error) = image.inner.cloned(snap).await? {
                 return Err(error);
             }
+        }
+        if !is_forced && let Some(snap) = snaps.iter().find(|snap| snap.protection != UNPROTECTED) {
+            return Err(ImageError::ProtectedInTrash {
+                image: image.inner.full_name(),
+                snap: snap.name.clone(),
+            });
         }
         let entry = self.condemn(io).await?;
         for snap in snaps {

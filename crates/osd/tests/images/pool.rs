@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cairn_client::{Ack, At, Listing, Notice, ObjectIo, OpAnswer, OpError, Watch, WatchHandler};
 use cairn_core::kit::Rng;
 use cairn_osd::object::{
-    Executed, LOST_XATTR, ObjectState, Sender, Stamp, View, WatchChange, apply, execute,
+    Executed, LOST_XATTR, ObjectState, Sender, Stamp, View, WatchChange, apply, execute, kind_of,
 };
 use cairn_pg::Version;
 use cairn_store::Transaction;
@@ -34,12 +34,15 @@ struct Watching {
 
 struct State {
     pools: BTreeMap<PoolId, Group>,
+    removed_pools: BTreeSet<PoolId>,
     version: u64,
     last_snap: SnapId,
     removed_snaps: BTreeSet<SnapId>,
     watching: Vec<Watching>,
     fenced: BTreeSet<u64>,
     dead: BTreeSet<u64>,
+    /// Clients, and pools that they may not change.
+    read_only: BTreeSet<(u64, PoolId)>,
     last_number: u64,
     is_full: bool,
     refuses_next_mark: bool,
@@ -69,12 +72,14 @@ impl Pools {
     pub fn new(seed: u64) -> Self {
         Pools(Arc::new(Mutex::new(State {
             pools: BTreeMap::new(),
+            removed_pools: BTreeSet::new(),
             version: 0,
             last_snap: SnapId(0),
             removed_snaps: BTreeSet::new(),
             watching: Vec::new(),
             fenced: BTreeSet::new(),
             dead: BTreeSet::new(),
+            read_only: BTreeSet::new(),
             last_number: 0,
             is_full: false,
             refuses_next_mark: false,
@@ -98,6 +103,18 @@ impl Pools {
         let mut state = self.state();
         state.last_number += 1;
         state.last_number
+    }
+
+    pub fn remove_pool(&self, pool: PoolId) {
+        self.state().pools.remove(&pool);
+        self.state().removed_pools.insert(pool);
+    }
+
+    /// All versions of an object, oldest first.
+    pub fn versions(&self, name: &str) -> Vec<ObjectId> {
+        let state = self.state();
+        let all = state.pools.values().flat_map(|pool| pool.objects.keys());
+        all.filter(|key| key.name == name).map(|key| ObjectId::clone(key)).collect()
     }
 
     /// Lets all copies of an object lose a block.
@@ -210,6 +227,9 @@ impl State {
             flags: OpFlags::default(),
             ops: ops.into(),
         };
+        if self.read_only.contains(&(client, key.pool)) && kind_of(&request) != Ok(cairn_pg::OpKind::Read) {
+            return fail(ErrorCode::PERM, Vec::new());
+        }
         let stamp =
             Stamp { now: Timestamp(self.version), user_version: self.version, record_bytes_max: 16 << 20 };
         let pool = self.pools.entry(key.pool).or_default();
@@ -269,6 +289,11 @@ impl State {
 }
 
 impl MemPool {
+    pub fn only_reading(self, pool: PoolId) -> Self {
+        self.pools.state().read_only.insert((self.client, pool));
+        self
+    }
+
     /// Lets the client die after a number of requests.
     pub fn die_after(&self, requests: u64) {
         *self.left.lock().unwrap() = Some(requests);
@@ -353,6 +378,9 @@ impl ObjectIo for MemPool {
         if self.pools.state().fenced.contains(&self.client) {
             return Err(OpError::Blocklisted { session: SessionId(self.client) });
         }
+        if self.pools.state().removed_pools.contains(&self.pool) {
+            return Err(OpError::NoPool { pool: self.pool });
+        }
         if let OpKind::Notify { payload, timeout_ms } = &ops[0].kind {
             return Ok(self.notify_all(name, payload.clone(), *timeout_ms).await);
         }
@@ -413,8 +441,10 @@ impl ObjectIo for MemPool {
 
     fn in_pool(&self, pool: PoolId) -> Result<Self, OpError> {
         match usize::try_from(pool.0 - 1).ok().and_then(|at| NAMES.get(at)) {
-            Some(_) => Ok(MemPool { pool, ..self.clone() }),
-            None => Err(OpError::NoPool { pool }),
+            Some(_) if !self.pools.state().removed_pools.contains(&pool) => {
+                Ok(MemPool { pool, ..self.clone() })
+            }
+            _ => Err(OpError::NoPool { pool }),
         }
     }
 

@@ -1,11 +1,14 @@
 //! Streams in RBD's formats. Those in `data` are from the real `rbd`; `record.py` there makes them.
 
+use crate::images::dependants::fill;
 use crate::images::pool::{MemPool, Pools};
 use crate::images::{ALONE, BLOCK, SHARED, block, content, run, until_death};
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
 use cairn_core::kit::Rng;
 use cairn_types::PoolId;
+use cairn_wire::Payload;
+use cairn_wire::op::{OpFlags, OpKind};
 use futures_util::TryStreamExt;
 use std::io::Cursor;
 
@@ -46,14 +49,14 @@ pub async fn now(io: &MemPool, name: &str) -> Vec<u8> {
     content(&Image::open(io, name, OpenMode::ReadOnly).await.unwrap()).await
 }
 
-async fn import(io: &MemPool, name: &str, diff: &[u8]) -> Result<DiffHeader, StreamError> {
+pub async fn import(io: &MemPool, name: &str, diff: &[u8]) -> Result<DiffHeader, StreamError> {
     let image = Image::open(io, name, ALONE).await.unwrap();
     let imported = import_diff(&image, diff, &quiet).await;
     image.close().await.unwrap();
     imported
 }
 
-async fn export(io: &MemPool, name: &str, from: Option<&str>, at: Option<&str>) -> Vec<u8> {
+pub async fn export(io: &MemPool, name: &str, from: Option<&str>, at: Option<&str>) -> Vec<u8> {
     let mut diff = Vec::new();
     let comparison = Comparison::open(io, name, from, at).await.unwrap();
     export_diff(&comparison, &mut diff, &quiet).await.unwrap();
@@ -255,7 +258,7 @@ fn a_chain_of_diffs_makes_the_same_image() {
 
 #[test]
 fn an_interrupted_import_can_be_repeated() {
-    for requests in (0..60).step_by(2) {
+    for requests in 0..120 {
         run(async {
             let pools = Pools::new(requests);
             let io = pools.client();
@@ -273,6 +276,7 @@ fn an_interrupted_import_can_be_repeated() {
             assert!(
                 at_snapshot(&io, "disk", "one").await == one && at_snapshot(&io, "disk", "two").await == two
             );
+            assert!(now(&io, "disk").await == two);
 
             // An image with its snapshots is there as a whole or not at all.
             let dying = pools.client();
@@ -450,13 +454,7 @@ fn a_diff_is_refused_by_an_image_that_has_changed_since_its_start() {
         };
         let back = async || rollback(&io, "copy", "one", |_, _| {}).await.unwrap();
 
-        // By a part of another diff, by all of it, and by a write.
-        let cut = import(&io, "copy", &ONE_TWO[..ONE_TWO.len() - 1]).await;
-        assert!(matches!(cut, Err(StreamError::InPart { .. })), "{cut:?}");
-        // So short a diff ends before its first write.
-        assert!(now(&io, "copy").await == states()[0]);
-        write().await;
-        assert!(is_refused(ONE_THREE).await);
+        // By another diff, and by a write.
         import(&io, "copy", ONE_TWO).await.unwrap();
         assert!(is_refused(ONE_THREE).await);
         back().await;
@@ -473,5 +471,50 @@ fn a_diff_is_refused_by_an_image_that_has_changed_since_its_start() {
         back().await;
         import(&io, "copy", ONE_THREE).await.unwrap();
         assert!(at_snapshot(&io, "copy", "three").await == states()[2]);
+    });
+}
+
+#[test]
+fn an_image_with_a_part_of_a_diff_is_closed_and_keeps_nothing_of_that_part() {
+    run(async {
+        let io = Pools::new(1).client();
+        for name in ["disk", "copy"] {
+            create(&io, name, crate::images::SMALL).await.unwrap();
+        }
+        fill(&io, "disk", 1, "a").await;
+        import(&io, "copy", &export(&io, "disk", None, Some("a")).await).await.unwrap();
+        let unchanged = export(&io, "disk", Some("a"), None).await;
+        fill(&io, "disk", 2, "b").await;
+        let changed = export(&io, "disk", Some("a"), None).await;
+        let early = Image::open(&io, "copy", SHARED).await.unwrap();
+        import(&io, "copy", &changed[..changed.len() - 1]).await.unwrap_err();
+
+        let closed = Some(ImageError::ImportedInPart { image: "vms/copy".into() });
+        assert_eq!(Image::open(&io, "copy", OpenMode::ReadOnly).await.err(), closed);
+        for image in [early, Image::open(&io, "copy", SHARED).await.unwrap()] {
+            assert_eq!(image.write(0, block(9)).await.err(), closed);
+            assert_eq!(image.acquire_lock().await.err(), closed);
+            image.close().await.unwrap();
+        }
+        // It has the same names and size.
+        import(&io, "copy", &unchanged).await.unwrap();
+        assert!(now(&io, "copy").await.iter().all(|byte| *byte == 1));
+    });
+}
+
+/// A VM may have used such an image for months.
+#[test]
+fn the_note_of_an_import_at_level_1_closes_nothing_and_excuses_no_change() {
+    run(async {
+        let io = Pools::new(1).client();
+        create(&io, "copy", crate::images::SMALL).await.unwrap();
+        import(&io, "copy", ONE).await.unwrap();
+        let note = b"\x03\0\0\0one\x03\0\0\0two;u\0\0\0\0\0\0".as_slice();
+        let set = OpKind::OmapSet { entries: vec![("cairn.import".into(), note.into())].into() };
+        let header = format!("rbd_header.{}", id_of(&io, "copy").await.unwrap());
+        io.operate(&header, vec![set.into()], Payload::none(), OpFlags::default()).await.unwrap();
+        fill(&io, "copy", 7, "used").await;
+        let refused = import(&io, "copy", ONE_TWO).await;
+        assert!(matches!(refused, Err(StreamError::ChangedSinceStart { .. })), "{refused:?}");
     });
 }

@@ -108,12 +108,16 @@ fn a_parent_in_the_trash_serves_its_clones() {
         assert!(error.ends_with("`cairn image trash rm vms/web` deletes it"), "{error}");
         debian.close().await.unwrap();
         protect_snapshot(&io, "debian", "s", true).await.unwrap();
-        for name in ["web", "debian"] {
-            if name == "debian" {
-                move_to_trash(&io, name, NOW, WEEK).await.unwrap();
-            }
-            find_in_trash(&io, name).await.unwrap().delete(&io, |_, _| {}).await.unwrap();
-        }
+        find_in_trash(&io, "web").await.unwrap().delete(&io, |_, _| {}).await.unwrap();
+        move_to_trash(&io, "debian", NOW, WEEK).await.unwrap();
+        // Only its protection keeps the snapshot now.
+        let entry = find_in_trash(&io, "debian").await.unwrap();
+        let error = entry.delete(&io, |_, _| {}).await.unwrap_err();
+        assert!(matches!(error, ImageError::ProtectedInTrash { .. }), "{error}");
+        entry.restore(&io, "debian").await.unwrap();
+        assert_is(&io, "debian", 1).await;
+        move_to_trash(&io, "debian", NOW, WEEK).await.unwrap();
+        find_in_trash(&io, "debian").await.unwrap().delete_forced(&io, |_, _| {}).await.unwrap();
         assert_eq!(pools.objects(), ["rbd_directory", "rbd_trash"]);
     });
 }

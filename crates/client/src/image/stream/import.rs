@@ -1,17 +1,16 @@
 //! Import of differences, and of images with their snapshots.
 
-use super::super::call::{entries, run_even_full, well_formed};
+use super::super::call::run_even_full;
 use super::super::catalog;
 use super::super::filling::SNAPS_MAX;
 use super::super::layout::data_ranges;
-use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN};
+use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK};
 use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
 use super::read::{DiffReader, Stream};
-use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, StreamError, Version, tag};
-use crate::image::{Comparison, Image, ImageError, Progress, snapshots};
+use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, tag};
+use crate::image::{Comparison, Image, ImageError, Inner, Progress, header_of, snapshots};
 use crate::io::ObjectIo;
 use bytes::Bytes;
-use cairn_wire::ceph::Writer;
 use cairn_wire::op::OpKind;
 use cairn_wire::rbd::Snapshot;
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
@@ -22,7 +21,7 @@ use tokio::io::AsyncRead;
 const HOLE_MIN: usize = 64 << 10;
 
 /// Applies a diff to an image, and creates the snapshot with which it ends. Nobody else may use the image. If this
-/// is interrupted, it can be repeated.
+/// is interrupted, the image cannot be used until it is repeated, or undone by a rollback.
 ///
 /// # Errors
 /// [`StreamError::NoStart`], [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
@@ -36,7 +35,11 @@ pub async fn import_diff<I: ObjectIo>(
     let mut diff = DiffReader::begin(Stream::new(source), Version::One).await?;
     let header = diff.header.clone();
     catalog::check_size(header.size, inner.layout)?;
-    image.acquire_lock().await?;
+    inner.writable()?;
+    inner.held().await.map(drop)?;
+    let [from, to] = [&header.from, &header.to].map(|snap| snap.clone().unwrap_or_default());
+    let note = ImportNote { from, to, size: header.size, origin: String::new() };
+    let earlier = header_of(&inner.io, &inner.name, &inner.id).await?.links.import;
     let snaps = snapshots::all(&inner.io, &inner.name, &inner.id).await?;
     let exists =
         |name: &str| snaps.iter().filter(|snap| snap.is_users()).any(|snap: &Snapshot| snap.name == name);
@@ -46,10 +49,14 @@ pub async fn import_diff<I: ObjectIo>(
     if let Some(snap) = &header.to {
         snapshots::check_name(snap)?;
         if exists(snap) {
+            if earlier.as_ref() == Some(&note) && snaps.last().is_some_and(|newest| newest.name == *snap) {
+                // Only this step was missing.
+                end(inner).await?;
+            }
             return Err(StreamError::EndExists { image: inner.full_name(), snap: snap.clone() });
         }
     }
-    begin(image, &header).await?;
+    begin(inner, &note, earlier).await?;
     let changed = async {
         if header.size != image.size() {
             image.resize(header.size, true).await?;
@@ -62,40 +69,48 @@ pub async fn import_diff<I: ObjectIo>(
         if let Some(snap) = &header.to {
             image.create_snapshot(snap).await?;
         }
-        Ok(())
+        Ok(end(inner).await?)
     };
-    match changed.await {
-        Ok(()) => {
-            let forget = OpKind::OmapRemove { keys: vec![IMPORT.into()].into() };
-            run_even_full(&inner.io, &inner.header, vec![forget.into()]).await.map_err(ImageError::from)?;
-            Ok(header)
-        }
-        Err(why) => Err(StreamError::InPart { image: inner.full_name(), why: Box::new(why) }),
-    }
+    let Err(why) = changed.await else { return Ok(header) };
+    inner.meet(ImageError::ImportedInPart { image: inner.full_name() })?;
+    Err(StreamError::InPart { image: inner.full_name(), why: Box::new(why) })
 }
 
-/// Checks that the image is as it was at the snapshot from which a diff starts, or has only a part of the same diff.
-/// The diff would leave other changes in it. Notes in the header which diff it gets.
-async fn begin<I: ObjectIo>(image: &Image<I>, diff: &DiffHeader) -> Result<(), StreamError> {
-    let inner = &*image.inner;
-    let run = async |op: OpKind| {
-        run_even_full(&inner.io, &inner.header, vec![op.into()]).await.map_err(ImageError::from)
-    };
-    let [from, to] = [&diff.from, &diff.to].map(|snap| snap.as_deref().unwrap_or_default());
-    let mut note = Writer::default();
-    note.string(from).string(to).u64(diff.size);
-    let note = note.finish();
-    if diff.from.is_some() {
-        let answer = run(OpKind::OmapGetValsByKeys { keys: vec![IMPORT.into()].into() }).await?;
-        let found = well_formed(entries(&answer, 0), &inner.name, "header", &inner.header)?;
-        let is_repeated = found.iter().any(|(_, found)| *found == note);
-        if !is_repeated
-            && !Comparison::open(&inner.io, &inner.name, Some(from), None).await?.is_same().await?
-        {
-            return Err(StreamError::ChangedSinceStart { image: inner.full_name(), snap: from.into() });
-        }
+/// Makes sure that the image is as it was at the snapshot from which a diff starts: the diff would leave other changes
+/// in it. Closes the image for all others.
+async fn begin<I: ObjectIo>(
+    inner: &Inner<I>,
+    diff: &ImportNote,
+    earlier: Option<ImportNote>,
+) -> Result<(), StreamError> {
+    let (image, from) = (inner.full_name(), diff.from.as_str());
+    match inner.usable() {
+        Err(ImageError::ImportedInPart { .. }) => {}
+        usable => usable?,
     }
-    run(OpKind::OmapSet { entries: vec![(IMPORT.into(), note)].into() }).await?;
+    match earlier {
+        _ if from.is_empty() => {}
+        // Equal names do not prove that this diff overwrites all that the earlier one wrote.
+        Some(earlier) if earlier.from == from => {
+            inner.roll_back(from, |_, _| {}).await?;
+            inner.refresh().await?;
+        }
+        Some(_) => return Err(ImageError::ImportedInPart { image }.into()),
+        None if Comparison::open(&inner.io, &inner.name, Some(from), None).await?.is_same().await? => {}
+        None => return Err(StreamError::ChangedSinceStart { image, snap: from.into() }),
+    }
+    let note = OpKind::OmapSet { entries: vec![(IMPORT.into(), diff.encode())].into() };
+    run_even_full(&inner.io, &inner.header, vec![note.into()]).await.map_err(ImageError::from)?;
+    *inner.obstacle.write() = None;
+    Ok(())
+}
+
+/// Opens the image for others again.
+async fn end<I: ObjectIo>(inner: &Inner<I>) -> Result<(), ImageError> {
+    // A diff with all data also replaces half a rollback.
+    let forget = OpKind::OmapRemove { keys: vec![IMPORT.into(), ROLLBACK.into()].into() };
+    run_even_full(&inner.io, &inner.header, vec![forget.into()]).await?;
+    *inner.obstacle.write() = None;
     Ok(())
 }
 

@@ -6,17 +6,20 @@
 //! | reading of a stream, which anybody may have written | `read` |
 //! | export | `export` |
 //! | import | `import` |
+//! | what the header says during an import | `note` |
 //! | one diff from two | `merge` |
 
 mod export;
 mod import;
 mod merge;
+mod note;
 mod read;
 
 pub use export::{export_diff, export_image};
 pub(super) use import::write;
 pub use import::{ImageReader, import_diff};
 pub use merge::merge_diffs;
+pub(super) use note::ImportNote;
 pub use read::check_diff;
 
 use super::ImageError;
