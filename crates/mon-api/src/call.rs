@@ -1,6 +1,7 @@
 //! Calls, queries and notifications from clients and daemons, with their answers.
 
 use crate::activity::ActivityLog;
+use crate::hardware::ImageId;
 use crate::provider::ProviderMap;
 use crate::users::UserMap;
 use crate::{
@@ -9,7 +10,7 @@ use crate::{
 };
 use cairn_ha::NoPlace;
 use cairn_types::{
-    Build, Digest, EntityAddr, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap, UnitSince,
+    Build, Digest, EntityAddr, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap, SessionId, UnitSince,
     VariantSince,
 };
 use cairn_wire::ErrorCode;
@@ -139,6 +140,9 @@ pub enum Query {
     /// The builds of all processes.
     #[serde(with = "UnitSince::<2>")]
     Versions,
+    /// All images that VMs name. A hypervisor gets those in its own pools.
+    #[serde(with = "UnitSince::<2>")]
+    VmImages,
 }
 
 /// The result of a query.
@@ -173,6 +177,8 @@ pub enum Reading {
     Provider(ProviderMap),
     #[serde(with = "VariantSince::<2>")]
     Versions(Versions),
+    #[serde(with = "VariantSince::<2>")]
+    VmImages(Vec<(cairn_ha::VmName, ImageId)>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.
@@ -215,4 +221,7 @@ pub enum DaemonNews {
         /// Its request and report.
         renewal: Box<cairn_ha::Renewal>,
     },
+    /// The client with this session is running.
+    #[serde(with = "VariantSince::<2>")]
+    SessionBeacon(SessionId),
 }

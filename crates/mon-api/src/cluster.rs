@@ -1,6 +1,6 @@
 //! Requests about cluster flags, full ratios, levels and the blocklist.
 
-use cairn_types::{Fenced, Levels, OsdFlag, Ratios, VariantSince};
+use cairn_types::{Fenced, Levels, OsdFlag, Ratios, SessionId, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -33,4 +33,16 @@ pub enum ClusterCommand {
     /// Raises the levels to at least these. It cannot be undone.
     #[serde(with = "VariantSince::<2>")]
     Raise(Levels),
+    /// Fences the owner of a lock if its beacons have ended. Fails with `AGAIN` while it may be alive.
+    #[serde(with = "VariantSince::<2>")]
+    BlockSilent(LockOwner),
+}
+
+/// The client that holds the lock of an image.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LockOwner {
+    /// Its session.
+    pub session: SessionId,
+    /// Its last known address. For information only.
+    pub addr: Option<IpAddr>,
 }

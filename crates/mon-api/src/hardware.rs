@@ -3,7 +3,9 @@
 //! Everything that a VM needs is in the cluster, as images: its disks, its ISO, its kernel. So each machine
 //! can start it.
 
-use cairn_types::PoolId;
+use crate::VmPatch;
+use cairn_ha::Spec;
+use cairn_types::{PoolId, Since};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -26,6 +28,8 @@ pub const NETS_MAX: usize = 8;
 pub const FORWARDS_MAX: usize = 16;
 /// Length of the name of an image in bytes.
 pub const IMAGE_NAME_LEN_MAX: usize = 255;
+/// Length of the id of an image in bytes.
+pub const IMAGE_ID_LEN_MAX: usize = 64;
 /// Length of a kernel's command line in bytes: Linux reads no more.
 pub const APPEND_LEN_MAX: usize = 2047;
 /// Length of the name of a network bridge in bytes: Linux allows no more.
@@ -90,12 +94,7 @@ impl Hardware {
         let cdroms = self.disks.iter().filter(|disk| disk.kind == DiskKind::Cdrom).count();
         range("number of CD drives", cdroms as u64, 0, CDROMS_MAX as u64)?;
         range("number of network cards", self.nets.len() as u64, 0, NETS_MAX as u64)?;
-        for image in self.images() {
-            let plain = !image.name.contains(|c: char| c.is_control() || c == '/');
-            if !plain || !(1..=IMAGE_NAME_LEN_MAX).contains(&image.name.len()) {
-                return Err(HardwareError::Image);
-            }
-        }
+        self.images().try_for_each(ImageId::check)?;
         if let Some(kernel) = &self.kernel {
             let is_line = !kernel.append.contains(char::is_control);
             if !is_line || kernel.append.len() > APPEND_LEN_MAX {
@@ -136,6 +135,17 @@ impl Hardware {
         self.disks.iter().map(|disk| &disk.image).chain(variables).chain(kernel.flatten())
     }
 
+    /// Like [`Hardware::images`], to change them.
+    pub fn images_mut(&mut self) -> impl Iterator<Item = &mut ImageId> {
+        let variables = match &mut self.firmware {
+            Firmware::Bios => None,
+            Firmware::Uefi { variables } => Some(variables),
+        };
+        let kernel =
+            self.kernel.iter_mut().flat_map(|kernel| [Some(&mut kernel.image), kernel.initrd.as_mut()]);
+        self.disks.iter_mut().map(|disk| &mut disk.image).chain(variables).chain(kernel.flatten())
+    }
+
     /// The pools of its images. It cannot start while one of them does not serve.
     pub fn pools(&self) -> BTreeSet<PoolId> {
         self.images().map(|image| image.pool).collect()
@@ -153,6 +163,30 @@ impl Hardware {
     /// Memory that the VM takes on its machine, in MiB.
     pub fn total_memory_mib(&self) -> u64 {
         self.memory_mib + PROCESS_MIB
+    }
+}
+
+impl VmPatch {
+    /// Applies the patch to a VM as it is now. Fails with the name of a field that has a third value.
+    pub fn merge(&self, mut now: (Hardware, Spec)) -> Result<(Hardware, Spec), &'static str> {
+        // The pattern has no `..`, so a new field does not compile until it is listed.
+        macro_rules! merge {
+            ($part:tt: $Type:ident { $($field:ident),* } except { $($fixed:ident),* }) => {
+                let $Type { $($field,)* $($fixed: _,)* } = &mut now.$part;
+                $(
+                    let (before, after) = (&self.before.$part.$field, &self.after.$part.$field);
+                    if $field == before {
+                        $field.clone_from(after);
+                    } else if before != after && $field != after {
+                        return Err(stringify!($field));
+                    }
+                )*
+            };
+        }
+        merge!(0: Hardware { cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel } except { uuid });
+        // The exceptions follow from the hardware.
+        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges });
+        Ok(now)
     }
 }
 
@@ -231,6 +265,20 @@ pub struct ImageId {
     pub pool: PoolId,
     /// Name of the image in the pool.
     pub name: String,
+    /// Its RBD id, which a rename keeps and a namesake lacks. Without one, the name counts.
+    #[serde(default, with = "Since::<2>")]
+    pub id: Option<String>,
+}
+
+impl ImageId {
+    /// Checks the limits of name and id.
+    pub fn check(&self) -> Result<(), HardwareError> {
+        let fits = |text: &str, len_max| {
+            (1..=len_max).contains(&text.len()) && !text.contains(|c: char| c.is_control() || c == '/')
+        };
+        let has_valid_id = self.id.as_ref().is_none_or(|id| fits(id, IMAGE_ID_LEN_MAX));
+        (fits(&self.name, IMAGE_NAME_LEN_MAX) && has_valid_id).then_some(()).ok_or(HardwareError::Image)
+    }
 }
 
 /// The program that starts a VM's operating system.
@@ -388,21 +436,23 @@ mod tests {
     use super::*;
 
     fn image(name: &str) -> ImageId {
-        ImageId { pool: PoolId(1), name: name.to_owned() }
+        ImageId { pool: PoolId(1), name: name.to_owned(), id: None }
     }
 
     fn whole() -> Hardware {
         let forward = Forward { protocol: Protocol::Tcp, host_port: 2222, guest_port: 22 };
         Hardware {
-            firmware: Firmware::Uefi { variables: ImageId { pool: PoolId(2), name: "web.uefi".into() } },
+            firmware: Firmware::Uefi {
+                variables: ImageId { pool: PoolId(2), name: "web.uefi".into(), id: None },
+            },
             disks: vec![Disk { image: image("web"), kind: DiskKind::Disk }],
             nets: vec![
                 Net { mac: Mac([2, 0, 0, 0, 0, 1]), link: Link::Bridge("br0".into()) },
                 Net { mac: Mac([2, 0, 0, 0, 0, 2]), link: Link::User { forwards: vec![forward] } },
             ],
             kernel: Some(Kernel {
-                image: ImageId { pool: PoolId(3), name: "linux".into() },
-                initrd: Some(ImageId { pool: PoolId(4), name: "initrd".into() }),
+                image: ImageId { pool: PoolId(3), name: "linux".into(), id: None },
+                initrd: Some(ImageId { pool: PoolId(4), name: "initrd".into(), id: None }),
                 append: "console=ttyS0".into(),
             }),
             ..Hardware::new(7)

@@ -11,6 +11,7 @@ mod call;
 mod cluster;
 mod config;
 pub mod hardware;
+mod keep;
 pub mod limits;
 mod maps;
 pub mod message;
@@ -35,7 +36,7 @@ mod vms;
 
 pub use auth::{AuthCommand, AuthList};
 pub use call::{Answer, Call, CallTag, DaemonNews, Query, Reading};
-pub use cluster::ClusterCommand;
+pub use cluster::{ClusterCommand, LockOwner};
 pub use config::{Config, ConfigCommand, ConfigSection, OPTIONS, OptionKind, OptionSpec};
 pub use hardware::{Hardware, HardwareError};
 pub use maps::{MapBatch, Need, Publication};
@@ -48,14 +49,14 @@ pub use nodes::{NodeCommand, NodeId, NodeInfo, NodeMap};
 pub use notices::{NoticeCommand, NoticeMap};
 pub use osd::{Evidence, FailureReport, Location, OsdCommand, Readiness, TreeNode};
 pub use pg::PgCommand;
-pub use pool::{PoolCommand, PoolSetting};
+pub use pool::{NamedImage, PoolCommand, PoolSetting};
 pub use request::{LeaderCommand, Once, Reply, Request};
 pub use schedules::{ScheduleCommand, ScheduleMap};
 pub use status::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Status, Usage};
-pub use stop::{StopCheck, StopRisk};
+pub use stop::{LeaseCommand, StopCheck, StopLease, StopRisk};
 pub use tasks::{
     BLINK_MAX_S, Blink, NewDisk, Outcome, Output, Progress, TASK_TEXT_LEN_MAX, Task, TaskCommand, TaskId,
     TaskMap, TaskState, VmAction, Work,
 };
 pub use versions::{Process, Versions};
-pub use vms::{VmCommand, VmMap, WhatIf, WholeVm};
+pub use vms::{Dangling, ImageCheck, VmCommand, VmMap, VmPatch, WhatIf, WholeVm};

@@ -1,6 +1,6 @@
 //! Requests about pools.
 
-use cairn_types::{PoolFlag, SnapId};
+use cairn_types::{PoolFlag, PoolId, SnapId, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// A change to pools.
@@ -47,6 +47,28 @@ pub enum PoolCommand {
         /// Number of the snapshot.
         snap: SnapId,
     },
+    /// Like `NextSnap`, whatever name the pool has by now.
+    #[serde(with = "VariantSince::<2>")]
+    NextSnapIn(PoolId),
+    /// Like `RemoveSnap`, whatever name the pool has by now.
+    #[serde(with = "VariantSince::<2>")]
+    RemoveSnapIn((PoolId, SnapId)),
+    /// Updates the references to an image in VMs and schedules.
+    #[serde(with = "VariantSince::<2>")]
+    NameImage(NamedImage),
+}
+
+/// The name that an image has now. Each reference with its id, or with no id and the name `from`, gets both.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NamedImage {
+    /// Its pool.
+    pub pool: PoolId,
+    /// Its RBD id.
+    pub id: String,
+    /// The name that it had.
+    pub from: String,
+    /// The name that it has. `None` if it was removed or is in the trash: its schedule ends, and VMs miss it.
+    pub to: Option<String>,
 }
 
 /// A setting of a pool.

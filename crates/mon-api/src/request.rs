@@ -7,7 +7,9 @@ use crate::{
     AuthCommand, ClusterCommand, ConfigCommand, MonCommand, NodeCommand, NodeId, NoticeCommand, OsdCommand,
     PgCommand, PoolCommand, ScheduleCommand, TaskCommand, TaskId, VmCommand,
 };
-use cairn_types::{EntityAddr, Epoch, Fenced, MonChange, MonId, OsdId, PoolId, SnapId, SocketAddrs};
+use cairn_types::{
+    EntityAddr, Epoch, Fenced, MonChange, MonId, OsdId, PoolId, SnapId, SocketAddrs, VariantSince,
+};
 use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
 
@@ -196,6 +198,9 @@ pub enum LeaderCommand {
     },
     /// Places VMs, and records what became of them.
     Vms(cairn_ha::Batch),
+    /// Ends the lease of a job, if its last renewal is still that of this state version.
+    #[serde(with = "VariantSince::<2>")]
+    StopLeaseExpired(u64),
 }
 
 /// The result of an accepted request.

@@ -76,6 +76,16 @@ impl FromStr for Role {
 const VMS: &str = "vms";
 /// Path of users, groups and tokens.
 const USERS: &str = "users";
+/// The kinds of parts, and whether a role can be given for a single one.
+const KINDS: [(&str, bool); 7] = [
+    ("pools", true),
+    (VMS, true),
+    ("nodes", true),
+    ("osds", false),
+    ("tasks", false),
+    ("settings", false),
+    (USERS, false),
+];
 
 /// Names a part of the cluster, such as `/`, `/pools/vms` or `/vms/web-1`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -94,6 +104,26 @@ impl Path {
     /// The first part: `vms` of `/vms/web-1`.
     fn kind(&self) -> Option<&str> {
         self.0.split('/').nth(1).filter(|kind| !kind.is_empty())
+    }
+
+    /// Refuses a path on which a role would have no effect, such as `/pool/vms`. The part need not exist yet.
+    pub fn check_known(&self) -> Result<(), String> {
+        let Some(kind) = self.kind() else { return Ok(()) };
+        let typed = kind.to_ascii_lowercase();
+        let is_meant = |known: &str| known.trim_end_matches('s') == typed.trim_end_matches('s');
+        let Some((kind, has_parts)) = KINDS.into_iter().find(|(known, _)| is_meant(known)) else {
+            let all =
+                KINDS.map(|(kind, has_parts)| format!("/{kind}{}", if has_parts { "[/NAME]" } else { "" }));
+            return Err(format!("invalid path '{self}': must be / or one of {}", all.join(", ")));
+        };
+        let meant = match self.0.split('/').nth(2).filter(|_| has_parts) {
+            Some(name) => format!("/{kind}/{name}"),
+            None => format!("/{kind}"),
+        };
+        match meant == self.0 {
+            true => Ok(()),
+            false => Err(format!("invalid path '{self}': no role counts there; did you mean {meant}?")),
+        }
     }
 
     /// Whether `other` is this path or below it.
@@ -198,6 +228,25 @@ mod tests {
         assert!(!may("/", Role::Operator, Right::View, "/users"));
         for role in Role::ALL {
             assert_eq!(role.as_str().parse(), Ok(role));
+        }
+    }
+
+    #[test]
+    fn a_typo_loads_but_is_not_known() {
+        let check = |text: &str| text.parse::<Path>().unwrap().check_known();
+        for text in
+            ["/", "/pools", "/pools/vms", "/vms/web", "/nodes/n1", "/osds", "/tasks", "/users", "/settings"]
+        {
+            assert_eq!(check(text), Ok(()));
+        }
+        for (text, hint) in [
+            ("/pool/vms", "mean /pools/vms?"),
+            ("/VM/Web", "mean /vms/Web?"),
+            ("/pools/vms/disk", "mean /pools/vms?"),
+            ("/osds/3", "mean /osds?"),
+            ("/machines/n1", "/nodes[/NAME]"),
+        ] {
+            assert!(check(text).unwrap_err().contains(hint), "{text}");
         }
     }
 

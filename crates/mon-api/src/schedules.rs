@@ -1,13 +1,13 @@
 //! Schedules: images that get snapshots by themselves, how often, and which of these stay. The monitors keep the
 //! schedules with their results. The active mgr carries them out.
 
+use crate::hardware::ImageId;
+pub use crate::keep::{Keep, ParseKeepError};
 use crate::notices::Secret;
-use cairn_types::{Fsid, SharedMap, Timestamp};
+use cairn_types::{Fsid, PoolId, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
-use std::str::FromStr;
-use thiserror::Error;
 
 /// Most schedules in a cluster. With the limits below, all of them fit into one message.
 pub const SCHEDULES_MAX: usize = 1 << 12;
@@ -78,72 +78,6 @@ impl fmt::Display for ImagePath {
     }
 }
 
-/// Which scheduled snapshots of an image stay: each one for which a rule says so, and the newest.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Keep {
-    /// All that are not older than this, milliseconds.
-    pub all_ms: u64,
-    /// The first one of each day in UTC, for this number of days.
-    pub days: u32,
-    /// The first one of each week, which begins on Monday in UTC, for this number of weeks.
-    pub weeks: u32,
-}
-
-/// The reason why a text is not a [`Keep`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-#[error(
-    "must be times such as 8h,7d,4w: all snapshots of 8 hours, one a day for 7 days, and one a week for 4 weeks"
-)]
-pub struct ParseKeepError;
-
-impl FromStr for Keep {
-    type Err = ParseKeepError;
-
-    fn from_str(text: &str) -> Result<Self, ParseKeepError> {
-        let mut keep = Keep::default();
-        for part in text.split(',') {
-            let (number, unit) =
-                part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
-            let number: u32 = number.parse().map_err(|_| ParseKeepError)?;
-            let all_ms = |unit_ms| u64::from(number) * unit_ms;
-            let is_new = match unit {
-                "s" => std::mem::replace(&mut keep.all_ms, all_ms(1_000)) == 0,
-                "m" => std::mem::replace(&mut keep.all_ms, all_ms(60_000)) == 0,
-                "h" => std::mem::replace(&mut keep.all_ms, all_ms(3_600_000)) == 0,
-                "d" => std::mem::replace(&mut keep.days, number) == 0,
-                "w" => std::mem::replace(&mut keep.weeks, number) == 0,
-                _ => false,
-            };
-            if !is_new || number == 0 {
-                return Err(ParseKeepError);
-            }
-        }
-        Ok(keep)
-    }
-}
-
-impl fmt::Display for Keep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = match self.all_ms / 1_000 {
-            0 => None,
-            seconds if seconds.is_multiple_of(3_600) => Some(format!("{}h", seconds / 3_600)),
-            seconds if seconds.is_multiple_of(60) => Some(format!("{}m", seconds / 60)),
-            seconds => Some(format!("{seconds}s")),
-        };
-        let days = (self.days > 0).then(|| format!("{}d", self.days));
-        let weeks = (self.weeks > 0).then(|| format!("{}w", self.weeks));
-        f.write_str(&[all, days, weeks].into_iter().flatten().collect::<Vec<_>>().join(","))
-    }
-}
-
-impl Keep {
-    /// Most snapshots that stay if one is made at each interval.
-    pub fn count_max(&self, every_ms: u64) -> u64 {
-        let all = self.all_ms / every_ms.max(1);
-        all.saturating_add(u64::from(self.days)).saturating_add(u64::from(self.weeks)).saturating_add(1)
-    }
-}
-
 /// Failed attempts since the last one that succeeded.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ScheduleFailure {
@@ -196,6 +130,9 @@ pub struct ImageCopy {
     pub sending: Option<Timestamp>,
     /// What fails.
     pub failure: Option<ScheduleFailure>,
+    /// Number of the pool in the other cluster. Without one, its name counts.
+    #[serde(default, with = "Since::<2>")]
+    pub pool: Option<PoolId>,
 }
 
 /// How often an image gets a snapshot.
@@ -215,6 +152,9 @@ pub struct Schedule {
     pub failure: Option<ScheduleFailure>,
     /// Its copy in another cluster.
     pub copy: Option<ImageCopy>,
+    /// The image, whatever name it gets. Without this, its path counts.
+    #[serde(default, with = "Since::<2>")]
+    pub id: Option<ImageId>,
 }
 
 /// All schedules.
@@ -246,6 +186,32 @@ impl ScheduleMap {
         };
         ScheduleMap { peers: self.peers.iter().map(hide).collect(), ..self.clone() }
     }
+}
+
+/// Settings of a schedule. Those that are `None` stay.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SchedulePatch {
+    /// The image by name.
+    pub image: ImagePath,
+    /// The image by id. The schedule of a former namesake is replaced.
+    pub id: ImageId,
+    /// Time between two snapshots, milliseconds. A new schedule needs it.
+    pub every_ms: Option<u64>,
+    /// Which of them stay. A new schedule has [`Keep::USUAL`].
+    pub keep: Option<Keep>,
+    /// Where a copy follows the image, with the number of that pool. `Some(None)` ends the copying.
+    pub to: Option<Option<(Destination, PoolId)>>,
+}
+
+/// The name that a pool of another cluster has now.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NamedPool {
+    /// The pool as schedules name it.
+    pub from: Destination,
+    /// Its number in the other cluster.
+    pub id: PoolId,
+    /// Its name there.
+    pub to: String,
 }
 
 /// A change to schedules.
@@ -294,7 +260,7 @@ pub enum ScheduleCommand {
         /// The image.
         image: ImagePath,
     },
-    /// Adds another cluster.
+    /// Adds another cluster, or gives a known one new addresses and credentials.
     AddPeer {
         /// Its name here.
         name: String,
@@ -306,29 +272,17 @@ pub enum ScheduleCommand {
         /// Its name here.
         name: String,
     },
+    /// Adds the schedule of an image, or changes some of its settings.
+    #[serde(with = "VariantSince::<2>")]
+    Patch(Box<SchedulePatch>),
+    /// Updates the references to a pool of another cluster.
+    #[serde(with = "VariantSince::<2>")]
+    NamePool(NamedPool),
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rules_are_read_as_they_are_written() {
-        let hour = 3_600_000;
-        for (text, all_ms, days, weeks) in [
-            ("8h,7d,4w", 8 * hour, 7, 4),
-            ("90m", 90 * 60_000, 0, 0),
-            ("10s,1w", 10_000, 0, 1),
-            ("7d", 0, 7, 0),
-        ] {
-            let keep = Keep { all_ms, days, weeks };
-            assert_eq!((text.parse(), keep.to_string().as_str()), (Ok(keep), text));
-        }
-        for text in ["", "8", "h", "0h", "8h,", "8h,90m", "7d,7d", "1y", "-1d", "4294967296h"] {
-            assert_eq!(text.parse::<Keep>(), Err(ParseKeepError), "{text}");
-        }
-        assert_eq!("8h,7d,4w".parse::<Keep>().map(|keep| keep.count_max(900_000)), Ok(32 + 7 + 4 + 1));
-    }
 
     #[test]
     fn only_the_names_of_scheduled_snapshots_have_a_time() {

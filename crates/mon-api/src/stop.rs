@@ -1,6 +1,9 @@
-//! Whether daemons may be stopped without an outage, and the reasons against it.
+//! Whether daemons may be stopped without an outage, the reasons against it, and which job may stop them.
 
+use crate::{TaskId, Work};
+use cairn_types::{EntityName, HostName};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The result of the question whether certain daemons may be stopped now.
@@ -71,4 +74,35 @@ impl fmt::Display for StopRisk {
             StopRisk::LastMgr => f.write_str("it is the last mgr: there would be no statistics"),
         }
     }
+}
+
+/// The right to stop daemons. One job has it at a time, and checks under it whether a stop is safe.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StopLease {
+    /// A random number that the job has drawn.
+    pub job: u64,
+    /// The command that runs the job.
+    pub command: String,
+    /// Who runs it.
+    pub asked_by: EntityName,
+    /// Version of the cluster state in which it was last renewed.
+    pub renewed: u64,
+    /// The newest task that was created under it.
+    pub task: Option<TaskId>,
+    /// The daemons that it has stopped, with their machines. Those that the cluster still has start again at its end.
+    pub stopped: BTreeMap<EntityName, HostName>,
+}
+
+/// A request about the [`StopLease`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields are those of the lease and of a task")]
+pub enum LeaseCommand {
+    /// Takes the lease. Fails with `BUSY` while another job has it.
+    Take { job: u64, command: String, asked_by: EntityName },
+    /// Extends it. Fails with `STALE` if it has ended.
+    Renew { job: u64 },
+    /// Creates a task that stops or restarts a daemon. Fails with `STALE` if the lease has ended.
+    Stop { job: u64, node: HostName, work: Work },
+    /// Ends it. While its task runs, it is left to expire instead.
+    Release { job: u64 },
 }

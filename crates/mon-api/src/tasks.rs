@@ -3,8 +3,11 @@
 //!
 //! The machine's node agent claims a task before it begins, so that no task is done twice.
 
+use crate::{LeaseCommand, StopLease};
 use cairn_ha::VmName;
-use cairn_types::{EntityKind, EntityName, HostName, OsdId, SharedMap, ShellWord, Timestamp};
+use cairn_types::{
+    EntityKind, EntityName, HostName, OsdId, SharedMap, ShellWord, Since, Timestamp, VariantSince,
+};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -160,6 +163,14 @@ impl Work {
             Work::ActOnVm { .. } | Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::BlinkDisk(_) => {
                 None
             }
+        }
+    }
+
+    /// The daemon that it stops, for good or for a moment.
+    pub fn stops(&self) -> Option<&EntityName> {
+        match self {
+            Work::StopDaemon(name) | Work::RestartDaemon(name) => Some(name),
+            _ => None,
         }
     }
 
@@ -319,6 +330,9 @@ pub struct TaskMap {
     pub tasks: SharedMap<TaskId, Task>,
     /// For each machine, the version in which its open tasks last changed.
     pub changed: SharedMap<HostName, u64>,
+    /// The job that may stop daemons now.
+    #[serde(default, with = "Since::<2>")]
+    pub lease: Option<StopLease>,
 }
 
 /// A change to the tasks.
@@ -373,4 +387,7 @@ pub enum TaskCommand {
         /// What it has made, or the reason why it failed.
         result: Result<Output, String>,
     },
+    /// A job asks for the right to stop daemons, or uses it.
+    #[serde(with = "VariantSince::<2>")]
+    Lease(LeaseCommand),
 }

@@ -51,3 +51,12 @@ pub const LOCK_FENCE_MS: u64 = 12 * 3_600_000;
 
 /// Duration of a blocklist entry if none is given. One hour, as in Ceph.
 pub const BLOCKLIST_DEFAULT_MS: u64 = 3_600_000;
+
+/// Interval at which a client tells the monitors that its session is alive.
+pub const SESSION_BEACON_MS: u64 = 3_000;
+
+/// Time without a beacon after which any hypervisor may fence a session. A client finds another monitor sooner.
+pub const SESSION_SILENT_MS: u64 = 15_000;
+
+/// Time without a renewal after which a job loses its [lease](crate::StopLease).
+pub const STOP_LEASE_MS: u64 = 30_000;

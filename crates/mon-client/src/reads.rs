@@ -3,6 +3,7 @@
 use crate::{CallError, MonClient};
 use cairn_ha::{NoPlace, VmName};
 use cairn_mon_api::activity::ActivityLog;
+use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
@@ -10,6 +11,7 @@ use cairn_mon_api::{
     TreeNode, Versions, WholeVm,
 };
 use cairn_types::{Digest, Health, HostName, MgrMap, MonMap, OsdId, OsdMap};
+use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
 
 /// Sends a query whose answer is this variant of [`Reading`].
@@ -114,6 +116,31 @@ impl MonClient {
     /// Reads all of a VM.
     pub async fn vm(&self, name: &VmName) -> Result<WholeVm, CallError> {
         read!(self, Query::Vm(name.clone()), Reading::Vm).map(|vm| *vm)
+    }
+
+    /// Reads all images that VMs name. A hypervisor gets those in its own pools, and none from monitors of the first
+    /// level.
+    pub async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {
+        match self.read(Query::VmImages).await {
+            Ok(Reading::VmImages(images)) => return Ok(images),
+            Ok(other) => return Err(CallError::unexpected(&other)),
+            Err(error) if error.code() == ErrorCode::OPNOTSUPP => {}
+            Err(error) => return Err(error),
+        }
+        let state = match self.vms().await {
+            Err(CallError::Refused { code: ErrorCode::PERM, .. }) => return Ok(Vec::new()),
+            state => state?,
+        };
+        let (names, mut images): (Vec<VmName>, _) = (state.vms.keys().cloned().collect(), Vec::new());
+        for name in names {
+            match self.vm(&name).await {
+                Ok(vm) => images.extend(vm.hardware.images().map(|image| (name.clone(), image.clone()))),
+                // It was removed meanwhile.
+                Err(error) if error.code() == ErrorCode::NOENT => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(images)
     }
 
     /// Reads all users, groups and tokens, without secrets.

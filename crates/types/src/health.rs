@@ -148,6 +148,8 @@ codes! {
     ScheduleFailed = "SCHEDULE_FAILED",
     /// The cluster's processes run different builds, or another one than is installed.
     MixedVersions = "MIXED_VERSIONS",
+    /// A VM, a schedule or a clone refers to an image that does not exist.
+    ImageMissing = "IMAGE_MISSING",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

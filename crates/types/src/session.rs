@@ -37,6 +37,11 @@ impl SessionId {
         (1..1 << COUNT_BITS).contains(&count) && mark == owner_mark(name)
     }
 
+    /// The monitors' count at which they assigned it. Later sessions have higher ones.
+    pub fn count(self) -> u64 {
+        self.0 >> OWNER_BITS
+    }
+
     /// Returns whether two sessions were assigned to the same entity.
     pub fn has_same_owner(self, other: SessionId) -> bool {
         (self.0 ^ other.0) & ((1 << OWNER_BITS) - 1) == 0

@@ -93,7 +93,7 @@ impl Images<'_> {
 
     fn id(&mut self, name: ImageName) -> ImageId {
         self.made.push(name.image.clone());
-        ImageId { pool: self.pool.id(), name: name.image }
+        ImageId { pool: self.pool.id(), name: name.image, id: None }
     }
 
     async fn empty(&mut self, what: &str, size: u64) -> anyhow::Result<ImageId> {
@@ -134,7 +134,7 @@ impl Images<'_> {
                 bail!("image {name} becomes the disk as it is: leave --disk out");
             }
             image::info(&self.pool, &name.image).await?;
-            return Ok(ImageId { pool: self.pool.id(), name: name.image });
+            return Ok(ImageId { pool: self.pool.id(), name: name.image, id: None });
         }
         let checked = |source: &Image<Pool>| {
             let wanted = size.unwrap_or(source.size());
@@ -258,7 +258,7 @@ async fn hardware(args: &Args, images: &mut Images<'_>) -> anyhow::Result<Hardwa
         Some(Source::Image(ImageAt { image: iso, snap: None })) => {
             let pool = pool(images.context, &iso.pool).await?;
             image::info(&pool, &iso.image).await?;
-            add(ImageId { pool: pool.id(), name: iso.image }, DiskKind::Cdrom);
+            add(ImageId { pool: pool.id(), name: iso.image, id: None }, DiskKind::Cdrom);
         }
     }
     if let Some(file) = &args.user_data {

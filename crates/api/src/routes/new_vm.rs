@@ -156,7 +156,7 @@ async fn add_images(
     let name = asked.name.to_string();
     let mut id = |name: &str| {
         made.push(name.to_owned());
-        ImageId { pool: pool.id(), name: name.to_owned() }
+        ImageId { pool: pool.id(), name: name.to_owned(), id: None }
     };
     match asked.from.as_deref() {
         None => {
@@ -184,7 +184,7 @@ async fn add_images(
         let (iso_pool, iso) = name_of(iso)?;
         let iso_pool = cluster.pool(iso_pool).await?;
         image::info(&iso_pool, iso).await?;
-        let image = ImageId { pool: iso_pool.id(), name: iso.to_owned() };
+        let image = ImageId { pool: iso_pool.id(), name: iso.to_owned(), id: None };
         hardware.disks.push(Disk { image, kind: DiskKind::Cdrom });
     }
     if asked.uefi {

@@ -4,7 +4,7 @@
 mod tests;
 
 use crate::{Phase, Restart, RuleId, State, Step, Vm, VmName};
-use cairn_types::{HostName, PoolId, Timestamp};
+use cairn_types::{HostName, PoolId, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +44,9 @@ pub enum NoPlace {
     Pool(PoolId),
     /// A pause after repeated failures.
     Pause,
+    /// An image that does not exist: its pool and its name.
+    #[serde(with = "VariantSince::<2>")]
+    Image((PoolId, String)),
 }
 
 impl fmt::Display for NoPlace {
@@ -57,6 +60,7 @@ impl fmt::Display for NoPlace {
             NoPlace::Memory(mib) => write!(f, "waits for a machine with QEMU and {mib} MiB of free memory"),
             NoPlace::Maintenance(node) => write!(f, "waits for the end of the maintenance of {node}"),
             NoPlace::Pool(pool) => write!(f, "waits until pool {pool} serves its disk"),
+            NoPlace::Image((_, name)) => write!(f, "cannot start: its image '{name}' is missing"),
             NoPlace::Pause => f.write_str("pauses before the next restart"),
         }
     }

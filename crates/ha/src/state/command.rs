@@ -25,7 +25,7 @@ pub enum Command {
         /// The new value of everything.
         spec: Spec,
     },
-    /// Removes a VM that is stopped.
+    /// Removes a VM that is stopped, also from its rules.
     Remove {
         /// Name of the VM.
         vm: VmName,
@@ -163,15 +163,13 @@ impl State {
                 if !matches!(placement.phase, Phase::Stopped | Phase::Error) {
                     return Err(Refusal::NotStopped { vm: vm.clone(), phase: placement.phase });
                 }
-                if let Some((&rule, _)) = self.rules.iter().find(|(_, rule)| rule.vms().contains(vm)) {
-                    return Err(Refusal::InRule { vm: vm.clone(), rule });
-                }
                 if self.fenced.len() >= MAX_FENCED {
                     return Err(Refusal::TooMany { what: "fenced processes", limit: MAX_FENCED });
                 }
                 // What a failed process has sent may still be under way.
                 self.fence(vm, &placement);
                 self.vms.remove(vm);
+                self.remove_from_rules(vm);
             }
             Command::Start { vm } => self.vm_mut(vm)?.start(now),
             Command::Stop { vm, at_once } => self.vm_mut(vm)?.stop(*at_once, now),

@@ -165,6 +165,38 @@ impl State {
         }
     }
 
+    /// Takes a VM out of all rules, and drops those that have too few VMs then.
+    pub(super) fn remove_from_rules(&mut self, vm: &VmName) {
+        for (id, rule) in self.rules.clone().iter().filter(|(_, rule)| rule.vms().contains(vm)) {
+            let mut rule = rule.clone();
+            let (vms, least) = match &mut rule {
+                Rule::Nodes { vms, .. } => (vms, 1),
+                Rule::Together(vms) | Rule::Apart(vms) => (vms, 2),
+            };
+            vms.remove(vm);
+            match vms.len() < least {
+                true => self.rules.remove(id),
+                false => self.rules.insert(*id, rule),
+            };
+        }
+    }
+
+    /// Takes a removed machine out of all rules. A strict rule stays even without machines: its VMs must not start on
+    /// those that it excludes.
+    pub fn forget_node(&mut self, node: &HostName) {
+        for (id, rule) in &self.rules.clone() {
+            let mut rule = rule.clone();
+            let Rule::Nodes { nodes, is_strict, .. } = &mut rule else { continue };
+            if nodes.remove(node).is_some() {
+                match nodes.is_empty() && !*is_strict {
+                    true => self.rules.remove(id),
+                    false => self.rules.insert(*id, rule),
+                };
+                self.version += 1;
+            }
+        }
+    }
+
     /// Whether the rules move a VM away from its machine now, or as soon as a better one is up.
     fn moves(&self, vm: &VmName) -> bool {
         let Some(node) = self.vms.get(vm).and_then(|vm| vm.placement.occupies()) else { return false };

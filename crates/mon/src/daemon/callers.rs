@@ -8,7 +8,7 @@ use cairn_mon_api::{
     message::{MonAnswer, MonPublication, to_frame_at},
 };
 use cairn_net::Connection;
-use cairn_types::Level;
+use cairn_types::{Level, Rights};
 use cairn_wire::{Frame, GoodbyeReason, Lane, Message};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,6 +20,7 @@ pub const MAX_CONNECTIONS: usize = crate::monitor::MAX_SUBSCRIBERS;
 struct Waiting {
     from: ConnId,
     tag: CallTag,
+    rights: Rights,
     /// Keeps the memory of the request reserved until it is answered.
     _room: Room,
 }
@@ -57,16 +58,19 @@ impl Callers {
     }
 
     /// Assigns an identifier to a call that is unique within this monitor.
-    pub fn name_call(&mut self, from: ConnId, tag: CallTag, room: Room) -> CallTag {
+    pub fn name_call(&mut self, from: ConnId, tag: CallTag, rights: Rights, room: Room) -> CallTag {
         let own = CallTag(self.next_tag);
         self.next_tag += 1;
-        self.calls.insert(own, Waiting { from, tag, _room: room });
+        self.calls.insert(own, Waiting { from, tag, rights, _room: room });
         own
     }
 
     /// Answers a call.
-    pub fn answer(&mut self, own: CallTag, answer: Answer) {
-        if let Some(Waiting { from, tag, .. }) = self.calls.remove(&own) {
+    pub fn answer(&mut self, own: CallTag, mut answer: Answer) {
+        if let Some(Waiting { from, tag, rights, .. }) = self.calls.remove(&own) {
+            if let (Answer::Read(reading), Some(connection)) = (&mut answer, self.connections.get(&from)) {
+                access::restrict(&rights, connection.build().level, reading);
+            }
             self.answer_to(from, tag, answer);
         }
     }

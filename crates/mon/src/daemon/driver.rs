@@ -448,7 +448,7 @@ impl Driver {
                 }
             }
             MonCall::KIND => {
-                let MonCall { tag, call } = match from_frame(frame) {
+                let MonCall { tag, mut call } = match from_frame(frame) {
                     Ok(call) => call,
                     // It may be that of a newer release, whose connection also carries its maps and leases.
                     Err(error) => {
@@ -463,13 +463,17 @@ impl Driver {
                     }
                 };
                 let allowed = match self.monitor.state() {
-                    Some(state) => access::call(state.osd_map(), who, rights, &call),
+                    Some(state) => {
+                        access::narrow(state.osd_map(), rights, &mut call);
+                        access::call(state.osd_map(), who, rights, &call)
+                    }
                     // The core carries out no call until the monitor has a state.
                     None => Ok(()),
                 };
                 match allowed {
                     Ok(()) => {
-                        let tag = self.callers.name_call(from, tag, room);
+                        let rights = rights.clone();
+                        let tag = self.callers.name_call(from, tag, rights, room);
                         self.handle(Event::Call { tag, call });
                     }
                     Err(denied) => {

@@ -9,6 +9,7 @@
 use super::format::encode_entry_from;
 use super::{Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
 use crate::service::nodes::Unreachable;
+use crate::service::sessions::Sessions;
 use crate::service::timing::REPORT_LIFETIME_MS;
 use crate::service::versions::may_raise;
 use crate::service::watch::{Due, Watch, ms};
@@ -21,7 +22,7 @@ use cairn_mon_api::{
 use cairn_paxos::{
     Change, Event as LogEvent, Outcome, Payload, ProposalId, Request as LogRequest, Slot, Steady,
 };
-use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, Level, MonId, MonStep, Rights};
+use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, Level, MonId, MonStep, Rights, SessionId};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -71,6 +72,7 @@ struct Flight {
 #[derive(Clone, Debug)]
 pub(super) struct Lead {
     watch: Watch,
+    sessions: Sessions,
     /// Whether a change requires [`Watch::tick`] to run again.
     needs_tick: bool,
     /// Next deadline of `watch`, in milliseconds of monotonic time.
@@ -102,6 +104,7 @@ impl Lead {
     pub fn new(state: &ClusterState, now: Now) -> Self {
         Lead {
             watch: Watch::new(state, now.steady),
+            sessions: Sessions::new(state, now.steady),
             needs_tick: true,
             next_tick_ms: None,
             digest_is_new: true,
@@ -147,6 +150,7 @@ impl Lead {
 
     pub fn observe(&mut self, state: &ClusterState, now: Now) {
         self.watch.observe(state, now.steady);
+        self.sessions.observe(state, now.steady);
         self.needs_tick = true;
     }
 
@@ -248,6 +252,10 @@ impl Lead {
                 None
             }
             DaemonNews::MgrBeacon { name, addr } => self.watch.mgr.beacon(&name, addr, now.steady),
+            DaemonNews::SessionBeacon(session) => {
+                self.sessions.beacon(session, now.steady);
+                None
+            }
             DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } => None,
             DaemonNews::Node { name, report } => {
                 self.watch.nodes.report(state, &name, *report, now);
@@ -397,6 +405,12 @@ fn raises(state: &ClusterState, request: &Request) -> Option<Level> {
     Some(levels.cluster).filter(|level| *level > state.level() && *level <= Level::NEWEST)
 }
 
+/// Returns the session that a request may fence only if it is silent.
+fn fences_silent(request: &Request) -> Option<SessionId> {
+    let Request::Cluster(ClusterCommand::BlockSilent(owner)) = request else { return None };
+    Some(owner.session)
+}
+
 /// Encodes an entry. Rejects one with anything above the cluster's level, which an older monitor could not read. So no
 /// command needs to check the level of what it stores.
 fn encode_within_level(
@@ -470,7 +484,9 @@ impl Monitor {
         }
         let canary = self.level_canary();
         let is_raised = lead.queue.iter().take(lead.batch).any(|item| raises(state, &item.request).is_some());
-        let versions = (is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
+        let fences = lead.queue.iter().take(lead.batch).any(|item| fences_silent(&item.request).is_some());
+        let versions =
+            (fences || is_raised && canary != Some(LevelCanary::RaisesBlindly)).then(|| self.versions());
         let Some(lead) = &mut self.lead else { return };
         let mut items = Vec::new();
         let mut draft = Draft::new(state, self.now.wall);
@@ -482,6 +498,9 @@ impl Monitor {
             let result = keep_quorum(state, &voting, &item.request).and_then(|lost| {
                 if let Some((versions, level)) = versions.as_ref().zip(raises(state, &item.request)) {
                     may_raise(versions, level)?;
+                }
+                if let Some((versions, session)) = versions.as_ref().zip(fences_silent(&item.request)) {
+                    lead.sessions.check_silent(session, versions, self.now.steady)?;
                 }
                 let reply = match item.once {
                     Some(once) => draft.run_once(once, &item.request),

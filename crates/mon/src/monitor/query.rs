@@ -2,6 +2,7 @@
 
 use super::{Effect, Monitor, Origin, encode_state};
 use crate::service::health::{self, Quorum, View};
+use crate::service::vms::images;
 use crate::service::{ClusterState, Refusal};
 use crate::service::{status, stop, versions};
 use cairn_mon_api::{Answer, Query, Reading};
@@ -71,7 +72,7 @@ impl Monitor {
                     None if !ha.vms.is_empty() => return Err(Refusal::MachinesUnknown),
                     machines => machines.unwrap_or_default(),
                 };
-                Reading::VmWhatIf(cairn_ha::placement::whatif(ha, &machines, node))
+                Reading::VmWhatIf(images::whatif(state, &machines, node))
             }
             Query::NoticesToSend(mgr) => match &state.mgr_map().active {
                 Some((active, _)) if active == mgr => Reading::Notices(state.services.notices.clone()),
@@ -81,7 +82,8 @@ impl Monitor {
                 // An unknown VM is refused like any other query about it.
                 state.services.read(Query::Vm(vm.clone()))?;
                 let (ha, machines) = (&state.services.vms.ha, machines.ok_or(Refusal::MachinesUnknown)?);
-                Reading::VmDestination(cairn_ha::placement::destination(ha, &machines, vm, to.as_ref()))
+                let place = cairn_ha::placement::destination(ha, &machines, vm, to.as_ref());
+                Reading::VmDestination(images::check_present(state, vm).and(place))
             }
             Query::Backup => Reading::Backup(encode_state(&state.backup()).as_slice().to_vec()),
             _ => state.services.read(query.clone())?,

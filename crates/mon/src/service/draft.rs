@@ -1,9 +1,9 @@
 //! Construction of a transaction. The leader carries out requests on a copy of the state.
 
 use super::services::Drafts;
-use super::{ClusterState, Refusal, Transaction};
+use super::{ClusterState, Refusal, Transaction, references};
 use cairn_mon_api::{Once, Reply, Request};
-use cairn_types::Timestamp;
+use cairn_types::{SessionId, Timestamp};
 use cairn_wire::RequestId;
 
 /// A transaction under construction. Each command is checked against the state left by the previous ones. A
@@ -37,6 +37,7 @@ impl<'a> Draft<'a> {
         if once.born > self.base.version {
             return Err(Refusal::BornInFuture { born: once.born, have: self.base.version });
         }
+        self.next.osd.check_pool_name(SessionId(once.id.client), request)?;
         let reply = self.run(request)?;
         self.remember.push((once.id, reply.clone()));
         Ok(reply)
@@ -44,7 +45,11 @@ impl<'a> Draft<'a> {
 
     /// Applies one command. A rejected command leaves the draft unchanged.
     pub fn run(&mut self, request: &Request) -> Result<Reply, Refusal> {
-        self.next.run(request, self.base, self.now, &mut self.work)
+        let (base, now) = (self.base, self.now);
+        let request = references::resolve(&self.next, request)?;
+        let reply = self.next.run(&request, base, now, &mut self.work)?;
+        self.work += references::follow(&mut self.next, &request, now);
+        Ok(reply)
     }
 
     /// Number of map entries examined for the commands so far. Other events wait while a draft is built, so

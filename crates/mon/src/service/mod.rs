@@ -19,6 +19,8 @@
 //! | VMs | `vms` |
 //! | notices by mail and webhook | `notices` |
 //! | schedules of snapshots | `schedules` |
+//! | what follows a rename or a removal in other services | `references` |
+//! | which clients are alive | `sessions` |
 //! | cluster state and its hash | `state`, `canonical` |
 //! | transactions and their construction from requests | `transaction`, `draft` |
 //! | repeated requests | `remembered` |
@@ -43,10 +45,12 @@ mod notices;
 pub mod osd;
 mod provider;
 mod rebuild;
+mod references;
 mod refusal;
 mod remembered;
 mod schedules;
 mod services;
+pub mod sessions;
 mod state;
 pub mod status;
 pub mod stop;

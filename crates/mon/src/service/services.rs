@@ -126,7 +126,7 @@ macro_rules! services {
         pub(super) struct Drafts {
             /// Number of the newest client session.
             pub last_client: u64,
-            $($service: <$State as Service>::Draft,)*
+            $(pub $service: <$State as Service>::Draft,)*
         }
 
         /// Memory of the leader for all services. A new leader starts without it.

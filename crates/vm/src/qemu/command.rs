@@ -224,7 +224,7 @@ mod tests {
     use cairn_types::PoolId;
 
     fn whole(firmware: Firmware) -> Start {
-        let image = |name: &str| ImageId { pool: PoolId(1), name: name.to_owned() };
+        let image = |name: &str| ImageId { pool: PoolId(1), name: name.to_owned(), id: None };
         let disk = |kind| Disk { image: image("any"), kind };
         let forward = Forward { protocol: Protocol::Tcp, host_port: 2222, guest_port: 22 };
         Start {

@@ -13,8 +13,17 @@ fn image(n: usize) -> ImagePath {
 }
 
 fn schedule(every_ms: u64, last: Option<Timestamp>) -> Schedule {
-    let keep = Keep { all_ms: HOUR_MS, days: 1, weeks: 0 };
-    Schedule { every_ms, keep, since: Timestamp(every_ms), last, newest: last, failure: None, copy: None }
+    let keep = Keep { all_ms: HOUR_MS, days: 1, weeks: 0, months: 0 };
+    Schedule {
+        every_ms,
+        keep,
+        since: Timestamp(every_ms),
+        last,
+        newest: last,
+        failure: None,
+        copy: None,
+        id: None,
+    }
 }
 
 fn schedules(count: usize, every_ms: u64, last: Option<Timestamp>) -> Event {
@@ -183,6 +192,7 @@ fn what_is_removed_is_not_missed_later() {
             all_ms: rng.below(10 * DAY_MS) * rng.below(2),
             days: rng.below(12) as u32,
             weeks: rng.below(8) as u32,
+            months: 0,
         };
         let (mut now, mut all, mut left) = (Timestamp(1 << 40), BTreeSet::new(), BTreeSet::new());
         for _ in 0..400 {
@@ -209,7 +219,7 @@ fn what_is_removed_is_not_missed_later() {
 #[test]
 fn a_copy_gets_the_newest_snapshot_when_the_one_before_has_arrived() {
     let to = Destination { peer: "away".to_owned(), pool: "copies".to_owned() };
-    let copy = ImageCopy { to: to.clone(), newest: None, sending: None, failure: None };
+    let copy = ImageCopy { to: to.clone(), newest: None, sending: None, failure: None, pool: None };
     let all = Event::Schedules(
         [(image(0), Schedule { copy: Some(copy), ..schedule(MINUTE_MS, None) })].into_iter().collect(),
     );

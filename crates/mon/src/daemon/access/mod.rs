@@ -5,8 +5,8 @@
 //! | peer | may |
 //! |---|---|
 //! | any client that the OSD map lists, and any daemon that it has not revoked | read maps, status and health; subscribe; open a session |
-//! | monitoring, and daemons | read everything |
-//! | hypervisor | number snapshots of pools that it may write; fence clients that can reach nothing beyond its own pools |
+//! | monitoring, and daemons | read everything but users and secrets |
+//! | hypervisor | number snapshots and name images of pools that it may write; fence clients that are silent or can reach nothing beyond its own pools; write the activity log as itself |
 //! | operator, machine | make all changes |
 //! | `client.NODE`, a machine | report the state of machine NODE; claim and end its tasks; renew its lease for VMs, register their sessions, and move them |
 //! | `osd.N` | boot, stop, create, report and request changes for placement groups as OSD N |
@@ -15,12 +15,16 @@
 //! | any other `mon.*` | send a monitor map |
 
 use crate::service::Refusal;
+use crate::service::sessions::UNLOCK_ADVICE;
+use cairn_ha::NoPlace;
+use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::{
-    Answer, Call, ClusterCommand, DaemonNews, NoticeCommand, OsdCommand, PgCommand, PoolCommand, Query,
-    Reply, Request, TaskCommand, VmCommand, timing::LOCK_FENCE_MS,
+    Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NoticeCommand, OsdCommand,
+    PgCommand, PoolCommand, Query, Reading, Reply, Request, TaskCommand, VmCommand, timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
-    EntityKind, EntityName, Fenced, HostName, KeyHash, OsdId, OsdMap, PoolAccess, PoolId, Rights, SessionId,
+    EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
+    SessionId,
 };
 use std::collections::BTreeMap;
 
@@ -54,6 +58,14 @@ pub(super) enum Denied {
         /// The rejected action.
         what: String,
     },
+    /// The owner of a lock has more rights than the sender.
+    #[error("{who} may not fence session {session}: {UNLOCK_ADVICE}")]
+    NoFence {
+        /// The sender, by its certificate.
+        who: EntityName,
+        /// The owner of the lock.
+        session: SessionId,
+    },
     /// Only monitors may send this message.
     #[error("{who} is no monitor and may not send messages of monitors")]
     NoMonitor {
@@ -85,6 +97,12 @@ enum Required<'a> {
     Reading,
     /// It may write this pool.
     Pool(&'a str),
+    /// It may write the pool with this number.
+    PoolWithId(PoolId),
+    /// It may write some pool.
+    Writer,
+    /// It may write some pool, and has this name. Operators also act for the users of the API.
+    WriterNamed(&'a str),
     /// It may fence this session for as long as the owner of a lock.
     Fence(SessionId),
     /// It is this mgr.
@@ -121,7 +139,16 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         {
             Required::Fence(*session)
         }
-        Request::Task(TaskCommand::Create { asked_by, .. }) => Required::OperatorNamed(asked_by),
+        Request::Pool(
+            PoolCommand::NextSnapIn(pool)
+            | PoolCommand::RemoveSnapIn((pool, _))
+            | PoolCommand::NameImage(NamedImage { pool, .. }),
+        ) => Required::PoolWithId(*pool),
+        Request::Cluster(ClusterCommand::BlockSilent(_)) => Required::Writer,
+        Request::Activity(ActivityCommand::Record { who, .. }) => Required::WriterNamed(who),
+        Request::Task(
+            TaskCommand::Create { asked_by, .. } | TaskCommand::Lease(LeaseCommand::Take { asked_by, .. }),
+        ) => Required::OperatorNamed(asked_by),
         Request::Task(
             TaskCommand::Claim { node, .. }
             | TaskCommand::Progress { node, .. }
@@ -151,7 +178,9 @@ fn required_to_read(query: &Query) -> Required<'_> {
         | Query::OsdTree
         | Query::OsdMap(_)
         | Query::MonMap
-        | Query::MgrMap => Required::Nothing,
+        | Query::MgrMap
+        | Query::VmImages => Required::Nothing,
+        Query::Users => Required::Operator,
         Query::NoticesToSend(mgr) => Required::Mgr(mgr),
         // They have secrets.
         Query::Backup | Query::SchedulesToRun | Query::UsersToCheck(_) | Query::ProviderToAsk => {
@@ -204,11 +233,64 @@ pub(super) fn call(map: &OsdMap, who: &EntityName, rights: &Rights, call: &Call)
             Some((pool, _)) if rights.on_pool(pool) == Some(PoolAccess::Write) => Ok(()),
             _ => no_right(format!("write pool '{}'", name.escape_debug())),
         },
+        Required::PoolWithId(pool) if rights.on_pool(pool) == Some(PoolAccess::Write) => Ok(()),
+        Required::PoolWithId(pool) => match map.pools.get(&pool) {
+            Some(pool) => no_right(format!("write pool '{}'", pool.name)),
+            None => no_right(format!("write pool {pool}")),
+        },
+        Required::Writer | Required::WriterNamed(_) if !is_writing_hypervisor(rights) => {
+            no_right(what.to_owned())
+        }
+        Required::WriterNamed(name) if name != who.to_string() => {
+            Err(Denied::InOthersName { who: who.clone(), whom: name.escape_debug().take(64).collect() })
+        }
+        Required::Writer | Required::WriterNamed(_) => Ok(()),
         Required::Fence(session) => match may_fence(map, rights, session) {
             true => Ok(()),
-            false => no_right(format!("fence session {session}")),
+            false => Err(Denied::NoFence { who: who.clone(), session }),
         },
         Required::Reading | Required::Operator | Required::OperatorNamed(_) => no_right(what.to_owned()),
+    }
+}
+
+fn is_writing_hypervisor(rights: &Rights) -> bool {
+    matches!(rights, Rights::Hypervisor { pools } if pools.values().any(|access| *access == PoolAccess::Write))
+}
+
+/// Turns a fence that a hypervisor may not ask for into one that holds only for a silent session. So older gateways
+/// get their disks, too.
+pub(super) fn narrow(map: &OsdMap, rights: &Rights, call: &mut Call) {
+    if let Call::Change { request: Request::Cluster(command), .. } = call
+        && let ClusterCommand::Block { who: Fenced::Session(session), addr, for_ms: LOCK_FENCE_MS } = *command
+        && map.levels.cluster > Level::FIRST
+        && is_writing_hypervisor(rights)
+        && !may_fence(map, rights, session)
+    {
+        *command = ClusterCommand::BlockSilent(LockOwner { session, addr });
+    }
+}
+
+/// Leaves out of a reading what its receiver may not see, or cannot decode at its level.
+pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
+    let older = |place: &mut Result<HostName, NoPlace>| {
+        if let Err(NoPlace::Image((pool, _))) = place {
+            *place = Err(NoPlace::Pool(*pool));
+        }
+    };
+    match reading {
+        Reading::VmImages(images) if matches!(rights, Rights::Hypervisor { .. }) => {
+            images.retain(|(_, image)| rights.on_pool(image.pool).is_some());
+        }
+        Reading::Activity(log) if !rights.is_operator() => {
+            log.entries.retain(|_, entry| {
+                !matches!(entry.command.split(' ').nth(1), Some("user" | "group" | "token"))
+            });
+        }
+        Reading::VmWhatIf(plan) if level == Level::FIRST => {
+            plan.iter_mut().for_each(|(_, place)| older(place))
+        }
+        Reading::VmDestination(place) if level == Level::FIRST => older(place),
+        _ => {}
     }
 }
 
@@ -250,6 +332,10 @@ pub(super) fn peer(who: &EntityName) -> Result<(), Denied> {
 pub(super) fn news(who: &EntityName, rights: &Rights, news: &DaemonNews) -> Result<(), Denied> {
     match news {
         DaemonNews::Failure(report) => as_osd(who, report.reporter),
+        DaemonNews::SessionBeacon(session) if session.belongs_to(who) => Ok(()),
+        DaemonNews::SessionBeacon(session) => {
+            Err(Denied::OthersSession { who: who.clone(), session: *session })
+        }
         DaemonNews::OsdBeacon { osd, .. } => as_osd(who, *osd),
         DaemonNews::Node { name, .. } | DaemonNews::Renewal { node: name, .. } => {
             as_machine(who, rights, name)

@@ -1,4 +1,4 @@
-//! The service for the log of changes that were made by the API.
+//! The service for the log of changes that commands and the API have made.
 
 use super::draft::clip_to;
 use super::services::{Command, Service, ServiceDraft};
@@ -6,9 +6,12 @@ use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal};
 use cairn_mon_api::activity::{ActivityCommand, ActivityLog, ENTRIES_MAX, Entry, TEXT_LEN_MAX};
 use cairn_mon_api::{Query, Reading, Reply};
-use cairn_types::Timestamp;
+use cairn_types::{EntityName, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+
+/// Entries of clients that are no operators. They must not push the others out of the log.
+const OF_HYPERVISORS_MAX: usize = ENTRIES_MAX / 4;
 
 /// What a transaction adds and drops.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -63,6 +66,22 @@ impl Command<ActivityLog> for ActivityCommand {
         };
         log.last_id += 1;
         log.entries.insert(log.last_id, entry);
+        let is_hypervisor = |who: &str| {
+            let entity = who.parse::<EntityName>().ok().and_then(|name| draft.base.auth().get(&name));
+            entity.is_some_and(|entity| !entity.rights.is_operator())
+        };
+        if is_hypervisor(who) {
+            *draft.work += log.entries.len();
+            let surplus = log
+                .entries
+                .iter()
+                .rev()
+                .filter(|(_, entry)| is_hypervisor(&entry.who))
+                .nth(OF_HYPERVISORS_MAX);
+            if let Some((&oldest, _)) = surplus {
+                log.entries.remove(&oldest);
+            }
+        }
         if log.entries.len() > ENTRIES_MAX
             && let Some((&oldest, _)) = log.entries.iter().next()
         {

@@ -3,8 +3,11 @@
 use super::limits::{MAX_BLOCKLIST, MAX_BLOCKLIST_MS, MAX_FENCED_SESSIONS};
 use super::{Block, Command, Draft, OsdState, Refusal, Working};
 use crate::service::vms::fence::{is_fenced, vm_of};
-use cairn_mon_api::{ClusterCommand, Reply};
-use cairn_types::{BlocklistEntry, Fenced, Level, Levels, OsdFlag, Ratio, Ratios, Timestamp};
+use cairn_mon_api::timing::LOCK_FENCE_MS;
+use cairn_mon_api::{ClusterCommand, LockOwner, Reply};
+use cairn_types::{
+    BlocklistEntry, Fenced, Level, Levels, OsdFlag, Ratio, Ratios, SessionId, SharedMap, Timestamp,
+};
 use cairn_wire::ErrorCode;
 use std::net::IpAddr;
 
@@ -35,16 +38,26 @@ impl Command<OsdState> for ClusterCommand {
             }
             ClusterCommand::Block { who, addr, for_ms } => {
                 // A client that breaks a lock gives the owner's address. An operator does not.
-                let ha = &draft.base.services.vms.ha;
-                *draft.work += ha.vms.len();
-                if let Some(vm) = vm_of(ha, who).filter(|_| addr.is_some()) {
-                    let why = format!(
-                        "VM '{vm}' has the image, and may go on when its machine is back; \
-                         `cairn vm stop {vm}` gives it up"
-                    );
-                    return Err(Refusal::OfService { code: ErrorCode::BUSY, why });
+                if addr.is_some() {
+                    spare_vms(draft, who)?;
                 }
                 fence(draft, who, *addr, *for_ms)?;
+            }
+            ClusterCommand::BlockSilent(LockOwner { session, addr }) => {
+                let who = Fenced::Session(*session);
+                spare_vms(draft, &who)?;
+                // The sender can name any past session. It must not use up the entries that others need.
+                let blocks = &draft.next.blocks;
+                *draft.work += blocks.len();
+                let is_crowded = blocks.len() >= MAX_BLOCKLIST / 2
+                    || fenced_of_owner(blocks, *session) >= MAX_FENCED_SESSIONS / 2;
+                if is_crowded && !blocks.contains_key(&who) {
+                    let why = format!(
+                        "the blocklist has no room for {who}: ask an operator to open the image once"
+                    );
+                    return Err(Refusal::OfService { code: ErrorCode::RANGE, why });
+                }
+                fence(draft, &who, *addr, LOCK_FENCE_MS)?;
             }
             ClusterCommand::Unblock { who } if is_fenced(&draft.base.services.vms.ha, who) => {
                 let why = format!(
@@ -60,6 +73,24 @@ impl Command<OsdState> for ClusterCommand {
         }
         Ok(Reply::Done)
     }
+}
+
+/// Refuses to fence the process of a VM for its lock.
+fn spare_vms(draft: &mut Draft<'_>, who: &Fenced) -> Result<(), Refusal> {
+    let ha = &draft.base.services.vms.ha;
+    *draft.work += ha.vms.len();
+    let Some(vm) = vm_of(ha, who) else { return Ok(()) };
+    let why = format!(
+        "VM '{vm}' has the image, and may go on when its machine is back; `cairn vm stop {vm}` gives it up"
+    );
+    Err(Refusal::OfService { code: ErrorCode::BUSY, why })
+}
+
+fn fenced_of_owner(blocks: &SharedMap<Fenced, Block>, session: SessionId) -> usize {
+    blocks
+        .keys()
+        .filter(|other| matches!(other, Fenced::Session(other) if other.has_same_owner(session)))
+        .count()
 }
 
 /// Adds an entry to the blocklist or extends an existing one. It takes effect together with the rest of the
@@ -79,9 +110,7 @@ fn fence(draft: &mut Draft<'_>, who: &Fenced, addr: Option<IpAddr>, for_ms: u64)
         && blocks.len() >= MAX_FENCED_SESSIONS
     {
         *draft.work += blocks.len();
-        let has_same_owner =
-            |other: &&Fenced| matches!(other, Fenced::Session(other) if other.has_same_owner(*session));
-        if blocks.keys().filter(has_same_owner).count() >= MAX_FENCED_SESSIONS {
+        if fenced_of_owner(blocks, *session) >= MAX_FENCED_SESSIONS {
             return Err(Refusal::TooMany {
                 what: "fenced sessions of one client",
                 limit: MAX_FENCED_SESSIONS,

@@ -5,7 +5,7 @@
 //! | state, changes, subscriptions | here |
 //! | access to the map while a request is carried out | `draft` |
 //! | OSDs: create, boot, out, in, down, destroy | `command` |
-//! | pools | `pool` |
+//! | pools; names that they had | `pool`; `former_names` |
 //! | `pg_temp`, `up_thru`, upmap | `pg` |
 //! | flags, ratios, blocklist | `cluster` |
 //! | location of the OSDs | `crush` |
@@ -21,6 +21,7 @@ mod counts;
 pub mod crush;
 mod draft;
 mod failure;
+mod former_names;
 mod health;
 mod history;
 mod pg;
@@ -34,6 +35,7 @@ mod watch;
 pub(super) use command::mark_down;
 pub use counts::OsdCounts;
 pub use failure::Verdict;
+pub use former_names::FormerName;
 pub use history::{HistoryPart, OsdMapHistory};
 pub use quarantine::{Quarantine, QuarantineState};
 pub use watch::Watch;
@@ -44,7 +46,7 @@ use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
 use cairn_mon_api::{LeaderCommand, Query, Reading, Reply};
 use cairn_types::{
-    Epoch, Fenced, Health, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Timestamp, Weight,
+    Epoch, Fenced, Health, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since, Timestamp, Weight,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -83,6 +85,9 @@ pub struct OsdState {
     pub records: SharedMap<OsdId, OsdRecord>,
     /// Durations of the entries in the blocklist.
     pub blocks: SharedMap<Fenced, Block>,
+    /// Names that pools had before a rename.
+    #[serde(default, with = "Since::<2>")]
+    pub former_names: SharedMap<String, FormerName>,
 }
 
 /// The state while a transaction is built.
@@ -96,6 +101,7 @@ pub struct Working {
     trim_to: Option<Epoch>,
     /// Counts for the OSDs in `osd_map`, before the current command.
     counts: OsdCounts,
+    former_names: SharedMap<String, FormerName>,
 }
 
 /// Change of OSDs, pools and groups in a transaction.
@@ -109,6 +115,9 @@ pub struct OsdChange {
     pub blocks: BTreeMap<Fenced, Option<Block>>,
     /// The first epoch of the OSD map to keep, if older ones are dropped.
     pub trim_to: Option<Epoch>,
+    /// Changed former names of pools. `None` removes one.
+    #[serde(default, with = "Since::<2>")]
+    pub former_names: BTreeMap<String, Option<FormerName>>,
 }
 
 impl OsdState {
@@ -116,7 +125,12 @@ impl OsdState {
         let mut map = OsdMap::new(genesis.fsid, genesis.now, crush::first_map());
         map.auth = genesis.auth.clone();
         map.levels.cluster = level;
-        OsdState { maps: OsdMapHistory::new(map), records: SharedMap::new(), blocks: SharedMap::new() }
+        OsdState {
+            maps: OsdMapHistory::new(map),
+            records: SharedMap::new(),
+            blocks: SharedMap::new(),
+            former_names: SharedMap::new(),
+        }
     }
 }
 
@@ -136,6 +150,7 @@ impl Service for OsdState {
             osd_map,
             osd_records: self.records.clone(),
             blocks: self.blocks.clone(),
+            former_names: self.former_names.clone(),
             trim_to: None,
             counts: self.maps.counts(),
         }
@@ -185,6 +200,7 @@ impl Service for OsdState {
             map: is_new.then(|| before.diff(&map).into()),
             records: changes(&self.records, &next.osd_records),
             blocks: changes(&self.blocks, &next.blocks),
+            former_names: changes(&self.former_names, &next.former_names),
             trim_to: next.trim_to,
         };
         (change != OsdChange::default()).then_some(change)
@@ -199,6 +215,7 @@ impl Service for OsdState {
         }
         set(&mut self.records, &change.records);
         set(&mut self.blocks, &change.blocks);
+        set(&mut self.former_names, &change.former_names);
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use super::crush;
 use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
 use super::timing::{EPOCHS_KEPT_MIN, MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
 use super::{Command, Draft, OsdState, Refusal};
+use crate::service::vms::images;
 use cairn_mon_api::{PoolCommand, PoolSetting, Reply};
 use cairn_types::{OsdFlag, OsdMap, Pool, PoolFlag, PoolId, SnapId};
 
@@ -32,6 +33,16 @@ impl Command<OsdState> for PoolCommand {
             }
             PoolCommand::Set { name, setting } => set(draft, name, setting),
             PoolCommand::Remove { name, confirm } => remove(draft, name, confirm),
+            PoolCommand::NameImage(named) => {
+                draft.next.pool_name(named.pool)?;
+                images::check_named(named).map(|()| Reply::Done)
+            }
+            PoolCommand::NextSnapIn(pool) => {
+                PoolCommand::NextSnap { name: draft.next.pool_name(*pool)? }.run(draft)
+            }
+            PoolCommand::RemoveSnapIn((pool, snap)) => {
+                PoolCommand::RemoveSnap { name: draft.next.pool_name(*pool)?, snap: *snap }.run(draft)
+            }
             PoolCommand::NextSnap { name } => {
                 let epoch = draft.epoch();
                 let epochs = epoch.0 - draft.base.osd_maps().first().0;

@@ -1,18 +1,22 @@
 //! The service for schedules of snapshots. The active mgr carries them out.
 
+pub(super) mod names;
+
 use super::draft::clip_to;
 use super::health::{View, add, count_of};
 use super::nodes::health::duration;
 use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal};
+use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::message::MonSubscribe;
 use cairn_mon_api::schedules::{
     Destination, EVERY_MAX_MS, EVERY_MIN_MS, ImageCopy, ImagePath, KEPT_MAX, Keep, NAME_LEN_MAX,
-    PEER_MONITORS_MAX, PEERS_MAX, PEM_LEN_MAX, Peer, SCHEDULES_MAX, Schedule, ScheduleFailure, WHY_LEN_MAX,
+    PEER_MONITORS_MAX, PEERS_MAX, PEM_LEN_MAX, Peer, SCHEDULES_MAX, Schedule, ScheduleFailure, SchedulePatch,
+    WHY_LEN_MAX,
 };
 use cairn_mon_api::{Publication, Query, Reading, Reply, ScheduleCommand, ScheduleMap};
-use cairn_types::{EntityName, Health, HealthCode, Severity, ShellWord, Timestamp};
+use cairn_types::{EntityName, Health, HealthCode, PoolId, Severity, ShellWord, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +28,8 @@ const TRIES_MAX: u32 = 2;
 const LATE_INTERVALS: u64 = 2;
 /// The same for a copy, which first has to get what has changed.
 const COPY_LATE_INTERVALS: u64 = 3;
+/// Further time for the first transfer, once it has begun. It carries the whole image.
+const FIRST_COPY_MS: u64 = 24 * 3_600_000;
 /// Shortest time after which a schedule is late. Another mgr takes over sooner.
 const LATE_MIN_MS: u64 = 60_000;
 
@@ -36,6 +42,8 @@ enum Rejected {
     BadName,
     #[error("invalid interval: must be 5 s to 7 days, in whole seconds")]
     BadInterval,
+    #[error("image {image} has no schedule yet: give an interval, such as --every 15m")]
+    NoInterval { image: ImagePath },
     #[error("nothing would be kept: give times such as 8h,7d,4w")]
     KeepsNothing,
     #[error(
@@ -45,7 +53,7 @@ enum Rejected {
     #[error("there is no cluster '{name}'; `cairn peer ls` lists them, and `cairn peer add` adds one")]
     NoPeer { name: String },
     #[error(
-        "there is a cluster '{name}' already: use another name, or remove it first with `cairn peer rm {name}`"
+        "there is a cluster '{name}' already, and this is another one: use another name, or remove it first with `cairn peer rm {name}`"
     )]
     PeerExists { name: String },
     #[error("the name of a cluster has 1 to 64 letters, digits, '-' and '_'")]
@@ -63,6 +71,7 @@ impl From<Rejected> for Refusal {
             Rejected::PeerExists { .. } => ErrorCode::EXIST,
             Rejected::PeerUsed { .. } => ErrorCode::BUSY,
             Rejected::BadName
+            | Rejected::NoInterval { .. }
             | Rejected::BadInterval
             | Rejected::KeepsNothing
             | Rejected::BadPeerName
@@ -162,7 +171,7 @@ fn problem(image: &ImagePath, schedule: &Schedule, now: Timestamp) -> Option<Str
     if is_late(schedule, since, LATE_INTERVALS, now) {
         return Some(format!("the active mgr makes no scheduled snapshots of {image}: {newest}"));
     }
-    let ImageCopy { to, newest, failure: failed, .. } = schedule.copy.as_ref()?;
+    let ImageCopy { to, newest, sending, failure: failed, .. } = schedule.copy.as_ref()?;
     let state = match newest {
         Some(newest) => format!("its newest snapshot is {} old", duration(now.since_ms(*newest))),
         None => "it is incomplete".to_owned(),
@@ -170,9 +179,14 @@ fn problem(image: &ImagePath, schedule: &Schedule, now: Timestamp) -> Option<Str
     if let Some(why) = failure(failed.as_ref()) {
         return Some(format!("the copy of {image} in {to} gets no changes: {why}; {state}"));
     }
-    // The first transfer may take days. An image that is a copy itself sends nothing.
-    let newest = newest.filter(|_| schedule.newest.is_some())?.max(schedule.since);
-    is_late(schedule, newest, COPY_LATE_INTERVALS, now)
+    // An image that is a copy itself sends nothing.
+    schedule.newest?;
+    let since = match (newest, sending) {
+        (Some(newest), _) => schedule.since.max(*newest),
+        (None, Some(begun)) => schedule.since.max(*begun).plus_ms(FIRST_COPY_MS),
+        (None, None) => schedule.since,
+    };
+    is_late(schedule, since, COPY_LATE_INTERVALS, now)
         .then(|| format!("the copy of {image} in {to} is late: {state}"))
 }
 
@@ -195,27 +209,19 @@ impl Command<ScheduleMap> for ScheduleCommand {
         };
         match self {
             ScheduleCommand::Set { image, every_ms, keep, to } => {
-                check(image, *every_ms, keep)?;
-                if let Some(Destination { peer, pool }) = to {
-                    if !map.peers.contains_key(peer) {
-                        return Err(Rejected::NoPeer { name: clip_to(peer, NAME_LEN_MAX) }.into());
-                    }
-                    check_name(pool)?;
-                }
-                let known = map.schedules.get(image);
-                if known.is_none() && map.schedules.len() >= SCHEDULES_MAX {
-                    return Err(Refusal::TooMany { what: "schedules", limit: SCHEDULES_MAX });
-                }
-                let copy = to.clone().map(|to| {
-                    let known = known.and_then(|known| known.copy.clone()).filter(|copy| copy.to == to);
-                    let new = ImageCopy { to, newest: None, sending: None, failure: None };
-                    ImageCopy { failure: None, ..known.unwrap_or(new) }
-                });
-                let (every_ms, keep, newest) = (*every_ms, *keep, known.and_then(|known| known.newest));
-                let schedule =
-                    Schedule { every_ms, keep, since: now, last: None, newest, failure: None, copy };
-                map.schedules.insert(image.clone(), schedule);
-                map.version += 1;
+                // The sender means the image that has the name now. The next run finds its id.
+                let to = to.clone().map(|to| (to, None));
+                let known = map.schedules.remove(image);
+                put(map, image, known, Settings { id: None, every_ms: *every_ms, keep: *keep, to }, now)?;
+            }
+            ScheduleCommand::Patch(changed) => {
+                *draft.work += map.schedules.len();
+                patch(map, changed, now)?;
+            }
+            ScheduleCommand::NamePool(named) => {
+                *draft.work += map.schedules.len();
+                check_name(&named.to)?;
+                names::name_pool(map, named);
             }
             ScheduleCommand::Remove { image } => {
                 find(image)?;
@@ -254,10 +260,11 @@ impl Command<ScheduleMap> for ScheduleCommand {
             }
             ScheduleCommand::AddPeer { name, peer } => {
                 check_peer(name, peer)?;
-                if map.peers.contains_key(name) {
+                let known = map.peers.get(name);
+                if known.is_some_and(|known| known.fsid != peer.fsid) {
                     return Err(Rejected::PeerExists { name: name.clone() }.into());
                 }
-                if map.peers.len() >= PEERS_MAX {
+                if known.is_none() && map.peers.len() >= PEERS_MAX {
                     return Err(Refusal::TooMany { what: "other clusters", limit: PEERS_MAX });
                 }
                 map.peers.insert(name.clone(), peer.clone());
@@ -277,6 +284,62 @@ impl Command<ScheduleMap> for ScheduleCommand {
         }
         Ok(Reply::Done)
     }
+}
+
+/// What an operator decides about a schedule.
+struct Settings {
+    id: Option<ImageId>,
+    every_ms: u64,
+    keep: Keep,
+    to: Option<(Destination, Option<PoolId>)>,
+}
+
+fn patch(map: &mut ScheduleMap, patch: &SchedulePatch, now: Timestamp) -> Result<(), Refusal> {
+    let SchedulePatch { image, id, every_ms, keep, to } = patch;
+    id.check().map_err(|_| Rejected::BadName)?;
+    let known = names::take(map, id, image).map(|(_, known)| known);
+    let no_interval = || Rejected::NoInterval { image: clipped(image) };
+    let settings = Settings {
+        id: Some(id.clone()).filter(|id| id.id.is_some()),
+        every_ms: every_ms.or(known.as_ref().map(|known| known.every_ms)).ok_or_else(no_interval)?,
+        keep: keep.or(known.as_ref().map(|known| known.keep)).unwrap_or(Keep::USUAL),
+        to: match to {
+            Some(to) => to.clone().map(|(to, pool)| (to, Some(pool))),
+            None => known.as_ref().and_then(|known| known.copy.clone()).map(|copy| (copy.to, copy.pool)),
+        },
+    };
+    put(map, image, known, settings, now)
+}
+
+/// Adds a schedule. `known` is the one that the image had, whose results stay.
+fn put(
+    map: &mut ScheduleMap,
+    image: &ImagePath,
+    known: Option<Schedule>,
+    settings: Settings,
+    now: Timestamp,
+) -> Result<(), Refusal> {
+    let Settings { id, every_ms, keep, to } = settings;
+    check(image, every_ms, &keep)?;
+    if let Some((Destination { peer, pool }, _)) = &to {
+        if !map.peers.contains_key(peer) {
+            return Err(Rejected::NoPeer { name: clip_to(peer, NAME_LEN_MAX) }.into());
+        }
+        check_name(pool)?;
+    }
+    if !map.schedules.contains_key(image) && map.schedules.len() >= SCHEDULES_MAX {
+        return Err(Refusal::TooMany { what: "schedules", limit: SCHEDULES_MAX });
+    }
+    let (newest, copied) = known.map_or((None, None), |known| (known.newest, known.copy));
+    let copy = to.map(|(to, pool)| {
+        let copied = copied.filter(|copy| names::is_in(copy, &to, pool));
+        let (newest, sending) = copied.map_or((None, None), |copy| (copy.newest, copy.sending));
+        ImageCopy { to, newest, sending, failure: None, pool }
+    });
+    let schedule = Schedule { every_ms, keep, since: now, last: None, newest, failure: None, copy, id };
+    map.schedules.insert(image.clone(), schedule);
+    map.version += 1;
+    Ok(())
 }
 
 /// Returns the failures after one more attempt.

@@ -1,5 +1,7 @@
 //! The service for the machines' tasks.
 
+mod lease;
+
 use super::draft::clip_to;
 use super::services::{Command, Service, ServiceDraft};
 use super::timing::TASK_CLAIM_TIMEOUT_MS;
@@ -8,11 +10,12 @@ use super::watch::{Due, Observe, keep, ms};
 use super::{ApplyError, ClusterState, Genesis, Refusal};
 use cairn_core::Steady;
 use cairn_mon_api::message::MonSubscribe;
+use cairn_mon_api::timing::STOP_LEASE_MS;
 use cairn_mon_api::{
-    LeaderCommand, Outcome, Output, Progress, Publication, Query, Reading, Reply, TASK_TEXT_LEN_MAX, Task,
-    TaskCommand, TaskId, TaskMap, TaskState, Work,
+    LeaderCommand, Outcome, Output, Progress, Publication, Query, Reading, Reply, StopLease,
+    TASK_TEXT_LEN_MAX, Task, TaskCommand, TaskId, TaskMap, TaskState, Work,
 };
-use cairn_types::{Digest, EntityKind, EntityName, HostName, Timestamp};
+use cairn_types::{Digest, EntityKind, EntityName, HostName, Since, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,6 +66,9 @@ pub struct TasksChange {
     last_id: u64,
     /// Changed tasks. `None` removes a task.
     tasks: BTreeMap<TaskId, Option<Task>>,
+    /// The lease after the change.
+    #[serde(default, with = "Since::<2>")]
+    lease: Option<StopLease>,
 }
 
 /// What the leader keeps about tasks.
@@ -70,6 +76,8 @@ pub struct TasksChange {
 pub struct Watch {
     /// The tasks that wait, each with the time at which this monitor learned of it.
     waiting: BTreeMap<TaskId, ((), u64)>,
+    /// The last renewal of the lease, and the time at which this monitor learned of it.
+    renewed: Option<(u64, u64)>,
 }
 
 impl Observe for Watch {
@@ -77,9 +85,17 @@ impl Observe for Watch {
         let tasks = state.services.tasks.tasks.iter();
         let waiting = tasks.filter(|(_, task)| task.state == TaskState::Waiting);
         keep(&mut self.waiting, waiting.map(|(id, _)| (*id, ((), ms(now)))));
+        let known =
+            |renewed| self.renewed.filter(|(known, _)| *known == renewed).unwrap_or((renewed, ms(now)));
+        self.renewed = state.services.tasks.lease.as_ref().map(|lease| known(lease.renewed));
     }
 
     fn tick(&mut self, _: &ClusterState, _: Option<&Digest>, now: Steady, due: &mut Due) {
+        if let Some((renewed, since_ms)) = self.renewed
+            && due.reached(since_ms + STOP_LEASE_MS, now)
+        {
+            due.ask(LeaderCommand::StopLeaseExpired(renewed));
+        }
         for (&task, (_, since_ms)) in &self.waiting {
             if due.reached(since_ms + TASK_CLAIM_TIMEOUT_MS, now) {
                 due.ask(LeaderCommand::TaskExpired { task });
@@ -106,6 +122,10 @@ impl Service for TaskMap {
     }
 
     fn lead(draft: &mut ServiceDraft<'_, Self>, command: &LeaderCommand) -> Option<Result<Reply, Refusal>> {
+        if let LeaderCommand::StopLeaseExpired(renewed) = command {
+            lease::expire(draft, *renewed);
+            return Some(Ok(Reply::Done));
+        }
         let LeaderCommand::TaskExpired { task } = command else { return None };
         if draft.next.tasks.get(task).is_some_and(|task| task.state == TaskState::Waiting) {
             end(draft, *task, Outcome::Expired);
@@ -114,13 +134,19 @@ impl Service for TaskMap {
     }
 
     fn changes(&self, next: TaskMap, _: Timestamp) -> Option<TasksChange> {
-        let change = TasksChange { last_id: next.last_id, tasks: changes(&self.tasks, &next.tasks) };
-        (change.last_id != self.last_id || !change.tasks.is_empty()).then_some(change)
+        let change = TasksChange {
+            last_id: next.last_id,
+            tasks: changes(&self.tasks, &next.tasks),
+            lease: next.lease,
+        };
+        (change.last_id != self.last_id || !change.tasks.is_empty() || change.lease != self.lease)
+            .then_some(change)
     }
 
     fn apply(&mut self, change: &TasksChange) -> Result<(), ApplyError> {
         self.version += 1;
         self.last_id = change.last_id;
+        self.lease.clone_from(&change.lease);
         for (id, task) in &change.tasks {
             let both = [self.tasks.get(id), task.as_ref()];
             if let Some(task) = both.into_iter().flatten().find(|task| task.is_open()) {
@@ -166,6 +192,7 @@ impl Command<TaskMap> for TaskCommand {
             TaskCommand::Create { node, work, asked_by, command } => {
                 create(draft, node, work, asked_by, command)
             }
+            TaskCommand::Lease(command) => command.run(draft),
             TaskCommand::Stop { task } => {
                 if !find(draft.next, *task)?.is_open() {
                     return Err(Rejected::Ended { task: *task }.into());
@@ -175,6 +202,7 @@ impl Command<TaskMap> for TaskCommand {
             }
             TaskCommand::Claim { task, node, agent, after } => {
                 claim(draft, *task, node, *agent, *after)?;
+                lease::extend_for(draft, *task);
                 Ok(Reply::Done)
             }
             TaskCommand::Progress { task, node, agent, progress } => {
@@ -223,7 +251,16 @@ fn create(
     if open().count() >= MAX_OPEN {
         return Err(Refusal::TooMany { what: "open tasks", limit: MAX_OPEN });
     }
-    map.last_id += 1;
+    Ok(Reply::Task { task: add(draft, node, work, asked_by, command) })
+}
+
+fn add(
+    draft: &mut ServiceDraft<'_, TaskMap>,
+    node: &HostName,
+    work: &Work,
+    asked_by: &EntityName,
+    command: &str,
+) -> TaskId {
     let task = Task {
         node: node.clone(),
         work: work.clone(),
@@ -232,8 +269,20 @@ fn create(
         command: command.to_owned(),
         state: TaskState::Waiting,
     };
-    map.tasks.insert(TaskId(map.last_id), task);
-    Ok(Reply::Task { task: TaskId(map.last_id) })
+    draft.next.last_id += 1;
+    let id = TaskId(draft.next.last_id);
+    draft.next.tasks.insert(id, task);
+    id
+}
+
+/// Ends the open tasks of a removed machine, so that no namesake does them.
+pub(super) fn forget_node(map: &mut TaskMap, node: &HostName, now: Timestamp) {
+    for (id, _) in map.tasks.clone().iter().filter(|(_, task)| task.node == *node && task.is_open()) {
+        end_at(map, *id, Outcome::Stopped, now);
+    }
+    if let Some(lease) = &mut map.lease {
+        lease.stopped.retain(|_, on| on != node);
+    }
 }
 
 /// Gives a task to a node agent. The agent says in which state it saw the task, so that of two claims one is
@@ -287,15 +336,19 @@ fn change(map: &mut TaskMap, id: TaskId, state: TaskState) {
 
 /// Ends a task, and drops the oldest ended one if there are too many.
 fn end(draft: &mut ServiceDraft<'_, TaskMap>, id: TaskId, outcome: Outcome) {
-    change(draft.next, id, TaskState::Ended { at: draft.now, outcome });
     *draft.work += draft.next.tasks.len();
+    end_at(draft.next, id, outcome, draft.now);
+}
+
+fn end_at(map: &mut TaskMap, id: TaskId, outcome: Outcome, at: Timestamp) {
+    change(map, id, TaskState::Ended { at, outcome });
     let ended_at = |(id, task): (&TaskId, &Task)| match task.state {
         TaskState::Ended { at, .. } => Some((at, *id)),
         _ => None,
     };
-    let ended: BTreeSet<_> = draft.next.tasks.iter().filter_map(ended_at).collect();
+    let ended: BTreeSet<_> = map.tasks.iter().filter_map(ended_at).collect();
     if let Some((_, oldest)) = ended.first().filter(|_| ended.len() > MAX_ENDED) {
-        draft.next.tasks.remove(oldest);
+        map.tasks.remove(oldest);
     }
 }
 

@@ -5,13 +5,13 @@ use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal};
 use cairn_mon_api::notices::Secret;
-use cairn_mon_api::rights::Grant;
+use cairn_mon_api::rights::{Grant, Path};
 use cairn_mon_api::users::{
     GRANTS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, Group, NAME_LEN_MAX, PASSWORD_LEN_MAX, TOKENS_MAX, Token,
     USERS_MAX, User, UserCommand, UserMap,
 };
 use cairn_mon_api::{Query, Reading, Reply};
-use cairn_types::Timestamp;
+use cairn_types::{SharedMap, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -190,6 +190,39 @@ impl Command<UserMap> for UserCommand {
         map.version = version;
         Ok(Reply::Done)
     }
+}
+
+/// Moves all roles on `/KIND/FROM` to another name, or removes them.
+pub(super) fn move_roles(map: &mut UserMap, kind: &str, from: &str, to: Option<&str>) {
+    fn edit<T: Clone>(
+        holders: &mut SharedMap<String, T>,
+        grants: fn(&mut T) -> &mut Vec<Grant>,
+        moved: &impl Fn(&Grant) -> Option<Grant>,
+    ) -> bool {
+        let mut has_changed = false;
+        for (name, holder) in &holders.clone() {
+            let mut holder = holder.clone();
+            let new: Vec<Grant> = grants(&mut holder).iter().filter_map(moved).collect();
+            if new != *grants(&mut holder) {
+                *grants(&mut holder) = new;
+                holders.insert(name.clone(), holder);
+                has_changed = true;
+            }
+        }
+        has_changed
+    }
+    let Ok(from) = format!("/{kind}/{from}").parse::<Path>() else { return };
+    let moved = |grant: &Grant| {
+        if !from.contains(&grant.path) {
+            return Some(grant.clone());
+        }
+        let below = grant.path.as_str().strip_prefix(from.as_str())?;
+        Some(Grant { path: format!("/{kind}/{}{below}", to?).parse().ok()?, role: grant.role })
+    };
+    let has_changed = edit(&mut map.users, |user| &mut user.grants, &moved)
+        | edit(&mut map.groups, |group| &mut group.grants, &moved)
+        | edit(&mut map.tokens, |token| &mut token.grants, &moved);
+    map.version += u64::from(has_changed);
 }
 
 fn missing(what: &'static str, name: &str) -> Rejected {

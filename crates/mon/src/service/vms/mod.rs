@@ -5,10 +5,12 @@
 //! | state, changes, requests | here |
 //! | the manager of the leader, which gives machines their leases | `watch` |
 //! | fenced processes in the blocklist | `fence` |
+//! | references to images, and those that dangle | `images` |
 //! | health checks | `health` |
 
 pub(super) mod fence;
 mod health;
+pub mod images;
 mod watch;
 
 use super::health::View;
@@ -18,9 +20,10 @@ use super::{ApplyError, Genesis, Refusal};
 use cairn_ha::{Command as HaCommand, Done, Fence, Rule, RuleId, Spec, State, Vm, VmName};
 use cairn_mon_api::message::MonSubscribe;
 use cairn_mon_api::{
-    Hardware, HardwareError, LeaderCommand, Publication, Query, Reading, Reply, VmCommand, VmMap, WholeVm,
+    Dangling, Hardware, HardwareError, LeaderCommand, Publication, Query, Reading, Reply, VmCommand, VmMap,
+    VmPatch, WholeVm,
 };
-use cairn_types::{EntityName, Health, HostName, SessionId, SharedMap, Timestamp};
+use cairn_types::{EntityName, Health, HostName, SessionId, SharedMap, Since, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +58,8 @@ pub struct VmsChange {
     rules: BTreeMap<RuleId, Option<Rule>>,
     fenced: BTreeMap<SessionId, Option<Fence>>,
     hardware: BTreeMap<VmName, Option<Hardware>>,
+    #[serde(default, with = "Since::<2>")]
+    dangling: Option<Dangling>,
 }
 
 fn without_maps(state: &State) -> State {
@@ -92,6 +97,7 @@ impl Service for VmMap {
             rules: changes(&before.rules, &after.rules),
             fenced: changes(&before.fenced, &after.fenced),
             hardware: changes(&self.hardware, &next.hardware),
+            dangling: (self.dangling != next.dangling).then(|| next.dangling.clone()),
         })
     }
 
@@ -102,12 +108,19 @@ impl Service for VmMap {
         set(&mut self.ha.rules, &change.rules);
         set(&mut self.ha.fenced, &change.fenced);
         set(&mut self.hardware, &change.hardware);
+        if let Some(dangling) = &change.dangling {
+            self.dangling = dangling.clone();
+        }
         Ok(())
     }
 
     fn read(&self, query: Query) -> Option<Result<Reading, Refusal>> {
         match query {
             Query::Vms => Some(Ok(Reading::Vms(self.ha.clone()))),
+            Query::VmImages => {
+                let all = images::all(self).map(|(vm, image)| (vm.clone(), image.clone()));
+                Some(Ok(Reading::VmImages(all.collect())))
+            }
             Query::Vm(name) => Some(match (self.ha.vms.get(&name), self.hardware.get(&name)) {
                 (Some(vm), Some(hardware)) => {
                     let (vm, hardware) = (vm.clone(), hardware.clone());
@@ -121,6 +134,7 @@ impl Service for VmMap {
 
     fn health(view: View<'_>, health: &mut Health) {
         health::check(view, health);
+        images::health(view.state, health);
     }
 
     fn publish(&self, _: &EntityName, wants: &mut MonSubscribe) -> Option<Publication> {
@@ -144,7 +158,20 @@ impl Command<VmMap> for VmCommand {
             }
             VmCommand::Set { vm, hardware, spec } => {
                 run(&HaCommand::Set { vm: vm.clone(), spec: spec_of(hardware, spec)? })?;
-                draft.next.hardware.insert(vm.clone(), (**hardware).clone());
+                if let Some(known) = draft.next.hardware.get_mut(vm) {
+                    *known = images::with_ids_of(known, hardware);
+                }
+            }
+            VmCommand::Patch(patch) => {
+                let (hardware, spec) = patched(draft.next, patch)?;
+                return VmCommand::Set { vm: patch.vm.clone(), hardware: Box::new(hardware), spec }
+                    .run(draft);
+            }
+            VmCommand::Checked(check) => {
+                // The pool may have been removed since.
+                if draft.base.osd_map().pools.contains_key(&check.pool) {
+                    images::checked(draft.next, check)?;
+                }
             }
             VmCommand::Ha(HaCommand::Create { .. } | HaCommand::Set { .. }) => return Err(Refusal::NotYours),
             VmCommand::Ha(command) => {
@@ -156,8 +183,25 @@ impl Command<VmMap> for VmCommand {
                 }
             }
         }
+        images::prune(draft.next);
         Ok(Reply::Done)
     }
+}
+
+fn patched(map: &VmMap, patch: &VmPatch) -> Result<(Hardware, Spec), Refusal> {
+    let name = &patch.vm;
+    let (Some(vm), Some(hardware)) = (map.ha.vms.get(name), map.hardware.get(name)) else {
+        return Err(refused(cairn_ha::Refusal::NoVm { vm: name.clone() }));
+    };
+    if hardware.uuid != patch.before.0.uuid {
+        let why =
+            format!("VM {name} was removed, and another one has its name; `cairn vm show {name}` shows it");
+        return Err(Refusal::OfService { code: ErrorCode::NOENT, why });
+    }
+    patch.merge((hardware.clone(), vm.spec.clone())).map_err(|field| Refusal::OfService {
+        code: ErrorCode::AGAIN,
+        why: format!("another request has changed '{field}' of VM {name}; retry"),
+    })
 }
 
 /// What placement has to know of a VM with this hardware.

@@ -24,7 +24,7 @@ fn vm() -> VmName {
 }
 
 fn hardware() -> Box<Hardware> {
-    let image = ImageId { pool: PoolId(3), name: "web".to_owned() };
+    let image = ImageId { pool: PoolId(3), name: "web".to_owned(), id: None };
     Box::new(Hardware { disks: vec![Disk { image, kind: DiskKind::Disk }], ..Hardware::new(1) })
 }
 

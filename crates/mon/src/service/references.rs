@@ -1,0 +1,60 @@
+//! References from one service to another. They follow a rename and end with a removal, in the same transaction, so
+//! that a namesake inherits nothing.
+
+use super::services::Drafts;
+use super::vms::images;
+use super::{Refusal, schedules, tasks, users};
+use cairn_ha::Command as HaCommand;
+use cairn_mon_api::{NodeCommand, PoolCommand, PoolSetting, Request, ScheduleCommand, VmCommand};
+use cairn_types::Timestamp;
+use std::borrow::Cow;
+
+/// Gives a request that has the number of a pool the name that this pool has by now.
+pub(super) fn resolve<'a>(next: &Drafts, request: &'a Request) -> Result<Cow<'a, Request>, Refusal> {
+    let Request::Schedule(ScheduleCommand::Patch(patch)) = request else { return Ok(Cow::Borrowed(request)) };
+    let mut patch = patch.clone();
+    patch.image.pool = next.osd.pool_name(patch.id.pool)?;
+    Ok(Cow::Owned(Request::Schedule(ScheduleCommand::Patch(patch))))
+}
+
+/// Updates the other services after an accepted request. Returns the number of entries examined.
+pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> usize {
+    match request {
+        Request::Pool(PoolCommand::Set { name, setting: PoolSetting::Name(new) }) if name != new => {
+            next.osd.note_rename(name, new, next.last_client);
+            schedules::names::move_pool(&mut next.schedules, name, Some(new));
+            users::move_roles(&mut next.users, "pools", name, Some(new));
+        }
+        Request::Pool(PoolCommand::Remove { name, .. }) => {
+            schedules::names::move_pool(&mut next.schedules, name, None);
+            users::move_roles(&mut next.users, "pools", name, None);
+            let dangling = &mut next.vms.dangling;
+            for images in [&mut dangling.images, &mut dangling.orphans] {
+                images.retain(|image| next.osd.pool_name(image.pool).is_ok());
+            }
+        }
+        // An older release has kept the schedules of removed pools.
+        Request::Pool(PoolCommand::Create { name, .. }) => {
+            schedules::names::move_pool(&mut next.schedules, name, None)
+        }
+        Request::Pool(PoolCommand::NameImage(named)) => {
+            images::name(&mut next.vms, named);
+            if let Ok(pool) = next.osd.pool_name(named.pool) {
+                schedules::names::name_image(&mut next.schedules, &pool, named);
+            }
+        }
+        Request::Vm(VmCommand::Ha(HaCommand::Remove { vm })) => {
+            users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
+        }
+        Request::Node(NodeCommand::Remove { name }) => {
+            users::move_roles(&mut next.users, "nodes", name.as_str(), None);
+            next.vms.ha.forget_node(name);
+            tasks::forget_node(&mut next.tasks, name, now);
+        }
+        _ => return 0,
+    }
+    next.schedules.schedules.len()
+        + next.vms.hardware.len()
+        + next.users.users.len()
+        + next.users.tokens.len()
+}
