@@ -1,14 +1,11 @@
 //! `cairn`: the only binary. It is thin: the commands are in `cmd`, and all behaviour is in the crates.
 
 mod cmd;
-mod local;
-mod member;
 #[cfg(test)]
 mod quoted_commands;
-mod schedules;
 mod version;
-mod web;
 
+use cairn_admin::local;
 use cairn_alloc as _;
 use clap::{CommandFactory, Parser, Subcommand};
 use std::process::ExitCode;
@@ -150,7 +147,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Nbd(command) => cmd::nbd::run(&context, command),
         Command::Bench(command) => cmd::bench::run(&context, command),
         Command::Crush(command) => cmd::crush::run(command),
-        Command::Store(command) => cmd::store::run(command),
+        Command::Store(command) => cmd::store::run(context.format, command),
     }
 }
 

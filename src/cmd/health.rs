@@ -1,6 +1,6 @@
 //! `cairn health`.
 
-use super::session::{Session, block_on};
+use super::session::block_on;
 use super::{Context, Format, print, print_json, versions};
 use cairn_types::{Health, HealthStatus, Severity};
 use std::fmt::Write;
@@ -14,7 +14,7 @@ const EXIT_ERR: u8 = 4;
 /// Prints the failed health checks and what to do about them.
 pub fn run(context: &Context) -> anyhow::Result<ExitCode> {
     let health = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let mut health = session.mon.health().await?;
         versions::complete_health(&session, &mut health).await;
         Ok(health)

@@ -33,14 +33,12 @@ pub mod versions;
 pub mod vm;
 pub mod watch;
 
-pub mod job;
 mod output;
 pub mod pool_client;
-mod progress;
 mod provider;
 pub mod session;
-mod text;
 
+use cairn_admin::{job, progress, sentence, text};
 pub use cairn_files::new_file;
 use output::{Format, ignore_broken_pipe, print, print_json, print_line, table};
 use std::io::Write as _;
@@ -52,7 +50,7 @@ use std::process::ExitCode;
 pub struct Context {
     /// Output format
     #[arg(long, value_enum, global = true, default_value_t)]
-    format: Format,
+    pub format: Format,
     /// Configuration of the cluster [default: CAIRN_CONF, .cairn/cairn.toml, /etc/cairn/cairn.toml]
     #[arg(long, value_name = "FILE", global = true)]
     conf: Option<PathBuf>,
@@ -76,30 +74,4 @@ pub fn failed(error: &anyhow::Error) -> ExitCode {
     // After a hangup the terminal is gone, and `eprintln!` would panic.
     let _ = writeln!(std::io::stderr(), "cairn: {}", sentence(error));
     ExitCode::FAILURE
-}
-
-/// An error with its causes. Many of our errors include their cause in the message; it is not repeated.
-pub fn sentence(error: &anyhow::Error) -> String {
-    let mut text = error.to_string();
-    for cause in error.chain().skip(1).map(ToString::to_string) {
-        if !text.contains(&cause) {
-            text = format!("{text}: {cause}");
-        }
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use anyhow::{Context as _, anyhow};
-
-    #[test]
-    fn a_cause_is_printed_once() {
-        let refused = || anyhow!("address in use");
-        let error = Err::<(), _>(refused()).context("cannot listen").unwrap_err();
-        assert_eq!(sentence(&error), "cannot listen: address in use");
-        let error = Err::<(), _>(refused()).context("cannot listen: address in use; stop it").unwrap_err();
-        assert_eq!(sentence(&error), "cannot listen: address in use; stop it");
-    }
 }

@@ -115,7 +115,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
 }
 
 fn change(context: &Context, command: NoticeCommand) -> anyhow::Result<()> {
-    block_on(async { Ok(Session::open(context).await?.mon.change(Request::Notice(command)).await?) })?;
+    block_on(async { Ok(context.session().await?.mon.change(Request::Notice(command)).await?) })?;
     Ok(())
 }
 
@@ -170,7 +170,7 @@ fn place(target: &Target) -> (&'static str, String) {
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { read(&Session::open(context).await?).await })?;
+    let map = block_on(async { read(&context.session().await?).await })?;
     if context.format == Format::Json {
         let document = |(name, target): (&String, &Target)| {
             let (kind, to) = place(target);
@@ -207,7 +207,7 @@ fn ls(context: &Context) -> anyhow::Result<()> {
 fn test(context: &Context, name: &str) -> anyhow::Result<()> {
     let begin = Instant::now();
     block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let command = NoticeCommand::Test { name: name.to_owned(), asked_by: session.name.clone() };
         let reply = session.mon.change(Request::Notice(command)).await?;
         let Reply::Notice { id } = reply else { return Err(unexpected(&reply)) };

@@ -4,8 +4,8 @@ use super::output::columns;
 use super::schedule::read;
 use super::session::{Session, block_on};
 use super::{Context, Format, done, print, print_json, print_line};
+use crate::cmd::session::connect;
 use crate::local::{self, DEFAULT_DIR};
-use crate::schedules::connect;
 use anyhow::{Context as _, bail};
 use cairn_conf::ClientConf;
 use cairn_mon_api::notices::Secret;
@@ -79,7 +79,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
 }
 
 fn change(context: &Context, command: ScheduleCommand) -> anyhow::Result<()> {
-    block_on(async { Ok(Session::open(context).await?.mon.change(Request::Schedule(command)).await?) })?;
+    block_on(async { Ok(context.session().await?.mon.change(Request::Schedule(command)).await?) })?;
     Ok(())
 }
 
@@ -123,7 +123,7 @@ fn add(context: &Context, name: &str, string: String) -> anyhow::Result<()> {
     block_on(async {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(&peer)).await;
         connected.context("the other cluster does not answer")??;
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         if session.mon.osd_map().await?.fsid == fsid {
             bail!("this string is from the same cluster: run `cairn peer invite` in the other one");
         }
@@ -136,7 +136,7 @@ fn add(context: &Context, name: &str, string: String) -> anyhow::Result<()> {
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { read(&Session::open(context).await?, Query::Schedules).await })?;
+    let map = block_on(async { read(&context.session().await?, Query::Schedules).await })?;
     let document =
         |(name, peer): (&String, &Peer)| json!({"name": name, "fsid": peer.fsid, "monitors": peer.monitors});
     match context.format {

@@ -1,7 +1,7 @@
 //! `cairn user provider`: who else may say who somebody is.
 
 use super::notify::secret;
-use super::session::{Session, block_on};
+use super::session::block_on;
 use super::{Context, Format, print, print_json, print_line};
 use cairn_mon_api::Request;
 use cairn_mon_api::provider::{Provider, ProviderCommand};
@@ -40,12 +40,12 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
             change(context, ProviderCommand::Set(provider))?;
             let line = format!(
                 "{issuer} can sign people in. Allow it to send them back to https://MACHINE:{}/api/v1/login/answer, for each machine.",
-                crate::web::PORT
+                cairn_agent::web::PORT
             );
             print_line(context.format, &line, &json!({"issuer": issuer}))
         }
         Command::Show => {
-            let map = block_on(async { Ok(Session::open(context).await?.mon.provider().await?) })?;
+            let map = block_on(async { Ok(context.session().await?.mon.provider().await?) })?;
             let document = map.provider.as_ref().map(|provider| {
                 json!({
                     "issuer": provider.issuer,
@@ -75,6 +75,6 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 }
 
 fn change(context: &Context, command: ProviderCommand) -> anyhow::Result<()> {
-    block_on(async { Ok(Session::open(context).await?.mon.change(Request::Provider(command)).await?) })?;
+    block_on(async { Ok(context.session().await?.mon.change(Request::Provider(command)).await?) })?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::output::columns;
 use super::pool_client::pool;
 use super::session::{Session, block_on, now_ms, unexpected};
 use super::{Context, Format, done, print, print_json, print_line, text};
-use crate::schedules::connect;
+use crate::cmd::session::connect;
 use cairn_client::image::info;
 use cairn_mon_api::schedules::{Destination, ImagePath, Keep, Schedule, ScheduleFailure};
 use cairn_mon_api::{Query, Reading, Request, ScheduleCommand, ScheduleMap};
@@ -86,7 +86,7 @@ pub fn path(name: &ImageName) -> ImagePath {
 }
 
 fn change(context: &Context, command: ScheduleCommand) -> anyhow::Result<()> {
-    block_on(async { Ok(Session::open(context).await?.mon.change(Request::Schedule(command)).await?) })?;
+    block_on(async { Ok(context.session().await?.mon.change(Request::Schedule(command)).await?) })?;
     Ok(())
 }
 
@@ -94,7 +94,7 @@ fn add(context: &Context, Add { name, every, keep, to }: Add) -> anyhow::Result<
     block_on(async {
         info(&pool(context, &name.pool).await?, &name.image).await?;
         let Some(to) = &to else { return Ok(()) };
-        let map = read(&Session::open(context).await?, Query::SchedulesToRun).await?;
+        let map = read(&context.session().await?, Query::SchedulesToRun).await?;
         // The monitors refuse a cluster that does not exist.
         if let Some(peer) = map.peers.get(&to.peer) {
             connect(peer).await?.pool(&to.pool).await?;
@@ -123,7 +123,7 @@ pub async fn read(session: &Session, query: Query) -> anyhow::Result<ScheduleMap
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { read(&Session::open(context).await?, Query::Schedules).await })?;
+    let map = block_on(async { read(&context.session().await?, Query::Schedules).await })?;
     if context.format == Format::Json {
         return print_json(&map.schedules.iter().map(document).collect::<Vec<_>>());
     }

@@ -1,36 +1,9 @@
-//! A command's session with the monitors.
+//! The cluster that the command line selects.
 
 use super::Context;
-use anyhow::Context as _;
+pub use cairn_admin::session::*;
 use cairn_conf::{CONF_ENV, ClientConf, find};
-use cairn_mon_client::{CallError, MonClient, Monitors, Update};
-use cairn_net::{Config, Endpoint};
-use cairn_types::EntityName;
-use std::future::Future;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::sync::mpsc;
-
-/// Time between two attempts to start a session.
-const START_INTERVAL: Duration = Duration::from_secs(10);
-/// Most updates that wait to be received. The session pauses if there are more.
-const UPDATES_MAX: usize = 64;
-
-/// Runs an async command on this thread.
-pub fn block_on<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.context("cannot start the runtime")?;
-    let outcome = cairn_net::block_on(&runtime, work);
-    // A thread may still be reading the standard input. Do not wait for it.
-    runtime.shutdown_background();
-    outcome
-}
-
-/// Milliseconds since 1970. The value grows from one start of a process to the next.
-pub fn now_ms() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
-}
+use std::path::PathBuf;
 
 /// The configuration for a command.
 pub fn conf(context: &Context) -> anyhow::Result<ClientConf> {
@@ -40,76 +13,9 @@ pub fn conf(context: &Context) -> anyhow::Result<ClientConf> {
     Ok(ClientConf::load(&path)?)
 }
 
-/// The monitors' addresses. They are read again from the configuration file if it changes, since some
-/// commands run for days.
-pub fn monitors(conf: &ClientConf) -> Monitors {
-    let path = conf.path.clone();
-    Monitors::new(conf.monitors.clone(), move || Some(ClientConf::load(&path).ok()?.monitors))
-}
-
-/// An endpoint for connections to the cluster of a configuration, and its name there.
-pub async fn endpoint(conf: &ClientConf) -> anyhow::Result<(Arc<Endpoint>, EntityName)> {
-    let identity = conf.load_identity()?;
-    // Node agents and `cairn watch` run for longer than a certificate lasts.
-    conf.identity.clone().follow(&identity);
-    let name = identity.name().clone();
-    let config = Config { incarnation: now_ms(), ..Config::new(identity, None) };
-    Ok((Arc::new(Endpoint::bind(config).await?), name))
-}
-
-/// A session with the monitors, and the updates that they send.
-pub struct Session {
-    /// Client for calls to the monitors.
-    pub mon: MonClient,
-    /// Name by which the monitors know this process.
-    pub name: EntityName,
-    /// Updates to subscribed maps.
-    pub updates: mpsc::Receiver<Update>,
-}
-
-impl Session {
-    /// Starts a session with the cluster of a configuration. An unreachable cluster is noticed only at the
-    /// first call.
-    pub async fn start(conf: &ClientConf) -> anyhow::Result<Session> {
-        let (endpoint, name) = endpoint(conf).await?;
-        let (sender, updates) = mpsc::channel(UPDATES_MAX);
-        let mon = MonClient::start(endpoint, monitors(conf), sender);
-        Ok(Session { mon, name, updates })
+impl Context {
+    /// Starts a session with the monitors.
+    pub async fn session(&self) -> anyhow::Result<Session> {
+        Session::start(&conf(self)?).await
     }
-
-    /// Starts a session as soon as the configuration can be read. For daemons.
-    pub async fn until_started(conf: &Path) -> (ClientConf, Session) {
-        loop {
-            let begun = async {
-                let conf = ClientConf::load(conf)?;
-                let session = Session::start(&conf).await?;
-                anyhow::Ok((conf, session))
-            };
-            match begun.await {
-                Ok(begun) => return begun,
-                Err(error) => tracing::warn!("cannot start a session with the monitors: {error:#}"),
-            }
-            tokio::time::sleep(START_INTERVAL).await;
-        }
-    }
-
-    /// Another handle for the same session, without its updates.
-    pub fn share(&self) -> Session {
-        Session { mon: self.mon.clone(), name: self.name.clone(), updates: mpsc::channel(1).1 }
-    }
-
-    /// Starts a session with the cluster that the command line selects.
-    pub async fn open(context: &Context) -> anyhow::Result<Session> {
-        Session::start(&conf(context)?).await
-    }
-
-    /// A client for the same session with another timeout.
-    pub fn impatient(&self, timeout: Duration) -> MonClient {
-        self.mon.with_timeout(timeout)
-    }
-}
-
-/// An error for a reply that does not match its request.
-pub fn unexpected(answer: &impl std::fmt::Debug) -> anyhow::Error {
-    CallError::unexpected(answer).into()
 }

@@ -1,6 +1,6 @@
 //! `cairn status`.
 
-use super::session::{Session, block_on};
+use super::session::block_on;
 use super::text::{bytes, counted};
 use super::{Context, Format, print, print_json, versions};
 use cairn_mon_api::Status;
@@ -9,7 +9,7 @@ use std::fmt::Write;
 /// Prints the status summary of the cluster.
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let status = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let mut status = session.mon.status().await?;
         versions::complete_health(&session, &mut status.health).await;
         Ok(status)

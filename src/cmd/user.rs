@@ -2,7 +2,7 @@
 
 use super::notify::secret;
 use super::output::columns;
-use super::session::{Session, block_on, now_ms};
+use super::session::{block_on, now_ms};
 use super::{Context, Format, print, print_json, print_line, provider, text};
 use anyhow::bail;
 use cairn_api::accounts::{hash_password, make_token, random_password};
@@ -137,7 +137,8 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
                 context,
                 UserCommand::Create { name: name.clone(), password: hash, grants: role, groups: group },
             )?;
-            let line = format!("{name} can sign in at https://MACHINE:{}{}", crate::web::PORT, told(&shown));
+            let line =
+                format!("{name} can sign in at https://MACHINE:{}{}", cairn_agent::web::PORT, told(&shown));
             print_line(context.format, &line, &json!({"name": name, "password": shown}))?;
         }
         Command::Ls => {
@@ -162,7 +163,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
             print_line(context.format, &line, &json!({"name": name, "password": shown}))?;
         }
         Command::Log => {
-            let log = block_on(async { Ok(Session::open(context).await?.mon.activity().await?) })?;
+            let log = block_on(async { Ok(context.session().await?.mon.activity().await?) })?;
             let changes = activity::all(&log);
             if context.format == Format::Json {
                 return print_json(&changes).map(|()| ExitCode::SUCCESS);
@@ -237,11 +238,11 @@ pub fn run_token(context: &Context, command: TokenCommand) -> anyhow::Result<Exi
 }
 
 fn read(context: &Context) -> anyhow::Result<UserMap> {
-    block_on(async { Ok(Session::open(context).await?.mon.users().await?) })
+    block_on(async { Ok(context.session().await?.mon.users().await?) })
 }
 
 fn change(context: &Context, command: UserCommand) -> anyhow::Result<()> {
-    block_on(async { Ok(Session::open(context).await?.mon.change(Request::User(command)).await?) })?;
+    block_on(async { Ok(context.session().await?.mon.change(Request::User(command)).await?) })?;
     Ok(())
 }
 

@@ -8,6 +8,7 @@
 //! | requests that another page makes a browser send | `same_origin` |
 //! | questions to the mgr | `figures` |
 //! | images that are being uploaded | `uploads` |
+//! | the web UI | `ui` |
 //! | errors | `problem` |
 //!
 //! The API trusts the [`Identity`] in a request's extensions. Whoever serves the [`router`] puts it there, after
@@ -15,15 +16,16 @@
 
 pub mod accounts;
 mod cluster;
-pub mod document;
 mod figures;
 mod identity;
 mod problem;
 mod rights;
 mod routes;
 mod same_origin;
+pub mod ui;
 mod uploads;
 
+pub use cairn_admin::document;
 pub use identity::Identity;
 pub use problem::Problem;
 

@@ -1,14 +1,14 @@
 //! `cairn auth ls`.
 
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use cairn_types::{AuthEntity, OsdMap, PoolAccess, Rights};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { Ok(Session::open(context).await?.mon.osd_map().await?) })?;
+    let map = block_on(async { Ok(context.session().await?.mon.osd_map().await?) })?;
     match context.format {
         Format::Json => print_json(
             &map.auth

@@ -120,7 +120,7 @@ fn revoke(context: &Context, Revoke { entity: Entity { name }, old_key }: Revoke
 
 fn change(context: &Context, command: AuthCommand) -> anyhow::Result<()> {
     block_on(async {
-        Session::open(context).await?.mon.change(Request::Auth(command)).await?;
+        context.session().await?.mon.change(Request::Auth(command)).await?;
         Ok(())
     })
 }

@@ -1,11 +1,12 @@
 //! `cairn bench`: measures a cluster with load from the client library.
 
-mod cluster;
 mod image;
 mod objects;
 mod report;
 
-use super::{Context, text};
+use super::pool_client::options;
+use super::{Context, print_line, text};
+use cairn_bench::cluster;
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -51,7 +52,10 @@ impl Load {
 /// Runs a subcommand of `cairn bench`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Cluster(args) => cluster::run(context, &args)?,
+        Command::Cluster(args) => {
+            let (text, report) = cluster::run(&options(context)?, &args)?;
+            print_line(context.format, text.trim_end(), &report)?;
+        }
         Command::Write(args) => objects::write(context, &args)?,
         Command::Read(args) => objects::read(context, &args)?,
         Command::Image(args) => image::run(context, &args)?,

@@ -2,7 +2,8 @@
 
 use crate::cmd::output::{Format, columns, print, print_json};
 use crate::cmd::text;
-use cairn_client::bench::{BenchResult, Latency, Work};
+pub use cairn_bench::name;
+use cairn_client::bench::{BenchResult, Latency};
 use serde::Serialize;
 
 /// The figures of a run that the text output shows.
@@ -28,15 +29,6 @@ impl Row {
             bytes: result.bytes,
             latency: result.latency,
         }
-    }
-}
-
-pub fn name(work: Work) -> &'static str {
-    match work {
-        Work::Write => "write",
-        Work::Read => "read",
-        Work::RandomWrite => "randwrite",
-        Work::RandomRead => "randread",
     }
 }
 

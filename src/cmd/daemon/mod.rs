@@ -5,10 +5,11 @@ pub mod log;
 mod mgr;
 mod mon;
 mod osd;
-pub mod stopping;
 
-use crate::{schedules, web};
+pub use cairn_admin::stopping;
+
 use anyhow::{Context, bail};
+use cairn_agent::{schedules, web};
 use cairn_conf::{DaemonConf, PidFile, Role};
 use cairn_mon_client::Monitors;
 use cairn_node::follow;

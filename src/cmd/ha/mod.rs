@@ -40,7 +40,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Lease { time } => {
             let lease_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
             let command = VmCommand::Ha(HaCommand::SetLease { lease_ms });
-            block_on(async { Ok(Session::open(context).await?.mon.change(Request::Vm(command)).await?) })?;
+            block_on(async { Ok(context.session().await?.mon.change(Request::Vm(command)).await?) })?;
             let line = format!("The lease of machines is {} s.", lease_ms as f64 / 1_000.0);
             print_line(context.format, &line, &json!({"lease_ms": lease_ms}))?;
         }
@@ -65,7 +65,7 @@ async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
 
 fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
     let plan = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         if !session.mon.nodes().await?.nodes.contains_key(node) {
             bail!("there is no machine {node}: `cairn node ls` lists them");
         }

@@ -59,7 +59,7 @@ pub fn demote(context: &Context, Demote { name }: &Demote) -> anyhow::Result<()>
         let Standing { line, .. } = image::standing(&pool, &name.image).await?;
         let line = line.unwrap_or_else(new_line);
         let snap = image::demote(&pool, &name.image, Timestamp(now_ms()), line).await?;
-        Ok((snap.clone(), follow(&Session::open(context).await?, &pool, name, &snap).await?))
+        Ok((snap.clone(), follow(&context.session().await?, &pool, name, &snap).await?))
     })?;
     let line = format!("{name} is a copy now. Its last state is snapshot {snap}. {outcome}");
     print_line(context.format, &line, &json!({"pool": name.pool, "name": name.image, "snapshot": snap}))

@@ -1,7 +1,7 @@
 //! `cairn mon ls`.
 
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use cairn_mon_api::MonStatus;
 use cairn_types::{MonInfo, MonMap, MonStep};
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let (map, status) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         anyhow::Ok((session.mon.mon_map().await?, session.mon.status().await?.mon))
     })?;
     match context.format {

@@ -1,6 +1,6 @@
 //! `cairn node blink`.
 
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, task, text};
 use anyhow::bail;
 use cairn_mon_api::{BLINK_MAX_S, Blink, Work};
@@ -35,7 +35,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let blink = Blink { path: device.clone(), serial: serial.clone(), seconds };
     let command = blink.command(node);
     let (task, step) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let task = task::create(&session, node, Work::BlinkDisk(blink), command).await?;
         anyhow::Ok((task, task::wait_for_step(&session, task).await?))
     })?;

@@ -19,7 +19,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let disks = block_on(async { list(&Session::open(context).await?, args.node.as_ref()).await })?;
+    let disks = block_on(async { list(&context.session().await?, args.node.as_ref()).await })?;
     let disks = disks.iter().map(|(node, disk)| (node.as_str(), disk));
     match context.format {
         Format::Json => {

@@ -3,8 +3,8 @@
 use super::{MachineArgs, begin, check, guess, is_usual, option};
 use crate::cmd::Context;
 use crate::cmd::session::block_on;
-use crate::cmd::store::random_uuid;
-use crate::cmd::up::create::found_monitors;
+use crate::local::device::random_uuid;
+use crate::local::genesis::found_monitors;
 use crate::local::machine::Machine;
 use cairn_conf::{DaemonPlan, Layout, NodeConf, NodePlan, create_node};
 use cairn_net::{ClusterCa, Validity};

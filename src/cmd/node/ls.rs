@@ -2,7 +2,7 @@
 
 use super::disks::rows;
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use anyhow::Context as _;
 use cairn_api::document::disks::Disk;
@@ -10,7 +10,7 @@ use cairn_api::document::machines::{Machine, Report, machines};
 use cairn_types::HostName;
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
-    let machines = block_on(async { Ok(machines(&Session::open(context).await?.mon).await?) })?;
+    let machines = block_on(async { Ok(machines(&context.session().await?.mon).await?) })?;
     if context.format == Format::Json {
         return print_json(&machines.iter().map(|(machine, _)| machine).collect::<Vec<_>>());
     }
@@ -40,7 +40,7 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
 }
 
 pub fn show(context: &Context, name: &HostName) -> anyhow::Result<()> {
-    let machines = block_on(async { Ok(machines(&Session::open(context).await?.mon).await?) })?;
+    let machines = block_on(async { Ok(machines(&context.session().await?.mon).await?) })?;
     let found = machines.into_iter().find(|(machine, _)| machine.name == name.as_str());
     let (machine, disks) =
         found.with_context(|| format!("there is no machine {name}; `cairn node ls` lists them"))?;

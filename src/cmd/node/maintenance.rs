@@ -37,7 +37,7 @@ enum State {
 pub fn run(context: &Context, Args { state, node }: &Args) -> anyhow::Result<()> {
     let on = *state == State::On;
     let (check, stuck) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let command = NodeCommand::Maintenance { name: node.clone(), on };
         session.mon.change(Request::Node(command)).await?;
         let stuck = if on { wait_for_vms(&session, node).await? } else { Vec::new() };

@@ -27,27 +27,20 @@ mod run;
 pub mod safe_to_stop;
 
 use super::session::Session;
-use super::up::bring_up::create_first_pool;
+use super::session::wait_for_answer;
 use super::{Context, Format, print, print_json};
+use crate::local::bring_up::create_first_pool;
 use crate::local::osd::{NewOsd, create};
 use crate::local::store::Disk;
 use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
-use cairn_mon_api::Query;
 use cairn_node::systemd;
 use cairn_types::{Fsid, HostName, IpAddrs};
 use serde_json::json;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
-
-/// Longest time until the monitors answer a machine that has just started.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-const ANSWER_INTERVAL: Duration = Duration::from_millis(100);
-const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Subcommands of `cairn node`.
 #[derive(clap::Subcommand)]
@@ -251,19 +244,6 @@ fn describe_node(NodeConf { name, address, cluster_address, .. }: &NodeConf, fsi
         false => format!(", and {cluster_address} between OSDs"),
     };
     format!("This machine is {name} of cluster {fsid}, at {address}{between}.")
-}
-
-/// Waits until the monitors have a quorum.
-pub async fn wait_for_answer(conf: &ClientConf) -> anyhow::Result<Session> {
-    let session = Session::start(conf).await?;
-    let (impatient, until) = (session.impatient(QUERY_TIMEOUT), Instant::now() + ANSWER_TIMEOUT);
-    loop {
-        match impatient.read(Query::Version).await {
-            Ok(_) => return Ok(session),
-            Err(error) if Instant::now() > until => return Err(error.into()),
-            Err(_) => sleep(ANSWER_INTERVAL).await,
-        }
-    }
 }
 
 /// The option for commands on this machine, which find the usual directory by themselves.

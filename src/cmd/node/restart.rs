@@ -1,7 +1,7 @@
 //! `cairn node restart`.
 
 use crate::cmd::job::carry_out;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
 use cairn_node::plan::RestartNode;
 use cairn_types::HostName;
@@ -19,7 +19,7 @@ pub struct Args {
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<()> {
     block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         carry_out(&session, &mut RestartNode::new(node.clone()), &format!("cairn node restart {node}")).await
     })?;
     print_line(

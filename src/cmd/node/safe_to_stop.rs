@@ -1,6 +1,6 @@
 //! `cairn node safe-to-stop`, and how its answer is shown.
 
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::bail;
 use cairn_api::document::stop::StopAnswer;
@@ -22,7 +22,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
-    let mut checks = block_on(async { Ok(Session::open(context).await?.mon.node_stop_checks().await?) })?;
+    let mut checks = block_on(async { Ok(context.session().await?.mon.node_stop_checks().await?) })?;
     let Some(check) = checks.remove(node) else {
         bail!("there is no machine '{node}': `cairn node ls` lists them")
     };

@@ -1,7 +1,6 @@
 //! `cairn osd create --all-empty-disks`.
 
 use crate::cmd::node::disks::{list, rows};
-use crate::cmd::session::Session;
 use crate::cmd::{Context, Format, print, print_json, sentence, task};
 use anyhow::{Context as _, bail};
 use cairn_mon_api::{Content, Disk, NewDisk, Output, Work};
@@ -11,7 +10,7 @@ use std::io::{IsTerminal, Write, stdin};
 
 /// Creates an OSD on each empty disk of one machine, or of all.
 pub async fn create(context: &Context, node: Option<&HostName>, yes: bool) -> anyhow::Result<()> {
-    let session = Session::open(context).await?;
+    let session = context.session().await?;
     let mut disks = list(&session, node).await?;
     disks.retain(|(_, disk)| disk.content == Content::Empty);
     if disks.is_empty() {

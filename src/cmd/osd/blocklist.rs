@@ -1,7 +1,7 @@
 //! `cairn osd blocklist`: manages clients that OSDs must not serve.
 
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on, now_ms};
+use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::text::parse_duration;
 use crate::cmd::{Context, Format, print, print_json, print_line};
 use cairn_mon_api::{ClusterCommand, Request, timing::BLOCKLIST_DEFAULT_MS};
@@ -53,13 +53,13 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 
 fn change(context: &Context, command: ClusterCommand) -> anyhow::Result<()> {
     block_on(async {
-        Session::open(context).await?.mon.change(Request::Cluster(command)).await?;
+        context.session().await?.mon.change(Request::Cluster(command)).await?;
         Ok(())
     })
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { Ok(Session::open(context).await?.mon.osd_map().await?) })?;
+    let map = block_on(async { Ok(context.session().await?.mon.osd_map().await?) })?;
     match context.format {
         Format::Json => {
             let entries: Vec<_> = map.blocklist.iter().map(|(who, entry)| document(who, entry)).collect();

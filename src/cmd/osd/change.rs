@@ -1,7 +1,7 @@
 //! `cairn osd out`, `in`, `down`, `destroy`, `lost`, `reweight`, `set` and `unset`.
 
 use super::{parse_osd, parse_share};
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
 use cairn_mon_api::{ClusterCommand, OsdCommand, Request};
 use cairn_types::{OsdFlag, OsdId, Weight};
@@ -120,7 +120,7 @@ pub fn set(context: &Context, args: &Flag, on: bool) -> anyhow::Result<()> {
     let flag = args.flag;
     block_on(async {
         let request = Request::Cluster(ClusterCommand::Flag { flag, on });
-        Session::open(context).await?.mon.change(request).await?;
+        context.session().await?.mon.change(request).await?;
         Ok(())
     })?;
     let line = match on {
@@ -155,7 +155,7 @@ fn several(
 
 fn change(context: &Context, command: OsdCommand) -> anyhow::Result<()> {
     block_on(async {
-        Session::open(context).await?.mon.change(Request::Osd(command)).await?;
+        context.session().await?.mon.change(Request::Osd(command)).await?;
         Ok(())
     })
 }

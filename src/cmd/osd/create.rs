@@ -83,7 +83,7 @@ async fn create_there(context: &Context, node: &HostName, args: &Args) -> anyhow
         }
     };
     let command = command(node, args.id, &disk);
-    let session = Session::open(context).await?;
+    let session = context.session().await?;
     let task = task::create(&session, node, Work::CreateOsd { id: args.id, disk }, command).await?;
     match task::wait(&session, task).await? {
         Output::Osd(osd) => Ok(osd),

@@ -14,7 +14,7 @@ async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest)> {
 }
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let (map, digest) = block_on(async { read(&Session::open(context).await?).await })?;
+    let (map, digest) = block_on(async { read(&context.session().await?).await })?;
     match context.format {
         Format::Json => print_json(&Osds::new(&map, &digest)),
         Format::Text => print(&text(&map, &digest)),

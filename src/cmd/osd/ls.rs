@@ -1,14 +1,14 @@
 //! `cairn osd ls`.
 
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use cairn_api::document::osds::state;
 use cairn_types::{EntityAddr, OsdId, OsdInfo, OsdMap};
 use serde_json::{Value, json};
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { Ok(Session::open(context).await?.mon.osd_map().await?) })?;
+    let map = block_on(async { Ok(context.session().await?.mon.osd_map().await?) })?;
     match context.format {
         Format::Json => {
             let osds: Vec<_> = map.osds.iter().map(|(osd, info)| document(*osd, info)).collect();

@@ -2,7 +2,7 @@
 
 use super::parse_osd;
 use crate::cmd::job::carry_out;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
 use cairn_mon_api::NewDisk;
 use cairn_node::plan::ReplaceOsd;
@@ -43,7 +43,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let command = format!("cairn osd replace {}{options}", osd.0);
     let is_filled = disk.is_some();
     block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         carry_out(&session, &mut ReplaceOsd::new(*osd, disk), &command).await
     })?;
     let line = match is_filled {

@@ -1,6 +1,6 @@
 //! `cairn osd tree`.
 
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use cairn_api::document::osds::state;
 use cairn_mon_api::TreeNode;
@@ -10,7 +10,7 @@ use std::fmt::Write;
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
     let (nodes, map) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         anyhow::Ok((session.mon.osd_tree().await?, session.mon.osd_map().await?))
     })?;
     match context.format {

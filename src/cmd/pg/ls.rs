@@ -2,7 +2,7 @@
 
 use super::placed::{Places, set, state};
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, pool, print, print_json};
 use cairn_types::{OsdId, PgState};
 
@@ -26,7 +26,7 @@ fn parse_state(text: &str) -> Result<PgState, String> {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let (map, digest) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         anyhow::Ok((session.mon.osd_map().await?, session.mon.digest().await?))
     })?;
     let places = Places::new(&map, digest.as_ref())?;

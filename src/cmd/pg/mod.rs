@@ -1,12 +1,12 @@
 //! `cairn pg`: manages placement groups.
 
 mod ls;
-mod placed;
 pub mod scrub;
 mod show;
 mod unfound;
 
 use super::Context;
+use cairn_admin::placed;
 use cairn_types::PgId;
 use std::process::ExitCode;
 

@@ -5,7 +5,7 @@ use super::placed::Places;
 use super::unfound::pool_of;
 use crate::cmd::output::columns;
 use crate::cmd::pool_client;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::anyhow;
 use cairn_client::image::{self, LostPart};
@@ -43,7 +43,7 @@ pub fn run(context: &Context, Args { pg }: &Args) -> anyhow::Result<()> {
 /// Scrubs all groups with a copy on an OSD.
 pub fn run_osd(context: &Context, osd: OsdId) -> anyhow::Result<()> {
     let (found, lost) = block_on(async {
-        let map = Session::open(context).await?.mon.osd_map().await?;
+        let map = context.session().await?.mon.osd_map().await?;
         if !map.osds.contains_key(&osd) {
             return Err(anyhow!("there is no {osd}; `cairn osd ls` lists the OSDs"));
         }

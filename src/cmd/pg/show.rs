@@ -2,7 +2,7 @@
 
 use super::parse_pg;
 use super::placed::{Places, set, state};
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, table};
 use anyhow::anyhow;
 use cairn_types::{PgId, PgState};
@@ -17,7 +17,7 @@ pub struct Args {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let (map, digest) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         anyhow::Ok((session.mon.osd_map().await?, session.mon.digest().await?))
     })?;
     let places = Places::new(&map, digest.as_ref())?;

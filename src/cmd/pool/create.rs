@@ -1,6 +1,6 @@
 //! `cairn pool create`.
 
-use crate::cmd::session::{Session, block_on, unexpected};
+use crate::cmd::session::{block_on, unexpected};
 use crate::cmd::{Context, print_line};
 use cairn_api::document::pools::{APPLICATION, NewPool};
 use cairn_mon_api::{PoolCommand, Reply, Request};
@@ -37,9 +37,8 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         rule: args.rule.clone(),
         application: args.application.clone(),
     };
-    let reply = block_on(async {
-        anyhow::Ok(Session::open(context).await?.mon.change(Request::Pool(command)).await?)
-    })?;
+    let reply =
+        block_on(async { anyhow::Ok(context.session().await?.mon.change(Request::Pool(command)).await?) })?;
     let Reply::Pool { pool, pg_num } = reply else { return Err(unexpected(&reply)) };
     let mut line = format!("Created pool '{}' (id {pool}, {pg_num} placement groups).", args.name);
     let min_size = args.min_size.or(args.size.map(Pool::default_min_size));

@@ -1,7 +1,7 @@
 //! `cairn pool rm`.
 
 use crate::cmd::pool_client::pool;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
 use anyhow::Context as _;
 use cairn_client::image::check_unused;
@@ -37,7 +37,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             })?;
         }
         let command = PoolCommand::Remove { confirm: name.clone(), name: name.clone() };
-        anyhow::Ok(Session::open(context).await?.mon.change(Request::Pool(command)).await?)
+        anyhow::Ok(context.session().await?.mon.change(Request::Pool(command)).await?)
     })?;
     print_line(context.format, &format!("Removed pool '{name}'."), &json!({"removed": name}))
 }

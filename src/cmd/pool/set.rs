@@ -1,7 +1,7 @@
 //! `cairn pool set`.
 
 use crate::cmd::pool_client::pool;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
 use anyhow::anyhow;
 use cairn_client::image;
@@ -31,7 +31,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         let setting = parse(&args.key, &args.value)?;
         block_on(async {
             let command = PoolCommand::Set { name: args.name.clone(), setting };
-            anyhow::Ok(Session::open(context).await?.mon.change(Request::Pool(command)).await?)
+            anyhow::Ok(context.session().await?.mon.change(Request::Pool(command)).await?)
         })?;
     }
     let line = format!("Set pool '{}': {} = {}.", args.name, args.key, args.value);

@@ -21,7 +21,7 @@ async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest)> {
 
 /// Lists the pools.
 pub fn list(context: &Context) -> anyhow::Result<()> {
-    let (map, digest) = block_on(async { read(&Session::open(context).await?).await })?;
+    let (map, digest) = block_on(async { read(&context.session().await?).await })?;
     if context.format == Format::Json {
         return print_json(&pools::all(&map, &digest));
     }
@@ -44,7 +44,7 @@ pub fn list(context: &Context) -> anyhow::Result<()> {
 
 /// Shows one pool.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let (map, digest) = block_on(async { read(&Session::open(context).await?).await })?;
+    let (map, digest) = block_on(async { read(&context.session().await?).await })?;
     let (id, pool) = find(&map, &args.name)?;
     let shown = pools::Pool::new(id, pool, &digest, &map);
     if context.format == Format::Json {

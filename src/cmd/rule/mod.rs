@@ -1,7 +1,7 @@
 //! `cairn rule`: where VMs may run.
 
 use super::output::columns;
-use super::session::{Session, block_on, unexpected};
+use super::session::{block_on, unexpected};
 use super::{Context, Format, print, print_json, print_line};
 use cairn_ha::{Command as HaCommand, Rule, RuleId, VmName};
 use cairn_mon_api::{Reply, Request, VmCommand};
@@ -73,7 +73,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Ls => ls(context)?,
         Command::Rm { rule } => {
             let command = VmCommand::Ha(HaCommand::RemoveRule { rule: RuleId(rule) });
-            block_on(async { Ok(Session::open(context).await?.mon.change(Request::Vm(command)).await?) })?;
+            block_on(async { Ok(context.session().await?.mon.change(Request::Vm(command)).await?) })?;
             print_line(context.format, &format!("Rule {rule} is removed."), &json!({"removed": rule}))?;
         }
     }
@@ -91,14 +91,13 @@ fn run_add(context: &Context, add: Add) -> anyhow::Result<()> {
         Add::Apart(Vms { vms, move_vms }) => (Rule::Apart(set(vms)), move_vms),
     };
     let command = VmCommand::Ha(HaCommand::AddRule { rule, accepts_moves });
-    let reply =
-        block_on(async { Ok(Session::open(context).await?.mon.change(Request::Vm(command)).await?) })?;
+    let reply = block_on(async { Ok(context.session().await?.mon.change(Request::Vm(command)).await?) })?;
     let Reply::Rule { rule } = reply else { return Err(unexpected(&reply)) };
     print_line(context.format, &format!("Rule {rule} is added."), &json!({"rule": rule}))
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {
-    let state = block_on(async { Ok(Session::open(context).await?.mon.vms().await?) })?;
+    let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
     match context.format {
         Format::Json => print_json(&state.rules.iter().map(document).collect::<Vec<_>>()),
         Format::Text => print(&columns(

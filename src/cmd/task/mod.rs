@@ -2,19 +2,13 @@
 
 pub mod show;
 
-use super::progress::spinner;
-use super::session::{Session, block_on, unexpected};
+pub use cairn_admin::task::*;
+
+use super::session::block_on;
 use super::{Context, print_line};
-use anyhow::bail;
-use cairn_mon_api::{Outcome, Output, Reply, Request, Task, TaskCommand, TaskId, TaskState, Work};
-use cairn_types::HostName;
+use cairn_mon_api::{Request, TaskCommand, TaskId};
 use serde_json::json;
 use std::process::ExitCode;
-use std::time::Duration;
-use tokio::time::sleep;
-
-/// Time between two questions for a task that a command waits for.
-const INTERVAL: Duration = Duration::from_millis(300);
 
 /// Subcommands of `cairn task`.
 #[derive(clap::Subcommand)]
@@ -46,69 +40,11 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Show(One { task }) => show::show(context, task)?,
         Command::Stop(One { task }) => {
             block_on(async {
-                let session = Session::open(context).await?;
+                let session = context.session().await?;
                 Ok(session.mon.change(Request::Task(TaskCommand::Stop { task })).await?)
             })?;
             print_line(context.format, &format!("Task {task} is stopped."), &json!({"stopped": task}))?;
         }
     }
     Ok(ExitCode::SUCCESS)
-}
-
-/// Gives a machine a task. `command` is the command that does the same.
-pub async fn create(
-    session: &Session,
-    node: &HostName,
-    work: Work,
-    command: String,
-) -> anyhow::Result<TaskId> {
-    let (node, asked_by) = (node.clone(), session.name.clone());
-    let request = Request::Task(TaskCommand::Create { node, work, asked_by, command });
-    match session.mon.change(request).await? {
-        Reply::Task { task } => Ok(task),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// Waits until a task has ended, and fails with its reason if it did. The task continues if this is interrupted.
-pub async fn wait(session: &Session, id: TaskId) -> anyhow::Result<Output> {
-    let spinner = spinner();
-    loop {
-        let Task { node, state, .. } = &find(session, id).await?;
-        match state {
-            TaskState::Waiting => spinner.set_message(format!("task {id} waits for {node}")),
-            TaskState::Running { progress, .. } => {
-                spinner.set_message(format!("task {id} runs on {node}{}", show::progress(progress)));
-            }
-            TaskState::Ended { outcome: Outcome::Done(output), .. } => return Ok(output.clone()),
-            TaskState::Ended { outcome: Outcome::Failed(why), .. } => bail!("{node}: {why}"),
-            TaskState::Ended { outcome: Outcome::Stopped, .. } => bail!("task {id} was stopped"),
-            TaskState::Ended { outcome: Outcome::Expired, .. } => {
-                bail!(
-                    "{node} did not begin task {id} in time: is it on, and does `cairn node run` run there?"
-                )
-            }
-        }
-        spinner.tick();
-        sleep(INTERVAL).await;
-    }
-}
-
-/// Waits until a task that lasts for a while has reached its first step, and returns that.
-pub async fn wait_for_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
-    loop {
-        match find(session, id).await?.state {
-            TaskState::Running { progress, .. } if !progress.step.is_empty() => return Ok(progress.step),
-            TaskState::Waiting | TaskState::Running { .. } => sleep(INTERVAL).await,
-            TaskState::Ended { .. } => match wait(session, id).await? {
-                Output::Note(note) => return Ok(note),
-                Output::Nothing | Output::Osd(_) => bail!("task {id} ended early: `cairn task show {id}`"),
-            },
-        }
-    }
-}
-
-async fn find(session: &Session, id: TaskId) -> anyhow::Result<Task> {
-    let task = session.mon.tasks(Some(id)).await?.pop();
-    task.map(|(_, task)| task).ok_or_else(|| anyhow::anyhow!("there is no task {id}"))
 }

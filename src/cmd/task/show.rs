@@ -1,11 +1,11 @@
 //! `cairn task ls` and `cairn task show`.
 
-use super::find;
+use super::{find, progress};
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on, now_ms};
+use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use cairn_api::document::tasks as document;
-use cairn_mon_api::{Outcome, Output, Progress, Task, TaskId, TaskState};
+use cairn_mon_api::{Outcome, Output, Task, TaskId, TaskState};
 use cairn_types::{HostName, Timestamp};
 
 /// Selects tasks.
@@ -20,7 +20,7 @@ pub struct LsArgs {
 }
 
 pub fn ls(context: &Context, args: &LsArgs) -> anyhow::Result<()> {
-    let mut tasks = block_on(async { Ok(Session::open(context).await?.mon.tasks(None).await?) })?;
+    let mut tasks = block_on(async { Ok(context.session().await?.mon.tasks(None).await?) })?;
     tasks.retain(|(_, task)| {
         args.node.as_ref().is_none_or(|node| *node == task.node) && (task.is_open() || !args.open)
     });
@@ -39,7 +39,7 @@ pub fn ls(context: &Context, args: &LsArgs) -> anyhow::Result<()> {
 }
 
 pub fn show(context: &Context, id: TaskId) -> anyhow::Result<()> {
-    let task = block_on(async { find(&Session::open(context).await?, id).await })?;
+    let task = block_on(async { find(&context.session().await?, id).await })?;
     match context.format {
         Format::Json => print_json(&document::Task::new(id, &task)),
         Format::Text => print(&table(&[
@@ -56,13 +56,6 @@ pub fn show(context: &Context, id: TaskId) -> anyhow::Result<()> {
 
 fn age(since: Timestamp) -> String {
     text::age(Timestamp(now_ms()).since_ms(since))
-}
-
-/// How far a running task is, for the end of a line. Empty if that is not known.
-pub fn progress(progress: &Progress) -> String {
-    let percent = progress.percent.map(|percent| format!(", {percent} %")).unwrap_or_default();
-    let step = if progress.step.is_empty() { "" } else { ": " };
-    format!("{percent}{step}{}", progress.step)
 }
 
 fn state(state: &TaskState) -> String {

@@ -1,15 +1,11 @@
 //! Creates the directory of a new cluster.
 
 use super::Args;
-use crate::cmd::session::now_ms;
-use crate::cmd::store::random_uuid;
+use crate::local::device::random_uuid;
+use crate::local::genesis::found_at;
 use anyhow::bail;
-use cairn_conf::{ClientConf, ClusterPlan, DaemonConf, Layout, NodeConf, Role, create_cluster};
-use cairn_mon::daemon::{self, Seed};
-use cairn_mon::service::{ClusterState, Genesis};
-use cairn_mon_api::AuthList;
-use cairn_types::{AuthEntity, EntityAddr, EntityKind, Fsid, Level, Rights, Timestamp};
-use std::collections::BTreeMap;
+use cairn_conf::{ClusterPlan, Layout, create_cluster};
+use cairn_types::{EntityKind, Fsid, Level};
 use std::time::SystemTime;
 
 const MONS_DEFAULT: u8 = 3;
@@ -31,44 +27,6 @@ pub fn create(layout: &Layout, args: &Args) -> anyhow::Result<()> {
     create_cluster(layout, &plan, |staged| {
         found_at(staged, plan.fsid, args.level.map_or(Level::NEWEST, Level))
     })
-}
-
-/// Writes the cluster's initial state to each monitor.
-pub fn found_monitors(layout: &Layout, fsid: Fsid) -> anyhow::Result<()> {
-    found_at(layout, fsid, Level::NEWEST)
-}
-
-fn found_at(layout: &Layout, fsid: Fsid, level: Level) -> anyhow::Result<()> {
-    let mut founders = Vec::new();
-    for name in layout.daemons()?.into_iter().filter(|name| name.kind() == EntityKind::Mon) {
-        founders.push(DaemonConf::load(&layout.daemon_conf(&name))?);
-    }
-    let addr = |conf: &DaemonConf| EntityAddr { socket: conf.listen, nonce: 0 };
-    let mons: BTreeMap<_, _> =
-        founders.iter().map(|conf| (conf.name.id().to_owned(), vec![addr(conf)])).collect();
-    // The first client may do everything, and make others.
-    let first = ClientConf::load(&layout.client_conf())?.load_identity()?;
-    let mut auth = AuthList::new();
-    match NodeConf::load(layout)? {
-        Some(node) => {
-            auth.insert(first.name().clone(), AuthEntity::new(first.key(), Rights::Machine));
-            for name in layout.daemons()? {
-                let own = DaemonConf::load(&layout.daemon_conf(&name))?.load_identity()?;
-                let rights = Rights::Daemon { machine: node.name.parse().ok() };
-                auth.insert(name, AuthEntity::new(own.key(), rights));
-            }
-        }
-        None => {
-            auth.insert(first.name().clone(), AuthEntity::new(first.key(), Rights::Operator));
-        }
-    }
-    let state =
-        Box::new(ClusterState::at_level(Genesis { fsid, now: Timestamp(now_ms()), mons, auth }, level));
-    for conf in &founders {
-        let Role::Mon(own) = &conf.role else { continue };
-        daemon::create(&own.data, &conf.name, Seed::Rebuilt(state.clone()))?;
-    }
-    Ok(())
 }
 
 /// Checks that an existing cluster has the number of daemons that the command line asks for.

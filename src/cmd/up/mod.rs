@@ -3,18 +3,16 @@
 //! | behaviour | module |
 //! |---|---|
 //! | creating the directory of a new cluster | `create` |
-//! | starting the daemons, and the one-time set-up of a new cluster | `bring_up` |
-//! | waiting for HEALTH_OK, with a progress line | `progress` |
+//! | starting the daemons, and the one-time set-up of a new cluster | `cairn_admin::local::bring_up` |
+//! | waiting for HEALTH_OK, with a progress line | `cairn_admin::local::settle` |
 //! | watching the daemons until Ctrl-C | `attend` |
 
 mod attend;
-pub mod bring_up;
-pub mod create;
-pub mod progress;
+mod create;
 
 use super::session::{Session, block_on};
 use super::{Context, Format, print, print_json, text, versions};
-use crate::local::{self, DEFAULT_DIR};
+use crate::local::{self, DEFAULT_DIR, bring_up, settle};
 use anyhow::bail;
 use bring_up::Daemons;
 use cairn_conf::{ClientConf, Layout, PidFile, running};
@@ -130,16 +128,16 @@ struct Up {
 
 async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) -> anyhow::Result<Up> {
     let begun = Instant::now();
-    let progress = progress::Progress::new();
+    let progress = settle::Progress::start();
     let conf = ClientConf::load(&layout.client_conf())?;
     daemons.start(EntityKind::Mon).await?;
     let session = Session::start(&conf).await?;
-    progress::wait_for_quorum(&session, daemons, &progress, args.timeout).await?;
+    settle::wait_for_quorum(&session, daemons, &progress, args.timeout).await?;
     bring_up::osds_and_mgrs(&session, daemons).await?;
     let until = begun + args.timeout;
-    let status = progress::wait_until_well(&session, daemons, &progress, until).await?;
+    let status = settle::wait_until_well(&session, daemons, &progress, until).await?;
     progress.clear();
-    let is_well = progress::is_settled(&status.health);
+    let is_well = settle::is_settled(&status.health);
     let took = begun.elapsed();
     // The cluster is up, with or without this advice.
     let upgrade = versions::read(&session).await.ok().and_then(|listing| listing.next_step());

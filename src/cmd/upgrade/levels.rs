@@ -34,7 +34,7 @@ async fn raise(session: &Session, levels: Levels) -> anyhow::Result<()> {
 pub fn finish(context: &Context) -> anyhow::Result<()> {
     let level = Level::NEWEST;
     let before = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let listing = versions::read(&session).await?;
         let versions = &listing.versions;
         if versions.levels.cluster < level {
@@ -56,7 +56,7 @@ pub fn finish(context: &Context) -> anyhow::Result<()> {
 
 pub fn require_clients(context: &Context, yes: bool) -> anyhow::Result<()> {
     let (level, old) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let versions = versions::read(&session).await?.versions;
         let Levels { cluster, clients } = versions.levels;
         if cluster < Level::NEWEST {

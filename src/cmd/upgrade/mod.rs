@@ -1,6 +1,5 @@
 //! `cairn upgrade`.
 
-mod from_dir;
 mod levels;
 mod rolling;
 
@@ -55,7 +54,10 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     }
     match args.command {
         None => match &args.from_dir {
-            Some(dir) => from_dir::run(context, dir, args.yes),
+            Some(dir) => {
+                let (line, document) = crate::local::convert::run(dir, args.yes)?;
+                super::print_line(context.format, &line, &document)
+            }
             None => rolling::run(context, args),
         },
         Some(Command::Finish) => levels::finish(context),

@@ -1,7 +1,7 @@
 //! `cairn upgrade` without a subcommand: carries out `cairn_node::plan::Upgrade`.
 
 use super::Args;
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, job, print_line, versions};
 use crate::version;
 use cairn_mon_api::Versions;
@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let listing = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let (told, steps) = watch::channel(String::new());
         tokio::spawn(show(steps));
         let mut plan = Upgrade::new(version::build(), args.keep_vms, args.allow_pause);

@@ -95,7 +95,7 @@ fn print(context: &Context, name: &VmName, vm: &Vm, line: &str) -> anyhow::Resul
 
 pub fn start(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let vm = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         ask(&session, VmCommand::Ha(Command::Start { vm: name.clone() })).await?;
         until_it_runs(&session, name).await
     })?;
@@ -106,7 +106,7 @@ pub fn start(context: &Context, One { name }: &One) -> anyhow::Result<()> {
 /// Stops a VM. `at_once` pulls its plug.
 pub fn stop(context: &Context, One { name }: &One, at_once: bool) -> anyhow::Result<()> {
     let vm = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         ask(&session, VmCommand::Ha(Command::Stop { vm: name.clone(), at_once })).await?;
         until_it_stops(&session, name).await
     })?;
@@ -120,7 +120,7 @@ pub fn act(context: &Context, One { name }: &One, action: VmAction) -> anyhow::R
         VmAction::Resume => ("resume", "goes on"),
     };
     let vm = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let vm = session.mon.vm(name).await?.vm;
         let Some(node) = vm.placement.occupies() else {
             bail!("VM {name} does not run: `cairn vm start {name}` starts it");
@@ -141,7 +141,7 @@ pub fn set(context: &Context, args: &Set) -> anyhow::Result<()> {
         bail!("say what to change, such as `cairn vm set {name} --memory 4GiB`");
     }
     let vm = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let WholeVm { vm, mut hardware } = session.mon.vm(name).await?;
         let mut spec = vm.spec.clone();
         hardware.memory_mib = memory.map_or(hardware.memory_mib, |bytes| bytes >> 20);
@@ -172,7 +172,7 @@ pub fn set(context: &Context, args: &Set) -> anyhow::Result<()> {
 
 pub fn rm(context: &Context, Rm { name, disks }: &Rm) -> anyhow::Result<()> {
     let images = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         let WholeVm { hardware, .. } = session.mon.vm(name).await?;
         let map = session.mon.osd_map().await?;
         // Others, such as an ISO for several VMs, were not made for this one.

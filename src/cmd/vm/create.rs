@@ -7,9 +7,9 @@ use crate::cmd::image::clone::{make_clone, open};
 use crate::cmd::image::transfer::{copy_in, fill};
 use crate::cmd::image::{ImageAt, ImageName, SnapName};
 use crate::cmd::pool_client::pool;
-use crate::cmd::session::{Session, block_on};
-use crate::cmd::store::random_uuid;
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
+use crate::local::device::random_uuid;
 use anyhow::{Context as _, bail};
 use cairn_client::Pool;
 use cairn_client::image::{self, CreateOptions, Image, LockPolicy, OpenMode};
@@ -190,7 +190,7 @@ impl Images<'_> {
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let name = &args.name;
     let vm = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         match session.mon.vm(name).await {
             Ok(_) => bail!("VM {name} exists: choose another name"),
             Err(error) if error.code() == ErrorCode::NOENT => {}

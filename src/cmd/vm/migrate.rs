@@ -40,7 +40,7 @@ pub struct Args {
 
 pub fn run(context: &Context, Args { name, to, cancel }: &Args) -> anyhow::Result<()> {
     let (from, vm, took) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         if *cancel {
             ask(&session, VmCommand::Ha(Command::Stay { vm: name.clone() })).await?;
         }

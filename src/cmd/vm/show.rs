@@ -2,7 +2,7 @@
 
 use super::change::One;
 use crate::cmd::output::columns;
-use crate::cmd::session::{Session, block_on, now_ms};
+use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use cairn_api::document::vms;
 use cairn_mon_api::WholeVm;
@@ -11,7 +11,7 @@ use cairn_types::{OsdMap, Timestamp};
 use serde_json::{Value, json};
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
-    let state = block_on(async { Ok(Session::open(context).await?.mon.vms().await?) })?;
+    let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
     if context.format == Format::Json {
         return print_json(&vms::all(&state));
     }
@@ -32,7 +32,7 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
 
 pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let (WholeVm { vm, hardware }, map) = block_on(async {
-        let session = Session::open(context).await?;
+        let session = context.session().await?;
         Ok((session.mon.vm(name).await?, session.mon.osd_map().await?))
     })?;
     let spec = &vm.spec;
@@ -106,7 +106,7 @@ fn link(link: &Link) -> String {
 }
 
 pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
-    let vm = block_on(async { Ok(Session::open(context).await?.mon.vm(name).await?.vm) })?;
+    let vm = block_on(async { Ok(context.session().await?.mon.vm(name).await?.vm) })?;
     let timeline = &vm.placement.timeline;
     let start = timeline.first().map_or(Timestamp(0), |(at, _)| *at);
     if context.format == Format::Json {

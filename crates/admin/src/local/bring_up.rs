@@ -1,0 +1,123 @@
+//! Starts the daemons, and does the one-time set-up of a new cluster.
+
+use crate::local::dir_option;
+use crate::local::store::{self, Found};
+use crate::session::Session;
+use cairn_conf::{DaemonConf, Layout};
+use cairn_mon_api::{OsdCommand, PoolCommand, Request, Status};
+use cairn_node::core::Restart;
+use cairn_node::{Agent, release};
+use cairn_types::{EntityKind, EntityName, PoolId};
+use std::collections::BTreeSet;
+
+/// Name of the pool that a new cluster gets.
+const FIRST_POOL: &str = "vms";
+const FIRST_POOL_SIZE: u8 = 3;
+const FIRST_POOL_MIN_SIZE: u8 = 2;
+const FIRST_POOL_PG_NUM: u32 = 32;
+
+/// The daemons of a directory, started kind by kind.
+pub struct Daemons {
+    layout: Layout,
+    /// A daemon that ends is not started again: a user who kills it wants to see the effect.
+    pub agent: Agent,
+    wanted: BTreeSet<EntityName>,
+    left_out: Vec<EntityName>,
+}
+
+impl Daemons {
+    /// Starts none yet. If `is_followed` is true, the daemons will end with this process.
+    pub fn new(layout: Layout, is_followed: bool) -> anyhow::Result<Self> {
+        let agent = Agent::new(layout.clone(), Restart::Never, is_followed.then(std::process::id))?;
+        Ok(Daemons { layout, agent, wanted: BTreeSet::new(), left_out: Vec::new() })
+    }
+
+    /// The cluster's directory.
+    pub fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Excludes a daemon from being started.
+    pub fn leave_out(&mut self, name: EntityName) {
+        self.left_out.push(name);
+    }
+
+    /// Starts the daemons of a kind that are not running.
+    pub async fn start(&mut self, kind: EntityKind) -> anyhow::Result<()> {
+        let mut names: BTreeSet<EntityName> = self.layout.daemons()?.into_iter().collect();
+        names.retain(|name| name.kind() == kind && !self.left_out.contains(name));
+        names.iter().try_for_each(|name| release(&self.layout, name))?;
+        self.wanted.extend(names.iter().cloned());
+        self.agent.want(self.wanted.clone());
+        Ok(self.agent.wait_until_known(&names).await?)
+    }
+}
+
+/// Starts the mgrs, creates missing OSD stores, and starts the OSDs.
+pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::Result<()> {
+    daemons.start(EntityKind::Mgr).await?;
+    let layout = daemons.layout().clone();
+    let mut map = None;
+    for name in layout.daemons()? {
+        let Some(osd) = name.osd_id() else { continue };
+        let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+        if store::path_of(&conf)?.exists() {
+            continue;
+        }
+        let map = match &map {
+            Some(map) => map,
+            None => map.insert(session.mon.osd_map().await?),
+        };
+        match store::look(&conf, osd, map)? {
+            Found::Store => {}
+            Found::Nothing => store::make(&layout, &conf, osd, None).await?,
+            Found::HalfMade => {
+                let destroy = OsdCommand::Destroy { osd, confirmed: true };
+                session.mon.change(Request::Osd(destroy)).await?;
+                store::make(&layout, &conf, osd, None).await?;
+            }
+            Found::Gone => {
+                eprintln!(
+                    "{osd} is not started because its store {} is missing. To replace it with an empty one, run \
+                     `cairn osd destroy {} --yes` and `cairn osd create --id {}{}`.",
+                    store::path_of(&conf)?.display(),
+                    osd.0,
+                    osd.0,
+                    dir_option(layout.dir()),
+                );
+                daemons.leave_out(name);
+            }
+        }
+    }
+    daemons.start(EntityKind::Osd).await
+}
+
+/// Creates the first pool when all OSDs are up. Returns true if nothing is left to do. This is also the case
+/// if there was ever a pool, since an operator may have removed it.
+pub async fn first_pool(session: &Session, status: &Status) -> anyhow::Result<bool> {
+    let osd = &status.osd;
+    if session.mon.osd_map().await?.pool_max > PoolId(0) || osd.total == 0 {
+        return Ok(true);
+    }
+    if osd.up < osd.total {
+        return Ok(false);
+    }
+    create_first_pool(session, osd.total).await?;
+    Ok(true)
+}
+
+/// Creates the pool `vms` with three copies, or fewer if there are fewer `places` for them. It would never be
+/// healthy otherwise.
+pub async fn create_first_pool(session: &Session, places: u64) -> anyhow::Result<()> {
+    let size = FIRST_POOL_SIZE.min(u8::try_from(places).unwrap_or(FIRST_POOL_SIZE));
+    let command = PoolCommand::Create {
+        name: FIRST_POOL.to_owned(),
+        size: Some(size),
+        min_size: Some(FIRST_POOL_MIN_SIZE.min(size)),
+        pg_num: Some(FIRST_POOL_PG_NUM),
+        rule: None,
+        application: "rbd".to_owned(),
+    };
+    session.mon.change(Request::Pool(command)).await?;
+    Ok(())
+}

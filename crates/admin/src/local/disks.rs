@@ -1,0 +1,104 @@
+//! The disks of this machine, with the stores of OSDs on them.
+
+use crate::local::device::PROBE_BYTES;
+use cairn_conf::{DaemonConf, Layout};
+use cairn_mon_api::{Content, Disk};
+use cairn_node::disks::disk_of;
+use cairn_store::format::superblock::Superblock;
+use cairn_store::limits::BLOCK_BYTES;
+use cairn_types::EntityName;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// Lists disks again and again. A disk that seems to be empty is read only when something has changed, so that it can
+/// sleep.
+#[derive(Debug, Default)]
+pub struct Disks {
+    /// Disks that were read, and what was found.
+    seen: BTreeMap<String, (Disk, Content)>,
+    /// The OSDs of this machine.
+    osds: Stores,
+}
+
+/// OSDs by the device or file of their store.
+type Stores = BTreeMap<PathBuf, EntityName>;
+
+/// The OSDs of this machine, whether they run or not.
+pub fn stores(layout: &Layout) -> anyhow::Result<Stores> {
+    let mut stores = Stores::new();
+    for name in layout.daemons()?.into_iter().filter(|name| name.osd_id().is_some()) {
+        let store = super::store::path_of(&DaemonConf::load(&layout.daemon_conf(&name))?)?;
+        stores.extend(store.canonicalize().map(|device| (device, name)));
+    }
+    Ok(stores)
+}
+
+impl Disks {
+    /// Lists the disks of this machine.
+    pub fn list(&mut self, layout: &Layout) -> anyhow::Result<Vec<Disk>> {
+        let osds = stores(layout)?;
+        if osds != self.osds {
+            (self.osds, self.seen) = (osds, BTreeMap::new());
+        }
+        let mut disks = cairn_node::disks::disks()?;
+        let on_partition = |(partition, osd): (&PathBuf, &EntityName)| {
+            Some((disk_of(partition)?, format!("{} has {osd}", partition.display())))
+        };
+        let mut users: BTreeMap<PathBuf, String> = self.osds.iter().filter_map(on_partition).collect();
+        users.extend(self.osds.iter().map(|(device, osd)| (device.clone(), osd.to_string())));
+        for disk in &mut disks {
+            if let Some(user) = users.remove(Path::new(&disk.path)) {
+                disk.content = Content::InUse(user);
+            } else if disk.content == Content::Empty {
+                disk.content = self.read(disk);
+            }
+        }
+        self.seen.retain(|path, _| disks.iter().any(|disk| disk.path == *path));
+        Ok(disks)
+    }
+
+    fn read(&mut self, disk: &Disk) -> Content {
+        match self.seen.get(&disk.path) {
+            Some((known, content)) if known == disk => content.clone(),
+            _ => {
+                let content = start_of(&disk.path).unwrap_or_else(|error| Content::InUse(error.to_string()));
+                self.seen.insert(disk.path.clone(), (disk.clone(), content.clone()));
+                content
+            }
+        }
+    }
+}
+
+/// What is at the start of a disk that `lsblk` knows nothing about. This takes no lock, which could keep a new OSD off
+/// the disk.
+fn start_of(path: &str) -> io::Result<Content> {
+    let mut start = Vec::new();
+    File::open(path)?.take(PROBE_BYTES).read_to_end(&mut start)?;
+    let block = &start[..start.len().min(BLOCK_BYTES as usize)];
+    Ok(match Superblock::decode(block) {
+        Ok(Some(superblock)) => Content::Data(format!("store of osd.{}", superblock.osd)),
+        Err(_) => Content::Data("store of another version of cairn".to_owned()),
+        Ok(None) if start.iter().all(|byte| *byte == 0) => Content::Empty,
+        Ok(None) => Content::Data("unknown data".to_owned()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_with_anything_at_its_start_is_not_empty() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("disk");
+        let path = path.to_str().unwrap();
+        std::fs::write(path, vec![0; 1 << 21]).unwrap();
+        assert_eq!(start_of(path).unwrap(), Content::Empty);
+        let mut bytes = vec![0; 1 << 21];
+        bytes[70_000] = 1;
+        std::fs::write(path, &bytes).unwrap();
+        assert_eq!(start_of(path).unwrap(), Content::Data("unknown data".to_owned()));
+    }
+}

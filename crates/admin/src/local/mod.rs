@@ -1,0 +1,83 @@
+//! The directory of a cluster on this machine, as commands name it.
+
+pub mod bring_up;
+pub mod convert;
+pub mod device;
+pub mod disks;
+pub mod genesis;
+pub mod legacy;
+pub mod machine;
+pub mod mon;
+pub mod osd;
+pub mod rebuild;
+pub mod settle;
+pub mod store;
+
+use anyhow::bail;
+use cairn_conf::Layout;
+use cairn_node::systemd;
+use cairn_types::{EntityName, ShellWord};
+use std::path::Path;
+
+/// Directory of the cluster if --dir is not given.
+pub const DEFAULT_DIR: &str = ".cairn";
+
+/// Directory of a machine that belongs to a cluster of several.
+pub const NODE_DIR: &str = "/var/lib/cairn";
+
+/// The option that selects this directory, to be appended to a command. Empty for the default directory.
+pub fn dir_option(dir: &Path) -> String {
+    match dir == Path::new(DEFAULT_DIR) {
+        true => String::new(),
+        false => format!(" --dir {}", ShellWord(&dir.to_string_lossy())),
+    }
+}
+
+/// Whether systemd runs the daemons of a directory that belongs to a cluster of several machines.
+pub fn is_service(dir: &Path) -> bool {
+    dir == Path::new(NODE_DIR) && systemd::is_running()
+}
+
+/// The command that starts the daemons of a directory.
+pub fn start_command(layout: &Layout) -> String {
+    let dir = layout.dir();
+    match layout.node_conf().exists() {
+        true if is_service(dir) => "systemctl start cairn".to_owned(),
+        true => format!("cairn node run{}", dir_option(dir)),
+        false => format!("cairn up{}", dir_option(dir)),
+    }
+}
+
+/// Opens a directory that must have a cluster. Where there is none at the default, it is that of the machine.
+pub fn open(dir: &Path) -> anyhow::Result<Layout> {
+    legacy::refuse(&Layout::new(dir))?;
+    open_any_release(dir)
+}
+
+/// Like [`open`], but also for a cluster that must be converted before it can start.
+pub fn open_any_release(dir: &Path) -> anyhow::Result<Layout> {
+    let (layout, of_node) = (Layout::new(dir), Layout::new(NODE_DIR));
+    let layout = match dir == Path::new(DEFAULT_DIR) && !layout.exists() && of_node.exists() {
+        true => of_node,
+        false => layout,
+    };
+    if !layout.exists() {
+        bail!(
+            "{} has no cluster; create one with `cairn up{}`, or with `cairn node init` if it is to have several \
+             machines, or use another --dir",
+            dir.display(),
+            dir_option(dir)
+        );
+    }
+    Ok(layout)
+}
+
+/// Checks that the cluster has this daemon.
+pub fn check_known(layout: &Layout, name: &EntityName) -> anyhow::Result<()> {
+    let all = layout.daemons()?;
+    if !all.contains(name) {
+        let all = all.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        bail!("no daemon {name} in {}; there are {all}", layout.dir().display());
+    }
+    Ok(())
+}

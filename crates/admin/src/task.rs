@@ -1,0 +1,78 @@
+//! The work that the cluster gives to its machines.
+
+use crate::progress::spinner;
+use crate::session::{Session, unexpected};
+use anyhow::bail;
+use cairn_mon_api::{Outcome, Output, Progress, Reply, Request, Task, TaskCommand, TaskId, TaskState, Work};
+use cairn_types::HostName;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Time between two questions for a task that a command waits for.
+const INTERVAL: Duration = Duration::from_millis(300);
+
+/// Gives a machine a task. `command` is the command that does the same.
+pub async fn create(
+    session: &Session,
+    node: &HostName,
+    work: Work,
+    command: String,
+) -> anyhow::Result<TaskId> {
+    let (node, asked_by) = (node.clone(), session.name.clone());
+    let request = Request::Task(TaskCommand::Create { node, work, asked_by, command });
+    match session.mon.change(request).await? {
+        Reply::Task { task } => Ok(task),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// Waits until a task has ended, and fails with its reason if it did. The task continues if this is interrupted.
+pub async fn wait(session: &Session, id: TaskId) -> anyhow::Result<Output> {
+    let spinner = spinner();
+    loop {
+        let Task { node, state, .. } = &find(session, id).await?;
+        match state {
+            TaskState::Waiting => spinner.set_message(format!("task {id} waits for {node}")),
+            TaskState::Running { progress, .. } => {
+                spinner.set_message(format!("task {id} runs on {node}{}", self::progress(progress)));
+            }
+            TaskState::Ended { outcome: Outcome::Done(output), .. } => return Ok(output.clone()),
+            TaskState::Ended { outcome: Outcome::Failed(why), .. } => bail!("{node}: {why}"),
+            TaskState::Ended { outcome: Outcome::Stopped, .. } => bail!("task {id} was stopped"),
+            TaskState::Ended { outcome: Outcome::Expired, .. } => {
+                bail!(
+                    "{node} did not begin task {id} in time: is it on, and does `cairn node run` run there?"
+                )
+            }
+        }
+        spinner.tick();
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Waits until a task that lasts for a while has reached its first step, and returns that.
+pub async fn wait_for_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
+    loop {
+        match find(session, id).await?.state {
+            TaskState::Running { progress, .. } if !progress.step.is_empty() => return Ok(progress.step),
+            TaskState::Waiting | TaskState::Running { .. } => sleep(INTERVAL).await,
+            TaskState::Ended { .. } => match wait(session, id).await? {
+                Output::Note(note) => return Ok(note),
+                Output::Nothing | Output::Osd(_) => bail!("task {id} ended early: `cairn task show {id}`"),
+            },
+        }
+    }
+}
+
+/// Reads a task.
+pub async fn find(session: &Session, id: TaskId) -> anyhow::Result<Task> {
+    let task = session.mon.tasks(Some(id)).await?.pop();
+    task.map(|(_, task)| task).ok_or_else(|| anyhow::anyhow!("there is no task {id}"))
+}
+
+/// How far a running task is, for the end of a line. Empty if that is not known.
+pub fn progress(progress: &Progress) -> String {
+    let percent = progress.percent.map(|percent| format!(", {percent} %")).unwrap_or_default();
+    let step = if progress.step.is_empty() { "" } else { ": " };
+    format!("{percent}{step}{}", progress.step)
+}

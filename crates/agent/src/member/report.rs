@@ -1,0 +1,32 @@
+//! What this machine reports about itself.
+
+use super::addresses::unreachable;
+use cairn_admin::local::disks::Disks;
+use cairn_conf::Layout;
+use cairn_mon_api::NodeReport;
+use cairn_types::SocketAddrs;
+
+/// Makes one report after the other.
+#[derive(Debug, Default)]
+pub struct Reporter {
+    disks: Disks,
+    /// Why the disks could not be listed the last time. It is logged once.
+    failure: Option<String>,
+}
+
+impl Reporter {
+    /// `others`: machines with two addresses, which are tried.
+    pub fn report(&mut self, layout: &Layout, others: &[SocketAddrs]) -> NodeReport {
+        let listed = self.disks.list(layout).map_err(|error| format!("{error:#}"));
+        let failure = listed.as_ref().err().cloned();
+        if let Some(why) = failure.as_ref().filter(|_| failure != self.failure) {
+            tracing::warn!("{why}");
+        }
+        self.failure = failure;
+        NodeReport {
+            disks: listed.unwrap_or_default(),
+            unreachable: unreachable(others),
+            ..cairn_node::load::report(cairn_clock::now().wall)
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! What this machine offers to VMs.
+
+use cairn_conf::{DaemonConf, Layout, Role};
+use cairn_ha::Capacity;
+use cairn_vm::qemu::command::is_installed;
+use std::path::Path;
+
+/// Largest share of the memory for VMs, in percent.
+const MEMORY_PERCENT: u64 = 80;
+/// Share of the memory for VMs and OSDs together, in percent. The rest is for the system and the other daemons.
+const WITH_OSDS_PERCENT: u64 = 90;
+
+pub fn read(layout: &Layout) -> Capacity {
+    let memory_bytes = cairn_node::load::report(cairn_clock::now().wall).memory_bytes;
+    // Machines without QEMU only store data.
+    let memory_mib = if is_installed() { for_vms(memory_bytes >> 20, osds_mib(layout)) } else { 0 };
+    Capacity { memory_mib, bridges: bridges() }
+}
+
+fn for_vms(machine_mib: u64, osds_mib: u64) -> u64 {
+    (machine_mib * WITH_OSDS_PERCENT / 100).saturating_sub(osds_mib).min(machine_mib * MEMORY_PERCENT / 100)
+}
+
+/// Sum of the memory targets of this machine's OSDs. One whose configuration cannot be read cannot start.
+fn osds_mib(layout: &Layout) -> u64 {
+    let target = |name| match DaemonConf::load(&layout.daemon_conf(&name)).ok()?.role {
+        Role::Osd(own) => Some(cairn_admin::local::store::memory(&own).total_bytes() >> 20),
+        _ => None,
+    };
+    layout.daemons().unwrap_or_default().into_iter().filter_map(target).sum()
+}
+
+/// The network bridges of this machine. The kernel gives each a directory `bridge`.
+fn bridges() -> std::collections::BTreeSet<String> {
+    let Ok(devices) = Path::new("/sys/class/net").read_dir() else { return Default::default() };
+    let bridges = devices.flatten().filter(|device| device.path().join("bridge").is_dir());
+    bridges.filter_map(|device| device.file_name().into_string().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn vms_get_what_the_osds_leave() {
+        assert_eq!(
+            [0, 1_000, 4_000, 20_000].map(|osds| super::for_vms(10_000, osds)),
+            [8_000, 8_000, 5_000, 0]
+        );
+    }
+}

@@ -1,0 +1,193 @@
+//! The VMs of this machine: the driver of `cairn_ha::agent`. It renews the machine's lease, and starts and
+//! tells the processes of VMs (`cairn_vm::control`).
+
+mod capacity;
+mod links;
+mod stop;
+
+use anyhow::Context;
+use cairn_admin::session;
+use cairn_conf::{ClientConf, Layout};
+use cairn_core::{Core, Steady};
+use cairn_ha::agent::{Agent, Effect, Event};
+use cairn_ha::{BootId, End, Guest, Incarnation, Order, VmName};
+use cairn_mon_api::Hardware;
+use cairn_types::{HostName, SocketAddrs};
+use cairn_vm::control::{Action, Processes};
+use cairn_vm::run_dir::boot_id;
+use links::Links;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+pub use stop::{RunningVms, Stops};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::MissedTickBehavior;
+
+/// Interval at which the machine looks at its memory and bridges.
+const CAPACITY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What the machine's session with the monitors knows.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Known {
+    pub has_vms: bool,
+    pub monitors: BTreeSet<SocketAddrs>,
+}
+
+/// Something that a user does to a VM on this machine.
+pub struct Act {
+    pub vm: VmName,
+    pub action: Action,
+    pub done: oneshot::Sender<std::io::Result<()>>,
+}
+
+/// Hardware of a VM that is to be started, or why there is none.
+type Fetched = (Incarnation, anyhow::Result<Hardware>);
+
+struct Driver {
+    core: Agent,
+    processes: Processes,
+    links: Links,
+    /// VMs whose hardware is being read, with their newest orders.
+    starting: BTreeMap<Incarnation, (VmName, Option<(Order, Steady)>)>,
+    fetched: mpsc::UnboundedSender<Fetched>,
+    known: Known,
+}
+
+/// Runs the VMs of this machine until the process ends.
+pub async fn serve(
+    layout: Layout,
+    node: HostName,
+    known: watch::Receiver<Known>,
+    acts: mpsc::Receiver<Act>,
+    stops: Stops,
+) {
+    if let Err(error) = run(&layout, node, known, acts, stops).await {
+        tracing::error!("this machine runs no VMs: {error:#}: restart `cairn node run`");
+    }
+}
+
+async fn run(
+    layout: &Layout,
+    node: HostName,
+    mut known: watch::Receiver<Known>,
+    mut acts: mpsc::Receiver<Act>,
+    mut stops: Stops,
+) -> anyhow::Result<()> {
+    let (endpoint, _) = session::endpoint(&ClientConf::load(&layout.client_conf())?).await?;
+    let (links, mut answers) = Links::new(endpoint, node);
+    let (processes, found, mut events) =
+        Processes::open(layout).context("cannot find the VMs of this machine")?;
+    let boot = u128::from_str_radix(&boot_id()?.replace('-', ""), 16)
+        .context("the kernel's boot_id is no number")?;
+    let (fetched, mut hardware) = mpsc::unbounded_channel();
+    let mut driver = Driver {
+        core: Agent::new(BootId(boot), capacity::read(layout)),
+        processes,
+        links,
+        starting: BTreeMap::new(),
+        fetched,
+        known: Known::default(),
+    };
+    driver.handle(Event::HasVms(false));
+    driver.handle(Event::Found(found));
+    driver.follow(known.borrow_and_update().clone());
+    let mut looks = tokio::time::interval(CAPACITY_INTERVAL);
+    // There are none while the cluster has no VMs.
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let wake_at = driver.core.next_wakeup();
+        stops.set_free(driver.core.may_stop(cairn_clock::now().steady));
+        tokio::select! {
+            () = cairn_clock::sleep_until(wake_at) => driver.handle(Agent::tick()),
+            Some((by, answer)) = answers.recv() => {
+                driver.links.answered(by);
+                driver.handle(Event::Answer(answer));
+                driver.forget();
+            }
+            Some(event) = events.recv() => driver.handle(event),
+            Some((incarnation, hardware)) = hardware.recv() => driver.start(incarnation, hardware),
+            Ok(()) = known.changed() => driver.follow(known.borrow_and_update().clone()),
+            Some(Act { vm, action, done }) = acts.recv() => {
+                let acts = driver.processes.act(&vm, action);
+                tokio::spawn(async move { done.send(acts.await) });
+            }
+            () = stops.asked() => {
+                tracing::info!("this machine shuts down: its VMs leave");
+                driver.handle(Event::ShutDown);
+            }
+            _ = looks.tick(), if driver.core.needs_lease() => {
+                driver.handle(Event::Capacity(capacity::read(layout)));
+            }
+        }
+    }
+}
+
+impl Driver {
+    fn handle(&mut self, event: Event) {
+        let mut effects = Vec::new();
+        self.core.handle(cairn_clock::now(), event, &mut effects);
+        effects.into_iter().for_each(|effect| self.carry_out(effect));
+    }
+
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Renew(renewal) => self.links.renew(renewal),
+            Effect::Spawn { vm, incarnation } => {
+                tracing::info!(%vm, %incarnation, "starts a VM");
+                let (hardware, fetched) = (self.links.hardware(vm.clone()), self.fetched.clone());
+                self.starting.insert(incarnation, (vm, None));
+                tokio::spawn(async move { fetched.send((incarnation, hardware.await)) });
+            }
+            Effect::Tell { incarnation, order, until } => match self.starting.get_mut(&incarnation) {
+                Some(_) if order == Order::Kill => self.give_up(incarnation, End::Killed),
+                Some((_, newest)) => *newest = Some((order, until)),
+                None => self.processes.tell(incarnation, order, until),
+            },
+            Effect::Kill { incarnation } if self.starting.contains_key(&incarnation) => {
+                self.give_up(incarnation, End::Failed);
+            }
+            Effect::Kill { incarnation } => {
+                tracing::warn!(%incarnation, "kills the process of a VM that hangs");
+                if let Err(error) = self.processes.kill(incarnation) {
+                    tracing::error!(%incarnation, %error, "cannot kill the process of a VM");
+                }
+            }
+        }
+    }
+
+    /// Starts the process of a VM, unless it is not to run any more.
+    fn start(&mut self, incarnation: Incarnation, hardware: anyhow::Result<Hardware>) {
+        let Some((vm, newest)) = self.starting.get(&incarnation).cloned() else { return };
+        let spawned = hardware.and_then(|hardware| Ok(self.processes.spawn(&vm, incarnation, &hardware)?));
+        if let Err(error) = spawned {
+            tracing::error!(%vm, "cannot start a VM: {error:#}");
+            return self.give_up(incarnation, End::Failed);
+        }
+        self.starting.remove(&incarnation);
+        if let Some((order, until)) = newest {
+            self.processes.tell(incarnation, order, until);
+        }
+    }
+
+    /// Reports a VM that has no process yet as ended.
+    fn give_up(&mut self, incarnation: Incarnation, how: End) {
+        self.starting.remove(&incarnation);
+        self.handle(Event::Guest { incarnation, guest: Guest::Ended(how) });
+    }
+
+    /// Removes what is left of processes for which the monitors do not ask any more.
+    fn forget(&mut self) {
+        let core = &self.core;
+        if let Err(error) = self.processes.forget_unless(|incarnation| core.knows(incarnation)) {
+            tracing::warn!(%error, "cannot remove the files of ended VMs");
+        }
+    }
+
+    fn follow(&mut self, known: Known) {
+        self.known = known;
+        // A cluster without VMs needs none of these connections.
+        let is_needed = self.known.has_vms || self.core.needs_lease();
+        let none = BTreeSet::new();
+        self.links.set(if is_needed { &self.known.monitors } else { &none });
+        self.handle(Event::HasVms(self.known.has_vms));
+    }
+}

@@ -1,0 +1,128 @@
+//! The tasks and duties of this machine.
+
+use super::blink::blink;
+use super::vms::Act;
+use anyhow::Context;
+use cairn_admin::job;
+use cairn_admin::local::bring_up::create_first_pool;
+use cairn_admin::local::check_known;
+use cairn_admin::local::mon::{add, remove};
+use cairn_admin::local::osd::{self, NewOsd};
+use cairn_admin::session::Session;
+use cairn_conf::{Layout, NodeConf};
+use cairn_mon_api::{MonCommand, NewDisk, NodeCommand, Output, Request, VmAction, Work};
+use cairn_node::core::member::Duty;
+use cairn_node::plan::{ReplaceOsd, RestartNode};
+use cairn_types::{EntityKind, IpAddrs};
+use cairn_vm::control::Action;
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// This machine, and its session with the monitors.
+pub struct Machine {
+    pub session: Session,
+    pub layout: Layout,
+    pub node: NodeConf,
+    /// Leads to the VMs of this machine.
+    pub vms: mpsc::Sender<Act>,
+}
+
+impl Machine {
+    /// The same machine, for work that continues beside others.
+    pub fn share(&self) -> Machine {
+        let Machine { session, layout, node, vms } = self;
+        let (session, layout, node, vms) = (session.share(), layout.clone(), node.clone(), vms.clone());
+        Machine { session, layout, node, vms }
+    }
+
+    /// Does a task. It may be dropped while it waits. `told` gets the step that it has reached.
+    pub async fn work(&self, work: Work, told: &watch::Sender<String>) -> anyhow::Result<Output> {
+        let Machine { session, layout, .. } = self;
+        match work {
+            Work::CreateOsd { id, disk } => {
+                let new = match disk {
+                    NewDisk::File { size_bytes } => {
+                        NewOsd { size_bytes: Some(size_bytes), ..NewOsd::default() }
+                    }
+                    NewDisk::Device { path, serial, wipe } => {
+                        NewOsd { device: Some(path.into()), serial, wipe, ..NewOsd::default() }
+                    }
+                };
+                return Ok(Output::Osd(osd::create(session, layout, &NewOsd { id, ..new }).await?));
+            }
+            Work::StartDaemon(name) => {
+                check_known(layout, &name)?;
+                cairn_node::start_one(layout, &name)?;
+            }
+            Work::StopDaemon(name) => {
+                check_known(layout, &name)?;
+                cairn_node::stop_one(layout, &name).await?;
+            }
+            Work::RestartDaemon(name) => {
+                check_known(layout, &name)?;
+                cairn_node::restart_one(layout, &name)?;
+            }
+            Work::RemoveOsd(osd) => osd::remove(session, layout, osd).await?,
+            Work::ActOnVm { vm, action } => {
+                let action = match action {
+                    VmAction::Reset => Action::Reset,
+                    VmAction::Pause => Action::Pause,
+                    VmAction::Resume => Action::Resume,
+                };
+                let (done, acted) = oneshot::channel();
+                let asked = self.vms.send(Act { vm, action, done }).await.is_ok();
+                let outcome = if asked { acted.await.ok() } else { None };
+                outcome.context("this machine runs no VMs; its log says why")??;
+            }
+            Work::RestartNode(node) => {
+                let command = format!("cairn node restart {node}");
+                job::steps(session, &mut RestartNode::new(node), &command, told).await?;
+            }
+            Work::BlinkDisk(disk) => return Ok(Output::Note(blink(&disk, told).await?)),
+            Work::ReplaceOsd { osd, disk } => {
+                let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();
+                let command = format!("cairn osd replace {}{options}", osd.0);
+                job::steps(session, &mut ReplaceOsd::new(osd, disk), &command, told).await?;
+            }
+        }
+        Ok(Output::Nothing)
+    }
+
+    /// Does what the core has decided on by itself.
+    pub async fn do_duty(&self, duty: Duty) -> anyhow::Result<()> {
+        let Machine { session, layout, node, .. } = self;
+        match duty {
+            Duty::Register => {
+                let between = Some(node.cluster_address).filter(|address| *address != node.address);
+                let command = NodeCommand::Put {
+                    name: node.name.parse()?,
+                    public: node.address.all().collect(),
+                    cluster: between.into_iter().flat_map(IpAddrs::all).collect(),
+                    authority: layout.ca_key().exists().then_some(node.authority),
+                    version: cairn_net::own_build().version,
+                    labels: None,
+                };
+                session.mon.change(Request::Node(command)).await?;
+            }
+            Duty::RemoveMonitor => {
+                let back = MonCommand::Remove { name: node.name.clone() };
+                session.mon.change(Request::Mon(back)).await?;
+                let own = node.entity(EntityKind::Mon);
+                if layout.entity_dir(&own).exists() {
+                    remove(layout, &own).await?;
+                }
+            }
+            Duty::AddMonitor => {
+                let own = node.entity(EntityKind::Mon);
+                let is_known = session.mon.mon_map().await?.peers().any(|(name, _)| name == node.name);
+                if !is_known && layout.entity_dir(&own).exists() {
+                    // It was removed on another machine, or the monitors were rebuilt without it.
+                    remove(layout, &own).await?;
+                }
+                let addr = add(session, layout, &own).await?;
+                tracing::info!(%own, addr = %addr.socket, "monitor added");
+            }
+            Duty::CreatePool { hosts } => create_first_pool(session, hosts as u64).await?,
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,76 @@
+//! Sends a snapshot to another cluster.
+
+use super::run::{REMOVED_MAX, old};
+use super::{Connections, record};
+use cairn_admin::sentence;
+use cairn_client::image::{self, ImageError, Shipment, Standing};
+use cairn_mgr::core::schedules::{Event, Sent, Transfer};
+use cairn_mon_api::ScheduleCommand;
+use cairn_mon_api::schedules::snapshot_time;
+use cairn_mon_client::MonClient;
+
+/// Bytes after which a copy notes how far it is. After an interruption, at most this is sent again.
+const NOTE_INTERVAL: u64 = 32 << 20;
+
+pub async fn carry_out(mon: &MonClient, connections: &Connections, send: Transfer) -> Event {
+    let Transfer { image, snap, to, .. } = &send;
+    let note = |newest, sending, failure| ScheduleCommand::RecordCopy {
+        image: image.clone(),
+        newest,
+        sending,
+        failure,
+    };
+    // Another mgr has to go on with the same snapshot.
+    record(mon, image, note(None, Some(*snap), None)).await;
+    let (sent, result) = match transfer(connections, &send).await {
+        Ok(true) => (Sent::Arrived, note(Some(*snap), None, None)),
+        Ok(false) => (Sent::Outdated, note(None, None, None)),
+        Err(error) => {
+            let why = sentence(&error);
+            tracing::warn!(%image, %to, "cannot bring a copy up to date: {why}");
+            connections.drop_peer(&to.peer).await;
+            (Sent::Failed, note(None, Some(*snap), Some(why)))
+        }
+    };
+    record(mon, image, result).await;
+    Event::Sent { image: image.clone(), sent }
+}
+
+/// Returns false if the snapshot is not to be sent any more.
+async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<bool> {
+    let (from, name) = (connections.pool(&send.image.pool).await?, send.image.image.as_str());
+    let Standing { mirror, .. } = image::standing(&from, name).await?;
+    let snaps = image::snapshots(&from, name).await?;
+    let Some(snap) = snaps.iter().rfind(|found| snapshot_time(&found.name) == Some(send.snap)) else {
+        return Ok(false);
+    };
+    let is_last = match mirror {
+        // It follows the other one by now.
+        Some(mirror) if !mirror.source.is_empty() => return Ok(false),
+        Some(mirror) => mirror.head == snap.name,
+        None => false,
+    };
+    let to = connections.pool_of(&send.to).await?;
+    let source = format!("{} in {}", send.image, connections.cluster);
+    let shipment = Shipment {
+        io: &from,
+        image: name,
+        snap: &snap.name,
+        source: &source,
+        is_last,
+        note_interval: NOTE_INTERVAL,
+    };
+    match image::send(&shipment, &to, &|_| {}).await {
+        Ok(0) => {}
+        Ok(bytes) => tracing::info!(image = %send.image, to = %send.to, bytes, "changes were sent"),
+        Err(ImageError::NoSnap { .. }) => return Ok(false),
+        Err(error) => return Err(error.into()),
+    }
+    let there: Vec<String> = image::snapshots(&to, name).await?.into_iter().map(|snap| snap.name).collect();
+    let old = old(&there, &send.keep, send.snap).into_iter().filter(|name| **name != snap.name);
+    let old: Vec<&str> = old.map(String::as_str).collect();
+    if !old.is_empty() {
+        image::remove_copied(&to, name, &old, REMOVED_MAX).await?;
+    }
+    Ok(true)
+}
