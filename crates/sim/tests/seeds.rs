@@ -83,15 +83,15 @@ ranges! {
     second_heavy_seeds_hold: Heavy, 26..=50;
 }
 
-/// A thousand PGs take minutes for each seed, so only `./test --long` has them.
+/// A whole seed takes many minutes, so `./test` runs a shorter one with fewer PGs.
 #[test]
 fn wide_seeds_hold() {
     if std::env::var_os("CAIRN_SEEDS_TIMES").is_some() {
         return hold(stretched(1..=1), Profile::Wide);
     }
-    let shape = Shape { pg_num: 128, ..Shape::draw(1, Profile::Wide) };
-    let outcome =
-        run_story(1, shape, plan_of(1, Options { profile: Profile::Wide, canary: None }), None, None);
+    let shape = Shape { pg_num: 128, busy_ms: 7_000, ..Shape::draw(1, Profile::Wide) };
+    let plan = sim::plan::draw(1, Profile::Wide, &shape);
+    let outcome = run_story(1, shape, plan, None, None);
     assert_eq!(outcome.failure.map(|failure| failure.to_string()), None);
     assert!(outcome.figures.operations > 100);
 }
