@@ -3,6 +3,8 @@
 mod cmd;
 #[cfg(test)]
 mod quoted_commands;
+#[cfg(test)]
+mod routed_commands;
 mod version;
 
 use cairn_admin::local;
@@ -46,6 +48,9 @@ enum Command {
     /// Create a cluster of several machines, and manage them
     #[command(subcommand)]
     Node(cmd::node::Command),
+    /// List and change the settings of the cluster
+    #[command(subcommand)]
+    Config(cmd::config::Command),
     /// Manage monitors
     #[command(subcommand)]
     Mon(cmd::mon::Command),
@@ -126,23 +131,24 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Versions => cmd::done(cmd::versions::run(&context)),
         Command::Ui(args) => cmd::done(cmd::ui::run(&context, &args)),
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
-        Command::Notify(command) => cmd::notify::run(&context, command),
+        Command::Notify(command) => cmd::done(cmd::notify::run(&context, command)),
         Command::Node(command) => cmd::node::run(&context, command),
-        Command::Mon(command) => cmd::mon::run(&context, command),
+        Command::Config(command) => cmd::done(cmd::config::run(&context, command)),
+        Command::Mon(command) => cmd::done(cmd::mon::run(&context, command)),
         Command::Osd(command) => cmd::osd::run(&context, command),
-        Command::Task(command) => cmd::task::run(&context, command),
-        Command::Auth(command) => cmd::auth::run(&context, command),
-        Command::Pg(command) => cmd::pg::run(&context, command),
-        Command::Pool(command) => cmd::pool::run(&context, command),
-        Command::Vm(command) => cmd::vm::run(&context, command),
-        Command::Rule(command) => cmd::rule::run(&context, command),
-        Command::Ha(command) => cmd::ha::run(&context, command),
-        Command::Image(command) => cmd::image::run(&context, command),
-        Command::Schedule(command) => cmd::schedule::run(&context, command),
-        Command::Peer(command) => cmd::peer::run(&context, command),
-        Command::User(command) => cmd::user::run(&context, command),
-        Command::Group(command) => cmd::user::run_group(&context, command),
-        Command::Token(command) => cmd::user::run_token(&context, command),
+        Command::Task(command) => cmd::done(cmd::task::run(&context, command)),
+        Command::Auth(command) => cmd::done(cmd::auth::run(&context, command)),
+        Command::Pg(command) => cmd::done(cmd::pg::run(&context, command)),
+        Command::Pool(command) => cmd::done(cmd::pool::run(&context, command)),
+        Command::Vm(command) => cmd::done(cmd::vm::run(&context, command)),
+        Command::Rule(command) => cmd::done(cmd::rule::run(&context, command)),
+        Command::Ha(command) => cmd::done(cmd::ha::run(&context, command)),
+        Command::Image(command) => cmd::done(cmd::image::run(&context, command)),
+        Command::Schedule(command) => cmd::done(cmd::schedule::run(&context, command)),
+        Command::Peer(command) => cmd::done(cmd::peer::run(&context, command)),
+        Command::User(command) => cmd::done(cmd::user::run(&context, command)),
+        Command::Group(command) => cmd::done(cmd::user::run_group(&context, command)),
+        Command::Token(command) => cmd::done(cmd::user::run_token(&context, command)),
         Command::Object(command) => cmd::object::run(&context, command),
         Command::Nbd(command) => cmd::nbd::run(&context, command),
         Command::Bench(command) => cmd::bench::run(&context, command),
@@ -156,6 +162,7 @@ fn main() -> ExitCode {
     // ignored, since opening a socket beyond the limit reports its own error.
     let _ = cairn_net::raise_open_files();
     version::act_as(cairn_types::Build::COMMAND);
+    cairn_admin::progress::observe(cmd::bars::TERMINAL);
     match run(Cli::parse()) {
         Ok(code) => code,
         Err(error) => cmd::failed(&error),

@@ -49,7 +49,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Pause(args) => (args, |layout, name| signal(layout, name, Signal::STOP, "paused")),
         Command::Resume(args) => (args, |layout, name| signal(layout, name, Signal::CONT, "resumed")),
     };
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     local::check_known(&layout, &args.name)?;
     let (state, pid) = act(&layout, &args.name)?;
     let line = format!("{} is {state} (process {pid}).", args.name);

@@ -26,7 +26,7 @@ pub struct Args {
 
 /// Stops all daemons of the cluster.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open_any_release(&args.dir)?;
+    let layout = local::open_any_release(&context.dir(&args.dir)?)?;
     let ended = block_on(async { Ok(stop_all(&layout).await?) })?;
     end_up(&layout).context("cannot stop `cairn up` of this directory; press Ctrl-C in its terminal")?;
     let killed: Vec<String> =

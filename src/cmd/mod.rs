@@ -1,7 +1,9 @@
 //! The commands, with one module for each top-level command, and helpers that they share.
 
 pub mod auth;
+pub mod bars;
 pub mod bench;
+pub mod config;
 pub mod crush;
 pub mod daemon;
 pub mod dev;
@@ -38,7 +40,7 @@ pub mod pool_client;
 mod provider;
 pub mod session;
 
-use cairn_admin::{job, progress, sentence, text};
+use cairn_admin::{Action, Call, job, progress, sentence, text};
 pub use cairn_files::new_file;
 use output::{Format, ignore_broken_pipe, print, print_json, print_line, table};
 use std::io::Write as _;
@@ -59,6 +61,12 @@ pub struct Context {
 /// Whether a path on the command line stands for the standard input or output.
 fn is_standard(file: &Path) -> bool {
     file == Path::new("-")
+}
+
+/// Carries out an action, and prints its result.
+fn act<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<()> {
+    let done = session::block_on(async { context.admin(call.request.dir()).await?.carry_out(call).await })?;
+    print_line(context.format, &done.text, &done.output)
 }
 
 /// The exit code of a command with no other result than success or failure.

@@ -1,19 +1,58 @@
 //! The cluster that the command line selects.
 
 use super::Context;
+use crate::local::{self, DEFAULT_DIR};
+use anyhow::bail;
+use cairn_admin::Admin;
 pub use cairn_admin::session::*;
 use cairn_conf::{CONF_ENV, ClientConf, find};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The configuration for a command.
 pub fn conf(context: &Context) -> anyhow::Result<ClientConf> {
     let env = std::env::var_os(CONF_ENV).filter(|path| !path.is_empty()).map(PathBuf::from);
     let path = find(context.conf.as_deref(), env.as_deref())?;
-    crate::local::legacy::refuse_client(&path)?;
+    local::legacy::refuse_client(&path)?;
     Ok(ClientConf::load(&path)?)
 }
 
 impl Context {
+    /// Starts a session for actions. `dir` is the value of `--dir`, if the action works on this machine's files.
+    pub async fn admin(&self, dir: Option<&Path>) -> anyhow::Result<Admin> {
+        let conf = match dir {
+            Some(dir) => ClientConf::load(&local::open(&self.dir(dir)?)?.client_conf())?,
+            None => conf(self)?,
+        };
+        Admin::local(&conf).await
+    }
+
+    /// The directory that `--dir` and `--conf` select. It is never that of another cluster than the one of `--conf`.
+    pub fn dir(&self, dir: &Path) -> anyhow::Result<PathBuf> {
+        let (is_default, usual) = (dir == Path::new(DEFAULT_DIR), local::open_any_release(dir).ok());
+        let env = std::env::var_os(CONF_ENV)
+            .map(PathBuf::from)
+            .filter(|path| path.exists() && is_default && usual.is_none());
+        let Some(path) = self.conf.clone().or(env) else { return Ok(dir.to_owned()) };
+        let fsid = ClientConf::load(&path)?.fsid;
+        if usual.is_some_and(|usual| ClientConf::load(&usual.client_conf()).is_ok_and(|own| own.fsid == fsid))
+        {
+            return Ok(dir.to_owned());
+        }
+        if !is_default {
+            bail!("{} is not the cluster of {}: leave --dir or --conf out", dir.display(), path.display());
+        }
+        // Through a link such as /etc/cairn/cairn.toml.
+        let mut beside = path.canonicalize()?;
+        beside.pop();
+        if cairn_conf::Layout::new(&beside).daemons().unwrap_or_default().is_empty() {
+            bail!(
+                "{} is only a client's configuration: run this on a machine of its cluster, with --dir",
+                path.display()
+            );
+        }
+        Ok(beside)
+    }
+
     /// Starts a session with the monitors.
     pub async fn session(&self) -> anyhow::Result<Session> {
         Session::start(&conf(self)?).await

@@ -49,8 +49,16 @@ fn every_answer_is_as_the_description_says() {
     let report = try_api(&cluster, address, &bearer, &["--include-name-regex", DOWNLOADS]);
     assert!(report.contains("2 selected"), "{report}");
 
-    // It could remove its own token.
-    let others = ["--exclude-name-regex", DOWNLOADS, "--exclude-path", "/api/v1/tokens/{name}"];
+    // It could remove its own token, and by some actions stop the cluster.
+    let stopping = "^/api/v1/actions/(auth|config|mon|node|notify|osd|peer|token|user/provider)/";
+    let others = [
+        "--exclude-path-regex",
+        stopping,
+        "--exclude-name-regex",
+        DOWNLOADS,
+        "--exclude-path",
+        "/api/v1/tokens/{name}",
+    ];
     let report = try_api(&cluster, address, &bearer, &[&others[..], &["--max-time", "60"]].concat());
     // Its changes were made, not refused.
     assert_eq!(ask(address, "/api/v1/tokens", &["--header", &bearer], None).0, 200);

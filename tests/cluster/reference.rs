@@ -20,6 +20,10 @@ const COMMANDS: &str = "
     osd ls
     osd tree
     osd df
+    config set mon_osd_down_out_interval_ms 30min
+    config ls
+    config rm mon_osd_down_out_interval_ms
+    config ratios 80% 0.9 95%
     osd set noout
     osd unset noout
     osd reweight osd.0 0.9

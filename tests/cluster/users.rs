@@ -76,8 +76,9 @@ fn people_sign_in_at_any_mgr_and_may_do_what_their_role_says() {
     let (status, made) = ask(other, "/api/v1/pools", &signed_in, Some(json!({"name": "fast", "size": 1})));
     assert_eq!(status, 201, "{made}");
     let log = cluster.json(&["user", "log"]);
+    assert_eq!(log[0]["command"], "cairn user create anna --role operator");
     assert_eq!(
-        (&log[0]["who"], &log[0]["command"]),
+        (&log[1]["who"], &log[1]["command"]),
         (&json!("anna"), &json!("cairn pool create fast --size 1"))
     );
 

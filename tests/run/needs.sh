@@ -11,7 +11,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils e2fsprogs curl script nftables gue
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(migration|upgrades|vm_process|vms)::|$BROWSER"
+VMS="$CLUSTER(migration|operators|upgrades|vm_process|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -26,7 +26,7 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::a_disk_in_use"
       ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
-    curl) echo "$CLUSTER(identities::|interfaces::|releases::clusters|users::)" ;;
+    curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "$VMS|${CLUSTER}guests::" ;;

@@ -1,5 +1,30 @@
 //! Errors of actions.
 
+/// Why an action did not begin. Each has a sentence for people. Other errors mean a conflict with the cluster's state.
+#[derive(Debug, thiserror::Error)]
+pub enum Refused {
+    /// The request is wrong in itself.
+    #[error("{0}")]
+    Invalid(String),
+    /// It names something that does not exist.
+    #[error("{0}")]
+    Missing(String),
+    /// The caller lacks a right.
+    #[error("{0}")]
+    Forbidden(String),
+    /// It may work in a moment.
+    #[error("{0}")]
+    Later(String),
+}
+
+pub fn invalid(why: impl ToString) -> anyhow::Error {
+    Refused::Invalid(why.to_string()).into()
+}
+
+pub fn missing(why: String) -> anyhow::Error {
+    Refused::Missing(why).into()
+}
+
 /// An error with its causes. Many of our errors include their cause in the message; it is not repeated.
 pub fn sentence(error: &anyhow::Error) -> String {
     let mut text = error.to_string();

@@ -1,9 +1,29 @@
-//! What operators do with a cluster.
+//! What operators do with a cluster. Each [`Action`] exists once; the command line and the HTTP API only parse, call and
+//! print. `docs/decisions/management-library.md` has the reasons.
+//!
+//! | what | module |
+//! |---|---|
+//! | what an action is, and who carries it out | `action`, `admin` |
+//! | requests as command lines and as JSON | `call` |
+//! | the actions, by subject | [`actions`], [`catalog`] |
+//! | what needs an image or a pool | [`dependants`] |
+//! | what commands and the API show | [`document`], [`versions`], [`placed`], [`table`] |
+//! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
+//! | the directory of a cluster on this machine | [`local`] |
+//! | names, sizes and times as people write them | [`name`], [`text`] |
 
+mod action;
+pub mod actions;
+mod admin;
+mod call;
+pub mod catalog;
+pub mod dependants;
 pub mod document;
 mod error;
 pub mod job;
 pub mod local;
+pub mod name;
+pub mod passwords;
 pub mod placed;
 pub mod progress;
 pub mod session;
@@ -11,6 +31,10 @@ pub mod stopping;
 pub mod table;
 pub mod task;
 pub mod text;
+mod units;
 pub mod versions;
 
-pub use error::sentence;
+pub use action::{Action, Done};
+pub use admin::{Admin, Caller};
+pub use call::Call;
+pub use error::{Refused, sentence};

@@ -1,22 +1,109 @@
-//! Progress bars. They are shown on stderr if that is a terminal.
+//! Progress events. The process chooses who gets them: the command line draws bars, and a server ignores them.
 
-use indicatif::{ProgressBar, ProgressStyle};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// A line that tells what a command waits for.
-pub fn spinner() -> ProgressBar {
-    ProgressBar::new_spinner()
+/// How far a piece of work is.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    /// What it does, or waits for.
+    pub step: String,
+    /// What it counts, such as `bytes`. `None` for a wait.
+    pub unit: Option<&'static str>,
+    /// How many are done.
+    pub done: u64,
+    /// How many there are; 0 if that is unknown.
+    pub total: u64,
 }
 
-/// A progress bar whose length is set later. `unit` is `bytes`, or the name of the items counted.
-pub fn bar(what: &'static str, unit: &str) -> ProgressBar {
-    let amounts = match unit {
-        "bytes" => "{binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}".to_owned(),
-        unit => format!("{{pos}} of {{len}} {unit}"),
-    };
-    let style = ProgressStyle::with_template(&format!("{{msg}} {{wide_bar}} {amounts}, {{eta}} left"));
-    let bar = ProgressBar::new(0).with_message(what);
-    match style {
-        Ok(style) => bar.with_style(style),
-        Err(_) => bar,
+/// Gets each state of one piece of work, and is dropped at its end.
+pub type Follower = Box<dyn FnMut(&State) + Send>;
+
+/// Who gets the events of this process.
+pub struct Observer {
+    /// Called when a piece of work begins.
+    pub follow: fn(&State) -> Follower,
+    /// Gets what the operator should know, though it is not the result.
+    pub note: fn(&str),
+}
+
+static OBSERVER: OnceLock<Observer> = OnceLock::new();
+
+/// Sets the observer. Only the first call counts.
+pub fn observe(observer: Observer) {
+    OBSERVER.get_or_init(|| observer);
+}
+
+/// Tells the operator something, or else the log.
+pub fn note(text: &str) {
+    match OBSERVER.get() {
+        Some(observer) => (observer.note)(text),
+        None => tracing::warn!("{text}"),
+    }
+}
+
+/// A piece of work in progress, until it is dropped.
+pub struct Progress(Mutex<Option<(State, Follower)>>);
+
+/// Begins a wait.
+pub fn spinner() -> Progress {
+    Progress::begin(State::default())
+}
+
+/// Begins work whose length is set later. `unit` is `bytes`, or the name of the items counted.
+pub fn bar(step: &str, unit: &'static str) -> Progress {
+    Progress::begin(State { step: step.to_owned(), unit: Some(unit), ..State::default() })
+}
+
+impl Progress {
+    /// Work that nobody follows.
+    pub fn hidden() -> Progress {
+        Progress(Mutex::new(None))
+    }
+
+    fn begin(state: State) -> Progress {
+        let follower = OBSERVER.get().map(|observer| (observer.follow)(&state));
+        Progress(Mutex::new(follower.map(|follower| (state, follower))))
+    }
+
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        if let Some((state, follower)) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            change(state);
+            follower(state);
+        }
+    }
+
+    /// Sets [`State::step`].
+    pub fn set_message(&self, step: impl Into<String>) {
+        self.update(|state| state.step = step.into());
+    }
+
+    /// Sets [`State::total`].
+    pub fn set_length(&self, total: u64) {
+        self.update(|state| state.total = total);
+    }
+
+    /// Sets [`State::done`].
+    pub fn set_position(&self, done: u64) {
+        self.update(|state| state.done = done);
+    }
+
+    /// Adds to [`State::done`].
+    pub fn inc(&self, more: u64) {
+        self.update(|state| state.done += more);
+    }
+
+    /// A callback that takes what is done and the total.
+    pub fn counter(&self) -> impl Fn(u64, u64) + Copy + '_ {
+        |done, total| self.update(|state| (state.done, state.total) = (done, total))
+    }
+
+    /// Shows that the work is alive.
+    pub fn tick(&self) {
+        self.update(|_| {});
+    }
+
+    /// Ends it before it is dropped.
+    pub fn finish_and_clear(&self) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 }

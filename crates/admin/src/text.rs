@@ -1,42 +1,13 @@
 //! Parses and formats sizes, times and UUIDs.
 
+pub use crate::units::*;
 use cairn_types::{Fsid, OsdId};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::Duration;
 
 /// Binary units, largest first.
 const UNITS: [(&str, u64); 5] =
     [("PiB", 1 << 50), ("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
-
-/// Parses a size such as `10GiB`, `512MiB`, `1.5TiB` or `4096` into bytes. Units are powers of 1024; `G` is
-/// short for `GiB`.
-pub fn parse_size(text: &str) -> Result<u64, String> {
-    let wanted = || "must be bytes or have a binary unit, such as 4096, 512MiB or 1.5TiB".to_owned();
-    let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = (&text[..split], text[split..].trim_start());
-    let scale = match unit {
-        "" | "B" => 1,
-        unit => UNITS
-            .iter()
-            .find(|(name, _)| unit.eq_ignore_ascii_case(name) || unit.eq_ignore_ascii_case(&name[..1]))
-            .map(|(_, scale)| *scale)
-            .ok_or_else(wanted)?,
-    };
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-    let whole: u64 = whole.parse().map_err(|_| wanted())?;
-    let mut bytes = whole.checked_mul(scale).ok_or_else(|| "too large".to_owned())?;
-    if number.contains('.') {
-        // A size can have at most three decimals.
-        if fraction.is_empty() || fraction.len() > 3 || scale == 1 {
-            return Err(wanted());
-        }
-        let digits: u64 = fraction.parse().map_err(|_| wanted())?;
-        let part = u128::from(scale) * u128::from(digits) / 10_u128.pow(fraction.len() as u32);
-        bytes = bytes.checked_add(part as u64).ok_or_else(|| "too large".to_owned())?;
-    }
-    Ok(bytes)
-}
 
 /// The smallest unit that clients read or write. A disk must be a multiple of it, so that its end can be
 /// used.
@@ -69,23 +40,6 @@ pub fn parse_fsid(text: &str) -> Result<Fsid, String> {
         return groups.join("-").parse().map_err(wanted);
     }
     text.parse().map_err(wanted)
-}
-
-/// Parses a time such as `10s`, `500ms` or `2m`. Without a unit it is in seconds.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let wanted = || "must be a number with a unit, such as 500ms, 10s, 2m, 1h or 7d".to_owned();
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: u64 = text[..split].parse().map_err(|_| wanted())?;
-    let unit_ms = match &text[split..] {
-        "" | "s" => 1000,
-        "ms" => 1,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        "w" => 604_800_000,
-        _ => return Err(wanted()),
-    };
-    number.checked_mul(unit_ms).map(Duration::from_millis).ok_or_else(wanted)
 }
 
 /// Formats the time since something happened, in its largest unit: `90 s`, `5 min`, `3 h`, `12 d`.
@@ -148,6 +102,7 @@ pub fn bytes(count: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::time::Duration;
 
     #[test]
     fn bytes_are_short_and_rounded() {
@@ -205,7 +160,7 @@ mod tests {
             ".5GiB",
             "1.5",
             "1.5B",
-            "10GB",
+            "10GX",
             "1 2",
             "1.2345GiB",
             "16384PiB",
@@ -256,7 +211,7 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "s", "-1s", "1y", "1.5s", "18446744073709551615s"] {
+        for text in ["", "s", "-1s", "1x", "1.5ms", "18446744073709551615s"] {
             assert!(parse_duration(text).is_err(), "{text:?}");
         }
     }

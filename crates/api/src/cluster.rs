@@ -4,16 +4,20 @@ use crate::accounts::Accounts;
 use crate::uploads::Uploads;
 use crate::{Identity, Problem};
 use axum::http::StatusCode;
+use cairn_admin::catalog::Entry;
+use cairn_admin::session::block_on;
+use cairn_admin::{Action, Admin, Call, Caller};
 use cairn_client::{Client, ClientOptions, Pool};
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_api::{Reply, Request};
 use cairn_mon_client::MonClient;
+use serde_json::Value;
 use std::fmt::Display;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OnceCell, Semaphore};
+use tokio::sync::{OnceCell, Semaphore, oneshot};
 
 /// Pieces of uploads that are in memory at a time, 4 MiB each.
 const PIECES_MAX: usize = 8;
@@ -25,11 +29,15 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work on images that is done at the same time.
 const WORK_MAX: usize = 4;
+/// Actions on pools and images at the same time, and as many others, so that long copies never keep a VM from stopping.
+const ACTIONS_MAX: usize = 16;
+/// As much as a command's thread has.
+const STACK_BYTES: usize = 8 << 20;
 
 /// A session with the monitors, and one with the OSDs once it is needed. Cheap to clone.
 #[derive(Clone)]
 pub struct Cluster {
-    /// For reading. Changes go through [`Cluster::change`].
+    /// For reading. Changes go through [`Cluster::act`].
     pub mon: MonClient,
     /// Those who can sign in here.
     pub accounts: Option<Arc<Accounts>>,
@@ -41,6 +49,7 @@ pub struct Cluster {
     pub pieces: Arc<Semaphore>,
     client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
+    actions: [Arc<Semaphore>; 2],
 }
 
 impl Cluster {
@@ -54,7 +63,63 @@ impl Cluster {
             pieces: Arc::new(Semaphore::new(PIECES_MAX)),
             client: Arc::default(),
             work: Arc::new(Semaphore::new(WORK_MAX)),
+            actions: std::array::from_fn(|_| Arc::new(Semaphore::new(ACTIONS_MAX))),
         }
+    }
+
+    /// Carries out an action, without waiting for what it begins. `fields` is its request.
+    pub async fn act<A: Action>(&self, caller: &Identity, fields: Value) -> Result<A::Output, Problem> {
+        let call = Call::<A>::from_json(&fields)?;
+        self.on_thread(caller, A::RIGHT, false, async move |admin| Ok(admin.carry_out(&call).await?.output))
+            .await
+    }
+
+    /// Carries out any action.
+    pub async fn act_as(
+        &self,
+        action: &Entry,
+        caller: &Identity,
+        fields: &Value,
+        waits: bool,
+    ) -> Result<Value, Problem> {
+        let call = (action.parse)(fields)?;
+        self.on_thread(caller, action.right, waits, async move |admin| call.carry_out(admin).await).await
+    }
+
+    /// Runs an action as a command does: on its own thread, with its own session. It goes on if the caller leaves.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        caller: &Identity,
+        right: &str,
+        waits: bool,
+        work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let busy =
+            |why: String| Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why}: try again later"));
+        let place = self.actions[usize::from(right == "/pools")].clone().try_acquire_owned();
+        let place = place.map_err(|_| busy(format!("{ACTIONS_MAX} other actions are in progress")))?;
+        let is_user = self.accounts.is_some() && !caller.is_program;
+        let caller = Caller { name: caller.name.clone(), grants: caller.grants.clone(), is_user, waits };
+        let admin = Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.options).clone(), caller);
+        let (sender, ended) = oneshot::channel();
+        let thread =
+            std::thread::Builder::new().name("action".to_owned()).stack_size(STACK_BYTES).spawn(move || {
+                let outcome = block_on(async move { work(&admin).await });
+                drop(place);
+                // The audit log has the outcome if nobody waits for it.
+                let _ = sender.send(outcome);
+            });
+        thread.map_err(|error| busy(format!("cannot start a thread ({error})")))?;
+        let crashed = |_| {
+            Problem::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                "the action has failed; see the mgr's log".to_owned(),
+            )
+        };
+        let output = ended.await.map_err(crashed)??;
+        // Roles also change with the pools and VMs that they name. The next round catches up after a failure.
+        let _ = self.reload_users().await;
+        Ok(output)
     }
 
     /// Changes something for a caller, whose right was checked. `command` is the one that does the same.
@@ -72,6 +137,10 @@ impl Cluster {
         change: UserCommand,
     ) -> Result<(), Problem> {
         self.change(caller, command, Request::User(change)).await?;
+        self.reload_users().await
+    }
+
+    async fn reload_users(&self) -> Result<(), Problem> {
         if let Some(accounts) = &self.accounts
             && let Some(map) = self.mon.users_to_check(accounts.map().version).await?
         {
@@ -115,7 +184,10 @@ impl Cluster {
 
     /// The objects of a pool.
     pub async fn pool(&self, name: &str) -> Result<Pool, Problem> {
-        Ok(self.client().await?.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+        let client = self.client().await?;
+        // Another pool may have got the name a moment ago.
+        client.refresh().await?;
+        Ok(client.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
     }
 
     /// Records in the cluster who has changed something, with the command that does the same.

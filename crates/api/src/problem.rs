@@ -8,6 +8,7 @@ use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use cairn_admin::{Refused, sentence};
 use cairn_client::image::ImageError;
 use cairn_client::{ClientError, OpError};
 use cairn_mon_client::CallError;
@@ -51,6 +52,33 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.detail)
+    }
+}
+
+impl From<Refused> for Problem {
+    fn from(refused: Refused) -> Problem {
+        let status = match refused {
+            Refused::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
+            Refused::Missing(_) => StatusCode::NOT_FOUND,
+            Refused::Forbidden(_) => StatusCode::FORBIDDEN,
+            Refused::Later(_) => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Problem::new(status, refused.to_string())
+    }
+}
+
+/// The error of an action. Its cause decides the status.
+impl From<anyhow::Error> for Problem {
+    fn from(error: anyhow::Error) -> Problem {
+        let detail = sentence(&error);
+        let cause = error
+            .downcast::<Refused>()
+            .map(Problem::from)
+            .or_else(|error| error.downcast::<CallError>().map(Problem::from))
+            .or_else(|error| error.downcast::<ClientError>().map(Problem::from))
+            .or_else(|error| error.downcast::<ImageError>().map(Problem::from));
+        let status = cause.ok().and_then(|cause| StatusCode::from_u16(cause.status).ok());
+        Problem::new(status.unwrap_or(StatusCode::CONFLICT), detail)
     }
 }
 

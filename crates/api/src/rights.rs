@@ -1,4 +1,4 @@
-//! The one place that checks what a caller may do.
+//! What a caller needs for a route. Actions check the rest of their rights themselves.
 
 use crate::{Identity, Problem};
 use axum::extract::{RawPathParams, Request, State};
@@ -14,6 +14,8 @@ pub enum Need {
     Right(Right, &'static str),
     /// To see a path, or something below it. The handler leaves out what the caller may not see, by [`visible`].
     SomeOf(&'static str),
+    /// To change a path, or something below it. The action checks what its request names.
+    ChangeSomeOf(&'static str),
     /// Nothing but to be known.
     Nothing,
     /// Not even that. For signing in.
@@ -52,6 +54,16 @@ pub async fn check(
         let path = fill(path, &[]).ok_or_else(no_such_name)?;
         if !caller.sees_some_of(&path) {
             require(&caller, Right::View, &path)?;
+        }
+    }
+    if let Need::ChangeSomeOf(path) = need {
+        let path = fill(path, &[]).ok_or_else(no_such_name)?;
+        if !caller
+            .grants
+            .iter()
+            .any(|grant| path.contains(&grant.path) && grant.includes(Right::Change, &grant.path))
+        {
+            require(&caller, Right::Change, &path)?;
         }
     }
     if let Need::Right(right, path) = need {

@@ -29,7 +29,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     if NodeConf::load(&layout)?.is_none() || !layout.ca_key().exists() {
         bail!("only the first machine of a cluster of several has this key: run it there");
     }

@@ -84,6 +84,7 @@ fn run(context: &Context, args: &Args, work: Work) -> anyhow::Result<()> {
 
 /// Shows a progress bar during a run.
 pub async fn with_bar<T>(duration: Duration, ops: impl Fn() -> u64, run: impl Future<Output = T>) -> T {
+    let since = std::time::Instant::now();
     let bar = bar("measuring", "ms");
     bar.set_length(duration.as_millis() as u64);
     let mut run = std::pin::pin!(run);
@@ -94,7 +95,7 @@ pub async fn with_bar<T>(duration: Duration, ops: impl Fn() -> u64, run: impl Fu
         tokio::select! {
             result = &mut run => break result,
             _ = tick.tick() => {
-                bar.set_position(bar.elapsed().as_millis() as u64);
+                bar.set_position(since.elapsed().as_millis() as u64);
                 bar.set_message(format!("{} operations", ops()));
             }
             () = &mut end, if !is_over => {

@@ -2,50 +2,40 @@
 
 use super::output::columns;
 use super::session::{Session, block_on, unexpected};
-use super::{Context, Format, print, print_json, print_line, text};
+use super::{Context, Format, print, print_json};
+use crate::cmd::act;
 use anyhow::bail;
-use cairn_ha::Command as HaCommand;
-use cairn_mon_api::{Query, Reading, Request, VmCommand, WhatIf};
+use cairn_admin::Call;
+use cairn_admin::actions::{rule, vm::PLAN_TIMEOUT};
+use cairn_mon_api::{Query, Reading, WhatIf};
 use cairn_types::HostName;
 use cairn_wire::ErrorCode;
 use serde_json::json;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// Longest time until a new leader knows the machines: the longest lease.
-pub const PLAN_TIMEOUT: Duration = Duration::from_secs(35);
 const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Subcommands of `cairn ha`.
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// Show where the VMs of a machine would be started if it failed now
-    Whatif {
-        /// Name of the machine
-        node: HostName,
-    },
-    /// Set how long a machine may be silent before its VMs are started elsewhere: 3s to 30s
-    Lease {
-        /// The time
-        #[arg(value_parser = text::parse_duration)]
-        time: Duration,
-    },
+    Whatif(Machine),
+    Lease(Call<rule::Lease>),
 }
 
 /// Runs a subcommand of `cairn ha`.
-pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Whatif { node } => whatif(context, &node)?,
-        Command::Lease { time } => {
-            let lease_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            let command = VmCommand::Ha(HaCommand::SetLease { lease_ms });
-            block_on(async { Ok(context.session().await?.mon.change(Request::Vm(command)).await?) })?;
-            let line = format!("The lease of machines is {} s.", lease_ms as f64 / 1_000.0);
-            print_line(context.format, &line, &json!({"lease_ms": lease_ms}))?;
-        }
+        Command::Whatif(args) => whatif(context, &args.node),
+        Command::Lease(call) => act(context, &call),
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+#[derive(clap::Args)]
+pub struct Machine {
+    /// Name of the machine
+    node: HostName,
 }
 
 /// Asks where the VMs of a machine would start if it failed now. A new leader knows after some seconds.

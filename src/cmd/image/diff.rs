@@ -1,6 +1,6 @@
-//! `cairn image diff` and `du`, and diffs in files: `export-diff`, `import-diff` and `merge-diff`.
+//! `cairn image diff` and `du`, and diffs in files: `export-diff` and `merge-diff`.
 
-use super::name::{ImageAt, ImageName};
+use super::{ImageAt, ImageName};
 use crate::cmd::daemon::stopping::unless_asked_to;
 use crate::cmd::output::columns;
 use crate::cmd::pool_client::pool;
@@ -8,20 +8,14 @@ use crate::cmd::progress::bar;
 use crate::cmd::session::block_on;
 use crate::cmd::text::bytes;
 use crate::cmd::{Context, Format, is_standard, print, print_json, print_line};
-use anyhow::Context as _;
+use cairn_admin::actions::transfer::{Changes, open};
 use cairn_client::Pool;
-use cairn_client::image::{
-    self, Change, Comparison, DiffHeader, Image, LockPolicy, OpenMode, Usage, check_diff,
-};
+use cairn_client::image::{self, Change, Comparison, DiffHeader, Usage};
 use cairn_files::Output;
 use futures_util::TryStreamExt;
-use indicatif::ProgressBar;
 use serde_json::json;
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io;
-use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::pin::pin;
 
 /// Bytes of output that are printed at a time.
@@ -67,19 +61,6 @@ pub struct ExportDiff {
     /// Overwrite a device that is not empty
     #[arg(long)]
     force: bool,
-}
-
-/// Apply a file of export-diff to an image that is not in use
-///
-/// The image must have the snapshot from which the diff starts, and not be changed since. It gets the snapshot with
-/// which the diff ends. An interrupted import can be repeated.
-#[derive(clap::Args)]
-pub struct ImportDiff {
-    /// File or pipe; - is the standard input
-    file: PathBuf,
-    /// Pool and name of the image, such as vms/disk1
-    #[arg(value_name = "POOL/NAME")]
-    name: ImageName,
 }
 
 /// Merge two files of export-diff that follow each other
@@ -183,54 +164,7 @@ pub fn export(context: &Context, args: &ExportDiff) -> anyhow::Result<()> {
     let since = from_snap.as_ref().map(|snap| format!(" since snapshot {snap}")).unwrap_or_default();
     let line = format!("Exported the changes of {name}{since} to {}.", file.display());
     let header = DiffHeader { from: from_snap.clone(), to: name.snap.clone(), size, is_protected: false };
-    print_line(context.format, &line, &document(&name.image, &header))
-}
-
-fn document(name: &ImageName, header: &DiffHeader) -> serde_json::Value {
-    let DiffHeader { from, to, size, .. } = header;
-    json!({"pool": name.pool, "name": name.image, "from_snapshot": from, "snapshot": to, "size": size})
-}
-
-fn open(path: &Path) -> anyhow::Result<File> {
-    match is_standard(path) {
-        true => Ok(io::stdin().as_fd().try_clone_to_owned()?.into()),
-        false => File::open(path).with_context(|| format!("cannot read {}", path.display())),
-    }
-}
-
-/// Opens a diff. One in a file is checked, so that an incomplete one changes nothing.
-async fn open_diff(path: &Path, progress: &ProgressBar) -> anyhow::Result<tokio::fs::File> {
-    let input = open(path)?;
-    let is_file = input.metadata()?.is_file();
-    let mut input = tokio::fs::File::from_std(input);
-    if is_file {
-        let header = check_diff(&mut input).await.with_context(|| path.display().to_string())?;
-        progress.set_length(header.size);
-    }
-    Ok(input)
-}
-
-pub fn import(context: &Context, args: &ImportDiff) -> anyhow::Result<()> {
-    let ImportDiff { file, name } = args;
-    let progress = bar("importing", "bytes");
-    let imported = block_on(async {
-        let input = unless_asked_to(open_diff(file, &progress)).await?;
-        let pool = pool(context, &name.pool).await?;
-        let image = Image::open(&pool, &name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
-        let done = |done| progress.set_position(done);
-        let imported = unless_asked_to(async { Ok(image::import_diff(&image, input, &done).await?) }).await;
-        let closed = image.close().await;
-        let imported = imported?;
-        closed?;
-        Ok(imported)
-    });
-    progress.finish_and_clear();
-    let header = imported?;
-    let line = match &header.to {
-        Some(snap) => format!("Image {name} has the changes, and snapshot {snap}."),
-        None => format!("Image {name} has the changes."),
-    };
-    print_line(context.format, &line, &document(name, &header))
+    print_line(context.format, &line, &Changes::new(&name.image, header))
 }
 
 pub fn merge(context: &Context, args: &MergeDiff) -> anyhow::Result<()> {

@@ -54,21 +54,32 @@ fn show(context: &Context, args: &Ls, images: &[Listed]) -> anyhow::Result<()> {
         Some(_) => name.to_owned(),
         None => format!("{pool}/{name}"),
     };
+    let other = |name: String, size: &str| [&name, size, "-", "", "-", ""].map(str::to_owned);
     print(&columns(
-        ["NAME", ">SIZE", ">SNAPSHOTS", "PARENT", "ID"],
+        ["NAME", ">SIZE", ">SNAPSHOTS", "PARENT", "ID", "USED BY"],
         images.iter().map(|listed| match listed {
             Listed::Whole(image) => {
                 let (parent, snapshots) = (parent(image).unwrap_or_default(), image.snapshots.to_string());
-                [name(&image.pool, &image.name), bytes(image.size), snapshots, parent, image.id.clone()]
+                [
+                    name(&image.pool, &image.name),
+                    bytes(image.size),
+                    snapshots,
+                    parent,
+                    image.id.clone(),
+                    users(image),
+                ]
             }
             Listed::Unfinished(Unfinished { pool, name: image, .. }) => {
-                [name(pool, image), "unfinished".to_owned(), "-".to_owned(), String::new(), "-".to_owned()]
+                other(name(pool, image), "unfinished")
             }
-            Listed::Unreadable(Unreadable { pool, .. }) => {
-                [name(pool, "*"), "unknown".to_owned(), "-".to_owned(), String::new(), "-".to_owned()]
-            }
+            Listed::Unreadable(Unreadable { pool, .. }) => other(name(pool, "*"), "unknown"),
         }),
     ))
+}
+
+fn users(image: &Image) -> String {
+    let users = if image.used_by.is_empty() { "-".to_owned() } else { image.used_by.join(", ") };
+    image.problem.iter().fold(users, |users, problem| format!("{users} (unusable: {problem})"))
 }
 
 pub fn info(context: &Context, args: &Info) -> anyhow::Result<()> {
@@ -91,6 +102,7 @@ pub fn info(context: &Context, args: &Info) -> anyhow::Result<()> {
             ("objects", format!("{} of {}", image.objects, bytes(image.object_size))),
             ("snapshots", image.snapshots.to_string()),
             ("parent", parent),
+            ("used by", users(&image)),
             ("id", image.id),
             ("object names", format!("{}.*", image.object_prefix)),
             ("format", "RBD 2".to_owned()),

@@ -31,7 +31,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     let confirm: Confirm<'_> = &|text| ask(context, text);
     let (name, addr, epoch) = block_on(rebuild(&layout, &args.without, (!args.yes).then_some(confirm)))?;
     let more = match NodeConf::load(&layout)? {

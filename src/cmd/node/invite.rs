@@ -24,7 +24,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     let Some(node) = NodeConf::load(&layout)? else {
         bail!(
             "{} is a cluster of `cairn up`, which runs on one machine: `cairn node init` creates one for several",

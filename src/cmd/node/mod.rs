@@ -12,20 +12,17 @@
 //! | switching a machine off for a while, restarting its daemons | `safe_to_stop`, `maintenance`, `restart` |
 //! | removing a machine | `rm` |
 
-mod blink;
 pub mod disks;
 mod guess;
 mod init;
 mod invite;
 mod join;
 pub mod ls;
-mod maintenance;
 mod rejoin;
-mod restart;
-mod rm;
 mod run;
 pub mod safe_to_stop;
 
+use super::act;
 use super::session::Session;
 use super::session::wait_for_answer;
 use super::{Context, Format, print, print_json};
@@ -34,6 +31,8 @@ use crate::local::osd::{NewOsd, create};
 use crate::local::store::Disk;
 use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
+use cairn_admin::Call;
+use cairn_admin::actions::node;
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
 use cairn_node::systemd;
 use cairn_types::{Fsid, HostName, IpAddrs};
@@ -57,12 +56,12 @@ pub enum Command {
         name: HostName,
     },
     Disks(disks::Args),
-    Blink(blink::Args),
+    Blink(Call<node::Blink>),
     Run(run::Args),
     SafeToStop(safe_to_stop::Args),
-    Maintenance(maintenance::Args),
-    Restart(restart::Args),
-    Rm(rm::Args),
+    Maintenance(Call<node::Maintenance>),
+    Restart(Call<node::Restart>),
+    Rm(Call<node::Remove>),
 }
 
 /// Runs a subcommand of `cairn node`.
@@ -75,12 +74,12 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Ls => ls::ls(context)?,
         Command::Show { name } => ls::show(context, &name)?,
         Command::Disks(args) => disks::run(context, &args)?,
-        Command::Blink(args) => blink::run(context, &args)?,
+        Command::Blink(args) => act(context, &args)?,
         Command::Run(args) => run::run(context, &args)?,
         Command::SafeToStop(args) => return safe_to_stop::run(context, &args),
-        Command::Maintenance(args) => maintenance::run(context, &args)?,
-        Command::Restart(args) => restart::run(context, &args)?,
-        Command::Rm(args) => rm::run(context, &args)?,
+        Command::Maintenance(args) => act(context, &args)?,
+        Command::Restart(args) => act(context, &args)?,
+        Command::Rm(args) => act(context, &args)?,
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -28,7 +28,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     let line = format!("Keeping the daemons of {} running. Ctrl-C stops them.", layout.dir().display());
     let document = json!({"dir": layout.dir(), "pid": std::process::id()});
     block_on(serve(&layout, || print_line(context.format, &line, &document)))

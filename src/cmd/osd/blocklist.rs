@@ -1,61 +1,30 @@
 //! `cairn osd blocklist`: manages clients that OSDs must not serve.
 
+use crate::cmd::act;
 use crate::cmd::output::columns;
 use crate::cmd::session::{block_on, now_ms};
-use crate::cmd::text::parse_duration;
-use crate::cmd::{Context, Format, print, print_json, print_line};
-use cairn_mon_api::{ClusterCommand, Request, timing::BLOCKLIST_DEFAULT_MS};
+use crate::cmd::{Context, Format, print, print_json};
+use cairn_admin::Call;
+use cairn_admin::actions::osd;
 use cairn_types::{BlocklistEntry, Fenced, OsdMap};
 use serde_json::{Value, json};
-use std::time::Duration;
 
 /// Subcommands of `cairn osd blocklist`.
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// List who is fenced, and for how long
     Ls,
-    /// Fence a client: OSDs refuse it, and what it had under way
-    ///
-    /// A process that is fenced does not come back; one that is started anew is served. OSDs of a fenced host go on.
-    Add {
-        /// session:NUMBER for one run of a client, host:NAME for every client on a machine
-        #[arg(value_name = "WHO")]
-        who: Fenced,
-        /// For how long
-        #[arg(long = "for", value_name = "TIME", value_parser = parse_duration, default_value = "60m")]
-        duration: Duration,
-    },
-    /// Serve a client again
-    Rm {
-        /// As `cairn osd blocklist ls` shows it
-        #[arg(value_name = "WHO")]
-        who: Fenced,
-    },
+    Add(Call<osd::Block>),
+    Rm(Call<osd::Unblock>),
 }
 
-const _: () = assert!(BLOCKLIST_DEFAULT_MS == 60 * 60_000, "the default of `--for`");
-
+/// Runs a subcommand of `cairn osd blocklist`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ls => ls(context),
-        Command::Add { who, duration } => {
-            let for_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-            change(context, ClusterCommand::Block { who: who.clone(), addr: None, for_ms })?;
-            let line = format!("{who} is fenced for {} s.", for_ms.div_ceil(1000));
-            print_line(context.format, &line, &json!({"who": who, "for_ms": for_ms}))
-        }
-        Command::Rm { who } => {
-            change(context, ClusterCommand::Unblock { who: who.clone() })?;
-            print_line(context.format, &format!("{who} is served again."), &json!({"removed": who}))
-        }
+        Command::Add(call) => act(context, &call),
+        Command::Rm(call) => act(context, &call),
     }
-}
-
-fn change(context: &Context, command: ClusterCommand) -> anyhow::Result<()> {
-    block_on(async {
-        context.session().await?.mon.change(Request::Cluster(command)).await?;
-        Ok(())
-    })
 }
 
 fn ls(context: &Context) -> anyhow::Result<()> {

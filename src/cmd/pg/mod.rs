@@ -1,14 +1,14 @@
 //! `cairn pg`: manages placement groups.
 
 mod ls;
-pub mod scrub;
 mod show;
 mod unfound;
 
 use super::Context;
+use crate::cmd::act;
+use cairn_admin::Call;
+use cairn_admin::actions::pg::{self, parse_pg};
 use cairn_admin::placed;
-use cairn_types::PgId;
-use std::process::ExitCode;
 
 /// Subcommands of `cairn pg`.
 #[derive(clap::Subcommand)]
@@ -17,23 +17,18 @@ pub enum Command {
     Ls(ls::Args),
     /// Show OSDs and state of a placement group
     Show(show::Args),
-    Scrub(scrub::Args),
+    Scrub(Call<pg::Scrub>),
     LsUnfound(unfound::Ls),
-    MarkUnfoundLost(unfound::MarkLost),
+    MarkUnfoundLost(Call<pg::MarkLost>),
 }
 
 /// Runs a subcommand of `cairn pg`.
-pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Ls(args) => ls::run(context, &args)?,
-        Command::Show(args) => show::run(context, &args)?,
-        Command::Scrub(args) => scrub::run(context, &args)?,
-        Command::LsUnfound(args) => unfound::ls(context, &args)?,
-        Command::MarkUnfoundLost(args) => unfound::mark_lost(context, &args)?,
+        Command::Ls(args) => ls::run(context, &args),
+        Command::Show(args) => show::run(context, &args),
+        Command::Scrub(call) => act(context, &call),
+        Command::LsUnfound(args) => unfound::ls(context, &args),
+        Command::MarkUnfoundLost(call) => act(context, &call),
     }
-    Ok(ExitCode::SUCCESS)
-}
-
-fn parse_pg(text: &str) -> Result<PgId, String> {
-    text.parse::<PgId>().map_err(|error| format!("'{text}': {error}"))
 }

@@ -1,40 +1,34 @@
 //! `cairn pool`: manages pools.
 
-mod create;
-mod rm;
-mod set;
 pub mod show;
 
 use super::Context;
+use crate::cmd::act;
 use anyhow::anyhow;
+use cairn_admin::Call;
+use cairn_admin::actions::pool;
 use cairn_types::{OsdMap, Pool, PoolId};
-use std::process::ExitCode;
 
 /// Subcommands of `cairn pool`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Create a pool
-    Create(create::Args),
+    Create(Call<pool::Create>),
     /// List pools
     Ls,
-    /// Show settings and usage of a pool
     Show(show::Args),
-    /// Change a setting of a pool
-    Set(set::Args),
-    /// Remove a pool with all its data
-    Rm(rm::Args),
+    Set(Call<pool::Set>),
+    Rm(Call<pool::Remove>),
 }
 
 /// Runs a subcommand of `cairn pool`.
-pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Create(args) => create::run(context, &args)?,
-        Command::Ls => show::list(context)?,
-        Command::Show(args) => show::run(context, &args)?,
-        Command::Set(args) => set::run(context, &args)?,
-        Command::Rm(args) => rm::run(context, &args)?,
+        Command::Create(call) => act(context, &call),
+        Command::Ls => show::list(context),
+        Command::Show(args) => show::run(context, &args),
+        Command::Set(call) => act(context, &call),
+        Command::Rm(call) => act(context, &call),
     }
-    Ok(ExitCode::SUCCESS)
 }
 
 /// Finds a pool in a map by its name.

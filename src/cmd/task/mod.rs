@@ -2,13 +2,11 @@
 
 pub mod show;
 
-pub use cairn_admin::task::*;
-
-use super::session::block_on;
-use super::{Context, print_line};
-use cairn_mon_api::{Request, TaskCommand, TaskId};
-use serde_json::json;
-use std::process::ExitCode;
+use super::Context;
+use crate::cmd::act;
+use cairn_admin::Call;
+use cairn_admin::actions::node::{StopTask, parse_task};
+use cairn_mon_api::TaskId;
 
 /// Subcommands of `cairn task`.
 #[derive(clap::Subcommand)]
@@ -17,8 +15,16 @@ pub enum Command {
     Ls(show::LsArgs),
     /// Show all of one task
     Show(One),
-    /// End a task; what was done by then stays
-    Stop(One),
+    Stop(Call<StopTask>),
+}
+
+/// Runs a subcommand of `cairn task`.
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Ls(args) => show::ls(context, &args),
+        Command::Show(args) => show::show(context, args.task),
+        Command::Stop(call) => act(context, &call),
+    }
 }
 
 /// Selects a task.
@@ -27,24 +33,4 @@ pub struct One {
     /// Number of the task
     #[arg(value_name = "TASK", value_parser = parse_task)]
     task: TaskId,
-}
-
-fn parse_task(text: &str) -> Result<TaskId, String> {
-    text.parse().map(TaskId).map_err(|_| format!("'{text}' is not the number of a task"))
-}
-
-/// Runs a subcommand of `cairn task`.
-pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
-    match command {
-        Command::Ls(args) => show::ls(context, &args)?,
-        Command::Show(One { task }) => show::show(context, task)?,
-        Command::Stop(One { task }) => {
-            block_on(async {
-                let session = context.session().await?;
-                Ok(session.mon.change(Request::Task(TaskCommand::Stop { task })).await?)
-            })?;
-            print_line(context.format, &format!("Task {task} is stopped."), &json!({"stopped": task}))?;
-        }
-    }
-    Ok(ExitCode::SUCCESS)
 }

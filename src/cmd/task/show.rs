@@ -1,9 +1,9 @@
 //! `cairn task ls` and `cairn task show`.
 
-use super::{find, progress};
 use crate::cmd::output::columns;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
+use cairn_admin::task::{find, progress};
 use cairn_api::document::tasks as document;
 use cairn_mon_api::{Outcome, Output, Task, TaskId, TaskState};
 use cairn_types::{HostName, Timestamp};

@@ -128,7 +128,7 @@ struct Up {
 
 async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) -> anyhow::Result<Up> {
     let begun = Instant::now();
-    let progress = settle::Progress::start();
+    let progress = super::progress::spinner();
     let conf = ClientConf::load(&layout.client_conf())?;
     daemons.start(EntityKind::Mon).await?;
     let session = Session::start(&conf).await?;
@@ -136,7 +136,7 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     bring_up::osds_and_mgrs(&session, daemons).await?;
     let until = begun + args.timeout;
     let status = settle::wait_until_well(&session, daemons, &progress, until).await?;
-    progress.clear();
+    progress.finish_and_clear();
     let is_well = settle::is_settled(&status.health);
     let took = begun.elapsed();
     // The cluster is up, with or without this advice.

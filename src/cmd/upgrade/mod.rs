@@ -1,9 +1,10 @@
 //! `cairn upgrade`.
 
-mod levels;
 mod rolling;
 
-use super::Context;
+use super::{Context, act};
+use cairn_admin::Call;
+use cairn_admin::actions::upgrade::{Finish, RequireClients};
 use std::path::PathBuf;
 
 /// Restart the cluster's processes with this build, while its VMs run
@@ -31,18 +32,8 @@ pub struct Args {
 
 #[derive(clap::Subcommand)]
 enum Command {
-    /// Raise the cluster's level, so that new features can be used; there is no way back
-    ///
-    /// It names the daemons that are still too old. Old clients, gateways and VM processes keep working.
-    Finish,
-    /// Refuse clients below the cluster's level from now on; there is no way back
-    ///
-    /// Only a feature that old clients would misread asks for this. Without --yes it lists the connected ones.
-    RequireClients {
-        /// Do it: their I/O stops
-        #[arg(long)]
-        yes: bool,
-    },
+    Finish(Call<Finish>),
+    RequireClients(Call<RequireClients>),
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
@@ -52,7 +43,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             "--keep-vms, --allow-pause and --from-dir belong to `cairn upgrade` without a subcommand"
         );
     }
-    match args.command {
+    match &args.command {
         None => match &args.from_dir {
             Some(dir) => {
                 let (line, document) = crate::local::convert::run(dir, args.yes)?;
@@ -60,7 +51,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             }
             None => rolling::run(context, args),
         },
-        Some(Command::Finish) => levels::finish(context),
-        Some(Command::RequireClients { yes }) => levels::require_clients(context, yes),
+        Some(Command::Finish(call)) => act(context, call),
+        Some(Command::RequireClients(call)) => act(context, call),
     }
 }

@@ -1,14 +1,22 @@
 //! `cairn vm ls`, `show` and `why`.
 
-use super::change::One;
 use crate::cmd::output::columns;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
+use cairn_admin::name::ImageName;
 use cairn_api::document::vms;
+use cairn_ha::VmName;
 use cairn_mon_api::WholeVm;
-use cairn_mon_api::hardware::{DiskKind, Link};
-use cairn_types::{OsdMap, Timestamp};
+use cairn_mon_api::hardware::{CpuModel, DiskKind, Link};
+use cairn_types::Timestamp;
 use serde_json::{Value, json};
+
+/// Selects a VM.
+#[derive(clap::Args)]
+pub struct One {
+    /// Name of the VM
+    name: VmName,
+}
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
     let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
@@ -36,8 +44,15 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         Ok((session.mon.vm(name).await?, session.mon.osd_map().await?))
     })?;
     let spec = &vm.spec;
-    let disks: Vec<(String, &str)> =
-        hardware.disks.iter().map(|disk| (image(&map, &disk.image), kind(disk.kind))).collect();
+    let cpu = match hardware.cpu {
+        CpuModel::Common => "common",
+        CpuModel::Host => "host",
+    };
+    let disks: Vec<(String, &str)> = hardware
+        .disks
+        .iter()
+        .map(|disk| (ImageName::of(&disk.image, &map).to_string(), kind(disk.kind)))
+        .collect();
     let nets: Vec<(String, String)> =
         hardware.nets.iter().map(|net| (net.mac.to_string(), link(&net.link))).collect();
     let shown = vms::Vm::new(name, &vm);
@@ -45,6 +60,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         let mut shown = serde_json::to_value(shown)?;
         let more = json!({
             "cpus": hardware.cpus,
+            "cpu": cpu,
             "memory_bytes": hardware.memory_mib << 20,
             "machine": hardware.machine.to_string(),
             "disks": disks.iter().map(|(image, kind)| json!({"image": image, "kind": kind})).collect::<Vec<_>>(),
@@ -64,6 +80,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("state", format!("{}: {}", vm.placement.phase, vm.describe())),
         ("machine", vm.placement.occupies().map_or("-".to_owned(), ToString::to_string)),
         ("processors", hardware.cpus.to_string()),
+        ("processor model", cpu.to_owned()),
         ("memory", text::size(hardware.memory_mib << 20)),
         ("disks", lines(disks.iter().map(|(image, kind)| format!("{image} ({kind})")).collect())),
         ("network", lines(nets.iter().map(|(mac, link)| format!("{link} as {mac}")).collect())),
@@ -79,11 +96,6 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("priority", spec.priority.to_string()),
         ("maintenance", shown.maintenance.as_str().to_owned()),
     ]))
-}
-
-fn image(map: &OsdMap, image: &cairn_mon_api::hardware::ImageId) -> String {
-    let pool = map.pools.get(&image.pool).map_or_else(|| image.pool.to_string(), |pool| pool.name.clone());
-    format!("{pool}/{}", image.name)
 }
 
 fn kind(kind: DiskKind) -> &'static str {

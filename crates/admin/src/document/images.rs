@@ -1,10 +1,11 @@
 //! Images.
 
+use crate::dependants::{Dependant, References, clients, or_gone};
 use cairn_client::image::{
     self, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP,
     FEATURE_OPERATIONS, ImageError, ImageInfo, PROTECTED,
 };
-use cairn_client::{Client, ClientError, Pool};
+use cairn_client::{Client, ClientError, OpError, Pool};
 use cairn_types::Timestamp;
 use cairn_wire::ErrorCode;
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
@@ -18,6 +19,7 @@ const AT_A_TIME: usize = 8;
 /// An image, or the rest of one whose creation or removal was interrupted.
 #[derive(Serialize, ToSchema)]
 #[serde(untagged)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are whole")]
 pub enum Listed {
     /// A whole image.
     Whole(Image),
@@ -70,6 +72,10 @@ pub struct Image {
     pub snapshots: usize,
     /// The snapshot of which it is a clone.
     pub parent: Option<Parent>,
+    /// Its VMs, its schedule or mirror, and other clients that have it open.
+    pub used_by: Vec<String>,
+    /// Why it cannot be used.
+    pub problem: Option<String>,
 }
 
 /// The snapshot of which an image is a clone.
@@ -88,15 +94,39 @@ pub struct Parent {
 impl Image {
     /// Describes an image with the name of its parent.
     pub async fn new(pool: &Pool, name: &str, info: ImageInfo) -> Result<Image, ImageError> {
+        Image::with(&references(pool).await?, pool, name, info).await
+    }
+
+    async fn with(
+        references: &References,
+        pool: &Pool,
+        name: &str,
+        info: ImageInfo,
+    ) -> Result<Image, ImageError> {
+        let mut problem =
+            or_gone(image::interrupted(pool, &info.name).await)?.map(|what| format!("incomplete {what}"));
         let parent = match &info.parent {
             Some(image::Parent { spec, overlap }) => {
-                let (parent, snapshot) = image::parent_name(pool, spec).await?;
-                let (pool, name) = (parent.pool, parent.image);
+                let (pool, name, snapshot) = match image::parent_name(pool, spec).await {
+                    Ok((parent, snapshot)) => (parent.pool, parent.image, snapshot),
+                    // An orphan must not hide itself and the other images.
+                    Err(error) => {
+                        problem = Some(format!("its parent cannot be read: {error}"));
+                        (spec.pool.to_string(), spec.image.clone(), spec.snap.0.to_string())
+                    }
+                };
                 Some(Parent { pool, name, snapshot, overlap: overlap.unwrap_or(0) })
             }
             None => None,
         };
+        let mut users = references.of_image(pool, &info.name, &info.id);
+        // The session of a VM's process would say nothing more.
+        if !matches!(users.first(), Some(Dependant::Vm(_))) {
+            users.extend(clients(pool, &info.name).await?);
+        }
         Ok(Image {
+            used_by: users.iter().map(ToString::to_string).collect(),
+            problem,
             pool: name.to_owned(),
             objects: info.size.div_ceil(1 << info.order),
             object_size: 1 << info.order,
@@ -111,11 +141,15 @@ impl Image {
     }
 }
 
+async fn references(pool: &Pool) -> Result<References, OpError> {
+    Ok(References::read(pool.client().mon()).await?)
+}
+
 /// The images of a pool.
 pub async fn of_pool(pool: &Pool, name: &str) -> Result<Vec<Listed>, ImageError> {
-    let names = image::list(pool).await?;
+    let (names, references) = (image::list(pool).await?, references(pool).await?);
     let each = names.into_iter().map(async |image| match image::info(pool, &image).await {
-        Ok(info) => Ok(Some(Listed::Whole(Image::new(pool, name, info).await?))),
+        Ok(info) => Ok(Some(Listed::Whole(Image::with(&references, pool, name, info).await?))),
         Err(ImageError::Unfinished { .. }) => {
             Ok(Some(Listed::Unfinished(Unfinished { pool: name.to_owned(), name: image, unfinished: true })))
         }

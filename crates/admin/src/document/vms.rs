@@ -34,7 +34,7 @@ pub struct Vm {
 }
 
 /// Whether a VM is started again after a failure.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum RestartWhen {
     /// On another machine if necessary.
@@ -44,7 +44,7 @@ pub enum RestartWhen {
 }
 
 /// What a VM does when its machine goes into maintenance.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaveHow {
     /// It moves to another machine while it runs.

@@ -1,11 +1,11 @@
 //! Waits until a cluster is healthy, with a progress line.
 
 use super::bring_up::{self, Daemons};
+use crate::progress::Progress;
 use crate::session::Session;
 use anyhow::bail;
 use cairn_mon_api::{Query, Status};
 use cairn_types::{Health, HealthCheck, HealthCode, PgState, Severity};
-use indicatif::{ProgressBar, ProgressStyle};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -14,30 +14,6 @@ const INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout of one query. Without a quorum nobody answers, and between queries the caller checks whether a
 /// daemon has failed to start.
 const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-const TICK: Duration = Duration::from_millis(100);
-
-/// The progress line. It is shown on stderr if that is a terminal.
-pub struct Progress(ProgressBar);
-
-impl Progress {
-    /// Shows the line.
-    pub fn start() -> Self {
-        let style = ProgressStyle::with_template("{spinner} {elapsed} {msg}");
-        let bar = ProgressBar::new_spinner();
-        let bar = style.map_or(bar.clone(), |style| bar.with_style(style));
-        bar.enable_steady_tick(TICK);
-        Progress(bar)
-    }
-
-    fn say(&self, line: String) {
-        self.0.set_message(line);
-    }
-
-    /// Removes the line.
-    pub fn clear(&self) {
-        self.0.finish_and_clear();
-    }
-}
 
 /// Waits until the monitors have a quorum.
 pub async fn wait_for_quorum(
@@ -47,7 +23,7 @@ pub async fn wait_for_quorum(
     timeout: Duration,
 ) -> anyhow::Result<()> {
     let until = Instant::now() + timeout;
-    progress.say("waiting for a quorum".to_owned());
+    progress.set_message("waiting for a quorum".to_owned());
     let impatient = session.impatient(LOOK_TIMEOUT);
     loop {
         match impatient.read(Query::Version).await {
@@ -70,7 +46,7 @@ pub async fn wait_until_well(
     loop {
         daemons.agent.check()?;
         let status = session.mon.status().await?;
-        progress.say(line(&status));
+        progress.set_message(line(&status));
         if !is_pool_made {
             is_pool_made = bring_up::first_pool(session, &status).await?;
         } else if is_settled(&status.health) {

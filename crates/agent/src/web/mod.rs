@@ -14,6 +14,7 @@ use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use cairn_admin::actions::user::WEB_PORT;
 use cairn_admin::session::options_of;
 use cairn_admin::session::{Session, block_on};
 use cairn_api::accounts::Accounts;
@@ -32,8 +33,6 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-/// Port unless the configuration of the mgr has another one.
-pub const PORT: u16 = 7180;
 /// Time between two questions for changed users. So long may somebody stay who was removed.
 const USERS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two attempts to listen. Another mgr of the same machine may have the port until it ends.
@@ -43,7 +42,7 @@ const LISTEN_INTERVAL: Duration = Duration::from_secs(10);
 pub fn start(mgr: &DaemonConf, own: &MgrConf) -> anyhow::Result<()> {
     let dir = mgr.path.parent().context("a mgr has a directory")?.to_owned();
     let conf = Layout::new(dir.parent().context("a mgr is in the directory of a cluster")?).client_conf();
-    let default = SocketAddr::new(own.metrics_listen.ip(), PORT);
+    let default = SocketAddr::new(own.metrics_listen.ip(), WEB_PORT);
     let listen = mgr.at(own.web_listen.unwrap_or(default)).sockets().first;
     let name = mgr.name.id().to_owned();
     let work = move || {

@@ -1,4 +1,4 @@
-//! What people and programs have changed by the API.
+//! What people and programs have changed.
 
 use super::Routes;
 use crate::cluster::Cluster;
@@ -14,15 +14,16 @@ pub fn add(routes: Routes) -> Routes {
     routes.add(Need::view("/tasks"), routes!(activity))
 }
 
-/// List the newest changes that were made by the API
+/// List the newest changes
 ///
 /// Changes of users, groups and tokens are only for those who may see these.
 #[utoipa::path(get, path = "/activity", responses((status = 200, body = Vec<Change>)))]
 async fn activity(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Change>>, Problem> {
     let mut changes = activity::all(&cluster.mon.activity().await?);
     if !"/users".parse().is_ok_and(|users| caller.may(Right::View, &users)) {
-        let is_of_users =
-            |change: &Change| matches!(change.command.split(' ').nth(1), Some("user" | "group" | "token"));
+        let is_of_users = |change: &Change| {
+            matches!(change.command.split(' ').nth(1), Some("user" | "group" | "token" | "auth"))
+        };
         changes.retain(|change| !is_of_users(change));
     }
     Ok(Json(changes))

@@ -1,16 +1,17 @@
 //! Lights of disks.
 
 use super::Routes;
-use super::osds::{Begun, begin};
+use super::osds::{Begun, begun};
 use crate::cluster::Cluster;
 use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_mon_api::{Blink, Work};
+use cairn_admin::actions::node;
 use cairn_types::HostName;
 use serde::Deserialize;
+use serde_json::json;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -45,7 +46,6 @@ async fn blink(
     Path(name): Path<HostName>,
     Json(FindDisk { device, serial, seconds }): Json<FindDisk>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let blink = Blink { path: device, serial, seconds };
-    let command = blink.command(&name);
-    begin(&cluster, &caller, name, Work::BlinkDisk(blink), command).await
+    let fields = json!({"node": name, "device": device, "serial": serial, "for": format!("{seconds}s")});
+    begun(Some(cluster.act::<node::Blink>(&caller, fields).await?.task))
 }

@@ -8,11 +8,11 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_client::Pool;
-use cairn_client::image::{self, CreateOptions, Image, ImageError, LockPolicy, OpenMode};
-use cairn_types::{ShellWord, Timestamp};
+use cairn_admin::actions::{self, snap};
+use cairn_client::image::{self};
 use serde::Deserialize;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use serde_json::json;
+use std::time::Duration;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -55,76 +55,21 @@ pub struct OneSnapshot {
     snapshot: String,
 }
 
+impl One {
+    fn full_name(&self) -> String {
+        format!("{}/{}", self.pool, self.name)
+    }
+}
+
 impl OneSnapshot {
+    fn full_name(&self) -> String {
+        format!("{}/{}@{}", self.pool, self.name, self.snapshot)
+    }
+
     /// The image and the name of the snapshot.
     pub fn split(self) -> (One, String) {
         (One { pool: self.pool, name: self.name }, self.snapshot)
     }
-}
-
-/// A change of an image.
-enum Change {
-    Create { size: u64 },
-    Resize { size: u64, allow_shrink: bool },
-    Remove,
-    CreateSnapshot(String),
-    RemoveSnapshot(String),
-    RollBack(String),
-}
-
-impl Change {
-    /// The command that does the same.
-    fn command(&self, One { pool, name }: &One) -> String {
-        let image = format!("{pool}/{name}");
-        let at = |snapshot: &str| ShellWord(&format!("{image}@{snapshot}")).to_string();
-        let word = ShellWord(&image);
-        match self {
-            Change::Create { size } => format!("cairn image create {word} --size {size}"),
-            Change::Resize { size, allow_shrink: false } => {
-                format!("cairn image resize {word} --size {size}")
-            }
-            Change::Resize { size, .. } => format!("cairn image resize {word} --size {size} --allow-shrink"),
-            Change::Remove => format!("cairn image rm {word}"),
-            Change::CreateSnapshot(snapshot) => format!("cairn image snap create {}", at(snapshot)),
-            Change::RemoveSnapshot(snapshot) => format!("cairn image snap rm {}", at(snapshot)),
-            Change::RollBack(snapshot) => format!("cairn image snap rollback {}", at(snapshot)),
-        }
-    }
-
-    async fn apply(self, pool: &Pool, name: &str) -> Result<(), ImageError> {
-        match self {
-            Change::Create { size } => return image::create(pool, name, CreateOptions::of_size(size)).await,
-            Change::Remove => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                let now = Timestamp(now.as_millis() as u64);
-                return image::remove_or_keep(pool, name, now, |_, _| {}).await.map(drop);
-            }
-            Change::RollBack(snapshot) => return image::rollback(pool, name, &snapshot, |_, _| {}).await,
-            _ => {}
-        }
-        // The client of a running VM may have to do the others.
-        let image = Image::open(pool, name, OpenMode::ReadWrite(LockPolicy::HandOver)).await?;
-        let done = match &self {
-            Change::Resize { size, allow_shrink } => image.resize(*size, *allow_shrink).await,
-            Change::CreateSnapshot(snapshot) => image.create_snapshot(snapshot).await,
-            Change::RemoveSnapshot(snapshot) => image.remove_snapshot(snapshot).await,
-            Change::Create { .. } | Change::Remove | Change::RollBack(_) => Ok(()),
-        };
-        image.close().await?;
-        done
-    }
-}
-
-/// Changes an image, also if the caller does not wait for the end.
-async fn change(
-    cluster: &Cluster,
-    caller: &Identity,
-    one: One,
-    change: Change,
-) -> Result<StatusCode, Problem> {
-    let (pool, command) = (cluster.pool(&one.pool).await?, change.command(&one));
-    cluster.work(caller, Some(command), async move { change.apply(&pool, &one.name).await }).await?;
-    Ok(StatusCode::NO_CONTENT)
 }
 
 /// List the images of all pools that you may see
@@ -155,7 +100,9 @@ async fn create(
     Path(pool): Path<String>,
     Json(CreateImage { name, size }): Json<CreateImage>,
 ) -> Result<StatusCode, Problem> {
-    change(&cluster, &caller, One { pool, name }, Change::Create { size }).await
+    let fields = json!({"name": One { pool, name }.full_name(), "size": size});
+    cluster.act::<actions::image::Create>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// A new size.
@@ -177,7 +124,9 @@ async fn resize(
     Path(one): Path<One>,
     Json(Resize { size, allow_shrink }): Json<Resize>,
 ) -> Result<StatusCode, Problem> {
-    change(&cluster, &caller, one, Change::Resize { size, allow_shrink }).await
+    let fields = json!({"name": one.full_name(), "size": format!("{size}B"), "allow_shrink": allow_shrink});
+    cluster.act::<actions::image::Resize>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Remove an image; it goes to the trash if its pool has one
@@ -187,7 +136,9 @@ async fn remove(
     caller: Identity,
     Path(one): Path<One>,
 ) -> Result<StatusCode, Problem> {
-    change(&cluster, &caller, one, Change::Remove).await
+    let fields = json!({"name": one.full_name()});
+    cluster.act::<actions::image::Remove>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// List the snapshots of an image
@@ -216,7 +167,9 @@ async fn create_snapshot(
     Path(one): Path<One>,
     Json(CreateSnapshot { name }): Json<CreateSnapshot>,
 ) -> Result<StatusCode, Problem> {
-    change(&cluster, &caller, one, Change::CreateSnapshot(name)).await
+    let fields = json!({"names": format!("{}@{name}", one.full_name())});
+    cluster.act::<snap::Create>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Remove a snapshot
@@ -226,8 +179,9 @@ async fn remove_snapshot(
     caller: Identity,
     Path(one): Path<OneSnapshot>,
 ) -> Result<StatusCode, Problem> {
-    let (one, snapshot) = one.split();
-    change(&cluster, &caller, one, Change::RemoveSnapshot(snapshot)).await
+    let fields = json!({"name": one.full_name()});
+    cluster.act::<snap::Remove>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Restore an image as it was at a snapshot; it must not be in use
@@ -237,6 +191,7 @@ async fn roll_back(
     caller: Identity,
     Path(one): Path<OneSnapshot>,
 ) -> Result<StatusCode, Problem> {
-    let (one, snapshot) = one.split();
-    change(&cluster, &caller, one, Change::RollBack(snapshot)).await
+    let fields = json!({"name": one.full_name()});
+    cluster.act::<snap::Rollback>(&caller, fields).await?;
+    Ok(StatusCode::NO_CONTENT)
 }

@@ -1,5 +1,6 @@
 //! All routes. Each has a description and a right that it needs, or it does not compile.
 
+mod actions;
 mod activity;
 mod blink;
 mod downloads;
@@ -61,6 +62,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = session::add(routes);
     let routes = provider::add(routes);
     let routes = users::add(routes);
+    let routes = actions::add(routes);
 
     let info = InfoBuilder::new().title("cairn").version(env!("CARGO_PKG_VERSION")).build();
     let description = OpenApiBuilder::new().info(info).build();

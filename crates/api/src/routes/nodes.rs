@@ -1,7 +1,7 @@
 //! Machines and their disks.
 
 use super::Routes;
-use super::osds::{Begun, begin};
+use super::osds::{Begun, begun};
 use crate::cluster::Cluster;
 use crate::document::disks::Disk;
 use crate::document::machines::{Machine, machines};
@@ -11,9 +11,10 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_mon_api::{NodeCommand, Request, Work};
+use cairn_admin::actions::node;
 use cairn_types::HostName;
 use serde::Deserialize;
+use serde_json::json;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -71,8 +72,8 @@ async fn maintenance(
     Path(name): Path<HostName>,
     Json(Maintenance { on }): Json<Maintenance>,
 ) -> Result<StatusCode, Problem> {
-    let command = format!("cairn node maintenance {} {name}", if on { "on" } else { "off" });
-    cluster.change(&caller, &command, Request::Node(NodeCommand::Maintenance { name, on })).await?;
+    let fields = json!({"state": if on { "on" } else { "off" }, "node": name});
+    cluster.act::<node::Maintenance>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -83,6 +84,6 @@ async fn restart(
     caller: Identity,
     Path(name): Path<HostName>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let command = format!("cairn node restart {name}");
-    begin(&cluster, &caller, name.clone(), Work::RestartNode(name), command).await
+    let fields = json!({"node": name});
+    begun(cluster.act::<node::Restart>(&caller, fields).await?.task)
 }

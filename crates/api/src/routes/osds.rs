@@ -2,17 +2,16 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::machines::machines;
 use crate::document::osds::{NO_STATISTICS, Osds};
 use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_mon_api::{NewDisk, Reply, Request, TaskCommand, Work};
-use cairn_mon_client::CallError;
+use cairn_admin::actions::osd_disk;
 use cairn_types::{HostName, OsdId};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -62,28 +61,8 @@ async fn create(
     caller: Identity,
     Json(CreateOsd { node, device, serial, wipe }): Json<CreateOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    check_is_disk(&cluster, &node, &device).await?;
-    let disk = NewDisk::Device { path: device, serial, wipe };
-    let command = format!("cairn osd create --node {node}{}", disk.options());
-    begin(&cluster, &caller, node, Work::CreateOsd { id: None, disk }, command).await
-}
-
-/// Refuses what is neither a disk of a machine nor a partition of one. The machine would overwrite any of its files.
-async fn check_is_disk(cluster: &Cluster, node: &HostName, device: &str) -> Result<(), Problem> {
-    let nodes = cluster.mon.node_reports().await?;
-    let known = nodes.iter().find(|found| found.name == *node);
-    if known.is_some_and(|node| node.report.is_none()) {
-        let why = format!("{node} has not said lately which disks it has: try it again in a moment");
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why));
-    }
-    let mut disks = known.iter().flat_map(|node| &node.report).flat_map(|report| &report.disks);
-    let is_partition =
-        |rest: &str| rest.strip_prefix('p').unwrap_or(rest).bytes().all(|byte| byte.is_ascii_digit());
-    if disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
-        return Ok(());
-    }
-    let why = format!("{node} has no disk '{}': `cairn node disks` lists all", device.escape_debug());
-    Err(Problem::new(StatusCode::NOT_FOUND, why))
+    let fields = json!({"node": node, "device": device, "serial": serial, "wipe": wipe});
+    begun(cluster.act::<osd_disk::Create>(&caller, fields).await?.task)
 }
 
 /// The new disk of an OSD.
@@ -107,33 +86,15 @@ async fn replace(
     Path(osd): Path<OsdId>,
     Json(ReplaceOsd { device, serial, wipe }): Json<ReplaceOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let machines = machines(&cluster.mon).await?;
-    let node = machines.into_iter().find(|(machine, _)| machine.osds.contains(&osd));
-    let node = node.and_then(|(machine, _)| machine.name.parse().ok());
-    let missing =
-        || Problem::new(StatusCode::NOT_FOUND, format!("there is no {osd}: `cairn osd tree` lists all"));
-    let node = node.ok_or_else(missing)?;
-    if let Some(device) = &device {
-        check_is_disk(&cluster, &node, device).await?;
-    }
-    let disk = device.map(|path| NewDisk::Device { path, serial, wipe });
-    let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();
-    let command = format!("cairn osd replace {}{options}", osd.0);
-    begin(&cluster, &caller, node, Work::ReplaceOsd { osd, disk }, command).await
+    // Both say nothing without a disk.
+    let (serial, wipe) = (serial.filter(|_| device.is_some()), wipe && device.is_some());
+    let fields = json!({"osd": osd, "device": device, "serial": serial, "wipe": wipe});
+    begun(cluster.act::<osd_disk::Replace>(&caller, fields).await?.task)
 }
 
-/// Gives a machine a task.
-pub async fn begin(
-    cluster: &Cluster,
-    caller: &Identity,
-    node: HostName,
-    work: Work,
-    command: String,
-) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let asked_by = cluster.options.identity.name().clone();
-    let create = TaskCommand::Create { node, work, asked_by, command: command.clone() };
-    match cluster.change(caller, &command, Request::Task(create)).await? {
-        Reply::Task { task } => Ok((StatusCode::ACCEPTED, Json(Begun { task: task.0 }))),
-        other => Err(CallError::unexpected(&other).into()),
-    }
+/// The answer to an action that was not waited for.
+pub fn begun(task: Option<u64>) -> Result<(StatusCode, Json<Begun>), Problem> {
+    let task =
+        task.ok_or_else(|| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "no task was begun".to_owned()))?;
+    Ok((StatusCode::ACCEPTED, Json(Begun { task })))
 }

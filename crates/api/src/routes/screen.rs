@@ -1,7 +1,7 @@
 //! The screen of a VM.
 
 use super::Routes;
-use super::osds::{Begun, begin};
+use super::osds::{Begun, begun};
 use crate::accounts::Accounts;
 use crate::cluster::Cluster;
 use crate::rights::Need;
@@ -12,11 +12,12 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade};
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use cairn_admin::actions::vm::Reset;
 use cairn_ha::VmName;
 use cairn_mon_api::rights::{Path as Part, Right};
-use cairn_mon_api::{VmAction, Work};
 use cairn_mon_client::console::ConsoleError;
 use cairn_wire::console::ConsoleKind;
+use serde_json::json;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -158,13 +159,7 @@ async fn reset(
     caller: Identity,
     Path(name): Path<VmName>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
-    let placement = cluster.mon.vm(&name).await?.vm.placement;
-    let Some(node) = placement.occupies() else {
-        let why = format!("VM {name} is {}: `cairn vm start {name}` starts it", placement.phase);
-        return Err(Problem::new(StatusCode::CONFLICT, why));
-    };
-    let work = Work::ActOnVm { vm: name.clone(), action: VmAction::Reset };
-    begin(&cluster, &caller, node.clone(), work, format!("cairn vm reset {name}")).await
+    begun(cluster.act::<Reset>(&caller, json!({"name": name})).await?.task)
 }
 
 #[cfg(test)]

@@ -8,7 +8,9 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_mon_api::{Request, TaskCommand, TaskId};
+use cairn_admin::actions::node;
+use cairn_mon_api::TaskId;
+use serde_json::json;
 use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
@@ -29,7 +31,7 @@ async fn stop(
     caller: Identity,
     Path(task): Path<TaskId>,
 ) -> Result<StatusCode, Problem> {
-    let stop = Request::Task(TaskCommand::Stop { task });
-    cluster.change(&caller, &format!("cairn task stop {task}"), stop).await?;
+    let fields = json!({"task": task});
+    cluster.act::<node::StopTask>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
 }

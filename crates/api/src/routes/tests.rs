@@ -190,6 +190,25 @@ fn with_body(method: Method, path: &str, caller: Option<Identity>, body: Body) -
         .unwrap()
 }
 
+#[tokio::test]
+async fn an_action_needs_rights_on_all_that_it_names() {
+    let api = api().await;
+    for (action, body) in [
+        ("image/rm", r#"{"name": "secret/db"}"#),
+        ("image/cp", r#"{"from": "secret/db", "name": "vms/db"}"#),
+        ("image/clone", r#"{"from": "secret/db@1", "name": "vms/db"}"#),
+        ("image/snap/create", r#"{"names": ["vms/a@1", "secret/db@1"]}"#),
+        ("pool/set", r#"{"name": "vms", "key": "quota_bytes", "value": 0}"#),
+        ("vm/set", r#"{"name": "web", "attach": "secret/db"}"#),
+        ("vm/stop", r#"{"name": "db"}"#),
+        ("auth/revoke", r#"{"name": "hv1"}"#),
+    ] {
+        let caller = with_roles(&[("/vms/web", Role::VmOperator), ("/pools/vms", Role::Operator)]);
+        let request = with_body(Method::POST, &format!("/api/v1/actions/{action}"), caller, body.into());
+        assert_eq!(api.clone().oneshot(request).await.unwrap().status(), StatusCode::FORBIDDEN, "{action}");
+    }
+}
+
 /// Its guest would show what is on them, as a download does.
 #[tokio::test]
 async fn a_new_vm_needs_the_right_to_change_the_pools_of_its_images() {

@@ -8,14 +8,11 @@ use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
-use cairn_ha::{Command, VmName};
-use cairn_mon_api::{Request, VmCommand, WholeVm};
-use cairn_mon_client::CallError;
+use cairn_admin::actions::{vm, vm_settings};
+use cairn_ha::VmName;
 use cairn_types::HostName;
-use cairn_wire::ErrorCode;
 use serde::Deserialize;
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use serde_json::json;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 
@@ -28,11 +25,6 @@ pub fn add(routes: Routes) -> Routes {
         .add(Need::change("/vms/{name}"), routes!(migrate))
         .add(Need::change("/vms/{name}"), routes!(set, remove))
 }
-
-/// A new leader of the monitors knows all machines after this time.
-const LEADER_PATIENCE: Duration = Duration::from_secs(10);
-/// Time between two questions to such a leader.
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Selects a VM.
 #[derive(Deserialize, utoipa::IntoParams)]
@@ -56,7 +48,8 @@ async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<V
 /// Start a VM, and keep it running
 #[utoipa::path(post, path = "/vms/{name}/start", params(One), responses((status = 202, body = Vm)))]
 async fn start(State(cluster): State<Cluster>, caller: Identity, Path(One { name }): Path<One>) -> Accepted {
-    change(&cluster, &caller, &name, "start", Command::Start { vm: name.clone() }).await
+    cluster.act::<vm::Start>(&caller, json!({"name": name})).await?;
+    accepted(&cluster, &name).await
 }
 
 /// Have the operating system of a VM shut down; after 2 min its plug is pulled
@@ -66,13 +59,15 @@ async fn shutdown(
     caller: Identity,
     Path(One { name }): Path<One>,
 ) -> Accepted {
-    change(&cluster, &caller, &name, "shutdown", Command::Stop { vm: name.clone(), at_once: false }).await
+    cluster.act::<vm::Shutdown>(&caller, json!({"name": name})).await?;
+    accepted(&cluster, &name).await
 }
 
 /// Stop a VM at once, as by pulling its plug
 #[utoipa::path(post, path = "/vms/{name}/stop", params(One), responses((status = 202, body = Vm)))]
 async fn stop(State(cluster): State<Cluster>, caller: Identity, Path(One { name }): Path<One>) -> Accepted {
-    change(&cluster, &caller, &name, "stop", Command::Stop { vm: name.clone(), at_once: true }).await
+    cluster.act::<vm::Stop>(&caller, json!({"name": name})).await?;
+    accepted(&cluster, &name).await
 }
 
 /// Where a VM is to move.
@@ -92,20 +87,8 @@ async fn migrate(
     Path(One { name }): Path<One>,
     Json(Move { to }): Json<Move>,
 ) -> Accepted {
-    let verb = to.as_ref().map_or("migrate".to_owned(), |to| format!("migrate --to {to}"));
-    let begun = Instant::now();
-    let found = loop {
-        match cluster.mon.vm_destination(&name, to.clone()).await {
-            Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) if begun.elapsed() < LEADER_PATIENCE => {
-                sleep(RETRY_INTERVAL).await;
-            }
-            answer => break answer?,
-        }
-    };
-    let to = found.map_err(|why| {
-        Problem::new(StatusCode::CONFLICT, format!("VM {name} cannot move, and stays where it is: it {why}"))
-    })?;
-    change(&cluster, &caller, &name, &verb, Command::Migrate { vm: name.clone(), to }).await
+    cluster.act::<vm::Migrate>(&caller, json!({"name": name, "to": to})).await?;
+    accepted(&cluster, &name).await
 }
 
 /// Settings of a VM. Those that are missing stay as they are.
@@ -126,19 +109,13 @@ async fn set(
     Path(One { name }): Path<One>,
     Json(SetVm { restart, maintenance }): Json<SetVm>,
 ) -> Result<Json<Vm>, Problem> {
-    let WholeVm { vm, hardware } = cluster.mon.vm(&name).await?;
-    let (mut spec, mut command) = (vm.spec.clone(), format!("cairn vm set {name}"));
-    if let Some(restart) = restart {
-        command += &format!(" --restart {}", restart.as_str());
-        spec.restart = restart.into();
-    }
-    if let Some(maintenance) = maintenance {
-        command += &format!(" --maintenance {}", maintenance.as_str());
-        spec.leave = maintenance.into();
-    }
-    let set = VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec };
-    cluster.change(&caller, &command, Request::Vm(set)).await?;
-    Ok(Json(Vm::new(&name, &cluster.mon.vm(&name).await?.vm)))
+    cluster
+        .act::<vm_settings::Set>(
+            &caller,
+            json!({"name": name, "restart": restart, "maintenance": maintenance}),
+        )
+        .await?;
+    Ok(accepted(&cluster, &name).await?.1)
 }
 
 /// Remove a VM that is stopped; its images stay
@@ -148,18 +125,11 @@ async fn remove(
     caller: Identity,
     Path(One { name }): Path<One>,
 ) -> Result<StatusCode, Problem> {
-    let remove = Request::Vm(VmCommand::Ha(Command::Remove { vm: name.clone() }));
-    cluster.change(&caller, &format!("cairn vm rm {name}"), remove).await?;
+    let fields = json!({"name": name});
+    cluster.act::<vm::Remove>(&caller, fields).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-async fn change(
-    cluster: &Cluster,
-    caller: &Identity,
-    name: &VmName,
-    verb: &str,
-    command: Command,
-) -> Accepted {
-    cluster.change(caller, &format!("cairn vm {verb} {name}"), Request::Vm(VmCommand::Ha(command))).await?;
+pub async fn accepted(cluster: &Cluster, name: &VmName) -> Accepted {
     Ok((StatusCode::ACCEPTED, Json(Vm::new(name, &cluster.mon.vm(name).await?.vm))))
 }

@@ -8,7 +8,7 @@ mod report;
 mod svg;
 
 use anyhow::{Context as _, bail};
-use cairn_admin::progress::bar;
+use cairn_admin::progress::{self, bar};
 use cairn_admin::session::{OPERATION_TIMEOUT, block_on, now_ms, unexpected};
 use cairn_admin::stopping::unless_asked_to;
 use cairn_admin::text;
@@ -21,14 +21,13 @@ use cairn_files::new_file::{Existing, NewFile};
 use cairn_mon_api::{Query, Reading};
 use cairn_types::{Digest, Health, OsdId, OsdMap, Timestamp};
 use hardware::Hardware;
-use indicatif::ProgressBar;
 use machines::{Machines, Network};
 use recovery::Target;
 use report::{Report, Row};
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::interval;
 
 /// The image that is written and read. While it exists, no other run can measure in the same pool. The next
@@ -229,19 +228,19 @@ struct Run<'a> {
     duration: Duration,
     /// Bytes at the start of the image that have been written.
     span: u64,
-    bar: &'a ProgressBar,
+    bar: &'a progress::Progress,
 }
 
 impl Run<'_> {
     async fn all(mut self, with_recovery: bool, report: &mut Report) -> anyhow::Result<()> {
-        let bar = self.bar;
+        let (bar, since) = (self.bar, Instant::now());
         let measuring = self.measure(with_recovery, report);
         let mut measuring = std::pin::pin!(measuring);
         let mut tick = interval(TICK);
         loop {
             tokio::select! {
                 measured = &mut measuring => return measured,
-                _ = tick.tick() => bar.set_position(bar.elapsed().as_millis() as u64),
+                _ = tick.tick() => bar.set_position(since.elapsed().as_millis() as u64),
             }
         }
     }

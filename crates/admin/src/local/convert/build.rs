@@ -6,7 +6,7 @@ use crate::local::bring_up::{Daemons, osds_and_mgrs};
 use crate::local::device::random_uuid;
 use crate::local::genesis::found_monitors;
 use crate::local::machine::Machine;
-use crate::local::settle::{Progress, wait_for_quorum};
+use crate::local::settle::wait_for_quorum;
 use crate::progress;
 use crate::session::Session;
 use crate::session::{OPERATION_TIMEOUT, options_of};
@@ -102,9 +102,9 @@ async fn start(daemons: &mut Daemons, conf: &ClientConf) -> anyhow::Result<Sessi
         daemons.leave_out(name);
     }
     daemons.start(EntityKind::Mon).await?;
-    let (session, progress) = (Session::start(conf).await?, Progress::start());
+    let (session, progress) = (Session::start(conf).await?, progress::spinner());
     wait_for_quorum(&session, daemons, &progress, START_TIMEOUT).await?;
-    progress.clear();
+    progress.finish_and_clear();
     osds_and_mgrs(&session, daemons).await?;
     let until = Instant::now() + START_TIMEOUT;
     while !session.mon.osd_map().await?.osds.values().all(|osd| osd.up) {

@@ -3,6 +3,7 @@
 //! Images are created anew, not copied as objects. So they get an object map, and no lock of a dead client.
 
 use super::survey::{Fate, OldImage, PoolSurvey};
+use crate::progress::Progress;
 use anyhow::Context;
 use bytes::Bytes;
 use cairn_client::Pool;
@@ -12,7 +13,6 @@ use cairn_legacy::{Entry, Object, ObjectName, PoolReader};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OPS_MAX, OpKind};
 use cairn_wire::{Payload, Segment};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use indicatif::ProgressBar;
 
 /// Objects in memory at a time. Each has at most 15 MiB.
 const OBJECTS_AT_A_TIME: usize = 16;
@@ -25,7 +25,7 @@ pub async fn copy_pool(
     from: &PoolReader<'_>,
     survey: &PoolSurvey,
     to: &Pool,
-    bar: &ProgressBar,
+    bar: &Progress,
 ) -> anyhow::Result<()> {
     let mut images = Vec::new();
     for old in &survey.images {
@@ -63,7 +63,7 @@ async fn create_image(pool: &Pool, old: &OldImage) -> anyhow::Result<Image<Pool>
     let name = ObjectName { name: format!("{HEADER_PREFIX}{}", image.info().id), ..ObjectName::default() };
     let omap = old.header.metadata.iter().cloned().collect();
     let metadata = Object { xattrs: old.xattrs.clone(), omap, ..Object::default() };
-    write_object(pool, &name, metadata, &ProgressBar::hidden()).await?;
+    write_object(pool, &name, metadata, &Progress::hidden()).await?;
     Ok(image)
 }
 
@@ -75,12 +75,7 @@ fn pieces(data: &Bytes) -> impl Iterator<Item = (u64, Bytes)> {
     })
 }
 
-async fn write_data(
-    image: &Image<Pool>,
-    index: u64,
-    mut data: Bytes,
-    bar: &ProgressBar,
-) -> anyhow::Result<()> {
+async fn write_data(image: &Image<Pool>, index: u64, mut data: Bytes, bar: &Progress) -> anyhow::Result<()> {
     let start = index.saturating_mul(image.object_len());
     // No client could read what lies behind the end of the image.
     data.truncate(image.size().saturating_sub(start).min(image.object_len()) as usize);
@@ -120,12 +115,7 @@ impl Request<'_> {
     }
 }
 
-async fn write_object(
-    pool: &Pool,
-    name: &ObjectName,
-    object: Object,
-    bar: &ProgressBar,
-) -> anyhow::Result<()> {
+async fn write_object(pool: &Pool, name: &ObjectName, object: Object, bar: &Progress) -> anyhow::Result<()> {
     let mut request = Request { pool, name, ops: Vec::new(), data: Payload::none(), bytes: 0 };
     request.add(OpKind::Create { exclusive: false }, 0).await?;
     let (data, mut end) = (Bytes::from(object.data), 0);

@@ -197,7 +197,8 @@ impl Survey {
             needed_bytes: 0,
             notes: old.cluster.faults().iter().map(left_out).collect(),
         };
-        let spinner = progress::spinner().with_message("checking the old cluster");
+        let spinner = progress::spinner();
+        spinner.set_message("checking the old cluster");
         for pool in old.cluster.pools() {
             let pool = pool?;
             let mut found = PoolSurvey::with_images(&pool, &mut survey.notes)?;

@@ -1,0 +1,227 @@
+//! Who may connect, and what each may do.
+
+use super::prelude::*;
+use crate::local::DEFAULT_DIR;
+use cairn_conf::{ClientConf, stage_client};
+use cairn_mon_api::AuthCommand;
+use cairn_net::Identity;
+use cairn_node::authority::credentials;
+use cairn_types::{AuthKey, EntityKind, EntityName, OsdMap, PoolAccess, PoolId, Rights};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+const WRITES_KEY: &str = "writes a private key to the caller's machine";
+
+outputs! {
+    /// A client, and the directory with its key.
+    Keyed { name: String, dir: String }
+    /// A client or daemon that is `allowed` or `revoked`.
+    Revoked { name: String, state: String }
+}
+
+/// Parses the name of an entity. A client can be named without `client.`.
+fn parse_name(text: &str) -> Result<EntityName, String> {
+    let client = || EntityName::new(EntityKind::Client, text);
+    text.parse()
+        .or_else(|_| client())
+        .map_err(|_| format!("invalid name '{text}': write a client as hv1 and a daemon as osd.3"))
+}
+
+/// A client or daemon.
+#[derive(clap::Args)]
+struct Entity {
+    /// Its name, such as hv1 or osd.3
+    #[arg(value_parser = parse_name)]
+    name: EntityName,
+}
+
+/// Where the files of a client go.
+#[derive(clap::Args)]
+struct Target {
+    /// Directory to make for the client's files [default: the name of the client]
+    #[arg(long, value_name = "DIR")]
+    out: Option<PathBuf>,
+    /// Directory of the cluster
+    #[arg(long, default_value = DEFAULT_DIR)]
+    dir: PathBuf,
+}
+
+impl Target {
+    /// Makes a directory with a new key, a certificate and a configuration for a client. `command` tells the monitors of
+    /// the key. If anything fails, nothing is left behind.
+    async fn write(
+        &self,
+        admin: &Admin,
+        name: &EntityName,
+        command: impl FnOnce(AuthKey) -> AuthCommand,
+    ) -> anyhow::Result<Keyed> {
+        if name.kind() != EntityKind::Client {
+            bail!("{name} is a daemon: its machine makes its certificate");
+        }
+        let layout = admin.layout()?;
+        let conf = ClientConf::load(&layout.client_conf())?;
+        let dir = self.out.clone().unwrap_or_else(|| name.id().into());
+        let credentials = credentials(&layout, name).await?;
+        let staging = stage_client(&dir, conf.fsid, conf.monitors, &credentials)?;
+        admin.change(Request::Auth(command(Identity::try_from(&credentials)?.key()))).await?;
+        staging.finish()?;
+        Ok(Keyed { name: name.to_string(), dir: dir.display().to_string() })
+    }
+}
+
+/// Create a client with its own key, certificate and rights
+///
+/// Writes a directory with all that the client needs: copy it to where the client runs, and use it with
+/// `cairn --conf DIR/cairn.toml`. It has a private key, so treat it as a password.
+#[derive(clap::Args)]
+pub struct Create {
+    #[command(flatten)]
+    entity: Entity,
+    /// What the client is
+    #[arg(long, value_enum)]
+    kind: Kind,
+    /// Pool whose images a hypervisor may use; more than one can be given
+    #[arg(long, value_name = "POOL")]
+    pool: Vec<String>,
+    /// Pool whose images a hypervisor may only read
+    #[arg(long, value_name = "POOL")]
+    read_pool: Vec<String>,
+    #[command(flatten)]
+    to: Target,
+}
+
+/// Kind of a client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
+enum Kind {
+    /// Uses the images of some pools
+    Hypervisor,
+    /// Reads the state of the cluster, but no data
+    Monitoring,
+    /// May do everything
+    Operator,
+}
+
+fn pools(map: &OsdMap, args: &Create) -> anyhow::Result<BTreeMap<PoolId, PoolAccess>> {
+    let read = args.read_pool.iter().map(|name| (name, PoolAccess::Read));
+    let mut pools = BTreeMap::new();
+    for (name, access) in read.chain(args.pool.iter().map(|name| (name, PoolAccess::Write))) {
+        match map.pool_by_name(name) {
+            Some((pool, _)) => pools.insert(pool, access),
+            None => bail!("there is no pool '{name}': `cairn pool ls` lists them"),
+        };
+    }
+    Ok(pools)
+}
+
+impl Action for Create {
+    const COMMAND: &str = "auth create";
+    const RIGHT: &str = USERS;
+    const NO_ROUTE: Option<&str> = Some(WRITES_KEY);
+    type Output = Keyed;
+
+    fn dir(&self) -> Option<&Path> {
+        Some(&self.to.dir)
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let has_pools = !self.pool.is_empty() || !self.read_pool.is_empty();
+        if has_pools != (self.kind == Kind::Hypervisor) {
+            bail!("a hypervisor needs --pool or --read-pool, and other kinds have none");
+        }
+        let rights = match self.kind {
+            Kind::Operator => Rights::Operator,
+            Kind::Monitoring => Rights::Monitoring,
+            Kind::Hypervisor => Rights::Hypervisor { pools: pools(&admin.mon().osd_map().await?, self)? },
+        };
+        let name = &self.entity.name;
+        let keyed =
+            self.to.write(admin, name, |key| AuthCommand::Create { name: name.clone(), key, rights }).await?;
+        done(format!("{name} may connect: `cairn --conf {}/cairn.toml` uses its key.", keyed.dir), keyed)
+    }
+}
+
+/// Make a new key and certificate for a client
+///
+/// Older keys work on until `cairn auth revoke NAME --old-key`.
+#[derive(clap::Args)]
+pub struct Rotate {
+    #[command(flatten)]
+    entity: Entity,
+    #[command(flatten)]
+    to: Target,
+}
+
+impl Action for Rotate {
+    const COMMAND: &str = "auth rotate";
+    const RIGHT: &str = USERS;
+    const NO_ROUTE: Option<&str> = Some(WRITES_KEY);
+    type Output = Keyed;
+
+    fn dir(&self) -> Option<&Path> {
+        Some(&self.to.dir)
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.entity.name;
+        let keyed = self.to.write(admin, name, |key| AuthCommand::AddKey { name: name.clone(), key }).await?;
+        let text = format!(
+            "The new key of {name} is in {0}, for `cairn --conf {0}/cairn.toml`. Older ones work until \
+             `cairn auth revoke {1} --old-key`.",
+            keyed.dir,
+            name.id()
+        );
+        done(text, keyed)
+    }
+}
+
+/// Refuse an entity from now on, whatever certificate it shows
+///
+/// Its connections end within seconds. What it had open, such as the disks of its virtual machines, gets errors. With a
+/// machine, all of its daemons are revoked.
+#[derive(clap::Args)]
+pub struct Revoke {
+    #[command(flatten)]
+    entity: Entity,
+    /// Refuse only the keys from before the last `cairn auth rotate`
+    #[arg(long)]
+    old_key: bool,
+}
+
+impl Action for Revoke {
+    const COMMAND: &str = "auth revoke";
+    const RIGHT: &str = USERS;
+    type Output = Revoked;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = self.entity.name.clone();
+        let revoked = |state: &str| Revoked { name: name.to_string(), state: state.to_owned() };
+        if self.old_key {
+            admin.change(Request::Auth(AuthCommand::RevokeOldKeys { name: name.clone() })).await?;
+            return done(format!("{name} may connect with its newest key alone."), revoked("allowed"));
+        }
+        if admin.session.name == name {
+            bail!("{name} is who asks: revoke it as another operator");
+        }
+        admin.change(Request::Auth(AuthCommand::Revoke { name: name.clone() })).await?;
+        done(format!("{name} is revoked: its connections end within seconds."), revoked("revoked"))
+    }
+}
+
+/// Forget a revoked entity, so that its name is free; the certificate of a daemon works again
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Its name, such as hv1 or osd.3
+    #[arg(value_parser = parse_name)]
+    name: EntityName,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "auth rm";
+    const RIGHT: &str = USERS;
+    type Output = Removed;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.change(Request::Auth(AuthCommand::Remove { name: self.name.clone() })).await?;
+        done(format!("{} is forgotten.", self.name), Removed { removed: self.name.to_string() })
+    }
+}

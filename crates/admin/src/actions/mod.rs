@@ -1,0 +1,59 @@
+//! The actions, with one module for each subject.
+
+pub mod auth;
+pub mod clone;
+pub mod config;
+pub mod image;
+pub mod mirror;
+pub mod mon;
+pub mod node;
+pub mod notify;
+pub mod osd;
+pub mod osd_disk;
+pub mod peer;
+pub mod pg;
+pub mod pool;
+pub mod rule;
+pub mod schedule;
+pub mod snap;
+mod target;
+pub mod transfer;
+pub mod trash;
+pub mod upgrade;
+pub mod user;
+pub mod vm;
+pub mod vm_create;
+mod vm_images;
+mod vm_net;
+pub mod vm_settings;
+mod vm_wait;
+
+/// What every module of actions uses.
+mod prelude {
+    pub(crate) use super::{Named, Removed};
+    pub(crate) use crate::action::{Outcome, done, outputs};
+    pub(crate) use crate::error::{invalid, missing};
+    pub(crate) use crate::session::{now_ms, unexpected};
+    pub(crate) use crate::{Action, Admin, Done, progress, text};
+    pub(crate) use anyhow::{Context as _, bail};
+    pub(crate) use cairn_mon_api::{Reply, Request};
+    pub(crate) use std::time::{Duration, Instant};
+    pub(crate) use tokio::time::sleep;
+
+    // The paths of rights.
+    pub const NODES: &str = "/nodes";
+    pub const OSDS: &str = "/osds";
+    pub const POOLS: &str = "/pools";
+    pub const SETTINGS: &str = "/settings";
+    pub const TASKS: &str = "/tasks";
+    /// Who may change users may give themselves every right.
+    pub const USERS: &str = "/users";
+    pub const VMS: &str = "/vms";
+}
+
+crate::action::outputs! {
+    /// Something that was created or changed.
+    Named { name: String }
+    /// Something that was removed.
+    Removed { removed: String }
+}

@@ -1,0 +1,192 @@
+//! Gives OSDs their disks.
+
+use super::node::{begin, job_on};
+use super::osd::parse_osd;
+use super::prelude::*;
+use crate::document::machines::machines;
+use crate::local::DEFAULT_DIR;
+use crate::local::osd::{NewOsd, create};
+use crate::{Refused, job, task};
+use cairn_mon_api::{NewDisk, Output, Work};
+use cairn_node::plan::ReplaceOsd;
+use cairn_types::{HostName, OsdId};
+use std::path::{Path, PathBuf};
+
+outputs! {
+    /// A new OSD, or the task that creates it.
+    CreatedOsd {
+        osd: Option<i32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        task: Option<u64>,
+    }
+    /// An OSD without its old disk, or the task that replaces it.
+    Replaced {
+        osd: i32,
+        filled: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        task: Option<u64>,
+    }
+}
+
+/// Lets the API name only a disk of a machine, or a partition of one. The machine would overwrite any of its files.
+async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) -> anyhow::Result<()> {
+    let Some(device) = device.filter(|_| !admin.is_local()) else { return Ok(()) };
+    let nodes = admin.mon().node_reports().await?;
+    let known = nodes.iter().find(|found| found.name == *node);
+    if known.is_some_and(|node| node.report.is_none()) {
+        return Err(Refused::Later(format!(
+            "{node} has not said lately which disks it has: try it again in a moment"
+        ))
+        .into());
+    }
+    let mut disks = known.iter().flat_map(|node| &node.report).flat_map(|report| &report.disks);
+    let is_partition =
+        |rest: &str| rest.strip_prefix('p').unwrap_or(rest).bytes().all(|byte| byte.is_ascii_digit());
+    match disks.any(|disk| device.strip_prefix(&disk.path).is_some_and(is_partition)) {
+        true => Ok(()),
+        false => Err(missing(format!(
+            "{node} has no disk '{}': `cairn node disks` lists all",
+            device.escape_debug()
+        ))),
+    }
+}
+
+/// Create an OSD, and start it
+///
+/// With --id one takes the place of an OSD that was destroyed: it is filled with what that one had.
+#[derive(clap::Args)]
+pub struct Create {
+    /// Machine that gets it, in a cluster of several [default: this one]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "dir"])]
+    pub node: Option<HostName>,
+    /// Number of a destroyed OSD [default: a free number]
+    #[arg(long, value_name = "OSD", value_parser = parse_osd)]
+    id: Option<OsdId>,
+    /// Size of a new one; its file grows as it is filled [default: 10GiB]
+    #[arg(long, value_parser = text::parse_large_size)]
+    size: Option<u64>,
+    /// Disk of a new one: a block device, or a file that has its length already [default: a new file]
+    #[arg(long, value_name = "PATH", conflicts_with = "size")]
+    device: Option<String>,
+    /// Lose whatever is on the disk; its serial number has to be given as well
+    #[arg(long, requires = "device")]
+    wipe: bool,
+    /// Serial number that the disk must have, as `cairn node disks` shows it
+    #[arg(long, requires = "device")]
+    serial: Option<String>,
+    /// Host it stands on, for CRUSH [default: this machine; with `cairn up` n1 for osd.0, and so on]
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
+    /// Directory of the cluster
+    #[arg(long, default_value = DEFAULT_DIR)]
+    dir: PathBuf,
+}
+
+impl Action for Create {
+    const COMMAND: &str = "osd create";
+    const RIGHT: &str = OSDS;
+    type Output = CreatedOsd;
+
+    fn dir(&self) -> Option<&Path> {
+        self.node.is_none().then_some(&self.dir)
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let Create { id, size, wipe, .. } = *self;
+        let made = |osd: OsdId| {
+            done(format!("{osd} is made, and running."), CreatedOsd { osd: Some(osd.0), task: None })
+        };
+        let Some(node) = &self.node else {
+            let (device, serial, host) =
+                (self.device.as_ref().map(PathBuf::from), self.serial.clone(), self.host.clone());
+            let new = NewOsd { id, size_bytes: size, device, wipe, serial, host };
+            return made(create(&admin.session, &admin.layout()?, &new).await?);
+        };
+        check_is_disk(admin, node, self.device.as_ref()).await?;
+        let disk = match (&self.device, size) {
+            (Some(path), _) if path.starts_with('/') => {
+                NewDisk::Device { path: path.clone(), serial: self.serial.clone(), wipe }
+            }
+            (Some(_), _) => {
+                return Err(invalid("name the device by its whole path on that machine, such as /dev/sdb"));
+            }
+            (None, Some(size_bytes)) => NewDisk::File { size_bytes },
+            (None, None) => {
+                return Err(invalid(format!(
+                    "say which disk {node} is to use: --device /dev/sdb, or --size 10GiB for a new file"
+                )));
+            }
+        };
+        let task = begin(admin, node, Work::CreateOsd { id, disk }).await?;
+        if !admin.waits() {
+            return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
+        }
+        match task::wait(&admin.session, task).await? {
+            Output::Osd(osd) => made(osd),
+            Output::Nothing | Output::Note(_) => bail!("task {task} made no OSD: update cairn on {node}"),
+        }
+    }
+}
+
+/// Replace the disk of an OSD, from any machine
+///
+/// Moves its data away where there is room for it, waits until the cluster can do without the OSD, and gives up the old
+/// store. With --device or --size it then creates the OSD anew and waits until it is filled. Without them it ends when the
+/// disk may be taken out; run it again with the new one. After Ctrl-C the same command goes on, or says why not.
+#[derive(clap::Args)]
+pub struct Replace {
+    /// Its number, as 3 or osd.3
+    #[arg(value_name = "OSD", value_parser = parse_osd)]
+    osd: OsdId,
+    /// Path of the new disk on the OSD's machine, such as /dev/sdb
+    #[arg(long, value_name = "PATH")]
+    device: Option<String>,
+    /// Lose whatever is on the new disk; its serial number has to be given as well
+    #[arg(long, requires = "device")]
+    wipe: bool,
+    /// Serial number that the new disk must have, as `cairn node disks` shows it
+    #[arg(long, requires = "device")]
+    serial: Option<String>,
+    /// Use a new file of this size instead of a disk
+    #[arg(long, value_parser = text::parse_large_size, conflicts_with = "device")]
+    size: Option<u64>,
+}
+
+impl Action for Replace {
+    const COMMAND: &str = "osd replace";
+    const RIGHT: &str = OSDS;
+    type Output = Replaced;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let Replace { osd, wipe, size, .. } = *self;
+        let disk = match &self.device {
+            Some(path) => Some(NewDisk::Device { path: path.clone(), serial: self.serial.clone(), wipe }),
+            None => size.map(|size_bytes| NewDisk::File { size_bytes }),
+        };
+        let filled = disk.is_some();
+        if admin.is_local() {
+            job::carry_out(&admin.session, &mut ReplaceOsd::new(osd, disk), &admin.command()).await?;
+        } else {
+            let machine =
+                machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.osds.contains(&osd));
+            let node = machine.and_then(|(machine, _)| machine.name.parse().ok());
+            let node =
+                node.ok_or_else(|| missing(format!("there is no {osd}: `cairn osd tree` lists all")))?;
+            check_is_disk(admin, &node, self.device.as_ref()).await?;
+            if let Some(task) = job_on(admin, &node, Work::ReplaceOsd { osd, disk }).await? {
+                return done(
+                    format!("Task {task} replaces {osd}."),
+                    Replaced { osd: osd.0, filled: false, task: Some(task) },
+                );
+            }
+        }
+        let text = match filled {
+            true => format!("{osd} has a new disk, and all its data."),
+            false => format!(
+                "The disk of {osd} may be taken out. When the new one is in: `cairn osd replace {} --device /dev/sdb`, with its path.",
+                osd.0
+            ),
+        };
+        done(text, Replaced { osd: osd.0, filled, task: None })
+    }
+}

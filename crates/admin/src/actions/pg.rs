@@ -1,0 +1,312 @@
+//! Scrubs placement groups, and gives up their unfound objects.
+
+use super::osd::parse_osd;
+use super::prelude::*;
+use crate::placed::Places;
+use crate::table::columns;
+use anyhow::anyhow;
+use cairn_client::image;
+use cairn_client::{Client, OpError, Pool};
+use cairn_types::{OsdId, PgId, Timestamp};
+use cairn_wire::ErrorCode;
+use cairn_wire::op::{ScrubStatus, Unfound, WitnessState};
+
+const STATUS_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest wait for the scrub of one group.
+const SCRUB_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+/// Objects of a group in which lost parts are looked for.
+const LOST_OBJECTS_MAX: usize = 64;
+/// Longest wait until the remaining OSDs have answered the group's queries and it has searched for the
+/// objects there.
+const ANSWERS_TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWERS_INTERVAL: Duration = Duration::from_millis(250);
+/// Longest wait for an answer from the group, which may be peering.
+const GROUP_TIMEOUT: Duration = Duration::from_secs(20);
+
+outputs! {
+    /// What the scrub of a group, or of the groups of an OSD, has found.
+    Scrubbed {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pg: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        osd: Option<i32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        groups: Option<usize>,
+        objects: u64,
+        damaged: u64,
+        #[schema(inline)]
+        copies: Vec<Damaged>,
+        #[schema(inline)]
+        lost: Vec<Lost>,
+    }
+    /// A damaged replica. Without an OSD, all are damaged.
+    Damaged { osd: Option<i32>, namespace: String, name: String }
+    /// A part of an image that no replica has.
+    Lost { pool: String, image: String, snapshot_id: Option<u64>, snapshots: Vec<String>, offset: u64, length: u64 }
+    /// Unfound objects that were deleted, and those that are still being recovered.
+    GivenUp { pg: String, deleted: u64, searched: u64 }
+}
+
+/// Parses the id of a placement group.
+pub fn parse_pg(text: &str) -> Result<PgId, String> {
+    text.parse::<PgId>().map_err(|error| format!("'{text}': {error}"))
+}
+
+/// Opens the pool of a placement group.
+pub async fn pool_of(client: &Client, pg: PgId) -> anyhow::Result<Pool> {
+    let map = client.map().ok_or_else(|| anyhow!("the monitors have not sent an OSD map"))?;
+    let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num);
+    let pool = pool.ok_or_else(|| anyhow!("there is no placement group {pg}; `cairn pg ls` lists them"))?;
+    Ok(client.pool(&pool.name).await?.with_timeout(GROUP_TIMEOUT))
+}
+
+/// Compare all copies of a placement group now, and repair damaged ones
+///
+/// Every group is scrubbed weekly without this command.
+#[derive(clap::Args)]
+pub struct Scrub {
+    /// Id of the placement group, such as 1.1f
+    #[arg(value_parser = parse_pg)]
+    pg: PgId,
+}
+
+impl Action for Scrub {
+    const COMMAND: &str = "pg scrub";
+    const RIGHT: &str = OSDS;
+    type Output = Scrubbed;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, found) = (self.pg.to_string(), scrub(admin, &[self.pg]).await?);
+        done(found.text(&name), Scrubbed { pg: Some(name), ..found })
+    }
+}
+
+/// Compare all copies of the groups of an OSD now, and repair damaged ones
+#[derive(clap::Args)]
+pub struct ScrubOsd {
+    /// Its number, as 3 or osd.3
+    #[arg(value_name = "OSD", value_parser = parse_osd)]
+    osd: OsdId,
+}
+
+impl Action for ScrubOsd {
+    const COMMAND: &str = "osd scrub";
+    const RIGHT: &str = OSDS;
+    type Output = Scrubbed;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (osd, map) = (self.osd, admin.mon().osd_map().await?);
+        if !map.osds.contains_key(&osd) {
+            return Err(missing(format!("there is no {osd}; `cairn osd ls` lists the OSDs")));
+        }
+        let places = Places::new(&map, None)?;
+        let groups = map.pools.iter().flat_map(|(id, pool)| places.of_pool(*id, pool));
+        let groups: Vec<PgId> =
+            groups.filter(|group| group.acting.contains(&osd)).map(|group| group.pg).collect();
+        let found = scrub(admin, &groups).await?;
+        done(found.text(&osd.to_string()), Scrubbed { osd: Some(osd.0), groups: Some(groups.len()), ..found })
+    }
+}
+
+async fn scrub(admin: &Admin, groups: &[PgId]) -> anyhow::Result<Scrubbed> {
+    let mut begun = Vec::new();
+    for &pg in groups {
+        let pool = pool_of(admin.client().await?, pg).await?;
+        begun.push((status(&pool, pg, true).await?.last, pool, pg));
+    }
+    let (mut found, progress) = (Scrubbed::default(), progress::bar("scrubbing", "groups"));
+    progress.set_length(groups.len() as u64);
+    for (before, pool, pg) in begun {
+        progress.set_message(format!("waiting for the scrub of {pg}"));
+        found.add(&pool, &finish(&pool, pg, before).await?).await?;
+        progress.inc(1);
+    }
+    Ok(found)
+}
+
+async fn status(pool: &Pool, pg: PgId, begins: bool) -> anyhow::Result<ScrubStatus> {
+    pool.scrub(pg.seed, begins).await.map_err(|error| match error {
+        OpError::TimedOut { .. } => {
+            anyhow!("{pg} cannot be scrubbed while it is not active+clean; see `cairn pg show {pg}`")
+        }
+        other => other.into(),
+    })
+}
+
+/// Waits for the end of a scrub. `before` is that of the previous one.
+async fn finish(pool: &Pool, pg: PgId, before: Timestamp) -> anyhow::Result<ScrubStatus> {
+    let since = Instant::now();
+    while since.elapsed() < SCRUB_TIMEOUT {
+        match status(pool, pg, false).await? {
+            now if now.is_pending => {}
+            now if now.last > before => return Ok(now),
+            // Another OSD leads the group now.
+            _ => _ = status(pool, pg, true).await?,
+        }
+        sleep(STATUS_INTERVAL).await;
+    }
+    bail!("the scrub of {pg} has not ended within a day; see `cairn pg show {pg}`")
+}
+
+impl Scrubbed {
+    async fn add(&mut self, pool: &Pool, status: &ScrubStatus) -> anyhow::Result<()> {
+        self.objects += status.objects;
+        self.damaged += status.damaged;
+        for copy in status.copies.iter() {
+            let (namespace, name) = (copy.object.namespace.clone(), copy.object.name.clone());
+            self.copies.push(Damaged { osd: copy.osd.map(|osd| osd.0), namespace, name });
+        }
+        for copy in status.copies.iter().filter(|copy| copy.osd.is_none()).take(LOST_OBJECTS_MAX) {
+            let snapshots = image::lost_snapshots(pool, &copy.object).await?;
+            for part in image::lost_parts(pool, &copy.object).await? {
+                let (pool, image, snapshot_id) =
+                    (part.image.pool, part.image.image, part.snap.map(|snap| snap.0));
+                self.lost.push(Lost {
+                    pool,
+                    image,
+                    snapshot_id,
+                    snapshots: snapshots.clone(),
+                    offset: part.offset,
+                    length: part.len,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn text(&self, name: &str) -> String {
+        let Scrubbed { objects, damaged, copies, lost, .. } = self;
+        if *damaged == 0 {
+            return format!("Scrubbed {name}: {objects} objects, no damage.");
+        }
+        let rows = copies.iter().map(|copy| {
+            let osd = copy.osd.map_or_else(|| "all".to_owned(), |osd| OsdId(osd).to_string());
+            let state =
+                if copy.osd.is_some() { "being repaired" } else { "damaged everywhere, or different" };
+            [copy.name.clone(), copy.namespace.clone(), osd, state.to_owned()]
+        });
+        let mut text = columns(["NAME", "NAMESPACE", "OSD", "STATE"], rows);
+        if let rest @ 1.. = damaged.saturating_sub(copies.len() as u64) {
+            text += &format!("and {rest} more\n");
+        }
+        if !lost.is_empty() {
+            let rows = lost.iter().map(|part| {
+                let snap =
+                    part.snapshot_id.map(|_| format!("@{}", part.snapshots.join(","))).unwrap_or_default();
+                [
+                    format!("{}/{}{snap}", part.pool, part.image),
+                    part.offset.to_string(),
+                    part.length.to_string(),
+                ]
+            });
+            text += "\nNo copy has these parts of images. They can be read again when they are written:\n";
+            text += &columns(["IMAGE", ">OFFSET", ">LENGTH"], rows);
+        }
+        format!("{text}\nScrubbed {name}: {objects} objects, {damaged} damaged copies.")
+    }
+}
+
+/// Says why a group does not answer.
+pub fn explain(pg: PgId, error: OpError) -> anyhow::Error {
+    match error {
+        OpError::TimedOut { .. } => {
+            anyhow!("{pg} does not answer: it is not active, or has too few copies; see `cairn pg show {pg}`")
+        }
+        other => other.into(),
+    }
+}
+
+/// A sentence about objects that may still be found; empty if there are none.
+pub fn still_searched(unfound: &Unfound) -> String {
+    match unfound.searched {
+        0 => String::new(),
+        n => format!(" {n} objects are still being recovered."),
+    }
+}
+
+/// Delete all unfound objects of a placement group
+///
+/// Waiting operations then continue as if the objects never existed. The command fails while an OSD that may
+/// have an object is down: start that OSD, or declare its disk lost with `cairn osd lost`.
+#[derive(clap::Args)]
+pub struct MarkLost {
+    /// Id of the placement group, such as 1.1f
+    #[arg(value_parser = parse_pg)]
+    pg: PgId,
+    /// Confirm that the objects are lost for good
+    #[arg(long)]
+    yes: bool,
+    /// Delete them even if OSDs that may have them are down
+    #[arg(long)]
+    force: bool,
+}
+
+impl Action for MarkLost {
+    const COMMAND: &str = "pg mark-unfound-lost";
+    const RIGHT: &str = OSDS;
+    type Output = GivenUp;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let pg = self.pg;
+        if !self.yes {
+            return Err(invalid(format!(
+                "this deletes the unfound objects of {pg} for good; confirm with --yes"
+            )));
+        }
+        let (pool, since) = (pool_of(admin.client().await?, pg).await?, Instant::now());
+        let mut deleted = 0;
+        let unfound = loop {
+            match pool.give_up_unfound(pg.seed, self.force).await {
+                Ok((now_deleted, left)) => {
+                    deleted += now_deleted;
+                    if left > 0 {
+                        continue;
+                    }
+                }
+                Err(error) if error.code() == Some(ErrorCode::CANCELED) => {}
+                Err(error) => return Err(explain(pg, error)),
+            }
+            let unfound = pool.unfound(pg.seed, None, 1).await.map_err(|error| explain(pg, error))?;
+            let down = osds_in(&unfound, WitnessState::Down);
+            if unfound.total > 0 && !down.is_empty() && !self.force {
+                return Err(refused(pg, unfound.total, &down));
+            }
+            let is_done = unfound.total == 0 && (unfound.searched == 0 || deleted > 0);
+            if is_done || since.elapsed() >= ANSWERS_TIMEOUT {
+                break unfound;
+            }
+            sleep(ANSWERS_INTERVAL).await;
+        };
+        if unfound.total > 0 {
+            let silent = names(&osds_in(&unfound, WitnessState::Silent));
+            bail!(
+                "{} objects of {pg} are still unfound: {silent} may have them and has not answered; retry, or delete them \
+                 anyway with --force",
+                unfound.total
+            );
+        }
+        let text = format!(
+            "Deleted {} of {pg}.{}",
+            text::counted(deleted, "unfound object"),
+            still_searched(&unfound)
+        );
+        done(text, GivenUp { pg: pg.to_string(), deleted, searched: unfound.searched })
+    }
+}
+
+fn osds_in(unfound: &Unfound, state: WitnessState) -> Vec<OsdId> {
+    unfound.witnesses.iter().filter(|witness| witness.state == state).map(|witness| witness.osd).collect()
+}
+
+fn names(osds: &[OsdId]) -> String {
+    osds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn refused(pg: PgId, total: u64, down: &[OsdId]) -> anyhow::Error {
+    let (names, verb) = (names(down), if down.len() == 1 { "is" } else { "are" });
+    let id = down.first().map_or(0, |osd| osd.0);
+    anyhow!(
+        "{names} {verb} down and may have some of the {total} unfound objects of {pg}; start it; if its disk is lost, use \
+         `cairn osd lost {id} --yes`; or delete the objects anyway with --force"
+    )
+}

@@ -1,0 +1,215 @@
+//! Creates, changes and removes pools.
+
+use super::prelude::*;
+use crate::Refused;
+use crate::dependants::{References, refuse};
+use crate::document::pools::{APPLICATION, NewPool};
+use cairn_client::image::{self, check_unused};
+use cairn_mon_api::{PoolCommand, PoolSetting};
+use cairn_types::{Pool, PoolFlag, ShellWord};
+
+outputs! {
+    /// A setting of a pool.
+    Setting { name: String, key: String, value: String }
+}
+
+/// Create a pool
+#[derive(clap::Args)]
+pub struct Create {
+    /// Name of the pool
+    name: String,
+    /// Copies of each object [default: 3]
+    #[arg(long, value_name = "N")]
+    size: Option<u8>,
+    /// Copies that must be available for I/O [default: half of --size, rounded up]
+    #[arg(long, value_name = "N")]
+    min_size: Option<u8>,
+    /// Number of placement groups [default: from the number of OSDs]
+    #[arg(long, value_name = "N")]
+    pg_num: Option<u32>,
+    /// CRUSH rule [default: the first one]
+    #[arg(long)]
+    rule: Option<String>,
+    /// Application that uses the pool
+    #[arg(long, value_name = "NAME", default_value = APPLICATION)]
+    application: String,
+}
+
+impl Action for Create {
+    const COMMAND: &str = "pool create";
+    const RIGHT: &str = POOLS;
+    type Output = NewPool;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let Create { size, min_size, pg_num, .. } = *self;
+        let (name, rule, application) = (self.name.clone(), self.rule.clone(), self.application.clone());
+        let reply = admin
+            .change(Request::Pool(PoolCommand::Create { name, size, min_size, pg_num, rule, application }))
+            .await?;
+        let Reply::Pool { pool, pg_num } = reply else { return Err(unexpected(&reply)) };
+        let mut text = format!("Created pool '{}' (id {pool}, {pg_num} placement groups).", self.name);
+        if min_size.or(size.map(Pool::default_min_size)) == Some(1) && size != Some(1) {
+            text += " It serves also with a single copy: what is written then is lost if that disk fails.";
+        }
+        done(text, NewPool { name: self.name.clone(), id: pool, pg_num })
+    }
+}
+
+/// Change a setting of a pool
+///
+/// Settings: size and min_size (copies), pg_num, rule, application, quota_bytes and quota_objects (0 for
+/// none), autoscale, nodelete, nopgchange and nosizechange (true or false), name, trash (time for which
+/// removed images can be restored, such as 7d; 0 deletes them at once).
+#[derive(clap::Args)]
+pub struct Set {
+    /// Name of the pool
+    name: String,
+    /// Name of the setting
+    key: String,
+    /// New value
+    value: String,
+}
+
+// A role on one pool does not suffice: its quota and its size bound what it takes from the others.
+impl Action for Set {
+    const COMMAND: &str = "pool set";
+    const RIGHT: &str = POOLS;
+    type Output = Setting;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, key, value) = (self.name.clone(), self.key.clone(), self.value.clone());
+        let understood = if key == "trash" {
+            text::time_in_words(self.set_trash(admin).await?)
+        } else {
+            let setting = parse(&key, &value)?;
+            admin
+                .change(Request::Pool(PoolCommand::Set { name: name.clone(), setting: setting.clone() }))
+                .await?;
+            match setting {
+                PoolSetting::QuotaBytes(bytes @ 1..) => text::size(bytes),
+                _ => value.clone(),
+            }
+        };
+        done(format!("Set pool '{name}': {key} = {understood}."), Setting { name, key, value })
+    }
+}
+
+impl Set {
+    /// Sets how long removed images are kept. The pool itself has this setting, where clients of RBD look for it.
+    async fn set_trash(&self, admin: &Admin) -> anyhow::Result<Duration> {
+        let keep = text::parse_retention(&self.value)
+            .map_err(|why| invalid(format!("invalid trash '{}': {why}", self.value)))?;
+        let who = &admin.session.name;
+        if admin.mon().osd_map().await?.auth.get(who).is_some_and(|entity| !entity.rights.is_operator()) {
+            return Err(Refused::Forbidden(format!("{who} may not change pools: ask an operator")).into());
+        }
+        image::set_trash_keeps(&admin.pool(&self.name).await?, Some(keep).filter(|keep| !keep.is_zero()))
+            .await?;
+        Ok(keep)
+    }
+}
+
+fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {
+    let wanted = |what: &str| invalid(format!("invalid {key} '{value}': must be {what}"));
+    let copies = || value.parse::<u8>().map_err(|_| wanted("a number of copies, such as 3"));
+    let switch = || value.parse::<bool>().map_err(|_| wanted("true or false"));
+    Ok(match key {
+        "size" => PoolSetting::Size(copies()?),
+        "min_size" => PoolSetting::MinSize(copies()?),
+        "pg_num" => PoolSetting::PgNum(value.parse().map_err(|_| wanted("a number, such as 32"))?),
+        "rule" | "crush_rule" => PoolSetting::Rule(value.to_owned()),
+        "application" => PoolSetting::Application(value.to_owned()),
+        "quota_bytes" => PoolSetting::QuotaBytes(
+            text::parse_large_size(value).map_err(|_| wanted("a size, such as 10GiB, or 0"))?,
+        ),
+        "quota_objects" => PoolSetting::QuotaObjects(value.parse().map_err(|_| wanted("a number, or 0"))?),
+        "autoscale" => PoolSetting::Autoscale(switch()?),
+        "name" => PoolSetting::Name(value.to_owned()),
+        flag => match flag.parse::<PoolFlag>() {
+            Ok(flag) => PoolSetting::Flag(flag, switch()?),
+            Err(_) => {
+                return Err(invalid(format!("unknown setting '{key}'; `cairn pool set --help` lists them")));
+            }
+        },
+    })
+}
+
+/// Remove a pool with all its data
+///
+/// Nothing may need its images: no VM, open client, clone in another pool, protected snapshot or mirror.
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Name of the pool
+    name: String,
+    /// Name of the pool again, to confirm that its data is destroyed
+    #[arg(long, value_name = "NAME")]
+    confirm: Option<String>,
+    /// Remove it even if something needs its images, or if its OSDs do not answer
+    #[arg(long)]
+    force: bool,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "pool rm";
+    const RIGHT: &str = POOLS;
+    type Output = Removed;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = self.name.clone();
+        if self.confirm.as_ref() != Some(&name) {
+            return Err(invalid(format!(
+                "this destroys all data in pool '{name}'; confirm with --confirm {name}"
+            )));
+        }
+        if !self.force {
+            let (pool, word) = (admin.pool(&name).await?, ShellWord(&name));
+            let stays = || {
+                format!(
+                    "pool '{name}' stays; `cairn pool rm {word} --confirm {word} --force` removes it all the same"
+                )
+            };
+            let dependants = References::read(admin.mon()).await?.of_pool(&pool).await.with_context(stays)?;
+            refuse(&format!("remove pool '{name}'"), &dependants)?;
+            check_unused(&pool).await.with_context(stays)?;
+            if admin.pool(&name).await?.id() != pool.id() {
+                bail!("another pool has got the name '{name}' meanwhile; nothing was removed");
+            }
+        }
+        admin
+            .change(Request::Pool(PoolCommand::Remove { confirm: name.clone(), name: name.clone() }))
+            .await?;
+        done(format!("Removed pool '{name}'."), Removed { removed: name })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_pool_setting_is_parsed() {
+        for (key, value, setting) in [
+            ("size", "3", PoolSetting::Size(3)),
+            ("min_size", "2", PoolSetting::MinSize(2)),
+            ("pg_num", "64", PoolSetting::PgNum(64)),
+            ("quota_bytes", "1GiB", PoolSetting::QuotaBytes(1 << 30)),
+            ("autoscale", "false", PoolSetting::Autoscale(false)),
+            ("nodelete", "true", PoolSetting::Flag(PoolFlag::NoDelete, true)),
+        ] {
+            assert_eq!(parse(key, value).unwrap(), setting);
+        }
+        for (key, value, says) in [
+            ("size", "-1", "invalid size '-1': must be a number of copies, such as 3"),
+            ("quota_bytes", "much", "must be a size, such as 10GiB, or 0"),
+            ("nodelete", "yes", "must be true or false"),
+            ("colour", "red", "unknown setting 'colour'"),
+        ] {
+            let error = parse(key, value).unwrap_err().to_string();
+            assert!(error.contains(says), "{error}");
+        }
+    }
+}

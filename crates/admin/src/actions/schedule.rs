@@ -1,0 +1,171 @@
+//! Images that get snapshots by themselves.
+
+use super::image::{NamedImage, RemovedImage, named};
+use super::peer::reach;
+use super::prelude::*;
+use super::target::Target;
+use crate::dependants::schedules;
+use crate::name::ImageName;
+use cairn_client::image;
+use cairn_mon_api::schedules::{Destination, ImagePath, Keep, SchedulePatch};
+use cairn_mon_api::{Query, ScheduleCommand};
+use cairn_types::PoolId;
+
+outputs! {
+    /// The schedule of an image.
+    Scheduled { pool: String, name: String, every_ms: u64, keep: String, to: Option<String> }
+}
+
+fn path(name: &ImageName) -> ImagePath {
+    ImagePath { pool: name.pool.clone(), image: name.image.clone() }
+}
+
+/// Make snapshots of an image at regular times, or change its schedule
+///
+/// Options that are left out keep their value. A VM that uses the image goes on. Only scheduled snapshots are ever
+/// removed, never those that you make.
+#[derive(clap::Args)]
+pub struct Add {
+    /// Pool and name of the image, such as vms/disk1
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+    /// Time between two snapshots, such as 15min
+    #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
+    every: Option<Duration>,
+    /// Which snapshots stay. A new schedule has 8h,7d,4w: all of the last 8 hours, one a day for 7 days, one a week for 4 weeks
+    #[arg(long, value_name = "TIMES")]
+    keep: Option<Keep>,
+    /// Pool of another cluster where a copy follows the image, such as backup:vms
+    #[arg(long, value_name = "CLUSTER:POOL", value_parser = parse_destination)]
+    to: Option<Destination>,
+    /// Send nothing to the other cluster any more; the copy there stays
+    #[arg(long, conflicts_with = "to")]
+    no_copy: bool,
+}
+
+fn parse_destination(text: &str) -> Result<Destination, String> {
+    match text.split_once(':') {
+        Some((peer, pool)) if !peer.is_empty() && !pool.is_empty() => {
+            Ok(Destination { peer: peer.to_owned(), pool: pool.to_owned() })
+        }
+        _ => Err("must be CLUSTER:POOL, such as backup:vms".to_owned()),
+    }
+}
+
+/// The id that a pool has in another cluster.
+async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Result<PoolId> {
+    let map = schedules(admin.mon(), Query::SchedulesToRun).await?;
+    let peer = map.peers.get(&to.peer).ok_or_else(|| {
+        missing(format!(
+            "there is no cluster '{}'; `cairn peer ls` lists them, and `cairn peer add` adds one",
+            to.peer
+        ))
+    })?;
+    Ok(reach(peer).await?.pool(&to.pool).await?.id())
+}
+
+impl Action for Add {
+    const COMMAND: &str = "schedule add";
+    const RIGHT: &str = POOLS;
+    type Output = Scheduled;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
+        image::info(&target.pool, &name.image).await?;
+        let known = target.schedule().map(|(_, known)| known);
+        let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
+        let every_ms = every_ms.ok_or_else(|| {
+            invalid(format!("{name} has no schedule yet: say how often, such as --every 1h"))
+        })?;
+        if let Some(keep) = &self.keep {
+            keep.check(every_ms).map_err(invalid)?;
+        }
+        let new_to = match &self.to {
+            Some(to) => Some(Some((to.clone(), pool_there(admin, to).await?))),
+            None => self.no_copy.then_some(None),
+        };
+        let keep = self.keep.or(known.map(|known| known.keep)).unwrap_or(Keep::USUAL);
+        let to = self.to.clone().or_else(|| Some(known?.copy.as_ref()?.to.clone())).filter(|_| !self.no_copy);
+        let command = if target.has_ids {
+            // A rename that was killed has left the schedule under the old name.
+            target.tell_name(Some(&name.image)).await?;
+            let (id, every_ms) = (target.reference(), self.every.map(text::millis));
+            ScheduleCommand::Patch(Box::new(SchedulePatch {
+                image: path(name),
+                id,
+                every_ms,
+                keep: self.keep,
+                to: new_to,
+            }))
+        } else {
+            ScheduleCommand::Set { image: path(name), every_ms, keep, to: to.clone() }
+        };
+        admin.change(Request::Schedule(command)).await?;
+        let (every, to) = (text::time_in_words(Duration::from_millis(every_ms)), to.map(|to| to.to_string()));
+        let copy = to.as_ref().map(|to| format!(" A copy in {to} follows.")).unwrap_or_default();
+        let text = format!("{name} gets a snapshot every {every}. These stay: {}.{copy}", keep.in_words());
+        done(
+            text,
+            Scheduled {
+                pool: name.pool.clone(),
+                name: name.image.clone(),
+                every_ms,
+                keep: keep.to_string(),
+                to,
+            },
+        )
+    }
+}
+
+/// Make the next snapshot of an image now, and send it to the other cluster
+#[derive(clap::Args)]
+pub struct Run {
+    /// Pool and name of the image, such as vms/disk1
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+}
+
+impl Action for Run {
+    const COMMAND: &str = "schedule run";
+    const RIGHT: &str = POOLS;
+    type Output = NamedImage;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.change(Request::Schedule(ScheduleCommand::Run { image: path(&self.name) })).await?;
+        done(format!("{} gets a snapshot now.", self.name), named(&self.name))
+    }
+}
+
+/// End the schedule of an image; its snapshots stay
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Pool and name of the image, such as vms/disk1
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "schedule rm";
+    const RIGHT: &str = POOLS;
+    type Output = RemovedImage;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        admin.change(Request::Schedule(ScheduleCommand::Remove { image: path(name) })).await?;
+        let removed =
+            RemovedImage { pool: name.pool.clone(), removed: name.image.clone(), kept_until_ms: None };
+        done(format!("{name} gets no more scheduled snapshots. Those that it has stay."), removed)
+    }
+}

@@ -1,0 +1,122 @@
+//! The image that an action changes, with the references to it.
+
+use super::prelude::*;
+use crate::dependants::{Dependant, References, refuse};
+use crate::name::ImageName;
+use cairn_client::Pool;
+use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::schedules::{ImagePath, Schedule};
+use cairn_mon_api::{NamedImage, PoolCommand, ScheduleCommand};
+use cairn_types::Timestamp;
+
+pub struct Target<'a> {
+    admin: &'a Admin,
+    pub name: ImageName,
+    pub pool: Pool,
+    pub id: String,
+    pub has_ids: bool,
+    references: References,
+}
+
+impl<'a> Target<'a> {
+    pub async fn find(admin: &'a Admin, name: &ImageName) -> anyhow::Result<Target<'a>> {
+        let pool = admin.pool(&name.pool).await?;
+        let id = image::id_of(&pool, &name.image).await?;
+        let (references, has_ids) = (References::read(admin.mon()).await?, admin.has_ids().await?);
+        Ok(Target { admin, name: name.clone(), pool, id, has_ids, references })
+    }
+
+    /// How VMs and schedules refer to it.
+    pub fn reference(&self) -> ImageId {
+        ImageId {
+            pool: self.pool.id(),
+            name: self.name.image.clone(),
+            id: self.has_ids.then(|| self.id.clone()),
+        }
+    }
+
+    pub fn vms(&self) -> Vec<VmName> {
+        self.references.vms(&self.pool, &self.name.image, &self.id)
+    }
+
+    pub fn schedule(&self) -> Option<(&ImagePath, &Schedule)> {
+        self.references.schedule(&self.pool, &self.name.image, &self.id)
+    }
+
+    pub fn referrers(&self) -> Vec<Dependant> {
+        self.references.of_image(&self.pool, &self.name.image, &self.id)
+    }
+
+    /// The first of its VMs that runs.
+    pub async fn running_vm(&self) -> Option<VmName> {
+        for name in self.vms() {
+            if self.admin.mon().vm(&name).await.is_ok_and(|found| found.vm.placement.occupies().is_some()) {
+                return Some(name);
+            }
+        }
+        None
+    }
+
+    /// Names the VM, where the image library knows only a session.
+    pub async fn explain<T>(&self, outcome: Result<T, ImageError>) -> anyhow::Result<T> {
+        if let Err(ImageError::InUse { .. }) = &outcome
+            && let Some(vm) = self.running_vm().await
+        {
+            bail!("image {} is in use by VM {vm}; stop it first with `cairn vm shutdown {vm}`", self.name);
+        }
+        Ok(outcome?)
+    }
+
+    /// Fails if its removal would break something other than the VM `except`.
+    pub async fn check_removal(&self, except: Option<&VmName>) -> anyhow::Result<()> {
+        let mut dependants = self.references.of_removal(&self.pool, &self.name.image, &self.id).await?;
+        dependants.retain(|dependant| !matches!(dependant, Dependant::Vm(vm) if Some(vm) == except));
+        refuse(&format!("remove image {}", self.name), &dependants)
+    }
+
+    /// Moves it to the trash for a time, or deletes it. Returns the time until which it is kept.
+    pub async fn remove(&self, keep: Option<Duration>) -> anyhow::Result<Option<Timestamp>> {
+        let (pool, name) = (&self.pool, &self.name.image);
+        self.tell_name(Some(name)).await?;
+        let until = match keep {
+            None => None,
+            Some(keep) => match image::move_to_trash(pool, name, Timestamp(now_ms()), keep).await {
+                // Nobody can use what is left of it.
+                Err(ImageError::Unfinished { .. }) => None,
+                moved => Some(self.explain(moved).await?),
+            },
+        };
+        if until.is_none() {
+            let progress = progress::bar("removing", "objects");
+            self.explain(image::remove(pool, name, progress.counter()).await).await?;
+        }
+        self.tell_name(None).await?;
+        Ok(until)
+    }
+
+    /// Tells the monitors its name, or that it has none. Its references get its id, so a namesake is never taken for it.
+    pub async fn tell_name(&self, to: Option<&String>) -> anyhow::Result<()> {
+        let from = self.name.image.clone();
+        if self.has_ids {
+            let named = NamedImage { pool: self.pool.id(), id: self.id.clone(), from, to: to.cloned() };
+            self.admin.change(Request::Pool(PoolCommand::NameImage(named))).await?;
+        } else if let Some((image, _)) = self.schedule().filter(|_| to != Some(&from)) {
+            self.admin.change(Request::Schedule(ScheduleCommand::Remove { image: image.clone() })).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Opens an image for work that the client of a running VM may have to do, and closes it afterwards.
+pub async fn shared<T>(
+    pool: &Pool,
+    name: &str,
+    work: impl AsyncFnOnce(&Image<Pool>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let image = Image::open(pool, name, OpenMode::ReadWrite(LockPolicy::HandOver)).await?;
+    let outcome = work(&image).await;
+    let closed = image.close().await;
+    outcome.and_then(|value| Ok(closed.map(|()| value)?))
+}

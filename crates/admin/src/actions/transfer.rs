@@ -1,0 +1,188 @@
+//! Fills images from files. A partial result can never be opened.
+
+use super::image::{SizedImage, sized};
+use super::prelude::*;
+use crate::name::ImageName;
+use crate::progress::Progress;
+use cairn_client::image::{self, CreateOptions, DiffHeader, Image, LockPolicy, OpenMode, check_diff};
+use cairn_client::{ObjectIo, Pool};
+use cairn_files::{Origin, is_standard};
+use cairn_types::ShellWord;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+outputs! {
+    /// The changes of an image between two snapshots.
+    Changes { pool: String, name: String, from_snapshot: Option<String>, snapshot: Option<String>, size: u64 }
+}
+
+impl Changes {
+    /// Describes a diff of an image.
+    pub fn new(name: &ImageName, header: DiffHeader) -> Changes {
+        let DiffHeader { from, to, size, .. } = header;
+        Changes { pool: name.pool.clone(), name: name.image.clone(), from_snapshot: from, snapshot: to, size }
+    }
+}
+
+/// Create an image from a file, a device, a URL or the standard input
+///
+/// Raw disks are copied without zeros and holes. Compressed files and archives are unpacked. Other formats (qcow2, VMDK,
+/// VDI, VHDX, VPC) are converted by qemu-img, which must be installed. Files of `rbd export --export-format 2` have
+/// snapshots, which the image gets, too. The image cannot be opened before it is complete. A failed or interrupted import
+/// removes it.
+#[derive(clap::Args)]
+pub struct Import {
+    /// File, device, pipe or URL; - is the standard input
+    file: PathBuf,
+    /// Pool and name of the new image, such as vms/disk1
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+    /// Size of the image; required for a pipe [default: size of the disk, rounded up to 512 bytes]
+    #[arg(long, value_parser = text::parse_disk_size)]
+    size: Option<u64>,
+    /// Copy the bytes as they are, whatever their format
+    #[arg(long)]
+    raw: bool,
+}
+
+impl Action for Import {
+    const COMMAND: &str = "image import";
+    const RIGHT: &str = POOLS;
+    const NO_ROUTE: Option<&str> = Some("reads a file of the caller; the routes for uploads do the same");
+    type Output = SizedImage;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let Import { file, name, size, raw } = self;
+        let (origin, progress) = (Origin::of(file), progress::bar("importing", "bytes"));
+        let (shown, told) = (name.to_string(), steps(&progress));
+        check_free(&admin.pool(&name.pool).await?, &name.image).await?;
+        let import =
+            admin.interruptible(cairn_files::Import::open(&origin, &shown, *size, *raw, &told)).await?;
+        let size =
+            fill(admin, name, import.options(), async |image| import.copy_to(image, &told).await).await?;
+        done(format!("Imported {origin} as image {name} ({}).", text::bytes(size)), sized(name, size))
+    }
+}
+
+/// Fails if the name is taken, before a download of an hour finds that out.
+pub(super) async fn check_free(pool: &Pool, name: &str) -> Result<(), image::ImageError> {
+    match image::info(pool, name).await {
+        Ok(_) => Err(image::ImageError::Exists { pool: pool.pool_name().to_owned(), name: name.to_owned() }),
+        Err(_) => Ok(()),
+    }
+}
+
+pub(super) fn steps(progress: &Progress) -> impl Fn(&'static str, u64, u64) + '_ {
+    |step, done, total| {
+        progress.set_message(step);
+        progress.counter()(done, total);
+    }
+}
+
+/// Creates an image and fills it with `copy`. If that fails, no image is left. Returns the image's size.
+pub(super) async fn fill(
+    admin: &Admin,
+    name: &ImageName,
+    options: CreateOptions,
+    copy: impl AsyncFnOnce(&Image<Pool>) -> anyhow::Result<()>,
+) -> anyhow::Result<u64> {
+    let pool = admin.pool(&name.pool).await?;
+    let image = image::begin(&pool, &name.image, options).await?;
+    let filled = admin.interruptible(async {
+        copy(&image).await?;
+        anyhow::Ok(image.finish().await?)
+    });
+    if let Err(error) = filled.await {
+        discard(admin, &pool, &image).await;
+        return Err(error);
+    }
+    image.close().await?;
+    Ok(image.size())
+}
+
+/// Removes an image that a failed action has created, but not a namesake.
+pub(super) async fn discard(admin: &Admin, pool: &Pool, image: &Image<Pool>) {
+    let info = image.info();
+    let removed = admin.interruptible(async {
+        // The removal says what is wrong, if this fails.
+        let _ = image.close().await;
+        match image::name_by_id(pool, &info.id).await? {
+            Some(name) => image::remove(pool, &name, |_, _| {}).await,
+            None => Ok(()),
+        }
+    });
+    if let Err(why) = removed.await {
+        let name = format!("{}/{}", pool.pool_name(), info.name);
+        let word = ShellWord(&name);
+        progress::note(&format!(
+            "cannot remove the incomplete image {name} ({why}); remove it with `cairn image rm {word}`"
+        ));
+    }
+}
+
+/// Apply a file of export-diff to an image that is not in use
+///
+/// The image must have the snapshot from which the diff starts, and not be changed since. It gets the snapshot with
+/// which the diff ends. An interrupted import can be repeated.
+#[derive(clap::Args)]
+pub struct ImportDiff {
+    /// File or pipe; - is the standard input
+    file: PathBuf,
+    /// Pool and name of the image, such as vms/disk1
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+}
+
+/// Opens a file, or the standard input for `-`.
+pub fn open(path: &Path) -> anyhow::Result<File> {
+    match is_standard(path) {
+        true => Ok(io::stdin().as_fd().try_clone_to_owned()?.into()),
+        false => File::open(path).with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+/// Opens a diff. One in a file is checked, so that an incomplete one changes nothing.
+async fn open_diff(path: &Path, progress: &Progress) -> anyhow::Result<tokio::fs::File> {
+    let input = open(path)?;
+    let is_file = input.metadata()?.is_file();
+    let mut input = tokio::fs::File::from_std(input);
+    if is_file {
+        let header = check_diff(&mut input).await.with_context(|| path.display().to_string())?;
+        progress.set_length(header.size);
+    }
+    Ok(input)
+}
+
+impl Action for ImportDiff {
+    const COMMAND: &str = "image import-diff";
+    const RIGHT: &str = POOLS;
+    const NO_ROUTE: Option<&str> = Some("reads a file of the caller");
+    type Output = Changes;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, progress) = (&self.name, progress::bar("importing", "bytes"));
+        let input = admin.interruptible(open_diff(&self.file, &progress)).await?;
+        let pool = admin.pool(&name.pool).await?;
+        let image = Image::open(&pool, &name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+        let imported =
+            admin.interruptible(image::import_diff(&image, input, &|done| progress.set_position(done))).await;
+        let closed = image.close().await;
+        let header = imported?;
+        closed?;
+        let text = match &header.to {
+            Some(snap) => format!("Image {name} has the changes, and snapshot {snap}."),
+            None => format!("Image {name} has the changes."),
+        };
+        done(text, Changes::new(name, header))
+    }
+}

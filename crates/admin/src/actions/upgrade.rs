@@ -1,0 +1,103 @@
+//! Raises the levels of a cluster.
+
+use super::prelude::*;
+use crate::session::Session;
+use crate::versions;
+use cairn_mon_api::{ClusterCommand, Process, Versions};
+use cairn_types::{Level, Levels};
+use cairn_wire::ErrorCode;
+
+/// Time for which processes whose builds are unknown are waited for. A new leader learns them within seconds.
+const UNKNOWN_MAX: Duration = Duration::from_secs(15);
+const INTERVAL: Duration = Duration::from_secs(1);
+
+outputs! {
+    /// The level of the cluster.
+    Raised { level: u8, raised: bool }
+    /// The level that clients need, and those that lack it.
+    Required { client_level: u8, shut_out: Vec<String> }
+}
+
+fn below(versions: &Versions, level: Level, is_meant: impl Fn(&Process) -> bool) -> Vec<String> {
+    let old = versions.processes.iter().filter(|process| process.build.level < level && is_meant(process));
+    old.map(ToString::to_string).collect()
+}
+
+async fn raise(session: &Session, levels: Levels) -> anyhow::Result<()> {
+    let since = Instant::now();
+    loop {
+        match session.mon.change(Request::Cluster(ClusterCommand::Raise(levels))).await {
+            Err(error) if error.code() == ErrorCode::AGAIN && since.elapsed() < UNKNOWN_MAX => {
+                sleep(INTERVAL).await
+            }
+            done => return Ok(done.map(drop)?),
+        }
+    }
+}
+
+/// Raise the cluster's level, so that new features can be used; there is no way back
+///
+/// It names the daemons that are still too old. Old clients, gateways and VM processes keep working.
+#[derive(clap::Args)]
+pub struct Finish {}
+
+impl Action for Finish {
+    const COMMAND: &str = "upgrade finish";
+    const RIGHT: &str = SETTINGS;
+    type Output = Raised;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let listing = versions::read(&admin.session).await?;
+        let (levels, level) = (listing.versions.levels, Level::NEWEST);
+        if levels.cluster >= level {
+            let level = levels.cluster.0;
+            return done(format!("The cluster has level {level} already."), Raised { level, raised: false });
+        }
+        // The leader checks this too, but an old one could not even read the request.
+        let old = below(&listing.versions, level, Process::is_daemon_or_agent);
+        if !old.is_empty() {
+            bail!("level {level} is too new for {}: first {}", old.join(", "), listing.how_to_restart());
+        }
+        raise(&admin.session, Levels { cluster: level, ..levels }).await?;
+        done(format!("The cluster now has level {level}."), Raised { level: level.0, raised: true })
+    }
+}
+
+/// Refuse clients below the cluster's level from now on; there is no way back
+///
+/// Only a feature that old clients would misread asks for this. Without --yes it lists the connected ones.
+#[derive(clap::Args)]
+pub struct RequireClients {
+    /// Do it: their I/O stops
+    #[arg(long)]
+    yes: bool,
+}
+
+impl Action for RequireClients {
+    const COMMAND: &str = "upgrade require-clients";
+    const RIGHT: &str = SETTINGS;
+    type Output = Required;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let versions = versions::read(&admin.session).await?.versions;
+        let Levels { cluster, clients } = versions.levels;
+        if cluster < Level::NEWEST {
+            bail!(
+                "this needs level {}, but the cluster has level {cluster}: `cairn upgrade finish` raises it",
+                Level::NEWEST
+            );
+        }
+        let old = below(&versions, cluster, |_| true);
+        if clients < cluster {
+            if !self.yes {
+                let who = if old.is_empty() { "none that is connected".to_owned() } else { old.join(", ") };
+                bail!(
+                    "this shuts out all clients below level {cluster}, now {who}, and also old clusters that mirror \
+                     to this one: upgrade them, or add --yes"
+                );
+            }
+            raise(&admin.session, Levels { cluster, clients: cluster }).await?;
+        }
+        done(format!("Clients need level {cluster}."), Required { client_level: cluster.0, shut_out: old })
+    }
+}

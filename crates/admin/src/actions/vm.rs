@@ -1,0 +1,273 @@
+//! Starts, stops, moves and removes VMs.
+
+use super::prelude::*;
+use super::target::Target;
+pub use super::vm_wait::PLAN_TIMEOUT;
+use super::vm_wait::{destination, until_it_has_moved, until_it_runs, until_it_stops};
+use crate::dependants::{clients, leads_to, or_gone};
+use crate::name::ImageName;
+use cairn_client::image::{self, ImageError};
+use cairn_ha::{Command, Vm, VmName};
+use cairn_mon_api::hardware::{ImageId, Link};
+use cairn_mon_api::{VmAction, VmCommand, WholeVm, Work};
+use cairn_types::{HostName, ShellWord};
+
+outputs! {
+    /// A VM, and where it runs. It has a task if that was not waited for.
+    Placed {
+        name: String,
+        state: String,
+        node: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        task: Option<u64>,
+    }
+    /// A VM after a live migration.
+    Moved { name: String, state: String, node: Option<String>, from: String, took_ms: u64 }
+    /// A former VM, with the images that were made for it.
+    RemovedVm { removed: String, images: Vec<String>, images_removed: bool }
+}
+
+pub(super) fn placed(name: &VmName, vm: &Vm) -> Placed {
+    let node = vm.placement.occupies().map(ToString::to_string);
+    Placed { name: name.to_string(), state: vm.placement.phase.to_string(), node, task: None }
+}
+
+pub(super) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply> {
+    Ok(admin.change(Request::Vm(VmCommand::Ha(command))).await?)
+}
+
+async fn as_it_is(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+    let placed = placed(name, &admin.mon().vm(name).await?.vm);
+    done(format!("VM {name} is {}.", placed.state), placed)
+}
+
+pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+    ask(admin, Command::Start { vm: name.clone() }).await?;
+    if !admin.waits() {
+        return as_it_is(admin, name).await;
+    }
+    let placed = placed(name, &until_it_runs(&admin.session, name).await?);
+    done(format!("VM {name} runs on {}.", placed.node.as_deref().unwrap_or_default()), placed)
+}
+
+async fn stop(admin: &Admin, name: &VmName, at_once: bool) -> anyhow::Result<Done<Placed>> {
+    ask(admin, Command::Stop { vm: name.clone(), at_once }).await?;
+    if !admin.waits() {
+        return as_it_is(admin, name).await;
+    }
+    done(format!("VM {name} is stopped."), placed(name, &until_it_stops(&admin.session, name).await?))
+}
+
+fn node_of<'a>(name: &VmName, vm: &'a Vm) -> anyhow::Result<&'a HostName> {
+    vm.placement
+        .occupies()
+        .with_context(|| format!("VM {name} does not run: `cairn vm start {name}` starts it"))
+}
+
+async fn act(admin: &Admin, name: &VmName, action: VmAction, result: &str) -> anyhow::Result<Done<Placed>> {
+    let vm = admin.mon().vm(name).await?.vm;
+    let task =
+        super::node::job_on(admin, node_of(name, &vm)?, Work::ActOnVm { vm: name.clone(), action }).await?;
+    done(format!("VM {name} {result}."), Placed { task, ..placed(name, &vm) })
+}
+
+/// Declares actions whose request is only the name of a VM.
+macro_rules! buttons {
+    ($($(#[doc = $doc:literal])* $Name:ident $command:literal => $run:ident($($argument:expr),*);)*) => {$(
+        $(#[doc = $doc])*
+        #[derive(clap::Args)]
+        pub struct $Name {
+            /// Name of the VM
+            name: VmName,
+        }
+
+        impl Action for $Name {
+            const COMMAND: &str = $command;
+            const RIGHT: &str = VMS;
+            type Output = Placed;
+
+            fn subject(&self) -> Option<String> {
+                Some(self.name.to_string())
+            }
+
+            async fn run(&self, admin: &Admin) -> Outcome<Self> {
+                $run(admin, &self.name, $($argument),*).await
+            }
+        }
+    )*};
+}
+
+buttons! {
+    /// Start a VM, and keep it running
+    Start "vm start" => start();
+    /// Have the operating system of a VM shut down; after 2 min its plug is pulled
+    Shutdown "vm shutdown" => stop(false);
+    /// Stop a VM at once, as by pulling its plug
+    Stop "vm stop" => stop(true);
+    /// Press the reset button of a VM
+    Reset "vm reset" => act(VmAction::Reset, "was reset");
+    /// Stop the processors of a VM
+    Pause "vm pause" => act(VmAction::Pause, "is paused");
+    /// Let the processors of a paused VM go on
+    Resume "vm resume" => act(VmAction::Resume, "goes on");
+}
+
+/// Move a running VM to another machine without interrupting it
+///
+/// The VM keeps its memory and its connections; it stands still for about a tenth of a second. VMs that a rule keeps
+/// together move together. If anything fails, the VM goes on where it was.
+///
+/// Ctrl-C ends only this command, and the VM moves on. `--cancel` ends the move.
+#[derive(clap::Args)]
+pub struct Migrate {
+    /// Name of the VM
+    name: VmName,
+    /// The machine; without it, the one that the VM would get if it were started now
+    #[arg(long, value_name = "NODE")]
+    to: Option<HostName>,
+    /// End the move in progress: the VM goes on where it is
+    #[arg(long, conflicts_with = "to")]
+    cancel: bool,
+}
+
+impl Action for Migrate {
+    const COMMAND: &str = "vm migrate";
+    const RIGHT: &str = VMS;
+    type Output = Moved;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        if self.cancel {
+            ask(admin, Command::Stay { vm: name.clone() }).await?;
+        }
+        let WholeVm { vm, hardware } = admin.mon().vm(name).await?;
+        let from = node_of(name, &vm)?;
+        let moved = |vm: &Vm, took| {
+            let Placed { name, state, node, .. } = placed(name, vm);
+            Moved { name, state, node, from: from.to_string(), took_ms: text::millis(took) }
+        };
+        if self.cancel {
+            return done(format!("VM {name} is on {from}."), moved(&vm, Duration::ZERO));
+        }
+        let to = destination(&admin.session, name, self.to.as_ref(), from).await?;
+        if hardware.nets.iter().any(|net| matches!(net.link, Link::User { .. })) {
+            progress::note(&format!(
+                "connections through the user-mode network of VM {name} will be cut; a bridge keeps them"
+            ));
+        }
+        let since = Instant::now();
+        ask(admin, Command::Migrate { vm: name.clone(), to: to.clone() }).await?;
+        if !admin.waits() {
+            return done(
+                format!("VM {name} moves to {to}."),
+                moved(&admin.mon().vm(name).await?.vm, Duration::ZERO),
+            );
+        }
+        let (vm, took) = (until_it_has_moved(&admin.session, name, &to).await?, since.elapsed());
+        done(
+            format!("VM {name} has moved from {from} to {to} in {:.1} s.", took.as_secs_f64()),
+            moved(&vm, took),
+        )
+    }
+}
+
+/// Remove a VM that is stopped
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Name of the VM
+    name: VmName,
+    /// Remove the images that were made for it, too: all of its data is lost
+    #[arg(long)]
+    disks: bool,
+    /// With --disks: remove them even if another VM, a mirror or a protected snapshot needs them
+    #[arg(long)]
+    force: bool,
+}
+
+impl Remove {
+    /// Checks that one of the VM's images can be removed. Returns it with its time in the trash; `None` if it is gone.
+    async fn removable<'a>(
+        &self,
+        admin: &'a Admin,
+        name: &ImageName,
+        reference: &ImageId,
+    ) -> anyhow::Result<Option<(Target<'a>, Option<Duration>)>> {
+        admin.require(POOLS, Some(&name.pool))?;
+        let target = match Target::find(admin, name).await {
+            Err(error) if matches!(error.downcast_ref(), Some(ImageError::NotFound { .. })) => {
+                return Ok(None);
+            }
+            found => found?,
+        };
+        if !leads_to(reference, &target.pool, &name.image, &target.id) {
+            return Ok(None);
+        }
+        let keep = image::trash_keeps(&target.pool).await?;
+        let count = or_gone(image::snapshots(&target.pool, &name.image).await)?.len();
+        if count > 0 && keep.is_none() {
+            return Err(ImageError::HasSnapshots { image: name.to_string(), count }.into());
+        }
+        if !self.force {
+            target.check_removal(Some(&self.name)).await?;
+            if let Some(client) = clients(&target.pool, &name.image).await?.first() {
+                bail!("cannot remove image {name}: it is in use by {client}; stop that client first");
+            }
+        }
+        Ok(Some((target, keep)))
+    }
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "vm rm";
+    const RIGHT: &str = VMS;
+    type Output = RemovedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let (WholeVm { vm, hardware }, map) = (admin.mon().vm(name).await?, admin.mon().osd_map().await?);
+        if vm.placement.occupies().is_some() {
+            bail!("VM {name} is {}; stop it first: `cairn vm shutdown {name}`", vm.placement.phase);
+        }
+        // Others, such as an ISO for several VMs, were not made for this one.
+        let is_own = |image: &&ImageId| {
+            image
+                .name
+                .strip_prefix(&name.to_string())
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        let (mut images, mut doomed) = (Vec::new(), Vec::new());
+        for reference in hardware.images().filter(is_own) {
+            let Some(pool) = map.pools.get(&reference.pool) else { continue };
+            let image = ImageName { pool: pool.name.clone(), image: reference.name.clone() };
+            if self.disks {
+                // All are checked first: without the VM, nothing would lead to the rest.
+                doomed.extend(self.removable(admin, &image, reference).await?);
+            }
+            images.push(image.to_string());
+        }
+        ask(admin, Command::Remove { vm: name.clone() }).await?;
+        for (target, keep) in doomed {
+            target
+                .remove(keep)
+                .await
+                .with_context(|| format!("VM {name} is removed, but not all of {}", images.join(", ")))?;
+        }
+        let text = match images.first().filter(|_| !self.disks) {
+            None => format!("VM {name} is removed."),
+            Some(first) => format!(
+                "VM {name} is removed. Its images are left: {}. `cairn image rm {}` removes one.",
+                images.join(", "),
+                ShellWord(first)
+            ),
+        };
+        done(text, RemovedVm { removed: name.to_string(), images, images_removed: self.disks })
+    }
+}

@@ -1,0 +1,237 @@
+//! Creates a VM with its images.
+
+use super::prelude::*;
+use super::transfer::check_free;
+use super::vm::{Placed, placed, start};
+use super::vm_images::Images;
+use super::vm_net::{CreateNet, parse_net};
+use super::vm_settings::{Settings, existing};
+use crate::call::Content;
+use crate::local::device::random_uuid;
+use crate::name::{ImageAt, ImageName};
+use cairn_client::image;
+use cairn_files::Origin;
+use cairn_files::text::{TEXT_LEN_MAX, bytes};
+use cairn_ha::{Spec, VmName};
+use cairn_mon_api::hardware::{Disk, DiskKind, Firmware, Kernel, Link, Mac, Net, UEFI_VARIABLES_LEN};
+use cairn_mon_api::{Hardware, VmCommand};
+use cairn_mon_client::CallError;
+use cairn_wire::ErrorCode;
+use std::path::PathBuf;
+
+/// Size of a disk that nothing is copied to.
+const DISK_LEN: u64 = 20 << 30;
+const CPUS: u16 = 2;
+
+/// Create a VM and start it
+///
+/// Its disks are images, so every machine can run it. If its machine fails, it is started on another one within seconds.
+#[derive(clap::Args)]
+pub struct Create {
+    /// Name of the VM
+    name: VmName,
+    #[command(flatten)]
+    settings: Settings,
+    /// Size of its disk [default: 20GiB, or that of --from]
+    #[arg(long, value_name = "SIZE", value_parser = text::parse_large_size)]
+    disk: Option<u64>,
+    /// Pool for its images
+    #[arg(long, default_value = "vms")]
+    pool: String,
+    /// Fill the disk from a file or URL, from another image (POOL/NAME), or at once from a snapshot (POOL/NAME@SNAPSHOT). An
+    /// image with the name of the VM becomes its disk
+    #[arg(long, value_name = "FILE|IMAGE")]
+    from: Option<String>,
+    /// CD to install from: an ISO file or URL, or an image with one
+    #[arg(long, value_name = "FILE|IMAGE")]
+    iso: Option<String>,
+    /// Network card: bridge=BRIDGE, or user[,forward=tcp:PORT:GUESTPORT]…, which needs no bridge; none for no network
+    #[arg(long, value_name = "NET", value_parser = parse_net, default_value = "user")]
+    net: Vec<CreateNet>,
+    /// Use UEFI instead of a BIOS
+    #[arg(long)]
+    uefi: bool,
+    /// Start this Linux kernel directly
+    #[arg(long, value_name = "FILE", conflicts_with = "uefi")]
+    kernel: Option<PathBuf>,
+    /// Its initial file system
+    #[arg(long, value_name = "FILE", requires = "kernel")]
+    initrd: Option<PathBuf>,
+    /// Its command line
+    #[arg(long, value_name = "TEXT", requires = "kernel", default_value = "")]
+    append: String,
+    /// Set the guest up with this file for cloud-init
+    #[arg(long, value_name = "FILE")]
+    user_data: Option<Content>,
+    /// Leave it stopped
+    #[arg(long)]
+    no_start: bool,
+}
+
+enum Source {
+    File(Origin),
+    Image(ImageAt),
+}
+
+/// Tells a file from an image. `vms/disk1` may be both: then it is the file. The API names only images.
+fn source(admin: &Admin, text: Option<&str>) -> anyhow::Result<Option<Source>> {
+    let Some(text) = text else { return Ok(None) };
+    let origin = Origin::of(text.as_ref());
+    if admin.is_local() && !matches!(&origin, Origin::Path(path) if !path.exists()) {
+        return Ok(Some(Source::File(origin)));
+    }
+    let image: ImageAt = text.parse().map_err(|_| match admin.is_local() {
+        true => invalid(format!("there is no file {origin}, and an image is named as POOL/NAME")),
+        false => invalid(format!("invalid image '{origin}': must be such as vms/disk1; upload a file first")),
+    })?;
+    // A VM shows its user what is on an image, as a download does.
+    admin.require(POOLS, Some(&image.image.pool))?;
+    Ok(Some(Source::Image(image)))
+}
+
+/// Whether the monitors refused a change, so that nothing was changed.
+fn is_refused(error: &CallError) -> bool {
+    matches!(error, CallError::Refused { .. })
+}
+
+fn net(link: Link) -> Net {
+    Net { mac: Mac::from_random(cairn_net::random_u64()), link }
+}
+
+impl Create {
+    /// Makes the images. What fails quickly comes first, and a clone, which is finished at once, last.
+    async fn add_images(
+        &self,
+        admin: &Admin,
+        images: &mut Images<'_>,
+        hardware: &mut Hardware,
+        from: Option<Source>,
+        iso: Option<Source>,
+    ) -> anyhow::Result<()> {
+        let own =
+            |suffix: &str| ImageName { pool: self.pool.clone(), image: format!("{}{suffix}", self.name) };
+        let size = self.disk.map(text::whole_sectors);
+        // Such as one from another cluster.
+        let is_adopted =
+            matches!(&from, Some(Source::Image(ImageAt { image, snap: None })) if *image == own(""));
+        if is_adopted && size.is_some() {
+            return Err(invalid(format!("image {} becomes the disk as it is: leave --disk out", own(""))));
+        }
+        if !is_adopted && let Err(error) = check_free(&images.pool, &images.name("")).await {
+            bail!("{error}; remove it, or make it the disk with --from {}", own(""));
+        }
+        let mut seed = None;
+        if let Some(Content(given)) = &self.user_data {
+            let user_data = if admin.is_local() {
+                bytes(given.as_ref(), TEXT_LEN_MAX)?
+            } else {
+                given.as_encoded_bytes().to_vec()
+            };
+            let content =
+                cairn_vm::cloud_init::disk(&self.name, hardware.uuid, &user_data).map_err(invalid)?;
+            seed = Some(Disk { image: images.bytes(".seed", content).await?, kind: DiskKind::ReadOnly });
+        }
+        if let Some(file) = &self.kernel {
+            let image = images.file(".kernel", &Origin::of(file), None, true).await?;
+            let initrd = match &self.initrd {
+                Some(file) => Some(images.file(".initrd", &Origin::of(file), None, true).await?),
+                None => None,
+            };
+            hardware.kernel = Some(Kernel { image, initrd, append: self.append.clone() });
+        }
+        if self.uefi {
+            let variables = match is_adopted && image::info(&images.pool, &images.name(".uefi")).await.is_ok()
+            {
+                true => existing(admin, &self.name, &own(".uefi"), DiskKind::Disk).await?.image,
+                false => images.empty(".uefi", UEFI_VARIABLES_LEN).await?,
+            };
+            hardware.firmware = Firmware::Uefi { variables };
+        }
+        let cd = match iso {
+            None => None,
+            Some(Source::File(file)) => {
+                Some(Disk { image: images.file(".iso", &file, None, false).await?, kind: DiskKind::Cdrom })
+            }
+            Some(Source::Image(ImageAt { snap: Some(snap), .. })) => {
+                return Err(invalid(format!("a CD is an image, not its snapshot {snap}")));
+            }
+            Some(Source::Image(iso)) => Some(existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?),
+        };
+        let image = match from {
+            _ if is_adopted => existing(admin, &self.name, &own(""), DiskKind::Disk).await?.image,
+            None => images.empty("", size.unwrap_or(DISK_LEN)).await?,
+            Some(Source::File(file)) => images.file("", &file, size, false).await?,
+            Some(Source::Image(image)) => images.copy(&image, size).await?,
+        };
+        hardware.disks = [Disk { image, kind: DiskKind::Disk }].into_iter().chain(cd).chain(seed).collect();
+        images.finish().await
+    }
+}
+
+impl Action for Create {
+    const COMMAND: &str = "vm create";
+    const RIGHT: &str = VMS;
+    type Output = Placed;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        admin.require(POOLS, Some(&self.pool))?;
+        let (from, iso) = (source(admin, self.from.as_deref())?, source(admin, self.iso.as_deref())?);
+        match admin.mon().vm(name).await {
+            Ok(_) => bail!("VM {name} exists: choose another name"),
+            Err(error) if error.code() == ErrorCode::NOENT => {}
+            Err(error) => return Err(error.into()),
+        }
+        if admin.mon().nodes().await?.nodes.is_empty() {
+            bail!("VMs need a cluster of several machines: `cairn node init` creates one");
+        }
+        let nets = self.net.iter().filter_map(CreateNet::link).map(net).collect();
+        let mut hardware =
+            Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid()?)) };
+        let mut spec = Spec::default();
+        self.settings.apply(&mut hardware, &mut spec);
+        // What is wrong is better said before gigabytes are copied.
+        hardware.check().map_err(invalid)?;
+        let memory = text::size(hardware.memory_mib << 20);
+        let mut images = Images::new(admin, &self.pool, name).await?;
+        if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, iso).await {
+            images.discard().await;
+            return Err(error);
+        }
+        match admin.change(Request::Vm(VmCommand::Create { vm: name.clone(), hardware: Box::new(hardware), spec })).await {
+            Err(error) if is_refused(&error) => {
+                images.discard().await;
+                return Err(error.into());
+            }
+            // Without an answer, the VM may exist, and these are its disks.
+            created => created.with_context(|| format!("VM {name} may be created or not, so its images are kept; `cairn vm show {name}` says which"))?,
+        };
+        let disk = text::bytes(image::info(&images.pool, &images.name("")).await?.size);
+        let Done { text, output } = match self.no_start {
+            true => done(
+                format!("VM {name} is created. `cairn vm start {name}` starts it."),
+                placed(name, &admin.mon().vm(name).await?.vm),
+            )?,
+            false => start(admin, name).await?,
+        };
+        done(format!("{text} It has {memory} of memory and a disk of {disk}."), output)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_wire::ErrorCode;
+
+    #[test]
+    fn only_a_refusal_says_that_nothing_was_changed() {
+        let refused = CallError::Refused { code: ErrorCode::EXIST, why: "VM web exists".to_owned() };
+        assert!(is_refused(&refused));
+        // The images of a new VM have to stay after these: it may exist.
+        let unanswered = [
+            CallError::TimedOut { waited_ms: 60_000 },
+            CallError::Unreachable { monitors: vec![], last: None },
+        ];
+        assert!(unanswered.into_iter().all(|error| !is_refused(&error)));
+    }
+}

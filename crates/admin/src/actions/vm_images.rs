@@ -1,0 +1,125 @@
+//! The images of a new VM.
+
+use super::prelude::*;
+use super::target::shared;
+use super::transfer::{check_free, discard, steps};
+use crate::name::ImageAt;
+use cairn_client::image::{self, CreateOptions, Image, LockPolicy, OpenMode};
+use cairn_client::{ObjectIo, Pool};
+use cairn_files::{Import, Origin};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::ImageId;
+
+/// Images are finished together, when all are filled. Until then the next attempt replaces them, so a creation that was
+/// killed can be repeated.
+pub struct Images<'a> {
+    admin: &'a Admin,
+    pub pool: Pool,
+    vm: &'a VmName,
+    has_ids: bool,
+    unfinished: Vec<Image<Pool>>,
+    clone: Option<Image<Pool>>,
+}
+
+impl<'a> Images<'a> {
+    pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
+        let (pool, has_ids) = (admin.pool(pool).await?, admin.has_ids().await?);
+        Ok(Images { admin, pool, vm, has_ids, unfinished: Vec::new(), clone: None })
+    }
+
+    /// The name of an image of this VM: `web`, `web.iso` and so on.
+    pub fn name(&self, suffix: &str) -> String {
+        format!("{}{suffix}", self.vm)
+    }
+
+    fn reference(&self, image: &Image<Pool>) -> ImageId {
+        let info = image.info();
+        ImageId { pool: self.pool.id(), name: info.name, id: self.has_ids.then_some(info.id) }
+    }
+
+    async fn fill(
+        &mut self,
+        suffix: &str,
+        options: CreateOptions,
+        copy: impl AsyncFnOnce(&Image<Pool>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<ImageId> {
+        let image = image::begin(&self.pool, &self.name(suffix), options).await?;
+        self.unfinished.push(image.clone());
+        self.admin.interruptible(copy(&image)).await?;
+        Ok(self.reference(&image))
+    }
+
+    pub async fn empty(&mut self, suffix: &str, size: u64) -> anyhow::Result<ImageId> {
+        self.fill(suffix, CreateOptions::of_size(size), async |_| Ok(())).await
+    }
+
+    pub async fn bytes(&mut self, suffix: &str, content: Vec<u8>) -> anyhow::Result<ImageId> {
+        self.fill(suffix, CreateOptions::of_size(content.len() as u64), async |image| {
+            Ok(image.write(0, content.into()).await?)
+        })
+        .await
+    }
+
+    /// Copies a file to an image. `raw` keeps its bytes as they are.
+    pub async fn file(
+        &mut self,
+        suffix: &str,
+        origin: &Origin,
+        size: Option<u64>,
+        raw: bool,
+    ) -> anyhow::Result<ImageId> {
+        check_free(&self.pool, &self.name(suffix)).await?;
+        let progress = progress::bar("importing", "bytes");
+        let (name, told) = (format!("{}/{}", self.pool.pool_name(), self.name(suffix)), steps(&progress));
+        let import = self.admin.interruptible(Import::open(origin, &name, size, raw, &told)).await?;
+        self.fill(suffix, import.options(), async |image| import.copy_to(image, &told).await).await
+    }
+
+    /// Copies an image that nobody writes to. A snapshot is cloned instead, which takes no time.
+    pub async fn copy(&mut self, from: &ImageAt, size: Option<u64>) -> anyhow::Result<ImageId> {
+        let pool = self.admin.pool(&from.image.pool).await?;
+        let size_for = |source: &Image<Pool>| match size.unwrap_or(source.size()) {
+            size if size < source.size() => {
+                Err(invalid(format!("image {from} has {}, more than --disk", text::bytes(source.size()))))
+            }
+            size => Ok(size),
+        };
+        if let Some(snap) = &from.snap {
+            let name = self.name("");
+            image::clone(&pool, &from.image.image, snap, &self.pool, &name).await?;
+            let clone = Image::open(&self.pool, &name, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+            self.clone = Some(clone.clone());
+            clone.resize(size_for(&clone)?, false).await?;
+            return Ok(self.reference(&clone));
+        }
+        // Several copies may be made at once: they pass the lock on. A VM keeps it.
+        let in_use = || format!("cannot copy image {from} while a VM uses it; shut the VM down first");
+        let copy = async |source: &Image<Pool>| {
+            source.acquire_lock().await.with_context(in_use)?;
+            let options = CreateOptions::of_size(size_for(source)?);
+            let reference =
+                self.fill("", options, async |image| Ok(image::copy(source, image, &|_| {}).await?)).await?;
+            // A VM may have started with it meanwhile.
+            source.acquire_lock().await.with_context(in_use)?;
+            Ok(reference)
+        };
+        shared(&pool, &from.image.image, copy).await
+    }
+
+    pub async fn finish(&self) -> anyhow::Result<()> {
+        for image in &self.unfinished {
+            image.finish().await?;
+        }
+        for image in self.unfinished.iter().chain(&self.clone) {
+            image.close().await?;
+        }
+        Ok(())
+    }
+
+    /// Removes all, because it is certain that the VM was not created.
+    pub async fn discard(self) {
+        for image in self.unfinished.iter().chain(&self.clone) {
+            discard(self.admin, &self.pool, image).await;
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Carries out actions for somebody.
+
+use crate::action::Outcome;
+use crate::call::Content;
+use crate::session::{OPERATION_TIMEOUT, Session, options_of};
+use crate::stopping::unless_asked_to;
+use crate::{Action, Call, Refused, progress, sentence};
+use anyhow::Context as _;
+use cairn_client::{Client, ClientError, ClientOptions, Pool};
+use cairn_conf::{ClientConf, Layout};
+use cairn_mon_api::activity::ActivityCommand;
+use cairn_mon_api::notices::Secret;
+use cairn_mon_api::rights::{Grant, Path, Right};
+use cairn_mon_api::{Reply, Request};
+use cairn_mon_client::{CallError, MonClient};
+use cairn_types::Level;
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::sync::{OnceCell, mpsc};
+
+/// Longest wait for an audit entry. The action has happened by then.
+const AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Somebody who asks by the API.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Name in the audit log.
+    pub name: String,
+    /// What they may do.
+    pub grants: Vec<Grant>,
+    /// Whether this is a user of the cluster, who could take away their own rights.
+    pub is_user: bool,
+    /// Whether an action returns only when VMs and machines have done what it began.
+    pub waits: bool,
+}
+
+/// Who asks. Only a local caller reaches the files, the network and the signals of this process.
+enum Asker {
+    /// The owner of this configuration. Monitors and OSDs check the rights of its certificate.
+    Local(PathBuf),
+    Remote(Caller),
+}
+
+/// A session with a cluster, for one caller. It carries out one action at a time.
+pub struct Admin {
+    pub(crate) session: Session,
+    asker: Asker,
+    options: ClientOptions,
+    client: OnceCell<Client>,
+    /// The command line of the current action.
+    command: RefCell<String>,
+}
+
+impl Admin {
+    /// For a command on this machine. It needs no mgr.
+    pub async fn local(conf: &ClientConf) -> anyhow::Result<Admin> {
+        Ok(Admin::new(Session::start(conf).await?, options_of(conf)?, Asker::Local(conf.path.clone())))
+    }
+
+    /// For a caller of the API, with the server's certificate.
+    pub fn remote(mon: MonClient, options: ClientOptions, caller: Caller) -> Admin {
+        let session = Session { mon, name: options.identity.name().clone(), updates: mpsc::channel(1).1 };
+        Admin::new(session, options, Asker::Remote(caller))
+    }
+
+    fn new(session: Session, options: ClientOptions, asker: Asker) -> Admin {
+        Admin { session, asker, options, client: OnceCell::new(), command: RefCell::default() }
+    }
+
+    /// Checks the caller's right, does the action, and writes its audit entry.
+    pub async fn carry_out<A: Action>(&self, call: &Call<A>) -> Outcome<A> {
+        self.require(A::RIGHT, call.request.subject().as_deref())?;
+        self.command.replace(call.command.clone());
+        let outcome = call.request.run(self).await;
+        self.audit(outcome.as_ref().err()).await;
+        outcome
+    }
+
+    async fn audit(&self, error: Option<&anyhow::Error>) {
+        // Those without rights must not push entries out of the log, and silent monitors would be waited for twice.
+        let is_skipped = |error: &anyhow::Error| {
+            let of_monitors = match error.downcast_ref() {
+                Some(ClientError::Monitors(error)) => Some(error),
+                _ => error.downcast_ref::<CallError>(),
+            };
+            of_monitors.is_some_and(|error| !matches!(error, CallError::Refused { .. }))
+                || matches!(error.downcast_ref(), Some(Refused::Forbidden(_)))
+        };
+        let who = self.caller().map_or_else(|| self.session.name.to_string(), |caller| caller.name.clone());
+        let (command, failure) = (self.command(), error.map(sentence));
+        tracing::info!(user = who, command, failure, "action");
+        if error.is_some_and(is_skipped) {
+            return;
+        }
+        let entry = Request::Activity(ActivityCommand::Record { who, command, failure });
+        match self.session.impatient(AUDIT_TIMEOUT).change(entry).await {
+            // Old monitors take entries only from operators.
+            Ok(_) | Err(CallError::Refused { .. }) => {}
+            Err(why) if error.is_none() => {
+                progress::note(&format!("this change is missing in the audit log: {why}"))
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// Fails unless the caller may change a path, or the thing of this name below it.
+    pub(crate) fn require(&self, path: &str, name: Option<&str>) -> Result<(), Refused> {
+        let Some(caller) = self.caller() else { return Ok(()) };
+        let text = name.map_or_else(|| path.to_owned(), |name| format!("{path}/{name}"));
+        // A name with a slash would be a path below another name.
+        let path = text.parse::<Path>().ok().filter(|_| !name.is_some_and(|name| name.contains('/')));
+        let path = path.ok_or_else(|| Refused::Missing("there is nothing with such a name".to_owned()))?;
+        match caller.grants.iter().any(|grant| grant.includes(Right::Change, &path)) {
+            true => Ok(()),
+            false => Err(Refused::Forbidden(format!(
+                "{} may not change {path}: ask an admin for a role there",
+                caller.name
+            ))),
+        }
+    }
+
+    /// Who asks by the API; `None` for a command.
+    pub(crate) fn caller(&self) -> Option<&Caller> {
+        match &self.asker {
+            Asker::Local(_) => None,
+            Asker::Remote(caller) => Some(caller),
+        }
+    }
+
+    pub(crate) fn is_local(&self) -> bool {
+        self.caller().is_none()
+    }
+
+    pub(crate) fn waits(&self) -> bool {
+        self.caller().is_none_or(|caller| caller.waits)
+    }
+
+    pub(crate) fn command(&self) -> String {
+        self.command.borrow().clone()
+    }
+
+    /// The directory in which the configuration lies.
+    pub(crate) fn layout(&self) -> anyhow::Result<Layout> {
+        match &self.asker {
+            Asker::Local(conf) => {
+                Ok(Layout::new(conf.parent().context("a configuration lies in a directory")?))
+            }
+            Asker::Remote(_) => Err(Refused::Invalid("name the machine with --node".to_owned()).into()),
+        }
+    }
+
+    pub(crate) fn mon(&self) -> &MonClient {
+        &self.session.mon
+    }
+
+    pub(crate) async fn change(&self, request: Request) -> Result<Reply, CallError> {
+        self.mon().change(request).await
+    }
+
+    /// Whether the monitors store ids and apply patches.
+    pub(crate) async fn has_ids(&self) -> Result<bool, CallError> {
+        Ok(self.mon().osd_map().await?.levels.cluster > Level::FIRST)
+    }
+
+    pub(crate) async fn client(&self) -> Result<&Client, ClientError> {
+        self.client.get_or_try_init(|| Client::connect(&self.options)).await
+    }
+
+    pub(crate) async fn pool(&self, name: &str) -> Result<Pool, ClientError> {
+        if let Some(client) = self.client.get() {
+            // Another pool may have the name by now.
+            client.refresh().await?;
+        }
+        Ok(self.client().await?.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+    }
+
+    /// Lets Ctrl-C end `work` with an error, so that the action can clean up.
+    pub(crate) async fn interruptible<T, E: Into<anyhow::Error>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> anyhow::Result<T> {
+        let work = async { work.await.map_err(Into::into) };
+        if self.is_local() { unless_asked_to(work).await } else { work.await }
+    }
+
+    /// Returns a text that the API has sent, or reads it from the file that a command names.
+    pub(crate) fn read(
+        &self,
+        content: Option<&Content>,
+        read: fn(&std::path::Path) -> anyhow::Result<String>,
+    ) -> anyhow::Result<Option<Secret>> {
+        let Some(Content(given)) = content else { return Ok(None) };
+        let text = if self.is_local() { read(given.as_ref())? } else { given.to_string_lossy().into_owned() };
+        Ok(Some(Secret(text)))
+    }
+}

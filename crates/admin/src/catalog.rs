@@ -1,0 +1,97 @@
+//! All actions, for those who offer them by name.
+
+use crate::actions::{
+    auth, clone, config, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule,
+    snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
+};
+use crate::call::{parser, schema};
+use crate::{Action, Admin, Call, Refused};
+use futures_util::future::LocalBoxFuture;
+use serde_json::Value;
+use utoipa::PartialSchema;
+use utoipa::openapi::{RefOr, Schema};
+
+/// A request for any action.
+pub trait AnyCall: Send {
+    /// As [`Admin::carry_out`]. Returns the output as JSON.
+    fn carry_out<'a>(&'a self, admin: &'a Admin) -> LocalBoxFuture<'a, anyhow::Result<Value>>;
+}
+
+impl<A: Action> AnyCall for Call<A> {
+    fn carry_out<'a>(&'a self, admin: &'a Admin) -> LocalBoxFuture<'a, anyhow::Result<Value>> {
+        Box::pin(async { Ok(serde_json::to_value(admin.carry_out(self).await?.output)?) })
+    }
+}
+
+type Parsed = Result<Box<dyn AnyCall>, Refused>;
+
+/// An [`Action`] without its type.
+#[derive(Clone, Copy)]
+pub struct Entry {
+    /// See [`Action::COMMAND`].
+    pub command: &'static str,
+    /// See [`Action::RIGHT`].
+    pub right: &'static str,
+    /// See [`Action::NO_ROUTE`].
+    pub no_route: Option<&'static str>,
+    /// See [`Call::from_json`].
+    pub parse: fn(&Value) -> Parsed,
+    /// Describes the JSON of its result.
+    pub output: fn() -> RefOr<Schema>,
+    parser: fn() -> clap::Command,
+}
+
+impl Entry {
+    /// The entry of an action.
+    pub const fn of<A: Action>() -> Entry {
+        Entry {
+            command: A::COMMAND,
+            right: A::RIGHT,
+            no_route: A::NO_ROUTE,
+            parse: |fields| Ok(Box::new(Call::<A>::from_json(fields)?)),
+            output: A::Output::schema,
+            parser: parser::<A>,
+        }
+    }
+
+    /// What it does, in one line.
+    pub fn summary(&self) -> Option<String> {
+        (self.parser)().get_about().map(ToString::to_string)
+    }
+
+    /// Describes the JSON of its request.
+    pub fn request(&self) -> RefOr<Schema> {
+        schema(&(self.parser)())
+    }
+}
+
+macro_rules! entries {
+    ($($module:ident: $($Action:ident),+;)*) => { &[$($(Entry::of::<$module::$Action>(),)+)*] };
+}
+
+/// Every action of this library.
+pub static ALL: &[Entry] = entries! {
+    auth: Create, Rotate, Revoke, Remove;
+    clone: CloneImage, Flatten, CopyImage;
+    config: Set, Remove, Ratios;
+    image: Create, Resize, Remove, Rename;
+    mirror: Promote, Demote;
+    mon: Add, Remove;
+    node: Maintenance, Restart, Remove, Blink, StopTask;
+    notify: Mail, Webhook, Test, Remove;
+    osd: Out, In, Down, Destroy, Lost, Reweight, Set, Unset, Block, Unblock;
+    osd_disk: Create, Replace;
+    peer: Invite, Add, Remove;
+    pg: Scrub, ScrubOsd, MarkLost;
+    pool: Create, Set, Remove;
+    rule: Nodes, Together, Apart, Remove, Lease;
+    schedule: Add, Run, Remove;
+    snap: Create, Remove, Rollback, Protect, Unprotect, Rename;
+    transfer: Import, ImportDiff;
+    trash: Move, Restore, Remove, Purge;
+    upgrade: Finish, RequireClients;
+    user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;
+    vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
+    vm_create: Create;
+    vm_settings: Set;
+};

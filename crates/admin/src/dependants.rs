@@ -1,0 +1,209 @@
+//! What needs an image or a pool. Actions ask here before they remove or change one.
+
+use crate::session::unexpected;
+use anyhow::bail;
+use cairn_client::image::{self, ImageError, PROTECTED};
+use cairn_client::{ObjectIo, Pool};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::schedules::{ImagePath, Schedule};
+use cairn_mon_api::{Query, Reading, ScheduleMap};
+use cairn_mon_client::{CallError, MonClient};
+use cairn_wire::ErrorCode;
+use std::fmt;
+use std::net::IpAddr;
+
+/// Most dependants that a refusal names.
+const NAMED_MAX: usize = 8;
+
+/// Something that breaks, or is lost, with an image.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Dependant {
+    /// A VM that has the image, whether it runs or not.
+    Vm(VmName),
+    /// A clone, by its pool and name.
+    Clone(String),
+    /// A protected snapshot, by its full name.
+    Protected(String),
+    /// A client that has the image open without its lock.
+    Reader(u64, IpAddr),
+    /// The client that has the lock.
+    Writer(u64, IpAddr),
+    /// A schedule without a mirror.
+    Schedule,
+    /// A mirror in this pool of another cluster.
+    Mirror(String),
+    /// The image in another cluster whose mirror this one is.
+    Source(String),
+}
+
+impl fmt::Display for Dependant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Dependant::Vm(vm) => write!(f, "VM {vm}"),
+            Dependant::Clone(clone) => write!(f, "clone {clone}"),
+            Dependant::Protected(snap) => write!(f, "protected snapshot {snap}"),
+            Dependant::Reader(session, ip) => write!(f, "session {session} at {ip} (reader)"),
+            Dependant::Writer(session, ip) => write!(f, "session {session} at {ip}"),
+            Dependant::Schedule => f.write_str("a schedule"),
+            Dependant::Mirror(to) => write!(f, "the mirror in {to}"),
+            Dependant::Source(source) => write!(f, "the mirroring of {source}"),
+        }
+    }
+}
+
+impl Dependant {
+    fn remedy(&self) -> String {
+        match self {
+            Dependant::Vm(vm) => {
+                format!("take the image out first with `cairn vm set {vm} --detach IMAGE`, or remove the VM")
+            }
+            Dependant::Clone(_) => "flatten or remove the clone first".to_owned(),
+            Dependant::Protected(_) => "unprotect the snapshot first".to_owned(),
+            Dependant::Reader(..) | Dependant::Writer(..) => "stop that client first".to_owned(),
+            Dependant::Schedule | Dependant::Mirror(_) => "end the schedule first".to_owned(),
+            Dependant::Source(_) => "promote this copy first".to_owned(),
+        }
+    }
+}
+
+/// Fails if there are dependants. `what` is such as "remove image vms/a".
+pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()> {
+    let Some(first) = dependants.first() else { return Ok(()) };
+    let mut names: Vec<String> = Vec::new();
+    for name in dependants.iter().map(ToString::to_string) {
+        if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    if names.len() > NAMED_MAX {
+        let more = names.split_off(NAMED_MAX).len();
+        names.push(format!("and {more} more"));
+    }
+    bail!("cannot {what}: it is in use by {}; {}, or add --force", names.join(", "), first.remedy())
+}
+
+/// Reads the schedules; `query` says whether with the peers' secrets.
+pub async fn schedules(mon: &MonClient, query: Query) -> anyhow::Result<ScheduleMap> {
+    match mon.read(query).await? {
+        Reading::Schedules(map) => Ok(map),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The references to images that the monitors have, as far as this client may read them.
+#[derive(Default)]
+pub struct References {
+    vms: Vec<(VmName, ImageId)>,
+    schedules: ScheduleMap,
+}
+
+fn if_allowed<T>(read: Result<T, CallError>) -> Result<Option<T>, CallError> {
+    match read {
+        Err(CallError::Refused { code: ErrorCode::PERM | ErrorCode::ACCES, .. }) => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+/// Whether a reference leads to an image. One from before level 2 has only a name.
+pub(crate) fn leads_to(reference: &ImageId, pool: &Pool, name: &str, id: &str) -> bool {
+    reference.pool == pool.id() && reference.id.as_ref().map_or(reference.name == name, |known| known == id)
+}
+
+impl References {
+    /// Asks the monitors.
+    pub async fn read(mon: &MonClient) -> Result<References, CallError> {
+        let schedules = match if_allowed(mon.read(Query::Schedules).await)? {
+            Some(Reading::Schedules(map)) => map,
+            Some(other) => return Err(CallError::unexpected(&other)),
+            None => ScheduleMap::default(),
+        };
+        Ok(References { vms: if_allowed(mon.vm_images().await)?.unwrap_or_default(), schedules })
+    }
+
+    /// The VMs that have an image.
+    pub fn vms(&self, pool: &Pool, name: &str, id: &str) -> Vec<VmName> {
+        self.vms
+            .iter()
+            .filter(|(_, image)| leads_to(image, pool, name, id))
+            .map(|(vm, _)| vm.clone())
+            .collect()
+    }
+
+    /// The schedule of an image.
+    pub fn schedule(&self, pool: &Pool, name: &str, id: &str) -> Option<(&ImagePath, &Schedule)> {
+        self.schedules.schedules.iter().find(|(path, schedule)| match &schedule.id {
+            Some(reference) => leads_to(reference, pool, name, id),
+            None => path.pool == pool.pool_name() && path.image == name,
+        })
+    }
+
+    /// The VMs and the schedule of an image.
+    pub fn of_image(&self, pool: &Pool, name: &str, id: &str) -> Vec<Dependant> {
+        let schedule = self.schedule(pool, name, id).map(|(_, schedule)| {
+            schedule.copy.as_ref().map_or(Dependant::Schedule, |copy| Dependant::Mirror(copy.to.to_string()))
+        });
+        self.vms(pool, name, id).into_iter().map(Dependant::Vm).chain(schedule).collect()
+    }
+
+    /// All that the removal of an image would break. A plain schedule only ends.
+    pub(crate) async fn of_removal(
+        &self,
+        pool: &Pool,
+        name: &str,
+        id: &str,
+    ) -> Result<Vec<Dependant>, ImageError> {
+        let mut all = self.of_image(pool, name, id);
+        all.retain(|dependant| *dependant != Dependant::Schedule);
+        let snaps = or_gone(image::snapshots(pool, name).await)?.into_iter();
+        let protected = snaps.filter(|snap| snap.protection == PROTECTED);
+        all.extend(
+            protected.map(|snap| Dependant::Protected(format!("{}/{name}@{}", pool.pool_name(), snap.name))),
+        );
+        let source = or_gone(image::standing(pool, name).await)?.mirror.map(|mirror| mirror.source);
+        all.extend(source.filter(|source| !source.is_empty()).map(Dependant::Source));
+        all.extend(readers(pool, name).await?);
+        Ok(all)
+    }
+
+    /// All that the removal of a pool would break.
+    pub(crate) async fn of_pool(&self, pool: &Pool) -> Result<Vec<Dependant>, ImageError> {
+        // By the pool, since a VM's image may be in the trash.
+        let vms = self.vms.iter().filter(|(_, image)| image.pool == pool.id());
+        let mut all: Vec<Dependant> = vms.map(|(vm, _)| Dependant::Vm(vm.clone())).collect();
+        let clones = image::clones_elsewhere(pool).await?;
+        all.extend(clones.iter().map(|(_, clone)| Dependant::Clone(clone.to_string())));
+        for name in image::list(pool).await? {
+            let id = or_gone(image::id_of(pool, &name).await)?;
+            all.extend(self.of_removal(pool, &name, &id).await?);
+        }
+        Ok(all)
+    }
+}
+
+/// The rest of an image has nothing, and one may be removed while it is looked at.
+pub(crate) fn or_gone<T: Default>(read: Result<T, ImageError>) -> Result<T, ImageError> {
+    match read {
+        Err(ImageError::NotFound { .. } | ImageError::Unfinished { .. }) => Ok(T::default()),
+        Err(ImageError::Op(error)) if error.is_not_found() => Ok(T::default()),
+        read => read,
+    }
+}
+
+/// The clients that have an image open.
+pub async fn clients(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
+    let client = |opener: image::Opener| match opener.is_writer {
+        true => Dependant::Writer(opener.client, opener.addr.socket.ip()),
+        false => Dependant::Reader(opener.client, opener.addr.socket.ip()),
+    };
+    Ok(or_gone(image::openers(pool, name).await)?.into_iter().map(client).collect())
+}
+
+/// The readers of an image. The lock keeps everybody from what a writer uses, with `--force` too.
+pub(crate) async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
+    Ok(clients(pool, name)
+        .await?
+        .into_iter()
+        .filter(|client| matches!(client, Dependant::Reader(..)))
+        .collect())
+}

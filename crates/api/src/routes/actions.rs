@@ -1,0 +1,58 @@
+//! A route for each action: `cairn image snap rm` is `POST /actions/image/snap/rm`.
+
+use super::Routes;
+use crate::Identity;
+use crate::cluster::Cluster;
+use crate::rights::Need;
+use axum::Json;
+use axum::extract::{Query, State};
+use axum::routing::post;
+use cairn_admin::catalog::{ALL, Entry};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::IntoParams;
+use utoipa::openapi::path::{Operation, OperationBuilder};
+use utoipa::openapi::request_body::RequestBodyBuilder;
+use utoipa::openapi::{Content, HttpMethod, Paths, Required, ResponseBuilder};
+
+const JSON: &str = "application/json";
+
+/// How an action is carried out.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+struct Manner {
+    /// With `false`, the answer does not wait for VMs and machines to do what the action has begun.
+    wait: Option<bool>,
+}
+
+pub fn add(routes: Routes) -> Routes {
+    ALL.iter().filter(|action| action.no_route.is_none()).fold(routes, |routes, action| {
+        let mut paths = Paths::new();
+        let path = format!("/actions/{}", action.command.replace(' ', "/"));
+        paths.add_path_operation(path, vec![HttpMethod::Post], describe(action));
+        let handler = move |State(cluster): State<Cluster>,
+                            caller: Identity,
+                            Query(manner): Query<Manner>,
+                            Json(fields): Json<Value>| async move {
+            cluster.act_as(action, &caller, &fields, manner.wait.unwrap_or(true)).await.map(Json)
+        };
+        routes.add(Need::ChangeSomeOf(action.right), (Vec::new(), paths, post(handler)))
+    })
+}
+
+fn describe(action: &Entry) -> Operation {
+    let request = RequestBodyBuilder::new()
+        .required(Some(Required::True))
+        .content(JSON, Content::new(Some(action.request())));
+    let answer =
+        ResponseBuilder::new().description("It is done").content(JSON, Content::new(Some((action.output)())));
+    OperationBuilder::new()
+        .tag("actions")
+        .operation_id(Some(action.command.replace([' ', '-'], "_")))
+        .summary(action.summary())
+        .parameters(Some(Manner::into_params(|| None)))
+        .request_body(Some(request.build()))
+        .response("200", answer)
+        .build()
+}

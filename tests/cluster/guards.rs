@@ -1,0 +1,144 @@
+//! Ordinary commands that must not lose data by surprise.
+
+use crate::harness::Cluster;
+use crate::harness::served::Served;
+use serde_json::json;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split_whitespace().collect()
+}
+
+/// Runs commands, one in each line. `! TEXT` after one expects a refusal with that text, and `= TEXT` an output.
+#[track_caller]
+fn play(cluster: &Cluster, script: &str) {
+    for line in script.trim().lines() {
+        match (line.split_once(" ! "), line.split_once(" = ").unwrap_or((line, ""))) {
+            (Some((command, says)), _) => cluster.refused(&words(command), says),
+            (None, (command, says)) => {
+                let said = cluster.ok(&words(command));
+                assert!(said.contains(says), "{line}: {said}");
+            }
+        }
+    }
+}
+
+/// A cluster with the image vms/a, a copy of the file `disk`.
+fn with_image() -> Cluster {
+    let cluster = Cluster::small("1GiB");
+    std::fs::write(cluster.path("disk"), vec![0xe5; 2 << 20]).unwrap();
+    play(&cluster, "image import disk vms/a");
+    cluster
+}
+
+#[test]
+fn a_renamed_pool_does_not_reach_into_its_namesake() {
+    let cluster = with_image();
+    let _served = Served::start(&cluster, "vms/a");
+    play(
+        &cluster,
+        "image snap create vms/a@monday
+         pool set vms name old
+         image snap create old/a@tuesday
+         pool create vms --size 1 --pg-num 2
+         image import disk vms/b
+         image snap create vms/b@kept
+         image resize vms/b --size 1MiB --allow-shrink
+         image snap rm old/a@monday",
+    );
+    assert!(cluster.run(&words("image export vms/b@kept -")).stdout == vec![0xe5; 2 << 20]);
+}
+
+#[test]
+fn a_pool_stays_for_clones_elsewhere_and_an_orphan_can_be_removed() {
+    play(
+        &with_image(),
+        "pool create other --size 1 --pg-num 2
+         image snap create vms/a@base
+         image clone vms/a@base other/clone
+         pool rm vms --confirm vms ! clone other/clone
+         image trash mv vms/a
+         pool rm vms --confirm vms ! clone other/clone
+         pool rm vms --confirm vms --force
+         image ls other = its parent cannot be read
+         image rm other/clone",
+    );
+}
+
+#[test]
+fn a_trash_takes_no_guard_away() {
+    play(
+        &with_image(),
+        "pool set vms trash 7d
+         image snap create vms/a@first
+         image snap create vms/a@kept
+         image snap protect vms/a@kept
+         image rm vms/a ! protected snapshot vms/a@kept
+         image trash mv vms/a ! protected snapshot vms/a@kept
+         image snap rm --all vms/a ! no snapshot was removed
+         image snap ls vms/a = first
+         image rm vms/a --force
+         image trash purge vms --all ! protected
+         image trash rm vms/a --force",
+    );
+}
+
+#[test]
+fn a_schedule_keeps_what_is_left_out_and_follows_its_image() {
+    let cluster = with_image();
+    play(
+        &cluster,
+        "schedule add vms/a --every 1h --keep 8h,30d,52w
+         schedule add vms/a --every 30m
+         schedule ls = 8h,30d,52w
+         pool set vms name new
+         schedule ls = new/a",
+    );
+    // The mgr may be making the first snapshot.
+    let when_free = |line| crate::harness::soon(line, || cluster.run(&words(line)).status.success());
+    when_free("image rename new/a new/b");
+    play(&cluster, "schedule ls = new/b\nimage ls = a schedule");
+    when_free("image trash mv new/b");
+    play(&cluster, "image import disk new/b");
+    assert_eq!(cluster.json(&words("schedule ls")), json!([]));
+}
+
+#[test]
+fn typed_values_are_said_back_or_refused_with_their_likely_spelling() {
+    play(
+        &with_image(),
+        "image resize vms/a --size 16 --allow-shrink ! 16MiB
+         image resize vms/a --size +10 ! 10GiB
+         image resize vms/a --size +10MB = 12 MiB
+         pool set vms trash 7 ! 7d
+         pool set vms trash 6mo = 180 days
+         pool set vms quota_bytes 100 ! 10GiB
+         schedule add vms/a --every 1d --keep 7d,4w,12m ! 12mo
+         schedule add vms/a --every 1.5h --keep 7d,12mo = 1 hour 30 minutes
+         config set mon_osd_down_out_interval_ms 600 ! 600s
+         config set mon_osd_down_out_interval_ms 1h30m
+         config ls = 1 hour 30 minutes",
+    );
+}
+
+#[test]
+fn commands_on_a_directory_honour_conf() {
+    let cluster = with_image();
+    play(&cluster, "auth create hv --kind hypervisor --pool vms");
+    std::fs::create_dir(cluster.path("elsewhere")).unwrap();
+    let mut rotate = cluster.command(&words("auth rotate hv --conf ../.cairn/cairn.toml"));
+    let output = rotate.current_dir(cluster.path("elsewhere")).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    play(&cluster, "down --conf .cairn/cairn.toml --dir elsewhere ! is not the cluster of");
+}
+
+#[test]
+fn a_hypervisor_manages_images_but_not_the_trash() {
+    play(
+        &with_image(),
+        "auth create hv --kind hypervisor --pool vms
+         --conf hv/cairn.toml pool set vms trash 1s ! may not change pools
+         --conf hv/cairn.toml image rename vms/a vms/b
+         --conf hv/cairn.toml image rm vms/b
+         user log = client.hv",
+    );
+}
