@@ -1,20 +1,25 @@
 //! Carries out jobs of many steps (`cairn_node::plan`), and shows how far they are.
 
+mod lease;
+
 use super::progress::spinner;
 use super::session::Session;
 use super::task;
 use anyhow::{Context as _, bail};
-use cairn_mon_api::Work;
-use cairn_node::plan::{Plan, Seen, Step};
-use cairn_types::{EntityKind, OsdId};
+use cairn_mon_api::{Request, TaskCommand, TaskId, Work};
+use cairn_node::plan::{Action, Job, Plan, STALLED_MAX, Seen, Step};
+use cairn_types::{EntityKind, HostName, OsdId};
+use lease::Lease;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Time between two looks at the cluster.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Longest time until the maps show what a machine has done.
 const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest time for a machine to stop or restart a daemon. Other jobs wait meanwhile.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Carries out a job. `command` is the one that does, and that goes on with it after an interruption.
 pub async fn carry_out(session: &Session, plan: &mut (dyn Plan + Send), command: &str) -> anyhow::Result<()> {
@@ -29,13 +34,11 @@ pub async fn carry_out_telling(
     command: &str,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
-    tokio::select! {
-        outcome = steps(session, plan, command, told) => outcome,
-        interrupt = tokio::signal::ctrl_c() => {
-            interrupt.context("cannot listen for Ctrl-C")?;
-            bail!("interrupted; what is done stays so, and `{command}` goes on")
-        }
-    }
+    let interrupt = async {
+        tokio::signal::ctrl_c().await.context("cannot listen for Ctrl-C")?;
+        bail!("interrupted; what is done stays so, and `{command}` goes on")
+    };
+    until(interrupt, session, plan, command, told).await
 }
 
 /// Carries out a job in the background. `told` gets the current step.
@@ -43,6 +46,34 @@ pub async fn steps(
     session: &Session,
     plan: &mut (dyn Plan + Send),
     command: &str,
+    told: &watch::Sender<String>,
+) -> anyhow::Result<()> {
+    until(std::future::pending(), session, plan, command, told).await
+}
+
+/// Carries out a job until it ends or is interrupted, and leaves no daemon stopped.
+async fn until(
+    interrupt: impl Future<Output = anyhow::Result<()>>,
+    session: &Session,
+    plan: &mut (dyn Plan + Send),
+    command: &str,
+    told: &watch::Sender<String>,
+) -> anyhow::Result<()> {
+    let (mut job, lease) = (Job::default(), Lease::new(session, command));
+    let outcome = tokio::select! {
+        outcome = drive(session, plan, &mut job, &lease, told) => outcome,
+        outcome = interrupt => outcome,
+        never = lease.keep() => match never {},
+    };
+    lease.end(&job).await;
+    outcome
+}
+
+async fn drive(
+    session: &Session,
+    plan: &mut (dyn Plan + Send),
+    job: &mut Job,
+    lease: &Lease<'_>,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
     let tell = |step: &str| {
@@ -59,8 +90,26 @@ pub async fn steps(
         if let Some(versions) = plan.versions() {
             *versions = session.mon.builds(&[EntityKind::Mon, EntityKind::Mgr]).await?;
         }
-        match plan.next(&look(session, plan.stops(), plan.needs_reports()).await?) {
+        let seen = look(session, plan.stops(), plan.needs_reports()).await?;
+        let now = cairn_clock::now().steady;
+        let step = match job.next(plan, &seen, now) {
+            Action::Step(step) => step,
+            Action::Take => match lease.take(&seen).await? {
+                Ok(()) => {
+                    job.granted();
+                    continue;
+                }
+                Err(other) => job.wait(format!("waiting for its turn: {other}"), &seen, now),
+            },
+            Action::Release => {
+                lease.release().await?;
+                continue;
+            }
+        };
+        match step {
             Step::Change(requests) => {
+                // Without the lease, the monitors are starting what this step may give up.
+                lease.renew().await?;
                 for request in requests {
                     session.mon.change(request).await?;
                 }
@@ -69,8 +118,8 @@ pub async fn steps(
                 None => {
                     progress.finish_and_clear();
                     tell(&work.to_string());
-                    let id = task::create(session, &node, work.clone(), command.to_owned()).await?;
-                    task::wait(session, id).await?;
+                    let id = lease.order(&node, work.clone()).await?;
+                    wait(session, id, &node, &work).await?;
                     last = Some((work, Instant::now()));
                     progress = spinner();
                 }
@@ -87,10 +136,33 @@ pub async fn steps(
                 progress.tick();
             }
             Step::Done => return Ok(()),
-            Step::Blocked(why) => bail!(why),
+            Step::Blocked(why) => {
+                for request in plan.undo(&seen) {
+                    session
+                        .mon
+                        .change(request)
+                        .await
+                        .with_context(|| format!("{why}; cannot take back the first steps"))?;
+                }
+                bail!(why)
+            }
         }
         sleep(INTERVAL).await;
     }
+}
+
+/// Waits for a task. One whose machine has died would stay open for ever.
+async fn wait(session: &Session, id: TaskId, node: &HostName, work: &Work) -> anyhow::Result<()> {
+    let limit = if work.stops().is_some() { STOP_TIMEOUT } else { STALLED_MAX };
+    if let Ok(outcome) = timeout(limit, task::wait(session, id)).await {
+        return outcome.map(drop);
+    }
+    let minutes = limit.as_secs() / 60;
+    let why = format!(
+        "{node} did not {work} within {minutes} minutes: check that its agent runs, and read its log"
+    );
+    session.mon.change(Request::Task(TaskCommand::Stop { task: id })).await.context(why.clone())?;
+    bail!(why)
 }
 
 async fn look(session: &Session, stops: Vec<OsdId>, needs_reports: bool) -> anyhow::Result<Seen> {

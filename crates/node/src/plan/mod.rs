@@ -3,6 +3,7 @@
 //! A [`Plan`] looks at the cluster and returns the next step. Whoever carries it out looks again afterwards. So a job that
 //! was interrupted goes on where it was when it is asked for again.
 
+mod job;
 mod remove;
 mod replace;
 mod restart;
@@ -10,6 +11,7 @@ mod restart;
 mod tests;
 mod upgrade;
 
+pub use job::{Action, Job, STALLED_MAX};
 pub use remove::RemoveNode;
 pub use replace::ReplaceOsd;
 pub use restart::RestartNode;
@@ -18,7 +20,9 @@ pub use upgrade::Upgrade;
 use cairn_crush::placement::{OsdState, Osds, Overrides, PgMapping, Placement, Pool};
 use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
 use cairn_ha::State;
-use cairn_mon_api::{NodeMap, NodeReport, NodeStatus, Request, Status, StopCheck, TreeNode, Versions, Work};
+use cairn_mon_api::{
+    NodeMap, NodeReport, NodeStatus, OsdCommand, Request, Status, StopCheck, TreeNode, Versions, Work,
+};
 use cairn_types::{Digest, HostName, MonMap, OsdId, OsdMap, PgState, Weight};
 use std::collections::BTreeMap;
 
@@ -72,6 +76,14 @@ pub trait Plan {
         None
     }
 
+    /// Returns what [`Plan::next`] would, without taking the step.
+    fn peek(&self, seen: &Seen) -> Step;
+
+    /// Returns the requests that take back the job's preparations, for when it is blocked.
+    fn undo(&self, _seen: &Seen) -> Vec<Request> {
+        Vec::new()
+    }
+
     /// Returns the next step. A step that was returned must be carried out, or the job ends.
     fn next(&mut self, seen: &Seen) -> Step;
 }
@@ -79,9 +91,8 @@ pub trait Plan {
 impl Seen {
     /// The OSDs of a machine, without those that were destroyed.
     fn osds_of(&self, node: &str) -> Vec<OsdId> {
-        let exists = |osd: &OsdId| self.osd_map.osds.get(osd).is_some_and(|info| !info.is_destroyed());
         let all = self.hosts().into_iter().filter(|(_, host)| *host == node);
-        all.map(|(osd, _)| osd).filter(exists).collect()
+        all.map(|(osd, _)| osd).filter(|osd| self.exists(*osd)).collect()
     }
 
     /// The machine of each OSD.
@@ -99,6 +110,24 @@ impl Seen {
 
     fn report_of(&self, node: &HostName) -> Option<&NodeReport> {
         self.reports.iter().find(|status| status.name == *node)?.report.as_ref()
+    }
+
+    fn exists(&self, osd: OsdId) -> bool {
+        self.osd_map.osds.get(&osd).is_some_and(|info| !info.is_destroyed())
+    }
+
+    /// Returns the request that marks those of these OSDs in that still exist.
+    fn back_in(&self, osds: &[OsdId]) -> Option<Request> {
+        let osds: Vec<OsdId> = osds.iter().copied().filter(|osd| self.exists(*osd)).collect();
+        (!osds.is_empty()).then_some(Request::Osd(OsdCommand::In { osds }))
+    }
+
+    /// Whether all OSDs that hold data are up, and the statistics are newer than their starts.
+    fn is_steady(&self) -> bool {
+        let mut holders = self.osd_map.osds.values().filter(|info| info.is_in());
+        self.digest
+            .as_ref()
+            .is_some_and(|digest| holders.all(|info| info.up && info.up_from <= digest.osdmap_epoch))
     }
 
     fn is_up(&self, osd: OsdId) -> bool {

@@ -12,12 +12,21 @@ pub struct RemoveNode {
     is_on: bool,
     /// Whether this job has removed its monitor, which may still run.
     has_removed_mon: bool,
+    /// The OSDs that this job has marked out.
+    marked_out: Vec<OsdId>,
+    has_begun_maintenance: bool,
 }
 
 impl RemoveNode {
     /// Removes the machine with this name.
     pub fn new(node: HostName) -> Self {
-        RemoveNode { node, is_on: false, has_removed_mon: false }
+        RemoveNode {
+            node,
+            is_on: false,
+            has_removed_mon: false,
+            marked_out: Vec::new(),
+            has_begun_maintenance: false,
+        }
     }
 
     fn stop(&self, kind: EntityKind) -> Step {
@@ -27,8 +36,37 @@ impl RemoveNode {
         }
     }
 
+    /// Refuses a removal that cannot be completed, before it changes anything.
+    fn obstacle(&self, seen: &Seen, osds: &[OsdId]) -> Option<Step> {
+        let node = &self.node;
+        if osds.iter().any(|osd| seen.is_up(*osd)) {
+            if let Some(pool) = seen.pool_without_room(osds) {
+                return Some(Step::Blocked(format!(
+                    "without {node}, pool '{pool}' has too few machines for its copies: add a machine first \
+                     (`cairn node invite`). To go on with fewer copies, switch {node} off and remove it then"
+                )));
+            }
+        } else if !osds.is_empty()
+            && let Some(blocked @ Step::Blocked(_)) = seen.missing_data(node.as_str())
+        {
+            return Some(blocked);
+        }
+        // A monitor that restarts while data moves is no reason to give up.
+        self.lost_quorum(seen).filter(|_| self.marked_out.is_empty() && seen.mon_map.change.is_none())
+    }
+
+    fn lost_quorum(&self, seen: &Seen) -> Option<Step> {
+        let (node, mons) = (self.node.as_str(), &seen.mon_map.mons);
+        let others = seen.status.mon.quorum.iter().filter(|name| *name != node).count();
+        (mons.contains_key(node) && others <= (mons.len() - 1) / 2).then(|| {
+            Step::Blocked(format!(
+                "the monitors need mon.{node} for their quorum: start the others first, `cairn mon ls` lists them"
+            ))
+        })
+    }
+
     /// Has the VMs of a machine that runs leave it. Those of one that is off are started elsewhere anyway.
-    fn move_vms(&self, seen: &Seen) -> Option<Step> {
+    fn move_vms(&mut self, seen: &Seen) -> Option<Step> {
         let node = &self.node;
         let placements = seen.vms.vms.iter().filter(|(_, vm)| vm.placement.occupies() == Some(node));
         let names: Vec<String> = placements.map(|(name, _)| name.to_string()).collect();
@@ -36,6 +74,7 @@ impl RemoveNode {
         Some(match names.is_empty() || !self.is_on {
             true => return None,
             false if !is_serviced => {
+                self.has_begun_maintenance = true;
                 let maintenance = NodeCommand::Maintenance { name: node.clone(), on: true };
                 Step::Change(vec![Request::Node(maintenance)])
             }
@@ -47,20 +86,13 @@ impl RemoveNode {
     }
 
     /// Moves the data away. Returns `None` when no OSD of the machine runs any more.
-    fn empty(&self, seen: &Seen, osds: &[OsdId]) -> Option<Step> {
+    fn empty(&mut self, seen: &Seen, osds: &[OsdId]) -> Option<Step> {
         let node = &self.node;
         let is_in = |osd: &&OsdId| seen.osd_map.osds.get(osd).is_some_and(|info| info.is_in());
         let running: Vec<OsdId> = osds.iter().copied().filter(|osd| seen.is_up(*osd)).collect();
         let still_in: Vec<OsdId> = osds.iter().filter(is_in).copied().collect();
-        if !running.is_empty()
-            && let Some(pool) = seen.pool_without_room(osds)
-        {
-            return Some(Step::Blocked(format!(
-                "without {node}, pool '{pool}' has too few machines for its copies: add a machine first \
-                 (`cairn node invite`). To go on with fewer copies, switch {node} off and remove it then"
-            )));
-        }
         if !still_in.is_empty() {
+            self.marked_out.extend(&still_in);
             return Some(Step::Change(vec![Request::Osd(OsdCommand::Out { osds: still_in })]));
         }
         let osd = *running.first()?;
@@ -82,11 +114,8 @@ impl RemoveNode {
         if !mons.contains_key(node.as_str()) {
             return None;
         }
-        let others = seen.status.mon.quorum.iter().filter(|name| *name != node.as_str()).count();
-        if others < (mons.len() - 1) / 2 + 1 {
-            return Some(Step::Blocked(format!(
-                "the monitors need mon.{node} for their quorum: start the others first, `cairn mon ls` lists them"
-            )));
+        if let Some(step) = self.lost_quorum(seen) {
+            return Some(step);
         }
         let name = node.to_string();
         self.has_removed_mon = true;
@@ -99,11 +128,20 @@ impl Plan for RemoveNode {
         Vec::new()
     }
 
+    fn peek(&self, seen: &Seen) -> Step {
+        self.clone().next(seen)
+    }
+
+    fn undo(&self, seen: &Seen) -> Vec<Request> {
+        let end = Request::Node(NodeCommand::Maintenance { name: self.node.clone(), on: false });
+        seen.back_in(&self.marked_out).into_iter().chain(self.has_begun_maintenance.then_some(end)).collect()
+    }
+
     fn next(&mut self, seen: &Seen) -> Step {
         let node = self.node.clone();
         let osds = seen.osds_of(node.as_str());
         self.is_on |= seen.has_mgr(node.as_str()) || osds.iter().any(|osd| seen.is_up(*osd));
-        if let Some(step) = self.move_vms(seen) {
+        if let Some(step) = self.obstacle(seen, &osds).or_else(|| self.move_vms(seen)) {
             return step;
         }
         if let Some(step) = self.empty(seen, &osds) {

@@ -2,8 +2,13 @@
 
 use super::{Plan, Seen, Step};
 use crate::disks::check;
-use cairn_mon_api::{Content, NewDisk, OsdCommand, Request, Work};
+use cairn_mon_api::{Content, NewDisk, NodeReport, OsdCommand, Request, SILENT_MAX, Work};
 use cairn_types::{HostName, OsdId, OsdInfo, OsdUuid, Timestamp};
+use std::collections::BTreeMap;
+
+const MIB: u64 = 1 << 20;
+/// Smallest disk on which a store has room for data.
+const DISK_BYTES_MIN: u64 = 16 * MIB;
 
 /// Replaces the disk of an OSD, whether it still works or not.
 #[derive(Clone, Debug)]
@@ -11,8 +16,9 @@ pub struct ReplaceOsd {
     osd: OsdId,
     /// The new disk. Without one, the job ends when the old disk may be taken out.
     disk: Option<NewDisk>,
-    /// Time of the machine's report before the job.
-    last_report: Option<Timestamp>,
+    /// Time of each machine's report before the job, or before it last waited.
+    last_reports: BTreeMap<HostName, Timestamp>,
+    has_marked_out: bool,
     /// The store to give up, if there is one; `None` before the new disk was checked.
     old: Option<Option<OsdUuid>>,
     is_old_removed: bool,
@@ -21,14 +27,21 @@ pub struct ReplaceOsd {
 impl ReplaceOsd {
     /// Replaces the disk of this OSD.
     pub fn new(osd: OsdId, disk: Option<NewDisk>) -> Self {
-        ReplaceOsd { osd, disk, last_report: None, old: None, is_old_removed: false }
+        ReplaceOsd {
+            osd,
+            disk,
+            last_reports: BTreeMap::new(),
+            has_marked_out: false,
+            old: None,
+            is_old_removed: false,
+        }
     }
 
     /// Checks the new disk before anything is given up. Returns the store to give up; `None` if the new disk is in use
     /// already, because the job was interrupted.
     fn old_store(&mut self, seen: &Seen, node: &HostName, info: &OsdInfo) -> Result<Option<OsdUuid>, Step> {
         let osd = self.osd;
-        match &self.disk {
+        match &self.disk.clone() {
             None => Ok(info.uuid),
             // No report has files. Only an OSD that was destroyed before can have its new one already.
             Some(NewDisk::File { .. }) if info.uuid.is_some() && info.lost_at.0 > 0 => {
@@ -38,15 +51,10 @@ impl ReplaceOsd {
                     osd.0
                 )))
             }
-            Some(NewDisk::File { .. }) => Ok(info.uuid),
+            Some(NewDisk::File { size_bytes }) => self.check_size(seen, *size_bytes).map(|()| info.uuid),
             Some(NewDisk::Device { path, serial, wipe }) => {
                 // The last report may be older than the disk, or than the store on it.
-                let report = seen
-                    .report_of(node)
-                    .filter(|report| *self.last_report.get_or_insert(report.time) != report.time);
-                let Some(report) = report else {
-                    return Err(Step::Wait(format!("waiting until {node} reports its disks")));
-                };
+                let report = self.new_report(seen, node, "reports its disks")?;
                 let Some(disk) = report.disks.iter().find(|disk| disk.path == *path) else {
                     return Err(Step::Blocked(format!(
                         "{node} has no disk {path}: name one that `cairn node disks {node}` lists. For a partition, run \
@@ -57,9 +65,95 @@ impl ReplaceOsd {
                 if disk.content == Content::InUse(osd.to_string()) {
                     return Ok(None);
                 }
-                check(disk, serial.as_deref(), *wipe).map(|()| info.uuid).map_err(Step::Blocked)
+                check(disk, serial.as_deref(), *wipe).map_err(Step::Blocked)?;
+                self.check_size(seen, disk.size_bytes).map(|()| info.uuid)
             }
         }
+    }
+
+    /// Refuses a disk that is too small for data that has no other place.
+    fn check_size(&self, seen: &Seen, size_bytes: u64) -> Result<(), Step> {
+        let osd = self.osd;
+        if size_bytes < DISK_BYTES_MIN {
+            return Err(Step::Blocked(format!(
+                "the new disk has {size_bytes} bytes: an OSD needs at least {} MiB",
+                DISK_BYTES_MIN / MIB
+            )));
+        }
+        // Any disk is better than a dead one.
+        if !seen.is_up(osd) || seen.pool_without_room(&[osd]).is_none() {
+            return Ok(());
+        }
+        let Some(stat) = seen.digest.as_ref().and_then(|digest| digest.osds.get(&osd)) else {
+            return Err(Step::Wait("waiting for statistics of the mgr".to_owned()));
+        };
+        // About what a store takes for its log and its index.
+        let usable_bytes =
+            size_bytes - (size_bytes / 16 * 3).min(256 * MIB + (size_bytes / 32).max(256 * MIB));
+        match seen.osd_map.ratios.backfillfull.reached_by(stat.used_bytes, usable_bytes) {
+            false => Ok(()),
+            true => Err(Step::Blocked(format!(
+                "a disk of {} MiB is too small for the {} MiB of {osd}, which have no other place: take a larger one",
+                size_bytes / MIB,
+                stat.used_bytes.div_ceil(MIB)
+            ))),
+        }
+    }
+
+    /// Returns a report that proves that the agent of a machine runs now. `does` is what the job needs it for.
+    fn new_report<'a>(
+        &mut self,
+        seen: &'a Seen,
+        node: &HostName,
+        does: &str,
+    ) -> Result<&'a NodeReport, Step> {
+        for status in &seen.reports {
+            let time = status.report.as_ref().map_or(Timestamp(0), |report| report.time);
+            self.last_reports.entry(status.name.clone()).or_insert(time);
+            if status.name == *node && u128::from(status.silent_ms) > SILENT_MAX.as_millis() {
+                return Err(Step::Blocked(format!(
+                    "{} keeps its disk until {node} {does}: start the agent there with `systemctl start cairn`",
+                    self.osd
+                )));
+            }
+        }
+        let report = seen.report_of(node).filter(|report| self.last_reports.get(node) != Some(&report.time));
+        report.ok_or_else(|| Step::Wait(format!("waiting until {node} {does}")))
+    }
+
+    /// Checks that the machines run that have to create the new OSD.
+    fn check_agents(&mut self, seen: &Seen, node: &HostName) -> Result<(), Step> {
+        self.new_report(seen, node, "reports its disks")?;
+        let mut outcome = Err(Step::Blocked(format!(
+            "no machine signs certificates, so {} cannot be created anew: restore the certificate authority first",
+            self.osd
+        )));
+        // A lost machine stays listed as the authority until it is removed.
+        for (authority, _) in seen.nodes.nodes.iter().filter(|(_, info)| info.authority.is_some()) {
+            match self.new_report(seen, authority, "can sign the certificate of the new OSD") {
+                Ok(_) => return Ok(()),
+                Err(_) if matches!(outcome, Err(Step::Wait(_))) => {}
+                Err(step) => outcome = Err(step),
+            }
+        }
+        outcome
+    }
+
+    /// Takes the next step of [`ReplaceOsd::retire`] if the new OSD can still be created.
+    fn retire_checked(&mut self, seen: &Seen, node: &HostName) -> Step {
+        let (step, is_up) = (self.retire(seen, node.clone()), seen.is_up(self.osd));
+        match &step {
+            // That may take hours.
+            Step::Wait(_) if is_up => self.last_reports.clear(),
+            Step::Change(_) | Step::Work(..) if self.disk.is_some() => {
+                if let Err(step) = self.check_agents(seen, node) {
+                    return step;
+                }
+            }
+            _ => {}
+        }
+        self.has_marked_out |= is_up && matches!(step, Step::Change(_));
+        step
     }
 
     /// Gives up the old store when nothing needs it any more.
@@ -98,7 +192,15 @@ impl Plan for ReplaceOsd {
     }
 
     fn needs_reports(&self) -> bool {
-        self.old.is_none() && matches!(self.disk, Some(NewDisk::Device { .. }))
+        self.disk.is_some()
+    }
+
+    fn peek(&self, seen: &Seen) -> Step {
+        self.clone().next(seen)
+    }
+
+    fn undo(&self, seen: &Seen) -> Vec<Request> {
+        seen.back_in(&[self.osd]).filter(|_| self.has_marked_out).into_iter().collect()
     }
 
     fn next(&mut self, seen: &Seen) -> Step {
@@ -120,7 +222,7 @@ impl Plan for ReplaceOsd {
             },
         };
         match info.uuid {
-            Some(_) if info.uuid == old => self.retire(seen, node),
+            Some(_) if info.uuid == old => self.retire_checked(seen, &node),
             Some(_) if seen.is_up(osd) && seen.is_clean() => Step::Done,
             Some(_) if !seen.is_up(osd) => Step::Wait(format!(
                 "waiting until {osd} is up on its new disk; `cairn osd replace {}` would give that one up, too",

@@ -37,6 +37,10 @@ impl Plan for RestartNode {
         self.left.iter().flatten().next().and_then(EntityName::osd_id).into_iter().collect()
     }
 
+    fn peek(&self, seen: &Seen) -> Step {
+        self.clone().next(seen)
+    }
+
     fn next(&mut self, seen: &Seen) -> Step {
         if !seen.nodes.nodes.contains_key(&self.node) {
             return Step::Blocked(format!("there is no machine '{}': `cairn node ls` lists them", self.node));
@@ -71,7 +75,11 @@ impl Plan for RestartNode {
         };
         match needed {
             // It does not get better: nothing is missing now.
-            Some(why) if seen.is_clean() && seen.status.mon.quorum.len() == seen.mon_map.mons.len() => {
+            Some(why)
+                if seen.is_steady()
+                    && seen.is_clean()
+                    && seen.status.mon.quorum.len() == seen.mon_map.mons.len() =>
+            {
                 Step::Blocked(format!("the cluster cannot do without {daemon} for a moment: {why}"))
             }
             Some(why) => Step::Wait(format!("waiting until {daemon} may be restarted: {why}")),

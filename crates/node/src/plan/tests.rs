@@ -1,5 +1,6 @@
 //! Each job is carried out on a model of a cluster that does at once what a step asks for.
 
+mod jobs;
 mod upgrade;
 
 use super::*;
@@ -43,7 +44,8 @@ fn cluster(hosts: usize) -> Seen {
     let mut osd_map = OsdMap::new(Fsid([1; 16]), Timestamp(0), crush(hosts));
     let pool = cairn_types::Pool::new("vms", 3, PGS);
     osd_map.pools.insert(PoolId(1), pool);
-    let mut digest = Digest { pg_states: [(CLEAN, PGS.into())].into(), ..Digest::default() };
+    let mut digest =
+        Digest { pg_states: [(CLEAN, PGS.into())].into(), osdmap_epoch: Epoch(1), ..Digest::default() };
     let (mut nodes, mut reports) = (NodeMap::default(), Vec::new());
     let item = |id, depth, name: &str, kind: &str| TreeNode {
         id,
@@ -60,7 +62,7 @@ fn cluster(hosts: usize) -> Seen {
         digest.osds.insert(OsdId(osd), OsdStat { pgs: 6, ..OsdStat::default() });
         osd_tree.extend([item(-2 - osd, 1, name, "host"), item(osd, 2, &format!("osd.{n}"), "osd")]);
         let node = NodeInfo {
-            authority: None,
+            authority: (n == 0).then(|| std::net::SocketAddr::from(([10, 0, 0, 1], 1)).into()),
             id: NodeId(n as u32 + 1),
             public: vec![[10, 0, 0, n as u8 + 1].into()],
             cluster: Vec::new(),
@@ -297,14 +299,14 @@ fn nothing_is_given_up_that_others_may_need() {
     let pg = PgId { pool: PoolId(1), seed: 3 };
     digest.problems = vec![PgProblem { pg, state: PgState::DOWN, acting: vec![], for_ms: 60_000 }];
     let steps = run(&mut seen, &remove("n4"), false);
-    assert!(steps.len() == 2 && steps[1].contains("may need data of n4"), "{steps:?}");
+    assert!(steps.len() == 1 && steps[0].contains("may need data of n4"), "{steps:?}");
 
     let mut seen = cluster(3);
     seen.status.mon.quorum.pop();
     edit(&mut seen.osd_map.osds, OsdId(1), |info| info.up = false);
     seen.status.mgr.standbys.retain(|name| name != "n2");
     let steps = run(&mut seen, &remove("n2"), false);
-    assert!(steps.last().is_some_and(|last| last.contains("need mon.n2 for their quorum")), "{steps:?}");
+    assert!(steps.len() == 1 && steps[0].contains("need mon.n2 for their quorum"), "{steps:?}");
 }
 
 #[test]
@@ -330,10 +332,12 @@ fn a_failed_osd_is_kept_while_its_groups_are_stale() {
 fn a_disk_is_replaced_after_its_data_has_moved() {
     let wanted = ["out [OsdId(1)]", "n2: stop osd.1", "destroy osd.1", "n2: remove the files of osd.1"];
     assert_eq!(run(&mut cluster(4), &replace(false), false), wanted);
-    let all = [&wanted[..], &["n2: create osd.1 on a new file"]].concat();
+    let mut all =
+        [&["waiting until n2 reports its disks"], &wanted[..], &["n2: create osd.1 on a new file"]].concat();
     assert_eq!(run(&mut cluster(4), &replace(true), false), all);
     // With as many copies as machines there is no other place for the data.
-    assert_eq!(run(&mut cluster(3), &replace(true), false), all[1..]);
+    all.remove(1);
+    assert_eq!(run(&mut cluster(3), &replace(true), false), all);
 }
 
 #[test]
@@ -354,6 +358,43 @@ fn nothing_is_given_up_for_a_disk_that_cannot_be_used() {
     for (path, why) in [("/dev/sdx", "n2 has no disk /dev/sdx"), ("/dev/sdc", "/dev/sdc is not empty")] {
         let steps = run(&mut cluster(4), &replace_by(path), false);
         assert!(steps.len() == 2 && steps[1].starts_with(why), "{steps:?}");
+    }
+}
+
+#[test]
+fn nothing_is_given_up_unless_the_new_osd_can_be_created_and_filled() {
+    type Fault = fn(&mut Seen);
+    let fill: Fault =
+        |seen| seen.digest.as_mut().unwrap().osds.get_mut(&OsdId(1)).unwrap().used_bytes = 800 << 20;
+    let faults: [(&str, Fault); 5] = [
+        ("1024 MiB is too small for the 800 MiB", fill),
+        ("waiting until n1 can sign", |seen| seen.reports[0].report = None),
+        ("keeps its disk until n1 can sign", |seen| seen.reports[0].silent_ms = 31_000),
+        ("keeps its disk until n2", |seen| seen.reports[1].silent_ms = 31_000),
+        ("no machine signs", |seen| _ = seen.nodes.nodes.remove(&seen.reports[0].name)),
+    ];
+    for (why, fault) in faults {
+        let mut seen = cluster(3);
+        fault(&mut seen);
+        let steps = run(&mut seen, &replace(true), false);
+        assert!(steps.last().unwrap().contains(why), "{steps:?}");
+        assert_eq!(seen.osd_map, cluster(3).osd_map);
+    }
+    // A smaller disk gets less data if others can take the rest.
+    let mut seen = cluster(4);
+    fill(&mut seen);
+    assert_eq!(run(&mut seen, &replace(true), false).last().unwrap(), "n2: create osd.1 on a new file");
+}
+
+#[test]
+fn a_blocked_job_takes_back_only_its_own_preparations() {
+    for make in [&replace(false) as &dyn Fn() -> Box<dyn Plan>, &remove("n2")] {
+        let (mut seen, mut first, mut second) = (cluster(4), make(), make());
+        let Step::Change(out) = first.next(&seen) else { panic!("it marks the OSD out") };
+        change(&mut seen, &out[0]);
+        second.next(&seen);
+        assert_eq!(first.undo(&seen), [Request::Osd(OsdCommand::In { osds: vec![OsdId(1)] })]);
+        assert_eq!(second.undo(&seen), []);
     }
 }
 
