@@ -53,7 +53,8 @@ fn a_hypervisor_uses_its_pool_alone_and_nothing_after_it_is_revoked() {
     }
     assert!(operators.stop().success());
 
-    // Its own pool works, also when a gateway has died with the lock.
+    // Its own pool works, also when a gateway has died with the lock: first an operator's, then its own.
+    Served::start(&cluster, "vms/disk").kill();
     for line in ["status", "image create vms/own --size 8MiB", "image ls vms", "image rm vms/own"] {
         cluster.ok(&as_hv1(line));
     }

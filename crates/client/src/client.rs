@@ -6,15 +6,18 @@ use crate::driver::{self, Handle};
 use crate::error::ClientError;
 use crate::io::{At, Listing, ObjectIo, OpAnswer, OpError, Watch, WatchHandler};
 use cairn_crush::placement::object_hash;
-use cairn_mon_api::{ClusterCommand, Need, PoolCommand, Query, Reading, Reply, Request};
+use cairn_mon_api::timing::{SESSION_BEACON_MS, SESSION_SILENT_MS};
+use cairn_mon_api::{ClusterCommand, DaemonNews, Need, PoolCommand, Query, Reading, Reply, Request};
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::{EntityAddr, Epoch, Fenced, ObjectId, OsdMap, PoolId, SessionId, SnapId, SocketAddrs};
+use cairn_types::{
+    EntityAddr, Epoch, Fenced, Level, ObjectId, OsdMap, PoolId, SessionId, SnapId, SocketAddrs,
+};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
@@ -48,6 +51,17 @@ struct Shared {
 impl Shared {
     fn new(handle: Handle, mon: MonClient, monitors: Vec<SocketAddrs>, session: u64) -> Shared {
         Shared { handle, mon, monitors, session, last_number: AtomicU64::new(0) }
+    }
+}
+
+/// Tells the monitors that the session is alive, so that a hypervisor with fewer rights cannot fence it.
+async fn send_beacons(client: Weak<Shared>) {
+    loop {
+        tokio::time::sleep(Duration::from_millis(SESSION_BEACON_MS)).await;
+        let Some(shared) = client.upgrade() else { return };
+        if shared.handle.map().is_some_and(|map| map.levels.cluster > Level::FIRST) {
+            shared.mon.tell(DaemonNews::SessionBeacon(SessionId(shared.session)));
+        }
     }
 }
 
@@ -89,6 +103,7 @@ impl Client {
         let monitors = options.monitors.addrs().to_vec();
         let client = Client { shared: Arc::new(Shared::new(handle, mon, monitors, session)) };
         client.refresh().await?;
+        tokio::spawn(send_beacons(Arc::downgrade(&client.shared)));
         Ok(client)
     }
 
@@ -110,6 +125,15 @@ impl Client {
             let pools = map.pools.values().map(|pool| pool.name.clone()).collect();
             ClientError::NoPool { name: name.to_owned(), pools }
         })
+    }
+
+    /// Returns a pool by its number, which a rename keeps and no other pool gets.
+    pub async fn pool_with_id(&self, id: PoolId) -> Result<Pool, ClientError> {
+        let find = |map: Arc<OsdMap>| map.pools.get(&id).map(|pool| self.pool_of(id, &pool.name));
+        match self.map().and_then(find) {
+            Some(pool) => Ok(pool),
+            None => Ok(find(self.refresh().await?).ok_or(OpError::NoPool { pool: id })?),
+        }
     }
 
     fn pool_of(&self, id: PoolId, name: &str) -> Pool {
@@ -237,6 +261,23 @@ impl Pool {
         &self.client.shared.handle
     }
 
+    /// Sends a request about snapshots. Monitors of the first level know pools only by name, so they get the name that
+    /// the pool has at this moment.
+    async fn change_snaps(
+        &self,
+        by_id: PoolCommand,
+        by_name: impl FnOnce(String) -> PoolCommand,
+    ) -> Result<Reply, OpError> {
+        let mon = self.client.mon();
+        match mon.change(Request::Pool(by_id)).await {
+            Err(error) if error.code() == ErrorCode::OPNOTSUPP => {}
+            answer => return Ok(answer?),
+        }
+        let map = mon.osd_map().await?;
+        let name = map.pools.get(&self.id).ok_or(OpError::NoPool { pool: self.id })?.name.clone();
+        Ok(mon.change(Request::Pool(by_name(name))).await?)
+    }
+
     fn pg_num(&self) -> Result<u32, OpError> {
         let map = self.client.map().ok_or(OpError::Closed)?;
         map.pools.get(&self.id).map(|pool| pool.pg_num).ok_or(OpError::NoPool { pool: self.id })
@@ -306,16 +347,18 @@ impl ObjectIo for Pool {
     }
 
     async fn next_snap(&self) -> Result<SnapId, OpError> {
-        let command = PoolCommand::NextSnap { name: self.name.to_string() };
-        match self.client.shared.mon.change(Request::Pool(command)).await? {
+        match self
+            .change_snaps(PoolCommand::NextSnapIn(self.id), |name| PoolCommand::NextSnap { name })
+            .await?
+        {
             Reply::Snap { snap } => Ok(snap),
             _ => Err(OpError::BadAnswer { object: String::new() }),
         }
     }
 
     async fn remove_snap(&self, snap: SnapId) -> Result<(), OpError> {
-        let command = PoolCommand::RemoveSnap { name: self.name.to_string(), snap };
-        self.client.shared.mon.change(Request::Pool(command)).await?;
+        let by_name = |name| PoolCommand::RemoveSnap { name, snap };
+        self.change_snaps(PoolCommand::RemoveSnapIn((self.id, snap)), by_name).await?;
         Ok(())
     }
 
@@ -368,7 +411,15 @@ impl ObjectIo for Pool {
     ) -> Result<Epoch, OpError> {
         let (who, for_ms) = (Fenced::Session(session), duration.as_millis().try_into().unwrap_or(u64::MAX));
         let request = Request::Cluster(ClusterCommand::Block { who, addr, for_ms });
-        self.client.shared.mon.change(request).await?;
+        // An owner with more rights has to be silent for a while, which a new leader measures anew.
+        let mut seconds_left = 3 * SESSION_SILENT_MS / 1_000;
+        while let Err(error) = self.client.shared.mon.change(request.clone()).await {
+            if seconds_left == 0 || !matches!(error, CallError::Refused { code: ErrorCode::AGAIN, .. }) {
+                return Err(error.into());
+            }
+            seconds_left -= 1;
+            self.sleep(Duration::from_secs(1)).await;
+        }
         match self.client.refresh().await {
             Ok(map) => Ok(map.epoch),
             Err(ClientError::Op(error)) => Err(error),

@@ -15,6 +15,8 @@ mod pool;
 mod property;
 mod quarantine;
 mod rebuild;
+mod references;
+mod sessions;
 mod stop;
 mod support;
 mod watch;

@@ -4,7 +4,8 @@ use cairn_mon_api::{
     NodeCommand, Once, PoolSetting, Readiness, TaskId, Work,
 };
 use cairn_types::{
-    AuthEntity, AuthKey, CrushBlob, EntityAddr, Epoch, Fsid, OsdFlag, OsdUuid, Pool, Timestamp, Weight,
+    AuthEntity, AuthKey, CrushBlob, EntityAddr, Epoch, Fsid, OsdFlag, OsdUuid, Pool, SnapId, Timestamp,
+    Weight,
 };
 use cairn_wire::RequestId;
 
@@ -152,6 +153,15 @@ fn a_hypervisor_uses_its_own_pools_alone() {
         ("client.admin", "other", true),
     ] {
         assert_eq!(may(who, next_snap(pool)), is_allowed, "{who}: {pool}");
+        let id = map().pool_by_name(pool).map_or(PoolId(9), |(id, _)| id);
+        let named = NamedImage { pool: id, id: "1".into(), from: "a".into(), to: None };
+        for command in [
+            PoolCommand::NextSnapIn(id),
+            PoolCommand::RemoveSnapIn((id, SnapId(1))),
+            PoolCommand::NameImage(named),
+        ] {
+            assert_eq!(may(who, Request::Pool(command)), is_allowed, "{who}: {pool}");
+        }
     }
 }
 
@@ -256,7 +266,7 @@ fn only_the_mgr_gets_the_secrets_of_notices() {
         let reads = |query| check(who, &Call::Read(query)).is_ok();
         assert_eq!(reads(Query::NoticesToSend("a".to_owned())), who == "mgr.a", "{who}");
         assert_eq!(reads(Query::Notices), who != "client.hv1", "{who}");
-        for query in [Query::Backup, Query::UsersToCheck(0), Query::ProviderToAsk] {
+        for query in [Query::Backup, Query::Users, Query::UsersToCheck(0), Query::ProviderToAsk] {
             assert_eq!(reads(query), ["client.admin", "client.n1"].contains(&who), "{who}");
         }
         assert_eq!(may(who, Request::Notice(sent.clone())), who == "mgr.a", "{who}");
@@ -320,4 +330,59 @@ fn nobody_asks_what_the_leader_decides() {
     for who in ["mon.a", "osd.1", "mgr.a", "client.admin"] {
         assert!(!may(who, request.clone()), "{who}");
     }
+}
+
+#[test]
+fn a_hypervisor_fences_others_on_condition_that_they_are_silent() {
+    for (who, owner, level, is_narrowed) in [
+        ("client.hv1", "client.admin", 2, true),
+        ("client.hv1", "client.removed", 2, true),
+        ("client.hv1", "client.hv2", 2, false),
+        ("client.hv1", "client.admin", 1, false),
+        ("client.grafana", "client.admin", 2, false),
+        ("client.admin", "client.n1", 2, false),
+    ] {
+        let (mut map, mut asked) = (map(), Call::Change { once: None, request: fence(owner, LOCK_FENCE_MS) });
+        map.levels.cluster = Level(level);
+        narrow(&map, &map.auth[&name(who)].rights, &mut asked);
+        let session = SessionId::new(5, &name(owner));
+        let request = Request::Cluster(ClusterCommand::BlockSilent(LockOwner { session, addr: None }));
+        assert_eq!(may(who, request.clone()), who != "client.grafana");
+        assert_eq!(asked == Call::Change { once: None, request }, is_narrowed, "{who} fences {owner}");
+        assert!(tell(who, &DaemonNews::SessionBeacon(session)).is_err());
+    }
+}
+
+#[test]
+fn whoever_changes_something_writes_the_log_as_itself() {
+    for (sender, who, is_allowed) in [
+        ("client.hv1", "client.hv1", true),
+        ("client.hv1", "client.admin", false),
+        ("client.hv1", "hv1", false),
+        ("client.grafana", "client.grafana", false),
+        ("client.n1", "anna", true),
+    ] {
+        let record = ActivityCommand::Record { who: who.into(), command: String::new(), failure: None };
+        assert_eq!(may(sender, Request::Activity(record)), is_allowed, "{sender} as {who}");
+    }
+}
+
+#[test]
+fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
+    let given = |who, level, mut reading| {
+        restrict(&map().auth[&name(who)].rights, Level(level), &mut reading);
+        reading
+    };
+    let image = |pool| cairn_mon_api::hardware::ImageId { pool: PoolId(pool), name: "a".into(), id: None };
+    let images =
+        |last| Reading::VmImages((1..=last).map(|pool| ("web".parse().unwrap(), image(pool))).collect());
+    assert_eq!(
+        (given("client.hv1", 2, images(3)), given("client.admin", 2, images(3))),
+        (images(2), images(3))
+    );
+    let plan = |why| Reading::VmWhatIf(vec![("web".parse().unwrap(), Err(why))]);
+    assert_eq!(
+        given("client.admin", 1, plan(NoPlace::Image((PoolId(1), "a".into())))),
+        plan(NoPlace::Pool(PoolId(1)))
+    );
 }

@@ -164,23 +164,38 @@ fn a_copy_that_fails_or_is_late_is_reported() {
     assert_eq!(cluster.run(add("away:x", "")), Err(ErrorCode::INVAL));
     assert_eq!(cluster.run(add("away", &"x".repeat(PEM_LEN_MAX + 1))), Err(ErrorCode::INVAL));
     assert_eq!(cluster.run(add("away", "x")), Ok(Reply::Done));
-    assert_eq!(cluster.run(add("away", "x")), Err(ErrorCode::EXIST));
+    let other = ScheduleCommand::AddPeer {
+        name: "away".to_owned(),
+        peer: Peer { fsid: Fsid([8; 16]), ..peer.clone() },
+    };
+    assert_eq!(cluster.run(other), Err(ErrorCode::EXIST));
     assert!(!format!("{:?}", cluster.state.services.schedules).contains("hunter2"));
     assert_eq!(cluster.run(set), Ok(Reply::Done));
     let rm = ScheduleCommand::RemovePeer { name: "away".to_owned() };
     assert_eq!(cluster.run(rm.clone()), Err(ErrorCode::BUSY));
+    assert_eq!(cluster.run(add("away", "renewed")), Ok(Reply::Done));
+    assert_eq!(cluster.state.services.schedules.peers.get("away").unwrap().ca_pem, "renewed");
 
     let copy = |cluster: &mut Cluster, newest, failure: Option<&str>| {
         let failure = failure.map(str::to_owned);
         let record = ScheduleCommand::RecordCopy { image: disk(), newest, sending: newest, failure };
         cluster.run(record).expect("it has a copy");
     };
+    let is_late_after = |cluster: &mut Cluster, ms| {
+        cluster.now = cluster.now.plus_ms(ms);
+        cluster.record(true, None);
+        cluster.problem().is_some_and(|problem| problem.contains("is late: it is incomplete"))
+    };
+    assert!(is_late_after(&mut cluster, 4 * MINUTE_MS), "the first transfer does not begin");
+    let sending = Some(cluster.now);
+    cluster.run(ScheduleCommand::RecordCopy { image: disk(), newest: None, sending, failure: None }).unwrap();
     for _ in 0..3 {
         // The first transfer takes long.
         cluster.now = cluster.now.plus_ms(10 * MINUTE_MS);
         cluster.record(true, None);
         assert_eq!(cluster.problem(), None);
     }
+    assert!(is_late_after(&mut cluster, FIRST_COPY_MS), "it does not end");
     let begun = cluster.now;
     copy(&mut cluster, Some(begun), None);
     cluster.now = begun.plus_ms(3 * MINUTE_MS + 1);
