@@ -5,7 +5,7 @@ use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_admin::session::connect;
 use cairn_client::{Client, ClientOptions, Pool};
 use cairn_mon_api::schedules::{Destination, Peer};
-use cairn_types::SharedMap;
+use cairn_types::{PoolId, SharedMap};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Mutex;
@@ -25,6 +25,19 @@ struct Open {
     others: BTreeMap<String, Client>,
 }
 
+/// Returns a pool by its number. The name counts only without one.
+async fn find(client: &Client, name: &str, id: Option<PoolId>) -> anyhow::Result<Pool> {
+    let pool = match id {
+        Some(id) => client.pool_with_id(id).await?,
+        None => {
+            // In an older map, another pool may have the name.
+            client.refresh().await?;
+            client.pool(name).await?
+        }
+    };
+    Ok(pool.with_timeout(OPERATION_TIMEOUT))
+}
+
 impl Connections {
     pub fn new(options: ClientOptions, fsid: &str) -> Self {
         // The first digits tell clusters apart.
@@ -40,7 +53,7 @@ impl Connections {
     }
 
     /// A pool of this cluster.
-    pub async fn pool(&self, name: &str) -> anyhow::Result<Pool> {
+    pub async fn pool(&self, name: &str, id: Option<PoolId>) -> anyhow::Result<Pool> {
         let known = self.open.lock().await.own.clone();
         let client = match known {
             Some(client) => client,
@@ -49,11 +62,15 @@ impl Connections {
                 self.open.lock().await.own.insert(new).clone()
             }
         };
-        Ok(client.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+        find(&client, name, id).await
     }
 
     /// A pool of another cluster.
-    pub async fn pool_of(&self, Destination { peer: name, pool }: &Destination) -> anyhow::Result<Pool> {
+    pub async fn pool_of(
+        &self,
+        Destination { peer: name, pool }: &Destination,
+        id: Option<PoolId>,
+    ) -> anyhow::Result<Pool> {
         let (known, peer) = {
             let open = self.open.lock().await;
             (open.others.get(name).cloned(), open.peers.get(name).cloned())
@@ -68,7 +85,7 @@ impl Connections {
                 new
             }
         };
-        Ok(client.pool(pool).await?.with_timeout(OPERATION_TIMEOUT))
+        find(&client, pool, id).await
     }
 
     /// Forgets the connection to this cluster, after a failure that may be its fault.

@@ -1,10 +1,12 @@
-//! Makes scheduled snapshots, sends them to other clusters, and empties the trash of pools, while the mgr of this
-//! process is the active one. It drives `cairn_mgr::core::schedules`.
+//! Makes scheduled snapshots, sends them to other clusters, empties the trash of pools and looks for missing images,
+//! while the mgr of this process is the active one. It drives `cairn_mgr::core::schedules`.
 //!
 //! It runs beside the mgr, on a thread of its own and with the certificate of the machine's client, because a mgr may not
 //! use images. Each cluster has mgrs, while a cluster of `cairn up --detach` has no node agent.
 
 mod connections;
+mod dangling;
+mod identity;
 mod run;
 mod send;
 mod trash;
@@ -43,6 +45,7 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
     session.mon.subscribe(Wants { mgr_map: true, schedules: true, ..Wants::default() });
     let (events, mut received) = mpsc::unbounded_channel();
     let (is_active, follows) = watch::channel(false);
+    tokio::spawn(dangling::check(options.clone(), follows.clone()));
     tokio::spawn(trash::empty(options.clone(), follows));
     let mut driver = Driver {
         core: Scheduler::default(),

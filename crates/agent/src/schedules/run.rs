@@ -1,7 +1,7 @@
 //! Makes one scheduled snapshot, and removes those that no rule keeps.
 
-use super::{Connections, record};
-use anyhow::Context as _;
+use super::{Connections, identity, record};
+use anyhow::{Context as _, bail, ensure};
 use cairn_admin::sentence;
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, LockPolicy, OpenMode, Standing};
@@ -31,7 +31,18 @@ pub async fn carry_out(mon: &MonClient, connections: &Connections, run: Run) -> 
 
 /// Sets `done` as soon as there is a snapshot, even if old ones cannot be removed.
 async fn snapshot(connections: &Connections, run: &Run, done: &mut Option<Done>) -> anyhow::Result<()> {
-    let (pool, name) = (connections.pool(&run.image.pool).await?, &run.image.image);
+    let pool = connections.pool(&run.image.pool, run.id.as_ref().map(|id| id.pool)).await?;
+    let name = &run.image.image;
+    let Some(found) = identity::follow(&pool, name, run.id.as_ref()).await? else {
+        bail!(
+            "there is no image '{}' any more; a new one with this name needs its own `cairn schedule add`",
+            run.image
+        );
+    };
+    if found.name != *name {
+        // The schedule has moved to the new name, and runs there.
+        return Ok(());
+    }
     let Standing { mirror, mut line } = image::standing(&pool, name).await?;
     if let Some(mirror) = mirror {
         // If it was demoted here, its last state may have to be sent.
@@ -40,21 +51,26 @@ async fn snapshot(connections: &Connections, run: &Run, done: &mut Option<Done>)
         *done = Some(Done { at: run.at, newest });
         return Ok(());
     }
-    if run.has_copy && line.is_none() {
-        let new = cairn_net::random_u64() as u32;
-        image::set_line(&pool, name, new).await?;
-        line = Some(new);
-    }
     // If a VM uses the image, its process makes the snapshot.
     let image = Image::open(&pool, name, OpenMode::ReadWrite(LockPolicy::HandOver)).await?;
+    let is_it = Some(image.info().id) == found.id;
     let made = async {
+        ensure!(is_it, "another image has just got the name {}", run.image);
+        if run.has_copy && line.is_none() {
+            let new = cairn_net::random_u64() as u32;
+            image::set_line(&pool, name, new).await?;
+            line = Some(new);
+        }
         image.create_snapshot(&snapshot_name(run.at, line)).await?;
         *done = Some(Done { at: run.at, newest: Some(run.at) });
-        thin(&pool, &image, run, line).await.context("cannot remove old snapshots")
+        Ok(())
     };
     let made = made.await;
+    // Also without a new snapshot: the old ones may be what fills the cluster.
+    let thinned = if is_it { thin(&pool, &image, run, line).await } else { Ok(()) };
     let closed = image.close().await;
     made?;
+    thinned.context("cannot remove old snapshots")?;
     Ok(closed?)
 }
 

@@ -1,13 +1,16 @@
 //! Sends a snapshot to another cluster.
 
 use super::run::{REMOVED_MAX, old};
-use super::{Connections, record};
+use super::{Connections, identity, record};
 use cairn_admin::sentence;
-use cairn_client::image::{self, ImageError, Shipment, Standing};
+use cairn_client::image::{self, ImageError, Shipment, Snapshot, Standing};
+use cairn_client::{ObjectIo, Pool};
 use cairn_mgr::core::schedules::{Event, Sent, Transfer};
 use cairn_mon_api::ScheduleCommand;
-use cairn_mon_api::schedules::snapshot_time;
+use cairn_mon_api::schedules::{Keep, NamedPool, snapshot_time};
 use cairn_mon_client::MonClient;
+use cairn_types::Timestamp;
+use cairn_wire::ErrorCode;
 
 /// Bytes after which a copy notes how far it is. After an interruption, at most this is sent again.
 const NOTE_INTERVAL: u64 = 32 << 20;
@@ -38,7 +41,11 @@ pub async fn carry_out(mon: &MonClient, connections: &Connections, send: Transfe
 
 /// Returns false if the snapshot is not to be sent any more.
 async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<bool> {
-    let (from, name) = (connections.pool(&send.image.pool).await?, send.image.image.as_str());
+    let from = connections.pool(&send.image.pool, send.id.as_ref().map(|id| id.pool)).await?;
+    let name = send.image.image.as_str();
+    if identity::follow(&from, name, send.id.as_ref()).await?.is_none_or(|found| found.name != name) {
+        return Ok(false);
+    }
     let Standing { mirror, .. } = image::standing(&from, name).await?;
     let snaps = image::snapshots(&from, name).await?;
     let Some(snap) = snaps.iter().rfind(|found| snapshot_time(&found.name) == Some(send.snap)) else {
@@ -50,7 +57,11 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         Some(mirror) => mirror.head == snap.name,
         None => false,
     };
-    let to = connections.pool_of(&send.to).await?;
+    let to = connections.pool_of(&send.to, send.pool).await?;
+    if (send.pool.is_none() || to.pool_name() != send.to.pool) && identity::stores_ids(from.client()) {
+        let named = NamedPool { from: send.to.clone(), id: to.id(), to: to.pool_name().to_owned() };
+        record(from.client().mon(), &send.image, ScheduleCommand::NamePool(named)).await;
+    }
     let source = format!("{} in {}", send.image, connections.cluster);
     let shipment = Shipment {
         io: &from,
@@ -64,13 +75,37 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         Ok(0) => {}
         Ok(bytes) => tracing::info!(image = %send.image, to = %send.to, bytes, "changes were sent"),
         Err(ImageError::NoSnap { .. }) => return Ok(false),
-        Err(error) => return Err(error.into()),
+        Err(error) => {
+            // Expired snapshots may be what fills the other cluster.
+            if matches!(error.code(), ErrorCode::NOSPC | ErrorCode::DQUOT)
+                && let Err(error) = thin(&to, name, &snaps, &send.keep, cairn_clock::now().wall).await
+            {
+                tracing::info!(image = %send.image, to = %send.to, %error, "cannot remove old snapshots");
+            }
+            return Err(error.into());
+        }
     }
-    let there: Vec<String> = image::snapshots(&to, name).await?.into_iter().map(|snap| snap.name).collect();
-    let old = old(&there, &send.keep, send.snap).into_iter().filter(|name| **name != snap.name);
-    let old: Vec<&str> = old.map(String::as_str).collect();
-    if !old.is_empty() {
-        image::remove_copied(&to, name, &old, REMOVED_MAX).await?;
-    }
+    thin(&to, name, &snaps, &send.keep, send.snap).await?;
     Ok(true)
+}
+
+/// Removes the snapshots of a copy that no rule keeps. `own` are those of the image that it follows.
+async fn thin(
+    to: &Pool,
+    name: &str,
+    own: &[Snapshot],
+    keep: &Keep,
+    now: Timestamp,
+) -> Result<(), ImageError> {
+    let there: Vec<String> = image::snapshots(to, name).await?.into_iter().map(|snap| snap.name).collect();
+    // The next transfer starts from this one. Without one, this is the copy of another image.
+    let is_common =
+        |name: &&String| snapshot_time(name).is_some() && own.iter().any(|snap| snap.name == **name);
+    let Some(base) = there.iter().rfind(is_common) else { return Ok(()) };
+    let old: Vec<&str> =
+        old(&there, keep, now).into_iter().filter(|name| *name != base).map(String::as_str).collect();
+    if !old.is_empty() {
+        image::remove_copied(to, name, &old, REMOVED_MAX).await?;
+    }
+    Ok(())
 }

@@ -1,38 +1,50 @@
 //! Deletes images that have been in the trash of their pool for long enough.
 
 use cairn_admin::session::OPERATION_TIMEOUT;
-use cairn_admin::session::now_ms;
-use cairn_client::{Client, ClientOptions, image};
-use cairn_types::Timestamp;
+use cairn_client::{Client, ClientOptions, ObjectIo, image};
+use cairn_types::PoolId;
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 const INTERVAL: Duration = Duration::from_secs(3_600);
+/// Time until the first purge of a mgr that has become active. It may not stay so for a whole interval.
+const FIRST_AFTER: Duration = Duration::from_secs(30);
 
 /// Looks into the trash of all pools from time to time, while this mgr is the active one.
-pub async fn empty(options: ClientOptions, is_active: watch::Receiver<bool>) {
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        if *is_active.borrow()
-            && let Err(error) = empty_all(&options).await
-        {
-            tracing::warn!("cannot look into the trash of all pools: {error:#}");
+pub async fn empty(options: ClientOptions, mut is_active: watch::Receiver<bool>) {
+    while is_active.wait_for(|is_active| *is_active).await.is_ok() {
+        sleep(FIRST_AFTER).await;
+        if !*is_active.borrow() {
+            continue;
+        }
+        match empty_all(&options).await {
+            Ok(()) => sleep(INTERVAL - FIRST_AFTER).await,
+            Err(error) => tracing::warn!("cannot look into the trash of any pool: {error:#}"),
         }
     }
 }
 
 async fn empty_all(options: &ClientOptions) -> anyhow::Result<()> {
     let client = Client::connect(options).await?;
-    for known in client.refresh().await?.pools.values() {
-        let pool = client.pool(&known.name).await?.with_timeout(OPERATION_TIMEOUT);
-        let now = Timestamp(now_ms());
-        for entry in image::trash(&pool).await?.into_iter().filter(|entry| entry.is_due(now)) {
-            let name = format!("{}/{}", known.name, entry.image.name);
-            match entry.delete(&pool, |_, _| {}).await {
-                Ok(()) => tracing::info!(image = name, "deleted from the trash"),
-                // It has clones or is in use. The next time may be better.
-                Err(error) => tracing::info!(image = name, %error, "stays in the trash"),
-            }
+    let pools: Vec<PoolId> = client.refresh().await?.pools.keys().copied().collect();
+    for pool in pools {
+        if let Err(error) = empty_pool(&client, pool).await {
+            tracing::warn!(%pool, "cannot look into the trash of a pool: {error:#}");
+        }
+    }
+    Ok(())
+}
+
+async fn empty_pool(client: &Client, pool: PoolId) -> anyhow::Result<()> {
+    let pool = client.pool_with_id(pool).await?.with_timeout(OPERATION_TIMEOUT);
+    let now = cairn_clock::now().wall;
+    for entry in image::trash(&pool).await?.into_iter().filter(|entry| entry.is_due(now)) {
+        let name = format!("{}/{}", pool.pool_name(), entry.image.name);
+        match entry.delete(&pool, |_, _| {}).await {
+            Ok(()) => tracing::info!(image = name, "deleted from the trash"),
+            // It has clones or is in use. The next time may be better.
+            Err(error) => tracing::info!(image = name, %error, "stays in the trash"),
         }
     }
     Ok(())

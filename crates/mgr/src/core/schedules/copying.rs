@@ -3,12 +3,41 @@
 use super::{Done, Effect, Job, SENDING_MAX, Scheduler, Sent, Transfer, pause};
 use cairn_core::{Now, Steady};
 use cairn_mon_api::schedules::{Destination, ImageCopy, ImagePath};
-use cairn_types::Timestamp;
+use cairn_types::{PoolId, Timestamp};
+use std::time::Duration;
+
+/// Time after which a transfer gives up its turn and runs beside the others. A first one may take days.
+pub(super) const LONG: Duration = Duration::from_secs(60);
+/// Most transfers, the long ones included.
+pub(super) const TRANSFERS_MAX: usize = 3 * SENDING_MAX;
+/// Most transfers of whole images. The others are left for copies that only need changes.
+pub(super) const FIRST_MAX: usize = 2 * SENDING_MAX;
+
+/// A transfer in progress.
+#[derive(Debug)]
+pub(super) struct Sending {
+    transfer: Transfer,
+    is_first: bool,
+    pub long_at: Steady,
+}
+
+impl Transfer {
+    /// Whether both write the same copy. A schedule may be renamed during a transfer.
+    fn collides(&self, other: &Transfer) -> bool {
+        let ids = self.id.as_ref().zip(other.id.as_ref());
+        self.image == other.image
+            || ids.is_some_and(|(own, other)| own.pool == other.pool && own.id == other.id)
+            || self.to == other.to && self.image.image == other.image.image
+    }
+}
 
 /// The copy of an image.
 #[derive(Debug)]
 pub(super) struct Copying {
     to: Destination,
+    pool: Option<PoolId>,
+    /// Time since which it has a snapshot to send.
+    waits_since: Option<Steady>,
     /// Time of the newest snapshot that it has.
     newest: Option<Timestamp>,
     /// Time of the snapshot that is being sent. After an interruption the same one is sent again, because a transfer only
@@ -20,8 +49,13 @@ pub(super) struct Copying {
 
 impl Copying {
     pub fn new(copy: &ImageCopy) -> Copying {
-        let ImageCopy { to, newest, sending, .. } = copy.clone();
-        Copying { to, newest, sending, failures: 0, retry_at: Steady(0) }
+        let ImageCopy { to, pool, newest, sending, .. } = copy.clone();
+        Copying { to, pool, waits_since: None, newest, sending, failures: 0, retry_at: Steady(0) }
+    }
+
+    /// Takes over the current name and number of its pool.
+    pub fn follow(&mut self, copy: &ImageCopy) {
+        (self.to, self.pool) = (copy.to.clone(), copy.pool);
     }
 
     /// Snapshots without which everything would have to be sent again.
@@ -46,17 +80,40 @@ impl Job {
 }
 
 impl Scheduler {
+    /// Begins transfers. Those that have waited longest come first, and of these the one with the oldest copy.
     pub(super) fn begin_sending(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        for (image, job) in &mut self.jobs {
+        let mut waiting = Vec::new();
+        for (image, job) in self.jobs.iter_mut().filter(|(image, _)| !self.sending.contains_key(*image)) {
             let Some(copy) = job.copy.as_mut().filter(|copy| copy.retry_at <= now.steady) else { continue };
-            if self.sending.len() >= SENDING_MAX || self.sending.contains(image) {
+            let Some(snap) = copy.next(job.last) else { continue };
+            copy.waits_since.get_or_insert(now.steady);
+            waiting.push((copy, image, &job.id, job.keep, snap));
+        }
+        waiting.sort_by_key(|(copy, ..)| (copy.waits_since, copy.newest));
+        for (copy, image, id, keep, snap) in waiting {
+            let others = || self.sending.values();
+            if others().filter(|other| other.long_at > now.steady).count() >= SENDING_MAX
+                || others().len() >= TRANSFERS_MAX
+            {
+                break;
+            }
+            let is_first = copy.newest.is_none();
+            let transfer = Transfer {
+                image: image.clone(),
+                snap,
+                to: copy.to.clone(),
+                keep,
+                id: id.clone(),
+                pool: copy.pool,
+            };
+            if is_first && others().filter(|other| other.is_first).count() >= FIRST_MAX
+                || others().any(|other| other.transfer.collides(&transfer))
+            {
                 continue;
             }
-            let Some(snap) = copy.next(job.last) else { continue };
-            copy.sending = Some(snap);
-            self.sending.insert(image.clone());
-            let (image, to, keep) = (image.clone(), copy.to.clone(), job.keep);
-            effects.push(Effect::Send(Transfer { image, snap, to, keep }));
+            (copy.sending, copy.waits_since) = (Some(snap), None);
+            effects.push(Effect::Send(transfer.clone()));
+            self.sending.insert(image.clone(), Sending { transfer, is_first, long_at: now.steady + LONG });
         }
     }
 

@@ -9,17 +9,18 @@ mod copying;
 mod thinning;
 
 use cairn_core::{Core, Now, Steady};
+use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{Destination, ImagePath, Keep, Schedule};
-use cairn_types::{SharedMap, Timestamp};
-use copying::Copying;
-use std::collections::{BTreeMap, BTreeSet};
+use cairn_types::{PoolId, SharedMap, Timestamp};
+use copying::{Copying, Sending};
+use std::collections::BTreeMap;
 use std::time::Duration;
 use thinning::SINCE_MONDAY_MS;
 pub use thinning::surplus;
 
 /// Most images that get a snapshot at the same time.
 pub const RUNNING_MAX: usize = 8;
-/// Most snapshots that are sent to other clusters at the same time.
+/// Most snapshots that are sent to other clusters at the same time, apart from transfers that take long.
 pub const SENDING_MAX: usize = 4;
 /// Pause after the first attempt that fails. It doubles with each.
 const RETRY: Duration = Duration::from_secs(5);
@@ -93,6 +94,8 @@ pub struct Run {
     pub has_copy: bool,
     /// Times of snapshots that stay in any case, because the copy has them or is to get them.
     pub needed: Vec<Timestamp>,
+    /// The image by id, if the schedule has it.
+    pub id: Option<ImageId>,
 }
 
 /// A snapshot to be sent.
@@ -106,6 +109,10 @@ pub struct Transfer {
     pub to: Destination,
     /// Which snapshots of the copy stay.
     pub keep: Keep,
+    /// The image by id, if the schedule has it.
+    pub id: Option<ImageId>,
+    /// Number of the pool in the other cluster, if the schedule has it.
+    pub pool: Option<PoolId>,
 }
 
 /// Pause after an attempt that failed, and a number of others before it.
@@ -124,6 +131,7 @@ struct Job {
     failures: u32,
     retry_at: Steady,
     copy: Option<Copying>,
+    id: Option<ImageId>,
 }
 
 impl Job {
@@ -138,6 +146,7 @@ impl Job {
             failures: 0,
             retry_at: Steady(0),
             copy: copy.as_ref().map(Copying::new),
+            id: schedule.id.clone(),
         }
     }
 
@@ -169,7 +178,7 @@ pub struct Scheduler {
     jobs: BTreeMap<ImagePath, Job>,
     /// The runs, each with [`Job::since`] at its beginning.
     running: BTreeMap<ImagePath, Timestamp>,
-    sending: BTreeSet<ImagePath>,
+    sending: BTreeMap<ImagePath, Sending>,
     wake_at: Option<Steady>,
 }
 
@@ -183,8 +192,16 @@ impl Scheduler {
         let mut before = std::mem::take(&mut self.jobs);
         for (image, schedule) in schedules {
             // The monitors may not have recorded the last results yet.
-            let known = before.remove(image).filter(|job| job.since == schedule.since);
-            self.jobs.insert(image.clone(), known.unwrap_or_else(|| Job::new(schedule)));
+            let id = |image: &ImageId| (image.pool, image.id.clone());
+            let is_same =
+                |job: &Job| job.id.is_none() || job.id.as_ref().map(id) == schedule.id.as_ref().map(id);
+            let known = before.remove(image).filter(|job| job.since == schedule.since && is_same(job));
+            let mut job = known.unwrap_or_else(|| Job::new(schedule));
+            job.id.clone_from(&schedule.id);
+            if let Some((copying, copy)) = job.copy.as_mut().zip(schedule.copy.as_ref()) {
+                copying.follow(copy);
+            }
+            self.jobs.insert(image.clone(), job);
         }
     }
 
@@ -213,7 +230,14 @@ impl Scheduler {
         let at = Timestamp(now.wall.0 / 1_000 * 1_000);
         let run = |(image, job): (&ImagePath, &Job)| {
             let needed = job.copy.iter().flat_map(Copying::needed).collect();
-            Run { image: image.clone(), at, keep: job.keep, has_copy: job.copy.is_some(), needed }
+            Run {
+                image: image.clone(),
+                at,
+                keep: job.keep,
+                has_copy: job.copy.is_some(),
+                needed,
+                id: job.id.clone(),
+            }
         };
         let runs: Vec<Run> = due.into_iter().map(run).collect();
         self.running.extend(runs.iter().map(|run| (run.image.clone(), self.jobs[&run.image].since)));
@@ -240,9 +264,10 @@ impl Core for Scheduler {
         self.begin_sending(now, effects);
         let runs = self.jobs.iter().filter(|(image, _)| !self.running.contains_key(*image));
         let runs = runs.filter_map(|(_, job)| job.next_at(now));
-        let copies = self.jobs.iter().filter(|(image, _)| !self.sending.contains(*image));
+        let copies = self.jobs.iter().filter(|(image, _)| !self.sending.contains_key(*image));
         let copies = copies.filter_map(|(_, job)| job.retry_copy_at(now));
-        self.wake_at = runs.chain(copies).min().map(|at| at.min(now.steady + CLOCK_INTERVAL));
+        let long = self.sending.values().map(|sending| sending.long_at).filter(|at| *at > now.steady);
+        self.wake_at = runs.chain(copies).chain(long).min().map(|at| at.min(now.steady + CLOCK_INTERVAL));
     }
 
     fn next_wakeup(&self) -> Option<Steady> {

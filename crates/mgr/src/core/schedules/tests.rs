@@ -3,6 +3,7 @@
 use super::*;
 use cairn_core::kit::{Driver, Rng};
 use cairn_mon_api::schedules::ImageCopy;
+use std::collections::{BTreeSet, VecDeque};
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -192,7 +193,7 @@ fn what_is_removed_is_not_missed_later() {
             all_ms: rng.below(10 * DAY_MS) * rng.below(2),
             days: rng.below(12) as u32,
             weeks: rng.below(8) as u32,
-            months: 0,
+            months: rng.below(4) as u32,
         };
         let (mut now, mut all, mut left) = (Timestamp(1 << 40), BTreeSet::new(), BTreeSet::new());
         for _ in 0..400 {
@@ -226,8 +227,16 @@ fn a_copy_gets_the_newest_snapshot_when_the_one_before_has_arrived() {
     let mut scheduler = Driver::new(Scheduler::default());
     let start = scheduler.now().wall;
     assert_eq!(scheduler.handle(all).len(), 1);
-    let send =
-        |snap| Effect::Send(Transfer { image: image(0), snap, to: to.clone(), keep: schedule(1, None).keep });
+    let send = |snap| {
+        Effect::Send(Transfer {
+            image: image(0),
+            snap,
+            to: to.clone(),
+            keep: schedule(1, None).keep,
+            id: None,
+            pool: None,
+        })
+    };
     let sent = |sent| Event::Sent { image: image(0), sent };
     assert_eq!(scheduler.handle(ended(0, Some(start))), [send(start)]);
     // Others are made meanwhile, and the one that is being sent stays.
@@ -257,4 +266,70 @@ fn a_copy_gets_the_newest_snapshot_when_the_one_before_has_arrived() {
     assert_eq!(scheduler.sleep(Duration::from_secs(60)).len(), 1);
     let done = Some(Done { at: next.plus_ms(MINUTE_MS), newest: None });
     assert_eq!(scheduler.handle(Event::Ended { image: image(0), done }), []);
+}
+
+#[test]
+fn the_first_snapshot_of_each_month_stays() {
+    let now: Timestamp = "2028-04-15T12:00:00.000Z".parse().unwrap();
+    let all: BTreeSet<Timestamp> = (0..800).map(|days| Timestamp(now.0 - days * DAY_MS)).collect();
+    let removed = surplus(&all, &"16mo".parse().unwrap(), now);
+    let left = all.iter().filter(|at| !removed.contains(at)).map(|at| at.to_string()[..10].to_owned());
+    let firsts = (0..16).map(|month| format!("{}-{:02}-01", 2027 + month / 12, month % 12 + 1));
+    assert_eq!(left.collect::<Vec<_>>(), firsts.chain(["2028-04-15".to_owned()]).collect::<Vec<_>>());
+}
+
+fn mirrored(newest: Option<Timestamp>) -> Schedule {
+    let to = Destination { peer: "away".to_owned(), pool: "copies".to_owned() };
+    let copy = ImageCopy { to, newest, sending: None, failure: None, pool: None };
+    Schedule { copy: Some(copy), ..schedule(5_000, None) }
+}
+
+/// Handles an event and lets time pass. Runs succeed. Returns the images whose transfers begin.
+fn transfers(scheduler: &mut Driver<Scheduler>, event: Event, time: Duration) -> Vec<ImagePath> {
+    let (mut effects, mut begun) = (VecDeque::from(scheduler.handle(event)), Vec::new());
+    effects.extend(scheduler.sleep(time));
+    while let Some(effect) = effects.pop_front() {
+        match effect {
+            Effect::Run(Run { image, at, .. }) => effects
+                .extend(scheduler.handle(Event::Ended { image, done: Some(Done { at, newest: Some(at) }) })),
+            Effect::Send(send) => begun.push(send.image),
+        }
+    }
+    begun
+}
+
+#[test]
+fn busy_copies_take_turns() {
+    let (mut scheduler, count) = (Driver::new(Scheduler::default()), SENDING_MAX + 1);
+    let mut event = Event::Schedules((0..count).map(|n| (image(n), mirrored(None))).collect());
+    let mut begun = Vec::new();
+    for turn in 0..3 * count {
+        begun.extend(transfers(&mut scheduler, event, Duration::from_secs(5)));
+        assert_eq!((&begun[turn], begun.len()), (&image(turn % count), turn + SENDING_MAX));
+        event = Event::Sent { image: begun[turn].clone(), sent: Sent::Arrived };
+    }
+}
+
+#[test]
+fn first_copies_that_take_days_leave_room_for_changes() {
+    let mut scheduler = Driver::new(Scheduler::default());
+    let all = (10..40).map(|n| (image(n), mirrored((n >= 30).then_some(Timestamp(1)))));
+    let mut begun = transfers(&mut scheduler, Event::Schedules(all.collect()), Duration::ZERO);
+    for _ in 0..5 {
+        begun.extend(transfers(&mut scheduler, Event::Tick, copying::LONG));
+    }
+    let first = begun.iter().filter(|begun| **begun < image(30)).count();
+    assert_eq!((first, begun.len()), (copying::FIRST_MAX, copying::TRANSFERS_MAX));
+}
+
+#[test]
+fn a_renamed_image_is_not_sent_twice_at_once() {
+    let mut scheduler = Driver::new(Scheduler::default());
+    let named = |n| {
+        let id = Some(ImageId { pool: PoolId(1), name: image(n).image, id: Some("a1".to_owned()) });
+        Event::Schedules([(image(n), Schedule { id, ..mirrored(None) })].into_iter().collect())
+    };
+    let events = [named(0), named(1), Event::Sent { image: image(0), sent: Sent::Arrived }];
+    let begun = events.map(|event| transfers(&mut scheduler, event, Duration::ZERO));
+    assert_eq!(begun, [vec![image(0)], vec![], vec![image(1)]]);
 }
