@@ -5,7 +5,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IntoDeserializer, Visitor};
 use std::iter::{empty, repeat_n};
 
 /// Texts of which each type that validates accepts one.
-pub const TEXTS: [&str; 2] = ["a", "client.a"];
+pub const TEXTS: [&str; 3] = ["a", "client.a", "pc-q35-7.2"];
 
 /// Gives zeros, empty lists, first variants, and this text.
 #[derive(Clone, Copy)]
