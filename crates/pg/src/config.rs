@@ -163,4 +163,6 @@ pub enum Canary {
     TrustBases,
     /// A clone that outlives one of its snapshots leaves the clone index. The OSD does it.
     ForgetKeptClones,
+    /// Only the primary of the interval knows that data is lost.
+    ForgetLostData,
 }

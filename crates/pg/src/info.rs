@@ -1,7 +1,7 @@
 //! Summary of one OSD's copy of the group.
 
 use crate::version::{Position, Version};
-use cairn_types::{Epoch, PgId, Timestamp};
+use cairn_types::{Epoch, PgId, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Facts about the group as a whole, merged from all copies (RADOS `pg_history_t`).
@@ -19,9 +19,17 @@ pub struct History {
     pub last_scrub: Timestamp,
     /// First epoch of the current interval according to this OSD's own maps; never merged.
     pub same_interval_since: Epoch,
+    /// Later than `last_scrub` while an object cannot be repaired. Both only grow, so any two histories merge.
+    #[serde(default, with = "Since::<2>")]
+    pub inconsistent_until: Timestamp,
 }
 
 impl History {
+    /// Returns whether an object was found that cannot be repaired, and no complete scrub has passed since.
+    pub fn is_inconsistent(&self) -> bool {
+        self.inconsistent_until > self.last_scrub
+    }
+
     /// Takes over newer values of `other`. Returns whether anything changed that affects peering.
     pub fn merge(&mut self, other: &History) -> bool {
         let before = *self;
@@ -30,6 +38,7 @@ impl History {
         self.last_epoch_clean = self.last_epoch_clean.max(other.last_epoch_clean);
         self.snaps_trimmed = self.snaps_trimmed.max(other.snaps_trimmed);
         self.last_scrub = self.last_scrub.max(other.last_scrub);
+        self.inconsistent_until = self.inconsistent_until.max(other.inconsistent_until);
         *self != before
     }
 }

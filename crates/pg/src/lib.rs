@@ -635,7 +635,7 @@ impl Pg {
             // The copies cannot move to their proper OSDs until all of them are complete.
             backfill_unfound: unfound && remapped,
             scrubbing: self.scrub.is_running,
-            inconsistent: self.scrub.is_inconsistent(),
+            inconsistent: self.scrub.is_inconsistent() || self.info.history.is_inconsistent(),
         })
     }
 

@@ -23,7 +23,7 @@ use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
 use crate::version::{Position, Version};
 use crate::{Draft, Pg, State};
-use cairn_types::{ObjectKey, OsdId, Timestamp};
+use cairn_types::{Level, ObjectKey, OsdId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -264,9 +264,22 @@ impl Pg {
         // The time always grows, even if the clock was set back.
         let last = self.info.history.last_scrub;
         self.info.history.last_scrub = self.wall.max(Timestamp(last.0 + 1));
+        if self.scrub.was_inconsistent {
+            self.note_inconsistent();
+        }
         self.persist(Draft::default());
         self.share_history();
         self.out.push(Effect::Scrubbed(Scrubbed::All));
+    }
+
+    /// Notes in the history that an object cannot be repaired. Returns whether that is new.
+    fn note_inconsistent(&mut self) -> bool {
+        let history = &mut self.info.history;
+        if history.is_inconsistent() || self.level < Level(2) || self.config.canary(Bug::ForgetLostData) {
+            return false;
+        }
+        history.inconsistent_until = Timestamp(history.last_scrub.0.saturating_add(1));
+        true
     }
 
     /// Lets every copy that should have the object read it.
@@ -420,6 +433,10 @@ impl Pg {
         }
         self.retry(&object);
         self.scrub.found_inconsistent |= is_inconsistent;
+        if is_inconsistent && self.note_inconsistent() {
+            self.persist(Draft::default());
+            self.share_history();
+        }
         let len = found.values().map(CopyState::len).max().unwrap_or_default();
         self.out.push(Effect::Scrubbed(Scrubbed::Object { object, len, damaged, is_inconsistent }));
     }

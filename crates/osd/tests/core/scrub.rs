@@ -158,3 +158,28 @@ fn every_group_is_scrubbed_in_time_by_itself() {
     }
     world.check_copies();
 }
+
+#[test]
+fn lost_data_is_remembered_by_the_next_primary_and_after_restarts() {
+    let mut world = World::started(5, 3);
+    world.write(1, "a", 0, &[1; 4 * BLOCK]);
+    let acting = world.acting(world.pg_of(&world.object("a")));
+    acting.iter().for_each(|osd| world.rot(*osd, "a", 1));
+    scrubbed(&mut world, "a");
+    let restart_each = |world: &mut World, is_lost: bool| {
+        for osd in &acting {
+            world.run(SECOND);
+            world.kill(*osd, 0);
+            world.mark_down(*osd);
+            world.run(10 * SECOND);
+            assert_eq!(world.state().contains("inconsistent"), is_lost, "{}", world.state());
+            world.start(*osd);
+            world.run(10 * SECOND);
+            assert!(world.run_until_clean(60));
+            assert_eq!(world.state().contains("inconsistent"), is_lost, "{}", world.state());
+        }
+    };
+    restart_each(&mut world, true);
+    check_and_heal(&mut world, 1);
+    restart_each(&mut world, false);
+}

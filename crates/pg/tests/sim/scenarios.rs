@@ -1087,6 +1087,30 @@ fn what_no_copy_has_is_reported_and_left_out() {
     assert!(world.nodes.values().all(|node| node.store.rotten.is_empty()), "every copy is replaced");
 }
 
+#[test]
+fn the_next_primary_reports_lost_data() {
+    for canary in [None, Some(Canary::ForgetLostData)] {
+        let mut world = cluster(3, Config { canary, ..sim_config() });
+        done(&mut world, 0, Action::Append(7));
+        // The cluster's level rises meanwhile.
+        world.run_until(world.now + 1_000 * MS);
+        let first = primary(&world);
+        for osd in [first].into_iter().chain(replicas(&world)) {
+            world.rot(osd, 0);
+        }
+        while world.scrubs == 0 {
+            world.drive(first, Event::Scrub { begins: false });
+            world.run_until(world.now + MS);
+        }
+        becomes_clean(&mut world);
+        world.crash(first, 10);
+        world.run_until(world.now + 5_000 * MS);
+        assert_ne!(primary(&world), first);
+        let stats = world.nodes[&primary(&world)].stats.clone().expect("it reports");
+        assert_eq!(stats.state.inconsistent, canary.is_none(), "{}", stats.state);
+    }
+}
+
 /// Clients read the damage before any scrub finds it.
 #[test]
 fn an_object_that_all_copies_have_lost_in_part_is_salvaged() {
