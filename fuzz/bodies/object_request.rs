@@ -87,6 +87,8 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("lock", "set_cookie", "[sbsss"),
     ("lock", "assert_locked", "[sbss"),
     ("lock", "list_locks", ""),
+    ("cairn", "lost_get", ""),
+    ("cairn", "lost_set", "1qq"),
     ("rbd", "create", "qbqs"),
     ("rbd", "set_size", "q"),
     ("rbd", "set_features", "qq"),

@@ -71,9 +71,9 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         is_last,
         note_interval: NOTE_INTERVAL,
     };
-    match image::send(&shipment, &to, &|_| {}).await {
-        Ok(0) => {}
-        Ok(bytes) => tracing::info!(image = %send.image, to = %send.to, bytes, "changes were sent"),
+    let cluster = from.client().map().ok_or(cairn_client::OpError::Closed)?.fsid.to_string();
+    let image::Delivery { bytes, name } = &match image::send_from(&cluster, &shipment, &to, &|_| {}).await {
+        Ok(delivery) => delivery,
         Err(ImageError::NoSnap { .. }) => return Ok(false),
         Err(error) => {
             // Expired snapshots may be what fills the other cluster.
@@ -84,6 +84,9 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
             }
             return Err(error.into());
         }
+    };
+    if *bytes > 0 {
+        tracing::info!(image = %send.image, to = %send.to, bytes, "changes were sent");
     }
     thin(&to, name, &snaps, &send.keep, send.snap).await?;
     Ok(true)

@@ -2,7 +2,10 @@
 
 use super::error::ImageError;
 use super::mirror::Mirror;
-use super::names::{IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, UNFINISHED};
+use super::names::{
+    GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, SOURCE, UNFINISHED,
+};
+use super::readers::Generation;
 use super::stream::ImportNote;
 use crate::io::{ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
@@ -106,6 +109,10 @@ pub struct Links {
     pub mirror: Option<Mirror>,
     /// Number that the last promotion drew.
     pub line: Option<u32>,
+    /// Identity of the image that a mirror follows.
+    pub source: Option<String>,
+    /// Last change that replaced the content.
+    pub generation: Option<Generation>,
 }
 
 /// Creates a header.
@@ -184,8 +191,10 @@ pub fn header_ops() -> Vec<Op> {
         call("rbd", "get_snapcontext", |_| {}),
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
-        OpKind::OmapGetValsByKeys { keys: [IMPORT, LINE, MIRROR, ROLLBACK].map(Bytes::from).to_vec().into() }
-            .into(),
+        OpKind::OmapGetValsByKeys {
+            keys: [GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SOURCE].map(Bytes::from).to_vec().into(),
+        }
+        .into(),
         left_snaps(),
     ]
 }
@@ -247,6 +256,8 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
         import: note(IMPORT).map(|mut from| ImportNote::decode(&mut from)).transpose()?.flatten(),
         left: read_left_snaps(answer, 7)?,
         mirror: note(MIRROR).map(|mut from| Mirror::decode(&mut from)).transpose()?,
+        source: note(SOURCE).map(|from| String::from_utf8_lossy(from.rest()).into_owned()),
+        generation: note(GENERATION).map(|mut from| Generation::decode(&mut from)).transpose()?,
         line: note(LINE).map(|mut from| from.u32()).transpose()?,
     };
     Ok(Header { size, order, features, object_prefix, is_unfinished: false, links })

@@ -2,11 +2,13 @@
 
 use super::clones::ParentLink;
 use super::layout::{Extent, data_ranges, is_zero};
+use super::lost::mark_lost;
 use super::names::data_object;
 use super::object_map::{Mark, ReadMap};
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
+use cairn_types::subtract;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::NONE;
 use cairn_wire::{ErrorCode, Payload, Segment};
@@ -113,7 +115,9 @@ impl<I: ObjectIo> Inner<I> {
         let object = data_object(&self.object_prefix, extent.object);
         let mut pieces = Vec::with_capacity(1);
         let mut got = 0;
-        match self.read_object(&object, OpKind::Read { offset: extent.offset, len: extent.len }).await? {
+        let read = self.read_object(&object, OpKind::Read { offset: extent.offset, len: extent.len }).await?;
+        self.verify_object(extent.object, read.as_ref().map(|answer| answer.user_version)).await?;
+        match read {
             Some(OpAnswer { results, data, .. }) => {
                 let said = match results.first().map(|result| &result.output) {
                     Some(OpOutput::Data { len }) => *len,
@@ -277,9 +281,10 @@ impl<I: ObjectIo> Inner<I> {
     ) -> Result<bool, ImageError> {
         let edited = edit.map_or(0..0, |(extent, _)| extent.offset..extent.offset + extent.len);
         // The parent is not read if the edit replaces all of it.
-        let mut content = Vec::new();
+        let (mut content, mut lost) = (Vec::new(), Vec::new());
         if edited.start > 0 || edited.end < covered {
-            content = Piece::concat(parent.read(object * self.layout.object_len(), covered).await?);
+            (content, lost) =
+                parent.image.read_what_is_left(object * self.layout.object_len(), covered).await?;
         }
         let (from, to) = (edited.start as usize, edited.end as usize);
         match edit {
@@ -290,24 +295,28 @@ impl<I: ObjectIo> Inner<I> {
             Some((_, Edit::Discard)) if !content.is_empty() => {
                 let to = to.min(content.len());
                 let gone = &mut content[from.min(to)..to];
-                if is_zero(gone) {
+                if is_zero(gone) && lost.is_empty() {
                     return Ok(true);
                 }
                 gone.fill(0);
             }
             // An empty object hides the parent.
             Some((_, Edit::Discard)) => {}
-            None if is_zero(&content) => return Ok(true),
+            None if is_zero(&content) && lost.is_empty() => return Ok(true),
             None => {}
         }
         let content = Bytes::from(content);
         let mut ranges = data_ranges(&content);
-        if let (true, Some(first), Some(last)) = (ranges.len() >= OPS_MAX, ranges.first(), ranges.last()) {
+        if let (true, Some(first), Some(last)) = (ranges.len() + 2 > OPS_MAX, ranges.first(), ranges.last()) {
             let all = first.start..last.end;
             ranges.clear();
             ranges.push(all);
         }
         let mut ops: Vec<Op> = vec![OpKind::Create { exclusive: true }.into()];
+        // What the parent has lost must not become zeros.
+        if let Some((extent, _)) = edit {
+            lost = subtract(&lost, &[(extent.offset, extent.len)]);
+        }
         let mut payload = Payload::none();
         for range in ranges {
             let (offset, len) = (range.start as u64, range.len() as u64);
@@ -315,6 +324,7 @@ impl<I: ObjectIo> Inner<I> {
             // The range is not empty, which would be the only reason to fail.
             Segment::new(offset, content.slice(range)).into_iter().for_each(|part| payload.push(part));
         }
+        ops.extend((!lost.is_empty()).then(|| mark_lost(&lost)));
         // An empty object takes almost no space.
         let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
         let name = data_object(&self.object_prefix, object);

@@ -9,7 +9,8 @@ use super::object_map::ReadMap;
 use super::snapshots::{self, full_name};
 use super::transfer::CHUNK_LEN;
 use super::{
-    Image, ImageError, Inner, OBJECTS_AT_A_TIME, OpenMode, Piece, header_of, id_of, object_map, unfinished,
+    Image, ImageError, Inner, OBJECTS_AT_A_TIME, OpenMode, Piece, Purpose, header_of, id_of, object_map,
+    unfinished,
 };
 use crate::io::{At, ObjectIo, OpError};
 use cairn_types::{SnapId, subtract};
@@ -65,7 +66,7 @@ impl<I: ObjectIo> Comparison<I> {
             return Err(ImageError::SnapNotOlder { image, from, at });
         }
         let open = async |snap: &Snapshot| {
-            Image::at_snapshot(io, name, id.clone(), header.clone(), snap.clone()).await
+            Image::at_snapshot(io, name, id.clone(), header.clone(), snap.clone()).await.map(Image::verifying)
         };
         let from = match from {
             Some(snap) => Some((snap.clone(), open(&snap).await?)),
@@ -73,7 +74,7 @@ impl<I: ObjectIo> Comparison<I> {
         };
         let to = match &at {
             Some(snap) => open(snap).await?,
-            None => Image::open(io, name, OpenMode::ReadOnly).await?,
+            None => Image::open_current(io, name, id.clone(), header.clone()).await?,
         };
         let differing =
             to.inner.read_once(differing(io, name, &id, from.as_ref(), at.as_ref(), &header)).await?;
@@ -134,8 +135,16 @@ impl<I: ObjectIo> Comparison<I> {
         });
         let changes =
             move |object| to.with_one_parent(move || to.changes(object, from, self.differing.as_ref()));
+        // Objects that were deleted meanwhile look like objects without changes.
+        let verified: Nested<'_, Vec<Change>> = Box::pin(async move {
+            if let Some(from) = from {
+                from.verify().await?;
+            }
+            to.verify().await.map(|()| Vec::new())
+        });
         stream::iter(objects.map(changes))
             .buffered(OBJECTS_AT_A_TIME)
+            .chain(stream::once(verified))
             .map_ok(|changes| stream::iter(changes.into_iter().map(Ok)))
             .try_flatten()
     }
@@ -199,7 +208,7 @@ pub async fn usage<I: ObjectIo>(
     name: &str,
     told: impl Fn(u64, u64),
 ) -> Result<Vec<Usage>, ImageError> {
-    let image = Image::open(io, name, OpenMode::ReadOnly).await?;
+    let image = Image::open_as(io, name, OpenMode::ReadOnly, Purpose::Removal).await?;
     let inner = &*image.inner;
     let snaps = snapshots::all(io, name, &inner.id).await?;
     let ids: Vec<SnapId> = snaps.iter().map(|snap| snap.id).collect();

@@ -181,6 +181,21 @@ pub enum ImageError {
          snapshot, or delete both with `cairn image trash rm --force {}`", ShellWord(.image)
     )]
     ProtectedInTrash { image: String, snap: String },
+    #[error("image '{image}' was {how} while it was read; start again, or read a snapshot")]
+    Replaced { image: String, how: &'static str },
+    #[error(
+        "mirror '{image}' has only a part of a transfer; read one of its snapshots, or wait for the rest"
+    )]
+    InTransfer { image: String },
+    #[error(
+        "image '{pool}/{name}' was removed; `cairn image trash ls {pool}` shows whether it can be restored"
+    )]
+    Gone { pool: String, name: String },
+    #[error(
+        "image '{image}' is in use by session {client} at {}, which cannot grow it; if `cairn versions` shows an \
+         older release there, migrate the VM or restart that client", .addr.socket.ip()
+    )]
+    CannotGrow { image: String, client: u64, addr: EntityAddr },
 }
 
 impl ImageError {

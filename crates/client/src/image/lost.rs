@@ -1,11 +1,15 @@
 //! Parts of images that no copy has any more. Reading them is an error, until they are written again.
 
+use super::call::{call, output, well_formed};
 use super::clones::{ImageRef, ref_of};
+use super::data::Nested;
 use super::layout::Layout;
+use super::names::data_object;
 use super::{Image, ImageError, Piece, header_of, snapshots};
 use crate::io::{At, ObjectIo};
-use cairn_types::{ObjectId, SnapId};
-use cairn_wire::op::{OpFlags, OpKind, OpOutput};
+use cairn_types::{ObjectId, SnapId, subtract};
+use cairn_wire::ceph::Reader;
+use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::{ErrorCode, Payload};
 
 /// Size of the parts in which data is lost, bytes: that of a block of the store.
@@ -89,7 +93,72 @@ fn image_and_index(object: &ObjectId) -> Option<(&str, u64)> {
     Some((id, u64::from_str_radix(index, 16).ok()?))
 }
 
+/// Ranges as offset and length, ascending.
+type Ranges = Vec<(u64, u64)>;
+
+/// Operation that marks ranges of a new object as lost.
+pub(super) fn mark_lost(ranges: &[(u64, u64)]) -> Op {
+    call("cairn", "lost_set", |out| {
+        out.u32(ranges.len() as u32);
+        ranges.iter().for_each(|(offset, len)| _ = out.u64(*offset).u64(*len));
+    })
+}
+
 impl<I: ObjectIo> Image<I> {
+    /// Reads a range with zeros in place of its lost parts, and returns these, relative to `offset`.
+    pub(super) fn read_what_is_left(&self, offset: u64, len: u64) -> Nested<'_, (Vec<u8>, Ranges)> {
+        Box::pin(async move {
+            let error = match self.read(offset, len).await {
+                Err(ImageError::Op(error)) if error.code() == Some(ErrorCode::IO) => error,
+                read => return Ok((Piece::concat(read?), Vec::new())),
+            };
+            // Only the OSD can tell lost data from an error that passes.
+            let lost = match self.lost_in(offset, len).await {
+                Err(ImageError::Op(old)) if old.code() == Some(ErrorCode::OPNOTSUPP) => {
+                    return Err(error.into());
+                }
+                lost => lost?,
+            };
+            let mut content = vec![0; len as usize];
+            for (at, len) in subtract(&[(0, len)], &lost) {
+                let part = Piece::concat(self.read(offset + at, len).await?);
+                content[at as usize..][..part.len()].copy_from_slice(&part);
+            }
+            Ok((content, lost))
+        })
+    }
+
+    /// Lost parts of a range, also those of parents, relative to `offset`.
+    fn lost_in(&self, offset: u64, len: u64) -> Nested<'_, Ranges> {
+        Box::pin(async move {
+            let (inner, mut all) = (&*self.inner, Vec::new());
+            for extent in inner.layout.extents(offset, len) {
+                let (object, get) =
+                    (data_object(&inner.object_prefix, extent.object), call("cairn", "lost_get", |_| {}));
+                let answer = inner.read_object_at(&object, inner.version(), get.kind).await?;
+                let lost: Ranges = match (answer, inner.parent_of(extent.object)) {
+                    (Some(answer), _) => {
+                        let lost = output(&answer, 0).and_then(|list| {
+                            let mut from = Reader::new(list);
+                            (0..from.count(16)?).map(|_| Ok((from.u64()?, from.u64()?))).collect()
+                        });
+                        well_formed(lost, &inner.name, "lost ranges", &object)?
+                    }
+                    (None, Some((parent, covered))) => {
+                        parent.image.lost_in(extent.object * self.object_len(), covered).await?
+                    }
+                    (None, None) => Vec::new(),
+                };
+                for (at, len) in lost {
+                    let (from, to) =
+                        (at.max(extent.offset), at.saturating_add(len).min(extent.offset + extent.len));
+                    all.extend((from < to).then(|| (extent.at + from - extent.offset, to - from)));
+                }
+            }
+            Ok(all)
+        })
+    }
+
     /// Reads a range in order to copy it. If a part of it is lost, the error names the first such part.
     pub(super) async fn read_to_copy(&self, offset: u64, len: u64) -> Result<Vec<Piece>, ImageError> {
         let is_unreadable = |read: &Result<_, ImageError>| match read {

@@ -6,7 +6,8 @@
 
 use super::call::{self, run_even_full};
 use super::lock::LockPolicy;
-use super::names::{LINE, MIRROR, header_object};
+use super::names::{LINE, MIRROR, SOURCE, header_object};
+use super::pairing::Primary;
 use super::stream::write;
 use super::{
     Change, Comparison, CreateOptions, Image, ImageError, Inner, OpenMode, Piece, Progress, Purpose, begin,
@@ -129,7 +130,7 @@ pub async fn set_line(io: &impl ObjectIo, name: &str, line: u32) -> Result<(), I
 
 /// Makes the image of this name in another cluster what it was here at a snapshot, and gives it that snapshot. Only what
 /// differs from the newest snapshot that both have is sent. An interrupted transfer goes on where it stopped, if the same
-/// snapshot is sent again. Returns the number of bytes of data that were sent.
+/// snapshot is sent again. Returns the number of bytes of data that were sent. Prefer [`send_from`].
 ///
 /// # Errors
 /// [`ImageError::SplitBrain`], [`ImageError::GivenUp`], [`ImageError::OtherImage`] or [`ImageError::BothDemoted`] if the
@@ -139,6 +140,37 @@ pub async fn send<S: ObjectIo, T: ObjectIo>(
     to: &T,
     progress: &impl Progress,
 ) -> Result<u64, ImageError> {
+    Ok(deliver(None, shipment, to, progress).await?.bytes)
+}
+
+/// Result of [`send_from`].
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Delivery {
+    /// Bytes of data that were sent.
+    pub bytes: u64,
+    /// Name of the mirror: that of the image, or a former one while another image there has it.
+    pub name: String,
+}
+
+/// As [`send`], from the cluster with this id. The mirror remembers the identity of the image, and follows a rename.
+///
+/// # Errors
+/// As for [`send`].
+pub async fn send_from<S: ObjectIo, T: ObjectIo>(
+    cluster: &str,
+    shipment: &Shipment<'_, S>,
+    to: &T,
+    progress: &impl Progress,
+) -> Result<Delivery, ImageError> {
+    deliver(Some(cluster), shipment, to, progress).await
+}
+
+async fn deliver<S: ObjectIo, T: ObjectIo>(
+    cluster: Option<&str>,
+    shipment: &Shipment<'_, S>,
+    to: &T,
+    progress: &impl Progress,
+) -> Result<Delivery, ImageError> {
     let Shipment { io, image: name, snap, source, .. } = *shipment;
     let info = super::info(io, name).await?;
     let mut own = snapshots::all(io, name, &info.id).await?;
@@ -147,10 +179,13 @@ pub async fn send<S: ObjectIo, T: ObjectIo>(
     };
     own.truncate(at + 1);
     let options = CreateOptions { size: own[at].size, order: info.order };
-    let copy = match open(to, name, options, source).await {
+    let identity = cluster.map(|cluster| format!("{cluster}/{}/{}", io.pool_id().0, info.id));
+    let primary = Primary { identity, snaps: own };
+    let name = primary.name_mirror(to, name).await?;
+    let copy = match open(to, &name, options, source).await {
         Err(ImageError::NotACopy { image }) => {
-            let theirs = snapshots(to, name).await?;
-            return Err(match common(&own, &theirs) {
+            let theirs = snapshots(to, &name).await?;
+            return Err(match common(&primary.snaps, &theirs) {
                 Some(since) if shipment.is_last => ImageError::GivenUp { image, since: since.into() },
                 Some(since) => ImageError::SplitBrain { image, since: since.into() },
                 None => ImageError::OtherImage { image },
@@ -158,11 +193,11 @@ pub async fn send<S: ObjectIo, T: ObjectIo>(
         }
         opened => opened?,
     };
-    let followed = copy.follow(shipment, &own, progress).await;
+    let followed = copy.follow(shipment, &primary, progress).await;
     let closed = copy.close().await;
-    let sent = followed?;
+    let bytes = followed?;
     closed?;
-    Ok(sent)
+    Ok(Delivery { bytes, name })
 }
 
 /// As [`Image::remove_unneeded`], for a copy.
@@ -183,7 +218,7 @@ pub async fn remove_copied<I: ObjectIo>(
 }
 
 /// Returns the newest snapshot that both images have.
-fn common<'a>(own: &'a [Snapshot], theirs: &[Snapshot]) -> Option<&'a str> {
+pub(super) fn common<'a>(own: &'a [Snapshot], theirs: &[Snapshot]) -> Option<&'a str> {
     let names = own.iter().rev().map(|snap| snap.name.as_str());
     names
         .filter(|name| snapshot_line(name).is_some())
@@ -299,11 +334,11 @@ impl<I: ObjectIo> Image<I> {
         Self::open_as(io, name, OpenMode::ReadWrite(LockPolicy::Keep), Purpose::Mirror).await
     }
 
-    /// Makes this copy what another image was at the last of its snapshots in `own`.
+    /// Makes this copy what another image was at the last of its snapshots.
     async fn follow<S: ObjectIo>(
         &self,
         shipment: &Shipment<'_, S>,
-        own: &[Snapshot],
+        primary: &Primary,
         progress: &impl Progress,
     ) -> Result<u64, ImageError> {
         let inner = &*self.inner;
@@ -311,15 +346,18 @@ impl<I: ObjectIo> Image<I> {
         self.acquire_lock().await?;
         let theirs = snapshots::all(&inner.io, &inner.name, &inner.id).await?;
         let links = header_of(&inner.io, &inner.name, &inner.id).await?.links;
-        let before = links.mirror.unwrap_or_default();
+        let (own, before) = (&primary.snaps, links.mirror.clone().unwrap_or_default());
         let common = common(own, &theirs).unwrap_or_default();
         let was_demoted = before.source.is_empty() && !before.head.is_empty();
         // A demoted image may still send an older snapshot.
         if was_demoted && common != before.head && (is_last || standing(io, name).await?.mirror.is_some()) {
             return Err(ImageError::BothDemoted { image: inner.full_name() });
         }
-        if common.is_empty() && !before.source.is_empty() && before.source != source {
+        if !primary.may_replace(&links, &theirs, source) {
             return Err(ImageError::OtherImage { image: inner.full_name() });
+        }
+        if let Some(identity) = primary.identity.clone().filter(|_| primary.identity != links.source) {
+            run_even_full(&inner.io, &inner.header, vec![set(SOURCE, identity.into())]).await?;
         }
         // The snapshot is made when all of its content is there, and noted after that.
         let is_noted_late = !common.is_empty() && before.next == common;
@@ -399,7 +437,8 @@ impl<I: ObjectIo> Inner<I> {
     /// Notes the state of this copy.
     async fn set_mirror(&self, mirror: &Mirror) -> Result<(), ImageError> {
         let _held = self.held().await?;
-        run_even_full(&self.io, &self.header, vec![set(MIRROR, mirror.encode())]).await?;
+        run_even_full(&self.io, &self.header, vec![set(MIRROR, mirror.encode()), self.fail_readers(false)])
+            .await?;
         Ok(())
     }
 
@@ -415,7 +454,7 @@ impl<I: ObjectIo> Inner<I> {
             self.roll_back(&head, |_, _| {}).await?;
         }
         let _held = self.held().await?;
-        let forget = OpKind::OmapRemove { keys: vec![MIRROR.into()].into() };
+        let forget = OpKind::OmapRemove { keys: vec![MIRROR.into(), SOURCE.into()].into() };
         run_even_full(&self.io, &self.header, vec![set(LINE, line_value(line)), forget.into()]).await?;
         Ok(head)
     }

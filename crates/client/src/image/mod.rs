@@ -8,6 +8,7 @@
 //! | images that are being filled | `filling` |
 //! | who uses an image | `in_use` |
 //! | states in which an image cannot be used | `obstacles` |
+//! | readers whose image is removed or replaced | `readers` |
 //! | snapshots | `snapshots` |
 //! | clones and their parents | `clones` |
 //! | the exclusive lock | `lock` |
@@ -22,6 +23,7 @@
 //! | differences between snapshots, and the space that they take | `diff` |
 //! | streams in the formats of RBD | `stream` |
 //! | copies in other clusters | `mirror` |
+//! | which of them belongs to an image | `pairing` |
 //! | calls to object classes, and their encodings | `call` |
 //! | notifications between clients | `notice` |
 //! | names, keys and feature bits | `names` |
@@ -42,6 +44,8 @@ mod names;
 mod notice;
 mod object_map;
 mod obstacles;
+mod pairing;
+mod readers;
 mod snapshots;
 mod stream;
 mod tasks;
@@ -60,7 +64,9 @@ pub use in_use::{Opener, check_unused, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts, lost_snapshots};
-pub use mirror::{Mirror, Shipment, Standing, demote, promote, remove_copied, send, set_line, standing};
+pub use mirror::{
+    Delivery, Mirror, Shipment, Standing, demote, promote, remove_copied, send, send_from, set_line, standing,
+};
 pub use names::{
     FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP, FEATURE_OPERATIONS,
     ORDER_DEFAULT,
@@ -104,7 +110,8 @@ const OBJECTS_AT_A_TIME: usize = 16;
 /// Mode in which an image is opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OpenMode {
-    /// For reading only. Registers no watch.
+    /// For reading only. Blocks nobody, and need not be closed. Reads fail with [`ImageError::Replaced`] rather
+    /// than return what a removal, a shrink, a rollback or an import has left.
     ReadOnly,
     /// For reading and writing. Acquires the lock at the first write.
     ReadWrite(LockPolicy),
@@ -194,6 +201,8 @@ struct Inner<I: ObjectIo> {
     purpose: Purpose,
     /// Reason for which the content must not be read or changed.
     obstacle: RwLock<Option<ImageError>>,
+    /// Set for readers, but not for parents.
+    verified: OnceLock<readers::Verified>,
     parent: RwLock<Option<Arc<ParentLink<I>>>>,
     /// Number of changes of `parent`. That an object does not exist has a meaning only with the parent of that time.
     parent_changes: AtomicU64,
@@ -223,7 +232,7 @@ enum Purpose {
     Rollback,
     /// To let it follow an image of another cluster, or to end that.
     Mirror,
-    /// To remove it or its snapshots, or to move it to the trash and back.
+    /// To remove it or its snapshots, to move it to the trash and back, or to count its space.
     Removal,
     /// To fill it.
     Any,
@@ -317,10 +326,32 @@ impl<I: ObjectIo> Image<I> {
         Self::open_as(io, name, mode, Purpose::Use).await
     }
 
+    /// Opens the image with an id, whatever its name is now. `known_as` names it if it is gone.
+    ///
+    /// # Errors
+    /// As for [`Image::open`]; [`ImageError::Gone`] if it was removed or is in the trash.
+    pub async fn open_by_id(io: &I, id: &str, known_as: &str, mode: OpenMode) -> Result<Self, ImageError> {
+        let gone = || ImageError::Gone { pool: io.pool_name().into(), name: known_as.into() };
+        let name = name_by_id(io, id).await?.ok_or_else(gone)?;
+        Self::open_id(io, &name, id.to_owned(), mode, Purpose::Use).await
+    }
+
     async fn open_as(io: &I, name: &str, mode: OpenMode, purpose: Purpose) -> Result<Self, ImageError> {
-        let id = id_of(io, name).await?;
+        Self::open_id(io, name, id_of(io, name).await?, mode, purpose).await
+    }
+
+    async fn open_id(
+        io: &I,
+        name: &str,
+        id: String,
+        mode: OpenMode,
+        purpose: Purpose,
+    ) -> Result<Self, ImageError> {
         match header_of(io, name, &id).await? {
             Header { is_unfinished: true, .. } => Err(unfinished(io, name)),
+            header if (mode, purpose) == (OpenMode::ReadOnly, Purpose::Use) => {
+                Self::open_reader(io, name, id, header).await
+            }
             header => Self::open_header(io, name, id, header, mode, purpose).await,
         }
     }
@@ -370,6 +401,7 @@ impl<I: ObjectIo> Image<I> {
                 },
                 purpose,
                 obstacle: RwLock::new(None),
+                verified: OnceLock::new(),
                 parent: RwLock::new(None),
                 parent_changes: AtomicU64::new(0),
                 writes: Writes::new(links.snaps.clone()),
@@ -540,6 +572,7 @@ impl<I: ObjectIo> Image<I> {
             .buffered(OBJECTS_AT_A_TIME)
             .try_collect()
             .await?;
+        inner.verify().await?;
         let mut joined: Vec<(u64, bool)> = Vec::new();
         for (len, stored) in parts.into_iter().flatten() {
             match joined.last_mut() {
@@ -551,14 +584,20 @@ impl<I: ObjectIo> Image<I> {
     }
 
     /// Changes the size. The image becomes smaller only if `shrink` is set; the data beyond the new end is
-    /// then removed.
+    /// then removed. If another client holds the lock, such as a running VM, it is asked to grow the image.
     ///
     /// # Errors
-    /// As for [`Image::write`], or [`ImageError::WouldShrink`].
+    /// As for [`Image::write`], [`ImageError::WouldShrink`], or [`ImageError::CannotGrow`].
     pub async fn resize(&self, size: u64, shrink: bool) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.writable()?;
         catalog::check_size(size, inner.layout)?;
+        if !inner.lock.is_held() {
+            inner.refresh().await?;
+            if size >= self.size() {
+                return self.grow_by_owner(size).await;
+            }
+        }
         let alone = inner.alone.lock().await;
         let held = inner.held_for_use().await?;
         inner.refresh().await?;
@@ -568,6 +607,7 @@ impl<I: ObjectIo> Image<I> {
         }
         let mut shrinking = None;
         if size < old {
+            call::run_even_full(&inner.io, &inner.header, vec![inner.fail_readers(true)]).await?;
             // New requests cannot reach beyond the new size. If this is interrupted, the removed part reads
             // as zeros. For that, a clone must first stop to show its parent there.
             let refreshing = inner.refreshing.lock().await;
@@ -593,7 +633,9 @@ impl<I: ObjectIo> Image<I> {
             inner.trim(size, old, |_, _| {}).await?;
         }
         inner.grow_map(size).await?;
-        call::run_even_full(&inner.io, &inner.header, vec![call::set_size(size)]).await?;
+        let mut end = vec![call::set_size(size)];
+        end.extend((size < old).then(|| inner.fail_readers(false)));
+        call::run_even_full(&inner.io, &inner.header, end).await?;
         inner.refresh().await?;
         drop((shrinking, held, alone));
         lock::tell(&inner.subject()?, notice::Notice::HeaderUpdate, lock::REQUEST_TIMEOUT).await;

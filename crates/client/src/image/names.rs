@@ -29,10 +29,14 @@ pub const LEFT_SNAP_PREFIX: &str = "cairn.snap.";
 pub const ROLLBACK: &str = "cairn.rollback";
 /// Omap key in the header of an image that has a part of a diff; an extension by cairn. Its value says which diff.
 pub const IMPORT: &str = "cairn.import";
+/// Omap key in a header that changes before content is replaced; an extension by cairn. See `readers`.
+pub const GENERATION: &str = "cairn.generation";
 
 /// Omap key in the header of a copy of an image in another cluster; an extension by cairn. Such an image is not
 /// written by clients. `mirror` has the encoding.
 pub const MIRROR: &str = "cairn.mirror";
+/// Omap key in the header of a mirror with the identity of its source; an extension by cairn. See `pairing`.
+pub const SOURCE: &str = "cairn.source";
 /// Omap key in the header of an image with copies in other clusters; an extension by cairn. Its value (`u32`) is
 /// drawn anew when the image is promoted. The names of its scheduled snapshots have it.
 pub const LINE: &str = "cairn.line";
@@ -96,6 +100,11 @@ pub fn object_prefix(id: &str) -> String {
 /// Key for the number of a snapshot that the image does not have.
 pub fn left_snap_key(snap: SnapId) -> Bytes {
     format!("{LEFT_SNAP_PREFIX}{:016x}", snap.0).into()
+}
+
+/// Key for the origin of a snapshot that came with a diff.
+pub fn origin_key(snap: SnapId) -> Bytes {
+    format!("cairn.origin.{:016x}", snap.0).into()
 }
 
 /// Name of a data object.

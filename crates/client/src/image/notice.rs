@@ -44,6 +44,11 @@ pub enum Task {
     },
     /// Copies the next objects from the parent. After the last, the image no longer needs it.
     Flatten,
+    /// Makes the image larger.
+    Grow {
+        /// New size in bytes.
+        size: u64,
+    },
     /// Holds back the ends of writes, for a short time at most, until [`Task::Unquiesce`] with the same id.
     Quiesce,
     /// Lets writes end again. Fails if they were not held back since [`Task::Quiesce`].
@@ -76,6 +81,11 @@ impl Notice {
             Notice::RequestLock => _ = out.u32(2).u64(client).u64(0).u8(0),
             Notice::HeaderUpdate | Notice::Other => _ = out.u32(3),
             Notice::Ask(Task::Flatten, id) => request(out.u32(6), id),
+            Notice::Ask(Task::Grow { size }, id) => {
+                request(out.u32(7).u64(*size), id);
+                // RBD's permission to shrink.
+                out.u8(0);
+            }
             Notice::Ask(Task::CreateSnap { name }, id) => {
                 snap(out.u32(8), name, id);
                 out.u64(0);
@@ -110,6 +120,7 @@ impl Notice {
             2 => Notice::RequestLock,
             3 => Notice::HeaderUpdate,
             6 => Notice::Ask(Task::Flatten, id(&mut from)?),
+            7 => Notice::Ask(Task::Grow { size: from.u64()? }, id(&mut from)?),
             8 => Notice::Ask(Task::CreateSnap { name: name(&mut from)? }, id(&mut from)?),
             9 => Notice::Ask(Task::RemoveSnap { name: name(&mut from)? }, id(&mut from)?),
             18 => Notice::Ask(Task::Quiesce, id(&mut from)?),
@@ -182,6 +193,7 @@ mod tests {
             Notice::RequestLock,
             Notice::HeaderUpdate,
             Notice::Ask(Task::Flatten, [7, 1, 2]),
+            Notice::Ask(Task::Grow { size: 1 << 40 }, [7, 1, 3]),
             Notice::Ask(Task::Quiesce, [7, 0, 5]),
             Notice::Ask(Task::Unquiesce, [7, 0, 5]),
             Notice::Ask(Task::RemoveSnap { name }, [7, 0, 4]),

@@ -231,7 +231,7 @@ impl<I: ObjectIo> Image<I> {
             return Err(super::unfinished(io, name));
         }
         let snap = find(io, name, &id, snap).await?;
-        Self::at_snapshot(io, name, id, header, snap).await
+        Self::at_snapshot(io, name, id, header, snap).await.map(Self::verifying)
     }
 
     pub(super) async fn at_snapshot(
@@ -388,7 +388,8 @@ impl<I: ObjectIo> Inner<I> {
         // If this is interrupted, a rollback to a smaller snapshot must find all objects that came back.
         let size = header.size.max(snap.size);
         self.grow_map(size).await?;
-        run_even_full(&self.io, &self.header, vec![begin.into(), call::set_size(size)]).await?;
+        let begin = vec![begin.into(), call::set_size(size), self.fail_readers(false)];
+        run_even_full(&self.io, &self.header, begin).await?;
         let objects = self.layout.object_count(size);
         let changed = self.mark_changed_since(snap.id, &header.links.snaps.ids, objects).await?;
         let changed = || (0..objects).filter(|object| changed.get(*object) == EXISTS);

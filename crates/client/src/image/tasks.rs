@@ -2,11 +2,11 @@
 //! snapshots without interruption.
 
 use super::call;
-use super::catalog::delete;
+use super::catalog::{check_size, delete};
 use super::lock::{self, Subject};
-use super::names::{HEADER_PREFIX, left_snap_key, snap_map_object};
+use super::names::{HEADER_PREFIX, left_snap_key, origin_key, snap_map_object};
 use super::notice::{AskId, Notice, Part, Task, decode_outcome, encode_outcome};
-use super::{Image, ImageError, Inner, shape_of, snapshots};
+use super::{Image, ImageError, Inner, Purpose, shape_of, snapshots};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
@@ -27,6 +27,19 @@ impl<I: ObjectIo> Image<I> {
     /// Carries out a task, or lets the owner of the lock do it.
     pub(super) async fn carry_out(&self, task: &Task) -> Result<Part, ImageError> {
         self.carry_out_as(task, self.next_ask()).await
+    }
+
+    pub(super) async fn grow_by_owner(&self, size: u64) -> Result<(), ImageError> {
+        let inner = &*self.inner;
+        match self.carry_out(&Task::Grow { size }).await {
+            // The owner ignores the request, and keeps the lock.
+            Err(ImageError::InUse { client, addr, .. }) => {
+                return Err(ImageError::CannotGrow { image: inner.full_name(), client, addr });
+            }
+            grown => grown?,
+        };
+        lock::tell(&inner.subject()?, Notice::HeaderUpdate, lock::REQUEST_TIMEOUT).await;
+        inner.refresh().await
     }
 
     /// Returns an id for a task, which no other one has.
@@ -83,7 +96,8 @@ impl<I: ObjectIo> Inner<I> {
         if let Some((.., outcome)) = served.iter().find(|(known, of, _)| *known == id && *of == task) {
             return Some(outcome.clone());
         }
-        if !self.lock.is_held() {
+        // A rollback or removal relies on the size that it has read.
+        if !self.lock.is_held() || matches!(task, Task::Grow { .. }) && self.purpose != Purpose::Use {
             return None;
         }
         let outcome = match self.perform(&task, id).await {
@@ -111,6 +125,7 @@ impl<I: ObjectIo> Inner<I> {
                 let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
                 return Ok(parent.is_none_or(|parent| parent.overlap.is_none()));
             }
+            Task::Grow { size } => return Ok(shape_of(&self.io, &self.name, &self.id).await?.size == *size),
             Task::Quiesce | Task::Unquiesce => return Ok(false),
         };
         match snapshots::find(&self.io, &self.name, &self.id, snap).await {
@@ -136,6 +151,7 @@ impl<I: ObjectIo> Inner<I> {
             }
             Task::RemoveSnap { name } => self.remove_snap(name).await.map(|()| Part::default()),
             Task::Flatten => self.flatten_next().await,
+            Task::Grow { size } => self.grow(*size).await.map(|()| Part::default()),
             Task::Quiesce => {
                 self.writes.quiesce(id);
                 // Whoever has asked for it may be dead.
@@ -151,6 +167,17 @@ impl<I: ObjectIo> Inner<I> {
             Task::Unquiesce if self.writes.unquiesce(id) => Ok(Part::default()),
             Task::Unquiesce => Err(ImageError::NotOneMoment),
         }
+    }
+
+    /// The caller has the lock.
+    async fn grow(&self, size: u64) -> Result<(), ImageError> {
+        check_size(size, self.layout)?;
+        if size < shape_of(&self.io, &self.name, &self.id).await?.size {
+            return Err(ImageError::WouldShrink { name: self.name.clone(), size });
+        }
+        self.grow_map(size).await?;
+        call::run_even_full(&self.io, &self.header, vec![call::set_size(size)]).await?;
+        self.refresh().await
     }
 
     /// Asks the owner of the lock for a task, if that is another client.
@@ -205,7 +232,7 @@ async fn give_back_one(io: &impl ObjectIo, header: &str, snap: SnapId) -> Result
     if let Some(id) = header.strip_prefix(HEADER_PREFIX) {
         delete(io, &snap_map_object(id, snap)).await?;
     }
-    let forget = OpKind::OmapRemove { keys: vec![left_snap_key(snap)].into() };
+    let forget = OpKind::OmapRemove { keys: vec![left_snap_key(snap), origin_key(snap)].into() };
     call::run_even_full(io, header, vec![forget.into()]).await.map(drop)
 }
 

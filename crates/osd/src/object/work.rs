@@ -188,6 +188,18 @@ impl<'v> Work<'v> {
         if is_lost { fail(ErrorCode::IO) } else { Ok(()) }
     }
 
+    pub fn lost(&self) -> &[(u64, u64)] {
+        self.state.lost()
+    }
+
+    /// Sets the lost ranges, and extends the object to the `end` of the last one.
+    pub fn set_lost(&mut self, lost: Vec<(u64, u64)>, end: u64) -> Result<(), Stop> {
+        self.truncate(end.max(self.state.size))?;
+        self.change.set_xattr("", LOST_XATTR, &encode_lost(&lost));
+        self.state.lost = Some(Arc::new(lost));
+        Ok(())
+    }
+
     /// Records that a range has new content, so that it is no longer lost.
     fn replaced(&mut self, offset: u64, len: u64) {
         let left = subtract(self.state.lost(), &[(offset, len)]);

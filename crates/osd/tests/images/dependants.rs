@@ -164,3 +164,17 @@ fn a_client_that_may_only_read_the_parent_flattens_a_clone() {
         assert!(Piece::concat(reader.read(0, BLOCK).await.unwrap()) == block(1));
     });
 }
+
+#[test]
+fn an_id_opens_its_image_under_any_name_and_never_a_namesake() {
+    run(async {
+        let (_, io, _) = with_clone().await;
+        let id = id_of(&io, "web").await.unwrap();
+        rename(&io, "web", "old").await.unwrap();
+        create(&io, "web", SMALL).await.unwrap();
+        let open = async || Image::open_by_id(&io, &id, "web", OpenMode::ReadOnly).await;
+        assert_eq!(open().await.unwrap().info().name, "old");
+        to_trash(&io, "old").await;
+        assert_eq!(open().await.err(), Some(ImageError::Gone { pool: "vms".into(), name: "web".into() }));
+    });
+}

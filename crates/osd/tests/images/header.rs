@@ -1,8 +1,12 @@
 //! What clients read of a header again when another one, or they themselves, have changed it.
 
-use super::{ALONE, BLOCK, Pools, SHARED, SMALL, block, run};
-use cairn_client::ObjectIo;
+use super::{ALONE, BLOCK, Pools, SHARED, SMALL, block, run, streams};
 use cairn_client::image::*;
+use cairn_client::{Ack, Notice, ObjectIo, OpError, WatchHandler};
+use cairn_wire::Payload;
+use cairn_wire::ceph::Writer;
+use cairn_wire::op::{OpFlags, OpKind};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The notification "header updated".
@@ -69,4 +73,58 @@ fn no_client_misses_a_change_of_the_size() {
             }
         });
     }
+}
+
+#[test]
+fn the_owner_of_the_lock_grows_an_image_for_others_but_never_shrinks_it() {
+    run(async {
+        let pools = Pools::new(1);
+        let io = pools.client();
+        create(&io, "disk", SMALL).await.unwrap();
+        let vm = Image::open(&pools.client(), "disk", ALONE).await.unwrap();
+        vm.acquire_lock().await.unwrap();
+        let other = Image::open(&io, "disk", SHARED).await.unwrap();
+        let size = 4 * SMALL.size;
+        other.resize(size, false).await.unwrap();
+        assert_eq!((vm.size(), other.size()), (size, size));
+        vm.write(size - BLOCK, block(1)).await.unwrap();
+        assert!(
+            streams::export(&io, "disk", None, None).await.len() as u64 > BLOCK,
+            "the object map has grown"
+        );
+        assert!(matches!(other.resize(BLOCK, true).await, Err(ImageError::InUse { .. })));
+        assert_eq!(info(&io, "disk").await.unwrap().size, size);
+    });
+}
+
+/// Keeps the lock, and ignores other requests.
+struct OldOwner;
+
+impl WatchHandler for OldOwner {
+    fn notified(&self, notice: Notice, ack: Ack) {
+        if notice.payload[6] == 2 {
+            ack.reply([&[1, 1, 4, 0, 0, 0][..], &(-30_i32).to_le_bytes()].concat().into());
+        }
+    }
+
+    fn ended(&self, _: OpError) {}
+}
+
+#[test]
+fn an_owner_that_cannot_grow_an_image_is_named() {
+    run(async {
+        let pools = Pools::new(1);
+        let (io, old) = (pools.client(), pools.client());
+        create(&io, "disk", SMALL).await.unwrap();
+        let header = format!("rbd_header.{}", id_of(&io, "disk").await.unwrap());
+        let cookie = format!("auto {}", old.watch(&header, Arc::new(OldOwner)).await.unwrap().cookie);
+        let mut input = Writer::default();
+        input.section(1, 1, |out| {
+            _ = out.string("rbd_lock").u8(1).string(&cookie).string("internal").string("").u64(0).u8(0)
+        });
+        let lock = OpKind::Call { class: "lock".into(), method: "lock".into(), input: input.finish() };
+        old.operate(&header, vec![lock.into()], Payload::none(), OpFlags::default()).await.unwrap();
+        let grown = Image::open(&io, "disk", SHARED).await.unwrap().resize(2 * SMALL.size, false).await;
+        assert!(matches!(grown, Err(ImageError::CannotGrow { client, .. }) if client == old.client_id()));
+    });
 }

@@ -8,10 +8,12 @@ mod dependants;
 mod filling;
 mod flatten;
 mod header;
+mod lost;
 mod mirror;
 mod model;
 mod object_map;
 mod pool;
+mod readers;
 mod streams;
 mod trash;
 

@@ -291,3 +291,85 @@ fn a_copy_is_promoted_with_the_newest_snapshot_that_it_has() {
     }
     assert_eq!(seen.len(), 2, "the moment was missed");
 }
+
+#[test]
+fn a_namesake_does_not_replace_a_mirror_that_knows_its_source_only_by_name() {
+    run(async {
+        let (here, there) = with_copy().await;
+        let (a, b) = (here.client(), there.client());
+        rename(&a, "disk", "old").await.unwrap();
+        create(&a, "disk", DISK).await.unwrap();
+        fill(&a, 2, &snap(2, 9)).await;
+        let error = ship(&a, &b, &snap(2, 9), false).await.unwrap_err();
+        assert!(matches!(error, ImageError::OtherImage { .. }), "{error}");
+        assert!(now(&b, "disk").await.iter().all(|byte| *byte == 1));
+    });
+}
+
+#[test]
+fn a_reader_of_a_mirror_never_gets_a_part_of_a_transfer() {
+    for requests in (40..140).step_by(3) {
+        run(async {
+            let (here, there) = with_copy().await;
+            let early = Image::open(&there.client(), "disk", OpenMode::ReadOnly).await.unwrap();
+            fill(&here.client(), 2, &snap(2, 1)).await;
+            ship_in_part(&here, &there, requests).await;
+            assert!(content(&early).await.iter().all(|byte| *byte == 1), "{requests}");
+            let late = now(&there.client(), "disk").await;
+            assert!(late.iter().all(|byte| *byte == late[0]), "{requests}");
+        });
+    }
+}
+
+/// Takes a snapshot after a write of one block, and sends it.
+async fn advance(
+    cluster: &str,
+    from: &MemPool,
+    image: &str,
+    snap: &str,
+    to: &MemPool,
+) -> Result<(u64, String), ImageError> {
+    let disk = Image::open(from, image, SHARED).await.unwrap();
+    disk.write(0, snap.repeat(200).into_bytes()[..BLOCK as usize].to_vec().into()).await.unwrap();
+    disk.create_snapshot(snap).await.unwrap();
+    disk.close().await.unwrap();
+    // The description changes each time, as it does when the pool is renamed.
+    let shipment = Shipment { io: from, image, snap, source: snap, is_last: false, note_interval: BLOCK };
+    let Delivery { bytes, name } = send_from(cluster, &shipment, to, &|_| {}).await?;
+    assert!(now(to, &name).await == now(from, image).await);
+    Ok((bytes, name))
+}
+
+#[test]
+fn a_mirror_follows_its_image_through_renames_and_failovers() {
+    run(async {
+        // This mirror has no identity yet, like those of level 1.
+        let (here, there) = with_copy().await;
+        let (a, b) = (here.client(), there.client());
+        let one_block = |name: &str| Ok((BLOCK, name.to_owned()));
+        rename(&a, "disk", "web").await.unwrap();
+        assert_eq!(advance("a", &a, "web", &snap(2, 1), &b).await, one_block("web"));
+
+        // Not even a namesake with the same line replaces it.
+        rename(&a, "web", "old").await.unwrap();
+        create(&a, "web", DISK).await.unwrap();
+        let refused = advance("a", &a, "web", &snap(2, 1), &b).await;
+        assert!(matches!(refused, Err(ImageError::OtherImage { .. })), "{refused:?}");
+        create(&b, "old", DISK).await.unwrap();
+        assert_eq!(advance("a", &a, "old", &snap(3, 1), &b).await, one_block("web"));
+        remove(&b, "old", |_, _| {}).await.unwrap();
+        assert_eq!(advance("a", &a, "old", &snap(4, 1), &b).await, one_block("old"));
+        assert_eq!(advance("a", &a, "web", &snap(5, 9), &b).await, one_block("web"));
+
+        promote(&b, "old", true, 2).await.unwrap();
+        demote(&a, "old", time(6), 1).await.unwrap();
+        rename(&b, "old", "new").await.unwrap();
+        create(&b, "old", DISK).await.unwrap();
+        let refused = advance("b", &b, "old", &snap(7, 8), &a).await;
+        assert!(matches!(refused, Err(ImageError::OtherImage { .. })), "{refused:?}");
+        assert_eq!(advance("b", &b, "new", &snap(7, 2), &a).await, one_block("new"));
+        promote(&a, "new", true, 3).await.unwrap();
+        demote(&b, "new", time(8), 2).await.unwrap();
+        assert_eq!(advance("a", &a, "new", &snap(9, 3), &b).await, one_block("new"));
+    });
+}

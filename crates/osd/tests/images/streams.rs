@@ -149,8 +149,15 @@ fn a_diff_has_the_bytes_of_rbd() {
         disk.write(3 * BLOCK + 3, vec![7; 2].into()).await.unwrap();
         disk.create_snapshot("b").await.unwrap();
         disk.close().await.unwrap();
+        let origin = |snap: Snapshot| format!("/{}.{:x}.{:x}", disk.info().id, snap.id.0, snap.created.0);
+        let origins: String = snapshots(&io, "disk").await.unwrap().into_iter().map(origin).collect();
         let golden = [
-            &b"rbd diff v1\nf\x01\0\0\0at\x01\0\0\0bs\x05\x30\0\0\0\0\0\0"[..],
+            &b"rbd diff v1\nf\x01\0\0\0at"[..],
+            // RBD takes the second name of the end.
+            &(5 + origins.len() as u32).to_le_bytes(),
+            b"cairn",
+            origins.as_bytes(),
+            &b"t\x01\0\0\0bs\x05\x30\0\0\0\0\0\0"[..],
             b"z\0\0\0\0\0\0\0\0\0\x10\0\0\0\0\0\0",
             b"w\0\x30\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\0\0\0\x07\x07e",
         ];
@@ -516,5 +523,36 @@ fn the_note_of_an_import_at_level_1_closes_nothing_and_excuses_no_change() {
         fill(&io, "copy", 7, "used").await;
         let refused = import(&io, "copy", ONE_TWO).await;
         assert!(matches!(refused, Err(StreamError::ChangedSinceStart { .. })), "{refused:?}");
+    });
+}
+
+#[test]
+fn a_diff_from_a_namesake_of_the_start_snapshot_is_refused() {
+    run(async {
+        let io = Pools::new(1).client();
+        for name in ["disk", "copy"] {
+            create(&io, name, crate::images::SMALL).await.unwrap();
+        }
+        fill(&io, "disk", 1, "a").await;
+        fill(&io, "disk", 2, "b").await;
+        let (a, b) =
+            (export(&io, "disk", None, Some("a")).await, export(&io, "disk", Some("a"), Some("b")).await);
+        let mut merged = Vec::new();
+        merge_diffs(&a[..], &b[..], &mut merged).await.unwrap();
+        import(&io, "copy", &merged).await.unwrap();
+        // Diffs go back and forth.
+        fill(&io, "copy", 3, "c").await;
+        import(&io, "disk", &export(&io, "copy", Some("b"), Some("c")).await).await.unwrap();
+        rollback(&io, "copy", "b", |_, _| {}).await.unwrap();
+
+        rename_snapshot(&io, "disk", "b", "old").await.unwrap();
+        fill(&io, "disk", 4, "b").await;
+        fill(&io, "disk", 5, "d").await;
+        let diff = export(&io, "disk", Some("b"), Some("d")).await;
+        let error = import(&io, "copy", &diff).await.unwrap_err().to_string();
+        assert!(error.contains("another snapshot named 'b'"), "{error}");
+        assert!(now(&io, "copy").await.iter().all(|byte| *byte == 2));
+        let error = merge_diffs(&merged[..], &diff[..], Vec::new()).await.unwrap_err().to_string();
+        assert!(error.contains("another snapshot named 'b'"), "{error}");
     });
 }

@@ -2,6 +2,7 @@
 
 use super::super::names::FEATURES_DEFAULT;
 use super::super::transfer::READS_AT_A_TIME;
+use super::origin::{self, Origins};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, StreamError, Version, tag};
 use crate::image::{Change, Comparison, ImageError, Piece, Progress, is_zero, snapshots};
 use crate::io::ObjectIo;
@@ -26,9 +27,9 @@ impl<W: AsyncWrite + Unpin + Send> DiffWriter<W> {
         self.inner.write_all(bytes).await.map_err(StreamError::Write)
     }
 
-    pub async fn begin(&mut self, header: &DiffHeader) -> Result<(), StreamError> {
+    pub async fn begin(&mut self, header: &DiffHeader, origins: &Origins) -> Result<(), StreamError> {
         let mut out = Writer::default();
-        header.encode(self.version, &mut out);
+        header.encode(origins, self.version, &mut out);
         self.put(&out.finish()).await
     }
 
@@ -74,13 +75,18 @@ async fn write_diff<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
 ) -> Result<(), StreamError> {
     let Comparison { from, at, to, .. } = comparison;
     let name = |snap: &Snapshot| snap.name.clone();
-    out.begin(&DiffHeader {
+    let mut origins = Origins::default();
+    if out.version == Version::One {
+        origins.from = origin::of(&to.inner, from.as_ref().map(|(snap, _)| snap)).await?;
+        origins.to = origin::of(&to.inner, at.as_ref()).await?;
+    }
+    let header = DiffHeader {
         from: from.as_ref().map(|(snap, _)| name(snap)),
         to: at.as_ref().map(name),
         is_protected: at.as_ref().is_some_and(|snap| snap.protection == PROTECTED),
         size: to.size(),
-    })
-    .await?;
+    };
+    out.begin(&header, &origins).await?;
     let read = |part: Change| async move {
         let pieces = match part.has_data {
             true => to.read_to_copy(part.offset, part.len).await?,
@@ -135,9 +141,18 @@ pub async fn export_image<I: ObjectIo>(
     header.u8(tag::IMAGE_END).put(DIFFS_BANNER).u64(snaps.len() as u64 + 1);
     let mut out = DiffWriter::new(out, Version::Two);
     out.put(&header.finish()).await?;
-    let mut from = None;
-    for at in snaps.iter().map(|snap| Some(snap.name.as_str())).chain([None]) {
-        write_diff(&Comparison::open(io, name, from, at).await?, &mut out, progress).await?;
+    let mut from: Option<&Snapshot> = None;
+    for index in 0..=snaps.len() {
+        let at = snaps.get(index);
+        let [start, end] = [from, at].map(|snap| snap.map(|snap| snap.name.as_str()));
+        let comparison = Comparison::open(io, name, start, end).await?;
+        let opened = comparison.from.as_ref().map(|(snap, _)| snap.id);
+        if comparison.to.inner.id != info.id || opened != from.map(|snap| snap.id) {
+            return Err(
+                ImageError::Replaced { image: snapshots::full_name(io, name), how: "replaced" }.into()
+            );
+        }
+        write_diff(&comparison, &mut out, progress).await?;
         from = at;
     }
     out.flush().await

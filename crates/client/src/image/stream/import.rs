@@ -4,10 +4,10 @@ use super::super::call::run_even_full;
 use super::super::catalog;
 use super::super::filling::SNAPS_MAX;
 use super::super::layout::data_ranges;
-use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK};
+use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK, origin_key};
 use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
 use super::read::{DiffReader, Stream};
-use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, tag};
+use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, origin, tag};
 use crate::image::{Comparison, Image, ImageError, Inner, Progress, header_of, snapshots};
 use crate::io::ObjectIo;
 use bytes::Bytes;
@@ -24,7 +24,8 @@ const HOLE_MIN: usize = 64 << 10;
 /// is interrupted, the image cannot be used until it is repeated, or undone by a rollback.
 ///
 /// # Errors
-/// [`StreamError::NoStart`], [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
+/// [`StreamError::NoStart`], [`StreamError::OtherStart`],
+/// [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
 /// does not fit the image; [`StreamError::InPart`] if the image has been changed.
 pub async fn import_diff<I: ObjectIo>(
     image: &Image<I>,
@@ -38,7 +39,7 @@ pub async fn import_diff<I: ObjectIo>(
     inner.writable()?;
     inner.held().await.map(drop)?;
     let [from, to] = [&header.from, &header.to].map(|snap| snap.clone().unwrap_or_default());
-    let note = ImportNote { from, to, size: header.size, origin: String::new() };
+    let note = ImportNote { from, to, size: header.size, origin: diff.origins.to.clone() };
     let earlier = header_of(&inner.io, &inner.name, &inner.id).await?.links.import;
     let snaps = snapshots::all(&inner.io, &inner.name, &inner.id).await?;
     let exists =
@@ -46,12 +47,18 @@ pub async fn import_diff<I: ObjectIo>(
     if let Some(snap) = header.from.clone().filter(|from| !exists(from)) {
         return Err(StreamError::NoStart { image: inner.full_name(), snap });
     }
+    let start = snaps.iter().find(|snap| snap.name == note.from);
+    if let Some(start) = start
+        && diff.origins.excludes_start(&origin::imported(inner, start).await?)
+    {
+        return Err(StreamError::OtherStart { image: inner.full_name(), snap: note.from });
+    }
     if let Some(snap) = &header.to {
         snapshots::check_name(snap)?;
         if exists(snap) {
             if earlier.as_ref() == Some(&note) && snaps.last().is_some_and(|newest| newest.name == *snap) {
                 // Only this step was missing.
-                end(inner).await?;
+                end(inner, &note).await?;
             }
             return Err(StreamError::EndExists { image: inner.full_name(), snap: snap.clone() });
         }
@@ -69,7 +76,7 @@ pub async fn import_diff<I: ObjectIo>(
         if let Some(snap) = &header.to {
             image.create_snapshot(snap).await?;
         }
-        Ok(end(inner).await?)
+        Ok(end(inner, &note).await?)
     };
     let Err(why) = changed.await else { return Ok(header) };
     inner.meet(ImageError::ImportedInPart { image: inner.full_name() })?;
@@ -100,16 +107,26 @@ async fn begin<I: ObjectIo>(
         None => return Err(StreamError::ChangedSinceStart { image, snap: from.into() }),
     }
     let note = OpKind::OmapSet { entries: vec![(IMPORT.into(), diff.encode())].into() };
-    run_even_full(&inner.io, &inner.header, vec![note.into()]).await.map_err(ImageError::from)?;
+    run_even_full(&inner.io, &inner.header, vec![note.into(), inner.fail_readers(false)])
+        .await
+        .map_err(ImageError::from)?;
     *inner.obstacle.write() = None;
     Ok(())
 }
 
 /// Opens the image for others again.
-async fn end<I: ObjectIo>(inner: &Inner<I>) -> Result<(), ImageError> {
+async fn end<I: ObjectIo>(inner: &Inner<I>, diff: &ImportNote) -> Result<(), ImageError> {
     // A diff with all data also replaces half a rollback.
     let forget = OpKind::OmapRemove { keys: vec![IMPORT.into(), ROLLBACK.into()].into() };
-    run_even_full(&inner.io, &inner.header, vec![forget.into()]).await?;
+    let mut ops = vec![forget.into()];
+    if !diff.origin.is_empty() && !diff.to.is_empty() {
+        let snap = snapshots::find(&inner.io, &inner.name, &inner.id, &diff.to).await?;
+        ops.push(
+            OpKind::OmapSet { entries: vec![(origin_key(snap.id), diff.origin.clone().into())].into() }
+                .into(),
+        );
+    }
+    run_even_full(&inner.io, &inner.header, ops).await?;
     *inner.obstacle.write() = None;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use super::super::transfer::CHUNK_LEN;
 use super::export::DiffWriter;
+use super::origin::Origins;
 use super::read::{DiffReader, Stream};
 use super::{DiffHeader, StreamError, Version};
 use crate::image::Change;
@@ -27,11 +28,19 @@ pub async fn merge_diffs(
             second: shown(&second.header.from, "an empty image"),
         });
     }
+    if second.origins.excludes_start(&first.origins.to) {
+        let snap = first.header.to.unwrap_or_default();
+        return Err(StreamError::NotInSequence {
+            first: format!("another snapshot named '{snap}'"),
+            second: format!("snapshot '{snap}'"),
+        });
+    }
+    let origins = Origins { from: first.origins.from.clone(), to: second.origins.to.clone() };
     let size = second.header.size;
     let (from, to) = (first.header.from.clone(), second.header.to.clone());
     let header = DiffHeader { from, to, size, is_protected: false };
     let mut out = DiffWriter::new(out, Version::One);
-    out.begin(&header).await?;
+    out.begin(&header, &origins).await?;
     // An image that shrank and grew again reads as zeros where it was cut off.
     let grown = size.saturating_sub(first.header.size);
     let grown = Change { offset: first.header.size, len: grown, has_data: false };

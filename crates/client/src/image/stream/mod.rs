@@ -7,12 +7,14 @@
 //! | export | `export` |
 //! | import | `import` |
 //! | what the header says during an import | `note` |
+//! | identity of snapshots | `origin` |
 //! | one diff from two | `merge` |
 
 mod export;
 mod import;
 mod merge;
 mod note;
+mod origin;
 mod read;
 
 pub use export::{export_diff, export_image};
@@ -80,7 +82,7 @@ pub struct DiffHeader {
 }
 
 impl DiffHeader {
-    fn encode(&self, version: Version, out: &mut Writer) {
+    fn encode(&self, origins: &origin::Origins, version: Version, out: &mut Writer) {
         out.put(version.banner());
         let mut put = |tag, fill: &dyn Fn(&mut Writer)| {
             let mut content = Writer::default();
@@ -95,6 +97,9 @@ impl DiffHeader {
             put(tag::FROM, &|out| _ = out.string(from));
         }
         if let Some(to) = &self.to {
+            if let Some(name) = origins.to_name() {
+                put(tag::TO, &|out| _ = out.string(&name));
+            }
             put(tag::TO, &|out| _ = out.string(to));
             if version == Version::Two {
                 put(tag::PROTECTION, &|out| _ = out.u8(self.is_protected.into()));
@@ -133,4 +138,9 @@ pub enum StreamError {
     InPart { image: String, why: Box<StreamError> },
     #[error(transparent)]
     Image(#[from] ImageError),
+    #[error(
+        "the diff starts from another snapshot named '{snap}' than the one that image '{image}' has imported; \
+         import a diff with all data, or one from a snapshot that both images have"
+    )]
+    OtherStart { image: String, snap: String },
 }

@@ -1,6 +1,7 @@
 //! Reading of streams. Nothing is allocated before its length is checked.
 
 use super::super::names::{NAME_LEN_MAX, OBJECTS_MAX, ORDER_MAX};
+use super::origin::Origins;
 use super::{DiffHeader, StreamError, Version, tag};
 use crate::image::Change;
 use bytes::{Bytes, BytesMut};
@@ -96,6 +97,7 @@ impl<R: AsyncRead + Unpin + Send> Stream<R> {
 pub struct DiffReader<R> {
     pub stream: Stream<R>,
     pub header: DiffHeader,
+    pub origins: Origins,
     version: Version,
     /// The range that follows the header.
     first: Option<Change>,
@@ -110,7 +112,8 @@ impl<R: AsyncRead + Unpin + Send> DiffReader<R> {
         let wanted = "a diff of `cairn image export-diff` or `rbd export-diff`";
         stream.banner(version.banner(), wanted).await?;
         let (header, has_ended, left) = (DiffHeader::default(), false, 0);
-        let mut diff = DiffReader { stream, header, version, first: None, has_ended, left };
+        let mut diff =
+            DiffReader { stream, header, origins: Origins::default(), version, first: None, has_ended, left };
         let mut size = None;
         loop {
             let (tag, len) = diff.tag().await?;
@@ -120,7 +123,9 @@ impl<R: AsyncRead + Unpin + Send> DiffReader<R> {
                     let name = stream.name().await?;
                     let len = 4 + name.len() as u64;
                     let target = if tag == tag::FROM { &mut diff.header.from } else { &mut diff.header.to };
-                    *target = Some(name);
+                    if let Some(origins) = target.replace(name).as_deref().and_then(Origins::from_name) {
+                        diff.origins = origins;
+                    }
                     len
                 }
                 tag::PROTECTION if version == Version::Two => {

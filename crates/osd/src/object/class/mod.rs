@@ -5,6 +5,7 @@
 //! knowledge and tools for images and locks apply.
 
 mod lock;
+mod lost;
 mod rbd;
 
 use super::Sender;
@@ -54,6 +55,7 @@ const fn writes(name: &'static str, run: fn(&mut Call<'_, '_>, &Bytes) -> Answer
 /// Method with these names.
 pub fn find(class: &str, method: &str) -> Option<&'static Method> {
     let methods = match class {
+        "cairn" => lost::METHODS,
         "lock" => lock::METHODS,
         "rbd" => rbd::METHODS,
         _ => return None,

@@ -392,6 +392,9 @@ impl World {
             | ImageError::Unfinished { .. }
             | ImageError::OutOfRange { .. }
             | ImageError::RolledBackInPart { .. }
+            | ImageError::Replaced { .. }
+            | ImageError::CannotGrow { .. }
+            | ImageError::WouldShrink { .. }
             | ImageError::Unanswered { .. }
             | ImageError::Refused { .. }
             | ImageError::Closed
