@@ -13,13 +13,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::{Duration, Instant};
 
-/// Writes numbers all over its disk, and reads each of them back. It never begins anew without another `boot`.
+/// Writes numbers all over the last MiB of its disk, and reads each of them back. It never begins anew
+/// without another `boot`.
 const GUEST: &str = "
 ip address add 10.99.0.2/24 dev eth0; ip link set eth0 up
 cat /dev/console >/dev/null &
 boot=$(cat /proc/sys/kernel/random/boot_id); number=0
 while true; do
-  number=$((number+1)); at=$((number % 2000))
+  number=$((number+1)); at=$(($(cat /sys/block/vda/size) - 1 - number % 2000))
   printf '%-512s' $number | dd of=/dev/vda bs=512 seek=$at count=1 conv=fsync,notrunc 2>/dev/null
   echo 1 > /proc/sys/vm/drop_caches
   found=$(dd if=/dev/vda bs=512 skip=$at count=1 2>/dev/null | tr -d ' ')
@@ -135,7 +136,11 @@ fn a_running_vm_moves_there_and_back() {
     soon("the guest answers", || neighbour.reaches(ADDRESS));
     let pings = Pings::start(&neighbour);
     let mut from = first;
-    for to in [None, Some(first)] {
+    for (to, mib) in [(None, 2), (Some(first), 3)] {
+        from.ok(&["image", "resize", "vms/web", "--size", &format!("{mib}MiB")]);
+        soon("the guest writes to the new part of its disk", || {
+            from.ok(&["image", "export", "vms/web", "-"]).bytes().skip((mib - 1) << 20).any(|byte| byte != 0)
+        });
         let mut command = vec!["vm", "migrate", "web", "--format", "json"];
         if let Some(to) = to {
             command.extend(["--to", &to.name]);

@@ -21,6 +21,11 @@ impl Valve {
         self.0.send_replace(true);
     }
 
+    /// Returns whether writes pass.
+    pub fn is_open(&self) -> bool {
+        *self.0.borrow()
+    }
+
     /// Holds back all writes that begin from now on.
     pub fn close(&self) {
         self.0.send_replace(false);
@@ -40,7 +45,7 @@ impl<D: BlockDevice> Gated<D> {
     }
 
     async fn passes(&self) -> Result<(), IoError> {
-        if *self.valve.0.borrow() {
+        if self.valve.is_open() {
             return Ok(());
         }
         let mut is_open = self.valve.0.subscribe();

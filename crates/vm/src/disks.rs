@@ -2,10 +2,12 @@
 
 use crate::error::StartError;
 use crate::qemu::command::{DISKS, INITRD, KERNEL, UEFI_VARIABLES, VARIABLES, disk_name};
+use crate::qemu::growth::show_size;
+use crate::qemu::qmp::Qmp;
 use crate::run_dir::RunDir;
 use bytes::Bytes;
 use cairn_client::image::{Image, ImageError, LockPolicy, OpenMode, Piece};
-use cairn_client::{Client, Pool};
+use cairn_client::{Client, ObjectIo, Pool};
 use cairn_gateway::nbd::{Export, Listener, Server};
 use cairn_gateway::{Gated, ImageDevice, Valve};
 use cairn_mon_api::Hardware;
@@ -14,6 +16,7 @@ use futures_util::future::try_join_all;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -27,6 +30,8 @@ const FILE_LEN_MAX: u64 = 1 << 30;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the next attempt to acquire the locks of a guest that is already there.
 const RETRY: Duration = Duration::from_secs(1);
+/// Pause before the next attempt to show a size that QEMU has refused.
+const GROWTH_RETRY: Duration = Duration::from_secs(60);
 
 /// The right to write to the disks of a VM.
 #[derive(Clone)]
@@ -68,8 +73,16 @@ impl Writing {
     }
 }
 
+struct GrowableDisk {
+    name: String,
+    image: Image<Pool>,
+    /// Size that the guest knows, bytes; 0 if it comes from another machine.
+    shown: AtomicU64,
+}
+
 /// The disks of a running VM.
 pub struct Disks {
+    growable: Vec<Arc<GrowableDisk>>,
     images: Vec<Image<Pool>>,
     /// The right to write to them.
     pub writing: Writing,
@@ -93,7 +106,7 @@ impl Disks {
         if let Firmware::Uefi { variables } = &hardware.firmware {
             served.push((VARIABLES.to_owned(), variables, false));
         }
-        let (mut exports, mut images) = (Vec::new(), Vec::new());
+        let (mut exports, mut images, mut growable) = (Vec::new(), Vec::new(), Vec::new());
         let valve = Valve::default();
         for (name, image, is_read_only) in served {
             let mode = match is_read_only {
@@ -107,6 +120,10 @@ impl Disks {
             }
             if name == VARIABLES && !is_running {
                 fill_variables(&opened).await?;
+            }
+            if !is_read_only && name != VARIABLES {
+                let shown = AtomicU64::new(if is_running { 0 } else { opened.size() });
+                growable.push(Arc::new(GrowableDisk { name: name.clone(), image: opened.clone(), shown }));
             }
             let device = Arc::new(Gated::new(ImageDevice::new(opened.clone()), &valve));
             exports.push(Export { name, description: image.name.clone(), device });
@@ -131,7 +148,25 @@ impl Disks {
             valve.open();
         }
         let writable = images.iter().filter(|image| !image.is_read_only()).cloned().collect();
-        Ok(Disks { images, writing: Writing { images: writable, valve }, stop, server })
+        Ok(Disks { growable, images, writing: Writing { images: writable, valve }, stop, server })
+    }
+
+    /// Starts a task that tells the guest of a disk that has grown, if there is one.
+    pub fn show_growth(&self, qmp: Arc<Qmp>) -> Option<JoinHandle<()>> {
+        let grown = self.growable.iter().find(|disk| disk.image.size() > disk.shown.load(Ordering::Relaxed));
+        // QEMU waits for the writes in progress, and does nothing else meanwhile.
+        let disk = grown.filter(|_| self.writing.valve.is_open())?.clone();
+        Some(tokio::spawn(async move {
+            let size = disk.image.size();
+            match show_size(&qmp, &disk.name, size).await {
+                Ok(true) => disk.shown.store(size, Ordering::Relaxed),
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::warn!(disk = disk.name, size, "the guest does not see the new size: {error}");
+                    sleep(GROWTH_RETRY).await;
+                }
+            }
+        }))
     }
 
     /// Finishes the requests in progress and releases the locks.
@@ -151,16 +186,41 @@ impl Disks {
     }
 }
 
+/// Returns why a VM could not open its images now: one error for each that is missing or cannot be used. Takes no lock,
+/// and waits at most `patience` for each operation.
+pub async fn unusable_images(client: &Client, hardware: &Hardware, patience: Duration) -> Vec<StartError> {
+    let mut errors = Vec::new();
+    for image in hardware.images().cloned().collect::<Vec<_>>() {
+        let opened = match pool_of(client, &image).await {
+            Ok(pool) => open_in(&pool.with_timeout(patience), &image, OpenMode::ReadOnly).await,
+            Err(error) => Err(error),
+        };
+        errors.extend(opened.err());
+    }
+    errors
+}
+
 async fn open(client: &Client, image: &ImageId, mode: OpenMode) -> Result<Image<Pool>, StartError> {
-    let name = |map: &cairn_types::OsdMap| map.pools.get(&image.pool).map(|pool| pool.name.clone());
-    let known = client.map().as_deref().and_then(name);
-    let pool = match known {
+    open_in(&pool_of(client, image).await?, image, mode).await
+}
+
+async fn pool_of(client: &Client, image: &ImageId) -> Result<Pool, StartError> {
+    let find = |map: &cairn_types::OsdMap| map.pools.get(&image.pool).map(|pool| pool.name.clone());
+    let gone = || StartError::NoPool { pool: image.pool };
+    let pool = match client.map().as_deref().and_then(find) {
         Some(pool) => pool,
-        None => name(&*client.refresh().await?).ok_or(StartError::NoPool { pool: image.pool })?,
+        None => find(&*client.refresh().await?).ok_or_else(gone)?,
     };
-    let pool = client.pool(&pool).await?;
-    let failed = |source| StartError::Image { name: image.name.clone(), source: Box::new(source) };
-    Image::open(&pool, &image.name, mode).await.map_err(failed)
+    // A newer map may have given the name to another pool.
+    client.pool(&pool).await?.in_pool(image.pool).map_err(|_| gone())
+}
+
+async fn open_in(pool: &Pool, image: &ImageId, mode: OpenMode) -> Result<Image<Pool>, StartError> {
+    let opened = match &image.id {
+        Some(id) => Image::open_by_id(pool, id, &image.name, mode).await,
+        None => Image::open(pool, &image.name, mode).await,
+    };
+    opened.map_err(|source| StartError::Image { name: image.name.clone(), source: Box::new(source) })
 }
 
 /// Copies an image to a file, because QEMU reads the kernel from one.

@@ -27,5 +27,6 @@ pub mod qemu;
 mod register;
 pub mod run_dir;
 
+pub use disks::unusable_images;
 pub use error::StartError;
 pub use program::ProgramError;

@@ -32,8 +32,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinError};
-use tokio::time::{sleep, timeout};
+use tokio::task::{AbortHandle, JoinError, JoinHandle};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// Time for the first attempt to reach the cluster. Each further one has twice as much.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(700);
@@ -46,6 +46,8 @@ const QMP_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after which a guest goes on that was stopped by an error of a disk, such as a full pool.
 const DISK_RETRY: Duration = Duration::from_secs(5);
+/// Interval at which the sizes of the disks are compared with those that the guest knows.
+const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 
 enum Input {
     /// The monitors have accepted the session of this client, or rejected it.
@@ -98,6 +100,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         client: None,
         opening: None,
         disks: None,
+        growing: None,
         qemu: None,
         qmp: None,
         arrival: Arrival::default(),
@@ -106,6 +109,8 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         is_paused: false,
         ended: None,
     };
+    let mut growth = interval(GROWTH_INTERVAL);
+    growth.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let mut answer = None;
         let event = tokio::select! {
@@ -120,6 +125,10 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
                 }
             },
             Some(input) = received.recv() => driver.take(input),
+            _ = growth.tick() => {
+                driver.show_growth();
+                None
+            }
             () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
         };
         if let Some(event) = event {
@@ -154,6 +163,8 @@ struct Driver {
     /// The task that opens the disks, or acquires their locks.
     opening: Option<AbortHandle>,
     disks: Option<Disks>,
+    /// The task that tells the guest of a larger disk.
+    growing: Option<JoinHandle<()>>,
     /// QEMU's process.
     qemu: Option<Held>,
     /// Connection to QEMU when the guest runs.
@@ -303,6 +314,14 @@ impl Driver {
         };
         let open = tokio::spawn(async move { drop(inputs.send(Input::Opened(open.await))) });
         self.opening = Some(open.abort_handle());
+    }
+
+    /// During a migration, this is left to the machine on which the guest runs afterwards.
+    fn show_growth(&mut self) {
+        let is_idle = self.departure.is_none() && self.growing.as_ref().is_none_or(JoinHandle::is_finished);
+        if is_idle && let (Some(disks), Some(qmp)) = (&self.disks, &self.qmp) {
+            self.growing = disks.show_growth(qmp.clone());
+        }
     }
 
     /// Starts QEMU, which waits for `cont`.

@@ -157,6 +157,9 @@ impl Driver {
 
     /// Sends the guest to the machine that waits for it.
     pub(super) fn send(&mut self) {
+        if let Some(growing) = self.growing.take() {
+            growing.abort();
+        }
         let (Some(client), Some(qmp)) = (self.client.clone(), self.qmp.clone()) else {
             return drop(self.inputs.send(Input::Guard(Event::NotSent)));
         };

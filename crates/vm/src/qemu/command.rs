@@ -123,7 +123,13 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
     let mut cdroms = 0;
     for (index, disk) in hardware.disks.iter().enumerate() {
         let name = disk_name(index);
-        line.add("-blockdev", nbd(&name, disk.kind != DiskKind::Disk));
+        if disk.kind == DiskKind::Disk {
+            let first = connection_name(&name, "first");
+            line.add("-blockdev", connection(&name, &first));
+            line.add("-blockdev", growable(&name, &first));
+        } else {
+            line.add("-blockdev", nbd(&name, true));
+        }
         let mut device = json!({"drive": name, "id": format!("{name}-device"), "bootindex": index + 1});
         let more = match disk.kind {
             DiskKind::Cdrom => {
@@ -192,6 +198,24 @@ fn nbd(name: &str, is_read_only: bool) -> Value {
         "driver": "nbd", "node-name": name, "read-only": is_read_only, "export": name,
         "server": {"type": "unix", "path": DISKS}, "reconnect-delay": 86_400, "open-timeout": 30,
         "cache": {"direct": true, "no-flush": false}, "discard": "unmap", "detect-zeroes": "unmap",
+    })
+}
+
+pub(super) fn connection_name(disk: &str, which: impl std::fmt::Display) -> String {
+    format!("{disk}-{which}")
+}
+
+pub(super) fn connection(disk: &str, name: &str) -> Value {
+    let mut node = nbd(disk, false);
+    node["node-name"] = name.into();
+    node
+}
+
+/// A disk whose connection can be replaced while the guest runs.
+pub(super) fn growable(disk: &str, connection: &str) -> Value {
+    json!({
+        "driver": "raw", "node-name": disk, "file": connection,
+        "cache": {"direct": true, "no-flush": false}, "discard": "unmap",
     })
 }
 

@@ -2,6 +2,7 @@
 
 mod announce;
 pub mod command;
+pub(crate) mod growth;
 mod netlink;
 pub mod network;
 pub mod qmp;
