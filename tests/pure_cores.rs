@@ -11,7 +11,7 @@ const PURE: [&str; 8] = ["types", "core", "crush", "wire", "mon-api", "paxos", "
 
 /// All crates that they may depend on, except for `[dev-dependencies]`. Adding one here is a deliberate
 /// decision.
-const ALLOWED: [&str; 11] = [
+const ALLOWED: [&str; 13] = [
     "cairn-core",
     "cairn-ha",
     "cairn-types",
@@ -23,6 +23,8 @@ const ALLOWED: [&str; 11] = [
     "serde",
     "crc32c",
     "crc32fast",
+    "time",
+    "uuid",
 ];
 
 fn dependencies(manifest: &str) -> Vec<String> {
@@ -43,6 +45,17 @@ fn dependencies(manifest: &str) -> Vec<String> {
         }
     }
     found
+}
+
+/// `time` is allowed for its calendar, but it also has a clock.
+#[test]
+fn only_timestamps_use_the_calendar_and_they_read_no_clock() {
+    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("crates");
+    for name in PURE {
+        let manifest = std::fs::read_to_string(crates.join(name).join("Cargo.toml")).unwrap();
+        assert_eq!(dependencies(&manifest).contains(&"time".to_owned()), name == "types", "{name}");
+    }
+    assert!(!std::fs::read_to_string(crates.join("types/src/time.rs")).unwrap().contains("::now"));
 }
 
 #[test]

@@ -1,80 +1,54 @@
-//! HTTP requests to servers outside the cluster: webhooks, and the provider of identities.
+//! HTTP requests to servers outside the cluster: webhooks, identity providers and downloads.
 //!
-//! Each request has a connection of its own. Certificates must be signed by an authority that the machine trusts.
+//! Requests use the proxies of the environment (`https_proxy`, `http_proxy`, `all_proxy`, `no_proxy`), except
+//! for loopback. A login in the URL is sent as basic authentication. Certificates must be signed by an authority
+//! that the machine trusts. Errors do not name the URL, which may be a secret.
 
+mod redirect;
+#[cfg(test)]
+mod tests;
 mod tls;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper::header::{HOST, USER_AGENT};
-use hyper::{Request, Response, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
-use std::pin::pin;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use hyper::{Request, Response, StatusCode};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Method, RequestBuilder, Url};
+use std::error::Error;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Longest time for which a server may send nothing.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Status and body of an answer.
 pub type Answer = Response<Bytes>;
 
-/// Sends a request to the URL in it, and reads at most `len_max` bytes of the answer's body. With 0 it is not read at all.
-/// Errors do not name the URL, which may be a secret. The caller sets a limit to the time.
-pub async fn send(mut request: Request<Bytes>, len_max: usize) -> Result<Answer, String> {
-    let uri = request.uri().clone();
-    let (Some(host), Some(authority)) = (uri.host(), uri.authority()) else {
-        return Err("the URL has no host".to_owned());
-    };
-    let is_encrypted = uri.scheme_str() == Some("https");
-    let port = uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
-    let host = host.trim_matches(['[', ']']);
-    // Without a name and password that may be in the URL.
-    let named = authority.as_str().rsplit('@').next().unwrap_or_default();
-    let headers = request.headers_mut();
-    headers.insert(HOST, named.try_into().map_err(|_| "the URL has an invalid host".to_owned())?);
-    headers.insert(
-        USER_AGENT,
-        hyper::header::HeaderValue::from_static(concat!("cairn/", env!("CARGO_PKG_VERSION"))),
-    );
-    let path = uri.path_and_query().map_or("/", |path| path.as_str());
-    *request.uri_mut() = path.parse::<Uri>().map_err(|_| "the URL has an invalid path".to_owned())?;
-
-    let stream = TcpStream::connect((host, port)).await;
-    let stream = stream.map_err(|error| format!("cannot connect to {host}:{port}: {error}"))?;
-    if !is_encrypted {
-        return exchange(stream, request, len_max).await;
-    }
-    let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let stream = TlsConnector::from(tls::config()?).connect(name, stream).await;
-    let stream = stream.map_err(|error| format!("cannot connect to {host}:{port}: {error}"))?;
-    exchange(stream, request, len_max).await
+/// Sends a request to the URL in it, and reads at most `len_max` bytes of the answer's body. With 0 it is not
+/// read at all. Follows redirects; a request with a body stays on its host. The caller limits the time.
+pub async fn send(request: Request<Bytes>, len_max: usize) -> Result<Answer, String> {
+    let policy = redirect::policy(request.method());
+    exchange(request, len_max, policy).await
 }
 
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    request: Request<Bytes>,
-    len_max: usize,
-) -> Result<Answer, String> {
-    let lost = |error: hyper::Error| format!("the connection failed: {error}");
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-    let answer = async {
-        let (parts, body) = sender.send_request(request.map(Full::new)).await.map_err(lost)?.into_parts();
-        let body = match len_max {
-            0 => Bytes::new(),
-            _ => {
-                let body = Limited::new(body, len_max).collect().await;
-                body.map_err(|error| format!("the answer cannot be read: {error}"))?.to_bytes()
-            }
-        };
-        Ok(Response::from_parts(parts, body))
-    };
-    let mut answer = pin!(answer);
-    // The connection makes progress only while it is polled. It may end together with the answer.
-    tokio::select! {
-        answer = &mut answer => answer,
-        ended = connection => answer.await.map_err(|why: String| ended.err().map_or(why, lost)),
+/// Like [`send`], but returns a redirect as the answer.
+pub async fn send_once(request: Request<Bytes>, len_max: usize) -> Result<Answer, String> {
+    exchange(request, len_max, Policy::none()).await
+}
+
+async fn exchange(request: Request<Bytes>, len_max: usize, policy: Policy) -> Result<Answer, String> {
+    let (parts, body) = request.into_parts();
+    let request = prepare(parts.method, &parts.uri.to_string(), policy)?;
+    let mut response = request.headers(parts.headers).body(body).send().await.map_err(explain)?;
+    let mut body = Vec::new();
+    while len_max > 0
+        && let Some(chunk) = response.chunk().await.map_err(explain)?
+    {
+        if body.len() + chunk.len() > len_max {
+            return Err(format!("the answer is longer than {len_max} bytes"));
+        }
+        body.extend_from_slice(&chunk);
     }
+    Ok(Response::from(response).map(|_| body.into()))
 }
 
 /// Whether an answer says that the request has succeeded.
@@ -82,4 +56,65 @@ pub fn check(answer: &Answer) -> Result<(), String> {
     let status: StatusCode = answer.status();
     // The text of the answer may repeat the request, and with it secrets.
     if status.is_success() { Ok(()) } else { Err(format!("the server answered {status}")) }
+}
+
+/// A file that is being received.
+pub struct Download(reqwest::Response);
+
+impl Download {
+    /// Requests a file, and follows redirects.
+    pub async fn begin(url: &str) -> Result<Download, String> {
+        let request = prepare(Method::GET, url, redirect::policy(&Method::GET))?;
+        let response = request.send().await.map_err(explain)?;
+        match response.status() {
+            StatusCode::OK => Ok(Download(response)),
+            status => Err(format!("the server answered {status}")),
+        }
+    }
+
+    /// Bytes that are still to come, if the server has announced them.
+    pub fn remaining(&self) -> Option<u64> {
+        self.0.content_length()
+    }
+
+    /// The next bytes, or `None` at the end. Fails if the file ends earlier than announced.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, String> {
+        self.0.chunk().await.map_err(explain)
+    }
+}
+
+fn prepare(method: Method, url: &str, policy: Policy) -> Result<RequestBuilder, String> {
+    let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
+    let mut client = Client::builder()
+        .user_agent(concat!("cairn/", env!("CARGO_PKG_VERSION")))
+        .tls_backend_preconfigured(tls::config(url.scheme() == "https")?)
+        .read_timeout(STALL_TIMEOUT)
+        .redirect(policy)
+        // It would tell the next host a secret in the URL.
+        .referer(false);
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+        client = client.no_proxy();
+    }
+    Ok(client.build().map_err(explain)?.request(method, url))
+}
+
+fn explain(error: reqwest::Error) -> String {
+    let server =
+        error.url().and_then(|url| Some(format!("{}:{}", url.host_str()?, url.port_or_known_default()?)));
+    let server = server.unwrap_or_else(|| "the server".to_owned());
+    let error = error.without_url();
+    let mut cause: &dyn Error = &error;
+    while let Some(source) = cause.source() {
+        cause = source;
+    }
+    if error.is_connect() {
+        format!("cannot connect to {server}: {cause}")
+    } else if error.is_timeout() {
+        format!("{server} sent nothing for {} s", STALL_TIMEOUT.as_secs())
+    } else if error.is_redirect() || error.is_builder() {
+        cause.to_string()
+    } else {
+        format!("the connection failed: {cause}")
+    }
 }

@@ -30,7 +30,7 @@ fn client(server: &TestProvider) -> Client {
 /// Goes to the provider and comes back with this query.
 async fn go(client: &Client, attempt: &Attempt) -> String {
     let location = client.begin(REDIRECT, attempt).await.unwrap();
-    let answer = cairn_fetch::send(Request::get(location).body(Bytes::new()).unwrap(), 0).await.unwrap();
+    let answer = cairn_fetch::send_once(Request::get(location).body(Bytes::new()).unwrap(), 0).await.unwrap();
     let back = answer.headers()["location"].to_str().unwrap();
     back.strip_prefix(REDIRECT).and_then(|rest| rest.strip_prefix('?')).unwrap().to_owned()
 }

@@ -110,13 +110,7 @@ impl fmt::Debug for EntityName {
 
 impl fmt::Display for Fsid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, byte) in self.0.iter().enumerate() {
-            if matches!(i, 4 | 6 | 8 | 10) {
-                f.write_str("-")?;
-            }
-            write!(f, "{byte:02x}")?;
-        }
-        Ok(())
+        write!(f, "{}", uuid::Uuid::from_bytes(self.0))
     }
 }
 
@@ -173,24 +167,15 @@ impl FromStr for Fsid {
     type Err = ParseFsidError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bytes = text.as_bytes();
-        if bytes.len() != 36 {
-            return Err(ParseFsidError);
-        }
-        let mut fsid = [0u8; 16];
-        let mut digits = 0;
-        for (i, &byte) in bytes.iter().enumerate() {
-            if matches!(i, 8 | 13 | 18 | 23) {
-                if byte != b'-' {
-                    return Err(ParseFsidError);
-                }
-                continue;
-            }
-            let digit = char::from(byte).to_digit(16).ok_or(ParseFsidError)?;
-            fsid[digits / 2] = fsid[digits / 2] << 4 | digit as u8;
-            digits += 1;
-        }
-        Ok(Fsid(fsid))
+        let uuid: uuid::fmt::Hyphenated = text.parse().map_err(|_| ParseFsidError)?;
+        Ok(Fsid(uuid.into_uuid().into_bytes()))
+    }
+}
+
+impl Fsid {
+    /// The UUID of version 4 for these random bytes.
+    pub fn from_random(bytes: [u8; 16]) -> Fsid {
+        Fsid(uuid::Builder::from_random_bytes(bytes).into_uuid().into_bytes())
     }
 }
 

@@ -3,10 +3,12 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
+use time::{Date, UtcDateTime};
 
 const DAY_MS: u64 = 86_400_000;
-/// Days from 0000-03-01 to 1970-01-01.
-const DAYS_BEFORE_1970: u64 = 719_468;
+/// The calendar repeats after an era of 400 years.
+const ERA_MS: u64 = 146_097 * DAY_MS;
 
 /// Wall-clock time in milliseconds since 1970-01-01 UTC. The leading monitor stamps changes with it for
 /// display. No safety property depends on two clocks agreeing.
@@ -28,20 +30,12 @@ impl Timestamp {
 impl fmt::Display for Timestamp {
     /// Writes RFC 3339 in UTC with milliseconds, such as `2026-11-21T04:08:21.807Z`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (days, ms) = (self.0 / DAY_MS, self.0 % DAY_MS);
-        // Conversion from days to a date in the proleptic Gregorian calendar. Years start in March, so that
-        // the leap day comes last. Eras have 400 years and count from 0000-03-01.
-        let days = days + DAYS_BEFORE_1970;
-        let (era, day_of_era) = (days / 146_097, days % 146_097);
-        let year_of_era =
-            (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-        let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-        let month_from_march = (5 * day_of_year + 2) / 153;
-        let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-        let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-        let year = era * 400 + year_of_era + u64::from(month <= 2);
-        let (hour, minute, second) = (ms / 3_600_000, ms / 60_000 % 60, ms / 1_000 % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", ms % 1_000)
+        // The library ends with the year 9999, and a peer can send any number.
+        let time = UtcDateTime::UNIX_EPOCH + Duration::from_millis(self.0 % ERA_MS);
+        let year = self.0 / ERA_MS * 400 + time.year() as u64;
+        let (month, day) = (u8::from(time.month()), time.day());
+        let (hour, minute, second, ms) = time.as_hms_milli();
+        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
     }
 }
 
@@ -62,19 +56,18 @@ impl FromStr for Timestamp {
 
     /// Reads what `Display` writes, up to the year 9999.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let numbers =
-            text.split(|c: char| !c.is_ascii_digit()).map_while(|number| number.parse::<u16>().ok());
-        let numbers: Vec<u64> = numbers.map(u64::from).collect();
-        let [year @ 1970..=9999, month @ 1..=12, day, hour, minute, second, ms] = numbers[..] else {
-            return Err(ParseTimestampError);
-        };
-        let (year, month_from_march) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-        let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month_from_march + 2) / 5 + day;
-        let days = days.checked_sub(DAYS_BEFORE_1970 + 1).ok_or(ParseTimestampError)?;
-        let time = Timestamp(days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1_000 + ms);
-        // This also rejects dates that do not exist, and other ways to write one.
-        if time.to_string() == text { Ok(time) } else { Err(ParseTimestampError) }
+        // The comparison rejects other ways to write a time.
+        from_numbers(text).filter(|time| time.to_string() == text).ok_or(ParseTimestampError)
     }
+}
+
+fn from_numbers(text: &str) -> Option<Timestamp> {
+    let mut numbers = text.split(|c: char| !c.is_ascii_digit());
+    let year = numbers.next()?.parse().ok()?;
+    let mut next = || numbers.next()?.parse::<u8>().ok();
+    let date = Date::from_calendar_date(year, next()?.try_into().ok()?, next()?).ok()?;
+    let seconds = date.with_hms(next()?, next()?, next()?).ok()?.as_utc().unix_timestamp();
+    Some(Timestamp(u64::try_from(seconds).ok()? * 1_000).plus_ms(numbers.next()?.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -110,6 +103,7 @@ mod tests {
             (951_868_799, "2000-02-29T23:59:59.000Z"),
             (951_868_800, "2000-03-01T00:00:00.000Z"),
             (1_795_233_221, "2026-11-21T03:53:41.000Z"),
+            (253_402_300_800, "10000-01-01T00:00:00.000Z"),
             (4_107_542_400, "2100-03-01T00:00:00.000Z"),
         ] {
             assert_eq!(Timestamp(seconds * 1_000).to_string(), text);
