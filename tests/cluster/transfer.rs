@@ -125,14 +125,12 @@ fn disks_come_from_files_pipes_and_other_formats() {
          cairn image import <(xzcat disk.xz) vms/substituted --size 200MiB
          xzcat disk.xz | cairn image import /dev/stdin vms/piped --size 200MiB
          cairn image import - vms/redirected <disk
-         for name in substituted piped redirected; do cairn image export vms/$name - | cmp -n $(stat -c %s disk) - disk; done",
+         cat disk.xz | cairn image import - vms/unpacked
+         for name in substituted piped redirected unpacked; do cairn image export vms/$name - | cmp -n $(stat -c %s disk) - disk; done",
     );
     assert!(done, "{said}");
     assert_eq!(cluster.json(&["image", "info", "vms/redirected"])["size"], (100 << 20) + 512);
-    cluster.refused(
-        &["image", "import", "disk.xz", "vms/x"],
-        "`xzcat disk.xz | cairn image import - vms/x --size SIZE`",
-    );
+    assert_eq!(cluster.json(&["image", "info", "vms/unpacked"])["size"], (100 << 20) + 512);
 
     for format in ["qcow2", "vmdk", "vdi", "vhdx"] {
         let (from, to) = (cluster.path("a disk.raw"), cluster.path(&format!("a disk.{format}")));

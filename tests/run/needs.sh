@@ -7,7 +7,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils e2fsprogs curl script nftables guests promtool schemathesis browser package)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests promtool schemathesis browser package)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
@@ -17,7 +17,7 @@ NETLINK='netlink::tests::the_kernel_understands'
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
 tests_of() {
   case $1 in
-    root) echo "$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    root) echo "output::tests::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
@@ -25,6 +25,7 @@ tests_of() {
     qemu-utils)
       echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
+    archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
@@ -46,6 +47,7 @@ programs_of() {
     fio) echo fio:fio ;;
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
+    archives) echo qemu-img:qemu-utils xz:xz-utils zip:zip zstd:zstd ;;
     e2fsprogs) echo mkfs.ext4:e2fsprogs ;;
     curl) echo curl:curl ;;
     jq) echo jq:jq ;;

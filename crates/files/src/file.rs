@@ -1,99 +1,16 @@
 //! Files and block devices as source or destination of a copy. Holes are neither read nor written.
 
-use crate::is_standard;
-use cairn_client::image::{CHUNK_LEN, Chunk, Destination, Piece, Pipe, Source};
+use cairn_client::image::{CHUNK_LEN, Chunk, Destination, Piece, Source};
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 use std::fs::File;
-use std::io::{self, Read, Seek};
-use std::os::fd::AsFd;
-use std::os::unix::fs::{FileExt, FileTypeExt};
-use std::path::Path;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::task::spawn_blocking;
 
 /// Alignment of chunks.
 const BLOCK_BYTES: u64 = 4096;
-
-/// The source of an import.
-#[derive(Debug)]
-pub enum Input {
-    /// A regular file or a block device. Its length is known.
-    File(SparseFile),
-    /// A pipe. Its length is known only at the end.
-    Pipe(Pipe<tokio::fs::File>),
-}
-
-impl Input {
-    /// Opens a path; `-` is the standard input.
-    pub fn open(path: &Path) -> io::Result<Input> {
-        let mut file = match is_standard(path) {
-            true => File::from(io::stdin().as_fd().try_clone_to_owned()?),
-            false => File::open(path)?,
-        };
-        let kind = file.metadata()?.file_type();
-        if !kind.is_file() && !kind.is_block_device() {
-            return Ok(Input::Pipe(Pipe::new(file.into())));
-        }
-        // Another process may have read a part of the standard input.
-        let start = file.stream_position()?;
-        let end = file.seek(io::SeekFrom::End(0))?.max(start);
-        Ok(Input::File(SparseFile::new(file, start, end)))
-    }
-
-    /// Length in bytes, if it is known.
-    pub fn len(&self) -> Option<u64> {
-        match self {
-            Input::File(file) => Some(file.end - file.start),
-            Input::Pipe(_) => None,
-        }
-    }
-}
-
-impl Input {
-    /// Returns the whole input as a stream. `first` was read from it already.
-    pub fn into_stream(self, first: Option<Chunk>) -> io::Result<Box<dyn AsyncRead + Unpin + Send>> {
-        Ok(match self {
-            Input::File(SparseFile { file, start, .. }) => {
-                let mut file = file.try_clone()?;
-                file.seek(io::SeekFrom::Start(start))?;
-                Box::new(tokio::fs::File::from_std(file))
-            }
-            Input::Pipe(pipe) => {
-                let read = first.map(|chunk| chunk.data).unwrap_or_default();
-                Box::new(AsyncReadExt::chain(io::Cursor::new(read), pipe.into_inner()))
-            }
-        })
-    }
-}
-
-impl Source for Input {
-    async fn next(&mut self) -> io::Result<Option<Chunk>> {
-        match self {
-            Input::File(file) => file.next().await,
-            Input::Pipe(pipe) => pipe.next().await,
-        }
-    }
-}
-
-/// A source whose first chunk has already been read.
-#[derive(Debug)]
-pub struct Peeked<S> {
-    /// The first chunk, if there was one.
-    pub first: Option<Chunk>,
-    /// The remaining chunks.
-    pub rest: S,
-}
-
-impl<S: Source> Source for Peeked<S> {
-    async fn next(&mut self) -> io::Result<Option<Chunk>> {
-        match self.first.take() {
-            Some(first) => Ok(Some(first)),
-            None => self.rest.next().await,
-        }
-    }
-}
 
 /// A part of a file or device.
 #[derive(Debug)]

@@ -1,127 +1,92 @@
-//! Disk images in other formats than raw. They are recognised by their first bytes and converted by
-//! `qemu-img`.
+//! Disk images in other formats than raw, which `qemu-img` checks and converts.
 
-use anyhow::{Context, bail};
+use crate::Told;
+use crate::qemu_img::{Ended, run};
+use anyhow::{Context, ensure};
 use cairn_client::Pool;
 use cairn_client::image::Image;
 use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Export, Listener, Server};
-use cairn_types::ShellWord;
 use serde_json::Value;
-use std::io::{self, IsTerminal};
+use std::fs::File;
+use std::io::{Seek, SeekFrom};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
-/// Time between two checks whether `qemu-img` has ended.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Longest time for the checks, which read only an image's tables.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// Size of the largest image with objects of the default size, in bytes.
+const SIZE_MAX: u64 = 64 << 40;
+/// Exit codes of `qemu-img check`: no fault, only unused clusters, and a format without checks.
+const CHECK_PASSED: [i32; 3] = [0, 3, 63];
 
-/// The format of a file that is no raw disk image.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Foreign {
-    /// A disk image. The format's name is that of `qemu-img`.
-    Disk(&'static str),
-    /// Compressed data, with the names of the compressor and of the program that prints the content.
-    Compressed { by: &'static str, reader: &'static str },
-    /// Changes of an image, which need another command.
-    Diff,
+pub const REFERS: &str = "it refers to other files; if you trust them, merge them with \
+                          `qemu-img convert -O qcow2 FILE whole.qcow2` and import the result";
+
+/// The open files of a disk image.
+#[derive(Debug)]
+pub struct DiskFiles {
+    /// The name that `qemu-img` has for the format.
+    pub format: &'static str,
+    pub main: File,
+    /// The files that `main` names by [`path_of`].
+    pub extents: Vec<File>,
 }
 
-/// Offset and value of the first bytes that identify each format. The values are from each format's
-/// specification.
-const MAGIC: [(usize, &[u8], Foreign); 11] = [
-    (0, b"QFI\xfb", Foreign::Disk("qcow2")),
-    (0, b"KDMV", Foreign::Disk("vmdk")),
-    (0, b"# Disk DescriptorFile", Foreign::Disk("vmdk")),
-    (0, b"vhdxfile", Foreign::Disk("vhdx")),
-    (0, b"conectix", Foreign::Disk("vpc")),
-    (0x40, b"\x7f\x10\xda\xbe", Foreign::Disk("vdi")),
-    (0, b"\xfd7zXZ\0", Foreign::Compressed { by: "xz", reader: "xzcat" }),
-    (0, b"\x1f\x8b\x08", Foreign::Compressed { by: "gzip", reader: "zcat" }),
-    (0, b"\x28\xb5\x2f\xfd", Foreign::Compressed { by: "zstd", reader: "zstdcat" }),
-    (0, b"BZh", Foreign::Compressed { by: "bzip2", reader: "bzcat" }),
-    (0, b"rbd diff v1\n", Foreign::Diff),
-];
+/// A path by which a child process reaches an open file, even one without a name.
+pub fn path_of(file: &File) -> anyhow::Result<String> {
+    let process = Path::new("/proc/self").canonicalize().context("cannot read /proc/self")?;
+    Ok(format!("{}/fd/{}", process.display(), file.as_raw_fd()))
+}
 
-impl Foreign {
-    /// Recognises a file by its first bytes; `None` if it may be a raw disk image.
-    pub fn of(start: &[u8]) -> Option<Foreign> {
-        let is = |(at, magic, _): &&(usize, &[u8], Foreign)| {
-            start.get(*at..).is_some_and(|rest| rest.starts_with(magic))
-        };
-        MAGIC.iter().find(is).map(|(_, _, foreign)| *foreign)
-    }
-
-    /// Advice for a file that cannot be imported directly.
-    pub fn advice(self, file: &Path, name: &str) -> String {
-        let shown = file.display();
-        let word = file.to_string_lossy();
-        match self {
-            Foreign::Compressed { by, reader } => format!(
-                "{shown} is compressed with {by}: `{reader} {} | cairn image import - {} --size SIZE` imports the content \
-                 (--raw imports the compressed bytes)",
-                ShellWord(&word),
-                ShellWord(name),
-            ),
-            Foreign::Diff => format!(
-                "{shown} has changes of an image: `cairn image import-diff {} {}` applies them to one that exists \
-                 (--raw imports the bytes as they are)",
-                ShellWord(&word),
-                ShellWord(name),
-            ),
-            Foreign::Disk(format) => format!(
-                "{shown} is a {format} image. qemu-img converts it, but only from a file: save it to a file, and \
-                 install qemu-img (Debian: qemu-utils) if it is missing (--raw imports the bytes as they are)"
-            ),
+/// Rejects an image that takes data from other files: its author could name any file of this machine. Even
+/// `qemu-img info` would open some of them.
+pub fn check_header(format: &str, start: &[u8]) -> anyhow::Result<()> {
+    ensure!(start.len() >= 512, "the {format} image is truncated: it has only {} bytes", start.len());
+    match format {
+        "qcow2" => {
+            let (has_backing_file, has_data_file) =
+                (start[8..16] != [0; 8], start[7] >= 3 && start[79] & 4 != 0);
+            ensure!(!has_backing_file && !has_data_file, REFERS);
         }
+        "vmdk" => {
+            ensure!(start.starts_with(b"KDMV"), "it is not a sparse VMDK file");
+            // Without a capacity, the embedded descriptor names the extents.
+            ensure!(start[12..20] != [0; 8], REFERS);
+        }
+        // qemu-img would read zeros in place of the parent's data.
+        "vpc" => ensure!(start[63] != 4, "it is a differencing VHD; merge it with its parent first"),
+        _ => {}
     }
+    Ok(())
 }
 
-/// A disk image that `qemu-img` can read.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A disk image that has passed the checks.
+#[derive(Debug)]
 pub struct ForeignDisk {
-    file: PathBuf,
-    format: &'static str,
+    files: DiskFiles,
     /// Size of the disk in the image, in bytes.
     pub size: u64,
 }
 
 impl ForeignDisk {
-    /// Opens an image. An image that takes data from other files is rejected: a guest may have written to it
-    /// and could name any file of this machine.
-    pub fn open(file: &Path, format: &'static str) -> anyhow::Result<Self> {
-        let file = std::path::absolute(file)?;
-        let mut command = Command::new("qemu-img");
-        command.args(["info", "--output=json", "-f", format, "--"]).arg(&file);
-        let output = command.output().context("cannot run qemu-img")?;
-        if !output.status.success() {
-            bail!("{}", String::from_utf8_lossy(&output.stderr).trim());
-        }
-        let info: Value =
-            serde_json::from_slice(&output.stdout).context("qemu-img info did not print JSON")?;
-        let data = &info["format-specific"]["data"];
-        let extents = data["extents"].as_array().map_or(0, Vec::len);
-        if info["backing-filename"].is_string() || data["data-file"].is_string() || extents > 1 {
-            let word = file.to_string_lossy().into_owned();
-            bail!(
-                "{} refers to other files; if you trust them, merge them with \
-                 `qemu-img convert -O qcow2 {} whole.qcow2` and import the result",
-                file.display(),
-                ShellWord(&word),
-            );
-        }
-        let size = info["virtual-size"].as_u64().context("qemu-img info did not print virtual-size")?;
-        Ok(ForeignDisk { file, format, size })
+    pub async fn open(files: DiskFiles) -> anyhow::Result<Self> {
+        let late = || format!("qemu-img did not check it within {} minutes", CHECK_TIMEOUT.as_secs() / 60);
+        let size = timeout(CHECK_TIMEOUT, check(&files)).await.with_context(late)??;
+        Ok(ForeignDisk { files, size })
     }
 
     /// Copies the disk to an image, which must be new.
-    pub async fn copy_to(&self, image: &Image<Pool>) -> anyhow::Result<()> {
-        let dir = tempfile::Builder::new().permissions(PermissionsExt::from_mode(0o700)).tempdir()?;
+    pub async fn copy_to(&self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
+        let dir =
+            tempfile::Builder::new().prefix("cairn-").permissions(PermissionsExt::from_mode(0o700)).tempdir();
+        let dir = dir.context("cannot create a temporary directory")?;
         let socket = dir.path().join("image");
         let listener = Listener::unix(&socket)?;
         let export = Export {
@@ -132,44 +97,91 @@ impl ForeignDisk {
         let (stop, stopped) = oneshot::channel::<()>();
         let serve = Server::new(vec![export])?.serve(listener, Box::pin(async { drop(stopped.await) }));
         let convert = async {
-            let mut command = Command::new("qemu-img");
-            command.args(["convert", "-n", "--target-is-zero", "-W", "-m", "16", "-O", "raw"]);
-            command.arg("-f").arg(self.format);
-            if io::stderr().is_terminal() {
-                command.arg("-p").stdout(Stdio::from(io::stderr()));
-            } else {
-                command.stdout(Stdio::null());
-            }
-            let target = nbd_unix_uri(&socket);
-            command.arg("--").arg(&self.file).arg(target);
-            let status = status(&mut command).await;
+            let converted = self.convert(&nbd_unix_uri(&socket), told).await;
             drop(stop);
-            match status.context("cannot run qemu-img")? {
-                status if status.success() => Ok(()),
-                status => bail!("qemu-img could not convert {} ({status})", self.file.display()),
-            }
+            converted
         };
         tokio::join!(serve, convert).1
     }
+
+    /// Writes the disk to a target that reads as zeros.
+    pub async fn convert(&self, target: &str, told: Told<'_>) -> anyhow::Result<()> {
+        let (format, path) = (self.files.format, path_of(&self.files.main)?);
+        let arguments = [
+            "convert",
+            "-p",
+            "-n",
+            "--target-is-zero",
+            "-W",
+            "-m",
+            "16",
+            "-O",
+            "raw",
+            "-f",
+            format,
+            &path,
+            target,
+        ];
+        // Such as `(12.50/100%)`.
+        let mut progress = |line: &str| {
+            if let Ok(percent) = line.trim_start_matches('(').trim_end_matches("/100%)").parse::<f64>() {
+                told("importing", (self.size as f64 * percent / 100.0) as u64, self.size);
+            }
+        };
+        let Ended { status, why } = run(&arguments, &mut progress).await?;
+        ensure!(status.success(), "qemu-img could not convert the {format} image ({why})");
+        Ok(())
+    }
 }
 
-/// Runs a program to its end, or kills it if the future is dropped.
-async fn status(command: &mut Command) -> io::Result<ExitStatus> {
-    struct Running(Child);
-    impl Drop for Running {
-        fn drop(&mut self) {
-            // If the future was dropped, the program may still be running.
-            let _ = self.0.kill();
-            let _ = self.0.wait();
-        }
+/// Returns the size of the disk. Without these checks, `qemu-img` converts the missing part of a file to zeros.
+async fn check(DiskFiles { format, main, extents }: &DiskFiles) -> anyhow::Result<u64> {
+    let path = path_of(main)?;
+    let arguments = |command| [command, "--output=json", "-f", format, &path];
+    let damaged =
+        |why: &str| format!("the {format} image is truncated or damaged ({why}); copy or download it again");
+
+    let mut info = String::new();
+    let Ended { status, why } = run(&arguments("info"), &mut |line| info += line).await?;
+    ensure!(
+        status.success() || !why.contains("\" lock"),
+        "another program writes to it ({why}); stop its VM first"
+    );
+    ensure!(status.success(), damaged(&why));
+    let info: Value = serde_json::from_str(&info).context("qemu-img info did not print JSON")?;
+    ensure!(
+        info["backing-filename"].is_null() && info["format-specific"]["data"]["data-file"].is_null(),
+        REFERS
+    );
+    ensure!(info["encrypted"] != true, "it is encrypted; decrypt it with `qemu-img convert` first");
+    let size = info["virtual-size"].as_u64().context("qemu-img info did not print virtual-size")?;
+    ensure!(size <= SIZE_MAX, "the disk has {size} bytes: must be at most {} TiB", SIZE_MAX >> 40);
+
+    let Ended { status, why } = run(&arguments("check"), &mut |_| {}).await?;
+    let has_passed = status.code().is_some_and(|code| CHECK_PASSED.contains(&code));
+    ensure!(
+        has_passed || info["dirty-flag"] != true,
+        "it was not closed; repair it with `qemu-img check -r all`"
+    );
+    ensure!(has_passed, damaged(&why));
+
+    // `check` misses a cut in the last cluster, and any cut in VDI and VHD.
+    if extents.is_empty() {
+        let mut needed = 0;
+        let mut extend = |line: &str| needed = end_of_data(line).unwrap_or(0).max(needed);
+        let Ended { status, why } = run(&arguments("map"), &mut extend).await?;
+        ensure!(status.success(), damaged(&why));
+        let len = (&*main).seek(SeekFrom::End(0))?;
+        ensure!(len >= needed, damaged(&format!("it has {len} of at least {needed} bytes")));
     }
-    let mut running = Running(command.spawn()?);
-    loop {
-        if let Some(status) = running.0.try_wait()? {
-            return Ok(status);
-        }
-        sleep(POLL_INTERVAL).await;
-    }
+    Ok(size)
+}
+
+/// The offset in the file at which the data of a line of `qemu-img map` end.
+fn end_of_data(line: &str) -> Option<u64> {
+    let range: Value = serde_json::from_str(line.trim_matches(['[', ']', ','])).ok()?;
+    let end = range["offset"].as_u64()?.saturating_add(range["length"].as_u64()?);
+    (range["data"] == true).then_some(end)
 }
 
 /// The URI of an NBD server's unix socket. All characters are escaped that have a meaning for a shell, for
@@ -184,20 +196,4 @@ pub fn nbd_unix_uri(socket: &Path) -> String {
         }
     }
     uri
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn file_formats_are_recognised_by_their_first_bytes() {
-        assert_eq!(Foreign::of(b"QFI\xfb\0\0\0\x03"), Some(Foreign::Disk("qcow2")));
-        let vdi = [&[b'<'; 0x40][..], b"\x7f\x10\xda\xbe"].concat();
-        assert_eq!(Foreign::of(&vdi), Some(Foreign::Disk("vdi")));
-        // A boot sector, an empty disk and an empty file.
-        for raw in [&b"\xeb\x63\x90"[..], &[0; 512], b""] {
-            assert_eq!(Foreign::of(raw), None);
-        }
-    }
 }

@@ -1,65 +1,137 @@
 //! The import of a file as an image.
 
-use crate::file::{Input, Peeked};
-use crate::foreign::{Foreign, ForeignDisk};
+use crate::channel::{Chunks, read_image};
+use crate::data::{Data, Meter, metered};
+use crate::file::SparseFile;
+use crate::foreign::ForeignDisk;
+use crate::format::{Format, START_LEN};
+use crate::spool::Spool;
+use crate::unpack::{Found, Place, Unpacker};
 use crate::{Origin, Told};
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use cairn_client::Pool;
-use cairn_client::image::{self, CreateOptions, IMAGE_BANNER, Image, ImageReader, Source};
-use std::io;
-use tokio::io::AsyncRead;
+use cairn_client::image::{self, CreateOptions, Image, ImageError, ImageReader, Pipe};
+use cairn_fetch::Download;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
-/// A disk that is ready to be copied to a new image.
+const SECTOR_LEN: u64 = 512;
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A disk that is ready to be copied to a new image. Dropping it, or one of its futures, frees its temporary
+/// files.
 pub struct Import {
     options: CreateOptions,
     content: Content,
 }
 
 enum Content {
-    Raw(Peeked<Input>),
+    File(SparseFile),
+    Stream(Chunks),
     Foreign(ForeignDisk),
-    WithSnaps(Box<ImageReader<Box<dyn AsyncRead + Unpin + Send>>>),
+    WithSnaps(Box<ImageReader<Chunks>>),
 }
 
 impl Import {
-    /// Finds the disk in a file. `name` is that of the image, for advice. `raw` takes the bytes as they are.
+    /// Finds the disk in a file, and checks it. `name` is that of the image, for advice. `raw` takes the bytes
+    /// as they are.
     pub async fn open(
         origin: &Origin,
         name: &str,
         size: Option<u64>,
         raw: bool,
-        _told: Told<'_>,
+        told: Told<'_>,
     ) -> anyhow::Result<Import> {
-        let Origin::Path(file) = origin else { bail!("cannot read {origin}: download it first") };
-        let unreadable = || format!("cannot read {origin}");
-        let mut input = Input::open(file).with_context(unreadable)?;
-        let first = input.next().await.with_context(unreadable)?;
-        let start = first.as_ref().filter(|chunk| chunk.offset == 0).map_or(&[][..], |chunk| &chunk.data);
-        if start.starts_with(IMAGE_BANNER) && !raw {
-            if size.is_some() {
-                bail!("{origin} is an image with its own size; give none");
+        let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
+        let data = match origin.clone() {
+            Origin::Path(path) => {
+                // Opening a named pipe waits for its writer.
+                let meter = meter.clone();
+                let opened = spawn_blocking(move || Data::open(&path, size.is_some(), &meter)).await?;
+                opened.with_context(|| format!("cannot read {origin}"))?
             }
-            let reader = ImageReader::begin(input.into_stream(first)?).await?;
-            let options = CreateOptions { size: reader.size(), order: reader.order };
-            return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)) });
-        }
-        let (len, content) = match (Foreign::of(start).filter(|_| !raw), input.len()) {
-            (Some(disk @ Foreign::Disk(format)), Some(_)) => match ForeignDisk::open(file, format) {
-                Err(error) if is_missing(&error) => bail!("{}", disk.advice(file, name)),
-                opened => opened.map(|disk| (Some(disk.size), Content::Foreign(disk)))?,
-            },
-            (Some(foreign), _) => bail!("{}", foreign.advice(file, name)),
-            (None, len) => (len, Content::Raw(Peeked { first, rest: input })),
+            Origin::Url(url) => {
+                told("downloading", 0, 0);
+                let download = Download::begin(&url).await.map_err(anyhow::Error::msg);
+                let download = download.with_context(|| format!("cannot download {origin}"))?;
+                let len = download.remaining();
+                Data::Stream(metered(Chunks::of_download(download), "downloading", len, &meter), len)
+            }
         };
-        let size = match (len, size) {
-            (Some(len), Some(size)) if len > size => bail!(
+        let unpacker =
+            Unpacker { spool: Spool::new(&wanted), meter, image: name.into(), size, raw, must_save: false };
+        let found = Import::find(unpacker, data, Place::of(origin), told).await;
+        let found = found.with_context(|| format!("cannot import {origin}"))?;
+        let len = found.options.size;
+        if let Some(size) = size.filter(|size| len > *size) {
+            bail!(
                 "{origin} has {len} bytes, more than the {size} of the image; without a size, it gets that of the file"
-            ),
-            (_, Some(size)) => size,
-            (Some(len), None) => len.max(1).next_multiple_of(512),
-            (None, None) => bail!("the size of {origin} is unknown; give one, such as --size 10GiB"),
+            );
+        }
+        Ok(found.sized(size))
+    }
+
+    /// Whether an uploaded file is a raw disk. Any other needs [`Import::of_upload`].
+    pub async fn is_raw(upload: &Image<Pool>, name: &str) -> Result<bool, ImageError> {
+        Ok(Format::of(&read_image(upload, 0, START_LEN).await?, name) == Format::Raw)
+    }
+
+    /// Like [`Import::open`], for a file that was uploaded into an image. That is not needed afterwards.
+    pub async fn of_upload(upload: &Image<Pool>, name: &str, told: Told<'_>) -> anyhow::Result<Import> {
+        let (wanted, meter, len) = (Arc::new(()), Meter::default(), Some(upload.size()));
+        let data = Data::Stream(metered(Chunks::of_image(upload.clone()), "unpacking", len, &meter), len);
+        let spool = Spool::new(&wanted);
+        let unpacker = Unpacker { spool, meter, image: name.into(), size: None, raw: false, must_save: true };
+        let found = Import::find(unpacker, data, Place::Alone(name.into()), told).await;
+        Ok(found.context("cannot import the file")?.sized(None))
+    }
+
+    async fn find(unpacker: Unpacker, data: Data, place: Place, told: Told<'_>) -> anyhow::Result<Import> {
+        let (size, meter) = (unpacker.size, unpacker.meter.clone());
+        let (sender, mut outcome) = oneshot::channel();
+        // A runtime would wait for a thread of its own that reads from a silent pipe.
+        std::thread::Builder::new()
+            .name("unpack".into())
+            .spawn(move || drop(sender.send(unpacker.unpack(data, place))))?;
+        let found = loop {
+            if let Ok(found) = timeout(PROGRESS_INTERVAL, &mut outcome).await {
+                break found.context("unpacking has failed")??;
+            }
+            let (step, done, all) = *meter.borrow();
+            told(step, done, all);
         };
-        Ok(Import { options: CreateOptions::of_size(size), content })
+        let (len, content) = match found {
+            Found::Raw(Data::File(file, part)) => {
+                (part.end - part.start, Content::File(SparseFile::new(file, part.start, part.end)))
+            }
+            Found::Raw(Data::Stream(reader, len)) => {
+                (len.unwrap_or(0), Content::Stream(Chunks::of_reader(reader)?))
+            }
+            Found::Foreign(files) => {
+                told("checking", 0, 0);
+                let disk = ForeignDisk::open(files).await?;
+                (disk.size, Content::Foreign(disk))
+            }
+            Found::WithSnaps(reader) => {
+                ensure!(size.is_none(), "it is an image with its own size; give none");
+                let reader = ImageReader::begin(Chunks::of_reader(reader)?).await?;
+                let options = CreateOptions { size: reader.size(), order: reader.order };
+                return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)) });
+            }
+        };
+        Ok(Import { options: CreateOptions::of_size(len), content })
+    }
+
+    /// Replaces the length of the disk by the size of the image.
+    fn sized(mut self, size: Option<u64>) -> Import {
+        let len = self.options.size;
+        if !matches!(self.content, Content::WithSnaps(_)) {
+            self.options.size = size.or(len.max(1).checked_next_multiple_of(SECTOR_LEN)).unwrap_or(len);
+        }
+        self
     }
 
     /// The options with which to begin the image.
@@ -71,13 +143,13 @@ impl Import {
     pub async fn copy_to(self, image: &Image<Pool>, told: Told<'_>) -> anyhow::Result<()> {
         let done = |done| told("importing", done, image.size());
         match self.content {
-            Content::Raw(mut source) => Ok(image::import(image, &mut source, &done).await?),
-            Content::Foreign(disk) => disk.copy_to(image).await,
+            Content::File(mut file) => Ok(image::import(image, &mut file, &done).await?),
+            Content::Stream(chunks) => Ok(image::import(image, &mut Pipe::new(chunks), &done).await?),
+            Content::Foreign(disk) => disk.copy_to(image, told).await,
             Content::WithSnaps(reader) => Ok(reader.fill(image, &done).await?),
         }
     }
 }
 
-fn is_missing(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::NotFound)
-}
+#[cfg(test)]
+mod tests;

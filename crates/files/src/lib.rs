@@ -1,12 +1,23 @@
 //! Users' files: disk images in other formats, archives, downloads and texts.
 
+mod archive;
+mod channel;
+mod data;
+mod decompress;
 mod file;
 mod foreign;
+mod format;
+#[doc(hidden)]
+pub mod fuzzing;
 mod import;
 pub mod new_file;
 mod origin;
 mod output;
+mod qemu_img;
+mod spool;
 pub mod text;
+mod unpack;
+mod vmdk;
 
 pub use foreign::nbd_unix_uri;
 pub use import::Import;

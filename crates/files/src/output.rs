@@ -117,3 +117,30 @@ fn claim(path: &Path, force: bool) -> anyhow::Result<Output> {
     }
     Ok(Output::Device(file, len))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    #[test]
+    fn a_loop_device_is_never_written_in_use_and_with_content_only_by_force() {
+        let disk = tempfile::NamedTempFile::new().unwrap();
+        disk.as_file().set_len(16 << 20).unwrap();
+        let made = Command::new("losetup").args(["--find", "--show"]).arg(disk.path()).output().unwrap();
+        assert!(made.status.success(), "{made:?}");
+        let path = Path::new(str::from_utf8(&made.stdout).unwrap().trim());
+        let device = File::options().write(true).open(path).unwrap();
+        // It disappears when it is closed.
+        assert!(Command::new("losetup").arg("--detach").arg(path).status().unwrap().success());
+        let refusal = |force| format!("{:#}", Output::open(path, force).unwrap_err());
+        for offset in [0, (16 << 20) - 1] {
+            device.write_all_at(&[1], offset).unwrap();
+            assert!(refusal(false).ends_with("overwrite it with --force"));
+            Output::open(path, true).unwrap();
+            device.write_all_at(&[0], offset).unwrap();
+        }
+        let _user = Output::open(path, false).unwrap();
+        assert!(refusal(true).contains("it is in use"));
+    }
+}

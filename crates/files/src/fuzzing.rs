@@ -1,0 +1,41 @@
+//! The body of the fuzz target `disk_file`.
+
+use crate::data::{Data, Meter};
+use crate::spool::Spool;
+use crate::unpack::{Found, Place, Unpacker};
+use std::sync::Arc;
+
+/// Unpacks any bytes as an upload. That must end without a panic, and within its limit.
+pub fn disk_file(bytes: &[u8]) {
+    const ALLOWED: u64 = 4 << 20;
+    let wanted = Arc::new(());
+    let mut spool = Spool::new(&wanted);
+    spool.allowed = ALLOWED;
+    let unpacker = Unpacker {
+        spool,
+        meter: Meter::default(),
+        image: String::new(),
+        size: None,
+        raw: false,
+        must_save: true,
+    };
+    let data = Data::Stream(Box::new(std::io::Cursor::new(bytes.to_vec())), None);
+    if let Ok(Found::Raw(disk)) = unpacker.unpack(data, Place::Alone(String::new())) {
+        assert!(disk.len().is_some_and(|len| len <= ALLOWED));
+    }
+    assert!(!crate::text::decode(bytes).is_ok_and(|text| text.contains(['\r', '\0'])));
+}
+
+#[test]
+fn mutants_of_the_seeds_are_unpacked_or_refused() {
+    for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/seeds/disk_file")).unwrap()
+    {
+        let seed = std::fs::read(seed.unwrap().path()).unwrap();
+        for at in (0..seed.len()).filter(|at| seed[*at] != 0) {
+            let mut mutant = seed.clone();
+            mutant[at] ^= 1 << (at % 8);
+            disk_file(&mutant);
+            disk_file(&seed[..at]);
+        }
+    }
+}

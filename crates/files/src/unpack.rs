@@ -1,0 +1,147 @@
+//! Removes compression and archives, layer by layer, until a disk is left. All of this blocks.
+
+use crate::archive::Members;
+use crate::data::{Data, Meter};
+use crate::decompress::{self, Reader};
+use crate::foreign::{DiskFiles, check_header};
+use crate::format::Format;
+use crate::spool::Spool;
+use crate::vmdk::Descriptor;
+use crate::{Origin, is_standard};
+use anyhow::{Context, anyhow, bail, ensure};
+use cairn_types::ShellWord;
+use rustix::fs::{Mode, OFlags};
+use std::fs::File;
+use std::path::{Path, PathBuf};
+
+/// Most layers of compression and archives around a disk.
+const LAYERS_MAX: usize = 4;
+
+/// What is left after unpacking.
+pub enum Found {
+    Raw(Data),
+    Foreign(DiskFiles),
+    WithSnaps(Reader),
+}
+
+/// Where a layer lies, which decides the files that it may refer to.
+pub enum Place {
+    /// Only the name is known, if anything.
+    Alone(String),
+    Directory(PathBuf),
+    Archive(Members, PathBuf),
+}
+
+impl Place {
+    pub fn of(origin: &Origin) -> Place {
+        match origin {
+            Origin::Path(path) if !is_standard(path) => Place::Directory(path.clone()),
+            origin => Place::Alone(origin.to_string()),
+        }
+    }
+
+    fn name(&self) -> &str {
+        match self {
+            Place::Alone(name) => name,
+            Place::Directory(path) | Place::Archive(_, path) => path.to_str().unwrap_or_default(),
+        }
+    }
+
+    fn open_beside(&self, name: &str) -> anyhow::Result<File> {
+        match self {
+            Place::Alone(_) => bail!("it is missing; put all files of the disk into one zip or tar archive"),
+            Place::Archive(members, path) => members.open(&path.with_file_name(name)),
+            Place::Directory(path) => {
+                let dir = std::path::absolute(path)?.parent().unwrap_or(Path::new("/")).canonicalize()?;
+                let target = dir.join(name).canonicalize()?;
+                ensure!(
+                    target.parent() == Some(&dir),
+                    "it is outside the descriptor's directory; if you trust it, move it there"
+                );
+                // It may have become a link meanwhile, and opening a pipe would wait.
+                let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+                let file = File::from(rustix::fs::open(&target, flags, Mode::empty())?);
+                ensure!(file.metadata()?.is_file(), "it is not a regular file");
+                Ok(file)
+            }
+        }
+    }
+}
+
+pub struct Unpacker {
+    pub spool: Spool,
+    pub meter: Meter,
+    /// Name of the image, for advice.
+    pub image: String,
+    /// Size of the image, if the user gave one.
+    pub size: Option<u64>,
+    /// Takes the bytes as they are.
+    pub raw: bool,
+    /// The source must be read completely before the image is written.
+    pub must_save: bool,
+}
+
+impl Unpacker {
+    pub fn unpack(mut self, mut data: Data, mut place: Place) -> anyhow::Result<Found> {
+        for depth in 0..=LAYERS_MAX {
+            let (spool, meter) = (&mut self.spool, &self.meter);
+            let start = data.peek()?;
+            let format = if self.raw { Format::Raw } else { Format::of(&start, place.name()) };
+            let lacks_size = format == Format::Raw && data.len().or(self.size).is_none();
+            if lacks_size || (self.must_save && matches!(format, Format::Raw | Format::WithSnaps)) {
+                data = Data::whole(data.into_file(spool, meter)?)?;
+            }
+            let refuse = |what: &str, advice: &str| {
+                let subject = if depth == 0 { "it" } else { "its content" };
+                Err(anyhow!("{subject} is {what}: {advice} (--raw imports the bytes as they are)"))
+            };
+            let file = ShellWord(if matches!(place, Place::Directory(_)) { place.name() } else { "FILE" });
+            let image = ShellWord(&self.image);
+            (data, place) = match format {
+                Format::Raw => return Ok(Found::Raw(data)),
+                Format::WithSnaps => return Ok(Found::WithSnaps(data.into_reader(meter)?)),
+                Format::Disk(format) => {
+                    check_header(format, &start)?;
+                    let main = data.into_file(spool, meter)?;
+                    return Ok(Found::Foreign(DiskFiles { format, main, extents: Vec::new() }));
+                }
+                Format::Descriptor => {
+                    let descriptor = Descriptor::read(&data.into_file(spool, meter)?)?;
+                    return descriptor.open(|name| place.open_beside(name), spool).map(Found::Foreign);
+                }
+                Format::Refused(what, advice) => return refuse(what, advice),
+                Format::Diff => {
+                    let advice =
+                        format!("`cairn image import-diff {file} {image}` applies them to one that exists");
+                    return refuse("a diff, which has changes of an image", &advice);
+                }
+                Format::Compressed(by, reader) => {
+                    let advice =
+                        format!("`{reader} {file} | cairn image import - {image}` imports the content");
+                    return refuse(&format!("compressed with {by}"), &advice);
+                }
+                _ if depth == LAYERS_MAX => break,
+                Format::Gzip => content(decompress::gzip(data.into_reader(meter)?)),
+                Format::Xz => content(decompress::xz(data.into_reader(meter)?)),
+                Format::Zstd => content(decompress::zstd(data.into_reader(meter)?)),
+                Format::Tar => disk(Members::of_tar(&mut data.into_reader(meter)?, spool)?)?,
+                Format::Zip => {
+                    let file = data.into_file(spool, meter)?;
+                    meter.send_replace(("unpacking", 0, 0));
+                    disk(Members::of_zip(file, spool)?)?
+                }
+            };
+        }
+        bail!("it has more than {LAYERS_MAX} layers of compression and archives; unpack it first")
+    }
+}
+
+fn content(reader: Reader) -> (Data, Place) {
+    (Data::Stream(reader, None), Place::Alone(String::new()))
+}
+
+fn disk(members: Members) -> anyhow::Result<(Data, Place)> {
+    let path = members.disk()?;
+    let data = Data::whole(members.open(&path)?).context("cannot read a temporary file")?;
+    Ok((data, Place::Archive(members, path)))
+}

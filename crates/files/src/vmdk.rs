@@ -1,0 +1,106 @@
+//! VMDK descriptors: texts that list the files (extents) of a disk.
+//!
+//! A descriptor can name any file of this machine. So `qemu-img` never sees the original, but one that is
+//! written here, with files that are open already.
+
+use crate::archive::FILES_MAX;
+use crate::data::start_of;
+use crate::foreign::{DiskFiles, REFERS, check_header, path_of};
+use crate::spool::Spool;
+use anyhow::{Context, bail, ensure};
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+
+/// Longest descriptor, in bytes.
+const LEN_MAX: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub struct Descriptor(Vec<Extent>);
+
+#[derive(Debug)]
+struct Extent {
+    name: String,
+    sectors: u64,
+    /// First sector in a raw file; `None` for a sparse one.
+    offset: Option<u64>,
+}
+
+impl Descriptor {
+    pub fn read(file: &File) -> anyhow::Result<Descriptor> {
+        let len = file.metadata()?.len();
+        ensure!(len <= LEN_MAX, "the VMDK descriptor is longer than {} MiB", LEN_MAX >> 20);
+        let mut bytes = vec![0; len as usize];
+        file.read_exact_at(&mut bytes, 0)?;
+        // VMware pads descriptors with zeros, and writes them in the host's code page.
+        let text = crate::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
+        let mut extents = Vec::new();
+        for (index, line) in text.lines().map(|line| line.trim_matches('\0').trim()).enumerate() {
+            let key = line.split([' ', '\t', '=']).next().unwrap_or_default().to_ascii_lowercase();
+            match key.as_str() {
+                "parentfilenamehint" => bail!(REFERS),
+                "rw" | "rdonly" | "noaccess" => extents.push(Extent::parse(line).with_context(|| {
+                    format!(
+                        "line {} of the VMDK descriptor is not an extent of type FLAT, VMFS or SPARSE",
+                        index + 1
+                    )
+                })?),
+                _ => {}
+            }
+        }
+        let count = extents.len();
+        ensure!(
+            (1..=FILES_MAX).contains(&count),
+            "the VMDK descriptor has {count} extents: must be 1 to {FILES_MAX}"
+        );
+        Ok(Descriptor(extents))
+    }
+
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|extent| extent.name.as_str())
+    }
+
+    /// Opens the extents with `beside`, and describes them for `qemu-img`.
+    pub fn open(
+        &self,
+        beside: impl Fn(&str) -> anyhow::Result<File>,
+        spool: &mut Spool,
+    ) -> anyhow::Result<DiskFiles> {
+        let mut text = "# Disk DescriptorFile\nversion=1\nCID=fffffffe\nparentCID=ffffffff\n\
+                        createType=\"twoGbMaxExtentSparse\"\n"
+            .to_owned();
+        let mut extents = Vec::new();
+        for extent @ Extent { name, sectors, offset } in &self.0 {
+            let file = beside(name).and_then(|file| extent.check(&file).map(|()| file));
+            let file = file.with_context(|| format!("the VMDK descriptor refers to the file {name:?}"))?;
+            let path = path_of(&file)?;
+            text += &match offset {
+                Some(offset) => format!("RW {sectors} FLAT \"{path}\" {offset}\n"),
+                None => format!("RW {sectors} SPARSE \"{path}\"\n"),
+            };
+            extents.push(file);
+        }
+        Ok(DiskFiles { format: "vmdk", main: spool.save(&mut text.as_bytes(), None)?, extents })
+    }
+}
+
+impl Extent {
+    /// Parses a line such as `RW 2048 FLAT "disk-flat.vmdk" 0`.
+    fn parse(line: &str) -> Option<Extent> {
+        let (before, rest) = line.split_once('"')?;
+        let (name, after) = rest.split_once('"')?;
+        let [_, sectors, kind] = before.split_whitespace().collect::<Vec<_>>()[..] else { return None };
+        let offset = match kind.to_ascii_uppercase().as_str() {
+            "FLAT" | "VMFS" => Some(after.split_whitespace().next().unwrap_or("0").parse().ok()?),
+            "SPARSE" => None,
+            _ => return None,
+        };
+        Some(Extent { name: name.to_owned(), sectors: sectors.parse().ok()?, offset })
+    }
+
+    fn check(&self, file: &File) -> anyhow::Result<()> {
+        let Some(offset) = self.offset else { return check_header("vmdk", &start_of(file, 0)?) };
+        let (len, needed) = (file.metadata()?.len(), offset.saturating_add(self.sectors).saturating_mul(512));
+        ensure!(len >= needed, "it is truncated: it has {len} of {needed} bytes");
+        Ok(())
+    }
+}
