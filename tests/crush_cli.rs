@@ -157,3 +157,22 @@ fn maps_come_from_the_standard_input_and_comments_are_in_any_encoding() {
     let bad = cairn(dir.path(), &["compile", "bad.txt", "-o", "bad.bin"]);
     assert!(String::from_utf8(bad.stderr).unwrap().contains("bad.txt:1:9: "));
 }
+
+#[test]
+fn a_text_compiles_alike_however_it_was_saved_and_an_empty_one_is_refused() {
+    let dir = small();
+    let compile = |bytes: &[u8]| {
+        std::fs::write(dir.path().join("saved"), bytes).unwrap();
+        cairn(dir.path(), &["compile", "saved", "-o", "-"])
+    };
+    let text = format!("# begin\n{SMALL}");
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let wide = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let latin = [b"# gr\xfcn\r", SMALL.as_bytes()].concat();
+    for bytes in [latin, wide, windows.into(), text.replace('\n', "\r").into()] {
+        assert_eq!(compile(&bytes).stdout, std::fs::read(dir.path().join("map.bin")).unwrap());
+    }
+    for empty in ["", "# nothing\n\n"] {
+        assert!(String::from_utf8_lossy(&compile(empty.as_bytes()).stderr).contains("has no CRUSH map"));
+    }
+}

@@ -95,7 +95,9 @@ impl FromStr for JoinToken {
     type Err = ParseJoinTokenError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let text = text.trim();
+        // Mail programs and terminals break long lines, and some add invisible characters there.
+        let text =
+            text.replace(|c: char| c.is_whitespace() || matches!(c, '\u{feff}' | '\u{200b}' | '\u{ad}'), "");
         let rest = text.strip_prefix(PREFIX).ok_or(ParseJoinTokenError::Prefix)?;
         let (summed, check) = text.rsplit_once('/').ok_or(ParseJoinTokenError::Damaged)?;
         let check = hex_array::<4>(check).ok_or(ParseJoinTokenError::Damaged)?;
@@ -136,6 +138,9 @@ mod tests {
         assert!(text.starts_with("cairn-join-1/10.0.0.1:6789,[fd00::2]:6789/abab"), "{text}");
         assert_eq!(text.parse(), Ok(token()));
         assert_eq!(format!(" {text}\n").parse(), Ok(token()), "as pasted");
+        for at in 0..text.len() {
+            assert_eq!(format!("\u{feff}{}\r\n  {}", &text[..at], &text[at..]).parse(), Ok(token()));
+        }
     }
 
     #[test]

@@ -24,9 +24,9 @@ const REMOVED_ATTEMPTS: usize = 10;
 /// and five from five. Its keys never leave it.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What `cairn node invite` has printed on the first machine
-    #[arg(value_name = "STRING")]
-    token: String,
+    /// What `cairn node invite` has printed on the first machine; line breaks and spaces in it are ignored
+    #[arg(value_name = "STRING", required = true)]
+    token: Vec<String>,
     /// Only vote: this machine gets a monitor, and no OSD can be created on it. Something small is enough
     #[arg(long, conflicts_with = "device")]
     witness: bool,
@@ -36,7 +36,7 @@ pub struct Args {
 
 pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> anyhow::Result<()> {
     // Parsed here, since the error of a wrong argument would repeat the secret.
-    let token: JoinToken = token.parse()?;
+    let token: JoinToken = token.concat().parse()?;
     refuse_removed(&args.dir)?;
     check(args)?;
     let (name, address) = (guess::name(args.name.as_deref())?, guess::address(args.addresses.address)?);
