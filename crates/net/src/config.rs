@@ -1,6 +1,7 @@
 //! Settings of an endpoint, with all limits and timeouts.
 
 use crate::endpoint::Endpoint;
+use crate::error::BindError;
 use crate::pki::Identity;
 use cairn_types::{Build, HostName, SocketAddrs};
 use std::net::{IpAddr, SocketAddr};
@@ -15,6 +16,24 @@ pub enum Carrier {
     Tcp,
     /// One QUIC connection with a stream per lane.
     Quic,
+    /// Listens for both on the same port number. Connects with QUIC, and with TCP if the peer does not answer
+    /// that. So each process of a cluster can choose for itself.
+    PreferQuic,
+}
+
+impl Carrier {
+    /// The carrier that the environment variable `CAIRN_CARRIER` selects.
+    pub(crate) fn configured() -> Result<Carrier, BindError> {
+        Carrier::named(&std::env::var_os("CAIRN_CARRIER").unwrap_or_default().to_string_lossy())
+    }
+
+    pub(crate) fn named(name: &str) -> Result<Carrier, BindError> {
+        match name.trim().to_ascii_lowercase().as_str() {
+            "" | "tcp" => Ok(Carrier::Tcp),
+            "quic" => Ok(Carrier::PreferQuic),
+            _ => Err(BindError::Carrier { name: name.to_owned() }),
+        }
+    }
 }
 
 /// Configuration of an endpoint.
@@ -37,9 +56,10 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the default configuration for `identity`.
+    /// Returns the default configuration for `identity`, with the carrier of `CAIRN_CARRIER`.
     pub fn new(identity: Identity, listen: Option<SocketAddr>) -> Self {
-        let (carrier, tuning) = Default::default();
+        // `Endpoint::bind` reports an invalid setting.
+        let (carrier, tuning) = (Carrier::configured().unwrap_or_default(), Tuning::default());
         let listen = listen.map(SocketAddrs::from);
         Config {
             identity,

@@ -14,6 +14,12 @@ use std::time::Duration;
 /// Error from creating an endpoint.
 #[derive(Debug, thiserror::Error)]
 pub enum BindError {
+    /// The environment selects an unknown carrier.
+    #[error("invalid CAIRN_CARRIER {name:?}: must be tcp or quic")]
+    Carrier {
+        /// Value of the variable.
+        name: String,
+    },
     /// The endpoint cannot listen on the address.
     #[error("cannot listen on {addr}: {source}{}", hint(source))]
     Listen {

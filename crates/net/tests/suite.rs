@@ -249,7 +249,7 @@ both_carriers! {
         let client = net.endpoint("client.admin", None).await;
         let error = client.connect(addr, &Expect::Member, LaneSet::CLIENT, ignore()).await.unwrap_err();
         match net.carrier {
-            cairn_net::Carrier::Tcp => assert!(matches!(error, ConnectError::Refused { .. }), "{error}"),
+            cairn_net::Carrier::Tcp | cairn_net::Carrier::PreferQuic => assert!(matches!(error, ConnectError::Refused { .. }), "{error}"),
             // UDP has no equivalent of a refused connection that quinn reports.
             cairn_net::Carrier::Quic => assert!(matches!(error, ConnectError::TimedOut { .. }), "{error}"),
         }

@@ -2,6 +2,7 @@
 
 use super::Core;
 use crate::carrier::{Stream, quic, tcp};
+use crate::config::Carrier;
 use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
 use crate::error::{ConnectError, PeerRefusal, StrangerError};
 use crate::pki::{AuthError, Expect, PeerId, tls};
@@ -15,7 +16,12 @@ use cairn_wire::handshake::{Handshake, Hello, Welcome};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
+
+/// Longest wait for QUIC if TCP is tried as well. Only TCP reports that nothing listens, and QUIC's silence
+/// must not hide that.
+const QUIC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to a peer that may have two addresses. The first completed handshake counts.
 pub(super) async fn connect(
@@ -28,10 +34,17 @@ pub(super) async fn connect(
 ) -> Result<Connection, ConnectError> {
     let after = core.config.tuning.handshake_timeout;
     let attempt = async {
-        let open = |addr| open(core.clone(), addr, expect.clone(), lanes, guard.clone());
-        match addrs.second {
-            None => open(addrs.first).await,
-            Some(_) => first_of(addrs.all().map(open)).await.map_err(clearest),
+        let open = |(addr, carrier)| open(core.clone(), addr, carrier, expect.clone(), lanes, guard.clone());
+        let ways: Vec<_> = match core.config.carrier {
+            Carrier::PreferQuic => {
+                let quic = core.quic.as_ref().map(|_| (addrs.first, Carrier::Quic));
+                quic.into_iter().chain(addrs.all().map(|addr| (addr, Carrier::Tcp))).collect()
+            }
+            only => addrs.all().map(|addr| (addr, only)).collect(),
+        };
+        match ways[..] {
+            [only] => open(only).await,
+            _ => first_of(ways.into_iter().map(open)).await.map_err(clearest),
         }
     };
     let (addr, PeerId { name, key }, ready, quic) = tokio::time::timeout(after, attempt)
@@ -63,11 +76,17 @@ type Reached = (SocketAddr, PeerId, Opened, Option<quinn::Connection>);
 async fn open(
     core: Arc<Core>,
     addr: SocketAddr,
+    carrier: Carrier,
     expect: Expect,
     lanes: LaneSet,
     guard: EndpointGuard,
 ) -> Result<Reached, ConnectError> {
-    let (found, ready, quic) = match &core.quic {
+    let (found, ready, quic) = match core.quic.as_ref().filter(|_| carrier == Carrier::Quic) {
+        Some(endpoint) if core.config.carrier == Carrier::PreferQuic => {
+            let after = QUIC_TIMEOUT;
+            let attempt = tokio::time::timeout(after, connect_quic(&core, endpoint, addr, &expect, lanes));
+            attempt.await.map_err(|_elapsed| ConnectError::TimedOut { addr, after })??
+        }
         Some(endpoint) => connect_quic(&core, endpoint, addr, &expect, lanes).await?,
         None => {
             let (found, ready) = connect_tcp(&core, addr, &expect, lanes, &guard).await?;

@@ -64,6 +64,7 @@ impl Endpoint {
 
     /// Opens the sockets, and starts accepting connections if the configuration has a listening address.
     pub async fn bind(config: Config) -> Result<Endpoint, BindError> {
+        Carrier::configured()?;
         let identity = &config.identity;
         let offer = Offer::ours(identity.fsid(), identity.name().clone(), config.incarnation);
         let (incoming_tx, incoming) = mpsc::channel(config.tuning.accept_queue_max.max(1));
@@ -75,7 +76,7 @@ impl Endpoint {
         let (core, local_addr);
         match config.carrier {
             Carrier::Quic => {
-                // One socket does: no daemon uses this carrier.
+                // One socket does: daemons also listen for TCP.
                 let listen = config.listen.map(|addrs| addrs.first);
                 let quic = quic::bind(listen, &config.tuning)?;
                 local_addr = match listen {
@@ -87,7 +88,7 @@ impl Endpoint {
                     accept::listen_quic(core.clone(), quic, incoming_tx, guard.clone());
                 }
             }
-            Carrier::Tcp => {
+            Carrier::Tcp | Carrier::PreferQuic => {
                 let (mut listeners, mut first) = (Vec::new(), None);
                 if let Some(addrs) = config.listen {
                     let background = Background::start().map_err(listen_error(addrs.first))?;
@@ -107,7 +108,20 @@ impl Endpoint {
                     guard.background = Some(Arc::new(background));
                 }
                 local_addr = first;
-                core = Arc::new(Core { config, offer, quic: None });
+                let quic = match (config.carrier == Carrier::PreferQuic)
+                    .then(|| quic::bind(first, &config.tuning))
+                {
+                    // The system chose the port for TCP, and another program may have it for UDP.
+                    Some(Err(error @ BindError::Listen { .. })) => {
+                        tracing::warn!(%error, "QUIC is not available; using TCP");
+                        None
+                    }
+                    bound => bound.transpose()?,
+                };
+                core = Arc::new(Core { config, offer, quic: quic.clone() });
+                if let Some(quic) = quic.filter(|_| first.is_some()) {
+                    accept::listen_quic(core.clone(), quic, incoming_tx.clone(), guard.clone());
+                }
                 for listener in listeners {
                     let (incoming, listens) = (incoming_tx.clone(), listens.clone());
                     accept::listen_tcp(core.clone(), listener, incoming, guard.clone(), listens);

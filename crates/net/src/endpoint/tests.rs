@@ -283,3 +283,39 @@ fn a_listener_that_is_not_cairn_is_detected() {
         assert!(matches!(error, ConnectError::Stranger { .. }), "{error}");
     });
 }
+
+#[test]
+fn a_process_that_prefers_quic_talks_to_peers_with_either_carrier() {
+    use Carrier::{Quic, Tcp};
+    let both = Carrier::named("QUIC").unwrap();
+    assert_eq!(Carrier::named("").unwrap(), Tcp);
+    assert!(Carrier::named("udp").unwrap_err().to_string().contains("must be tcp or quic"));
+    run(async {
+        for (from, to, used) in [(both, Tcp, Tcp), (Tcp, both, Tcp), (Quic, both, Quic), (both, Quic, Quic)] {
+            let Pair { client, server, addr } = pair(to).await;
+            let client = Endpoint::bind(Config { carrier: from, ..client.config().clone() }).await.unwrap();
+            let (sender, _inbox) = mpsc::channel(64);
+            let receive = || Receive::Channel(sender.clone());
+            let connect = || client.connect(addr, &Expect::Member, LaneSet::CONTROL, receive());
+            let accept = async {
+                let mut accepted = Vec::new();
+                loop {
+                    accepted.push(server.accept().await.unwrap().accept(receive()).await);
+                }
+            };
+            // On a busy machine, QUIC may miss its time.
+            let connected = async {
+                loop {
+                    if let Ok(connection) = connect().await {
+                        return connection.carrier();
+                    }
+                }
+            };
+            assert_eq!(tokio::select! { carrier = connected => carrier, never = accept => never }, used);
+            drop(server);
+            if to == Tcp {
+                assert!(matches!(connect().await, Err(ConnectError::Refused { .. })));
+            }
+        }
+    });
+}
