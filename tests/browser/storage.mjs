@@ -73,6 +73,8 @@ test('a file becomes an image with the same bytes', () => visit('/storage', asyn
     await route.continue();
   });
   await page.getByRole('button', { name: 'Upload a file' }).click();
+  await page.getByLabel('File', { exact: true }).setInputFiles({ name: "Al's (1).iso", mimeType: '', buffer: Buffer.alloc(1) });
+  await page.getByText(String.raw`cairn image import 'Al'\''s (1).iso' 'vms/Al'\''s (1).iso'`).waitFor();
   await page.getByLabel('File', { exact: true }).setInputFiles({ name: 'debian.iso', mimeType: '', buffer });
   await answer(page, {});
   await row(page, 'vms/debian.iso').getByRole('cell', { name: '9 MiB' }).waitFor();

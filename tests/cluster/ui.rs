@@ -36,11 +36,12 @@ fn get(port: &str, path: &str, headers: &str) -> (u16, String, String) {
     ask(port, &format!("GET {path}"), headers, "")
 }
 
-fn ask(port: &str, what: &str, headers: &str, body: &str) -> (u16, String, String) {
+fn ask(port: &str, what: &str, headers: &str, body: &(impl AsRef<[u8]> + ?Sized)) -> (u16, String, String) {
     let mut stream = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
-    let len = body.len();
+    let len = body.as_ref().len();
     let fixed = format!("Host: 127.0.0.1:{port}\r\nConnection: close\r\nContent-Length: {len}\r\n");
-    write!(stream, "{what} HTTP/1.1\r\n{fixed}{headers}\r\n{body}").unwrap();
+    let head = format!("{what} HTTP/1.1\r\n{fixed}{headers}\r\n");
+    stream.write_all(&[head.as_bytes(), body.as_ref()].concat()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -87,6 +88,59 @@ impl Page {
         let (status, _, text) = ask(&self.port, &format!("POST /api/v1/{name}"), &headers, &body.to_string());
         (status, serde_json::from_str(&text).unwrap())
     }
+}
+
+#[test]
+fn an_upload_is_converted_like_an_import_and_a_download_resumes() {
+    let cluster = Cluster::small("1GiB");
+    let page = Page::open(&cluster);
+    let script = "cd \"$0\"; seq 400000 | head -c 2M >raw; qemu-img convert -O qcow2 raw q; gzip -1k q raw
+                  head -c 1M q >cut; echo '<html>' >page";
+    tools::succeed("sh", &["-ec", script, cluster.path("").to_str().unwrap()]);
+    let raw = std::fs::read_to_string(cluster.path("raw")).unwrap();
+    let headers = format!("{}Sec-Fetch-Site: same-origin\r\n", page.cookie);
+    let upload = |name: &str| {
+        let bytes = std::fs::read(cluster.path(name)).unwrap();
+        let (_, begun) = page
+            .change("pools/vms/uploads", &json!({"name": name, "size": bytes.len().next_multiple_of(512)}));
+        let (image, id) = (format!("/api/v1/images/vms/{name}"), begun["upload"].as_str().unwrap());
+        assert_eq!(
+            ask(&page.port, &format!("PUT {image}/data?upload={id}&offset=0"), &headers, &bytes).0,
+            204
+        );
+        format!("POST {image}/finish?upload={id}")
+    };
+    for name in ["raw", "raw.gz", "q.gz"] {
+        let finish = upload(name);
+        // The second request stands for a lost answer.
+        for _ in 0..2 {
+            let (status, _, said) = ask(&page.port, &finish, &headers, "");
+            assert_eq!(status, 204, "{name}: {said}");
+        }
+        assert!(cluster.ok(&["image", "export", &format!("vms/{name}"), "-"]) == raw, "{name}");
+    }
+    for (name, cause) in [("cut", "qcow2 image is truncated"), ("page", "an HTML page")] {
+        let finish = upload(name);
+        let (status, _, said) = ask(&page.port, &finish, &headers, "");
+        assert!(status == 422 && said.contains(cause), "{said}");
+        assert_eq!(ask(&page.port, &format!("{finish}&raw=true"), &headers, "").0, 204);
+    }
+
+    let download = |more: &str| {
+        get(&page.port, "/api/v1/images/vms/raw/snapshots/s/data", &format!("{headers}{more}\r\n"))
+    };
+    cluster.ok(&["image", "snap", "create", "vms/raw@s"]);
+    let (status, head, part) = download("Range: bytes=7-11");
+    assert_eq!((status, &part[..]), (206, &raw[7..12]));
+    assert!(head.contains("content-range: bytes 7-11/2097152"), "{head}");
+    let tag = head.lines().find_map(|line| line.strip_prefix("etag: ")).unwrap();
+    let rest = format!("Range: bytes=12-\r\nIf-Range: {tag}");
+    assert!(download(&rest).2 == raw[12..]);
+    assert_eq!(download("Range: bytes=2097152-").0, 416);
+    for verb in ["rm", "create"] {
+        cluster.ok(&["image", "snap", verb, "vms/raw@s"]);
+    }
+    assert_eq!(download(&rest).0, 200, "a namesake is another file");
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub const KIND: &str = "application/problem+json";
 const TEXT_BYTES_MAX: usize = 4 << 10;
 
 /// Why a request failed.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct Problem {
     /// Name of the status.
     title: String,

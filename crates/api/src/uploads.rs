@@ -2,6 +2,8 @@
 //!
 //! None of this has to survive: whatever is missing here is opened again.
 
+mod convert;
+
 use cairn_client::image::{self, CreateOptions, Image, ImageError};
 use cairn_client::{ObjectIo, Pool};
 use std::collections::HashMap;
@@ -25,7 +27,10 @@ struct Open {
 
 /// The open images by the ids of their uploads. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct Uploads(Arc<Mutex<HashMap<String, Open>>>);
+pub struct Uploads {
+    open: Arc<Mutex<HashMap<String, Open>>>,
+    pub conversions: convert::Conversions,
+}
 
 impl Uploads {
     /// Begins an upload and returns its id. What another one has left under the same name is removed.
@@ -91,7 +96,7 @@ impl Uploads {
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Open>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -12,6 +12,7 @@ use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use cairn_client::image::{self, ImageError};
+use cairn_files::Import;
 use cairn_types::ShellWord;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
@@ -114,24 +115,54 @@ async fn write(
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// The treatment of an uploaded file.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Treatment {
+    /// Keep the bytes as they are, whatever their format.
+    #[serde(default)]
+    raw: bool,
+}
+
 /// Finish an upload: from now on its image can be used
-#[utoipa::path(post, path = "/images/{pool}/{name}/finish", params(One, Which), responses((status = 204)))]
+///
+/// The file is unpacked, converted or refused as by `cairn image import`. Meanwhile a repeated request gets 503.
+#[utoipa::path(post, path = "/images/{pool}/{name}/finish", params(One, Which, Treatment), responses((status = 204)))]
 async fn finish(
     State(cluster): State<Cluster>,
     caller: Identity,
     Path(One { pool, name }): Path<One>,
     Query(Which { upload }): Query<Which>,
+    Query(Treatment { raw }): Query<Treatment>,
 ) -> Result<StatusCode, Problem> {
-    let command = format!("cairn image import FILE {} --raw", ShellWord(&format!("{pool}/{name}")));
+    let option = if raw { " --raw" } else { "" };
+    let command = format!("cairn image import FILE {}{option}", ShellWord(&format!("{pool}/{name}")));
     let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
+    // The answer to an earlier request may have been lost.
+    if let Some(outcome) = uploads.conversions.outcome(&pool, &name, &upload) {
+        return outcome.map(|()| StatusCode::NO_CONTENT);
+    }
+    if image::info(&pool, &name).await.is_ok_and(|image| image.id == upload) {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    // Not recorded, since a client asks again and again while it waits for its turn.
+    let examined = {
+        let (pool, uploads, name, upload) = (pool.clone(), uploads.clone(), name.clone(), upload.clone());
+        async move {
+            let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
+            let is_raw = raw || Import::is_raw(&image, &name).await?;
+            (!is_raw).then(|| uploads.conversions.begin(&pool, &name, &upload)).transpose()
+        }
+    };
+    let conversion = cluster.work(&caller, None, examined).await?;
     let finished = async move {
-        // The answer to an earlier request may have been lost.
-        if image::info(&pool, &name).await.is_ok_and(|image| image.id == upload) {
-            return Ok(());
+        if let Some(conversion) = conversion {
+            uploads.close(&upload).await;
+            return conversion.run(&pool).await;
         }
         let finished = uploads.image(&pool, &name, &upload).await.map_err(busy)?.finish().await;
         uploads.close(&upload).await;
-        Ok::<_, Problem>(finished?)
+        Ok(finished?)
     };
     cluster.work(&caller, Some(command), finished).await?;
     Ok(StatusCode::NO_CONTENT)

@@ -19,10 +19,12 @@ export const change = (method, path, body) => ask(path, {
 const PIECE_LEN = 4 * 2 ** 20;
 /** Time for which a piece is sent again and again, and the pause between two attempts. */
 const [PATIENCE_MS, PAUSE_MS] = [60_000, 1000];
+/** Longest wait for the server to convert a file. */
+const CONVERSION_MS = 6 * 3_600_000;
 
 /** Does something again while the server does not answer or is busy. @param {() => Promise<any>} act */
-async function persist(act) {
-  const until = performance.now() + PATIENCE_MS;
+async function persist(act, patience = PATIENCE_MS) {
+  const until = performance.now() + patience;
   for (;;) {
     try {
       return await act();
@@ -35,8 +37,9 @@ async function persist(act) {
 }
 
 /** Makes an image of a file, without its zeros. Nobody can open it before all of it is there. It ends early if `progress` returns false.
- * @param {string} pool @param {string} name @param {File} file @param {(text: string) => boolean} progress */
-export async function upload(pool, name, file, progress) {
+ * @param {string} pool @param {string} name @param {File} file @param {boolean} raw @param {(text: string) => boolean} progress */
+export async function upload(pool, name, file, raw, progress) {
+  if (file.size === 0 && !raw) throw new Error(`${file.name} is empty: check its download`);
   const { upload: id } = await change('POST', at`pools/${pool}/uploads`, { name, size: Math.max(512, Math.ceil(file.size / 512) * 512) });
   const [data, query] = [`${at`images/${pool}/${name}`}/data`, `upload=${id}`];
   // Without this page nobody has the rest of the file.
@@ -48,7 +51,8 @@ export async function upload(pool, name, file, progress) {
       const piece = new Uint8Array(await file.slice(offset, offset + PIECE_LEN).arrayBuffer());
       if (piece.some((byte) => byte !== 0)) await persist(() => ask(`${data}?${query}&offset=${offset}`, { method: 'PUT', body: piece }));
     }
-    await persist(() => ask(`${at`images/${pool}/${name}`}/finish?${query}`, { method: 'POST' }));
+    progress('Finishing…');
+    await persist(() => ask(`${at`images/${pool}/${name}`}/finish?${query}&raw=${raw}`, { method: 'POST' }), CONVERSION_MS);
   } catch (error) {
     // If this fails as well, the rest is listed as unfinished, and the next upload replaces it.
     await ask(`${data}?${query}`, { method: 'DELETE' }).catch(() => null);

@@ -22,6 +22,9 @@ let opened = 0;
 /** Time for which the result of a change is shown. */
 const NEWS_MS = 10_000;
 
+/** Text as one word of a shell. @param {unknown} text */
+export const quote = (text) => (/^[\p{L}\p{N}_./:=@%+,-]+$/u.test(`${text}`) ? `${text}` : `'${`${text}`.replaceAll("'", "'\\''")}'`);
+
 /** Opens a dialog. @param {Question} question */
 export function open(question) {
   const { title, verb, text, fields = [], command, isDangerous, act, shows, done } = question;

@@ -1,7 +1,7 @@
 // @ts-check
 /** One image and its snapshots. */
 import { at, change } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, bytes, button, download, may, table } from '../parts.js';
 import { create as createVm } from './vms.js';
@@ -33,7 +33,7 @@ function create(pool, name, time_ms) {
     verb: 'Create',
     fields: [{ name: 'snapshot', label: 'Name', value: new Date(time_ms).toISOString().slice(0, 16).replace(':', '') }],
     text: () => h('p', null, 'It keeps the content of this moment. It takes space for what is changed afterwards.'),
-    command: ({ snapshot }) => `cairn image snap create ${pool}/${name}@${snapshot || 'NAME'}`,
+    command: ({ snapshot }) => `cairn image snap create ${quote(`${pool}/${name}@${snapshot || 'NAME'}`)}`,
     act: ({ snapshot }) => change('POST', at`images/${pool}/${name}/snapshots`, { name: snapshot }),
     done: ({ snapshot }) => `Snapshot ${snapshot} is created`,
   });
@@ -47,7 +47,7 @@ function rollBack(pool, name, { snapshot, created_ms }, now_ms) {
     isDangerous: true,
     text: () => h('p', null, `All that was written in the last ${age(created_ms, now_ms)} is lost. The image must not be in use: shut its VM down first.`),
     fields: [{ name: 'confirm', label: `Type ${name}`, only: name }],
-    command: () => `cairn image snap rollback ${pool}/${name}@${snapshot}`,
+    command: () => `cairn image snap rollback ${quote(`${pool}/${name}@${snapshot}`)}`,
     act: () => change('POST', at`images/${pool}/${name}/snapshots/${snapshot}/rollback`),
     done: () => `${pool}/${name} is as it was at ${snapshot}`,
   });
@@ -60,7 +60,7 @@ function remove(pool, name, snapshot) {
     verb: 'Remove',
     isDangerous: true,
     text: () => h('p', null, 'The image can no longer be rolled back to it.'),
-    command: () => `cairn image snap rm ${pool}/${name}@${snapshot}`,
+    command: () => `cairn image snap rm ${quote(`${pool}/${name}@${snapshot}`)}`,
     act: () => change('DELETE', at`images/${pool}/${name}/snapshots/${snapshot}`),
     done: () => `Snapshot ${snapshot} is removed`,
   });

@@ -1,7 +1,7 @@
 // @ts-check
 /** Machines, OSDs and disks. */
 import { at, change } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { bytes, button, may, state, table } from '../parts.js';
 import { outcome, stop } from './activity.js';
@@ -46,7 +46,7 @@ function maintenance({ name, state: now }) {
     text: () => h('p', null, on
       ? `The VMs of ${name} move to other machines. Its data is not copied elsewhere, however long it is off. The overview says when it may be switched off.`
       : `VMs may run on ${name} again.`),
-    command: () => `cairn node maintenance ${on ? 'on' : 'off'} ${name}`,
+    command: () => `cairn node maintenance ${on ? 'on' : 'off'} ${quote(name)}`,
     act: () => change('PUT', at`nodes/${name}/maintenance`, { on }),
     done: () => (on ? `${name} is in maintenance` : `${name} is no longer in maintenance`),
   }), `of ${name}`);
@@ -58,7 +58,7 @@ function restart({ name }) {
     title: `Restart the daemons of ${name}`,
     verb: 'Restart',
     text: () => h('p', null, 'One by one, each when the cluster can do without it for a moment. Neither the machine nor its VMs are restarted. Use it after an update of cairn.'),
-    command: () => `cairn node restart ${name}`,
+    command: () => `cairn node restart ${quote(name)}`,
     act: () => change('POST', at`nodes/${name}/restart`),
     done: () => `${name} restarts its daemons: see Activity`,
   }), `the daemons of ${name}`);
@@ -73,7 +73,7 @@ function blink({ node, path, model, serial }) {
       h('p', null, serial ? `Serial number ${serial}${model ? `, ${model}` : ''}.` : 'This disk has no serial number.'),
       h('p', null, 'The locate light of its slot goes on for two minutes. If it has none, its activity light blinks. Work in progress says which.'),
     ],
-    command: () => `cairn node blink ${node} ${path}${serial ? ` --serial ${serial}` : ''}`,
+    command: () => `cairn node blink ${quote(node)} ${quote(path)}${serial ? ` --serial ${quote(serial)}` : ''}`,
     act: () => change('POST', at`nodes/${node}/blink`, { device: path, serial }),
     done: () => `A light of ${path} in ${node} blinks`,
   }), `${path} in ${node}`);
@@ -93,7 +93,7 @@ function replace(osd, nodes, disks) {
       ? 'Its data moves away, and then to the new disk. When the work has ended, the old one may be taken out.'
       : 'Its data moves to other disks. When the work has ended, the disk may be taken out. Put the new one in then, and replace it once more.')],
     fields: [{ name: 'device', label: 'New disk', options: [['', 'not in the machine yet'], ...free.map(({ path, size_bytes }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}`]))] }],
-    command: ({ device }) => `cairn osd replace ${osd}${device && ` --device ${device}`}${serial(device) ? ` --serial ${serial(device)}` : ''}`,
+    command: ({ device }) => `cairn osd replace ${osd}${device && ` --device ${quote(device)}`}${serial(device) ? ` --serial ${quote(serial(device))}` : ''}`,
     act: ({ device }) => change('POST', at`osds/${String(osd)}/replace`, device ? { device, serial: serial(device) } : {}),
     done: () => `The disk of osd.${osd} is being replaced`,
   }), `the disk of osd.${osd}`);
@@ -113,7 +113,7 @@ function create({ node, path, size_bytes, model, serial, state: now, content }) 
       h('p', null, 'The cluster begins to use the disk at once, and moves a share of its data there.'),
     ],
     fields: wipe ? [{ name: 'confirm', label: `Type ${known}`, only: known }] : [],
-    command: () => ['cairn osd create --node', node, '--device', path, wipe && '--wipe', serial && `--serial ${serial}`].filter(Boolean).join(' '),
+    command: () => ['cairn osd create --node', quote(node), '--device', quote(path), wipe && '--wipe', serial && `--serial ${quote(serial)}`].filter(Boolean).join(' '),
     act: () => change('POST', 'osds', { node, device: path, serial, wipe }),
     done: () => `${node} creates an OSD on ${path}`,
   }), `${path} of ${node}`);

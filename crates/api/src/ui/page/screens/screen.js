@@ -1,7 +1,7 @@
 // @ts-check
 /** The screen of one VM, with its keyboard and pointer. It connects again by itself: after a restart, or when the VM has moved. */
 import { at, change } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { PLACES, placeOf } from '../keys.js';
 import { button, may, state, words } from '../parts.js';
@@ -153,7 +153,7 @@ function reset(name) {
     verb: 'Reset',
     isDangerous: true,
     text: () => h('p', null, 'Its reset button is pressed. What it has not written to its disk yet is lost.'),
-    command: () => `cairn vm reset ${name}`,
+    command: () => `cairn vm reset ${quote(name)}`,
     act: () => change('POST', at`vms/${name}/reset`),
     done: () => `${name} starts again`,
   });

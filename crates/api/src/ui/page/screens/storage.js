@@ -1,7 +1,7 @@
 // @ts-check
 /** Pools and the images in them. */
 import { at, change, upload } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { bytes, button, may, state, table } from '../parts.js';
 
@@ -46,7 +46,7 @@ function createPool({ usage, osd }) {
       h('p', null, `It keeps ${size} ${size === 1 ? 'copy' : 'copies'} of everything, each on another machine. There is room for about ${bytes(usage.avail_bytes / size)}.`),
       size < COPIES && h('p', { class: 'warning' }, `Fewer than ${COPIES} OSDs are up.`),
     ],
-    command: ({ name }) => `cairn pool create ${name || 'NAME'}${size < COPIES ? ` --size ${size}` : ''}`,
+    command: ({ name }) => `cairn pool create ${quote(name || 'NAME')}${size < COPIES ? ` --size ${size}` : ''}`,
     act: ({ name }) => change('POST', 'pools', size < COPIES ? { name, size } : { name }),
     done: ({ name }) => `Pool ${name} is created`,
   });
@@ -61,7 +61,7 @@ function removePool(name, images) {
     isDangerous: true,
     text: () => h('p', null, `All its data is lost${inside ? `, with ${inside} ${inside === 1 ? 'image' : 'images'}` : ''}. Nothing brings it back.`),
     fields: [{ name: 'confirm', label: `Type ${name}`, only: name }],
-    command: ({ confirm }) => `cairn pool rm ${name} --confirm ${confirm || 'NAME'}`,
+    command: ({ confirm }) => `cairn pool rm ${quote(name)} --confirm ${quote(confirm || 'NAME')}`,
     act: ({ confirm }) => change('DELETE', `${at`pools/${name}`}?${new URLSearchParams({ confirm })}`),
     done: () => `Pool ${name} is removed`,
   });
@@ -79,7 +79,7 @@ function createImage(pools, { usage }) {
       { name: 'pool', label: 'Pool', value: pools[0].name, options: pools.map(({ name }) => [name, name]) },
     ],
     text: ({ pool }) => h('p', null, `An empty disk. It takes space as it is written to; ${pool} has room for about ${bytes(usage.avail_bytes / copies(pool))}.`),
-    command: ({ pool, name, size }) => `cairn image create ${pool}/${name || 'NAME'} --size ${size}GiB`,
+    command: ({ pool, name, size }) => `cairn image create ${quote(`${pool}/${name || 'NAME'}`)} --size ${size}GiB`,
     act: ({ pool, name, size }) => change('POST', at`pools/${pool}/images`, { name, size: size * GIB }),
     done: ({ pool, name }) => `Image ${pool}/${name} is created`,
   });
@@ -95,10 +95,11 @@ function uploadFile(pools) {
       { name: 'file', label: 'File', type: 'file' },
       { name: 'name', label: 'Name', optional: true, hint: 'that of the file, if you give none' },
       { name: 'pool', label: 'Pool', value: pools[0].name, options: pools.map(({ name }) => [name, name]) },
+      { name: 'raw', label: 'Keep the bytes as they are', type: 'checkbox', value: false },
     ],
-    text: () => h('p', null, 'An ISO file or a raw disk becomes an image, which a VM can use as its CD. Keep this page open meanwhile.'),
-    command: ({ file, pool, ...values }) => `cairn image import ${file.name ?? 'FILE'} ${pool}/${named({ file, ...values })} --raw`,
-    act: ({ file, pool, ...values }, progress) => upload(pool, named({ file, ...values }), file, progress),
+    text: () => h('p', null, 'An ISO file or a disk (raw, qcow2, VMDK, OVA and others, also compressed) becomes an image. Keep this page open meanwhile.'),
+    command: ({ file, pool, ...values }) => `cairn image import ${quote(file.name ?? 'FILE')} ${quote(`${pool}/${named({ file, ...values })}`)}${values.raw ? ' --raw' : ''}`,
+    act: ({ file, pool, ...values }, progress) => upload(pool, named({ file, ...values }), file, values.raw, progress),
     done: ({ pool, ...values }) => `Image ${pool}/${named(values)} is complete`,
   });
 }
@@ -113,7 +114,7 @@ function resize({ pool, name, size }) {
     text: (values) => h('p', { class: isLess(values) ? 'bad' : null }, isLess(values)
       ? 'What is behind the new end is lost. Shrink the file system in it first.'
       : `It has ${bytes(size)} now. The file system in it has to be enlarged afterwards.`),
-    command: (values) => `cairn image resize ${pool}/${name} --size ${values.size}GiB${isLess(values) ? ' --allow-shrink' : ''}`,
+    command: (values) => `cairn image resize ${quote(`${pool}/${name}`)} --size ${values.size}GiB${isLess(values) ? ' --allow-shrink' : ''}`,
     act: (values) => change('PATCH', at`images/${pool}/${name}`, { size: values.size * GIB, allow_shrink: isLess(values) }),
     done: (values) => `Image ${pool}/${name} has ${values.size} GiB`,
   });
@@ -127,7 +128,7 @@ function removeImage({ pool, name }) {
     isDangerous: true,
     text: () => h('p', null, 'Its data is lost, unless its pool keeps removed images in the trash for a while.'),
     fields: [{ name: 'confirm', label: `Type ${name}`, only: name }],
-    command: () => `cairn image rm ${pool}/${name}`,
+    command: () => `cairn image rm ${quote(`${pool}/${name}`)}`,
     act: () => change('DELETE', at`images/${pool}/${name}`),
     done: () => `Image ${pool}/${name} is removed`,
   });

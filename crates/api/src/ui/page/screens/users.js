@@ -1,7 +1,7 @@
 // @ts-check
 /** Who may use the page and the API: users, groups and tokens. */
 import { at, change } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, button, table } from '../parts.js';
 
@@ -77,7 +77,7 @@ function createUser(groups) {
     verb: 'Create',
     fields: [{ name: 'name', label: 'Name' }, ...roleFields(), ...groupField(groups)],
     text: () => h('p', null, 'They get a random password, which you see next.'),
-    command: ({ name, group, ...values }) => `cairn user create ${name || 'NAME'} --role ${word(entered(values))}${group ? ` --group ${group}` : ''}`,
+    command: ({ name, group, ...values }) => `cairn user create ${quote(name || 'NAME')} --role ${quote(word(entered(values)))}${group ? ` --group ${quote(group)}` : ''}`,
     act: ({ name, group, ...values }) => change('POST', 'users', { name, roles: [entered(values)], groups: group ? [group] : [] }),
     shows: showPassword,
     done: ({ name }) => `${name} can sign in`,
@@ -91,7 +91,7 @@ function setUser({ name, roles, groups }, all) {
     verb: 'Change',
     fields: [...roleFields(roles[0]), ...groupField(all, groups[0])],
     text: () => h('p', null, roles.length + groups.length > 1 ? `It replaces ${[words(roles), ...groups].join(', ')}. ` : '', 'It counts within two seconds, also for who has signed in.'),
-    command: ({ group, ...values }) => `cairn user set ${name} --role ${word(entered(values))}${group ? ` --group ${group}` : ' --no-groups'}`,
+    command: ({ group, ...values }) => `cairn user set ${quote(name)} --role ${quote(word(entered(values)))}${group ? ` --group ${quote(group)}` : ' --no-groups'}`,
     act: ({ group, ...values }) => change('PATCH', at`users/${name}`, { roles: [entered(values)], groups: group ? [group] : [] }),
     done: () => `${name} has another role`,
   });
@@ -103,7 +103,7 @@ function newPassword({ name }) {
     title: `New password for ${name}`,
     verb: 'Make one',
     text: () => h('p', null, `${name} has to sign in again, everywhere. You see the password next.`),
-    command: () => `cairn user passwd ${name}`,
+    command: () => `cairn user passwd ${quote(name)}`,
     act: () => change('POST', at`users/${name}/password`),
     shows: showPassword,
     done: () => `${name} has another password`,
@@ -118,7 +118,7 @@ function setGroup(group) {
     verb: group ? 'Change' : 'Create',
     fields: [...(group ? [] : [{ name: 'name', label: 'Name' }]), ...roleFields(group?.roles[0])],
     text: () => h('p', null, group?.roles.length > 1 ? `It replaces ${words(group.roles)}. ` : '', 'All users of the group have the role.'),
-    command: (values) => `cairn group set ${named(values) || 'NAME'} --role ${word(entered(values))}`,
+    command: (values) => `cairn group set ${quote(named(values) || 'NAME')} --role ${quote(word(entered(values)))}`,
     act: (values) => change('PUT', at`groups/${named(values)}`, { roles: [entered(values)] }),
     done: (values) => `Group ${named(values)} is set`,
   });
@@ -131,7 +131,7 @@ function createToken() {
     fields: [{ name: 'name', label: 'Name' }, ...roleFields(),
       { name: 'days', label: 'Days until it expires', type: 'number', min: 1, value: 90, optional: true, hint: 'it never does if you give none' }],
     text: () => h('p', null, 'A program sends it instead of a password. You see it next.'),
-    command: ({ name, days, ...values }) => `cairn token create ${name || 'NAME'} --role ${word(entered(values))}${days ? ` --expires ${days}d` : ''}`,
+    command: ({ name, days, ...values }) => `cairn token create ${quote(name || 'NAME')} --role ${quote(word(entered(values)))}${days ? ` --expires ${days}d` : ''}`,
     act: ({ name, days, ...values }) => change('POST', 'tokens', { name, roles: [entered(values)], ...(days && { expires_s: days * DAY_S }) }),
     shows: ({ name, token }) => show(`Token ${name}`, token, 'A program sends it as “Authorization: Bearer TOKEN”.'),
     done: ({ name }) => `Token ${name} is created`,
@@ -145,7 +145,7 @@ function remove(kind, text, { name }) {
     verb: 'Remove',
     isDangerous: true,
     text: () => h('p', null, text),
-    command: () => `cairn ${kind} rm ${name}`,
+    command: () => `cairn ${kind} rm ${quote(name)}`,
     act: () => change('DELETE', `${kind}s/${encodeURIComponent(name)}`),
     done: () => `${name} is removed`,
   });

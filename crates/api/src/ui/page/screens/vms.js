@@ -1,7 +1,7 @@
 // @ts-check
 /** VMs. */
 import { at, change } from '../api.js';
-import { open } from '../dialog.js';
+import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, button, may, state, table } from '../parts.js';
 
@@ -30,7 +30,7 @@ export function actions(vm, nodes) {
       title: `Start ${name}`,
       verb: 'Start',
       text: () => h('p', null, 'The cluster chooses its machine, and starts it elsewhere if that one fails.'),
-      command: () => `cairn vm start ${name}`,
+      command: () => `cairn vm start ${quote(name)}`,
       act: () => change('POST', at`vms/${name}/start`),
       done: () => `${name} starts`,
     }), name),
@@ -38,7 +38,7 @@ export function actions(vm, nodes) {
       title: `Shut ${name} down`,
       verb: 'Shut down',
       text: () => h('p', null, 'Its operating system is asked to shut down. If it has not done so after 2 min, its plug is pulled.'),
-      command: () => `cairn vm shutdown ${name}`,
+      command: () => `cairn vm shutdown ${quote(name)}`,
       act: () => change('POST', at`vms/${name}/shutdown`),
       done: () => `${name} shuts down`,
     }), name),
@@ -47,7 +47,7 @@ export function actions(vm, nodes) {
       verb: 'Stop',
       isDangerous: true,
       text: () => h('p', null, 'Its plug is pulled. What it has not written to its disk yet is lost.'),
-      command: () => `cairn vm stop ${name}`,
+      command: () => `cairn vm stop ${quote(name)}`,
       act: () => change('POST', at`vms/${name}/stop`),
       done: () => `${name} is stopped`,
     }), name),
@@ -59,7 +59,7 @@ export function actions(vm, nodes) {
       isDangerous: true,
       text: () => h('p', null, 'Its images stay: Pools and images has them.'),
       fields: [{ name: 'confirm', label: `Type ${name}`, only: name }],
-      command: () => `cairn vm rm ${name}`,
+      command: () => `cairn vm rm ${quote(name)}`,
       act: () => change('DELETE', at`vms/${name}`),
       done: () => `${name} is removed`,
     }), name),
@@ -74,7 +74,7 @@ function move(name, from, nodes) {
     verb: 'Move',
     fields: [{ name: 'to', label: 'To', optional: true, options: [['', 'the best machine'], ...others.map((node) => /** @type {[string, string]} */ ([node.name, node.name]))] }],
     text: () => h('p', null, 'It runs on while its memory is copied, and stands still for about a tenth of a second. If anything fails, it stays where it is.'),
-    command: ({ to }) => `cairn vm migrate ${name}${to && ` --to ${to}`}`,
+    command: ({ to }) => `cairn vm migrate ${quote(name)}${to && ` --to ${quote(to)}`}`,
     act: ({ to }) => change('POST', at`vms/${name}/migrate`, to ? { to } : {}),
     done: () => `${name} moves`,
   });
@@ -90,7 +90,7 @@ function settings({ name, restart, maintenance }) {
       { name: 'maintenance', label: 'Before maintenance', value: maintenance,
         options: [['migrate', 'move it while it runs'], ['restart', 'restart it on another machine'], ['stop', 'stop it until the machine is back']] },
     ],
-    command: (values) => `cairn vm set ${name} --restart ${values.restart} --maintenance ${values.maintenance}`,
+    command: (values) => `cairn vm set ${quote(name)} --restart ${values.restart} --maintenance ${values.maintenance}`,
     act: (values) => change('PATCH', at`vms/${name}`, values),
     done: () => `${name} has new settings`,
   });
@@ -115,8 +115,8 @@ export function create(pools, images, from) {
     ],
     text: () => h('p', null, 'It starts at once, and again on another machine if its own fails.'),
     command: ({ name, pool, disk, memory, cpus, iso, uefi }) => [
-      `cairn vm create ${name || 'NAME'} --memory ${memory}GiB --cpus ${cpus}`,
-      from ? `--from ${from}` : `--disk ${disk}GiB`, iso && `--iso ${iso}`, uefi && '--uefi', pool !== 'vms' && `--pool ${pool}`,
+      `cairn vm create ${quote(name || 'NAME')} --memory ${memory}GiB --cpus ${cpus}`,
+      from ? `--from ${quote(from)}` : `--disk ${disk}GiB`, iso && `--iso ${quote(iso)}`, uefi && '--uefi', pool !== 'vms' && `--pool ${quote(pool)}`,
     ].filter(Boolean).join(' '),
     act: ({ name, pool, disk, memory, cpus, iso, uefi }) => change('POST', 'vms', {
       name, pool, memory: memory * GIB, cpus: Number(cpus), uefi, ...(from ? { from } : { disk: disk * GIB }), ...(iso && { iso }),
