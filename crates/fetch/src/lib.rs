@@ -12,7 +12,7 @@ mod tls;
 use bytes::Bytes;
 use hyper::{Request, Response, StatusCode};
 use reqwest::redirect::Policy;
-use reqwest::{Client, Method, RequestBuilder, Url};
+use reqwest::{Client, Method, Url};
 use std::error::Error;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -26,19 +26,26 @@ pub type Answer = Response<Bytes>;
 /// Sends a request to the URL in it, and reads at most `len_max` bytes of the answer's body. With 0 it is not
 /// read at all. Follows redirects; a request with a body stays on its host. The caller limits the time.
 pub async fn send(request: Request<Bytes>, len_max: usize) -> Result<Answer, String> {
-    let policy = redirect::policy(request.method());
-    exchange(request, len_max, policy).await
+    read(redirect::follow(convert(request)?).await?, len_max).await
 }
 
 /// Like [`send`], but returns a redirect as the answer.
 pub async fn send_once(request: Request<Bytes>, len_max: usize) -> Result<Answer, String> {
-    exchange(request, len_max, Policy::none()).await
+    read(execute(convert(request)?).await?, len_max).await
 }
 
-async fn exchange(request: Request<Bytes>, len_max: usize, policy: Policy) -> Result<Answer, String> {
+fn convert(request: Request<Bytes>) -> Result<reqwest::Request, String> {
     let (parts, body) = request.into_parts();
-    let request = prepare(parts.method, &parts.uri.to_string(), policy)?;
-    let mut response = request.headers(parts.headers).body(body).send().await.map_err(explain)?;
+    let mut request = reqwest::Request::new(parts.method, parse(&parts.uri.to_string())?);
+    (*request.headers_mut(), *request.body_mut()) = (parts.headers, Some(body.into()));
+    Ok(request)
+}
+
+fn parse(url: &str) -> Result<Url, String> {
+    Url::parse(url).map_err(|error| format!("invalid URL: {error}"))
+}
+
+async fn read(mut response: reqwest::Response, len_max: usize) -> Result<Answer, String> {
     let mut body = Vec::new();
     while len_max > 0
         && let Some(chunk) = response.chunk().await.map_err(explain)?
@@ -64,8 +71,7 @@ pub struct Download(reqwest::Response);
 impl Download {
     /// Requests a file, and follows redirects.
     pub async fn begin(url: &str) -> Result<Download, String> {
-        let request = prepare(Method::GET, url, redirect::policy(&Method::GET))?;
-        let response = request.send().await.map_err(explain)?;
+        let response = redirect::follow(reqwest::Request::new(Method::GET, parse(url)?)).await?;
         match response.status() {
             StatusCode::OK => Ok(Download(response)),
             status => Err(format!("the server answered {status}")),
@@ -83,20 +89,21 @@ impl Download {
     }
 }
 
-fn prepare(method: Method, url: &str, policy: Policy) -> Result<RequestBuilder, String> {
-    let url = Url::parse(url).map_err(|error| format!("invalid URL: {error}"))?;
+async fn execute(mut request: reqwest::Request) -> Result<reqwest::Response, String> {
+    let url = request.url().clone();
     let mut client = Client::builder()
         .user_agent(concat!("cairn/", env!("CARGO_PKG_VERSION")))
         .tls_backend_preconfigured(tls::config(url.scheme() == "https")?)
         .read_timeout(STALL_TIMEOUT)
-        .redirect(policy)
-        // It would tell the next host a secret in the URL.
-        .referer(false);
+        .redirect(Policy::none());
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     if host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
         client = client.no_proxy();
     }
-    Ok(client.build().map_err(explain)?.request(method, url))
+    // Only the builder turns a login in the URL into a header.
+    let builder = client.build().map_err(explain)?.request(request.method().clone(), url);
+    let body = request.body_mut().take().unwrap_or_default();
+    builder.headers(request.headers().clone()).body(body).send().await.map_err(explain)
 }
 
 fn explain(error: reqwest::Error) -> String {
@@ -112,7 +119,7 @@ fn explain(error: reqwest::Error) -> String {
         format!("cannot connect to {server}: {cause}")
     } else if error.is_timeout() {
         format!("{server} sent nothing for {} s", STALL_TIMEOUT.as_secs())
-    } else if error.is_redirect() || error.is_builder() {
+    } else if error.is_builder() {
         cause.to_string()
     } else {
         format!("the connection failed: {cause}")

@@ -1,18 +1,29 @@
-//! Which redirects a request follows. reqwest removes `Authorization` when host, port or scheme change.
+//! Redirects. reqwest can follow them, but it sends `Authorization` to a second host if that redirects to itself.
 
-use reqwest::redirect::Policy;
-use reqwest::{Method, StatusCode, Url};
+use hyper::header::{AUTHORIZATION, LOCATION};
+use reqwest::{Request, Response, StatusCode, Url};
 
 const REDIRECTS_MAX: usize = 10;
 
-pub(crate) fn policy(method: &Method) -> Policy {
-    let has_body = !method.is_safe();
-    Policy::custom(move |attempt| {
-        match check(has_body, attempt.status(), attempt.previous(), attempt.url()) {
-            Ok(()) => attempt.follow(),
-            Err(why) => attempt.error(why),
+pub(crate) async fn follow(mut request: Request) -> Result<Response, String> {
+    let mut before = Vec::new();
+    loop {
+        let response = crate::execute(request.try_clone().expect("the body is not a stream")).await?;
+        let (status, url) = (response.status(), request.url().clone());
+        let location = response.headers().get(LOCATION).filter(|_| status.is_redirection());
+        let Some(location) = location else { return Ok(response) };
+        let next = url.join(&String::from_utf8_lossy(location.as_bytes()));
+        let mut next = next.map_err(|error| format!("the server redirects to an invalid URL: {error}"))?;
+        if next.origin() == url.origin() {
+            // Both fail only without a host.
+            let _ = (next.set_username(url.username()), next.set_password(url.password()));
+        } else {
+            request.headers_mut().remove(AUTHORIZATION);
         }
-    })
+        before.push(url);
+        check(!request.method().is_safe(), status, &before, &next)?;
+        *request.url_mut() = next;
+    }
 }
 
 pub(crate) fn check(has_body: bool, status: StatusCode, before: &[Url], next: &Url) -> Result<(), String> {

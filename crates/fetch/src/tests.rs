@@ -41,15 +41,17 @@ async fn login_query_and_body_arrive_also_after_a_redirect() {
 
 #[tokio::test]
 async fn another_server_gets_no_secret() {
-    let (other, seen) = serve(&["302 Found\r\nlocation: /last", OK]);
+    let (other, seen) = serve(&["302 Found\r\nlocation: /last", OK].repeat(2));
     let away = format!("307 Away\r\nlocation: http://{other}/");
-    let (addr, _) = serve(&[&away, "302 Found\r\nlocation: /login", &away]);
+    let (addr, _) = serve(&[&away, "302 Found\r\nlocation: /login", &away, &away]);
     let url = format!("http://ann:secret@{addr}/?secret");
     for _ in 0..2 {
         let error = post(url.clone()).await.unwrap_err();
         assert!(error.contains("use the new URL") && !error.contains("secret"), "{error}");
     }
     assert_eq!(Download::begin(&url).await.unwrap().chunk().await.unwrap().unwrap(), "ok");
+    let with_token = Request::get(&url).header("authorization", "Bearer secret").body(Bytes::new());
+    assert_eq!(send(with_token.unwrap(), 2).await.unwrap().body(), "ok");
     for request in seen {
         assert!(
             request.starts_with("GET") && !request.contains("authorization") && !request.contains("secret"),
