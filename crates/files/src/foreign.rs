@@ -17,6 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// Longest time for the checks, which read only an image's tables.
@@ -165,9 +166,14 @@ async fn check(DiskFiles { format, main, extents }: &DiskFiles) -> anyhow::Resul
     );
     ensure!(has_passed, damaged(&why));
 
-    // `check` misses a cut in the last cluster, and any cut in VDI and VHD.
+    // `check` misses a cut in the last cluster, and any cut in VDI.
     if extents.is_empty() {
         let mut needed = 0;
+        if *format == "qcow2" {
+            let file = main.try_clone()?;
+            let found = spawn_blocking(move || crate::qcow2::needed_len(&file)).await?;
+            needed = found.with_context(|| damaged("its tables cannot be read"))?;
+        }
         let mut extend = |line: &str| needed = end_of_data(line).unwrap_or(0).max(needed);
         let Ended { status, why } = run(&arguments("map"), &mut extend).await?;
         ensure!(status.success(), damaged(&why));

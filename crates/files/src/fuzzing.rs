@@ -11,6 +11,11 @@ pub fn disk_file(bytes: &[u8]) {
     let wanted = Arc::new(());
     let mut spool = Spool::new(&wanted);
     spool.allowed = ALLOWED;
+    if bytes.starts_with(b"QFI")
+        && let Ok(file) = spool.save(&mut &*bytes, None)
+    {
+        let _ = crate::qcow2::needed_len(&file);
+    }
     let unpacker = Unpacker {
         spool,
         meter: Meter::default(),

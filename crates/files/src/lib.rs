@@ -13,6 +13,7 @@ mod import;
 pub mod new_file;
 mod origin;
 mod output;
+mod qcow2;
 mod qemu_img;
 mod spool;
 pub mod text;

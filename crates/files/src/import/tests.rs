@@ -127,10 +127,13 @@ async fn other_disk_formats_are_converted() {
     let files = Files::after(
         r"for f in qcow2 vmdk vdi vhdx; do to $f d.$f; done; to vpc d.vhd force_size; xz -k d.qcow2
           to qcow2 old compat=0.10; to qcow2 allocated preallocation=metadata; qemu-img convert -c -O qcow2 d.img small
+          to qcow2 extended extended_l2=on; qemu-img convert -c -O qcow2 -o cluster_size=4K d.img fine
           to vmdk 'a b.vmdk' subformat=monolithicFlat; (printf '\xef\xbb\xbf'; sed 's/$/\r/' 'a b.vmdk') >bom
           iconv -t UTF-16 'a b.vmdk' >wide; sed 's/FLAT\(.*\) 0/VMFS\1/' 'a b.vmdk' >esxi",
     );
-    files.give_the_disk("d.qcow2 d.vmdk d.vdi d.vhdx d.vhd d.qcow2.xz old allocated small").await;
+    files
+        .give_the_disk("d.qcow2 d.vmdk d.vdi d.vhdx d.vhd d.qcow2.xz old allocated small extended fine")
+        .await;
     for name in ["a b.vmdk", "bom", "wide", "esxi"] {
         files.gives_the_disk(name).await;
     }
@@ -141,7 +144,7 @@ async fn a_truncated_or_damaged_file_is_refused() {
     let files = Files::after(
         "for f in qcow2 vmdk vdi vhdx vpc; do to $f $f; done; for z in gzip xz zstd; do $z <d.img >$z; done
          zip -q - d.img >zip; tar -cf tar d.img; qemu-img convert -c -O qcow2 d.img small; gzip <tar >tgz
-         head -c -100 qcow2 >end; head -c 100 qcow2 >start; truncate -s -30000 small
+         head -c -100 qcow2 >end; head -c 100 qcow2 >start; head -c 190000 small >tables; truncate -s -512 small
          for z in gzip zstd tgz; do (head -c -4 $z; printf oops) >sum.$z; done
          for f in qcow2 vmdk vdi vhdx vpc gzip xz zstd zip tar; do truncate -s $(($(stat -c %s $f) / 2)) $f; done
          to vmdk d.vmdk subformat=monolithicFlat; truncate -s -512 d-flat.vmdk",
@@ -149,7 +152,7 @@ async fn a_truncated_or_damaged_file_is_refused() {
     files
         .refuse(&[
             ("qcow2 end start", "qcow2 image is truncated"),
-            ("small", "the qcow2 image"),
+            ("small tables", "qcow2 image is truncated"),
             ("vmdk vdi vhdx vpc gzip xz zstd zip tar d.vmdk", "truncated"),
             ("sum.gzip sum.zstd sum.tgz", "checksum"),
         ])
