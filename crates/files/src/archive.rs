@@ -110,7 +110,7 @@ impl Members {
                 disks.push(path);
             } else if ends_with(inner, &["iso", "ova", "tar", "zip"])
                 || start.get(510..512) == Some(b"\x55\xaa")
-                || (self.0.len() == 1 && start.contains(&0))
+                || (self.0.len() == 1 && (start.contains(&0) || file.metadata()?.len().is_multiple_of(512)))
             {
                 others.push(path);
             }

@@ -32,6 +32,9 @@ impl Descriptor {
         let mut bytes = vec![0; len as usize];
         file.read_exact_at(&mut bytes, 0)?;
         // VMware pads descriptors with zeros, and writes them in the host's code page.
+        while bytes.ends_with(&[0, 0]) {
+            bytes.truncate(bytes.len() - 2);
+        }
         let text = crate::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
         let mut extents = Vec::new();
         for (index, line) in text.lines().map(|line| line.trim_matches('\0').trim()).enumerate() {
