@@ -5,7 +5,7 @@ use super::Format;
 use super::daemon::stopping;
 use super::image::{ImageAt, ImageName};
 use super::pool_client::patient_pool;
-use super::session::{block_on, conf};
+use super::session::block_on;
 use super::{print, print_json, text};
 use anyhow::bail;
 use cairn_client::image::{self, CreateOptions, Image, ImageError, LockOwner, LockPolicy, OpenMode};
@@ -137,7 +137,8 @@ fn listen(context: &Context, args: &Serve) -> anyhow::Result<(Listener, String)>
             Ok((Listener::unix(path)?, text::nbd_unix_uri(&full)))
         }
         (None, Some(addr)) => {
-            let identity = conf(context)?.load_identity()?;
+            // This one follows renewals of the certificate.
+            let identity = crate::cmd::pool_client::options(context)?.identity;
             let listener = Listener::tcp(addr, identity, Expect::Kind(EntityKind::Client))?;
             let addr = listener.local_addr().unwrap_or(addr);
             Ok((listener, format!("nbds://{addr}")))

@@ -25,7 +25,7 @@ const MADE: &str = "web-made.pem";
 const DAY: Duration = Duration::from_secs(86_400);
 /// Apple refuses certificates that are valid for more than 825 days.
 const VALIDITY: Duration = Duration::from_secs(820 * 86_400);
-/// Age after which a certificate is made anew at the next start.
+/// Age after which a certificate is made anew.
 const AGE_MAX: Duration = Duration::from_secs(790 * 86_400);
 
 /// Returns the configuration for connections of browsers.
@@ -47,6 +47,24 @@ pub fn load(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<Arc<Serve
     // With HTTP/1.1, the seventh tab of a browser gets no connection.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
+}
+
+/// Completes when [`load`] has another certificate than now: its own has grown old, or an operator has replaced theirs.
+pub async fn renewed(dir: &Path, name: &str, address: IpAddr, interval: Duration) {
+    let served = stamp(dir);
+    loop {
+        tokio::time::sleep(interval).await;
+        // A file that is half written, or wrong, must not end the serving.
+        match load(dir, name, address) {
+            Ok(_) if stamp(dir) != served => return,
+            Ok(_) => {}
+            Err(error) => tracing::warn!("the web UI keeps its certificate: {error:#}"),
+        }
+    }
+}
+
+fn stamp(dir: &Path) -> [Option<SystemTime>; 2] {
+    [GIVEN, MADE].map(|file| fs::metadata(dir.join(file)).and_then(|found| found.modified()).ok())
 }
 
 fn is_fresh(path: &Path) -> bool {
@@ -75,6 +93,17 @@ fn make(path: &Path, name: &str, address: IpAddr) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn an_old_certificate_is_renewed_while_it_is_served() {
+        let (dir, address) = (tempfile::tempdir().unwrap(), IpAddr::from([127, 0, 0, 1]));
+        load(dir.path(), "n1", address).unwrap();
+        let renewal = || renewed(dir.path(), "n1", address, Duration::from_millis(1));
+        assert!(tokio::time::timeout(Duration::from_millis(100), renewal()).await.is_err());
+        fs::File::open(dir.path().join(MADE)).unwrap().set_modified(SystemTime::now() - AGE_MAX).unwrap();
+        renewal().await;
+        assert!(is_fresh(&dir.path().join(MADE)));
+    }
 
     #[test]
     fn a_certificate_is_made_once_and_a_given_one_is_preferred() {

@@ -35,6 +35,8 @@ use tokio::sync::watch;
 
 /// Time between two questions for changed users. So long may somebody stay who was removed.
 const USERS_INTERVAL: Duration = Duration::from_secs(2);
+/// Time between two looks at the certificate.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Time between two attempts to listen. Another mgr of the same machine may have the port until it ends.
 const LISTEN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -75,6 +77,7 @@ async fn run(conf: &Path, dir: &Path, name: &str, listen: SocketAddr) -> anyhow:
                 tracing::info!(%listen, "serving the page");
                 tokio::select! {
                     () = serve(listener, Security::Tls(tls), site.clone()) => {}
+                    () = certificate::renewed(dir, name, listen.ip(), RENEWAL_INTERVAL) => {}
                     _ = is_used.wait_for(|is_used| !is_used) => {}
                 }
             }
