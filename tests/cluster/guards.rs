@@ -3,6 +3,8 @@
 use crate::harness::Cluster;
 use crate::harness::served::Served;
 use serde_json::json;
+use std::io::Read;
+use std::process::Stdio;
 
 fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
@@ -55,13 +57,28 @@ fn a_pool_stays_for_clones_elsewhere_and_an_orphan_can_be_removed() {
         "pool create other --size 1 --pg-num 2
          image snap create vms/a@base
          image clone vms/a@base other/clone
+         image snap create other/clone@own
          pool rm vms --confirm vms ! clone other/clone
          image trash mv vms/a
          pool rm vms --confirm vms ! clone other/clone
          pool rm vms --confirm vms --force
          image ls other = its parent cannot be read
+         image snap rm --all other/clone
          image rm other/clone",
     );
+}
+
+#[test]
+fn an_export_keeps_its_image_or_fails() {
+    let cluster = Cluster::small("1GiB");
+    // More than an export reads ahead.
+    std::fs::write(cluster.path("disk"), vec![0xe5; 96 << 20]).unwrap();
+    play(&cluster, "image import disk vms/a");
+    let mut export = cluster.command(&words("image export vms/a -")).stdout(Stdio::piped()).spawn().unwrap();
+    export.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    play(&cluster, "image ls = (reader)\nimage rm vms/a ! (reader)\nimage rm vms/a --force");
+    let rest = export.wait_with_output().unwrap();
+    assert!(!rest.status.success() && !rest.stdout.contains(&0));
 }
 
 #[test]

@@ -80,11 +80,15 @@ pub struct ImageAt {
 }
 
 impl ImageAt {
-    /// Opens it in its pool, for reading.
+    /// Opens it in its pool, for reading. The reader of the current content is a dependant until it closes the image.
     pub async fn open(&self, pool: &Pool) -> Result<Image<Pool>, ImageError> {
         match &self.snap {
             Some(snap) => Image::open_snapshot(pool, &self.image.image, snap).await,
-            None => Image::open(pool, &self.image.image, OpenMode::ReadOnly).await,
+            None => {
+                let image = Image::open(pool, &self.image.image, OpenMode::ReadOnly).await?;
+                image.announce().await;
+                Ok(image)
+            }
         }
     }
 }

@@ -1,9 +1,8 @@
 //! Parses and formats sizes, times and UUIDs.
 
 pub use crate::units::*;
+pub use cairn_files::nbd_unix_uri;
 use cairn_types::{Fsid, OsdId};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 /// Binary units, largest first.
 const UNITS: [(&str, u64); 5] =
@@ -57,20 +56,6 @@ pub fn counted(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
-/// The URI of an NBD server's unix socket. All characters are escaped that have a meaning for a shell, for
-/// QEMU or in a URI.
-pub fn nbd_unix_uri(socket: &Path) -> String {
-    let mut uri = "nbd+unix:///?socket=".to_owned();
-    for byte in socket.as_os_str().as_bytes() {
-        match byte {
-            b'/' | b'-' | b'_' | b'.' | b'~' => uri.push(char::from(*byte)),
-            byte if byte.is_ascii_alphanumeric() => uri.push(char::from(*byte)),
-            byte => uri += &format!("%{byte:02X}"),
-        }
-    }
-    uri
-}
-
 /// The name of an OSD, such as `osd.3`. A negative number means that it is not known yet.
 pub fn osd(number: i32) -> String {
     if number < 0 { "not assigned".to_owned() } else { OsdId(number).to_string() }
@@ -102,6 +87,7 @@ pub fn bytes(count: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::path::Path;
     use std::time::Duration;
 
     #[test]

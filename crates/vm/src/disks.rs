@@ -118,6 +118,8 @@ impl Disks {
             if !is_read_only && !is_running {
                 opened.acquire_lock().await.map_err(failed)?;
             }
+            // A CD that was ejected is still read until the VM stops.
+            opened.announce().await;
             if name == VARIABLES && !is_running {
                 fill_variables(&opened).await?;
             }

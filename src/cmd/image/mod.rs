@@ -12,7 +12,7 @@ use crate::cmd::act;
 use cairn_admin::Call;
 use cairn_admin::actions::{clone, image, mirror, transfer};
 
-pub use cairn_admin::name::{ImageAt, ImageName, SnapName};
+pub use cairn_admin::name::{ImageAt, ImageName};
 
 /// Subcommands of `cairn image`.
 #[derive(clap::Subcommand)]

@@ -86,13 +86,9 @@ async fn serve(context: &Context, args: &Serve) -> anyhow::Result<()> {
                 Err(error) => return Err(error.into()),
             }
         }
-        let mode = match is_read_only {
-            true => OpenMode::ReadOnly,
-            false => OpenMode::ReadWrite(LockPolicy::Keep),
-        };
-        let image = match &name.snap {
-            Some(snap) => Image::open_snapshot(&pool, &image_name.image, snap).await?,
-            None => Image::open(&pool, &image_name.image, mode).await?,
+        let image = match is_read_only {
+            true => name.open(&pool).await?,
+            false => Image::open(&pool, &image_name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?,
         };
         anyhow::Ok((image, (pool.client().clone(), pool.pool_id())))
     };

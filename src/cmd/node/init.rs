@@ -33,7 +33,7 @@ pub fn run(context: &Context, Args { single, machine: args }: &Args) -> anyhow::
     let ports = machine.free_ports(4)?;
     let node = NodeConf { name, address, cluster_address, bind, authority: ports[0], witness: false };
 
-    let (fsid, now) = (Fsid(random_uuid()?), SystemTime::now());
+    let (fsid, now) = (Fsid(random_uuid()), SystemTime::now());
     let ca = ClusterCa::create(fsid, now)?;
     let monitors: Vec<_> = ports[1].all().collect();
     let mut daemons = Vec::new();

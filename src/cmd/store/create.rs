@@ -44,7 +44,7 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let options = CreateOptions {
         cluster: args.fsid.map_or([0; 16], |fsid| fsid.0),
         osd: args.osd.unwrap_or(-1),
-        store: random_uuid()?,
+        store: random_uuid(),
         log_bytes: args.log_size,
         index_bytes: args.index_size,
         force: args.force,

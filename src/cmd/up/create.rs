@@ -15,7 +15,7 @@ const OSD_BYTES_DEFAULT: u64 = 10 << 30;
 /// Creates certificates, configuration files and the initial state of the monitors. The OSDs' stores are
 /// created later, when the monitors can assign their numbers.
 pub fn create(layout: &Layout, args: &Args) -> anyhow::Result<()> {
-    let fsid = random_uuid()?;
+    let fsid = random_uuid();
     let plan = ClusterPlan {
         fsid: Fsid(fsid),
         now: SystemTime::now(),

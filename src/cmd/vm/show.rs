@@ -1,15 +1,21 @@
 //! `cairn vm ls`, `show` and `why`.
 
 use crate::cmd::output::columns;
+use crate::cmd::pool_client::client;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use cairn_admin::name::ImageName;
+use cairn_admin::sentence;
 use cairn_api::document::vms;
-use cairn_ha::VmName;
+use cairn_ha::{Phase, VmName};
 use cairn_mon_api::WholeVm;
 use cairn_mon_api::hardware::{CpuModel, DiskKind, Link};
 use cairn_types::Timestamp;
 use serde_json::{Value, json};
+use std::time::Duration;
+
+/// Longest wait for one operation while the images of a VM are checked.
+const IMAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Selects a VM.
 #[derive(clap::Args)]
@@ -118,7 +124,7 @@ fn link(link: &Link) -> String {
 }
 
 pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
-    let vm = block_on(async { Ok(context.session().await?.mon.vm(name).await?.vm) })?;
+    let WholeVm { vm, hardware } = block_on(async { Ok(context.session().await?.mon.vm(name).await?) })?;
     let timeline = &vm.placement.timeline;
     let start = timeline.first().map_or(Timestamp(0), |(at, _)| *at);
     if context.format == Format::Json {
@@ -128,10 +134,16 @@ pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         return print_json(&steps.collect::<Vec<_>>());
     }
     let now = Timestamp(now_ms());
-    let head = match timeline.is_empty() {
+    let mut head = match timeline.is_empty() {
         true => format!("VM {name} has not been started yet.\n"),
         false => format!("The last change of VM {name} began {} ago.\n", text::age(now.since_ms(start))),
     };
+    if vm.placement.phase != Phase::Started {
+        let unusable = block_on(async {
+            Ok(cairn_vm::unusable_images(&client(context).await?, &hardware, IMAGE_TIMEOUT).await)
+        })?;
+        head.extend(unusable.into_iter().map(|error| format!("Checked now: {}.\n", sentence(&error.into()))));
+    }
     let rows = timeline
         .iter()
         .map(|(at, what)| [format!("{:.3} s", at.since_ms(start) as f64 / 1_000.0), what.to_string()]);

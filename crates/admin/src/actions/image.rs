@@ -132,14 +132,7 @@ impl Action for Resize {
             target.explain(image.resize(size, size < current).await).await
         })
         .await?;
-        let hint = target
-            .running_vm()
-            .await
-            .map(|vm| format!(" VM {vm} sees the new size after it is stopped and started."));
-        done(
-            format!("Resized image {name} to {}.{}", bytes(size), hint.unwrap_or_default()),
-            sized(name, size),
-        )
+        done(format!("Resized image {name} to {}.", bytes(size)), sized(name, size))
     }
 }
 

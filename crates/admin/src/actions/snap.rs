@@ -1,7 +1,7 @@
 //! Snapshots of images.
 
 use super::prelude::*;
-use super::target::{Target, shared};
+use super::target::Target;
 use crate::dependants::{Dependant, readers, refuse};
 use crate::name::{ImageAt, SnapName};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
@@ -163,7 +163,8 @@ impl Action for Remove {
         if !self.force {
             check_mirror(&target, "remove", &snaps).await?;
         }
-        let remove = async |image: &Image<_>| {
+        let image = Image::open_for_removal(&target.pool, &name.image).await?;
+        let removed = async {
             for (count, snap) in snaps.iter().enumerate() {
                 match image.remove_snapshot(snap).await {
                     Ok(()) => {}
@@ -175,7 +176,9 @@ impl Action for Remove {
             }
             Ok(())
         };
-        shared(&target.pool, &name.image, remove).await?;
+        let (removed, closed) = (removed.await, image.close().await);
+        removed?;
+        closed?;
         let text = match self.all {
             false => format!("Removed snapshot {}.", self.name),
             true => format!("Removed {} of {name}.", text::counted(snaps.len() as u64, "snapshot")),

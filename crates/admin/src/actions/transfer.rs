@@ -39,7 +39,7 @@ pub struct Import {
     /// Pool and name of the new image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
-    /// Size of the image; required for a pipe [default: size of the disk, rounded up to 512 bytes]
+    /// Size of the image [default: size of the disk, rounded up to 512 bytes]
     #[arg(long, value_parser = text::parse_disk_size)]
     size: Option<u64>,
     /// Copy the bytes as they are, whatever their format

@@ -186,8 +186,7 @@ impl Action for Create {
             bail!("VMs need a cluster of several machines: `cairn node init` creates one");
         }
         let nets = self.net.iter().filter_map(CreateNet::link).map(net).collect();
-        let mut hardware =
-            Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid()?)) };
+        let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
         let mut spec = Spec::default();
         self.settings.apply(&mut hardware, &mut spec);
         // What is wrong is better said before gigabytes are copied.

@@ -49,7 +49,7 @@ pub(super) struct Settings {
 enum Cpu {
     /// x86-64-v2 and AES, which every machine has
     Common,
-    /// All of its machine; live migration then needs the same processor
+    /// All of its machine; it cannot be migrated live then
     Host,
 }
 

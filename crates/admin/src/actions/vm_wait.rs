@@ -37,7 +37,9 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
         let (phase, why) = (vm.placement.phase, vm.describe());
         match phase {
             Phase::Started => return Ok(vm),
-            Phase::Error | Phase::Stopped => bail!("VM {name} is {phase}: {why}"),
+            Phase::Error | Phase::Stopped => {
+                bail!("VM {name} is {phase}: {why}; `cairn vm why {name}` shows more")
+            }
             _ if vm.placement.waits_for.is_some() && since.elapsed() > LACK_TIMEOUT => {
                 bail!("VM {name} does not run yet, and starts as soon as it can: {why}")
             }

@@ -2,13 +2,14 @@
 
 use crate::text;
 use anyhow::{Context, anyhow, bail};
+use cairn_net::random_u64;
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileDevice, FileMedium, OpenError};
 use cairn_store::format::superblock::Superblock;
 use cairn_store::{CreateOptions, Engine, StoreError};
 use cairn_types::Fsid;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -120,12 +121,7 @@ pub fn refuse_content(medium: &FileMedium, path: &Path, option: &str) -> anyhow:
 }
 
 /// A random (version 4) UUID.
-pub fn random_uuid() -> anyhow::Result<[u8; 16]> {
-    let mut bytes = [0; 16];
-    File::open("/dev/urandom")
-        .and_then(|mut source| source.read_exact(&mut bytes))
-        .context("cannot read random bytes from /dev/urandom")?;
-    bytes[6] = bytes[6] & 0x0f | 0x40;
-    bytes[8] = bytes[8] & 0x3f | 0x80;
-    Ok(bytes)
+pub fn random_uuid() -> [u8; 16] {
+    let random = u128::from(random_u64()) << 64 | u128::from(random_u64());
+    Fsid::from_random(random.to_le_bytes()).0
 }

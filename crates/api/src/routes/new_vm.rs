@@ -12,7 +12,6 @@ use cairn_admin::actions::vm_create;
 use cairn_ha::VmName;
 use serde::Deserialize;
 use serde_json::json;
-use std::fmt::Write;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 

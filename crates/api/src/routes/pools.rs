@@ -11,7 +11,6 @@ use axum::http::StatusCode;
 use cairn_admin::actions::pool;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::fmt::Write;
 use utoipa::ToSchema;
 use utoipa_axum::routes;
 

@@ -112,7 +112,7 @@ pub type Show<'a> = &'a dyn Fn(&str) -> anyhow::Result<()>;
 pub fn run(args: &Args, show: Show<'_>) -> anyhow::Result<serde_json::Value> {
     if args.create {
         let options =
-            CreateOptions { osd: -1, store: random_uuid()?, force: args.force, ..CreateOptions::default() };
+            CreateOptions { osd: -1, store: random_uuid(), force: args.force, ..CreateOptions::default() };
         let superblock = make(&args.device, args.size, &options)?;
         if args.beside_fio {
             lay_out(args, &superblock)?;

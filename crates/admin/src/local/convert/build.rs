@@ -37,8 +37,8 @@ pub async fn build(layout: &Layout, old: &Old, survey: &Survey) -> anyhow::Resul
 }
 
 fn create(layout: &Layout, mons: u8, osds: &[NewOsd]) -> anyhow::Result<()> {
-    let (fsid, now) = (Fsid(random_uuid()?), SystemTime::now());
-    let seed = u128::from_le_bytes(random_uuid()?) as u64;
+    let (fsid, now) = (Fsid(random_uuid()), SystemTime::now());
+    let seed = u128::from_le_bytes(random_uuid()) as u64;
     let plan = ClusterPlan { fsid, now, mons, osds: 0, osd_bytes: 0, seed };
     create_cluster(layout, &plan, |staged| found_monitors(staged, fsid))?;
 
