@@ -103,7 +103,7 @@ async fn create_as(
         None => DaemonConf::load(&layout.daemon_conf(&name))?.identity.replace(&identity)?,
     }
     let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
-    if let Err(error) = store::make(layout, &conf, osd, disk.as_ref()).await {
+    if let Err(error) = store::make(layout, &conf, map, osd, disk.as_ref()).await {
         if is_new {
             undo(session, layout, map, osd, &error).await;
         }

@@ -9,7 +9,7 @@ use cairn_store::CreateOptions;
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
-use cairn_types::{OsdId, OsdMap};
+use cairn_types::{Level, OsdId, OsdMap};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -76,8 +76,21 @@ fn stable(links: &Path, path: &Path) -> PathBuf {
     links.into_iter().find(is_same).unwrap_or_else(|| path.to_owned())
 }
 
+/// The index region of a new store, where it differs from the store's default. That gives a small device an eighth,
+/// because the index of level 1 cannot grow. What is free of the region holds no data.
+fn index_bytes(level: Level, device_bytes: u64) -> Option<u64> {
+    const LEAST: u64 = 24 << 20;
+    (level > Level::FIRST && device_bytes / 8 > LEAST).then(|| (device_bytes / 32).max(LEAST))
+}
+
 /// Creates the store of an OSD whose number is free or was destroyed. Without a disk, it is a new file.
-pub async fn make(layout: &Layout, conf: &DaemonConf, osd: OsdId, disk: Option<&Disk>) -> anyhow::Result<()> {
+pub async fn make(
+    layout: &Layout,
+    conf: &DaemonConf,
+    map: &OsdMap,
+    osd: OsdId,
+    disk: Option<&Disk>,
+) -> anyhow::Result<()> {
     let Role::Osd(own) = &conf.role else { bail!("{} is not an OSD", conf.name) };
     let admin = ClientConf::load(&layout.client_conf())?;
     let half = half_made(&own.store);
@@ -93,7 +106,11 @@ pub async fn make(layout: &Layout, conf: &DaemonConf, osd: OsdId, disk: Option<&
         monitors: admin.monitors,
         store: disk.map_or(half.clone(), |disk| disk.path.clone()),
         len_bytes: disk.is_none().then_some(own.store_bytes),
-        options: CreateOptions { force: disk.is_some_and(|disk| disk.is_wiped), ..CreateOptions::default() },
+        options: CreateOptions {
+            force: disk.is_some_and(|disk| disk.is_wiped),
+            index_bytes: index_bytes(map.levels.cluster, disk.map_or(own.store_bytes, |disk| disk.len_bytes)),
+            ..CreateOptions::default()
+        },
         id: Some(osd),
         class: None,
         weight: None,
@@ -167,6 +184,13 @@ mod tests {
     use cairn_store::device::file::FileDevice;
     use cairn_types::{CrushBlob, Epoch, Fsid, OsdInfo, OsdUuid, Timestamp};
     use std::time::SystemTime;
+
+    #[test]
+    fn only_an_index_that_can_grow_starts_small() {
+        assert_eq!(index_bytes(Level::FIRST, 1 << 30), None);
+        let regions = [128 << 20, 256 << 20, 1 << 30, 1 << 40].map(|bytes| index_bytes(Level::NEWEST, bytes));
+        assert_eq!(regions, [None, Some(24 << 20), Some(32 << 20), Some(32 << 30)]);
+    }
 
     #[test]
     fn a_disk_is_empty_after_its_store_was_erased() {
