@@ -65,6 +65,7 @@ fn is_standard(file: &Path) -> bool {
 
 /// Carries out an action, and prints its result.
 fn act<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<()> {
+    call.request.check()?;
     let done = session::block_on(async { context.admin(call.request.dir()).await?.carry_out(call).await })?;
     print_line(context.format, &done.text, &done.output)
 }

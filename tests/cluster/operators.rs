@@ -114,6 +114,8 @@ struct Known {
     is_protected: Option<bool>,
     is_scheduled: Option<bool>,
     vms: BTreeSet<String>,
+    /// The VM that was created with it.
+    made_for: Option<String>,
     /// The step that last asked for its removal.
     doomed_at: Option<u64>,
 }
@@ -227,7 +229,7 @@ impl Model {
             23 | 24 => (request("vm set", vm, json!({pick(rng, &["attach", "iso"]): name})), Effect::Nothing),
             _ => (
                 request("vm rm", vm, json!({"disks": true})),
-                self.removable(vm, |known| known.vms.contains(vm)),
+                self.removable(vm, |known| known.vms.contains(vm) && known.made_for.as_deref() == Some(vm)),
             ),
         }
     }
@@ -316,6 +318,13 @@ fn what_was_not_removed_reads_right_and_every_vm_starts() {
         }
         let vm = (request.0.starts_with("vm ") && is_done != Some(false)).then(|| request.1[0].1.clone());
         model.look(&operator, step, &killed_vm.into_iter().chain(vm.clone()).collect::<Vec<_>>());
+        if let ("vm create", Effect::Creates(name, _), Some(_)) = (request.0, &effect, &vm) {
+            model
+                .images
+                .values_mut()
+                .filter(|known| known.name == *name)
+                .for_each(|known| known.made_for = vm.clone());
+        }
         killed_vm = vm.filter(|_| is_done.is_none());
         match (effect, is_done) {
             (Effect::Renames(id, to), Some(true)) => assert_eq!(model.images[&id].name, to),
@@ -353,7 +362,12 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
         (request("image rename", "p/db", none()).and("to", "p/db.old"), ""),
         (request("pool set", "p", none()).and("key", "name").and("value", "q"), ""),
         (request("vm rm", "web", json!({"disks": true})), ""),
-        (request("vm rm", "db", none()), ""),
+        (request("image create", "q/db", json!({"size": "1M"})), ""),
+        (request("vm set", "db", json!({"attach": "q/db"})), ""),
+        // It takes its renamed disk, and leaves the one that only has its name.
+        (request("vm rm", "db", json!({"disks": true})), ""),
+        (request("image rm", "q/db.old", none()), "there is no image"),
+        (request("image rm", "q/db", none()), ""),
         (request("pool rm", "q", json!({"confirm": "q"})), ""),
     ];
     let tell = |ask: fn(&Operator, &Request) -> Result<Value, String>| {

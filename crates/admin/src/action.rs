@@ -28,6 +28,11 @@ pub trait Action: clap::Args + Send + 'static {
         None
     }
 
+    /// Refuses what is wrong whatever the cluster says, before it is asked.
+    fn check(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
+
     /// Does the work. Only [`Admin::carry_out`] calls it, which checks the right and writes the audit entry.
     async fn run(&self, admin: &Admin) -> Outcome<Self>;
 }

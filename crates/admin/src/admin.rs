@@ -71,6 +71,7 @@ impl Admin {
     /// Checks the caller's right, does the action, and writes its audit entry.
     pub async fn carry_out<A: Action>(&self, call: &Call<A>) -> Outcome<A> {
         self.require(A::RIGHT, call.request.subject().as_deref())?;
+        call.request.check()?;
         self.command.replace(call.command.clone());
         let outcome = call.request.run(self).await;
         self.audit(outcome.as_ref().err()).await;

@@ -56,13 +56,13 @@ impl Dependant {
     fn remedy(&self) -> String {
         match self {
             Dependant::Vm(vm) => {
-                format!("take the image out first with `cairn vm set {vm} --detach IMAGE`, or remove the VM")
+                format!("detach the image from VM {vm} first (see `cairn vm set --help`)")
             }
             Dependant::Clone(_) => "flatten or remove the clone first".to_owned(),
             Dependant::Protected(_) => "unprotect the snapshot first".to_owned(),
             Dependant::Reader(..) | Dependant::Writer(..) => "stop that client first".to_owned(),
             Dependant::Schedule | Dependant::Mirror(_) => "end the schedule first".to_owned(),
-            Dependant::Source(_) => "promote this copy first".to_owned(),
+            Dependant::Source(_) => "make sure that its schedule in the other cluster has ended".to_owned(),
         }
     }
 }
@@ -80,7 +80,9 @@ pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()>
         let more = names.split_off(NAMED_MAX).len();
         names.push(format!("and {more} more"));
     }
-    bail!("cannot {what}: it is in use by {}; {}, or add --force", names.join(", "), first.remedy())
+    // This cluster cannot know the schedules of another one.
+    let or = if matches!(first, Dependant::Source(_)) { "and" } else { "or" };
+    bail!("cannot {what}: it is in use by {}; {}, {or} add --force", names.join(", "), first.remedy())
 }
 
 /// Reads the schedules; `query` says whether with the peers' secrets.
@@ -160,8 +162,7 @@ impl References {
         all.extend(
             protected.map(|snap| Dependant::Protected(format!("{}/{name}@{}", pool.pool_name(), snap.name))),
         );
-        let source = or_gone(image::standing(pool, name).await)?.mirror.map(|mirror| mirror.source);
-        all.extend(source.filter(|source| !source.is_empty()).map(Dependant::Source));
+        all.extend(source(pool, name).await?);
         all.extend(readers(pool, name).await?);
         Ok(all)
     }
@@ -188,6 +189,12 @@ pub(crate) fn or_gone<T: Default>(read: Result<T, ImageError>) -> Result<T, Imag
         Err(ImageError::Op(error)) if error.is_not_found() => Ok(T::default()),
         read => read,
     }
+}
+
+/// The image in another cluster that this one follows.
+pub(crate) async fn source(pool: &Pool, name: &str) -> Result<Option<Dependant>, ImageError> {
+    let source = or_gone(image::standing(pool, name).await)?.mirror.map(|mirror| mirror.source);
+    Ok(source.filter(|source| !source.is_empty()).map(Dependant::Source))
 }
 
 /// The clients that have an image open.

@@ -4,6 +4,7 @@ use crate::cmd::output::columns;
 use crate::cmd::pool_client::client;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
+use cairn_admin::actions::vm::IMAGE_TIMEOUT;
 use cairn_admin::name::ImageName;
 use cairn_admin::sentence;
 use cairn_api::document::vms;
@@ -12,10 +13,6 @@ use cairn_mon_api::WholeVm;
 use cairn_mon_api::hardware::{CpuModel, DiskKind, Link};
 use cairn_types::Timestamp;
 use serde_json::{Value, json};
-use std::time::Duration;
-
-/// Longest wait for one operation while the images of a VM are checked.
-const IMAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Selects a VM.
 #[derive(clap::Args)]

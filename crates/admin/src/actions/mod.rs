@@ -25,6 +25,7 @@ pub mod vm;
 pub mod vm_create;
 mod vm_images;
 mod vm_net;
+mod vm_owner;
 pub mod vm_settings;
 mod vm_wait;
 

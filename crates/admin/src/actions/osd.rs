@@ -118,13 +118,18 @@ impl Action for Destroy {
     const RIGHT: &str = OSDS;
     type Output = Marked;
 
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+    fn check(&self) -> anyhow::Result<()> {
         let osd = self.osd;
         if !self.yes {
             return Err(invalid(format!(
                 "destroying {osd} gives up its data for good: say --yes if that is meant"
             )));
         }
+        Ok(())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let osd = self.osd;
         let marked = mark(admin, &[osd], "destroyed", OsdCommand::Destroy { osd, confirmed: true }).await?;
         done(format!("{osd} is destroyed; its number waits for a new store."), marked.output)
     }
@@ -148,13 +153,18 @@ impl Action for Lost {
     const RIGHT: &str = OSDS;
     type Output = Marked;
 
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+    fn check(&self) -> anyhow::Result<()> {
         let osd = self.osd;
         if !self.yes {
             return Err(invalid(format!(
                 "writes that only {osd} has would be lost for good: say --yes if that is meant"
             )));
         }
+        Ok(())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let osd = self.osd;
         let marked = mark(admin, &[osd], "lost", OsdCommand::Lost { osd, confirmed: true }).await?;
         done(format!("{osd} is given up as lost; nothing waits for its data any more."), marked.output)
     }

@@ -246,13 +246,18 @@ impl Action for MarkLost {
     const RIGHT: &str = OSDS;
     type Output = GivenUp;
 
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+    fn check(&self) -> anyhow::Result<()> {
         let pg = self.pg;
         if !self.yes {
             return Err(invalid(format!(
                 "this deletes the unfound objects of {pg} for good; confirm with --yes"
             )));
         }
+        Ok(())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let pg = self.pg;
         let (pool, since) = (pool_of(admin.client().await?, pg).await?, Instant::now());
         let mut deleted = 0;
         let unfound = loop {

@@ -76,6 +76,10 @@ impl Action for Set {
     const RIGHT: &str = POOLS;
     type Output = Setting;
 
+    fn check(&self) -> anyhow::Result<()> {
+        if self.key == "trash" { Ok(()) } else { parse(&self.key, &self.value).map(drop) }
+    }
+
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (name, key, value) = (self.name.clone(), self.key.clone(), self.value.clone());
         let understood = if key == "trash" {
@@ -158,13 +162,18 @@ impl Action for Remove {
         Some(self.name.clone())
     }
 
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+    fn check(&self) -> anyhow::Result<()> {
         let name = self.name.clone();
         if self.confirm.as_ref() != Some(&name) {
             return Err(invalid(format!(
                 "this destroys all data in pool '{name}'; confirm with --confirm {name}"
             )));
         }
+        Ok(())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = self.name.clone();
         if !self.force {
             let (pool, word) = (admin.pool(&name).await?, ShellWord(&name));
             let stays = || {

@@ -104,8 +104,12 @@ impl Action for Add {
         } else {
             ScheduleCommand::Set { image: path(name), every_ms, keep, to: to.clone() }
         };
-        admin.change(Request::Schedule(command)).await?;
-        let (every, to) = (text::time_in_words(Duration::from_millis(every_ms)), to.map(|to| to.to_string()));
+        let every = text::time_in_words(Duration::from_millis(every_ms));
+        admin
+            .change(Request::Schedule(command))
+            .await
+            .with_context(|| format!("cannot schedule a snapshot every {every}"))?;
+        let to = to.map(|to| to.to_string());
         let copy = to.as_ref().map(|to| format!(" A copy in {to} follows.")).unwrap_or_default();
         let text = format!("{name} gets a snapshot every {every}. These stay: {}.{copy}", keep.in_words());
         done(

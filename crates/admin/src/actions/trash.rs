@@ -72,6 +72,9 @@ impl Action for Restore {
             pool: self.name.pool.clone(),
             image: self.new_name.as_ref().unwrap_or(&entry.image.name).clone(),
         };
+        if image::id_of(&pool, &name.image).await.is_ok_and(|id| id != entry.id) {
+            bail!("image '{name}' already exists; choose another name with --as");
+        }
         entry.restore(&pool, &name.image).await?;
         Target::find(admin, &name).await?.tell_name(Some(&name.image)).await?;
         done(format!("Restored image {name}."), named(&name))

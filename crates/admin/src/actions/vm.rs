@@ -2,9 +2,10 @@
 
 use super::prelude::*;
 use super::target::Target;
+use super::vm_owner::{is_named_after, owner};
 pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{destination, until_it_has_moved, until_it_runs, until_it_stops};
-use crate::dependants::{clients, leads_to, or_gone};
+use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
 use cairn_client::image::{self, ImageError};
 use cairn_ha::{Command, Vm, VmName};
@@ -41,12 +42,29 @@ async fn as_it_is(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> 
     done(format!("VM {name} is {}.", placed.state), placed)
 }
 
+/// Longest wait for one operation while the images of a VM are checked.
+pub const IMAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+async fn unusable_images(
+    admin: &Admin,
+    name: &VmName,
+) -> anyhow::Result<Vec<impl std::error::Error + Send + Sync + use<>>> {
+    let hardware = admin.mon().vm(name).await?.hardware;
+    Ok(cairn_vm::unusable_images(admin.client().await?, &hardware, IMAGE_TIMEOUT).await)
+}
+
 pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     ask(admin, Command::Start { vm: name.clone() }).await?;
     if !admin.waits() {
         return as_it_is(admin, name).await;
     }
-    let placed = placed(name, &until_it_runs(&admin.session, name).await?);
+    let started = until_it_runs(&admin.session, name).await;
+    if started.is_err()
+        && let Ok(Some(cause)) = unusable_images(admin, name).await.map(|all| all.into_iter().next())
+    {
+        return Err(anyhow::Error::from(cause).context(format!("VM {name} cannot start")));
+    }
+    let placed = placed(name, &started?);
     done(format!("VM {name} runs on {}.", placed.node.as_deref().unwrap_or_default()), placed)
 }
 
@@ -189,23 +207,28 @@ pub struct Remove {
 }
 
 impl Remove {
-    /// Checks that one of the VM's images can be removed. Returns it with its time in the trash; `None` if it is gone.
-    async fn removable<'a>(
-        &self,
+    /// Finds one of the VM's images under its current name; `None` if it is gone.
+    async fn find<'a>(
         admin: &'a Admin,
-        name: &ImageName,
+        mut name: ImageName,
         reference: &ImageId,
-    ) -> anyhow::Result<Option<(Target<'a>, Option<Duration>)>> {
-        admin.require(POOLS, Some(&name.pool))?;
-        let target = match Target::find(admin, name).await {
-            Err(error) if matches!(error.downcast_ref(), Some(ImageError::NotFound { .. })) => {
+    ) -> anyhow::Result<Option<Target<'a>>> {
+        if let Some(id) = &reference.id {
+            let Some(now) = image::name_by_id(&admin.pool(&name.pool).await?, id).await? else {
                 return Ok(None);
-            }
-            found => found?,
-        };
-        if !leads_to(reference, &target.pool, &name.image, &target.id) {
-            return Ok(None);
+            };
+            name.image = now;
         }
+        match Target::find(admin, &name).await {
+            Err(error) if matches!(error.downcast_ref(), Some(ImageError::NotFound { .. })) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Checks that an image can be removed. Returns its time in the trash.
+    async fn removable(&self, admin: &Admin, target: &Target<'_>) -> anyhow::Result<Option<Duration>> {
+        let name = &target.name;
+        admin.require(POOLS, Some(&name.pool))?;
         let keep = image::trash_keeps(&target.pool).await?;
         let count = or_gone(image::snapshots(&target.pool, &name.image).await)?.len();
         if count > 0 && keep.is_none() {
@@ -217,7 +240,7 @@ impl Remove {
                 bail!("cannot remove image {name}: it is in use by {client}; stop that client first");
             }
         }
-        Ok(Some((target, keep)))
+        Ok(keep)
     }
 }
 
@@ -236,38 +259,40 @@ impl Action for Remove {
         if vm.placement.occupies().is_some() {
             bail!("VM {name} is {}; stop it first: `cairn vm shutdown {name}`", vm.placement.phase);
         }
-        // Others, such as an ISO for several VMs, were not made for this one.
-        let is_own = |image: &&ImageId| {
-            image
-                .name
-                .strip_prefix(&name.to_string())
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-        };
-        let (mut images, mut doomed) = (Vec::new(), Vec::new());
-        for reference in hardware.images().filter(is_own) {
-            let Some(pool) = map.pools.get(&reference.pool) else { continue };
-            let image = ImageName { pool: pool.name.clone(), image: reference.name.clone() };
-            if self.disks {
-                // All are checked first: without the VM, nothing would lead to the rest.
-                doomed.extend(self.removable(admin, &image, reference).await?);
+        let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
+        for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {
+            let image = ImageName::of(reference, &map);
+            if !self.disks {
+                // The OSDs need not answer for this.
+                images.extend(is_named_after(&image.image, name).then(|| image.to_string()));
+                left.push(image.to_string());
+            } else if let Some(target) = Remove::find(admin, image, reference).await? {
+                let owner = owner(&target.pool, &target.id).await?;
+                if owner.map_or(is_named_after(&target.name.image, name), |owner| owner == hardware.uuid) {
+                    images.push(target.name.to_string());
+                    // All are checked first: without the VM, nothing would lead to the rest.
+                    doomed.push((self.removable(admin, &target).await?, target));
+                } else {
+                    left.push(target.name.to_string());
+                }
             }
-            images.push(image.to_string());
         }
         ask(admin, Command::Remove { vm: name.clone() }).await?;
-        for (target, keep) in doomed {
-            target
-                .remove(keep)
-                .await
-                .with_context(|| format!("VM {name} is removed, but not all of {}", images.join(", ")))?;
+        let mut text = format!("VM {name} is removed.");
+        for (keep, target) in doomed {
+            let in_part = || format!("VM {name} is removed, but not all of {}", images.join(", "));
+            let until = target.remove(keep).await.with_context(in_part)?;
+            text +=
+                &format!(" {} is {}.", target.name, if until.is_some() { "in the trash" } else { "deleted" });
         }
-        let text = match images.first().filter(|_| !self.disks) {
-            None => format!("VM {name} is removed."),
-            Some(first) => format!(
-                "VM {name} is removed. Its images are left: {}. `cairn image rm {}` removes one.",
-                images.join(", "),
+        if let Some(first) = left.first() {
+            let which = if self.disks { "Images that were only attached" } else { "Its images" };
+            text += &format!(
+                " {which} are left: {}. `cairn image rm {}` removes one.",
+                left.join(", "),
                 ShellWord(first)
-            ),
-        };
+            );
+        }
         done(text, RemovedVm { removed: name.to_string(), images, images_removed: self.disks })
     }
 }

@@ -142,7 +142,7 @@ impl Create {
         if self.uefi {
             let variables = match is_adopted && image::info(&images.pool, &images.name(".uefi")).await.is_ok()
             {
-                true => existing(admin, &self.name, &own(".uefi"), DiskKind::Disk).await?.image,
+                true => images.adopt(".uefi", hardware.uuid).await?,
                 false => images.empty(".uefi", UEFI_VARIABLES_LEN).await?,
             };
             hardware.firmware = Firmware::Uefi { variables };
@@ -158,13 +158,13 @@ impl Create {
             Some(Source::Image(iso)) => Some(existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?),
         };
         let image = match from {
-            _ if is_adopted => existing(admin, &self.name, &own(""), DiskKind::Disk).await?.image,
+            _ if is_adopted => images.adopt("", hardware.uuid).await?,
             None => images.empty("", size.unwrap_or(DISK_LEN)).await?,
             Some(Source::File(file)) => images.file("", &file, size, false).await?,
             Some(Source::Image(image)) => images.copy(&image, size).await?,
         };
         hardware.disks = [Disk { image, kind: DiskKind::Disk }].into_iter().chain(cd).chain(seed).collect();
-        images.finish().await
+        images.finish(hardware.uuid).await
     }
 }
 
@@ -191,7 +191,6 @@ impl Action for Create {
         self.settings.apply(&mut hardware, &mut spec);
         // What is wrong is better said before gigabytes are copied.
         hardware.check().map_err(invalid)?;
-        let memory = text::size(hardware.memory_mib << 20);
         let mut images = Images::new(admin, &self.pool, name).await?;
         if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, iso).await {
             images.discard().await;
@@ -213,7 +212,7 @@ impl Action for Create {
             )?,
             false => start(admin, name).await?,
         };
-        done(format!("{text} It has {memory} of memory and a disk of {disk}."), output)
+        done(format!("{text} Its disk has {disk}."), output)
     }
 }
 

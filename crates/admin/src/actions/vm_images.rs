@@ -3,12 +3,14 @@
 use super::prelude::*;
 use super::target::shared;
 use super::transfer::{check_free, discard, steps};
-use crate::name::ImageAt;
+use super::vm_owner::set_owner;
+use super::vm_settings::existing;
+use crate::name::{ImageAt, ImageName};
 use cairn_client::image::{self, CreateOptions, Image, LockPolicy, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_files::{Import, Origin};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::hardware::{DiskKind, ImageId};
 
 /// Images are finished together, when all are filled. Until then the next attempt replaces them, so a creation that was
 /// killed can be repeated.
@@ -47,6 +49,14 @@ impl<'a> Images<'a> {
         self.unfinished.push(image.clone());
         self.admin.interruptible(copy(&image)).await?;
         Ok(self.reference(&image))
+    }
+
+    /// Takes an image that already has the name that it would get.
+    pub async fn adopt(&self, suffix: &str, uuid: u128) -> anyhow::Result<ImageId> {
+        let name = ImageName { pool: self.pool.pool_name().to_owned(), image: self.name(suffix) };
+        let disk = existing(self.admin, self.vm, &name, DiskKind::Disk).await?;
+        set_owner(&self.pool, &image::id_of(&self.pool, &name.image).await?, uuid).await?;
+        Ok(disk.image)
     }
 
     pub async fn empty(&mut self, suffix: &str, size: u64) -> anyhow::Result<ImageId> {
@@ -106,11 +116,12 @@ impl<'a> Images<'a> {
         shared(&pool, &from.image.image, copy).await
     }
 
-    pub async fn finish(&self) -> anyhow::Result<()> {
+    pub async fn finish(&self, uuid: u128) -> anyhow::Result<()> {
         for image in &self.unfinished {
             image.finish().await?;
         }
         for image in self.unfinished.iter().chain(&self.clone) {
+            set_owner(&self.pool, &image.info().id, uuid).await?;
             image.close().await?;
         }
         Ok(())

@@ -3,6 +3,7 @@
 use super::prelude::*;
 use super::target::Target;
 use super::vm::{Placed, placed};
+use super::vm_owner::{NOBODY, owner, set_owner};
 use crate::dependants::leads_to;
 use crate::document::vms::{LeaveHow, RestartWhen};
 use crate::name::ImageName;
@@ -93,6 +94,9 @@ pub(super) async fn existing(
             bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
         }
     }
+    if owner(&target.pool, &target.id).await?.is_none() && !target.vms().contains(vm) {
+        set_owner(&target.pool, &target.id, NOBODY).await?;
+    }
     // Older references to it then equal this one.
     target.tell_name(Some(&name.image)).await?;
     Ok(Disk { image: target.reference(), kind })
@@ -167,6 +171,14 @@ impl Action for Set {
         let cd = self.iso.iter().map(|image| (image, DiskKind::Cdrom));
         for (image, kind) in self.attach.iter().map(|image| (image, DiskKind::Disk)).chain(cd) {
             new.push(existing(admin, name, image, kind).await?);
+            let mirror = image::standing(&admin.pool(&image.pool).await?, &image.image).await?.mirror;
+            if let Some(mirror) = mirror.filter(|_| kind == DiskKind::Disk) {
+                return Err(image::ImageError::IsCopy {
+                    image: image.to_string(),
+                    source_image: mirror.source,
+                }
+                .into());
+            }
         }
         for _ in 0..ATTEMPTS {
             let WholeVm { vm, hardware: old } = admin.mon().vm(name).await?;

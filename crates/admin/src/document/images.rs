@@ -1,6 +1,6 @@
 //! Images.
 
-use crate::dependants::{Dependant, References, clients, or_gone};
+use crate::dependants::{Dependant, References, clients, or_gone, source};
 use cairn_client::image::{
     self, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP,
     FEATURE_OPERATIONS, ImageError, ImageInfo, PROTECTED,
@@ -120,6 +120,7 @@ impl Image {
             None => None,
         };
         let mut users = references.of_image(pool, &info.name, &info.id);
+        users.extend(source(pool, &info.name).await?);
         // The session of a VM's process would say nothing more.
         if !matches!(users.first(), Some(Dependant::Vm(_))) {
             users.extend(clients(pool, &info.name).await?);

@@ -1,0 +1,45 @@
+//! For which VM an image was made. Its name cannot say that: it may be renamed, and others may have a similar one.
+
+use cairn_client::{ObjectIo, OpError, Pool};
+use cairn_ha::VmName;
+use cairn_wire::Payload;
+use cairn_wire::op::{OpFlags, OpKind, OpOutput};
+
+/// In the image's header, as metadata of RBD. The value is the UUID of the VM's hardware in hexadecimal digits.
+const KEY: &str = "metadata_cairn.made_for";
+/// The owner of an image that was only attached.
+pub const NOBODY: u128 = 0;
+
+fn header(id: &str) -> String {
+    format!("rbd_header.{id}")
+}
+
+/// `None` if that was never recorded.
+pub async fn owner(pool: &Pool, id: &str) -> Result<Option<u128>, OpError> {
+    let get = OpKind::OmapGetValsByKeys { keys: vec![KEY.into()].into() };
+    let answer = match pool.operate(&header(id), vec![get.into()], Payload::none(), OpFlags::default()).await
+    {
+        Err(error) if error.is_not_found() => return Ok(None),
+        answer => answer?,
+    };
+    let Some(OpOutput::Entries { entries, .. }) = answer.results.first().map(|result| &result.output) else {
+        return Err(OpError::BadAnswer { object: header(id) });
+    };
+    Ok(entries
+        .first()
+        .map(|(_, value)| u128::from_str_radix(&String::from_utf8_lossy(value), 16).unwrap_or(NOBODY)))
+}
+
+pub async fn set_owner(pool: &Pool, id: &str, uuid: u128) -> Result<(), OpError> {
+    let set = OpKind::OmapSet { entries: vec![(KEY.into(), format!("{uuid:032x}").into())].into() };
+    // The first keeps it from creating the header of an image that was just removed.
+    let ops = vec![OpKind::Stat.into(), set.into()];
+    pool.operate(&header(id), ops, Payload::none(), OpFlags::FULL_TRY).await.map(drop)
+}
+
+/// Whether an image has a name that a new VM would give it. Only that is known of the VMs of 80fdb4b4.
+pub fn is_named_after(image: &str, vm: &VmName) -> bool {
+    image
+        .strip_prefix(&vm.to_string())
+        .is_some_and(|rest| ["", ".iso", ".seed", ".uefi", ".kernel", ".initrd"].contains(&rest))
+}
