@@ -103,7 +103,13 @@ fn disks_come_from_files_pipes_and_other_formats() {
     let is_same = |image: &str| {
         let copy = cluster.path("copy");
         cluster.ok(&["image", "export", image, "copy"]);
-        succeed("cmp", &[copy.to_str().unwrap(), cluster.path("a disk.raw").to_str().unwrap()]);
+        // Unlike cmp, it does not read the holes that both have.
+        let original = cluster.path("a disk.raw");
+        succeed(
+            "qemu-img",
+            &["compare", "-f", "raw", "-F", "raw", copy.to_str().unwrap(), original.to_str().unwrap()],
+        );
+        assert_eq!(copy.metadata().unwrap().len(), 8 << 30);
         assert!(copy.metadata().unwrap().blocks() * 512 < 64 << 20, "holes stay holes");
         std::fs::remove_file(copy).unwrap();
     };
