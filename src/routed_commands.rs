@@ -12,7 +12,10 @@ const READS: &str = "ls show info status health watch versions tree df du diff c
 const EXCEPTIONS: [(&[&str], &str); 7] = [
     (&["crush", "store", "metrics", "generate", "image merge-diff"], "they need no cluster"),
     (&["up", "down", "dev", "daemon", "node run", "vm run"], "they start and stop processes of this machine"),
-    (&["node init", "node join", "mon rebuild"], "they run while this machine has no monitors to ask"),
+    (
+        &["node init", "node join", "node rejoin", "mon rebuild"],
+        "they run while this machine has no monitors to ask",
+    ),
     (&["node invite", "auth replace-authority"], "they change only the authority's files on this machine"),
     (&["ui", "nbd", "vm console"], "they serve or connect until they are stopped"),
     (&["object", "bench"], "they are clients that read and write data"),

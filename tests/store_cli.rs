@@ -138,7 +138,7 @@ fn create_loses_nothing_unless_forced() {
     assert!(!path("none").exists());
     refused(&create(&["no/such/place", "--size", "64MiB"]), 1, "no/such/place");
     refused(&create(&[".", "--force"]), 1, "neither a regular file nor a block device");
-    for bad in [["--size", "64MB"], ["--fsid", "abc"], ["--osd", "-1"]] {
+    for bad in [["--size", "64MX"], ["--fsid", "abc"], ["--osd", "-1"]] {
         assert_eq!(create(&[&["none"], &bad[..]].concat()).status.code(), Some(2), "{bad:?}");
     }
 }

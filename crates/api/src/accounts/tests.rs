@@ -51,7 +51,9 @@ async fn a_browser_stays_signed_in_until_the_user_changes() {
 
 #[tokio::test]
 async fn an_unknown_user_is_told_the_same_as_a_wrong_password() {
-    let (accounts, _) = accounts();
+    let (mut accounts, _) = accounts();
+    // Its clock stands still until then, so no pause ends while a slow machine hashes.
+    accounts.started += std::time::Duration::from_secs(86_400);
     for _ in 0..5 {
         let mut told = Vec::new();
         for (name, address) in [("anna", [10, 0, 0, 1]), ("ben", [10, 0, 0, 2])] {
