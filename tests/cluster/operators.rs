@@ -344,7 +344,7 @@ fn what_was_not_removed_reads_right_and_every_vm_starts() {
 #[test]
 fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
     let (operator, none) = (Operator::new(), || json!({}));
-    let vm = json!({"pool": "p", "disk": "1.5 MB", "iso": "p/web.iso", "memory": "1Gi", "cpu": "host", "no_start": true});
+    let vm = json!({"pool": "p", "disk": "1.5 MB", "iso": "p/web.iso", "memory": "1Gi", "cpu": "host", "uefi": true, "no_start": true});
     // Each with a part of its refusal.
     let story = [
         (request("pool create", "p", json!({"size": "1", "pg_num": "2"})), ""),
@@ -356,6 +356,7 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
         (request("image resize", "p/web", json!({"size": "1MiB", "allow_shrink": true})), "VM web"),
         (request("image resize", "p/web", json!({"size": "+1M"})), ""),
         (request("pool rm", "p", json!({"confirm": "p"})), "VM db"),
+        (request("vm set", "db", json!({"iso": "p/web.uefi"})), ""),
         (request("vm rm", "web", json!({"disks": true})), "VM db"),
         (request("vm set", "db", json!({"attach": "p/web"})), "VM web"),
         (request("vm set", "db", json!({"eject": true, "priority": "-3"})), ""),
@@ -390,7 +391,7 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
         story.iter().map(step).collect::<Vec<_>>()
     };
     let by_command = tell(Operator::by_command);
-    assert_eq!(by_command[13][3]["Ok"]["disks"], json!([{"image": "q/db.old", "kind": "disk"}]));
+    assert_eq!(by_command[14][3]["Ok"]["disks"], json!([{"image": "q/db.old", "kind": "disk"}]));
     for (by_command, by_api) in by_command.iter().zip(&tell(Operator::by_api)) {
         assert_eq!(by_command, by_api);
     }
