@@ -7,7 +7,7 @@ use super::session::Session;
 use super::task;
 use anyhow::{Context as _, bail};
 use cairn_mon_api::{Request, TaskCommand, TaskId, Work};
-use cairn_node::plan::{Action, Job, Plan, STALLED_MAX, Seen, Step};
+use cairn_node::plan::{Action, Job, Peek, STALLED_MAX, Seen, Step};
 use cairn_types::{EntityKind, HostName, OsdId};
 use lease::Lease;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ const FOLLOW_TIMEOUT: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// Carries out a job. `command` is the one that does, and that goes on with it after an interruption.
-pub async fn carry_out(session: &Session, plan: &mut (dyn Plan + Send), command: &str) -> anyhow::Result<()> {
+pub async fn carry_out(session: &Session, plan: &mut (dyn Peek + Send), command: &str) -> anyhow::Result<()> {
     // Only machines tell others how far they are.
     carry_out_telling(session, plan, command, &watch::Sender::default()).await
 }
@@ -30,7 +30,7 @@ pub async fn carry_out(session: &Session, plan: &mut (dyn Plan + Send), command:
 /// Like [`carry_out`]. `told` gets the current step.
 pub async fn carry_out_telling(
     session: &Session,
-    plan: &mut (dyn Plan + Send),
+    plan: &mut (dyn Peek + Send),
     command: &str,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
@@ -44,7 +44,7 @@ pub async fn carry_out_telling(
 /// Carries out a job in the background. `told` gets the current step.
 pub async fn steps(
     session: &Session,
-    plan: &mut (dyn Plan + Send),
+    plan: &mut (dyn Peek + Send),
     command: &str,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
@@ -55,7 +55,7 @@ pub async fn steps(
 async fn until(
     interrupt: impl Future<Output = anyhow::Result<()>>,
     session: &Session,
-    plan: &mut (dyn Plan + Send),
+    plan: &mut (dyn Peek + Send),
     command: &str,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
@@ -71,7 +71,7 @@ async fn until(
 
 async fn drive(
     session: &Session,
-    plan: &mut (dyn Plan + Send),
+    plan: &mut (dyn Peek + Send),
     job: &mut Job,
     lease: &Lease<'_>,
     told: &watch::Sender<String>,

@@ -1,7 +1,7 @@
 //! What all jobs have in common: they stop daemons only under the monitors' [lease](cairn_mon_api::StopLease), and
 //! give up a wait in which nothing advances.
 
-use super::{Plan, Seen, Step};
+use super::{Peek, Seen, Step};
 use cairn_core::Steady;
 use cairn_mon_api::Work;
 use cairn_types::{EntityKind, EntityName, Epoch, HostName, OsdId};
@@ -44,7 +44,7 @@ struct Waiting {
 
 impl Job {
     /// Returns the next action. `seen` must have been read after the last one was carried out.
-    pub fn next(&mut self, plan: &mut dyn Plan, seen: &Seen, now: Steady) -> Action {
+    pub fn next(&mut self, plan: &mut dyn Peek, seen: &Seen, now: Steady) -> Action {
         let info = |osd| seen.osd_map.osds.get(&osd);
         self.stopping
             .take_if(|(osd, up_from)| info(*osd).is_none_or(|info| !info.up || info.up_from != *up_from));

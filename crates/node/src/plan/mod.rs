@@ -76,9 +76,6 @@ pub trait Plan {
         None
     }
 
-    /// Returns what [`Plan::next`] would, without taking the step.
-    fn peek(&self, seen: &Seen) -> Step;
-
     /// Returns the requests that take back the job's preparations, for when it is blocked.
     fn undo(&self, _seen: &Seen) -> Vec<Request> {
         Vec::new()
@@ -86,6 +83,18 @@ pub trait Plan {
 
     /// Returns the next step. A step that was returned must be carried out, or the job ends.
     fn next(&mut self, seen: &Seen) -> Step;
+}
+
+/// A plan whose next step can be known in advance, so that a [`Job`] takes its lease first.
+pub trait Peek: Plan {
+    /// Returns what [`Plan::next`] would, without taking the step.
+    fn peek(&self, seen: &Seen) -> Step;
+}
+
+impl<P: Plan + Clone> Peek for P {
+    fn peek(&self, seen: &Seen) -> Step {
+        self.clone().next(seen)
+    }
 }
 
 impl Seen {

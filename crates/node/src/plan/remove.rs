@@ -128,10 +128,6 @@ impl Plan for RemoveNode {
         Vec::new()
     }
 
-    fn peek(&self, seen: &Seen) -> Step {
-        self.clone().next(seen)
-    }
-
     fn undo(&self, seen: &Seen) -> Vec<Request> {
         let end = Request::Node(NodeCommand::Maintenance { name: self.node.clone(), on: false });
         seen.back_in(&self.marked_out).into_iter().chain(self.has_begun_maintenance.then_some(end)).collect()

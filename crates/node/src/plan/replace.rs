@@ -195,10 +195,6 @@ impl Plan for ReplaceOsd {
         self.disk.is_some()
     }
 
-    fn peek(&self, seen: &Seen) -> Step {
-        self.clone().next(seen)
-    }
-
     fn undo(&self, seen: &Seen) -> Vec<Request> {
         seen.back_in(&[self.osd]).filter(|_| self.has_marked_out).into_iter().collect()
     }

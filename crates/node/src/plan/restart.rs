@@ -37,10 +37,6 @@ impl Plan for RestartNode {
         self.left.iter().flatten().next().and_then(EntityName::osd_id).into_iter().collect()
     }
 
-    fn peek(&self, seen: &Seen) -> Step {
-        self.clone().next(seen)
-    }
-
     fn next(&mut self, seen: &Seen) -> Step {
         if !seen.nodes.nodes.contains_key(&self.node) {
             return Step::Blocked(format!("there is no machine '{}': `cairn node ls` lists them", self.node));

@@ -196,7 +196,7 @@ fn work(seen: &mut Seen, node: &HostName, work: &Work) -> String {
 }
 
 /// Carries a job out and returns its steps and its end. With `interrupted` each step is made by a new job.
-fn run(seen: &mut Seen, make: &dyn Fn() -> Box<dyn Plan>, interrupted: bool) -> Vec<String> {
+fn run(seen: &mut Seen, make: &dyn Fn() -> Box<dyn Peek>, interrupted: bool) -> Vec<String> {
     let (mut plan, mut steps) = (make(), Vec::new());
     for _ in 0..30 {
         seen.reports.iter_mut().flat_map(|node| &mut node.report).for_each(|report| report.time.0 += 1);
@@ -218,22 +218,22 @@ fn run(seen: &mut Seen, make: &dyn Fn() -> Box<dyn Plan>, interrupted: bool) -> 
     panic!("the job does not end: {steps:#?}");
 }
 
-fn remove(node: &str) -> impl Fn() -> Box<dyn Plan> {
+fn remove(node: &str) -> impl Fn() -> Box<dyn Peek> {
     let node: HostName = node.parse().expect("a host name");
     move || Box::new(RemoveNode::new(node.clone()))
 }
 
-fn replace(disk: bool) -> impl Fn() -> Box<dyn Plan> {
+fn replace(disk: bool) -> impl Fn() -> Box<dyn Peek> {
     let disk = disk.then_some(NewDisk::File { size_bytes: 1 << 30 });
     move || Box::new(ReplaceOsd::new(OsdId(1), disk.clone()))
 }
 
-fn replace_by(path: &str) -> impl Fn() -> Box<dyn Plan> {
+fn replace_by(path: &str) -> impl Fn() -> Box<dyn Peek> {
     let disk = NewDisk::Device { path: path.to_owned(), serial: None, wipe: false };
     move || Box::new(ReplaceOsd::new(OsdId(1), Some(disk.clone())))
 }
 
-fn restart() -> Box<dyn Plan> {
+fn restart() -> Box<dyn Peek> {
     Box::new(RestartNode::new("n2".parse().expect("a host name")))
 }
 
@@ -319,7 +319,7 @@ fn a_failed_osd_is_kept_while_its_groups_are_stale() {
     let digest = seen.digest.as_mut().expect("a mgr");
     digest.osdmap_epoch = Epoch(9);
     digest.pg_states = [(CLEAN, 7), (CLEAN | PgState::STALE, 1)].into();
-    for job in [&replace(true) as &dyn Fn() -> Box<dyn Plan>, &remove("n2")] {
+    for job in [&replace(true) as &dyn Fn() -> Box<dyn Peek>, &remove("n2")] {
         let steps = run(&mut seen, job, false);
         assert_eq!(
             steps.last().map(String::as_str),
@@ -388,7 +388,7 @@ fn nothing_is_given_up_unless_the_new_osd_can_be_created_and_filled() {
 
 #[test]
 fn a_blocked_job_takes_back_only_its_own_preparations() {
-    for make in [&replace(false) as &dyn Fn() -> Box<dyn Plan>, &remove("n2")] {
+    for make in [&replace(false) as &dyn Fn() -> Box<dyn Peek>, &remove("n2")] {
         let (mut seen, mut first, mut second) = (cluster(4), make(), make());
         let Step::Change(out) = first.next(&seen) else { panic!("it marks the OSD out") };
         change(&mut seen, &out[0]);
@@ -440,4 +440,19 @@ fn the_next_daemon_waits_until_the_restarted_osd_is_up() {
     assert_eq!(plan.next(&seen), Step::Wait("waiting until osd.1 is up again".to_owned()));
     edit(&mut seen.osd_map.osds, OsdId(1), |info| info.up_from = Epoch(9));
     assert_eq!(plan.next(&seen), Step::Done);
+}
+
+#[test]
+fn a_plan_needs_only_the_methods_that_were_released() {
+    struct Own;
+    impl Plan for Own {
+        fn stops(&self) -> Vec<OsdId> {
+            Vec::new()
+        }
+
+        fn next(&mut self, _: &Seen) -> Step {
+            Step::Wait(String::new())
+        }
+    }
+    assert!(!(&Own as &dyn Plan).needs_reports());
 }

@@ -269,10 +269,6 @@ impl Plan for Upgrade {
         Some(&mut self.versions)
     }
 
-    fn peek(&self, seen: &Seen) -> Step {
-        self.clone().next(seen)
-    }
-
     fn next(&mut self, seen: &Seen) -> Step {
         let step = self.go_on(seen).err().unwrap_or(Step::Done);
         if !matches!(step, Step::Wait(_)) {

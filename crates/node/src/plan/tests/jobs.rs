@@ -16,7 +16,7 @@ struct World {
 
 /// The driver of a job. Time passes between its look at the cluster and its action.
 struct Runner {
-    plan: Box<dyn Plan>,
+    plan: Box<dyn Peek>,
     job: Job,
     seen: Option<Seen>,
     task: Option<TaskId>,
