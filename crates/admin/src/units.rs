@@ -80,7 +80,7 @@ pub fn parse_typed_size(text: &str) -> Result<Size, String> {
 /// Parses a size in bytes, like [`parse_typed_size`] but without `+`.
 pub fn parse_size(text: &str) -> Result<u64, String> {
     match parse_typed_size(text)? {
-        Size { is_relative: true, .. } => Err("there is no size to add to: leave the + out".to_owned()),
+        Size { is_relative: true, .. } => Err("a relative size is not valid here: remove the +".to_owned()),
         size => Ok(size.bytes),
     }
 }
