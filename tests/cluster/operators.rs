@@ -397,6 +397,24 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
     }
 }
 
+#[test]
+fn the_cluster_empties_the_trash_except_for_the_disks_of_vms() {
+    let operator = Operator::new();
+    let ok = |line: &str| operator.host().ok(&line.split(' ').collect::<Vec<_>>());
+    ok("pool create p --size 1 --pg-num 2");
+    ok("pool create q --size 1 --pg-num 2");
+    ok("vm create web --pool p --disk 1MiB --no-start");
+    ok("image create q/a --size 1MiB");
+    ok("image trash mv p/web --keep 1s --force");
+    ok("image trash mv q/a --keep 1s");
+    // A mgr purges soon after its start, one pool after the other.
+    operator.host().switch_off();
+    operator.host().switch_on();
+    let list = request("image trash ls", "q", json!({}));
+    operator.host().wait_for("the purge", |_| operator.by_command(&list) == Ok(json!([])));
+    ok("image trash restore p/web");
+}
+
 /// Removes what differs from one run to the next.
 fn forget(value: &mut Value, keys: &[&str]) {
     match value {

@@ -2,7 +2,7 @@
 
 use crate::session::unexpected;
 use anyhow::bail;
-use cairn_client::image::{self, ImageError, PROTECTED};
+use cairn_client::image::{self, ImageError, InTrash, PROTECTED};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
@@ -10,6 +10,7 @@ use cairn_mon_api::schedules::{ImagePath, Schedule};
 use cairn_mon_api::{Query, Reading, ScheduleMap};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_wire::ErrorCode;
+use cairn_wire::rbd::Trashed;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -180,6 +181,17 @@ impl References {
         }
         Ok(all)
     }
+}
+
+/// Fails if a VM has this image in the trash, unless its deletion has begun and cannot be undone.
+pub async fn check_deletion(pool: &Pool, entry: &InTrash) -> anyhow::Result<()> {
+    if entry.image.state == Trashed::IS_DELETED {
+        return Ok(());
+    }
+    // By its id alone, since it has no name.
+    let vms = References::read(pool.client().mon()).await?.vms(pool, "", &entry.id);
+    let vms: Vec<Dependant> = vms.into_iter().map(Dependant::Vm).collect();
+    refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &vms)
 }
 
 /// The rest of an image has nothing, and one may be removed while it is looked at.

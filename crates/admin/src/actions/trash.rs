@@ -3,10 +3,10 @@
 use super::image::{NamedImage, RemovedImage, named, remove};
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, References, refuse};
+use crate::dependants::check_deletion;
 use crate::name::ImageName;
+use cairn_client::Pool;
 use cairn_client::image::{self, InTrash};
-use cairn_client::{ObjectIo, Pool};
 use cairn_types::Timestamp;
 
 outputs! {
@@ -81,15 +81,12 @@ impl Action for Restore {
     }
 }
 
-async fn delete(admin: &Admin, pool: &Pool, entry: &InTrash, force: bool) -> anyhow::Result<()> {
+async fn delete(pool: &Pool, entry: &InTrash, force: bool) -> anyhow::Result<()> {
     let progress = progress::bar("deleting", "objects");
     if force {
         return Ok(entry.delete_forced(pool, progress.counter()).await?);
     }
-    // By its id alone, since it has no name.
-    let vms = References::read(admin.mon()).await?.vms(pool, "", &entry.id);
-    let vms: Vec<Dependant> = vms.into_iter().map(Dependant::Vm).collect();
-    refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &vms)?;
+    check_deletion(pool, entry).await?;
     Ok(entry.delete(pool, progress.counter()).await?)
 }
 
@@ -115,7 +112,7 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (name, pool) = (&self.name, admin.pool(&self.name.pool).await?);
-        delete(admin, &pool, &image::find_in_trash(&pool, &name.image).await?, self.force).await?;
+        delete(&pool, &image::find_in_trash(&pool, &name.image).await?, self.force).await?;
         let removed =
             RemovedImage { pool: name.pool.clone(), removed: name.image.clone(), kept_until_ms: None };
         done(format!("Deleted image {name} from the trash."), removed)
@@ -151,7 +148,7 @@ impl Action for Purge {
         let (mut removed, mut failed) = (Vec::new(), None);
         for entry in image::trash(&pool).await?.into_iter().filter(|entry| self.all || entry.is_due(now)) {
             // One image that cannot be deleted must not keep the others.
-            match delete(admin, &pool, &entry, self.force).await {
+            match delete(&pool, &entry, self.force).await {
                 Ok(()) => removed.push(entry.image.name),
                 Err(error) => failed = failed.or(Some(error)),
             }

@@ -1,5 +1,6 @@
 //! Deletes images that have been in the trash of their pool for long enough.
 
+use cairn_admin::dependants::check_deletion;
 use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_client::{Client, ClientOptions, ObjectIo, image};
 use cairn_types::PoolId;
@@ -41,7 +42,11 @@ async fn empty_pool(client: &Client, pool: PoolId) -> anyhow::Result<()> {
     let now = cairn_clock::now().wall;
     for entry in image::trash(&pool).await?.into_iter().filter(|entry| entry.is_due(now)) {
         let name = format!("{}/{}", pool.pool_name(), entry.image.name);
-        match entry.delete(&pool, |_, _| {}).await {
+        let deleted = async {
+            check_deletion(&pool, &entry).await?;
+            anyhow::Ok(entry.delete(&pool, |_, _| {}).await?)
+        };
+        match deleted.await {
             Ok(()) => tracing::info!(image = name, "deleted from the trash"),
             // It has clones or is in use. The next time may be better.
             Err(error) => tracing::info!(image = name, %error, "stays in the trash"),
