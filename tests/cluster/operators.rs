@@ -14,7 +14,7 @@ const IMAGES: [&str; 4] = ["a", "b", "web", "web.iso"];
 const VMS: [&str; 2] = ["web", "db"];
 const LEN: usize = 1 << 20;
 
-/// A cluster of one machine, with a token for its API.
+/// A cluster, with a token for the API of its first machine.
 struct Operator {
     hosts: Hosts,
     bearer: String,
@@ -54,7 +54,11 @@ impl Operator {
         let host = &hosts.all()[0];
         host.init();
         host.ok(&["osd", "create", "--size", "1GiB", "--dir", "DIR"]);
-        let token = host.json(&["token", "create", "robot", "--role", "admin"]);
+        Operator::of(hosts)
+    }
+
+    fn of(hosts: Hosts) -> Operator {
+        let token = hosts.all()[0].json(&["token", "create", "robot", "--role", "admin"]);
         let operator =
             Operator { bearer: format!("Authorization: Bearer {}", token["token"].as_str().unwrap()), hosts };
         soon("the API answers", || operator.by_api(&request("group set", "ops", json!({}))).is_ok());
@@ -413,6 +417,36 @@ fn the_cluster_empties_the_trash_except_for_the_disks_of_vms() {
     let list = request("image trash ls", "q", json!({}));
     operator.host().wait_for("the purge", |_| operator.by_command(&list) == Ok(json!([])));
     ok("image trash restore p/web");
+}
+
+#[test]
+#[ignore = "takes minutes: ./test --long processes"]
+fn a_request_ends_if_the_machine_of_its_task_dies() {
+    let operator = Operator::of(Hosts::with_cluster(3, "1GiB"));
+    let url = format!("https://{}:7180/api/v1/actions/node/restart", operator.host().address);
+    let mut curl = operator.host().program("curl");
+    curl.args([
+        "-sk",
+        "-m",
+        "420",
+        "--noproxy",
+        "*",
+        "-H",
+        &operator.bearer,
+        "--json",
+        r#"{"node":"n3"}"#,
+        &url,
+    ]);
+    let curl = curl.stdout(Stdio::piped()).spawn().unwrap();
+    soon("the task runs", || {
+        operator
+            .list(&["task", "ls"])
+            .iter()
+            .any(|task| task["state"] == "running" && task["command"] == "cairn node restart n3")
+    });
+    operator.hosts.all()[2].cut_power();
+    let answer = String::from_utf8(curl.wait_with_output().unwrap().stdout).unwrap();
+    assert!(answer.contains("n3 has stopped reporting"), "{answer}");
 }
 
 /// Removes what differs from one run to the next.

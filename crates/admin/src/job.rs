@@ -154,7 +154,7 @@ async fn drive(
 /// Waits for a task. One whose machine has died would stay open for ever.
 async fn wait(session: &Session, id: TaskId, node: &HostName, work: &Work) -> anyhow::Result<()> {
     let limit = if work.stops().is_some() { STOP_TIMEOUT } else { STALLED_MAX };
-    if let Ok(outcome) = timeout(limit, task::wait(session, id)).await {
+    if let Ok(outcome) = timeout(limit, task::outcome(session, id)).await {
         return outcome.map(drop);
     }
     let minutes = limit.as_secs() / 60;

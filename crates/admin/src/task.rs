@@ -10,6 +10,9 @@ use tokio::time::sleep;
 
 /// Time between two questions for a task that a command waits for.
 const INTERVAL: Duration = Duration::from_millis(300);
+/// Longest wait for a machine that sends no reports. Its task stays open until it is back, which may be never.
+const SILENT_MAX: Duration = Duration::from_secs(5 * 60);
+const REPORTS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Gives a machine a task. `command` is the command that does the same.
 pub async fn create(
@@ -26,8 +29,45 @@ pub async fn create(
     }
 }
 
-/// Waits until a task has ended, and fails with its reason if it did. The task continues if this is interrupted.
+/// Waits until a task has ended, and fails with its reason if it did. Also fails if its machine stays silent. The task
+/// continues then, and if this is interrupted.
 pub async fn wait(session: &Session, id: TaskId) -> anyhow::Result<Output> {
+    unless_silent(session, id, outcome(session, id)).await
+}
+
+/// Waits likewise until a task that lasts for a while has reached its first step, and returns that.
+pub async fn wait_for_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
+    unless_silent(session, id, first_step(session, id)).await
+}
+
+async fn unless_silent<T>(
+    session: &Session,
+    id: TaskId,
+    wait: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let silence = async {
+        loop {
+            sleep(REPORTS_INTERVAL).await;
+            // One that has not begun expires by itself.
+            let Task { node, state: TaskState::Running { .. }, .. } = find(session, id).await? else {
+                continue;
+            };
+            let status = session.mon.node_reports().await?.into_iter().find(|status| status.name == node);
+            if status.is_none_or(|status| Duration::from_millis(status.silent_ms) >= SILENT_MAX) {
+                bail!(
+                    "{node} has stopped reporting, and task {id} is still open: start {node}, or run `cairn task stop {id}`"
+                );
+            }
+        }
+    };
+    tokio::select! {
+        result = wait => result,
+        error = silence => error,
+    }
+}
+
+/// As [`wait`], for a caller that limits the time.
+pub(crate) async fn outcome(session: &Session, id: TaskId) -> anyhow::Result<Output> {
     let spinner = spinner();
     loop {
         let Task { node, state, .. } = &find(session, id).await?;
@@ -50,13 +90,12 @@ pub async fn wait(session: &Session, id: TaskId) -> anyhow::Result<Output> {
     }
 }
 
-/// Waits until a task that lasts for a while has reached its first step, and returns that.
-pub async fn wait_for_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
+async fn first_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
     loop {
         match find(session, id).await?.state {
             TaskState::Running { progress, .. } if !progress.step.is_empty() => return Ok(progress.step),
             TaskState::Waiting | TaskState::Running { .. } => sleep(INTERVAL).await,
-            TaskState::Ended { .. } => match wait(session, id).await? {
+            TaskState::Ended { .. } => match outcome(session, id).await? {
                 Output::Note(note) => return Ok(note),
                 Output::Nothing | Output::Osd(_) => bail!("task {id} ended early: `cairn task show {id}`"),
             },
