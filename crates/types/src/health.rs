@@ -150,6 +150,16 @@ codes! {
     MixedVersions = "MIXED_VERSIONS",
     /// A VM, a schedule or a clone refers to an image that does not exist.
     ImageMissing = "IMAGE_MISSING",
+    /// Too few machines can sign certificates.
+    AuthSigners = "AUTH_SIGNERS",
+    /// A machine's clock disagrees with those of the monitors.
+    NodeClockSkew = "NODE_CLOCK_SKEW",
+    /// The host does not carry or fence a guest's packets.
+    VmNetwork = "VM_NETWORK",
+    /// A VM has a process, but its guest has panicked or waits for space.
+    VmHalted = "VM_HALTED",
+    /// A VM is emulated because its machine lacks KVM.
+    VmEmulated = "VM_EMULATED",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.
