@@ -8,10 +8,12 @@ use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
-use rustix::fs::{AtFlags, FallocateFlags, FlockOperation, StatxFlags};
+use rustix::fs::{AtFlags, FallocateFlags, StatxFlags};
 use rustix::io::Errno;
 
+use super::lock;
 use super::threads::ThreadQueue;
 use super::trim::{self, Trimmer};
 use super::uring::UringQueue;
@@ -27,6 +29,10 @@ const BOUNCE_BYTES: usize = 1 << 20;
 const WRITERS: usize = 16;
 /// Idle memory kept for unaligned transfers, in bytes.
 const BOUNCE_POOL_BYTES: usize = 8 << 20;
+/// Longest wait for a block device that is in use. The kernel keeps the claim of a closed ring for a while, and udev
+/// locks a disk to read its partitions.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Reason why a medium could not be opened or created.
 #[derive(Debug, thiserror::Error)]
@@ -94,11 +100,24 @@ pub struct FileMedium {
 }
 
 impl FileMedium {
-    /// Opens and locks an existing file or block device.
+    /// Opens and locks an existing file or block device. Waits up to 5 s for a block device that is in use.
     ///
     /// # Errors
     /// [`OpenError`].
     pub fn open(path: &Path, access: Access) -> Result<Arc<Self>, OpenError> {
+        let until = Instant::now() + BUSY_TIMEOUT;
+        let is_block_device = || path.metadata().is_ok_and(|found| found.file_type().is_block_device());
+        loop {
+            match Self::open_now(path, access) {
+                Err(OpenError::InUse(_)) if Instant::now() < until && is_block_device() => {
+                    std::thread::sleep(BUSY_INTERVAL);
+                }
+                opened => return opened,
+            }
+        }
+    }
+
+    fn open_now(path: &Path, access: Access) -> Result<Arc<Self>, OpenError> {
         let system = |action| move |source| OpenError::System { action, path: path.to_owned(), source };
         let kind = std::fs::metadata(path).map_err(system("open"))?.file_type();
         if !kind.is_file() && !kind.is_block_device() {
@@ -121,13 +140,9 @@ impl FileMedium {
             Some(Errno::BUSY) => OpenError::InUse(path.to_owned()),
             _ => system("open")(source),
         })?;
-        let lock = match access {
-            Access::ReadWrite => FlockOperation::NonBlockingLockExclusive,
-            Access::ReadOnly => FlockOperation::NonBlockingLockShared,
-        };
-        rustix::fs::flock(&file, lock).map_err(|error| match error {
-            Errno::WOULDBLOCK => OpenError::InUse(path.to_owned()),
-            error => system("lock")(error.into()),
+        lock::take(&file, kind.is_block_device(), access).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => OpenError::InUse(path.to_owned()),
+            _ => system("lock")(error),
         })?;
         if !direct {
             tracing::warn!(path = %path.display(), "this file system has no direct I/O; using the page cache");
@@ -328,8 +343,8 @@ fn queue_setting((major, minor): (u32, u32), name: &str) -> Option<u64> {
 impl Drop for FileMedium {
     fn drop(&mut self) {
         // Closing is not enough: the kernel keeps a ring's registered file, and with it the lock, for a while
-        // after the ring is closed. A failure is ignored, because the file is closed next.
-        let _ = rustix::fs::flock(&self.file, FlockOperation::NonBlockingUnlock);
+        // after the ring is closed.
+        lock::release(&self.file);
     }
 }
 

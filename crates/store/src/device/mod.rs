@@ -17,6 +17,7 @@ mod buffer;
 pub mod checked;
 pub(crate) mod fetch;
 pub mod file;
+mod lock;
 pub mod overlay;
 pub mod sim;
 mod threads;
