@@ -17,7 +17,7 @@ NETLINK='netlink::tests::the_kernel_understands'
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
 tests_of() {
   case $1 in
-    root) echo "output::tests::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|debian|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
@@ -56,6 +56,7 @@ programs_of() {
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static ldd:libc-bin xz:xz-utils ;;
     browser) echo chromium:chromium node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
+    server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
     shellcheck) echo shellcheck:shellcheck ;;
   esac
 }
@@ -72,6 +73,7 @@ promtool=${CAIRN_PROMTOOL:-$cache/promtool}
 browser=${CAIRN_BROWSER_TOOLS:-$cache/browser}
 schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
+server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 
 # Says what a need is, and how to get it.
 advice() {
@@ -94,6 +96,7 @@ advice() {
       schemathesis) echo "schemathesis: install Python 3 with venv and pip (Debian: python3-venv)" ;;
       browser) echo "playwright-core and axe-core: \`npm ci\` of tests/browser/package.json has failed" ;;
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
+      server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
     esac
   fi
 }
@@ -150,13 +153,19 @@ make_browser() {
   mkdir result && cp "$OLDPWD"/tests/browser/package*.json result && npm ci --prefix result --no-audit --no-fund --silent
 }
 
+# make_debian [OPTION...]: takes more options for mmdebstrap.
 make_debian() {
   local mirror
   # shellcheck disable=SC2016 # apt expands these
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -n 1)
-  mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv --dpkgopt=force-unsafe-io bookworm result \
+  mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv --dpkgopt=force-unsafe-io "$@" bookworm result \
     "deb ${mirror:-http://deb.debian.org/debian} bookworm main" &&
     rm -f result/etc/hostname # Each machine gets a name of its own.
+}
+
+make_server() {
+  make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
+    --include=fdisk,lvm2,mdadm,procps
 }
 
 # A virtual environment cannot be moved. The list of its packages comes last, and says that it is complete.
@@ -183,6 +192,7 @@ provide() {
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
+    server) [ -e "$server" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
   esac
 }
 
