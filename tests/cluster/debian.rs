@@ -149,14 +149,13 @@ fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
 
     // An upgrade replaces the agent and leaves the daemons running.
     let [first, second, third] = &machines[..] else { panic!() };
-    let mut before = pids(second);
+    let before = pids(second);
     assert_eq!(before.len(), 4, "{before:?}");
     second.ok(install);
-    let agent = before.remove("node");
-    soon("there is a new agent", || pids(second).remove("node").is_some_and(|pid| Some(pid) != agent));
-    let mut after = pids(second);
-    after.remove("node");
-    assert_eq!(before, after);
+    soon("the agent runs the new program", || {
+        second.ok(&format!("readlink /proc/{}/exe", before["node"])) == "/usr/bin/cairn\n"
+    });
+    soon("all processes are the same", || pids(second) == before);
 
     // Without the package there are no daemons. With it they come back.
     third.ok("dpkg --remove cairn");

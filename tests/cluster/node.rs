@@ -78,3 +78,35 @@ fn daemons_are_kept_running_and_outlive_their_agent() {
     assert_eq!(cluster.json(&["down"])["stopped"].as_array().unwrap().len(), 3);
     assert!(last.wait().unwrap().success());
 }
+
+#[test]
+fn the_service_reloads_within_its_process_and_asks_for_time_to_stop() {
+    let cluster = Cluster::small("1GiB");
+    cluster.ok(&["down"]);
+    let socket = cluster.path("notify");
+    let systemd = std::os::unix::net::UnixDatagram::bind(&socket).unwrap();
+    let (sender, states) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        let mut state = [0; 64];
+        while systemd.recv(&mut state).is_ok_and(|len| sender.send(state[..len].to_vec()).is_ok()) {}
+    });
+    let told = |state: &str| soon(state, || states.try_iter().any(|told| told.starts_with(state.as_bytes())));
+    let mut command = cluster.command(&["node", "run"]);
+    command.env("CAIRN_ON_HANGUP", "exec").env("NOTIFY_SOCKET", &socket);
+    let agent = command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+    told("READY=1");
+    soon("all daemons run", || daemons(&cluster).len() == 3);
+    let before = daemons(&cluster);
+
+    kill_process(Pid::from_child(&agent), Signal::HUP).unwrap();
+    told("READY=1");
+    assert_eq!(daemons(&cluster), before);
+    let osd = pid_of(&cluster, "osd.0").unwrap();
+    kill_process(osd, Signal::KILL).unwrap();
+    soon("the OSD is back", || pid_of(&cluster, "osd.0").is_some_and(|pid| pid != osd));
+    soon("no zombie is left", || rustix::process::test_kill_process(osd).is_err());
+
+    assert!(end(agent, Signal::TERM));
+    told("EXTEND_TIMEOUT_USEC=");
+    assert_eq!(daemons(&cluster), []);
+}

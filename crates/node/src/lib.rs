@@ -16,6 +16,7 @@
 //! | the load and the memory of the machine | `load` |
 //! | limits that the daemons inherit | `limits` |
 //! | jobs of many steps on several machines, such as removing one; without I/O | `plan` |
+//! | a new program in the process of the agent | `reload` |
 //! | the agent as a service of systemd | `systemd` |
 
 mod agent;
@@ -29,6 +30,7 @@ mod limits;
 pub mod load;
 pub mod plan;
 mod process;
+pub mod reload;
 mod service;
 pub mod systemd;
 

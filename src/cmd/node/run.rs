@@ -7,7 +7,8 @@ use crate::local::{self, DEFAULT_DIR};
 use anyhow::Context as _;
 use cairn_agent::member::{self, RunningVms};
 use cairn_conf::Layout;
-use cairn_node::{End, Service};
+use cairn_node::reload::Reload;
+use cairn_node::{End, Service, systemd};
 use serde_json::json;
 use std::path::PathBuf;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -16,7 +17,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 ///
 /// Starts them, and starts each one again that ends: at once the first time, then after growing pauses. Daemons that
 /// run already are taken over. Ctrl-C and SIGTERM stop them all. SIGHUP ends only this agent, for an update: the daemons
-/// run on.
+/// run on. With CAIRN_ON_HANGUP=exec, as in the service, the installed program takes its place at once.
 ///
 /// VMs leave a machine that is stopped: they are shut down and started elsewhere before the daemons stop. A second signal
 /// does not wait for that.
@@ -39,10 +40,12 @@ pub async fn serve(layout: &Layout, begun: impl FnOnce() -> anyhow::Result<()>) 
     log::start();
     crate::version::act_as(cairn_types::Build::AGENT);
     let signals = Signals::listen()?;
+    let reload = Reload::prepare(layout.dir());
+    tokio::task::spawn_blocking(systemd::update_unit);
     let service = Service::start(layout).await?;
     begun()?;
     let vms = member::start(layout)?;
-    Ok(service.run(end(signals, vms)).await?)
+    Ok(service.run(end(signals, vms, reload)).await?)
 }
 
 /// The signals that end the agent.
@@ -72,11 +75,16 @@ impl Signals {
 }
 
 /// Completes when the agent is to end. VMs leave the machine before its daemons are stopped.
-async fn end(mut signals: Signals, vms: RunningVms) -> End {
+async fn end(mut signals: Signals, vms: RunningVms, reload: Option<Reload>) -> End {
     match signals.next().await {
-        End::LeaveDaemons => End::LeaveDaemons,
+        End::LeaveDaemons => {
+            if let Some(reload) = reload {
+                reload.exec();
+            }
+            End::LeaveDaemons
+        }
         End::StopDaemons => tokio::select! {
-            () = vms.leave() => End::StopDaemons,
+            () = systemd::without_timeout(vms.leave()) => End::StopDaemons,
             how = signals.next() => how,
         },
     }
