@@ -76,7 +76,8 @@ fn has_store(layout: &Layout, name: &EntityName) -> Result<bool, NodeError> {
         return Ok(true);
     }
     match DaemonConf::load(&layout.daemon_conf(name))?.role {
-        Role::Osd(osd) => Ok(osd.store.exists()),
+        // If the link leads nowhere, the OSD searches for its disk.
+        Role::Osd(osd) => Ok(osd.store.is_symlink() || osd.store.exists()),
         _ => Ok(true),
     }
 }

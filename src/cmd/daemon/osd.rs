@@ -1,7 +1,9 @@
 //! Runs an OSD.
 
+use cairn_admin::local::locate;
 use cairn_conf::{DaemonConf, OsdConf};
 use cairn_net::Identity;
+use cairn_osd::core::StopReason;
 use cairn_osd::daemon::{self, OsdError, OsdOptions};
 use std::future::Future;
 
@@ -11,7 +13,8 @@ pub async fn run(
     own: &OsdConf,
     identity: Identity,
     stop: impl Future<Output = ()>,
-) -> Result<(), OsdError> {
+) -> anyhow::Result<()> {
+    locate::before_start(conf).await?;
     let mut options = OsdOptions {
         public: conf.at(conf.listen),
         cluster: conf.at(own.cluster_listen),
@@ -25,5 +28,12 @@ pub async fn run(
         tracing::warn!("memory_target_bytes exceeds this machine's memory; lower it in daemon.toml");
     }
     memory.apply(&mut options.open);
-    daemon::run(options, stop).await
+    let ended = daemon::run(options, stop).await;
+    // The disk that this one has replaced may have taken its name. The next start then gets the right one.
+    if let Err(OsdError::Stopped(StopReason::Refused { .. } | StopReason::NotOurs { .. })) = &ended
+        && let Err(error) = locate::search(conf).await
+    {
+        tracing::warn!("{error:#}");
+    }
+    Ok(ended?)
 }

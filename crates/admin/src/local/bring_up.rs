@@ -61,6 +61,9 @@ pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::
     for name in layout.daemons()? {
         let Some(osd) = name.osd_id() else { continue };
         let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+        if let Err(error) = super::locate::before_start(&conf).await {
+            eprintln!("{error:#}");
+        }
         if store::path_of(&conf)?.exists() {
             continue;
         }

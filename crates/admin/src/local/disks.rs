@@ -1,6 +1,7 @@
 //! The disks of this machine, with the stores of OSDs on them.
 
 use crate::local::device::PROBE_BYTES;
+use crate::local::locate::Owner;
 use cairn_conf::{DaemonConf, Layout};
 use cairn_mon_api::{Content, Disk};
 use cairn_node::disks::disk_of;
@@ -29,8 +30,12 @@ type Stores = BTreeMap<PathBuf, EntityName>;
 pub fn stores(layout: &Layout) -> anyhow::Result<Stores> {
     let mut stores = Stores::new();
     for name in layout.daemons()?.into_iter().filter(|name| name.osd_id().is_some()) {
-        let store = super::store::path_of(&DaemonConf::load(&layout.daemon_conf(&name))?)?;
-        stores.extend(store.canonicalize().map(|device| (device, name)));
+        let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+        let Ok(device) = super::store::path_of(&conf)?.canonicalize() else { continue };
+        // The name of a lost disk may have passed to that of another OSD.
+        if !stores.contains_key(&device) || Owner::of(&conf).is_some_and(|owner| owner.is_on(&device)) {
+            stores.insert(device, name);
+        }
     }
     Ok(stores)
 }

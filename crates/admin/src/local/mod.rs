@@ -6,6 +6,7 @@ pub mod device;
 pub mod disks;
 pub mod genesis;
 pub mod legacy;
+pub mod locate;
 pub mod machine;
 pub mod mon;
 pub mod osd;

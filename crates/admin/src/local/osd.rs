@@ -1,6 +1,7 @@
 //! Creates and removes OSDs of this machine.
 
 use super::disks::{Disks, stores};
+use super::locate::{self, Owner};
 use super::machine::Machine;
 use super::store::{self, Disk, Found};
 use crate::session::Session;
@@ -13,6 +14,7 @@ use cairn_node::disks::{check, disk_of};
 use cairn_osd::daemon::CreateError as StoreCreateError;
 use cairn_types::{EntityKind, EntityName, OsdId, OsdMap, Rights};
 use cairn_wire::ErrorCode;
+use std::fs::File;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
@@ -40,6 +42,12 @@ pub async fn create(session: &Session, layout: &Layout, new: &NewOsd) -> anyhow:
     let own = Machine::of(layout)?.name;
     let free = |map: &OsdMap| free_number(layout, map, own.as_deref());
     let mut map = session.mon.osd_map().await?;
+    if let Some(device) = &new.device
+        && let Some(osd) = interrupted(layout, &map, device)?
+    {
+        let osd = new.id.unwrap_or(osd);
+        return create_as(session, layout, &map, osd, new).await.map(|()| osd);
+    }
     loop {
         let osd = new.id.unwrap_or_else(|| free(&map));
         let Err(error) = create_as(session, layout, &map, osd, new).await else { return Ok(osd) };
@@ -51,6 +59,54 @@ pub async fn create(session: &Session, layout: &Layout, new: &NewOsd) -> anyhow:
         if free(&map) == osd {
             return Err(error);
         }
+    }
+}
+
+/// Returns the OSD whose creation on this device was interrupted, and erases its incomplete store.
+fn interrupted(layout: &Layout, map: &OsdMap, device: &Path) -> anyhow::Result<Option<OsdId>> {
+    let Ok(device) = device.canonicalize() else { return Ok(None) };
+    for name in layout.daemons()? {
+        let Some(osd) = name.osd_id() else { continue };
+        let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+        let half = store::half_made(&store::path_of(&conf)?);
+        let info = map.osds.get(&osd).filter(|info| !info.is_destroyed());
+        if !half.is_symlink() || info.is_some_and(|info| info.up_from.0 > 0) {
+            continue;
+        }
+        // Only the id in the map proves that a store has never had data.
+        let owner = info.map(|info| Owner { fsid: conf.fsid, osd, uuid: info.uuid });
+        if half.canonicalize().is_ok_and(|to| to == device) || owner.is_some_and(|owner| owner.is_on(&device))
+        {
+            let _creating = claim(layout, osd)?;
+            // Its creation may have ended just before the claim.
+            if half.is_symlink() {
+                owner.map(|owner| store::erase_own(&device, owner)).transpose()?;
+                return Ok(Some(osd));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Locks the directory of an OSD, so that a creation in progress is not taken for an interrupted one.
+fn claim(layout: &Layout, osd: OsdId) -> anyhow::Result<Claim> {
+    let dir = layout.entity_dir(&osd.into());
+    let file = File::open(&dir).with_context(|| format!("cannot open {}", dir.display()))?;
+    match file.try_lock() {
+        Err(std::fs::TryLockError::WouldBlock) => {
+            bail!("{osd} is being created by another command; wait for that")
+        }
+        locked => locked.with_context(|| format!("cannot lock {}", dir.display()))?,
+    }
+    Ok(Claim(file))
+}
+
+struct Claim(File);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        // Closing is not enough while another thread starts a process.
+        let _ = self.0.unlock();
     }
 }
 
@@ -86,6 +142,7 @@ async fn create_as(
     let disk = new.device.as_ref().map(|path| Disk::open(path, new.wipe)).transpose()?;
     // There is a directory if the creation was interrupted, or if only the store was removed.
     let is_new = !layout.daemons()?.contains(&name);
+    let claimed = (!is_new).then(|| claim(layout, osd)).transpose()?;
     let plan = if is_new {
         Some(plan(layout, osd, new, disk.as_ref())?)
     } else {
@@ -103,7 +160,13 @@ async fn create_as(
         None => DaemonConf::load(&layout.daemon_conf(&name))?.identity.replace(&identity)?,
     }
     let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+    let _creating = claimed.map_or_else(|| claim(layout, osd), Ok)?;
     if let Err(error) = store::make(layout, &conf, map, osd, disk.as_ref()).await {
+        let owner = Owner { fsid: conf.fsid, osd, uuid: None };
+        if !is_refused(&error) && new.device.as_ref().is_some_and(|device| owner.is_on(device)) {
+            // The directory stays, so that the next attempt knows the store.
+            bail!("{error:#}; repeat the command to create it anew");
+        }
         if is_new {
             undo(session, layout, map, osd, &error).await;
         }
@@ -214,8 +277,9 @@ pub async fn remove(session: &Session, layout: &Layout, osd: OsdId) -> anyhow::R
         return Ok(());
     }
     cairn_node::stop_one(layout, &name).await?;
-    let path = store::path_of(&DaemonConf::load(&layout.daemon_conf(&name))?)?;
-    if let Err(error) = store::erase(&path, osd) {
+    let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
+    let (path, owner) = (store::path_of(&conf)?, Owner { fsid: conf.fsid, osd, uuid: None });
+    if let Err(error) = locate::before_start(&conf).await.and_then(|()| store::erase_own(&path, owner)) {
         // The disk may be dead, which is why the OSD was destroyed.
         tracing::warn!(%osd, "the store stays on its disk: {error:#}");
     }

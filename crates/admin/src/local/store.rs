@@ -2,17 +2,20 @@
 //! complete.
 
 use crate::local::device::{PROBE_BYTES, refuse_content};
+use crate::local::locate::Owner;
 use anyhow::{Context, bail};
 use cairn_conf::{ClientConf, DaemonConf, Layout, OsdConf, Role};
 use cairn_osd::daemon::{Memory, NewOsd, create};
-use cairn_store::CreateOptions;
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
+use cairn_store::{CreateOptions, StoreError};
 use cairn_types::{Level, OsdId, OsdMap};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+
+const BY_ID: &str = "/dev/disk/by-id";
 
 /// The state of an OSD's store, by its directory and by the OSD map.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +55,7 @@ pub struct Disk {
 impl Disk {
     /// Checks that the disk is empty. With `wipe`, whatever is on it will be lost.
     pub fn open(path: &Path, wipe: bool) -> anyhow::Result<Self> {
-        let path = stable(Path::new("/dev/disk/by-id"), &std::path::absolute(path)?);
+        let path = stable(Path::new(BY_ID), &std::path::absolute(path)?);
         let medium = FileMedium::open(&path, Access::ReadWrite)?;
         if !wipe {
             refuse_content(&medium, &path, "--wipe")?;
@@ -116,13 +119,27 @@ pub async fn make(
         weight: None,
         location: own.location.clone().into_iter().collect(),
     };
-    create(new).await.with_context(|| format!("cannot create {osd}"))?;
     if let Some(disk) = disk {
-        // The link appears when the store is complete, like the name of a file.
-        std::os::unix::fs::symlink(&disk.path, &half)
-            .with_context(|| format!("cannot create {}", half.display()))?;
+        // If the creation is interrupted, this link shows whose incomplete store the disk has.
+        let linked = std::os::unix::fs::symlink(&disk.path, &half).and_then(|()| sync_name(&half));
+        linked.with_context(|| format!("cannot create {}", half.display()))?;
     }
-    std::fs::rename(&half, &own.store).with_context(|| format!("cannot create {}", own.store.display()))
+    create(new).await.with_context(|| format!("cannot create {osd}"))?;
+    let renamed = std::fs::rename(&half, &own.store).and_then(|()| sync_name(&own.store));
+    renamed.with_context(|| format!("cannot create {}", own.store.display()))
+}
+
+fn sync_name(path: &Path) -> io::Result<()> {
+    std::fs::File::open(path.with_file_name("."))?.sync_all()
+}
+
+/// Points the link of a store to another device.
+pub(super) fn relink(link: &Path, device: &Path) -> io::Result<()> {
+    let new = link.with_extension("found");
+    // It is there only after a crash.
+    let _ = std::fs::remove_file(&new);
+    std::os::unix::fs::symlink(stable(Path::new(BY_ID), device), &new)?;
+    std::fs::rename(new, link)
 }
 
 /// What decides about the memory of an OSD of this machine.
@@ -160,6 +177,21 @@ pub fn erase(path: &Path, osd: OsdId) -> anyhow::Result<()> {
     if superblock.osd != osd.0 {
         bail!("{} has the store of another OSD, osd.{}", path.display(), superblock.osd);
     }
+    clear(&medium, &superblock)
+}
+
+/// Like [`erase`], but does nothing unless the disk has the store of this owner.
+pub(super) fn erase_own(path: &Path, owner: Owner) -> anyhow::Result<()> {
+    let medium = FileMedium::open(path, Access::ReadWrite)?;
+    match Superblock::read(&*medium) {
+        Ok(found) if owner.owns(&found) => clear(&medium, &found),
+        Ok(_) | Err(StoreError::NotAStore) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn clear(medium: &FileMedium, superblock: &Superblock) -> anyhow::Result<()> {
+    let path = medium.path();
     // The copy at the start goes last: as long as it is there, this can be repeated.
     let [start, second] = superblock.places();
     let start_bytes = PROBE_BYTES.min(medium.geometry().len_bytes);
@@ -170,7 +202,8 @@ pub fn erase(path: &Path, osd: OsdId) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn half_made(store: &Path) -> PathBuf {
+/// The name of a store until it is complete.
+pub(super) fn half_made(store: &Path) -> PathBuf {
     let mut name = store.as_os_str().to_owned();
     name.push(".new");
     PathBuf::from(name)

@@ -2,10 +2,16 @@
 
 use cairn_mon_api::{Content, DISKS_MAX, Disk, REPORT_TEXT_LEN_MAX};
 use serde::Deserialize;
+use std::path::PathBuf;
 
-/// The question whose answer [`parse`] reads.
-pub const ARGUMENTS: [&str; 4] =
-    ["--json", "--bytes", "--output", "PATH,TYPE,SIZE,MODEL,SERIAL,ROTA,RO,FSTYPE,LABEL,PTTYPE,MOUNTPOINTS"];
+/// The question whose answer [`parse`] reads. Without `--tree` it is a flat list.
+pub const ARGUMENTS: [&str; 5] = [
+    "--json",
+    "--tree",
+    "--bytes",
+    "--output",
+    "PATH,TYPE,SIZE,MODEL,SERIAL,ROTA,RO,FSTYPE,LABEL,PTTYPE,MOUNTPOINTS",
+];
 
 /// Devices that are no disks of this machine: memory, and images that it has attached.
 const NO_DISKS: [&str; 6] = ["/dev/zram", "/dev/ram", "/dev/nbd", "/dev/rbd", "/dev/drbd", "/dev/fd"];
@@ -37,16 +43,34 @@ struct Device {
 /// Returns the disks in the order of their paths.
 pub fn parse(output: &[u8]) -> serde_json::Result<Vec<Disk>> {
     let listing: Listing = serde_json::from_slice(output)?;
-    let is_disk = |device: &Device| {
-        // Loop devices that are read-only are packages of programs.
-        let has_type = device.r#type == "disk" || device.r#type == "loop" && !device.ro;
-        has_type && device.size > 0 && !NO_DISKS.iter().any(|prefix| device.path.starts_with(prefix))
-    };
     let mut disks: Vec<Disk> =
         listing.blockdevices.iter().filter(|device| is_disk(device)).map(disk).collect();
     disks.sort_by(|a, b| a.path.cmp(&b.path));
     disks.truncate(DISKS_MAX);
     Ok(disks)
+}
+
+/// Returns the disks and partitions that are not mounted, and not part of another device.
+pub fn unused(output: &[u8]) -> serde_json::Result<Vec<PathBuf>> {
+    let listing: Listing = serde_json::from_slice(output)?;
+    // Their array may not be assembled yet.
+    let is_member = |device: &Device| {
+        device.fstype.as_ref().is_some_and(|kind| kind.ends_with("raid_member") || kind == "mpath_member")
+    };
+    let is_unused = |device: &&Device| {
+        !is_member(device) && mounted_at(device).is_none() && users(device).all(|user| user.r#type == "part")
+    };
+    let disks = listing.blockdevices.iter().filter(|device| is_disk(device) && !is_member(device));
+    let all = disks.flat_map(|disk| {
+        std::iter::once(disk).chain(disk.children.iter().filter(|child| child.r#type == "part"))
+    });
+    Ok(all.filter(is_unused).map(|device| PathBuf::from(&device.path)).collect())
+}
+
+fn is_disk(device: &Device) -> bool {
+    // Loop devices that are read-only are packages of programs.
+    let has_type = device.r#type == "disk" || device.r#type == "loop" && !device.ro;
+    has_type && device.size > 0 && !NO_DISKS.iter().any(|prefix| device.path.starts_with(prefix))
 }
 
 fn disk(device: &Device) -> Disk {
@@ -131,6 +155,24 @@ mod tests {
         let Disk { size_bytes, model, serial, is_rotational, .. } = &disks[2];
         assert_eq!((*size_bytes, *is_rotational), (4_000_787_030_016, true));
         assert_eq!((model.as_deref(), serial.as_deref()), (Some("ST4000VN008-2DR166"), Some("ZDHB1234")));
+    }
+
+    /// `tests/run/debian-checks` sets these disks up. The file is the output of util-linux 2.38 there.
+    #[test]
+    fn partitions_volumes_and_arrays_of_a_real_debian_are_seen() {
+        let output = include_bytes!("examples/debian-12.json");
+        let disks = parse(output).unwrap();
+        let in_use = |text: &str| Content::InUse(text.into());
+        let expected = [
+            in_use("mounted at /"),
+            Content::Empty,
+            Content::Empty,
+            in_use("mounted at /mnt"),
+            in_use("part of /dev/mapper/vg0-old"),
+            in_use("part of /dev/md0"),
+        ];
+        assert_eq!(disks.into_iter().map(|disk| disk.content).collect::<Vec<_>>(), expected);
+        assert_eq!(unused(output).unwrap(), ["/dev/vdb", "/dev/vdc", "/dev/vdd2"].map(PathBuf::from));
     }
 
     #[test]

@@ -16,12 +16,21 @@ use std::process::{Command, Stdio};
 
 /// Lists the disks of this machine. What `lsblk` does not know, such as the store of an OSD, counts as empty.
 pub fn disks() -> Result<Vec<Disk>, NodeError> {
+    list(lsblk::parse)
+}
+
+/// Lists the disks and partitions that may have the store of an OSD: those that the system does not use.
+pub fn unused_devices() -> Result<Vec<PathBuf>, NodeError> {
+    list(lsblk::unused)
+}
+
+fn list<T>(parse: fn(&[u8]) -> serde_json::Result<T>) -> Result<T, NodeError> {
     let output = Command::new("lsblk").args(lsblk::ARGUMENTS).stdin(Stdio::null()).output();
     let output = output.map_err(|source| NodeError::Disks(source.to_string()))?;
     if !output.status.success() {
         return Err(NodeError::Disks(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }
-    lsblk::parse(&output.stdout).map_err(|error| NodeError::Disks(error.to_string()))
+    parse(&output.stdout).map_err(|error| NodeError::Disks(error.to_string()))
 }
 
 /// Returns the disk that a device is a partition of.
