@@ -34,16 +34,24 @@ fn show(context: &Context) -> anyhow::Result<()> {
             "client_id": provider.client_id,
             "has_secret": provider.client_secret.is_some(),
             "groups_claim": provider.groups_claim,
+            "trust_email": provider.trusts_email,
+            "scopes": provider.scopes,
         })
     });
     match (context.format, map.provider) {
         (Format::Json, _) => print_json(&document),
-        (Format::Text, Some(Provider { issuer, client_id, groups_claim, .. })) if groups_claim.is_empty() => {
-            print(&format!("{issuer} knows this cluster as {client_id}, and tells no groups.\n"))
+        (Format::Text, Some(Provider { issuer, client_id, groups_claim, trusts_email, scopes, .. })) => {
+            let groups = if groups_claim.is_empty() {
+                "no groups".to_owned()
+            } else {
+                format!("groups as {groups_claim}")
+            };
+            let trust = if trusts_email { "Unverified e-mail addresses are accepted.\n" } else { "" };
+            let scopes = if scopes.is_empty() { scopes } else { format!("More scopes: {scopes}\n") };
+            print(&format!(
+                "{issuer} knows this cluster as {client_id}, and tells {groups}.\n{trust}{scopes}"
+            ))
         }
-        (Format::Text, Some(Provider { issuer, client_id, groups_claim, .. })) => print(&format!(
-            "{issuer} knows this cluster as {client_id}, and tells groups as {groups_claim}.\n"
-        )),
         (Format::Text, None) => print("There is none: people sign in by password.\n"),
     }
 }

@@ -40,6 +40,18 @@ fn people_sign_in_by_openid_connect_if_they_have_a_role() {
     let user = &cluster.json(&["user", "ls"])[0];
     assert_eq!((&user["roles"], &user["groups"]), (&json!([]), &json!(["storage"])));
 
+    // Entra verifies in its own way, and Authentik not at all.
+    let claims = |name: &str, value| json!({"email": "anna@example.org", "groups": ["storage"], name: value});
+    server.next.lock().unwrap().claims = claims("xms_edov", true);
+    assert_eq!(sign_in().0, 200);
+    server.next.lock().unwrap().claims = claims("email_verified", false);
+    assert!(sign_in().1.contains("--trust-email"));
+    for option in ["--trust-email=true", "--scopes=groups"] {
+        cluster.ok(&["user", "provider", "set", provider, "--client-id", CLIENT_ID, option]);
+    }
+    assert_eq!(cluster.json(&["user", "provider", "show"])["trust_email"], true);
+    soon("her address is trusted", || sign_in().0 == 200);
+
     // What the provider says at the next time counts.
     server.next.lock().unwrap().claims["groups"] = json!([]);
     assert_eq!(sign_in().0, 403);

@@ -2,6 +2,7 @@
 //! processes of the mgrs ask it.
 
 use crate::notices::Secret;
+use cairn_types::Since;
 use serde::{Deserialize, Serialize};
 
 /// Longest text of a provider in bytes.
@@ -18,6 +19,12 @@ pub struct Provider {
     pub client_secret: Option<Secret>,
     /// Name of the claim with the groups of a person.
     pub groups_claim: String,
+    /// Whether e-mail addresses count that it does not report as verified.
+    #[serde(default, with = "Since::<2>")]
+    pub trusts_email: bool,
+    /// Scopes to request besides the usual ones, with spaces between them.
+    #[serde(default, with = "Since::<2>")]
+    pub scopes: String,
 }
 
 /// The provider, if there is one.

@@ -30,6 +30,8 @@ pub struct Next {
     pub claims: Value,
     /// `RS256`, `ES256`, `none`, or `wrong` for a signature of something else.
     pub signature: &'static str,
+    /// The answer of the userinfo endpoint.
+    pub userinfo: Value,
 }
 
 /// A provider that serves until the process ends.
@@ -55,7 +57,7 @@ impl TestProvider {
     pub fn start(claims: Value) -> TestProvider {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         let issuer = format!("http://{}", listener.local_addr().expect("it is bound"));
-        let next = Arc::new(Mutex::new(Next { claims, signature: "RS256" }));
+        let next = Arc::new(Mutex::new(Next { claims, signature: "RS256", userinfo: json!({"sub": "1"}) }));
         let random = SystemRandom::new();
         let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let ecdsa = EcdsaKeyPair::generate_pkcs8(kind, &random).expect("random numbers");
@@ -102,8 +104,12 @@ impl Server {
                 "issuer": self.issuer,
                 "authorization_endpoint": format!("{}/authorize", self.issuer),
                 "token_endpoint": format!("{}/token", self.issuer),
+                "userinfo_endpoint": format!("{}/userinfo", self.issuer),
                 "jwks_uri": format!("{}/keys", self.issuer),
             })),
+            "/userinfo" if login == "Bearer access" => {
+                document(&self.next.lock().expect("tests do not panic with it").userinfo)
+            }
             "/keys" => document(&self.keys()),
             "/authorize" => {
                 self.asked = fields(query.as_bytes());
@@ -115,8 +121,13 @@ impl Server {
                 format!("HTTP/1.1 303 See Other\r\nLocation: {back}\r\nContent-Length: 0\r\n\r\n")
             }
             "/token" => match self.check(&fields(&body), &login) {
-                Ok(()) => document(&json!({"token_type": "Bearer", "id_token": self.token()})),
-                Err(what) => format!("HTTP/1.1 400 Wrong {what}\r\nContent-Length: 0\r\n\r\n"),
+                Ok(()) => document(
+                    &json!({"token_type": "Bearer", "access_token": "access", "id_token": self.token()}),
+                ),
+                Err(what) => {
+                    let refusal = json!({"error": "invalid_grant", "error_description": format!("wrong {what} of {login}")});
+                    document(&refusal).replacen("200 OK", "400 Bad Request", 1)
+                }
             },
             _ => "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_owned(),
         };
@@ -155,7 +166,7 @@ impl Server {
     }
 
     fn token(&self) -> String {
-        let Next { claims, signature } = self.next.lock().expect("tests do not panic with it").clone();
+        let Next { claims, signature, .. } = self.next.lock().expect("tests do not panic with it").clone();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later than 1970").as_secs();
         let mut all = json!({
             "iss": self.issuer, "aud": CLIENT_ID, "sub": "1", "exp": now + 300, "iat": now,

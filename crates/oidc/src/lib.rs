@@ -6,10 +6,12 @@
 //! | what | module |
 //! |---|---|
 //! | checks of the signed token; without I/O | `token` |
+//! | address and groups from the claims; without I/O | `person` |
 //! | a provider for tests | `kit` |
 
 #[cfg(feature = "kit")]
 pub mod kit;
+mod person;
 mod token;
 
 use aws_lc_rs::digest::{SHA256, digest};
@@ -54,6 +56,15 @@ pub struct Provider {
     pub groups_claim: String,
 }
 
+/// What only some providers need.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Options {
+    /// Whether an e-mail address counts although the provider does not report it as verified.
+    pub trusts_email: bool,
+    /// Scopes besides `openid email profile`, with spaces between them.
+    pub scopes: String,
+}
+
 /// Secrets of one sign-in. The browser keeps them until it comes back.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Attempt {
@@ -68,7 +79,7 @@ pub struct Attempt {
 /// Who has signed in.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Person {
-    /// E-mail address, which the provider has verified.
+    /// E-mail address, which the provider has verified or is trusted for.
     pub email: String,
     /// Their groups. `None` if the provider does not tell.
     pub groups: Option<Vec<String>>,
@@ -77,6 +88,7 @@ pub struct Person {
 /// A client of one provider.
 pub struct Client {
     provider: Provider,
+    options: Options,
     found: Mutex<Option<Found>>,
     finishing: Semaphore,
 }
@@ -95,8 +107,22 @@ struct Addresses {
     authorization_endpoint: String,
     token_endpoint: String,
     jwks_uri: String,
+    userinfo_endpoint: Option<String>,
     #[serde(default = "basic")]
     token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Tokens {
+    id_token: String,
+    access_token: Option<String>,
+}
+
+/// An error of the token endpoint (RFC 6749, 5.2).
+#[derive(Deserialize)]
+struct Refusal {
+    error: String,
+    error_description: Option<String>,
 }
 
 /// What a provider supports that does not tell.
@@ -107,7 +133,18 @@ fn basic() -> Vec<String> {
 impl Client {
     /// Creates a client. The provider is asked when somebody signs in.
     pub fn new(provider: Provider) -> Client {
-        Client { provider, found: Mutex::default(), finishing: Semaphore::new(FINISHING_MAX) }
+        Client {
+            provider,
+            options: Options::default(),
+            found: Mutex::default(),
+            finishing: Semaphore::new(FINISHING_MAX),
+        }
+    }
+
+    /// Replaces the default options.
+    #[must_use]
+    pub fn with_options(self, options: Options) -> Client {
+        Client { options, ..self }
     }
 
     /// The provider of this client.
@@ -123,7 +160,7 @@ impl Client {
             .append_pair("response_type", "code")
             .append_pair("client_id", &self.provider.client_id)
             .append_pair("redirect_uri", redirect)
-            .append_pair("scope", "openid email profile")
+            .append_pair("scope", format!("openid email profile {}", self.options.scopes).trim_end())
             .append_pair("state", &attempt.state)
             .append_pair("nonce", &attempt.nonce)
             .append_pair("code_challenge", &challenge)
@@ -147,14 +184,26 @@ impl Client {
         }
         let code = given("code").ok_or("the answer has no code")?;
         let found = self.find(FRESH).await?;
-        let token = self.exchange(&found.addresses, redirect, attempt, code).await?;
+        let Tokens { id_token: token, access_token } =
+            self.exchange(&found.addresses, redirect, attempt, code).await?;
         let verify = |found: &Found| token::verify(&token, &found.keys, &self.provider, &attempt.nonce);
-        match verify(&found) {
+        let claims = match verify(&found) {
             // The provider may have begun to use another key.
             Err(token::Invalid::UnknownKey) => verify(&self.find(RETRY).await?),
             verified => verified,
         }
-        .map_err(|invalid| invalid.to_string())
+        .map_err(|invalid| invalid.to_string())?;
+        let info: Option<person::Claims> = match (&found.addresses.userinfo_endpoint, access_token) {
+            (Some(url), Some(token)) if person::is_incomplete(&claims, &self.options) => {
+                let request = Request::get(url).header(AUTHORIZATION, format!("Bearer {token}"));
+                let request = request.body(Bytes::new()).map_err(|error| error.to_string())?;
+                let failed =
+                    |why| format!("its token has no verified e-mail address, and its userinfo fails: {why}");
+                Some(read(request).await.map_err(failed)?)
+            }
+            _ => None,
+        };
+        person::of(&claims, info.as_ref(), &self.provider, &self.options)
     }
 
     /// Exchanges a code for the signed token.
@@ -164,21 +213,18 @@ impl Client {
         redirect: &str,
         attempt: &Attempt,
         code: &str,
-    ) -> Result<String, String> {
-        #[derive(Deserialize)]
-        struct Tokens {
-            id_token: String,
-        }
+    ) -> Result<Tokens, String> {
         let Provider { client_id, client_secret, .. } = &self.provider;
         let mut request = Request::post(&addresses.token_endpoint)
             .header(CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(ACCEPT, "application/json");
         let methods = &addresses.token_endpoint_auth_methods_supported;
         let is_basic = methods.iter().any(|method| method == "client_secret_basic");
+        let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
+        let login =
+            |secret: &str| BASE64_STANDARD.encode(format!("{}:{}", encode(client_id), encode(secret)));
         if let Some(secret) = client_secret.as_ref().filter(|_| is_basic) {
-            let encode = |text: &str| byte_serialize(text.as_bytes()).collect::<String>();
-            let login = BASE64_STANDARD.encode(format!("{}:{}", encode(client_id), encode(secret)));
-            request = request.header(AUTHORIZATION, format!("Basic {login}"));
+            request = request.header(AUTHORIZATION, format!("Basic {}", login(secret)));
         }
         let body = Serializer::new(String::new())
             .append_pair("grant_type", "authorization_code")
@@ -189,7 +235,20 @@ impl Client {
             .extend_pairs(client_secret.iter().filter(|_| !is_basic).map(|secret| ("client_secret", secret)))
             .finish();
         let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
-        Ok(read::<Tokens>(request).await?.id_token)
+        let answer = fetch(request).await?;
+        document(&answer).map_err(|why| {
+            let Ok(Refusal { error, error_description }) = serde_json::from_slice(answer.body()) else {
+                return why;
+            };
+            let mut said = format!("{error} {}", error_description.unwrap_or_default());
+            // Anybody can see this text, and it may repeat the request.
+            if let Some(secret) = client_secret {
+                for form in [login(secret), encode(secret), secret.clone()] {
+                    said = said.replace(&form, "(secret)");
+                }
+            }
+            format!("{why}: {}", said.trim_end().escape_debug().take(ERROR_LEN_MAX).collect::<String>())
+        })
     }
 
     /// Reads the addresses and keys of the provider, unless those that are known are younger than `age_max`.
@@ -223,10 +282,17 @@ async fn get<T: DeserializeOwned>(url: &str) -> Result<T, String> {
 }
 
 async fn read<T: DeserializeOwned>(request: Request<Bytes>) -> Result<T, String> {
+    document(&fetch(request).await?)
+}
+
+async fn fetch(request: Request<Bytes>) -> Result<cairn_fetch::Answer, String> {
     let answer = timeout(ANSWER_TIMEOUT, cairn_fetch::send(request, ANSWER_LEN_MAX)).await;
     let late = |_| Err(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()));
-    let answer = answer.unwrap_or_else(late)?;
-    cairn_fetch::check(&answer)?;
+    answer.unwrap_or_else(late)
+}
+
+fn document<T: DeserializeOwned>(answer: &cairn_fetch::Answer) -> Result<T, String> {
+    cairn_fetch::check(answer)?;
     serde_json::from_slice(answer.body()).map_err(|error| format!("it sent an invalid document: {error}"))
 }
 

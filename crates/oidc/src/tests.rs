@@ -78,7 +78,7 @@ async fn a_token_that_proves_nothing_is_refused() {
         (json!({"exp": 1_700_000_000}), "RS256", "ExpiredSignature"),
         (json!({"exp": null}), "RS256", "exp"),
         (json!({"email_verified": false}), "RS256", "verified the e-mail address"),
-        (json!({"email": null}), "RS256", "verified the e-mail address"),
+        (json!({"email": null}), "RS256", "sends no e-mail address"),
     ] {
         let mut claims = anna();
         claims.as_object_mut().unwrap().extend(wrong.as_object().unwrap().clone());
@@ -99,7 +99,7 @@ async fn an_answer_counts_only_for_the_browser_that_has_asked() {
     // A stolen code is worth nothing without the secret of the browser.
     let stolen = Attempt { verifier: "v2".repeat(30), ..attempt("1") };
     let why = client.finish(REDIRECT, &stolen, &query).await.unwrap_err();
-    assert!(why.contains("400"), "{why}");
+    assert!(why.ends_with("400 Bad Request: invalid_grant wrong verifier of Basic (secret)"), "{why}");
     let refused = "state=s1&error=access_denied&error_description=not+today";
     assert_eq!(client.finish(REDIRECT, &attempt("1"), refused).await.unwrap_err(), "not today");
 }
@@ -110,4 +110,44 @@ async fn a_provider_with_another_name_is_refused() {
     let other = TestProvider { issuer: format!("{}/", server.issuer), next: server.next.clone() };
     let why = client(&other).begin(REDIRECT, &attempt("1")).await.unwrap_err();
     assert!(why.starts_with("it calls itself http://127.0.0.1:"), "{why}");
+}
+
+#[tokio::test]
+async fn an_address_counts_if_it_is_verified_or_the_provider_is_trusted() {
+    let server = TestProvider::start(anna());
+    let strict = client(&server);
+    let trusting = client(&server).with_options(Options { trusts_email: true, ..Options::default() });
+    let (email, none) = ("anna@example.org", json!({"sub": "1"}));
+    let full = |sub| json!({"sub": sub, "email": email, "email_verified": true});
+    for (claims, userinfo, expected) in [
+        // Entra, with and without its optional claim.
+        (json!({"email": email, "xms_edov": true}), none.clone(), [true, true]),
+        (json!({"email": email, "xms_edov": false}), none.clone(), [false, true]),
+        (json!({"email": email}), json!({"sub": "1", "email": email}), [false, true]),
+        // Authentik.
+        (json!({"email": email, "email_verified": false}), none.clone(), [false, true]),
+        (json!({"email": ""}), none, [false, false]),
+        (json!({}), full("1"), [true, true]),
+        (json!({}), full("2"), [false, false]),
+        (json!({"email": email}), json!({"sub": "1", "email_verified": true}), [false, true]),
+        (json!({"email_verified": true}), json!({"sub": "1", "email": email}), [false, true]),
+    ] {
+        let next = kit::Next { claims, userinfo, signature: "RS256" };
+        *server.next.lock().unwrap() = next.clone();
+        let found = [sign_in(&strict).await, sign_in(&trusting).await].map(|person| Some(person.ok()?.email));
+        assert_eq!(found, expected.map(|is_in| is_in.then(|| email.to_owned())), "{next:?}");
+    }
+}
+
+#[tokio::test]
+async fn groups_may_need_a_scope_and_come_from_userinfo() {
+    let server = TestProvider::start(json!({}));
+    let mut userinfo = anna();
+    userinfo["sub"] = json!("1");
+    server.next.lock().unwrap().userinfo = userinfo;
+    let client = client(&server).with_options(Options { scopes: "groups".to_owned(), ..Options::default() });
+    assert!(
+        client.begin(REDIRECT, &attempt("1")).await.unwrap().contains("scope=openid+email+profile+groups&")
+    );
+    assert_eq!(sign_in(&client).await.unwrap().groups.unwrap(), ["ops", "all"]);
 }

@@ -1,10 +1,9 @@
 //! Checks of the token that says who has signed in.
 
-use crate::{Person, Provider};
+use crate::{Provider, person};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 use std::fmt;
 
 /// Signatures that every provider can make.
@@ -32,14 +31,17 @@ impl fmt::Display for Invalid {
 struct Claims {
     nonce: Option<String>,
     azp: Option<String>,
-    email: Option<String>,
-    email_verified: Option<Value>,
     #[serde(flatten)]
-    others: Map<String, Value>,
+    others: person::Claims,
 }
 
-/// Checks signature, issuer, audience, time and nonce of a token. Returns who it is about.
-pub fn verify(token: &str, keys: &[Jwk], provider: &Provider, nonce: &str) -> Result<Person, Invalid> {
+/// Checks signature, issuer, audience, time and nonce of a token. Returns its claims.
+pub fn verify(
+    token: &str,
+    keys: &[Jwk],
+    provider: &Provider,
+    nonce: &str,
+) -> Result<person::Claims, Invalid> {
     let because = |why: &str| Invalid::Because(why.to_owned());
     let header =
         decode_header(token).map_err(|error| Invalid::Because(format!("its token is invalid: {error}")))?;
@@ -69,16 +71,5 @@ pub fn verify(token: &str, keys: &[Jwk], provider: &Provider, nonce: &str) -> Re
     if claims.azp.is_some_and(|party| party != provider.client_id) {
         return Err(because("its token was made for another program"));
     }
-    // Whoever can enter any address could be anybody. Some providers send texts.
-    let is_verified = claims.email_verified.is_some_and(|value| value == true || value == "true");
-    let email = claims.email.filter(|_| is_verified);
-    let email = email.ok_or_else(|| because("it does not say that it has verified the e-mail address"))?;
-    let groups = (!provider.groups_claim.is_empty()).then(|| {
-        // Providers leave the claim out when somebody has left their last group.
-        let groups = claims.others.get(&provider.groups_claim).and_then(Value::as_array);
-        // Keycloak sends paths.
-        let names = groups.into_iter().flatten().filter_map(Value::as_str);
-        names.map(|name| name.trim_start_matches('/').to_owned()).collect()
-    });
-    Ok(Person { email, groups })
+    Ok(claims.others)
 }

@@ -326,6 +326,13 @@ pub struct SetProvider {
     /// Claim with the groups of a person, or "" to keep the groups that users have here [default: groups]
     #[arg(long, value_name = "NAME")]
     groups_claim: Option<String>,
+    /// Accept e-mail addresses that are not reported as verified. Only safe if people cannot set their own there
+    /// [default: false]
+    #[arg(long, value_name = "BOOL")]
+    trust_email: Option<bool>,
+    /// Scopes to request besides `openid email profile`, with spaces between them
+    #[arg(long, value_name = "NAMES")]
+    scopes: Option<String>,
 }
 
 impl Action for SetProvider {
@@ -341,6 +348,9 @@ impl Action for SetProvider {
             .await?
             .provider
             .filter(|known| known.issuer == issuer && known.client_id == client_id);
+        let trusts_email = self.trust_email.unwrap_or(known.as_ref().is_some_and(|known| known.trusts_email));
+        let scopes =
+            self.scopes.as_ref().or(known.as_ref().map(|known| &known.scopes)).cloned().unwrap_or_default();
         let (secret, claim) =
             known.map_or((None, "groups".to_owned()), |known| (known.client_secret, known.groups_claim));
         let client_secret = admin.read(self.secret_file.as_ref(), token)?.or(secret);
@@ -349,6 +359,8 @@ impl Action for SetProvider {
             client_id,
             client_secret,
             groups_claim: self.groups_claim.clone().unwrap_or(claim),
+            trusts_email,
+            scopes,
         };
         admin.change(Request::Provider(ProviderCommand::Set(provider))).await?;
         let back = format!("https://MACHINE:{WEB_PORT}/api/v1/login/answer");

@@ -18,7 +18,7 @@ use cairn_admin::passwords::{TOKEN_PREFIX, hash_token};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
-use cairn_oidc::{Attempt, Client, Provider};
+use cairn_oidc::{Attempt, Client, Options, Provider};
 use cairn_types::{Fsid, Timestamp};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -86,14 +86,19 @@ impl Accounts {
     pub fn set_provider(&self, map: ProviderMap) {
         let mut known = self.provider.write().unwrap_or_else(PoisonError::into_inner);
         if map.version != known.0 {
-            let client = map.provider.map(|provider| {
-                Arc::new(Client::new(Provider {
-                    issuer: provider.issuer,
-                    client_id: provider.client_id,
-                    client_secret: provider.client_secret.map(|secret| secret.0),
-                    groups_claim: provider.groups_claim,
-                }))
-            });
+            let client =
+                map.provider.map(|provider| {
+                    let client = Client::new(Provider {
+                        issuer: provider.issuer,
+                        client_id: provider.client_id,
+                        client_secret: provider.client_secret.map(|secret| secret.0),
+                        groups_claim: provider.groups_claim,
+                    });
+                    Arc::new(client.with_options(Options {
+                        trusts_email: provider.trusts_email,
+                        scopes: provider.scopes,
+                    }))
+                });
             *known = (map.version, client);
         }
     }

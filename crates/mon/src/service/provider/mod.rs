@@ -62,14 +62,18 @@ impl Command<ProviderMap> for ProviderCommand {
 }
 
 fn check(provider: &Provider) -> Result<(), &'static str> {
-    let Provider { issuer, client_id, client_secret, groups_claim } = provider;
+    let Provider { issuer, client_id, client_secret, groups_claim, scopes, .. } = provider;
     let secret = client_secret.as_ref().map(|secret| &secret.0);
     // A secret must not be readable on its way. A provider on this machine is one of a test.
     let is_safe = issuer.starts_with("https://") || issuer.starts_with("http://127.0.0.1:");
     if !is_safe || issuer.contains(|c: char| c.is_control() || c.is_whitespace()) {
         return Err("invalid provider: must be a URL such as https://id.example.org");
     }
-    if [issuer, client_id, groups_claim].into_iter().chain(secret).any(|text| text.len() > TEXT_LEN_MAX) {
+    if [issuer, client_id, groups_claim, scopes]
+        .into_iter()
+        .chain(secret)
+        .any(|text| text.len() > TEXT_LEN_MAX)
+    {
         return Err("a text of the provider is too long: at most 1024 bytes");
     }
     if client_id.is_empty() { Err("the provider needs the id of this cluster") } else { Ok(()) }
@@ -101,6 +105,8 @@ mod tests {
             client_id: "cairn".to_owned(),
             client_secret: Some(Secret("hunter2".to_owned())),
             groups_claim: "groups".to_owned(),
+            trusts_email: false,
+            scopes: String::new(),
         };
         for issuer in ["http://id.example.org", "id.example.org", "https://a b", ""] {
             let wrong = Provider { issuer: issuer.to_owned(), ..provider.clone() };
