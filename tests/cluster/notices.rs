@@ -57,6 +57,18 @@ fn a_failure_is_told_by_mail_and_webhook_also_by_the_next_mgr() {
     assert!(request.starts_with(&format!("POST /{} HTTP/1.1\r\n", SECRETS[2])), "{request}");
     assert!(request.contains(&format!("authorization: Bearer {}\r\n", SECRETS[1])), "{request}");
 
+    let more = ["--to", "left@example.com", "--password-file", password.to_str().unwrap()];
+    cluster.ok(&[&["notify", "add", "mail", "two"][..], &server, &more].concat());
+    cluster.run(&["notify", "test", "two"]);
+    next(&mails, "left@example.com");
+    soon("the recipient is named", || cluster.ok(&["notify", "ls"]).contains("left@example.com is rejected"));
+    cluster.ok(&["notify", "rm", "two"]);
+
+    cluster.ok(&["notify", "add", "webhook", "phone", &url, "--payload", "ntfy"]);
+    cluster.ok(&["notify", "test", "phone"]);
+    next(&web, "title: cairn: This is a test");
+    cluster.ok(&["notify", "rm", "phone"]);
+
     web.is_broken.store(true, Ordering::Relaxed);
     cluster.ok(&["dev", "stop", "osd.0"]);
     next(&mails, FAILURE);
@@ -87,4 +99,39 @@ fn a_failure_is_told_by_mail_and_webhook_also_by_the_next_mgr() {
     for secret in SECRETS {
         assert!(!seen.contains(secret), "{secret} is shown");
     }
+}
+
+#[test]
+#[ignore = "waits for more than a minute"]
+fn a_standby_mgr_reports_the_loss_of_the_quorum_after_its_restart_and_then_the_return() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let tls = Arc::new(Tls::new());
+    let web = Sink::web(tls.clone());
+    let cluster = Cluster::new();
+    std::fs::write(cluster.path("trusted.pem"), &tls.pem).unwrap();
+    cluster.run(&["up", "--detach", "--osds", "1", "--osd-size", "1GiB"]);
+    let status = cluster.wait_until_clean(SOON);
+    let (own, others) =
+        if status["mgr"]["active"] == "a" { ("mgr.b", ["a", "c"]) } else { ("mgr.a", ["b", "c"]) };
+    cluster.ok(&["notify", "add", "webhook", "chat", &format!("https://{HOST}:{}/", web.port)]);
+    let kept = cluster.path(&format!(".cairn/{own}/notices.json"));
+    soon("the standby knows the target", || kept.exists());
+    assert_eq!(kept.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+
+    for kind in ["mon", "mgr"] {
+        for other in others {
+            cluster.ok(&["dev", "kill", &format!("{kind}.{other}")]);
+        }
+    }
+    let restart = || {
+        cluster.ok(&["dev", "kill", own]);
+        let mut start = cluster.command(&["dev", "start", own]);
+        assert!(start.env("SSL_CERT_FILE", cluster.path("trusted.pem")).status().unwrap().success());
+    };
+    restart();
+    next(&web, &format!("No quorum: the monitors have not answered {own}"));
+    restart();
+    cluster.ok(&["dev", "start", &format!("mon.{}", others[0])]);
+    next(&web, "The quorum is back");
 }

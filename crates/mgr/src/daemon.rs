@@ -65,7 +65,7 @@ pub struct MgrOptions {
     pub monitors: Monitors,
     /// Decodes the reports of OSDs.
     pub read_report: ReadReport,
-    /// File that keeps the figures over time while the mgr is restarted.
+    /// File that keeps the figures over time while the mgr is restarted. `notices.json` is kept beside it.
     pub figures: Option<PathBuf>,
     /// Consoles of the VMs on this machine.
     pub consoles: Option<Sockets>,
@@ -95,7 +95,7 @@ pub enum MgrError {
 
 /// Runs a mgr until `stop` completes. Needs a single-threaded runtime.
 pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<(), MgrError> {
-    let name = options.identity.name().clone();
+    let (name, fsid) = (options.identity.name().clone(), options.identity.fsid());
     if name.kind() != EntityKind::Mgr {
         return Err(MgrError::NotAMgr { name });
     }
@@ -111,6 +111,10 @@ pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<
     let socket = options.listen.published_by(&endpoint);
     let (updates, news) = mpsc::channel(UPDATES);
     let monitors = MonClient::start(endpoint.clone(), options.monitors, updates);
+    // It must not wait for a session, which only a quorum gives. It ends with this function.
+    let mut quorum = JoinSet::new();
+    let kept = options.figures.as_ref().map(|path| path.with_file_name("notices.json"));
+    quorum.spawn(notices::quorum::run(monitors.clone(), fsid, name.clone(), kept));
     let mut stop = pin!(stop);
     // Use a session number as the incarnation: it always increases, while a clock may be set back.
     let nonce = tokio::select! {

@@ -119,7 +119,7 @@ pub enum Query {
     VmWhatIf(HostName),
     /// The targets of notices without their secrets, and what they have been told.
     Notices,
-    /// The same with the secrets, for the active mgr. It gives its name without `mgr.`.
+    /// The same with the secrets, for a mgr. It gives its name without `mgr.`. A standby gets only the targets.
     NoticesToSend(String),
     /// The machine to which a running VM can move, or whether it can move to this one.
     VmDestination(cairn_ha::VmName, Option<HostName>),

@@ -2,7 +2,7 @@
 //! each notice until all of them have it. The active mgr decides what is sent, and sends it.
 
 use cairn_ha::{Incarnation, VmName};
-use cairn_types::{EntityName, HealthCode, HostName, Severity, SharedMap, Timestamp};
+use cairn_types::{EntityName, HealthCode, HostName, Severity, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -48,6 +48,22 @@ pub enum Encryption {
     None,
 }
 
+/// What a webhook gets.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Payload {
+    /// cairn's own document.
+    Json,
+    /// A message for an incoming webhook of Slack.
+    Slack,
+    /// A message for Discord.
+    Discord,
+    /// An Adaptive Card for a workflow of Microsoft Teams.
+    Teams,
+    /// Plain text for a topic of ntfy.
+    Ntfy,
+}
+
 /// Where notices go.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Address {
@@ -72,6 +88,9 @@ pub enum Address {
         url: Secret,
         /// Sent as `Authorization: Bearer …`.
         token: Option<Secret>,
+        /// `None` if the URL decides.
+        #[serde(default, with = "Since::<2>")]
+        payload: Option<Payload>,
     },
 }
 
@@ -107,7 +126,7 @@ impl Address {
                 }
                 (server.as_str(), *encryption != Encryption::None, login.is_some())
             }
-            Address::Webhook { url, token } => {
+            Address::Webhook { url, token, .. } => {
                 let (scheme, rest) = url.0.split_once("://").unwrap_or_default();
                 check("URL: it begins with https://", fits(&url.0) && ["http", "https"].contains(&scheme))?;
                 check("token", token.as_ref().is_none_or(|token| fits(&token.0)))?;
@@ -132,14 +151,14 @@ impl Address {
                 let login = login.map(|(user, _)| (user, none()));
                 Address::Mail { to, from, server, port, encryption, login }
             }
-            Address::Webhook { url: Secret(url), token } => {
+            Address::Webhook { url: Secret(url), token, payload } => {
                 let host_at = url.find("://").map_or(0, |at| at + 3);
                 let path_at = url[host_at..].find(['/', '?', '#']).map_or(url.len(), |at| host_at + at);
                 // A name and password may come before the host.
                 let host = url[host_at..path_at].rsplit('@').next().unwrap_or_default();
                 let rest = if url.len() > path_at + 1 { "/…" } else { "" };
                 let url = Secret(format!("{}{host}{rest}", &url[..host_at]));
-                Address::Webhook { url, token: token.map(|_| none()) }
+                Address::Webhook { url, token: token.map(|_| none()), payload }
             }
         }
     }
@@ -221,6 +240,20 @@ pub enum NoticeEvent {
         /// Who asked for it.
         asked_by: EntityName,
     },
+    /// The monitors do not answer a mgr, or do so again.
+    #[serde(with = "VariantSince::<2>")]
+    Quorum(QuorumEvent),
+}
+
+/// The loss or the return of the quorum.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct QuorumEvent {
+    /// The mgr that reports it.
+    pub mgr: EntityName,
+    /// Time of its first query without an answer.
+    pub lost_at: Timestamp,
+    /// False if the quorum is back.
+    pub is_lost: bool,
 }
 
 /// Events that are sent together.
@@ -347,7 +380,11 @@ mod tests {
     }
 
     fn webhook(url: &str, token: bool) -> Address {
-        Address::Webhook { url: Secret(url.to_owned()), token: token.then(|| Secret("hunter2".to_owned())) }
+        Address::Webhook {
+            url: Secret(url.to_owned()),
+            token: token.then(|| Secret("hunter2".to_owned())),
+            payload: None,
+        }
     }
 
     #[test]
@@ -383,7 +420,11 @@ mod tests {
         ] {
             assert_eq!(
                 webhook(url, true).hidden(),
-                Address::Webhook { url: Secret(shown.to_owned()), token: Some(Secret(String::new())) }
+                Address::Webhook {
+                    url: Secret(shown.to_owned()),
+                    token: Some(Secret(String::new())),
+                    payload: None
+                }
             );
         }
     }

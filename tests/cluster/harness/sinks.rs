@@ -132,6 +132,7 @@ fn take_mail(mut client: BufReader<impl Read + Write>, inbox: &Sender<String>) -
             }
             "QUIT" => return client.get_mut().write_all(b"221 bye\r\n"),
             _ if !is_known => "530 log in first",
+            "RCPT" if line.contains("<left@") => "550 user unknown",
             "DATA" => {
                 client.get_mut().write_all(b"354 go ahead\r\n")?;
                 let mut mail = String::new();

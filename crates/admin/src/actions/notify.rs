@@ -4,7 +4,7 @@ use super::prelude::*;
 use crate::call::{Content, Hidden};
 use crate::session::Session;
 use cairn_files::text::{secret, token};
-use cairn_mon_api::notices::{Address, Encryption, Secret};
+use cairn_mon_api::notices::{Address, Encryption, Payload, Secret};
 use cairn_mon_api::{NoticeCommand, NoticeMap, Query, Reading};
 
 /// Time within which the active mgr has tried to send a test: it has 30 s for it.
@@ -98,6 +98,18 @@ pub struct Webhook {
     /// File with a token for the header `Authorization: Bearer`
     #[arg(long, value_name = "FILE")]
     token_file: Option<Content>,
+    /// Service for which messages are written [default: by the URL, otherwise json]
+    #[arg(long, value_enum)]
+    payload: Option<Service>,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Service {
+    Json,
+    Slack,
+    Discord,
+    Teams,
+    Ntfy,
 }
 
 impl Action for Webhook {
@@ -111,8 +123,15 @@ impl Action for Webhook {
         } else {
             self.url.0.clone()
         });
-        add(admin, &self.name, Address::Webhook { url, token: admin.read(self.token_file.as_ref(), token)? })
-            .await
+        let payload = self.payload.map(|service| match service {
+            Service::Json => Payload::Json,
+            Service::Slack => Payload::Slack,
+            Service::Discord => Payload::Discord,
+            Service::Teams => Payload::Teams,
+            Service::Ntfy => Payload::Ntfy,
+        });
+        let token = admin.read(self.token_file.as_ref(), token)?;
+        add(admin, &self.name, Address::Webhook { url, token, payload }).await
     }
 }
 
@@ -138,6 +157,14 @@ impl Action for Test {
             let map = read(&admin.session).await?;
             let Some(target) = map.targets.get(&name) else { bail!("target '{name}' was removed") };
             if target.has >= id {
+                if matches!(&target.address, Address::Mail { to, .. } if to.len() > 1) {
+                    // The mgr reports rejected recipients right after the delivery to the others.
+                    sleep(3 * TEST_INTERVAL).await;
+                    let map = read(&admin.session).await?;
+                    if let Some(failure) = map.targets.get(&name).and_then(|target| target.failure.as_ref()) {
+                        bail!("notices do not reach all of {name}: {}", failure.why);
+                    }
+                }
                 return done(
                     format!("{name} has accepted the test."),
                     Tested { name, elapsed_ms: text::millis(since.elapsed()) },

@@ -4,6 +4,7 @@ pub mod figures;
 mod groups;
 pub mod notices;
 mod overview;
+pub mod quorum;
 mod rates;
 pub mod schedules;
 

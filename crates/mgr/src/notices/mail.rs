@@ -1,22 +1,21 @@
 //! Notices by mail.
 
-use super::text;
+use super::smtp::Server;
+use super::{Delivered, text};
 use crate::core::notices::Message;
-use cairn_mon_api::notices::{Address, Encryption};
+use cairn_mon_api::notices::Address;
 use cairn_types::Fsid;
 use lettre::message::Mailbox;
 use lettre::message::header::ContentType;
 use lettre::transport::smtp::authentication::Credentials;
-use lettre::transport::smtp::client::{Tls, TlsParameters};
-use lettre::{SmtpTransport, Transport};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Time for which the mail server may take for each answer.
-const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pauses before further attempts for recipients that the server has deferred while it accepted others.
+pub(super) const DEFERRED_PAUSES: [Duration; 2] = [Duration::from_secs(360), Duration::from_secs(1_800)];
 
 /// Sends a message. Errors have what the mail server says.
-pub(super) async fn send(fsid: Fsid, message: &Message) -> Result<(), String> {
+pub(super) async fn send(fsid: Fsid, message: &Message, pauses: [Duration; 2]) -> Result<Delivered, String> {
     let Address::Mail { to, from, server, port, encryption, login } = &message.address else {
         return Err("not a mail address".to_owned());
     };
@@ -27,35 +26,51 @@ pub(super) async fn send(fsid: Fsid, message: &Message) -> Result<(), String> {
     // A mail that comes twice has the same id, and mail programs show it once.
     let id = format!("<notice-{}.{fsid}@{}>", message.id, sender.email.domain());
     let mut mail = lettre::Message::builder()
-        .from(sender)
+        .from(sender.clone())
         .subject(format!("cairn: {}", text::subject(message)))
         .message_id(Some(id))
         .header(ContentType::TEXT_PLAIN);
+    let (mut recipients, mut problems) = (Vec::new(), Vec::new());
     for recipient in to {
-        mail = mail.to(mailbox(recipient)?);
+        match mailbox(recipient) {
+            Ok(recipient) => {
+                recipients.push(recipient.email.clone());
+                mail = mail.to(recipient);
+            }
+            Err(why) => problems.push(why),
+        }
     }
-    let mail = mail.body(text::text(fsid, message)).map_err(|error| error.to_string())?;
+    if recipients.is_empty() {
+        return Err(problems.join("; "));
+    }
+    let mail = mail.body(text::text(fsid, message)).map_err(|error| error.to_string())?.formatted();
 
-    let parameters =
-        || TlsParameters::builder(server.clone()).build_rustls().map_err(|error| error.to_string());
-    let tls = match encryption {
-        Encryption::StartTls => Tls::Required(parameters()?),
-        Encryption::Tls => Tls::Wrapper(parameters()?),
-        Encryption::None => Tls::None,
-    };
-    let mut transport = SmtpTransport::builder_dangerous(server.clone()).port(*port).tls(tls);
-    if let Some((user, password)) = login {
-        transport = transport.credentials(Credentials::new(user.clone(), password.0.clone()));
-    }
-    let transport = transport.timeout(Some(STEP_TIMEOUT)).build();
+    let login = login.as_ref().map(|(user, password)| Credentials::new(user.clone(), password.0.clone()));
+    let smtp = Server { host: server.clone(), port: *port, encryption: *encryption, login };
     // Not a thread of the runtime: a mgr that stops would wait for it.
     let (outcome, sent) = oneshot::channel();
-    std::thread::spawn(move || drop(outcome.send(transport.send(&mail))));
-    match sent.await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(format!("{server}:{port}: {}", with_causes(&error))),
-        Err(_) => Err("the mail could not be made".to_owned()),
-    }
+    std::thread::spawn(move || {
+        let mut rejected = match smtp.send(&sender.email, &recipients, &mail) {
+            Ok(rejected) => rejected,
+            Err(error) => return drop(outcome.send(Err(with_causes(&error)))),
+        };
+        problems
+            .extend(rejected.iter().map(|(to, error)| format!("{to} is rejected: {}", with_causes(error))));
+        let why = problems.join("; ");
+        if rejected.len() == recipients.len() {
+            return drop(outcome.send(Err(why)));
+        }
+        let _ = outcome.send(Ok(if why.is_empty() { Delivered::Fully } else { Delivered::Partly(why) }));
+        for pause in pauses {
+            let deferred = rejected.iter().filter(|(_, error)| error.is_transient());
+            let deferred: Vec<_> = deferred.map(|(to, _)| to.clone()).collect();
+            if !deferred.is_empty() {
+                std::thread::sleep(pause);
+                rejected = smtp.send(&sender.email, &deferred, &mail).unwrap_or(rejected);
+            }
+        }
+    });
+    sent.await.map_err(|_| "the mail could not be made")?.map_err(|why| format!("{server}:{port}: {why}"))
 }
 
 fn with_causes(error: &dyn std::error::Error) -> String {

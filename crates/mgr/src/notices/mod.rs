@@ -1,6 +1,8 @@
 //! Sends notices while this mgr is the active one. [`Notifier`] decides what and when.
 
 mod mail;
+pub(crate) mod quorum;
+mod smtp;
 mod text;
 mod webhook;
 
@@ -60,25 +62,17 @@ async fn round(
             .await?;
         map = read(monitors, mgr()).await?;
     }
-    let mut sending = JoinSet::new();
-    for message in messages(cairn_clock::now().wall, &map) {
-        let fsid = overview.status.fsid;
-        sending.spawn(async move {
-            let outcome = timeout(SEND_TIMEOUT, send(fsid, &message)).await;
-            let late = |_| Err(format!("no answer within {} s", SEND_TIMEOUT.as_secs()));
-            (message.target, message.id, outcome.unwrap_or_else(late))
-        });
-    }
+    let mut sending = send_all(overview.status.fsid, messages(cairn_clock::now().wall, &map));
     while let Some(sent) = sending.join_next().await {
         let Ok((name, id, outcome)) = sent else { continue };
-        let command = match outcome {
-            Ok(()) => NoticeCommand::Sent { mgr: mgr(), name, id },
-            Err(why) => {
-                tracing::warn!(%name, %why, "a notice does not reach its target");
-                NoticeCommand::Failed { mgr: mgr(), name, why }
-            }
-        };
-        monitors.change(Request::Notice(command)).await?;
+        if outcome.is_ok() {
+            monitors
+                .change(Request::Notice(NoticeCommand::Sent { mgr: mgr(), name: name.clone(), id }))
+                .await?;
+        }
+        if let Ok(Delivered::Partly(why)) | Err(why) = outcome {
+            monitors.change(Request::Notice(NoticeCommand::Failed { mgr: mgr(), name, why })).await?;
+        }
     }
     Ok(())
 }
@@ -101,14 +95,32 @@ async fn read(monitors: &MonClient, mgr: String) -> Result<NoticeMap, CallError>
     }
 }
 
-/// Sends a message. An error has no secrets in it.
-async fn send(fsid: Fsid, message: &Message) -> Result<(), String> {
-    match &message.address {
-        Address::Mail { .. } => mail::send(fsid, message).await,
-        Address::Webhook { url, token } => {
-            webhook::send(&url.0, token.as_ref().map(|token| token.0.as_str()), &text::json(fsid, message))
-                .await
+/// Who has a message.
+#[derive(PartialEq, Eq, Debug)]
+enum Delivered {
+    Fully,
+    /// Some recipients were rejected, for this reason.
+    Partly(String),
+}
+
+/// Sends messages side by side. Yields the target, number and outcome of each.
+fn send_all(fsid: Fsid, messages: Vec<Message>) -> JoinSet<(String, u64, Result<Delivered, String>)> {
+    let send = move |message: Message| async move {
+        let late = |_| Err(format!("no answer within {} s", SEND_TIMEOUT.as_secs()));
+        let outcome = timeout(SEND_TIMEOUT, send(fsid, &message)).await.unwrap_or_else(late);
+        if let Ok(Delivered::Partly(why)) | Err(why) = &outcome {
+            tracing::warn!(name = %message.target, %why, "a notice does not reach its target");
         }
+        (message.target, message.id, outcome)
+    };
+    messages.into_iter().map(send).collect()
+}
+
+/// Sends a message. An error has no secrets in it.
+async fn send(fsid: Fsid, message: &Message) -> Result<Delivered, String> {
+    match &message.address {
+        Address::Mail { .. } => mail::send(fsid, message, mail::DEFERRED_PAUSES).await,
+        Address::Webhook { .. } => webhook::send(fsid, message).await.map(|()| Delivered::Fully),
     }
 }
 

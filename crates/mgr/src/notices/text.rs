@@ -1,10 +1,13 @@
 //! The texts of notices, and their JSON form. `docs/notices.md` describes it.
 
 use crate::core::notices::Message;
-use cairn_mon_api::notices::{Level, NoticeEvent};
+use cairn_mon_api::notices::{Level, NoticeEvent, QuorumEvent};
 use cairn_types::{Fsid, HealthStatus, Timestamp};
 use serde_json::{Value, json};
 use std::fmt::Write as _;
+
+const NO_QUORUM_STEP: &str = "if `cairn status` answers on another machine, check the network of this one. Otherwise \
+    start the machines with monitors: VMs are frozen until more than half of those run";
 
 fn count(events: usize, one: &str, several: &str) -> Option<String> {
     match events {
@@ -29,6 +32,12 @@ fn line(event: &NoticeEvent) -> String {
             format!("VM {vm} failed, and runs again on {node} after {:.1} s", *took_ms as f64 / 1e3)
         }
         NoticeEvent::Test { asked_by } => format!("This is a test, which {asked_by} asked for"),
+        NoticeEvent::Quorum(QuorumEvent { mgr, lost_at, is_lost: true }) => {
+            format!("No quorum: the monitors have not answered {mgr} since {lost_at}")
+        }
+        NoticeEvent::Quorum(QuorumEvent { mgr, lost_at, is_lost: false }) => {
+            format!("The quorum is back: {mgr} had lost it at {lost_at}")
+        }
     }
 }
 
@@ -66,6 +75,9 @@ pub(super) fn text(fsid: Fsid, message: &Message) -> String {
                     let _ = writeln!(text, "    {:>8.3} s  {what}", at.since_ms(start) as f64 / 1e3);
                 }
             }
+            NoticeEvent::Quorum(QuorumEvent { is_lost: true, .. }) => {
+                let _ = writeln!(text, "    Next: {NO_QUORUM_STEP}");
+            }
             _ => {}
         }
         text.push('\n');
@@ -99,6 +111,9 @@ fn document((id, at, event): &(u64, Timestamp, NoticeEvent)) -> Value {
             })
         }
         NoticeEvent::Test { asked_by } => json!({"type": "test", "asked_by": asked_by.to_string()}),
+        NoticeEvent::Quorum(QuorumEvent { mgr, lost_at, is_lost }) => {
+            json!({"type": "quorum", "lost": is_lost, "lost_at_ms": lost_at.0, "mgr": mgr.to_string()})
+        }
     };
     document["notice"] = json!(id);
     document["time_ms"] = json!(at.0);

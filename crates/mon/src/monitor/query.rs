@@ -76,7 +76,8 @@ impl Monitor {
             }
             Query::NoticesToSend(mgr) => match &state.mgr_map().active {
                 Some((active, _)) if active == mgr => Reading::Notices(state.services.notices.clone()),
-                _ => return Err(Refusal::StandbyMgr { mgr: mgr.clone() }),
+                // It reports a lost quorum by itself.
+                _ => Reading::Notices(state.services.notices.without_notices(0)),
             },
             Query::VmDestination(vm, to) => {
                 // An unknown VM is refused like any other query about it.

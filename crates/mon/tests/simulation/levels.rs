@@ -46,7 +46,8 @@ fn new_feature(world: &mut World, at: MonId, tid: u64) -> u64 {
 
 /// Adds the target and the active mgr that [`new_feature`] needs.
 fn prepare_feature(world: &mut World, at: MonId, tid: u64) {
-    let address = Address::Webhook { url: Secret("https://ops.example/".to_owned()), token: None };
+    let address =
+        Address::Webhook { url: Secret("https://ops.example/".to_owned()), token: None, payload: None };
     let request = Request::Notice(NoticeCommand::Add { name: "ops".to_owned(), address });
     world.call(at, Call::Change { once: once(tid, 0), request });
     world.news(at, DaemonNews::MgrBeacon { name: "a".to_owned(), addr: addr(6000) });

@@ -45,7 +45,8 @@ impl World {
         let addr = EntityAddr { socket: ([127, 0, 0, 1], 1).into(), nonce: 1 };
         world.ask(Request::Leader(LeaderCommand::MgrSeen { name: "a".to_owned(), addr }));
         for name in targets {
-            let address = Address::Webhook { url: Secret(format!("https://{name}")), token: None };
+            let address =
+                Address::Webhook { url: Secret(format!("https://{name}")), token: None, payload: None };
             world.ask(Request::Notice(NoticeCommand::Add { name: (*name).to_owned(), address }));
         }
         world
@@ -224,7 +225,7 @@ fn the_failovers_of_a_machine_come_together_and_once() {
     let mut world = World::new(&[]);
     world.overview.vms = failed_over(1);
     world.run(MINUTE_MS);
-    let address = Address::Webhook { url: Secret("https://ops".to_owned()), token: None };
+    let address = Address::Webhook { url: Secret("https://ops".to_owned()), token: None, payload: None };
     world.ask(Request::Notice(NoticeCommand::Add { name: "ops".to_owned(), address }));
     world.run(HOUR_MS);
     assert_eq!(world.got, []);

@@ -236,7 +236,7 @@ fn clipped(event: &NoticeEvent) -> NoticeEvent {
         NoticeEvent::Failover { timeline, .. } => {
             timeline.iter_mut().for_each(|(_, what)| *what = clip(what));
         }
-        NoticeEvent::Test { .. } => {}
+        NoticeEvent::Test { .. } | NoticeEvent::Quorum(_) => {}
     }
     event
 }
@@ -247,7 +247,7 @@ fn remember(map: &mut NoticeMap, event: &NoticeEvent) {
         NoticeEvent::Health { code, level: Some(level), .. } => drop(map.told.insert(*code, *level)),
         NoticeEvent::Health { code, level: None, .. } => drop(map.told.remove(code)),
         NoticeEvent::Failover { vm, incarnation, .. } => drop(map.failovers.insert(vm.clone(), *incarnation)),
-        NoticeEvent::Test { .. } => {}
+        NoticeEvent::Test { .. } | NoticeEvent::Quorum(_) => {}
     }
 }
 

@@ -41,7 +41,8 @@ impl Cluster {
     }
 
     fn add(&mut self, name: &str) -> Result<Reply, ErrorCode> {
-        let address = Address::Webhook { url: Secret(format!("https://{name}/hunter2")), token: None };
+        let address =
+            Address::Webhook { url: Secret(format!("https://{name}/hunter2")), token: None, payload: None };
         self.run(NoticeCommand::Add { name: name.to_owned(), address })
     }
 
