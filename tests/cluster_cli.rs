@@ -82,6 +82,25 @@ fn a_configuration_that_does_not_parse_is_named_with_line_and_column() {
 }
 
 #[test]
+fn a_join_string_may_be_in_pieces_and_is_never_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let addresses = vec!["127.0.0.1:9".parse().unwrap()];
+    let token = cairn_net::JoinToken { addresses, ca: cairn_net::Fingerprint([7; 32]), secret: [0xab; _] }
+        .to_string();
+    let (start, end) = token.split_at(token.len() - 30);
+    // The directory is checked after the string, and before any connection.
+    std::fs::write(dir.path().join("file"), "mine").unwrap();
+    let join = |pieces: &[&str]| cairn(dir.path(), &[&["node", "join", "--dir", "."], pieces].concat());
+    let whole = join(&[&token]);
+    refused(&whole, "not empty");
+    assert_eq!(join(&[start, end]), whole);
+    assert_eq!(join(&[&format!("{start}\r\n  {end}")]), whole);
+    let cut = join(&[start, &end[1..]]);
+    refused(&cut, "incomplete or mistyped");
+    assert!(!String::from_utf8_lossy(&cut.stderr).contains("abab"));
+}
+
+#[test]
 fn what_cannot_be_meant_is_refused_before_anything_is_asked() {
     let dir = tempfile::tempdir().unwrap();
     for arguments in [

@@ -6,6 +6,7 @@ mod benchmark;
 mod conversion;
 mod debian;
 mod description;
+mod devices;
 mod disasters;
 mod documents;
 mod failures;

@@ -248,6 +248,30 @@ fn files_on_disk_bypass_the_page_cache() {
 }
 
 #[test]
+fn a_loop_device_is_trimmed_and_locked_without_keeping_udev_out() {
+    use std::os::unix::fs::MetadataExt;
+
+    let disk = tempfile::NamedTempFile::new_in(on_disk()).unwrap();
+    std::fs::write(&disk, vec![7; LEN as usize]).unwrap();
+    let losetup = || std::process::Command::new("losetup");
+    let made = losetup().args(["--find", "--show"]).arg(disk.path()).output().unwrap();
+    let path = PathBuf::from(String::from_utf8(made.stdout).unwrap().trim());
+    let udev = std::fs::File::open(&path).unwrap();
+    // The kernel detaches it after its last user.
+    assert!(losetup().arg("--detach").arg(&path).status().unwrap().success());
+    udev.lock_shared().unwrap();
+
+    let mut device = FileDevice::open(&path).unwrap();
+    one(&mut device, Io::Discard { offset: 0, len: LEN }).result.unwrap();
+    assert!(disk.as_file().metadata().unwrap().blocks() * 512 < LEN / 8);
+    drop(device);
+    // The kernel still has the claim of the closed ring.
+    drop(FileDevice::open(&path).unwrap());
+    let _readers = [(); 2].map(|()| FileMedium::open(&path, Access::ReadOnly).unwrap());
+    assert!(matches!(FileDevice::open(&path), Err(OpenError::InUse(_))));
+}
+
+#[test]
 fn a_device_has_one_writer_or_many_readers() {
     let fixture = file(QueueKind::Threads, &on_disk());
     let path = fixture.device.medium().path().to_owned();
