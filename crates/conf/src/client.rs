@@ -4,8 +4,10 @@ use crate::document::{self, Document};
 use crate::{ConfError, IdentityFiles};
 use cairn_net::Identity;
 use cairn_types::Fsid;
+use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 
 /// Environment variable that contains the path of the configuration.
@@ -99,6 +101,20 @@ impl ClientConf {
         };
         document::write(&self.path, "How a client reaches this cluster.", &form)
             .map_err(|source| ConfError::Write { path: self.path.clone(), source })
+    }
+
+    /// Replaces the monitors in the file of a standalone client, which several processes and users may share. It keeps
+    /// its owner and mode.
+    pub fn store_monitors(&self, monitors: &[SocketAddr]) -> Result<(), ConfError> {
+        let path = &self.path;
+        check_monitors(path, monitors)?;
+        let failed = |source| ConfError::Write { path: path.clone(), source };
+        let dir = std::fs::File::open(directory(path).join(".")).map_err(failed)?;
+        flock(&dir, FlockOperation::NonBlockingLockExclusive).map_err(|error| failed(error.into()))?;
+        let before = path.metadata().map_err(failed)?;
+        ClientConf::set_monitors(path, monitors)?;
+        chown(path, Some(before.uid()), Some(before.gid())).map_err(failed)?;
+        std::fs::set_permissions(path, before.permissions()).map_err(failed)
     }
 
     /// Replaces the monitors in an existing configuration.

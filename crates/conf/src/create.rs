@@ -219,7 +219,20 @@ pub fn create_daemon<E: From<CreateError>>(
 ) -> Result<(), E> {
     let fsid = ClientConf::load(&layout.client_conf()).map_err(CreateError::from)?.fsid;
     let bind = NodeConf::load(layout).map_err(CreateError::from)?.and_then(|node| node.bind);
-    let staging = Staging::begin(&layout.entity_dir(&plan.name))?;
+    let staging = match Staging::begin(&layout.entity_dir(&plan.name)) {
+        // An agent that was killed here tries again, without an operator to clean up.
+        Err(CreateError::HalfMade { path })
+            if !layout
+                .daemons()
+                .map_err(CreateError::from)?
+                .iter()
+                .any(|name| layout.entity_dir(name) == path) =>
+        {
+            std::fs::remove_dir_all(&path).map_err(CreateError::io("remove", &path))?;
+            Staging::begin(&layout.entity_dir(&plan.name))?
+        }
+        begun => begun?,
+    };
     write_daemon(staging.path(), plan, bind, fsid, credentials)?;
     fill(staging.path())?;
     Ok(staging.finish()?)
@@ -286,7 +299,7 @@ fn write_node(layout: &Layout, plan: &NodePlan) -> Result<(), CreateError> {
     write_client(layout, &plan.node.client(), plan.fsid, plan.monitors.clone(), &plan.client)
 }
 
-/// Loads the CA with its private key. Only the machine that signs certificates has it.
+/// Loads the CA with its private key. Only machines that sign certificates have it.
 pub fn read_ca(layout: &Layout) -> Result<ClusterCa, CreateError> {
     let (cert, key) = (document::read_text(&layout.ca_cert())?, document::read_text(&layout.ca_key())?);
     let chain = layout.ca_chain();
@@ -421,6 +434,30 @@ mod tests {
             assert_eq!(DaemonConf::load(&layout.daemon_conf(&name)).unwrap().monitors, more);
         }
         assert_eq!(ClientConf::load(&layout.client_conf()).unwrap().monitors, more);
+    }
+
+    #[test]
+    fn a_daemon_that_is_being_created_is_not_listed() {
+        let (_dir, layout) = made();
+        let before = layout.daemons().unwrap();
+        let create = |name: &str| {
+            let listen = ports::free_ports(LOCALHOST.into(), 1, 99).unwrap();
+            let (name, monitors) = (name.parse().unwrap(), vec![listen[0].first]);
+            let plan = DaemonPlan { name, monitors, listen, host: String::new(), store_bytes: 0 };
+            let credentials =
+                read_ca(&layout).unwrap().issue(&plan.name, Validity::from_now(SystemTime::now()));
+            let listed = layout.daemons().unwrap();
+            create_daemon(&layout, &plan, &credentials.unwrap(), |_| {
+                assert_eq!(layout.daemons().unwrap(), listed);
+                Ok::<_, CreateError>(())
+            })
+        };
+        // A crash has left this.
+        create_dir(layout.dir().join("mon.d.new")).unwrap();
+        create("mon.d").unwrap();
+        create("mon.e.new").unwrap();
+        assert!(create("mon.e").is_err(), "it must not remove mon.e.new");
+        assert_eq!(layout.daemons().unwrap().len(), before.len() + 2);
     }
 
     #[test]

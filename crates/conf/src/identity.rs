@@ -13,8 +13,8 @@ pub(crate) const CERT: &str = "cert.pem";
 /// Name of the private key's file in the same directory.
 pub(crate) const KEY: &str = "key.pem";
 
-/// Time between two looks for a renewed certificate.
-const LOOK_INTERVAL: Duration = Duration::from_secs(60);
+/// Time between two looks for a renewed certificate. A daemon whose own has expired waits this long.
+const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Paths of three PEM files. In a configuration file they are relative to its directory.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -111,7 +111,7 @@ impl Layout {
                 let Some(name) = entry?.file_name().to_str().and_then(|name| name.parse().ok()) else {
                     continue;
                 };
-                if self.daemon_conf(&name).is_file() {
+                if self.daemon_conf(&name).is_file() && !self.is_staged(&name) {
                     found.push(name);
                 }
             }
@@ -121,6 +121,12 @@ impl Layout {
         names.retain(|name| name.kind() != EntityKind::Client);
         names.sort_by_key(|name| (name.kind(), name.osd_id(), name.id().to_owned()));
         Ok(names)
+    }
+
+    /// Whether this is the directory in which another daemon is being created. A real name may end in `.new`, too.
+    fn is_staged(&self, name: &EntityName) -> bool {
+        name.id().ends_with(".new")
+            && !DaemonConf::load(&self.daemon_conf(name)).is_ok_and(|conf| conf.name == *name)
     }
 
     /// Certificates and keys of the client and the daemons in this directory.

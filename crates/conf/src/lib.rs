@@ -5,7 +5,7 @@
 //! | `cairn.toml` of clients, and how it is found | `client` |
 //! | `daemon.toml` of monitors, OSDs and mgrs | `daemon` |
 //! | `node.toml` of a machine | `node` |
-//! | certificate, key and CA of a configuration | `identity` |
+//! | certificate, key and CA of a configuration | `identity`, `lifetime` |
 //! | TOML files, with line and column in errors | `document` |
 //! | paths in a cluster's directory | `layout` |
 //! | atomic creation of that directory | `create`, `staging` |
@@ -21,6 +21,7 @@ mod document;
 mod error;
 mod identity;
 mod layout;
+mod lifetime;
 mod node;
 mod pid_file;
 mod ports;
@@ -35,6 +36,7 @@ pub use daemon::{DaemonConf, MgrConf, MonConf, OsdConf, Role};
 pub use error::{ConfError, CreateError, PidFileError};
 pub use identity::IdentityFiles;
 pub use layout::Layout;
+pub use lifetime::lifetime;
 pub use node::NodeConf;
 pub use pid_file::{Held, PidFile, running};
 pub use ports::free_ports;

@@ -19,7 +19,7 @@ pub struct NodeConf {
     pub cluster_address: IpAddrs,
     /// Address on which its daemons listen instead, if the others only lead to it.
     pub bind: Option<IpAddr>,
-    /// Address of the node agent that signs certificates.
+    /// Address of a node agent that signs certificates: this machine's, if it has the CA key.
     pub authority: SocketAddrs,
     /// Whether the machine has a monitor and no data.
     pub witness: bool,
