@@ -33,7 +33,8 @@ pub fn load(dir: &Path, name: &str, address: IpAddr) -> anyhow::Result<Arc<Serve
     let (given, made) = (dir.join(GIVEN), dir.join(MADE));
     let path = if given.exists() { given } else { made };
     if path.ends_with(MADE) && !is_fresh(&path) {
-        make(&path, name, address).with_context(|| format!("cannot make {}", path.display()))?;
+        make(&path, name, address, SystemTime::now())
+            .with_context(|| format!("cannot make {}", path.display()))?;
     }
     let wrong =
         || format!("cannot use {}: it must have a certificate and its key in PEM form", path.display());
@@ -63,21 +64,22 @@ pub async fn renewed(dir: &Path, name: &str, address: IpAddr, interval: Duration
     }
 }
 
-fn stamp(dir: &Path) -> [Option<SystemTime>; 2] {
-    [GIVEN, MADE].map(|file| fs::metadata(dir.join(file)).and_then(|found| found.modified()).ok())
+fn stamp(dir: &Path) -> [Option<Vec<u8>>; 2] {
+    [GIVEN, MADE].map(|file| fs::read(dir.join(file)).ok())
 }
 
+/// By the certificate's own dates: the clock may have been wrong when it was made, and a restored file seems new.
 fn is_fresh(path: &Path) -> bool {
-    let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
-    modified.is_ok_and(|modified| modified.elapsed().unwrap_or_default() < AGE_MAX)
+    let fresh =
+        cairn_conf::lifetime(path).map(|valid| valid.start..valid.start.plus_ms(AGE_MAX.as_millis() as u64));
+    fresh.is_ok_and(|fresh| fresh.contains(&cairn_clock::now().wall))
 }
 
-fn make(path: &Path, name: &str, address: IpAddr) -> anyhow::Result<()> {
+fn make(path: &Path, name: &str, address: IpAddr, now: SystemTime) -> anyhow::Result<()> {
     let names = [name.to_owned(), address.to_string(), "localhost".to_owned()];
     let mut params = CertificateParams::new(names)?;
     params.distinguished_name.push(DnType::CommonName, format!("cairn on {name}"));
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
-    let now = SystemTime::now();
     (params.not_before, params.not_after) = ((now - DAY).into(), (now + VALIDITY).into());
     let key = KeyPair::generate()?;
     let text = params.self_signed(&key)?.pem() + &key.serialize_pem();
@@ -100,9 +102,12 @@ mod tests {
         load(dir.path(), "n1", address).unwrap();
         let renewal = || renewed(dir.path(), "n1", address, Duration::from_millis(1));
         assert!(tokio::time::timeout(Duration::from_millis(100), renewal()).await.is_err());
-        fs::File::open(dir.path().join(MADE)).unwrap().set_modified(SystemTime::now() - AGE_MAX).unwrap();
-        renewal().await;
-        assert!(is_fresh(&dir.path().join(MADE)));
+        for then in [SystemTime::now() - AGE_MAX, SystemTime::now() + 400 * DAY] {
+            make(&dir.path().join(MADE), "n1", address, then).unwrap();
+            assert!(!is_fresh(&dir.path().join(MADE)));
+            renewal().await;
+            assert!(is_fresh(&dir.path().join(MADE)));
+        }
     }
 
     #[test]

@@ -36,7 +36,7 @@ use tokio::sync::watch;
 /// Time between two questions for changed users. So long may somebody stay who was removed.
 const USERS_INTERVAL: Duration = Duration::from_secs(2);
 /// Time between two looks at the certificate.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 /// Time between two attempts to listen. Another mgr of the same machine may have the port until it ends.
 const LISTEN_INTERVAL: Duration = Duration::from_secs(10);
 
