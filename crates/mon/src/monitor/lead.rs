@@ -277,6 +277,11 @@ impl Lead {
         self.watch.nodes.unreachable(now.steady)
     }
 
+    /// By how many milliseconds the machines' clocks are ahead of this one.
+    pub fn clocks(&self, now: Now) -> Vec<(HostName, i64)> {
+        self.watch.nodes.clocks(now.steady)
+    }
+
     /// Machines on which another program was installed since their agents started.
     pub fn replaced(&self, now: Now) -> BTreeSet<HostName> {
         self.watch.nodes.replaced(now.steady)

@@ -2,6 +2,7 @@
 
 use super::{Effect, Monitor, Origin, encode_state};
 use crate::service::health::{self, Quorum, View};
+use crate::service::nodes::clocks;
 use crate::service::vms::images;
 use crate::service::{ClusterState, Refusal};
 use crate::service::{status, stop, versions};
@@ -46,16 +47,19 @@ impl Monitor {
         let unreachable = self.lead.as_ref().map(|lead| lead.unreachable(self.now));
         let (machines_view, unreachable) = (machines.as_ref(), unreachable.as_ref());
         let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, now };
+        let ahead = || self.lead.as_ref().map(|lead| lead.clocks(self.now)).unwrap_or_default();
         Ok(match query {
             Query::Version => Reading::Version(state.version()),
             Query::Status => {
                 let mut status = status::status(view);
                 versions::check(&self.versions(), &mut status.health);
+                clocks::check(state, &ahead(), &mut status.health);
                 Reading::Status(status)
             }
             Query::Health => {
                 let mut health = health::health(view);
                 versions::check(&self.versions(), &mut health);
+                clocks::check(state, &ahead(), &mut health);
                 Reading::Health(health)
             }
             Query::Versions => Reading::Versions(self.versions()),

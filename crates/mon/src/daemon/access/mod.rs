@@ -19,8 +19,9 @@ use crate::service::sessions::UNLOCK_ADVICE;
 use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::{
-    Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NoticeCommand, OsdCommand,
-    PgCommand, PoolCommand, Query, Reading, Reply, Request, TaskCommand, VmCommand, timing::LOCK_FENCE_MS,
+    Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
+    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, TaskCommand, VmCommand,
+    timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
     EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
@@ -179,6 +180,7 @@ fn required_to_read(query: &Query) -> Required<'_> {
         | Query::OsdMap(_)
         | Query::MonMap
         | Query::MgrMap
+        | Query::Nodes
         | Query::VmImages => Required::Nothing,
         Query::Users => Required::Operator,
         Query::NoticesToSend(mgr) => Required::Mgr(mgr),
@@ -280,6 +282,18 @@ pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
     match reading {
         Reading::VmImages(images) if matches!(rights, Rights::Hypervisor { .. }) => {
             images.retain(|(_, image)| rights.on_pool(image.pool).is_some());
+        }
+        // It needs to know only where its certificate is renewed.
+        Reading::Nodes(map) if matches!(rights, Rights::Hypervisor { .. }) => {
+            let signers = map.nodes.iter().filter(|(_, node)| node.authority.is_some());
+            let bare = |node: &NodeInfo| NodeInfo {
+                cluster: Vec::new(),
+                version: String::new(),
+                labels: BTreeMap::new(),
+                maintenance_since: None,
+                ..node.clone()
+            };
+            map.nodes = signers.map(|(name, node)| (name.clone(), bare(node))).collect();
         }
         Reading::Activity(log) if !rights.is_operator() => {
             log.entries.retain(|_, entry| {

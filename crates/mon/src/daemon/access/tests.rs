@@ -194,7 +194,7 @@ fn everybody_reads_maps_but_hypervisors_no_secrets() {
         (Query::MonMap, None),
         (Query::Auth, Some("client.hv1")),
         (Query::Config, Some("client.hv1")),
-        (Query::Nodes, Some("client.hv1")),
+        (Query::Nodes, None),
     ] {
         for who in all {
             assert_eq!(
@@ -373,6 +373,29 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
         restrict(&map().auth[&name(who)].rights, Level(level), &mut reading);
         reading
     };
+    let nodes = |all: &[(&str, Option<&str>, &str)]| {
+        let entry = |&(name, authority, version): &(&str, Option<&str>, &str)| {
+            let node = NodeInfo {
+                id: cairn_mon_api::NodeId(1),
+                public: Vec::new(),
+                cluster: Vec::new(),
+                authority: authority.map(|addr| addr.parse().unwrap()),
+                version: version.to_owned(),
+                labels: BTreeMap::new(),
+                maintenance_since: None,
+            };
+            (name.parse::<HostName>().unwrap(), node)
+        };
+        Reading::Nodes(cairn_mon_api::NodeMap {
+            nodes: all.iter().map(entry).collect(),
+            ..Default::default()
+        })
+    };
+    let signs = Some("127.0.0.1:1");
+    assert_eq!(
+        given("client.hv1", 1, nodes(&[("n1", signs, "1"), ("n2", None, "1")])),
+        nodes(&[("n1", signs, "")])
+    );
     let image = |pool| cairn_mon_api::hardware::ImageId { pool: PoolId(pool), name: "a".into(), id: None };
     let images =
         |last| Reading::VmImages((1..=last).map(|pool| ("web".parse().unwrap(), image(pool))).collect());

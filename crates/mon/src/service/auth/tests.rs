@@ -159,3 +159,69 @@ fn health_warns_before_a_certificate_expires() {
     assert_eq!(warning(29), Some(vec!["the certificate of client.admin expires in 29 days".to_owned()]));
     assert_eq!(warning(0), Some(vec!["the certificate of client.admin has expired".to_owned()]));
 }
+
+/// Three machines with a monitor each, of which the first `signers` have the CA key. It was signed at time 0.
+fn machines(signers: u8) -> ClusterState {
+    let socket = |n: u8| cairn_types::SocketAddrs::from(std::net::SocketAddr::from(([127, 0, 0, n], 1)));
+    let mons =
+        (1..=3).map(|n| (format!("n{n}"), vec![cairn_types::EntityAddr { socket: socket(n), nonce: 0 }]));
+    let key =
+        AuthKey { expires: Timestamp(cairn_net::pki::CERTIFICATE_VALIDITY.as_millis() as u64), ..key(1) };
+    let auth = [(name("client.n1"), AuthEntity::new(key, Rights::Machine))].into_iter().collect();
+    let mut state =
+        ClusterState::new(Genesis { fsid: Fsid([3; 16]), now: Timestamp(0), mons: mons.collect(), auth });
+    for n in 1..=3 {
+        let put = cairn_mon_api::NodeCommand::Put {
+            name: format!("n{n}").parse().expect("a host"),
+            public: vec![socket(n).ip()],
+            cluster: Vec::new(),
+            authority: (n <= signers).then(|| socket(n)),
+            version: String::new(),
+            labels: None,
+        };
+        ask(&mut state, Request::Node(put)).expect("a machine");
+    }
+    state
+}
+
+fn checked(state: &ClusterState, day: u64, code: HealthCode) -> Option<cairn_types::HealthCheck> {
+    let (quorum, now, mut health) = (&Default::default(), Timestamp(day * 86_400_000), Health::default());
+    check(View { state, quorum, digest: None, machines: None, unreachable: None, now }, &mut health);
+    health.checks.remove(&code)
+}
+
+#[test]
+fn health_warns_while_a_quorum_can_lack_the_ca_key() {
+    let summary =
+        |signers| checked(&machines(signers), 0, HealthCode::AuthSigners).map(|check| check.summary);
+    assert!(summary(0).is_some_and(|text| text.starts_with("no machine has the CA key")));
+    assert_eq!(summary(1).as_deref(), Some("the CA key is only on n1"));
+    assert_eq!(summary(2), None);
+}
+
+#[test]
+fn health_warns_a_week_after_a_renewal_was_due() {
+    let mut state = machines(3);
+    for gone in ["mon.n4", "osd.7"] {
+        run(&mut state, create(gone, 2, Rights::Daemon { machine: "n1".parse().ok() })).expect("created");
+    }
+    let due = (cairn_net::pki::CERTIFICATE_VALIDITY - cairn_net::pki::RENEWAL_BEFORE).as_secs() / 86_400;
+    assert_eq!(checked(&state, due + 7, HealthCode::AuthExpires), None);
+    assert_eq!(
+        checked(&state, due + 8, HealthCode::AuthExpires).expect("a warning").detail,
+        ["the certificate of client.n1 expires in 724 days: its renewal is overdue"]
+    );
+}
+
+#[test]
+fn health_names_the_wrong_clock_even_if_it_is_the_leaders() {
+    let detail = |ahead_s: [i64; 3]| {
+        let clocks = (1..).zip(ahead_s).map(|(n, s)| (format!("n{n}").parse().expect("a host"), s * 1000));
+        let mut health = Health::default();
+        crate::service::nodes::clocks::check(&machines(3), &clocks.collect::<Vec<_>>(), &mut health);
+        health.checks.remove(&HealthCode::NodeClockSkew).map(|check| check.detail.join("; "))
+    };
+    assert_eq!(detail([0, 60, -60]), None);
+    assert_eq!(detail([0, -61, 0]).as_deref(), Some("the clock of n2 is 61 s behind the monitors'"));
+    assert_eq!(detail([0, -600, -600]).as_deref(), Some("the clock of n1 is 10 min ahead of the monitors'"));
+}

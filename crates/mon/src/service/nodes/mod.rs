@@ -1,5 +1,6 @@
 //! The service for the machines of the cluster. `reports` has what they tell of themselves.
 
+pub(crate) mod clocks;
 pub(super) mod health;
 pub mod machine;
 mod reports;

@@ -55,6 +55,15 @@ impl Watch {
         replaced.filter_map(|(id, _)| Some(self.nodes.get(id)?.0.clone())).collect()
     }
 
+    /// Returns by how many milliseconds each machine's clock is ahead of this one, by reports that are not too old.
+    pub fn clocks(&self, now: Steady) -> Vec<(HostName, i64)> {
+        let is_fresh = |at_ms| u128::from(ms(now).saturating_sub(at_ms)) <= SILENT_MAX.as_millis();
+        let fresh = self.reports.iter().filter(|(_, received)| is_fresh(received.at_ms));
+        fresh
+            .filter_map(|(id, received)| Some((self.nodes.get(id)?.0.clone(), received.clock_ahead_ms)))
+            .collect()
+    }
+
     /// Returns the addresses that other machines do not reach, by reports that are not too old.
     pub fn unreachable(&self, now: Steady) -> Unreachable {
         let mut found = Unreachable::new();
