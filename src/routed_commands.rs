@@ -6,17 +6,17 @@ use clap::{Command, CommandFactory};
 
 /// Last words of commands that change nothing.
 const READS: &str = "ls show info status health watch versions tree df du diff children disks why whatif log safe-to-stop \
-    ls-unfound export export-diff";
+    ls-unfound export export-diff signers";
 
 /// Other commands that are no actions, with their subcommands.
 const EXCEPTIONS: [(&[&str], &str); 7] = [
     (&["crush", "store", "metrics", "generate", "image merge-diff"], "they need no cluster"),
     (&["up", "down", "dev", "daemon", "node run", "vm run"], "they start and stop processes of this machine"),
     (
-        &["node init", "node join", "node rejoin", "mon rebuild"],
+        &["node init", "node join", "node rejoin", "mon rebuild", "auth recover"],
         "they run while this machine has no monitors to ask",
     ),
-    (&["node invite", "auth replace-authority"], "they change only the authority's files on this machine"),
+    (&["node invite", "auth replace-authority"], "they change only the authority's files"),
     (&["ui", "nbd", "vm console"], "they serve or connect until they are stopped"),
     (&["object", "bench"], "they are clients that read and write data"),
     (&["upgrade"], "it restarts the processes that serve the API"),

@@ -16,6 +16,7 @@ pub fn run(context: &Context) -> anyhow::Result<ExitCode> {
     let health = block_on(async {
         let session = context.session().await?;
         let mut health = session.mon.health().await?;
+        context.follow_monitors(&session.mon).await;
         versions::complete_health(&session, &mut health).await;
         Ok(health)
     })?;

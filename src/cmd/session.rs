@@ -6,6 +6,7 @@ use anyhow::bail;
 use cairn_admin::Admin;
 pub use cairn_admin::session::*;
 use cairn_conf::{CONF_ENV, ClientConf, find};
+use cairn_mon_client::MonClient;
 use std::path::{Path, PathBuf};
 
 /// The configuration for a command.
@@ -51,6 +52,14 @@ impl Context {
             );
         }
         Ok(beside)
+    }
+
+    /// Keeps the addresses in a standalone client's configuration current.
+    pub async fn follow_monitors(&self, mon: &MonClient) {
+        if let Ok(conf) = conf(self) {
+            // The file may be read-only on purpose.
+            let _ = remember_monitors(&conf, mon).await;
+        }
     }
 
     /// Starts a session with the monitors.

@@ -11,6 +11,7 @@ pub fn run(context: &Context) -> anyhow::Result<()> {
     let status = block_on(async {
         let session = context.session().await?;
         let mut status = session.mon.status().await?;
+        context.follow_monitors(&session.mon).await;
         versions::complete_health(&session, &mut status.health).await;
         Ok(status)
     })?;

@@ -138,3 +138,17 @@ pub async fn wait_for_answer(conf: &ClientConf) -> anyhow::Result<Session> {
         }
     }
 }
+
+/// Writes the monitors' addresses to the configuration of a standalone client if it lacks one, so that the client
+/// outlives the machines that it was given. The directory of a machine is left to its agent.
+pub async fn remember_monitors(conf: &ClientConf, mon: &MonClient) -> anyhow::Result<()> {
+    // That is how `cairn auth create` lays it out. Other files are an operator's own.
+    if conf.identity.ca != conf.path.with_file_name("ca.pem") {
+        return Ok(());
+    }
+    let monitors: Vec<_> = mon.mon_map().await?.sockets().collect();
+    if monitors.iter().any(|addr| !conf.monitors.contains(addr)) {
+        conf.store_monitors(&monitors)?;
+    }
+    Ok(())
+}

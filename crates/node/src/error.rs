@@ -57,6 +57,16 @@ pub enum NodeError {
     /// A sentence of the authority.
     #[error("{0}")]
     Rejected(String),
+    /// The reason why a signer or the monitors cannot answer now.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The signer at `addr` says that this machine's key is revoked.
+    #[error("{why}")]
+    Removed { addr: SocketAddr, why: String },
+    #[error(
+        "no machine of the cluster has the CA key: restore a saved one with `cairn auth recover --key FILE`"
+    )]
+    NoSigner,
     #[error("`cairn up` (process {pid}) watches the daemons of this directory: stop it first")]
     Up { pid: i32 },
     #[error("cannot list the disks with lsblk: {0}")]

@@ -1,6 +1,6 @@
 //! The node agent as a service: keeps all daemons of a directory running until it is stopped.
 
-use crate::authority::{Authority, OfMonitors, renew};
+use crate::authority::Keeper;
 use crate::core::Restart;
 use crate::directory::{node_pid_file, up_pid_file, wanted};
 use crate::limits::raise_limits;
@@ -9,35 +9,14 @@ use crate::{Agent, NodeError};
 use cairn_conf::{Layout, NodeConf, PidFile, running};
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
 /// Time between two looks at the directory. A new daemon starts, and one that an operator has stopped stays
 /// so, after at most this time.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Time between two looks at the certificates of this machine, and at the authority's.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
-
-/// Renews this machine's certificates long before they expire.
-async fn keep_renewed(layout: &Layout) {
-    let mut looks = interval(RENEWAL_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        looks.tick().await;
-        match renew(layout).await {
-            Ok(names) if names.is_empty() => {}
-            Ok(names) => {
-                let names: Vec<String> = names.iter().map(ToString::to_string).collect();
-                tracing::info!("renewed the certificates of {}", names.join(", "));
-            }
-            Err(error) => tracing::warn!(
-                "cannot renew certificates, trying again in {} s: {error}",
-                RENEWAL_INTERVAL.as_secs()
-            ),
-        }
-    }
-}
 
 /// What a node agent does with its daemons when it ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +32,8 @@ pub enum End {
 pub struct Service {
     layout: Layout,
     agent: Agent,
-    authority: Option<Authority<OfMonitors>>,
+    keeper: Option<Keeper>,
+    wake_keeper: Arc<Notify>,
     _pid_file: PidFile,
 }
 
@@ -65,12 +45,13 @@ impl Service {
             return Err(NodeError::Up { pid: up.pid });
         }
         raise_limits();
-        let authority = match NodeConf::load(layout)? {
-            Some(_) => Authority::bind(layout, OfMonitors::open(layout).await?).await?,
+        let wake_keeper = Arc::new(Notify::new());
+        let keeper = match NodeConf::load(layout)? {
+            Some(_) => Some(Keeper::start(layout, wake_keeper.clone()).await?),
             None => None,
         };
         let agent = Agent::new(layout.clone(), Restart::Always, None)?;
-        Ok(Service { layout: layout.clone(), agent, authority, _pid_file: pid_file })
+        Ok(Service { layout: layout.clone(), agent, keeper, wake_keeper, _pid_file: pid_file })
     }
 
     /// Keeps the daemons running until `end` completes.
@@ -78,15 +59,18 @@ impl Service {
         let mut looks = interval(LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut end = pin!(end);
-        let mut renewal = pin!(keep_renewed(&self.layout));
-        let mut authority = pin!(Authority::serve(self.authority));
+        let mut keeper = Box::pin(Keeper::run(self.keeper));
+        let mut has_key = self.layout.ca_key().exists();
         notify("READY=1");
         let how = loop {
             tokio::select! {
                 how = &mut end => break how,
-                () = &mut authority => {}
-                () = &mut renewal => {}
+                () = &mut keeper => {}
                 _ = looks.tick() => {}
+            }
+            if has_key != self.layout.ca_key().exists() {
+                has_key = !has_key;
+                self.wake_keeper.notify_one();
             }
             match wanted(&self.layout) {
                 Ok(daemons) => self.agent.want(daemons),

@@ -3,9 +3,10 @@
 use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, print_line};
 use crate::local::{self, DEFAULT_DIR};
-use anyhow::{Context as _, bail};
-use cairn_conf::{ClientConf, Layout, NodeConf, read_ca, replace_ca};
-use cairn_net::pki::CERTIFICATE_VALIDITY;
+use anyhow::bail;
+use cairn_conf::{ClientConf, Layout, NodeConf, read_ca};
+use cairn_net::pki::{CERTIFICATE_VALIDITY, authority_name};
+use cairn_node::authority::{ca_created, publish_ca};
 use cairn_types::{OsdMap, Timestamp};
 use serde_json::json;
 use std::path::PathBuf;
@@ -13,7 +14,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Replace the key with which the cluster makes certificates
 ///
-/// Run it on the first machine when that key may have been stolen, or before it expires. Nothing stops: the cluster
+/// Run it on a machine with a monitor when that key may have been stolen, or before it expires. Nothing stops: the cluster
 /// trusts both keys until you run it again with --finish. In between, machines renew their certificates by themselves.
 #[derive(clap::Args)]
 pub struct Args {
@@ -30,9 +31,17 @@ pub struct Args {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let layout = local::open(&context.dir(&args.dir)?)?;
-    if NodeConf::load(&layout)?.is_none() || !layout.ca_key().exists() {
-        bail!("only the first machine of a cluster of several has this key: run it there");
-    }
+    let Some(node) = NodeConf::load(&layout)?.filter(|_| layout.ca_key().exists()) else {
+        bail!(
+            "run this in a cluster of several machines, on one that has the key: `cairn auth signers` lists them"
+        );
+    };
+    let publish = |ca| {
+        for name in block_on(async { Ok(publish_ca(&layout, &node, &ca).await?) })? {
+            eprintln!("{name} does not answer. It follows when it is back.");
+        }
+        anyhow::Ok(())
+    };
     let ca = read_ca(&layout)?;
     let is_under_way = !ca.chain_pem().is_empty();
     match args.finish {
@@ -40,7 +49,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             bail!("the key is being replaced: end that first with `cairn auth replace-authority --finish`")
         }
         false => {
-            replace_ca(&layout, &ca.successor(SystemTime::now())?)?;
+            publish(ca.successor(SystemTime::now())?)?;
             let line = "The cluster has a new key for certificates. Machines renew theirs within minutes: then run \
                         `cairn auth replace-authority --finish`.";
             print_line(context.format, line, &json!({"state": "both"}))
@@ -55,7 +64,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
                     left.join(", ")
                 );
             }
-            replace_ca(&layout, &ca.without_predecessors())?;
+            publish(ca.without_predecessors())?;
             print_line(context.format, "Only the new key counts from now on.", &json!({"state": "new"}))
         }
     }
@@ -63,14 +72,13 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
 
 async fn without_new_certificate(layout: &Layout) -> anyhow::Result<Vec<String>> {
     let map = Session::start(&ClientConf::load(&layout.client_conf())?).await?.mon.osd_map().await?;
-    let replaced = std::fs::metadata(layout.ca_key()).and_then(|file| file.modified());
-    let replaced = replaced.context("cannot tell when the key was replaced")?.duration_since(UNIX_EPOCH)?;
+    let replaced = ca_created(layout)?.duration_since(UNIX_EPOCH)?;
     Ok(older(&map, Timestamp((replaced + CERTIFICATE_VALIDITY).as_secs() * 1000)))
 }
 
 /// Entities whose newest certificate expires before this time: it was made earlier than those that expire later.
 fn older(map: &OsdMap, expires: Timestamp) -> Vec<String> {
-    let entities = map.auth.iter();
+    let entities = map.auth.iter().filter(|(name, _)| **name != authority_name());
     let is_older = entities.filter(|(_, entity)| entity.keys.last().is_some_and(|key| key.expires < expires));
     is_older.map(|(name, _)| name.to_string()).collect()
 }

@@ -2,6 +2,8 @@
 
 mod authority;
 mod ls;
+mod recover;
+mod signers;
 
 use super::Context;
 use crate::cmd::act;
@@ -18,6 +20,9 @@ pub enum Command {
     Revoke(Call<auth::Revoke>),
     Rm(Call<auth::Remove>),
     ReplaceAuthority(authority::Args),
+    /// List the machines that have the CA key
+    Signers,
+    Recover(recover::Args),
 }
 
 /// Runs a subcommand of `cairn auth`.
@@ -29,5 +34,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Revoke(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),
         Command::ReplaceAuthority(args) => authority::run(context, &args),
+        Command::Signers => signers::run(context),
+        Command::Recover(args) => recover::run(context, &args),
     }
 }

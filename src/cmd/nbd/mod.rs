@@ -107,7 +107,10 @@ async fn serve(context: &Context, args: &Serve) -> anyhow::Result<()> {
     };
     let is_locked = matches!(locked, Ok(true));
     let served = match locked {
-        Ok(true) => serve_image(context, name, (&image, &client), listener, &uri, stop).await,
+        Ok(true) => tokio::select! {
+            served = serve_image(context, name, (&image, &client), listener, &uri, stop) => served,
+            () = follow_monitors(context, &client.0) => Ok(()),
+        },
         Ok(false) => Ok(()),
         Err(error) => Err(error.into()),
     };
@@ -123,6 +126,14 @@ async fn serve(context: &Context, args: &Serve) -> anyhow::Result<()> {
             "the cluster does not answer, so the lock of {name} was not released; it expires 30 s after the \
              cluster recovers"
         ),
+    }
+}
+
+/// Never returns. The next start of this gateway may come when today's monitors are all gone.
+async fn follow_monitors(context: &Context, client: &Client) {
+    loop {
+        context.follow_monitors(client.mon()).await;
+        tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::SystemTime;
 
 /// Create a cluster, with this machine as the first
 ///
-/// The machine gets a monitor, a mgr and the authority that signs certificates. `cairn node invite` then adds
+/// The machine gets a monitor, a mgr and the key that signs certificates. `cairn node invite` then adds
 /// other machines.
 #[derive(clap::Args)]
 pub struct Args {

@@ -1,10 +1,11 @@
 //! `cairn node invite`.
 
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line, text};
 use crate::local::{self, DEFAULT_DIR};
 use anyhow::bail;
 use cairn_conf::NodeConf;
-use cairn_node::authority::invite;
+use cairn_node::authority::invitation;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,12 +32,6 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             layout.dir().display()
         );
     };
-    if !layout.ca_key().exists() {
-        bail!(
-            "only the first machine of the cluster, {}, can invite others: run this there",
-            node.authority.ip()
-        );
-    }
-    let token = invite(&layout, node.authority, args.ttl)?.to_string();
+    let token = block_on(async { Ok(invitation(&layout, &node, args.ttl).await?) })?.to_string();
     print_line(context.format, &token, &json!({"join": token, "ttl_s": args.ttl.as_secs()}))
 }

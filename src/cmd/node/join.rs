@@ -24,7 +24,7 @@ const REMOVED_ATTEMPTS: usize = 10;
 /// and five from five. Its keys never leave it.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What `cairn node invite` has printed on the first machine; line breaks and spaces in it are ignored
+    /// What `cairn node invite` has printed on a machine of the cluster; line breaks and spaces in it are ignored
     #[arg(value_name = "STRING", required = true)]
     token: Vec<String>,
     /// Only vote: this machine gets a monitor, and no OSD can be created on it. Something small is enough

@@ -82,7 +82,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
             ),
         }
     }
-    if running.is_empty() && layout.ca_key().exists() {
+    if running.is_empty() && layout.ca_key().exists() && !layout.node_conf().exists() {
         // The cluster may have been off for so long that no daemon would trust another one.
         renew_here(&layout)?;
     }

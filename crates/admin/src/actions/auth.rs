@@ -6,7 +6,7 @@ use cairn_conf::{ClientConf, stage_client};
 use cairn_mon_api::AuthCommand;
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
-use cairn_types::{AuthKey, EntityKind, EntityName, OsdMap, PoolAccess, PoolId, Rights};
+use cairn_types::{AuthKey, EntityKind, EntityName, HostName, OsdMap, PoolAccess, PoolId, Rights};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -25,6 +25,35 @@ fn parse_name(text: &str) -> Result<EntityName, String> {
     text.parse()
         .or_else(|_| client())
         .map_err(|_| format!("invalid name '{text}': write a client as hv1 and a daemon as osd.3"))
+}
+
+/// Returns sentences about what the removal of a machine means for the CA key. Fails if the cluster would be left
+/// without one, unless that `is_meant`.
+pub(super) async fn key_after_removal(
+    admin: &Admin,
+    node: &HostName,
+    is_meant: bool,
+) -> anyhow::Result<String> {
+    let (nodes, checks) = (admin.mon().nodes().await?.nodes, admin.mon().node_stop_checks().await?);
+    if nodes.get(node).is_none_or(|info| info.authority.is_none()) {
+        return Ok(String::new());
+    }
+    let runs = |name: &str| checks.get(name).is_some_and(|check| !check.is_down);
+    let others = nodes.iter().filter(|(name, info)| *name != node && info.authority.is_some());
+    let others: Vec<&str> = others.map(|(name, _)| name.as_str()).collect();
+    let restore = "restore its ca/ca.key on another machine with `cairn auth recover --key FILE`";
+    match others.iter().copied().any(runs) {
+        false if is_meant => Ok(format!("\nNo running machine has the CA key now: {restore}.")),
+        false => bail!(
+            "no running machine but {node} has the CA key, without which no machine or OSD can be added and certificates \
+             expire: first {restore}, or give --last-key"
+        ),
+        true => Ok(format!(
+            "\nThe CA key stays on {}. {node} deletes its copy when its node agent next reaches the cluster. If somebody else \
+             may get its system disk, run `cairn auth replace-authority`.",
+            others.join(", ")
+        )),
+    }
 }
 
 /// A client or daemon.

@@ -126,6 +126,9 @@ impl Action for Restart {
 pub struct Remove {
     /// Name of the machine
     node: HostName,
+    /// Remove it even if no other running machine has the CA key
+    #[arg(long)]
+    last_key: bool,
 }
 
 impl Action for Remove {
@@ -143,20 +146,13 @@ impl Action for Remove {
         if admin.session.name.id() == node.as_str() {
             bail!("{node} is this machine, and would lose its rights on the way: run this on another one");
         }
-        let check = admin.mon().node_stop_checks().await?.remove(node.as_str());
-        let check = check
-            .ok_or_else(|| missing(format!("there is no machine '{node}': `cairn node ls` lists them")))?;
-        if !check.is_down
-            && admin.mon().nodes().await?.nodes.get(node).is_some_and(|info| info.authority.is_some())
-        {
-            bail!(
-                "{node} signs the certificates of new machines and OSDs: without it none can be added. Only if that is meant, \
-                 switch it off and remove it then"
-            );
+        if !admin.mon().node_stop_checks().await?.contains_key(node.as_str()) {
+            return Err(missing(format!("there is no machine '{node}': `cairn node ls` lists them")));
         }
+        let of_key = super::auth::key_after_removal(admin, node, self.last_key).await?;
         job::carry_out(&admin.session, &mut RemoveNode::new(node.clone()), &admin.command()).await?;
         done(
-            format!("{node} is removed. Nothing of it may connect any more."),
+            format!("{node} is removed. Nothing of it may connect any more.{of_key}"),
             Removed { removed: node.to_string() },
         )
     }

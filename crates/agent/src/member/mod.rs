@@ -67,7 +67,8 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
     let (to_vms, acts) = mpsc::channel(ACTS_MAX);
     let (known, follows) = watch::channel(vms::Known::default());
     let mut driver = Driver {
-        core: Member::new(node.name.clone(), agent, layout.ca_key().exists()),
+        // Any machine creates the first pool: the one that began the cluster may be gone by then.
+        core: Member::new(node.name.clone(), agent, true),
         node: node.name.parse()?,
         agent,
         machine: Machine { session: session.share(), layout, node, vms: to_vms },
@@ -76,6 +77,7 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
         has_osd_maps: false,
         reporter: Arc::default(),
         others: Vec::new(),
+        unwritten: None,
     };
     tokio::spawn(backup::keep(session.share(), driver.machine.layout.clone()));
     tokio::spawn(vms::serve(driver.machine.layout.clone(), driver.node.clone(), follows, acts, stops));
@@ -125,6 +127,8 @@ struct Driver {
     reporter: Arc<Mutex<Reporter>>,
     /// Machines with two addresses that this one tries.
     others: Vec<SocketAddrs>,
+    /// Addresses of monitors that could not be written, as on a full disk. Each report comes with another attempt.
+    unwritten: Option<BTreeSet<SocketAddr>>,
 }
 
 impl Driver {
@@ -149,11 +153,18 @@ impl Driver {
         let (node, agent) = (self.node.clone(), self.agent);
         match effect {
             Effect::SetMonitors(addrs) => {
+                self.unwritten = None;
                 if let Err(error) = set_monitors(&self.machine.layout, &addrs) {
                     tracing::warn!("{error:#}");
+                    self.unwritten = Some(addrs);
                 }
             }
-            Effect::SendReport => self.report(node),
+            Effect::SendReport => {
+                if let Some(addrs) = self.unwritten.take() {
+                    self.carry_out(Effect::SetMonitors(addrs));
+                }
+                self.report(node);
+            }
             Effect::Begin(duty) => {
                 let machine = self.machine.share();
                 self.work(async move { machine.do_duty(duty).await }, move |done| {
@@ -234,7 +245,7 @@ impl Driver {
         });
     }
 
-    /// Asks for the whole OSD map: only the first machine of a new cluster needs it, until there is a pool.
+    /// Asks for the whole OSD map: only a new cluster needs it, until there is a pool.
     fn read_osd_map(&self) {
         let (session, events) = (self.machine.session.share(), self.events.clone());
         tokio::spawn(async move {

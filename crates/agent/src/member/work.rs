@@ -10,10 +10,10 @@ use cairn_admin::local::mon::{add, remove};
 use cairn_admin::local::osd::{self, NewOsd};
 use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
-use cairn_mon_api::{MonCommand, NewDisk, NodeCommand, Output, Request, VmAction, Work};
+use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
 use cairn_node::core::member::Duty;
 use cairn_node::plan::{ReplaceOsd, RestartNode};
-use cairn_types::{EntityKind, IpAddrs};
+use cairn_types::EntityKind;
 use cairn_vm::control::Action;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -92,15 +92,7 @@ impl Machine {
         let Machine { session, layout, node, .. } = self;
         match duty {
             Duty::Register => {
-                let between = Some(node.cluster_address).filter(|address| *address != node.address);
-                let command = NodeCommand::Put {
-                    name: node.name.parse()?,
-                    public: node.address.all().collect(),
-                    cluster: between.into_iter().flat_map(IpAddrs::all).collect(),
-                    authority: layout.ca_key().exists().then_some(node.authority),
-                    version: cairn_net::own_build().version,
-                    labels: None,
-                };
+                let command = cairn_node::authority::registration(layout)?;
                 session.mon.change(Request::Node(command)).await?;
             }
             Duty::RemoveMonitor => {

@@ -7,6 +7,7 @@
 mod connections;
 mod dangling;
 mod identity;
+mod peers;
 mod run;
 mod send;
 mod trash;
@@ -46,6 +47,7 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
     let (events, mut received) = mpsc::unbounded_channel();
     let (is_active, follows) = watch::channel(false);
     tokio::spawn(dangling::check(options.clone(), follows.clone()));
+    tokio::spawn(peers::keep_current(session.mon.clone(), follows.clone()));
     tokio::spawn(trash::empty(options.clone(), follows));
     let mut driver = Driver {
         core: Scheduler::default(),

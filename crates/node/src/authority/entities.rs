@@ -1,11 +1,13 @@
 //! What the monitors know about entities and OSDs, and the entries that the authority makes for certificates.
 
+use super::clocks::Clock;
+use super::own;
 use crate::NodeError;
 use cairn_conf::{ClientConf, Layout};
-use cairn_mon_api::{AuthCommand, Query, Reading, Request, TreeNode};
+use cairn_mon_api::{AuthCommand, NodeMap, Query, Reading, Request, SILENT_MAX, TreeNode};
 use cairn_mon_client::{MonClient, Monitors};
-use cairn_net::{Config, Endpoint, random_u64};
-use cairn_types::{OsdId, OsdMap, SocketAddrs};
+use cairn_net::{Config, Endpoint, Identity, random_u64};
+use cairn_types::{IpAddrs, MonMap, OsdId, OsdMap};
 use std::future::Future;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -15,47 +17,83 @@ pub(crate) trait Entities: Send + Sync + 'static {
     /// Returns the OSD map, which has the list, and the tree of OSDs.
     fn read(&self) -> impl Future<Output = Result<(OsdMap, Vec<TreeNode>), String>> + Send;
 
+    /// Returns the monitors and the machines.
+    fn members(&self) -> impl Future<Output = Result<(MonMap, NodeMap), String>> + Send;
+
+    /// Returns the leading monitor's clock, and those that machines have reported to it.
+    fn clocks(
+        &self,
+        mons: &MonMap,
+        nodes: &NodeMap,
+    ) -> impl Future<Output = Result<Vec<Clock>, String>> + Send;
+
     /// Changes the list.
     fn change(&self, command: AuthCommand) -> impl Future<Output = Result<(), String>> + Send;
 }
 
 /// The list as the monitors have it.
-#[derive(Debug)]
-pub(crate) struct OfMonitors(MonClient);
+#[derive(Clone, Debug)]
+pub(crate) struct OfMonitors {
+    pub client: MonClient,
+    identity: Identity,
+}
 
 impl OfMonitors {
     pub(crate) async fn open(layout: &Layout) -> Result<Self, NodeError> {
         let path = layout.client_conf();
         let conf = ClientConf::load(&path)?;
-        let identity = conf.load_identity()?;
-        conf.identity.clone().follow(&identity);
-        let config = Config { incarnation: random_u64(), ..Config::new(identity, None) };
+        let identity = own::identity(layout)?;
+        let config = Config { incarnation: random_u64(), ..Config::new(identity.clone(), None) };
         let endpoint =
             Endpoint::bind(config).await.map_err(|error| NodeError::Rejected(error.to_string()))?;
         let monitors = Monitors::new(conf.monitors, move || Some(ClientConf::load(&path).ok()?.monitors));
-        Ok(OfMonitors(MonClient::start(Arc::new(endpoint), monitors, mpsc::channel(1).0)))
+        Ok(OfMonitors {
+            client: MonClient::start(Arc::new(endpoint), monitors, mpsc::channel(1).0),
+            identity,
+        })
     }
 
-    /// The address of the authority, if the monitors answer and know it.
-    pub(crate) async fn authority(&self) -> Option<SocketAddrs> {
-        match self.0.read(Query::Nodes).await {
-            Ok(Reading::Nodes(map)) => map.nodes.iter().find_map(|(_, node)| node.authority),
-            _ => None,
-        }
+    /// Uses the machine's present certificate for new connections.
+    pub(crate) fn reload(&self, layout: &Layout) -> Result<(), NodeError> {
+        self.identity.renew(&own::identity(layout)?);
+        Ok(())
     }
 }
 
 impl Entities for OfMonitors {
     async fn read(&self) -> Result<(OsdMap, Vec<TreeNode>), String> {
-        let ask = async |query| self.0.read(query).await.map_err(|error| error.to_string());
+        let ask = async |query| self.client.read(query).await.map_err(|error| error.to_string());
         match (ask(Query::OsdMap(None)).await?, ask(Query::OsdTree).await?) {
             (Reading::OsdMap(map), Reading::OsdTree(tree)) => Ok((map, tree)),
             _ => Err("the monitors answered another question: update cairn".to_owned()),
         }
     }
 
+    async fn members(&self) -> Result<(MonMap, NodeMap), String> {
+        tokio::try_join!(self.client.mon_map(), self.client.nodes()).map_err(|error| error.to_string())
+    }
+
+    async fn clocks(&self, mons: &MonMap, nodes: &NodeMap) -> Result<Vec<Clock>, String> {
+        let read = tokio::try_join!(self.client.status(), self.client.node_reports());
+        let (status, reports) = read.map_err(|error| error.to_string())?;
+        let leader = status
+            .mon
+            .leader
+            .and_then(|name| Some((mons.mons.get(&name)?.addrs.first()?.socket.ips(), status.time)));
+        let fresh = reports.into_iter().filter(|node| u128::from(node.silent_ms) <= SILENT_MAX.as_millis());
+        // Not by their distance from the leader's clock, which may have jumped since.
+        let reported = fresh.filter_map(|node| {
+            Some((
+                IpAddrs::of(&nodes.nodes.get(&node.name)?.public)?,
+                node.report?.time.plus_ms(node.silent_ms),
+            ))
+        });
+        let (now, times) = (cairn_clock::now().wall, leader.into_iter().chain(reported));
+        Ok(times.map(|(machine, time)| Clock { machine, difference_ms: time.0.abs_diff(now.0) }).collect())
+    }
+
     async fn change(&self, command: AuthCommand) -> Result<(), String> {
-        self.0.change(Request::Auth(command)).await.map(drop).map_err(|error| error.to_string())
+        self.client.change(Request::Auth(command)).await.map(drop).map_err(|error| error.to_string())
     }
 }
 

@@ -1,7 +1,8 @@
 //! Certificates for machines that join, and for new daemons of machines that have joined.
 //!
-//! One machine has the private key of the cluster's CA. Its node agent signs certificates for the others, whose own
-//! keys never leave them. A conversation:
+//! Each machine with a monitor is a *signer*: it has the private key of the cluster's CA. Its node agent signs
+//! certificates for the others, whose own keys never leave them. `docs/decisions/signers.md` has the reasons. A
+//! conversation:
 //!
 //! 1. The client sends one byte: whether it joins, or is a member already.
 //! 2. The authority sends the CA certificate. Who joins compares its fingerprint with that of the join string, and uses
@@ -13,27 +14,44 @@
 //!
 //! | behaviour | module |
 //! |---|---|
-//! | asking for certificates | `client` |
+//! | asking for certificates, at one signer after the other | `client`, `talk` |
+//! | the certificates of this machine, and its CA key | `own`, `key` |
+//! | what the agent does to keep both current | `keeper` |
+//! | what an operator does if the agent cannot | `recover` |
+//! | the other signers, and whether this clock agrees with the quorum's | `signers`, `clocks` |
 //! | renewal in a cluster of `cairn up` | `alone` |
 //! | who may have which certificate; invitations | `rules` |
 //! | the entries of entities that the monitors keep | `entities` |
-//! | the listening side | `server` |
+//! | the listening side, and its answers | `server`, `office` |
 
 mod alone;
 mod client;
+mod clocks;
 mod entities;
+mod keeper;
+mod key;
+mod office;
+mod own;
+mod recover;
 mod rules;
 mod server;
+mod signers;
+mod talk;
 #[cfg(test)]
 mod tests;
 
-pub use alone::{keep_renewed_here, renew_here};
-pub use client::{Joined, credentials, join, renew, report_arrival};
-pub(crate) use entities::OfMonitors;
+pub use alone::keep_renewed_here;
+pub use client::{Extended, Joined, credentials, extend, invitation, join, renew, report_arrival};
+pub(crate) use keeper::Keeper;
+pub use keeper::registration;
+pub use key::{ca_created, restore_key};
+pub use own::renew_here;
+pub use recover::{recover, recover_from};
 pub use rules::invite;
-pub(crate) use server::Authority;
+pub use signers::publish_ca;
 
-use cairn_types::{EntityName, Fsid, SocketAddrs};
+use cairn_mon_api::notices::Secret;
+use cairn_types::{EntityName, Fsid, SocketAddrs, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
@@ -41,13 +59,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Longest conversation.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time until a signer has the request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest time for its answer. It may wait for the monitors, and for the clocks of their machines.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longest message in bytes. A request has a few hundred, a reply some thousand.
 const MESSAGE_LEN_MAX: u32 = 64 << 10;
 /// Most certificates in one request.
 const CERTIFICATES_MAX: usize = 16;
-/// First byte of a client that joins.
+/// First byte of a client that shows no certificate.
 const JOINS: u8 = b'j';
 /// First byte of a member of the cluster.
 const IS_MEMBER: u8 = b'm';
@@ -61,14 +81,47 @@ struct Request {
     token: Option<String>,
     /// The entities and their public keys.
     keys: BTreeMap<EntityName, String>,
+    /// Older clients send none, and older signers ignore it. Both mean certificates.
+    want: Option<Want>,
+}
+
+impl Request {
+    fn new(node: &str, want: Want) -> Self {
+        Request { node: node.to_owned(), token: None, keys: BTreeMap::new(), want: Some(want) }
+    }
+}
+
+/// What a client asks for.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
+enum Want {
+    /// Certificates for a machine and its daemons.
+    Certificates,
+    /// The same for keys that are in use. It does not bring back one that was revoked.
+    Renewal,
+    /// Only the signer's time and CA certificates. Anybody may ask.
+    Time,
+    /// A short-lived certificate for the listed key of a machine that has no valid one to show.
+    Provisional,
+    /// A later end for the certificate that a hypervisor shows. Another cluster that makes mirrors here is one.
+    Extension,
+    /// The CA's private key.
+    Key,
+    /// A join string, which only this signer accepts.
+    Invitation { lifetime_s: u64 },
+    /// That the signer looks for a newer CA now.
+    Refresh,
 }
 
 /// The answer of the authority.
 #[derive(Serialize, Deserialize, Debug)]
 enum Reply {
-    Certified(Certified),
+    Certified(Box<Certified>),
     /// A sentence with the reason.
     Rejected(String),
+    /// This signer cannot answer now, but another one may.
+    Unavailable(String),
+    /// The key of the client is revoked.
+    Removed(String),
 }
 
 /// Certificates, and what else a machine has to know of its cluster.
@@ -81,6 +134,17 @@ struct Certified {
     ca_pem: String,
     /// PEM texts.
     certificates: BTreeMap<EntityName, String>,
+    /// The signer's clock. Older signers send none of the following.
+    time: Option<Timestamp>,
+    ca_key: Option<CaKey>,
+    invitation: Option<Secret>,
+}
+
+/// What a signer has beside the CA's certificate.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
+struct CaKey {
+    key_pem: Secret,
+    chain_pem: String,
 }
 
 async fn send(stream: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> io::Result<()> {

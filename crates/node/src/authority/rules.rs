@@ -3,9 +3,11 @@
 use super::entities::host_of;
 use super::{CERTIFICATES_MAX, Request};
 use cairn_conf::{Layout, NodeConf, read_ca};
-use cairn_mon_api::{AuthCommand, TreeNode};
+use cairn_mon_api::{AuthCommand, NodeInfo, NodeMap, TreeNode};
 use cairn_net::{Fingerprint, JoinToken, PeerId, pki};
-use cairn_types::{AuthKey, EntityKind, EntityName, HostName, OsdMap, Rights, SocketAddrs, Timestamp};
+use cairn_types::{
+    AuthKey, EntityKind, EntityName, HostName, KeyHash, MonMap, OsdMap, Rights, SocketAddrs, Timestamp,
+};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -18,7 +20,7 @@ fn invitations(layout: &Layout) -> PathBuf {
 }
 
 /// Writes a file durably. A crash leaves the old or the new text.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(super) fn replace(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)?;
     std::fs::File::open(&new)?.sync_all()?;
@@ -26,7 +28,8 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     std::fs::File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Creates a join string that is valid for one machine and for `lifetime`.
+/// Creates a join string that is valid for one machine and for `lifetime`. Only this machine accepts it, so no two
+/// signers admit a machine each.
 pub fn invite(
     layout: &Layout,
     authority: SocketAddrs,
@@ -121,6 +124,70 @@ pub(super) fn check_member(
         EntityKind::Client => !matches!(map.auth.get(name), Some(known) if known.rights == Rights::Machine),
         EntityKind::Mon | EntityKind::Mgr => false,
     })
+}
+
+/// Removes the join string with which a member has found its cluster again.
+pub(super) fn withdraw(layout: &Layout, request: &Request) {
+    if let Some(Ok(token)) = request.token.as_deref().map(str::parse::<JoinToken>) {
+        // Otherwise it expires.
+        let _ = std::fs::remove_file(invitations(layout).join(token.secret_hash().to_string()));
+    }
+}
+
+/// The key in a request that is for this name alone.
+fn only_key(request: &Request, name: &EntityName) -> Option<KeyHash> {
+    let key = request.keys.get(name).filter(|_| request.keys.len() == 1)?;
+    Some(key.parse::<pki::PublicKey>().ok()?.hash())
+}
+
+/// Checks that a request is for a key that the cluster lists for this machine.
+pub(super) fn check_listed(request: &Request, map: &OsdMap) -> Result<(), String> {
+    let client = client_of(&request.node)?;
+    match only_key(request, &client).and_then(|key| map.rights(&client, &key)) {
+        Some(Rights::Machine) => Ok(()),
+        _ => Err(format!("{client} is no machine of this cluster, or was removed from it")),
+    }
+}
+
+/// Checks that a hypervisor asks only for its own name and key. A key that was rotated is left to expire.
+pub(super) fn check_hypervisor(request: &Request, peer: &PeerId, map: &OsdMap) -> Result<(), String> {
+    let entity = map.auth.get(&peer.name).filter(|entity| matches!(entity.rights, Rights::Hypervisor { .. }));
+    let is_newest = entity.and_then(|entity| entity.keys.last()).is_some_and(|key| key.hash == peer.key);
+    let is_own = request.node == peer.name.id() && only_key(request, &peer.name) == Some(peer.key);
+    match is_newest && is_own {
+        true => Ok(()),
+        false => Err(format!(
+            "{peer} may not renew this certificate: an operator makes one with `cairn auth rotate`"
+        )),
+    }
+}
+
+/// Whether a machine has a monitor, or is getting one. A monitor need not have the name of its machine.
+pub(super) fn has_monitor(mons: &MonMap, node: &NodeInfo) -> bool {
+    let mut addrs = mons.peers().flat_map(|(_, mon)| &mon.addrs).flat_map(|addr| addr.socket.all());
+    addrs.any(|addr| node.public.contains(&addr.ip()))
+}
+
+/// Checks that a machine may have the CA key: it has a monitor, or the key before this one.
+pub(super) fn check_holder(node: &str, mons: &MonMap, nodes: &NodeMap) -> Result<(), String> {
+    match nodes.nodes.iter().find(|(name, _)| name.as_str() == node) {
+        Some((_, info)) if info.authority.is_some() || has_monitor(mons, info) => Ok(()),
+        _ => Err(format!("{node} has no monitor, so it does not get the CA key")),
+    }
+}
+
+/// Returns the change that lists the CA's own certificate when its end is near, so that health warns of it, and the one
+/// that lists its successor. `ca` has the fingerprint, which is the hash of no key, so the entry admits nobody.
+pub(super) fn record_ca(map: &OsdMap, ca: AuthKey, now: Timestamp) -> Option<AuthCommand> {
+    let (name, soon) = (pki::authority_name(), now.plus_ms(pki::RENEWAL_BEFORE.as_millis() as u64));
+    match map.auth.get(&name).and_then(|entity| entity.keys.last()) {
+        Some(known) => {
+            (known.expires < soon.min(ca.expires)).then_some(AuthCommand::AddKey { name, key: ca })
+        }
+        None => {
+            (ca.expires < soon).then_some(AuthCommand::Create { name, key: ca, rights: Rights::Monitoring })
+        }
+    }
 }
 
 /// Returns whether an OSD belongs to a machine, or does not exist yet.

@@ -1,26 +1,28 @@
 //! The listening side.
 
 use super::entities::Entities;
-use super::rules::{admit, arrived, check_member, record};
-use super::{Certified, IS_MEMBER, JOINS, Reply, Request, TIMEOUT, receive, send};
+use super::office::Office;
+use super::{ANSWER_TIMEOUT, IS_MEMBER, JOINS, REQUEST_TIMEOUT, Reply, Request, key, receive, send};
 use crate::NodeError;
-use cairn_conf::{ClientConf, Layout, NodeConf, read_ca};
-use cairn_net::{ClusterCa, Expect, Identity, PeerId, Validity, pki};
-use cairn_types::{AuthKey, EntityKind, EntityName, OsdMap, SocketAddrs, Timestamp};
+use cairn_conf::{Layout, NodeConf};
+use cairn_net::{Expect, Identity, Validity, pki};
+use cairn_types::{EntityKind, SocketAddrs};
 use std::error::Error;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use std::time::{Duration, SystemTime};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{sleep, timeout};
 
 /// Most conversations at once.
 const CONVERSATIONS_MAX: usize = 32;
+/// Longest wait for a client to take its answer.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause after an error of the listening socket, such as too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -31,32 +33,42 @@ pub(crate) struct Authority<E> {
     office: Arc<Office<E>>,
 }
 
-#[derive(Debug)]
-struct Office<E> {
-    entities: E,
-    layout: Layout,
-    published: SocketAddrs,
-}
-
 impl<E: Entities> Authority<E> {
     /// Listens for requests. Returns `None` on a machine without the private key of the CA.
-    pub(crate) async fn bind(layout: &Layout, entities: E) -> Result<Option<Self>, NodeError> {
-        let Some(node) = NodeConf::load(layout)?.filter(|_| layout.ca_key().exists()) else {
+    pub(crate) async fn bind(
+        layout: &Layout,
+        entities: E,
+        wake: Arc<Notify>,
+    ) -> Result<Option<Self>, NodeError> {
+        let Some(mut node) = NodeConf::load(layout)?.filter(|_| layout.ca_key().exists()) else {
             return Ok(None);
         };
-        read_ca(layout)?;
-        let mut listeners = Vec::new();
-        for addr in node.authority_listen().all() {
-            let listener = TcpListener::bind(addr).await;
-            listeners.push(listener.map_err(|source| NodeError::Listen { addr, source })?);
+        key::load(layout)?;
+        let choose_port =
+            |node: &NodeConf| key::lock(layout).and_then(|_lock| key::choose_port(layout, node));
+        if node.authority.ips() != node.address {
+            // An operator has copied the key here.
+            node = choose_port(&node)?;
         }
-        let office = Office { entities, layout: layout.clone(), published: node.authority };
+        let listeners = match listen(&node).await {
+            Err(NodeError::Listen { source, .. }) if source.kind() == io::ErrorKind::AddrInUse => {
+                node = choose_port(&node)?;
+                listen(&node).await?
+            }
+            listeners => listeners?,
+        };
+        let office = Office { entities, layout: layout.clone(), node, wake };
         Ok(Some(Authority { listeners, office: Arc::new(office) }))
     }
 
+    /// Where others reach it.
+    pub(crate) fn address(&self) -> SocketAddrs {
+        self.office.node.authority
+    }
+
     /// Serves for as long as the future is polled.
-    pub(crate) async fn serve(authority: Option<Self>) {
-        let Some(Authority { listeners, office }) = authority else { return pending().await };
+    pub(crate) async fn serve(self) {
+        let Authority { listeners, office } = self;
         let places = Arc::new(Semaphore::new(CONVERSATIONS_MAX));
         loop {
             let Ok(place) = places.clone().acquire_owned().await else { return };
@@ -64,9 +76,9 @@ impl<E: Entities> Authority<E> {
                 Ok((stream, peer)) => {
                     let office = office.clone();
                     tokio::spawn(async move {
-                        let outcome = timeout(TIMEOUT, office.talk(stream)).await;
-                        match outcome.unwrap_or_else(|_| Err("it took too long".into())) {
-                            Ok(done) => tracing::info!(%peer, "{done}"),
+                        match talk(&office, stream).await {
+                            Ok(Some(done)) => tracing::info!(%peer, "{done}"),
+                            Ok(None) => {}
                             Err(error) => tracing::info!(%peer, %error, "no certificate"),
                         }
                         drop(place);
@@ -90,96 +102,48 @@ async fn accept(listeners: &[TcpListener]) -> io::Result<(TcpStream, SocketAddr)
     .await
 }
 
-impl<E: Entities> Office<E> {
-    /// Returns a sentence for the log.
-    async fn talk(&self, mut stream: TcpStream) -> Result<String, Box<dyn Error + Send + Sync>> {
+async fn listen(node: &NodeConf) -> Result<Vec<TcpListener>, NodeError> {
+    let mut listeners = Vec::new();
+    for addr in node.authority_listen().all() {
+        listeners.push(TcpListener::bind(addr).await.map_err(|source| NodeError::Listen { addr, source })?);
+    }
+    Ok(listeners)
+}
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// Returns a sentence for the log, if anything was signed.
+async fn talk<E: Entities>(office: &Office<E>, mut stream: TcpStream) -> Result<Option<String>, Failure> {
+    let asked = async {
+        stream.set_nodelay(true)?;
         let kind = stream.read_u8().await?;
         // An operator may have replaced it.
-        let ca = read_ca(&self.layout)?;
+        let ca = key::load(&office.layout)?;
         let own = ca.issue(&pki::authority_name(), Validity::from_now(SystemTime::now()))?;
         let identity = Identity::try_from(&own)?;
         send(&mut stream, ca.certificate_pem().as_bytes()).await?;
-        match kind {
-            JOINS => self.answer(&ca, pki::accept_stranger(&identity, stream).await?, None).await,
+        let (mut stream, member) = match kind {
+            JOINS => (pki::accept_stranger(&identity, stream).await?, None),
             IS_MEMBER => {
-                let expect = Expect::Kind(EntityKind::Client);
-                let (stream, peer) = pki::accept(&identity, expect, stream).await?;
-                self.answer(&ca, stream, Some(peer)).await
+                let (stream, peer) = pki::accept(&identity, Expect::Kind(EntityKind::Client), stream).await?;
+                (stream, Some(peer))
             }
-            _ => Err("it is no machine of cairn".into()),
-        }
-    }
-
-    async fn answer(
-        &self,
-        ca: &ClusterCa,
-        mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        member: Option<PeerId>,
-    ) -> Result<String, Box<dyn Error + Send + Sync>> {
+            _ => return Err(Failure::from("it is no machine of cairn")),
+        };
         let request: Request = serde_json::from_slice(&receive(&mut stream).await?)?;
-        let reply = match self.decide(ca, &request, member.as_ref()).await {
-            Ok(certified) => Reply::Certified(certified),
-            Err(why) => Reply::Rejected(why),
-        };
-        send(&mut stream, &serde_json::to_vec(&reply)?).await?;
-        // Waits until the client has read the reply and closes.
-        let _: io::Result<u8> = stream.read_u8().await;
-        match reply {
-            Reply::Certified(_) => {
-                let names: Vec<String> = request.keys.keys().map(ToString::to_string).collect();
-                Ok(format!("{} has certificates for {}", request.node, names.join(", ")))
-            }
-            Reply::Rejected(why) => Err(why.into()),
+        Ok((ca, stream, member, request))
+    };
+    let (ca, mut stream, member, request) = timeout(REQUEST_TIMEOUT, asked).await??;
+    let reply = timeout(ANSWER_TIMEOUT, office.reply(&ca, &request, member.as_ref())).await?;
+    timeout(CLOSE_TIMEOUT, send(&mut stream, &serde_json::to_vec(&reply)?)).await??;
+    // Waits until the client has read the reply and closes.
+    let _ = timeout(CLOSE_TIMEOUT, stream.read_u8()).await;
+    match reply {
+        Reply::Certified(certified) => {
+            let names: Vec<String> = certified.certificates.keys().map(ToString::to_string).collect();
+            Ok((!names.is_empty())
+                .then(|| format!("{} has certificates for {}", request.node, names.join(", "))))
         }
-    }
-
-    async fn decide(
-        &self,
-        ca: &ClusterCa,
-        request: &Request,
-        member: Option<&PeerId>,
-    ) -> Result<Certified, String> {
-        let (map, tree) = self.entities.read().await?;
-        match member {
-            Some(peer) => {
-                check_member(request, peer, (&map, &tree))?;
-                arrived(&self.layout, &request.node);
-            }
-            None => admit(&self.layout, request, ca.fingerprint(), &map, cairn_clock::now().wall)?,
-        }
-        let validity = Validity::from_now(SystemTime::now());
-        let certified = self.certify(ca, request, validity)?;
-        self.record(request, &map, validity).await?;
-        Ok(certified)
-    }
-
-    /// Tells the monitors which keys the names have from now on.
-    async fn record(&self, request: &Request, map: &OsdMap, validity: Validity) -> Result<(), String> {
-        // Certificates have whole seconds.
-        let expires = validity.not_after.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let expires = Timestamp(expires * 1000);
-        for (name, key) in &request.keys {
-            let hash = key.parse::<pki::PublicKey>().map_err(|error| format!("{name}: {error}"))?.hash();
-            if let Some(command) = record(map, &request.node, name, AuthKey { hash, expires }) {
-                self.entities.change(command).await?;
-            }
-        }
-        Ok(())
-    }
-
-    fn certify(&self, ca: &ClusterCa, request: &Request, validity: Validity) -> Result<Certified, String> {
-        let conf = ClientConf::load(&self.layout.client_conf()).map_err(|error| error.to_string())?;
-        let sign = |(name, key): (&EntityName, &String)| {
-            let key = key.parse::<pki::PublicKey>().map_err(|error| format!("{name}: {error}"))?;
-            let certificate = ca.certify(name, &key, validity).map_err(|error| error.to_string())?;
-            Ok((name.clone(), certificate))
-        };
-        Ok(Certified {
-            fsid: ca.fsid(),
-            monitors: conf.monitors,
-            authority: self.published,
-            ca_pem: ca.certificate_pem().to_owned(),
-            certificates: request.keys.iter().map(sign).collect::<Result<_, String>>()?,
-        })
+        Reply::Rejected(why) | Reply::Unavailable(why) | Reply::Removed(why) => Err(why.into()),
     }
 }

@@ -1,29 +1,36 @@
 //! Machines that join over loopback.
 
-use super::alone::{record_client, renew_here};
+mod several;
+
+use super::clocks::Clock;
 use super::entities::Entities;
+use super::server::Authority;
 use super::*;
 use crate::NodeError;
 use cairn_conf::{
     ClientConf, ClusterPlan, Layout, NodeConf, NodePlan, create_cluster, create_node, read_ca, replace_ca,
 };
 use cairn_mon::service::{ClusterState, Draft, Genesis};
-use cairn_mon_api::{AuthCommand, OsdCommand, TreeNode};
+use cairn_mon_api::{AuthCommand, NodeMap, OsdCommand, TreeNode};
 use cairn_net::{ClusterCa, Credentials, Identity, JoinToken, Validity};
-use cairn_types::{AuthEntity, OsdMap, OsdUuid, Rights, Timestamp, Weight};
+use cairn_types::{AuthEntity, EntityAddr, MonMap, OsdMap, OsdUuid, Rights, Timestamp, Weight};
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::sync::{Arc, Mutex};
 use std::time::SystemTime;
 
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
+fn machine(n: u8) -> cairn_types::IpAddrs {
+    IpAddr::from([127, 0, 0, n]).into()
+}
+
 fn name(text: &str) -> EntityName {
     text.parse().unwrap()
 }
 
-/// A cluster without monitors.
+/// The state of three monitors, and by how many milliseconds the clocks of two of them differ from this one.
 #[derive(Clone)]
-struct Cluster(Arc<Mutex<ClusterState>>);
+struct Cluster(Arc<Mutex<ClusterState>>, Arc<Mutex<u64>>);
 
 impl Cluster {
     fn ask(&self, request: cairn_mon_api::Request) -> Result<(), String> {
@@ -41,6 +48,15 @@ impl Entities for Cluster {
         let tree =
             cairn_mon::service::osd::crush::tree(state.osd_map()).map_err(|error| error.to_string())?;
         Ok((state.osd_map().clone(), tree))
+    }
+
+    async fn members(&self) -> Result<(MonMap, NodeMap), String> {
+        let state = self.0.lock().unwrap();
+        Ok((state.mon_map().clone(), state.services.nodes.clone()))
+    }
+
+    async fn clocks(&self, _: &MonMap, _: &NodeMap) -> Result<Vec<Clock>, String> {
+        Ok([2, 3].map(|n| Clock { machine: machine(n), difference_ms: *self.1.lock().unwrap() }).into())
     }
 
     async fn change(&self, command: AuthCommand) -> Result<(), String> {
@@ -64,7 +80,7 @@ fn first(dir: &tempfile::TempDir, seed: u64) -> (Layout, NodeConf, Cluster) {
     };
     let plan = NodePlan {
         fsid: ca.fsid(),
-        monitors: vec!["10.0.0.1:1".parse().unwrap()],
+        monitors: vec!["127.0.0.1:1".parse().unwrap()],
         ca_key_pem: Some(ca.key_pem()),
         client: ca.issue(&node.client(), Validity::from_now(SystemTime::now())).unwrap(),
         daemons: Vec::new(),
@@ -73,15 +89,15 @@ fn first(dir: &tempfile::TempDir, seed: u64) -> (Layout, NodeConf, Cluster) {
     create_node(&layout, &plan, |_| Ok::<_, cairn_conf::CreateError>(())).unwrap();
     let own = Identity::try_from(&plan.client).unwrap();
     let auth = [(node.client(), AuthEntity::new(own.key(), Rights::Machine))].into_iter().collect();
-    let genesis = Genesis { fsid: ca.fsid(), now: Timestamp(0), mons: BTreeMap::new(), auth };
-    (layout, node, Cluster(Arc::new(Mutex::new(ClusterState::new(genesis)))))
+    let mons = (1..=3).map(|n| (format!("n{n}"), vec![EntityAddr { socket: machine(n).at(1), nonce: 0 }]));
+    let genesis = Genesis { fsid: ca.fsid(), now: Timestamp(0), mons: mons.collect(), auth };
+    (layout, node, Cluster(Arc::new(Mutex::new(ClusterState::new(genesis))), Arc::default()))
 }
 
 /// Runs `test` while the machine serves.
 fn serving(layout: &Layout, cluster: Cluster, test: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
-        let authority = Authority::bind(layout, cluster).await.unwrap();
-        assert!(authority.is_some());
+        let authority = Authority::bind(layout, cluster, Arc::default()).await.unwrap().unwrap();
         tokio::select! {
             () = Authority::serve(authority) => panic!("it ended"),
             () = test => {}
@@ -92,7 +108,7 @@ fn serving(layout: &Layout, cluster: Cluster, test: impl Future<Output = ()>) {
 /// Writes the directory of a machine that has joined.
 fn joined_layout(dir: &tempfile::TempDir, node: &NodeConf, fsid: Fsid, client: Credentials) -> Layout {
     let layout = Layout::new(dir.path().join(format!("of-{}", node.name)));
-    let monitors = vec!["10.0.0.1:1".parse().unwrap()];
+    let monitors = vec!["127.0.0.1:1".parse().unwrap()];
     let plan = NodePlan { node: node.clone(), fsid, monitors, ca_key_pem: None, client, daemons: Vec::new() };
     create_node(&layout, &plan, |_| Ok::<_, cairn_conf::CreateError>(())).unwrap();
     layout
@@ -122,7 +138,7 @@ fn a_machine_joins_once_and_gets_certificates_for_its_own_daemons() {
         );
         let joined = join(&token, "n2", &own).await.unwrap();
         assert_eq!((joined.fsid, joined.authority), (Fsid([1; 16]), node.authority));
-        assert_eq!(joined.monitors, ["10.0.0.1:1".parse().unwrap()]);
+        assert_eq!(joined.monitors, ["127.0.0.1:1".parse().unwrap()]);
         // The answer was lost: the same machine asks again, and another one cannot use the string.
         assert!(rejected(&token, "n3", &[name("client.n3")]).await.contains("was used already"));
         let joined = join(&token, "n2", &own).await.unwrap();
@@ -243,7 +259,7 @@ fn a_cluster_of_cairn_up_renews_its_certificates_itself() {
     let client = name("client.admin");
     let auth = BTreeMap::from([(client.clone(), AuthEntity::new(before.key(), Rights::Operator))]).into();
     let genesis = Genesis { fsid: plan.fsid, now: Timestamp(0), mons: BTreeMap::new(), auth };
-    let cluster = Cluster(Arc::new(Mutex::new(ClusterState::new(genesis))));
+    let cluster = Cluster(Arc::new(Mutex::new(ClusterState::new(genesis))), Arc::default());
 
     let renewed = renew_here(&layout).unwrap();
     assert_eq!(renewed, [client.clone(), name("mon.a"), name("osd.0"), name("mgr.a")]);
@@ -252,7 +268,7 @@ fn a_cluster_of_cairn_up_renews_its_certificates_itself() {
     assert!(after.hash == before.key().hash && after.expires > before.key().expires);
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(async {
         for _ in 0..2 {
-            assert_eq!(record_client(&layout, &cluster).await.unwrap(), after.expires);
+            own::record(&layout, &cluster).await.unwrap();
             assert_eq!(cluster.read().await.unwrap().0.auth[&client].keys, [after]);
         }
     });

@@ -125,7 +125,7 @@ impl ReplaceOsd {
     fn check_agents(&mut self, seen: &Seen, node: &HostName) -> Result<(), Step> {
         self.new_report(seen, node, "reports its disks")?;
         let mut outcome = Err(Step::Blocked(format!(
-            "no machine signs certificates, so {} cannot be created anew: restore the certificate authority first",
+            "no machine signs certificates, so {} cannot be created anew: restore the CA key with `cairn auth recover --key FILE`",
             self.osd
         )));
         // A lost machine stays listed as the authority until it is removed.

@@ -130,16 +130,14 @@ fn heir(layout: &Layout, monitors: &[SocketAddr]) -> anyhow::Result<(EntityName,
     }
 }
 
-/// A new certificate for the monitor if its directory is lost. The machine that signs certificates asks the
-/// monitors whether it may, so only that machine can make one now.
+/// A new certificate for the monitor if its directory is lost. A machine that signs certificates asks the
+/// monitors whether it may, so only one with the key can make one now.
 fn new_credentials(layout: &Layout, name: &EntityName) -> anyhow::Result<Option<Credentials>> {
     if layout.daemon_conf(name).exists() {
         return Ok(None);
     }
     if !layout.ca_key().exists() {
-        bail!(
-            "the certificate of {name} is lost, too: run this command on the machine that signs certificates"
-        )
+        bail!("the certificate of {name} is lost, too: run this command on a machine that has ca/ca.key")
     }
     Ok(Some(read_ca(layout)?.issue(name, Validity::from_now(SystemTime::now()))?))
 }

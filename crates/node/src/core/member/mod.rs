@@ -104,8 +104,8 @@ pub enum Effect {
 #[derive(Debug)]
 pub struct Member {
     name: String,
-    /// Whether this is the first machine of the cluster, which creates the first pool.
-    is_first: bool,
+    /// Whether this machine creates the first pool.
+    creates_pool: bool,
     is_registered: bool,
     monitors: Option<MonMap>,
     /// Machines with a mgr that runs.
@@ -125,15 +125,15 @@ pub struct Member {
 impl Member {
     /// Creates the core for the machine `name`. `agent` is the incarnation of this node agent: a number that none
     /// had before.
-    pub fn new(name: String, agent: u64, is_first: bool) -> Self {
+    pub fn new(name: String, agent: u64, creates_pool: bool) -> Self {
         Member {
             name,
-            is_first,
+            creates_pool,
             is_registered: false,
             monitors: None,
             machines: BTreeSet::new(),
             addrs: BTreeSet::new(),
-            hosts: is_first.then_some(0),
+            hosts: creates_pool.then_some(0),
             duty: None,
             paused: BTreeMap::new(),
             report_at: Some(Steady(0)),
@@ -143,7 +143,7 @@ impl Member {
 
     /// Whether decisions depend on the OSD map.
     pub fn needs_osd_maps(&self) -> bool {
-        self.is_first && self.hosts.is_some()
+        self.creates_pool && self.hosts.is_some()
     }
 
     fn take_mon_map(&mut self, map: MonMap, effects: &mut Vec<Effect>) {
