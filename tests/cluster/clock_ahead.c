@@ -4,6 +4,33 @@
 #include <time.h>
 #include <unistd.h>
 
+#ifdef AHEAD_FILE
+#include <fcntl.h>
+#include <stdint.h>
+#include <sys/mman.h>
+
+/* The seconds are in a file, so that a test can move the clock of running processes. */
+static int64_t ahead_s(void) {
+    static volatile int64_t *mapped;
+    if (!mapped) {
+        int file = open(AHEAD_FILE, O_RDONLY | O_CLOEXEC);
+        mapped = mmap(NULL, sizeof *mapped, PROT_READ, MAP_SHARED, file, 0);
+        close(file);
+    }
+    return *mapped;
+}
+#define AHEAD_S ahead_s()
+
+time_t time(time_t *also) {
+    struct timespec now;
+    clock_gettime(CLOCK_REALTIME, &now);
+    if (also) {
+        *also = now.tv_sec;
+    }
+    return now.tv_sec;
+}
+#endif
+
 #ifndef AHEAD_S
 #define AHEAD_S (24 * 60 * 60)
 #endif

@@ -21,8 +21,8 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
     let again = ["node", "join", &token, "--address", &third.address, "--dir", "DIR"];
     third.refused(&again, "was used already");
     assert!(!third.path("cluster").exists());
-    second.refused(&["node", "invite", "--dir", "DIR"], "only the first machine");
-    third.join(&first.invite());
+    // It has no monitor yet, and so no CA key.
+    third.join(&second.invite());
 
     // Monitors come by themselves, one after the other.
     soon("three monitors agree", || {

@@ -3,6 +3,7 @@
 mod addresses;
 mod bad_input;
 mod benchmark;
+mod certificates;
 mod conversion;
 mod debian;
 mod description;

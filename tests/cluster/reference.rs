@@ -129,6 +129,8 @@ const COMMANDS: &str = "
     up --detach
     node init --name one --address 127.0.0.1 --dir one --detach
     auth replace-authority --dir one
+    auth signers --conf one/cairn.toml
+    auth recover --dir one
     node invite --dir one
     node join TOKEN --name two --address 127.0.0.2 --dir two --detach
     node ls --conf one/cairn.toml

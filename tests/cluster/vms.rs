@@ -50,12 +50,12 @@ fn says(lines: &Receiver<String>, what: &str) -> String {
 
 /// Returns the next number that the guest says after `what`.
 #[track_caller]
-fn next(lines: &Receiver<String>, what: &str) -> u64 {
+pub fn next(lines: &Receiver<String>, what: &str) -> u64 {
     says(lines, what).parse().unwrap()
 }
 
 /// The last number that the guest has said.
-fn last(lines: &Receiver<String>) -> u64 {
+pub fn last(lines: &Receiver<String>) -> u64 {
     let said = lines.try_iter().filter_map(|line| line.strip_prefix("guest: synced ")?.parse().ok());
     said.last().unwrap_or(0)
 }
@@ -198,7 +198,7 @@ fn system(host: &Host) -> String {
 }
 
 /// Creates a VM with the guest, and returns its machine and its console.
-fn create(all: &[Host]) -> (&Host, Receiver<String>) {
+pub fn create(all: &[Host]) -> (&Host, Receiver<String>) {
     let script = format!("cairn vm create web --disk 1MiB --net none {}", system(&all[0]));
     let output = all[0].shell(&script);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -17,20 +17,20 @@ NETLINK='netlink::tests::the_kernel_understands'
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
 tests_of() {
   case $1 in
-    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
+      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "$VMS|${CLUSTER}guests::" ;;
+    guests) echo "$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;

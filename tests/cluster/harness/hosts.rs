@@ -14,6 +14,8 @@ use std::time::Instant;
 const NETWORKS: [&str; 2] = ["10.77.0.", "10.78.0."];
 /// The same ones with IPv6.
 const NETWORKS_V6: [&str; 2] = ["fd77::", "fd78::"];
+/// The library that moves a machine's clock.
+const CLOCK: &str = "movable-clock.so";
 
 /// A network of all machines.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -198,7 +200,26 @@ impl Host {
         command.arg(name).current_dir(&self.dir).env("CAIRN_CONF", self.path("cluster/cairn.toml"));
         // Guests are emulated everywhere, so that a test does the same on each machine.
         command.env("CAIRN_VM_ACCEL", "tcg");
+        if self.path(CLOCK).exists() {
+            // A path in LD_PRELOAD must have no blanks.
+            command.env("LD_PRELOAD", CLOCK).env("LD_LIBRARY_PATH", &self.dir);
+        }
         command
+    }
+
+    /// Moves the wall clock of all processes of this machine that were started after the first call.
+    pub fn set_clock_ahead(&self, seconds: u64) {
+        let (path, library) = (self.path("clock-ahead"), self.path(CLOCK));
+        let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(&path).unwrap();
+        std::io::Write::write_all(&mut file, &seconds.to_ne_bytes()).unwrap();
+        if !library.exists() {
+            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clock_ahead.c");
+            let file = format!("-DAHEAD_FILE={path:?}");
+            super::tools::succeed(
+                "cc",
+                &["-shared", "-fPIC", &file, "-o", library.to_str().unwrap(), source],
+            );
+        }
     }
 
     /// Runs a shell command in the machine's directory, with `cairn` in the path.
