@@ -63,22 +63,28 @@ fn a_load_elsewhere_survives_a_machine_and_its_cables() {
         first.wait_for_health(&format!("{host} 2 OSDs {silent}"));
         load.wait_for_answers(1_000, SOON);
         report_time(&format!("no answer after {what} is cut"), load.longest_gap());
-        first.wait_for("its OSD is down", |status| status["osd"]["up"] == 2);
+        match network {
+            Network::Public => first.wait_for("its OSD is down", |status| status["osd"]["up"] == 2),
+            Network::Cluster => {
+                first.wait_for("its OSD serves over the other network", |status| status["osd"]["up"] == 3)
+            }
+        };
         sleep(Duration::from_secs(5));
         report_time(&format!("no answer while {what} stays cut"), load.longest_gap());
-        // Only clients cannot reach an OSD without the public network, and it boots again.
-        if network == Network::Cluster {
-            let status = first.wait_for("the monitors answer", |_| true);
-            assert!(status["osd"]["up"].as_u64() < Some(3), "the OSD is back before its cable: {status}");
-        }
         cut(false);
-        first.wait_for("all is clean again", |status| is_clean(status) && quorum(status) == 3);
+        first.wait_for("all is clean again", |status| {
+            is_clean(status) && quorum(status) == 3 && status["health"]["checks"]["OSD_UNREACHABLE"].is_null()
+        });
     };
     cut("the cluster network", Network::Cluster, &|is_cut| third.cable(Network::Cluster, !is_cut));
     cut("the public network", Network::Public, &|is_cut| third.cable(Network::Public, !is_cut));
     cut("one direction of the cluster network", Network::Cluster, &|is_cut| {
         [first, second].into_iter().for_each(|to| third.mute(Network::Cluster, to, is_cut));
     });
+    second.switch_off();
+    third.cable(Network::Cluster, false);
+    first.wait_for_health("on host n3 does not answer 1 OSD on the cluster network");
+    load.wait_for_answers(1_000, SOON);
     load.stop().blocks.verify(&served.socket);
 }
 

@@ -211,6 +211,13 @@ pub enum Event {
         /// Name of the connection, chosen by the driver.
         conn: ConnId,
     },
+    /// The same from a known OSD, which may also begin a link there if the cluster network fails.
+    PublicOsdAccepted {
+        /// Name of the connection, chosen by the driver.
+        conn: ConnId,
+        /// The OSD that its certificate names.
+        osd: OsdId,
+    },
     /// Answer to [`super::Effect::Connect`]: connected to the intended OSD.
     PeerConnected {
         /// Token of the attempt.

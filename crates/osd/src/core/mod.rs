@@ -76,7 +76,7 @@ use cache::Cache;
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::MapBatch;
 use cairn_pg::{Effect as PgEffect, Event as PgEvent, OpId, Pg};
-use cairn_types::{Epoch, OsdCounters, OsdId, OsdMap, PgId, Unheard};
+use cairn_types::{Epoch, Network, OsdCounters, OsdId, OsdMap, PgId, Unheard};
 use client::{Clients, Op};
 use execute::Asked;
 use fullness::Fullness;
@@ -291,13 +291,16 @@ impl Osd {
             Event::ClientRequest { conn, request, payload } => self.client_request(conn, request, payload),
             Event::NotifyAck { conn, ack } => self.notify_ack(conn, ack),
             Event::ClientClosed { conn } => self.client_closed(conn),
-            Event::PeerAccepted { conn, osd } => self.peers.on_accepted(conn, osd),
-            Event::PublicPeerAccepted { conn } => self.public_pings.on_accepted(conn),
+            Event::PeerAccepted { conn, osd } => self.peers.on_accepted(conn, osd, Network::Cluster),
+            Event::PublicPeerAccepted { conn } => self.public_pings.on_accepted(conn, None),
+            Event::PublicOsdAccepted { conn, osd } => {
+                self.public_pings.on_accepted(conn, (osd != self.whoami()).then_some(osd));
+            }
             Event::PeerConnected { attempt, conn } => {
                 if !self.public_pings.on_connected(attempt, conn, &mut self.out)
                     && !self.reach.on_connected(attempt, conn, &mut self.out)
                 {
-                    self.peers.on_connected(attempt, conn, &mut self.out);
+                    self.peers.on_connected(self.now.steady, attempt, conn, &mut self.out);
                 }
             }
             Event::PeerUnreachable { attempt, refused } => {
@@ -311,6 +314,9 @@ impl Osd {
                 self.heard_of_leases(conn, requests, grants);
             }
             Event::Peer { conn, message } => {
+                if let Some(osd) = self.public_pings.release_link(conn, &message) {
+                    self.peers.on_accepted(conn, osd, Network::Public);
+                }
                 let state = (self.maps.epoch(), !self.store_hangs());
                 let message =
                     self.public_pings.on_message(self.now.steady, conn, message, state, &mut self.out);
@@ -329,7 +335,8 @@ impl Osd {
             }
             Event::PeerClosed { conn, is_unanswered } => {
                 if is_unanswered {
-                    self.peers.on_unanswered(self.now.steady, conn, &mut self.out);
+                    let pinged = |osd| self.public_pings.heard_at(osd);
+                    self.peers.on_unanswered(self.now.steady, conn, pinged, &mut self.out);
                 }
                 if !self.public_pings.on_closed(self.now.steady, conn) {
                     self.peers.on_closed(self.now.steady, conn, &mut self.out);

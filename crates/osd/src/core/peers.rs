@@ -1,5 +1,8 @@
 //! Other OSDs: links with them, heartbeats, and failure reports to the monitors.
 
+pub(super) mod fallback;
+
+use self::fallback::Route;
 use super::fullness::{FreeSpace, SpaceCheck};
 use super::lease::LeaseMail;
 use super::link::{Arrival, Connection, Incarnation, Receiver, Sender, is_before};
@@ -9,7 +12,7 @@ use cairn_core::Steady;
 use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport};
 use cairn_pg::Message;
-use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, PgId};
+use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, PgId};
 use cairn_wire::op::{Ping, Pong};
 use cairn_wire::{GoodbyeReason, Lane};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -24,6 +27,8 @@ struct Peer {
     addr: EntityAddr,
     up_from: Epoch,
     sender: Sender,
+    /// `None` if it takes links on one network only.
+    route: Option<Route>,
     /// Lease messages to send to it.
     leases: LeaseMail,
     /// Time of its last heartbeat message.
@@ -52,6 +57,7 @@ impl Peer {
 #[derive(Clone, Copy, Debug)]
 struct Shared {
     osd: OsdId,
+    network: Network,
     /// This OSD has sent a greeting on it. It never sends two, since messages of the earlier link may still
     /// arrive on other lanes.
     greeted: bool,
@@ -181,6 +187,9 @@ impl Peers {
         for osd in gone {
             self.drop_peer(now, osd, out);
         }
+        for (osd, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.route.is_none()) {
+            peer.route = Route::new(now, map, *osd);
+        }
         for osd in self.watched.clone() {
             self.peer(now, osd, map);
         }
@@ -207,6 +216,7 @@ impl Peers {
                 addr: info.cluster?,
                 up_from: info.up_from,
                 sender: Sender::new(self.next_link, now),
+                route: Route::new(now, map, osd),
                 leases: LeaseMail::default(),
                 heard: now,
                 reported: false,
@@ -266,19 +276,35 @@ impl Peers {
                 }
                 self.next_attempt += 1;
                 let attempt = Attempt(self.next_attempt);
-                self.attempts.insert(attempt, osd);
-                peer.sender.connection = Connection::Connecting(attempt);
-                out.push(Effect::Connect { attempt, peer: osd, addr: peer.addr });
+                let effect = if let Some(route) = &mut peer.route {
+                    let at = now.plus_ms(fallback::HEAD_START_MS);
+                    peer.sender.connection = Connection::Idle(at);
+                    self.connect_at = Some(self.connect_at.map_or(at, |other| other.min(at)));
+                    route.connect(attempt, osd, peer.addr)
+                } else {
+                    peer.sender.connection = Connection::Connecting(attempt);
+                    Some(Effect::Connect { attempt, peer: osd, addr: peer.addr })
+                };
+                if let Some(effect) = effect {
+                    self.attempts.insert(attempt, osd);
+                    out.push(effect);
+                }
             }
         }
     }
 
-    pub fn on_connected(&mut self, attempt: Attempt, conn: ConnId, out: &mut Vec<Effect>) {
+    pub fn on_connected(&mut self, now: Steady, attempt: Attempt, conn: ConnId, out: &mut Vec<Effect>) {
+        if let Some(to) = self.end_routed(attempt) {
+            return self.route_connected(now, to, conn, out);
+        }
         let osd = self.attempts.remove(&attempt);
         let peer = osd.and_then(|osd| Some((osd, self.peers.get_mut(&osd)?)));
         match peer {
             Some((osd, peer)) if peer.sender.connection == Connection::Connecting(attempt) => {
-                self.conns.insert(conn, Shared { osd, greeted: true, was_greeted: false });
+                self.conns.insert(
+                    conn,
+                    Shared { osd, network: Network::Cluster, greeted: true, was_greeted: false },
+                );
                 let incarnation = (self.cluster, self.up_from.unwrap_or_default());
                 peer.sender.greet(conn, incarnation, peer.addr, out);
             }
@@ -287,6 +313,9 @@ impl Peers {
     }
 
     pub fn on_unreachable(&mut self, now: Steady, attempt: Attempt, refused: bool, out: &mut Vec<Effect>) {
+        if let Some(to) = self.end_routed(attempt) {
+            return self.route_unreachable(now, to, refused, out);
+        }
         let Some(osd) = self.attempts.remove(&attempt) else { return };
         let Some(peer) = self.peers.get_mut(&osd) else { return };
         if peer.sender.connection != Connection::Connecting(attempt) {
@@ -302,8 +331,8 @@ impl Peers {
         self.connect_later(osd, now.plus_ms(self.config.reconnect_ms));
     }
 
-    pub fn on_accepted(&mut self, conn: ConnId, osd: OsdId) {
-        self.conns.insert(conn, Shared { osd, greeted: false, was_greeted: false });
+    pub fn on_accepted(&mut self, conn: ConnId, osd: OsdId, network: Network) {
+        self.conns.insert(conn, Shared { osd, network, greeted: false, was_greeted: false });
     }
 
     pub fn on_closed(&mut self, now: Steady, conn: ConnId, out: &mut Vec<Effect>) {
@@ -328,15 +357,30 @@ impl Peers {
     }
 
     /// Reports an OSD whose machine acknowledges nothing, now and with every heartbeat. `conn` is about to
-    /// close.
-    pub fn on_unanswered(&mut self, now: Steady, conn: ConnId, out: &mut Vec<Effect>) {
-        let Some(Shared { osd, .. }) = self.conns.get(&conn).copied() else { return };
+    /// close. `pinged` gives the time of an OSD's last answer on the public network.
+    pub fn on_unanswered(
+        &mut self,
+        now: Steady,
+        conn: ConnId,
+        pinged: impl Fn(OsdId) -> Option<Steady>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(Shared { osd, network, .. }) = self.conns.get(&conn).copied() else { return };
         // A machine that was paused may find its own timers over before it looks at what has arrived.
         let is_awake = self.heartbeat_at.is_some_and(|at| !self.has_overslept(now, at));
         let Some(peer) = self.peers.get_mut(&osd).filter(|peer| is_awake && peer.sender.conn() == Some(conn))
         else {
             return;
         };
+        if let Some(route) = &mut peer.route {
+            route.failed(network);
+            // It has answered since, so its machine has power.
+            let pinged = pinged(osd).filter(|at| now.ms_since(*at) < UNANSWERED_MS);
+            if let (Some(at), Network::Cluster) = (pinged, network) {
+                peer.heard = peer.heard.max(at);
+                return;
+            }
+        }
         // Another address is tried first. That takes little longer than its head start.
         let retry_ms = if peer.addr.socket.second.is_some() { OTHER_ADDRESS_MS } else { 0 };
         peer.unanswered = Some(Steady(now.0.saturating_sub(UNANSWERED_MS * 1_000)).plus_ms(retry_ms));
@@ -377,7 +421,7 @@ impl Peers {
         out: &mut Vec<Effect>,
     ) -> Option<Incoming> {
         let Here { epoch, may_come, left } = here;
-        let Shared { osd, greeted, was_greeted } = *self.conns.get(&conn)?;
+        let Shared { osd, greeted, was_greeted, .. } = *self.conns.get(&conn)?;
         match message {
             PeerMessage::Hello { link, from, up_from, to } if !was_greeted => {
                 self.greeted(now, conn, osd, (link, (from, up_from), to), left, out);
@@ -514,6 +558,9 @@ impl Peers {
         };
         peer.refused = false;
         if peer.sender.welcomed(conn, received, out) {
+            if let (Some(route), Some(shared)) = (&mut peer.route, self.conns.get(&conn)) {
+                route.opened(now, shared.network);
+            }
             self.heard(now, osd, out);
             return;
         }
@@ -563,6 +610,7 @@ impl Peers {
             self.heartbeat_at = Some(now.next_round_ms(self.config.heartbeat_interval_ms));
             let overslept = self.has_overslept(now, at);
             self.heartbeat(now, epoch, overslept, out);
+            self.try_to_return(now, out);
             if let (Some(for_ms), Some(up_from)) = (self.hangs_ms, up_from) {
                 out.push(report(self.whoami, self.whoami, up_from, Evidence::DiskHangs { for_ms }));
             }
@@ -739,9 +787,9 @@ mod tests {
                 Effect::Connect { attempt, .. } => Some(*attempt),
                 _ => None,
             });
-            peers.on_connected(attempt.expect("it connects"), conn, &mut out);
+            peers.on_connected(begin, attempt.expect("it connects"), conn, &mut out);
             out.clear();
-            peers.on_unanswered(begin.plus_ms(pause_ms), conn, &mut out);
+            peers.on_unanswered(begin.plus_ms(pause_ms), conn, |_| None, &mut out);
             out
         };
         let evidence = Evidence::Unanswered { for_ms: UNANSWERED_MS };
@@ -762,7 +810,7 @@ mod tests {
             left: FreeSpace { at_most: room, at_least: room, with_reserve: 0 },
         };
         peers.on_map(now, &map, Some([PEER].into()), &mut out);
-        peers.on_accepted(conn, PEER);
+        peers.on_accepted(conn, PEER, Network::Cluster);
         let hello = PeerMessage::Hello { link: 1, from: addr(PEER), up_from: Epoch(1), to: addr(OsdId(0)) };
         peers.on_message(now, conn, hello, here, &mut out);
         assert_ne!(peers.promised(), Amount::ZERO);

@@ -1,7 +1,7 @@
 //! Heartbeats on the public network, if it differs from the cluster network. Clients reach an OSD over one
-//! and OSDs reach it over the other, so an OSD that answers on only one of them has a fault and is reported
-//! to the monitors: `peers` reports silence on the cluster network, and this module silence on the public
-//! one. Operators are told which network is affected.
+//! and OSDs reach it over the other, so an OSD that answers on only one of them has a fault. `peers` handles
+//! silence on the cluster network, and this module reports silence on the public one to the monitors.
+//! Operators are told which network is affected.
 
 use super::message::PeerMessage;
 use super::peers::report;
@@ -36,7 +36,7 @@ pub(super) struct PublicPings {
     config: Config,
     peers: BTreeMap<OsdId, Peer>,
     /// Connections made by other OSDs.
-    accepted: BTreeSet<ConnId>,
+    accepted: BTreeMap<ConnId, Option<OsdId>>,
     next_attempt: u64,
     next_ping: u64,
     at: Option<Steady>,
@@ -74,8 +74,21 @@ impl PublicPings {
         self.at = if self.peers.is_empty() { None } else { self.at.or(Some(now)) };
     }
 
-    pub fn on_accepted(&mut self, conn: ConnId) {
-        self.accepted.insert(conn);
+    pub fn on_accepted(&mut self, conn: ConnId, osd: Option<OsdId>) {
+        self.accepted.insert(conn, osd);
+    }
+
+    /// Gives a connection up if `message` begins a link on it. Returns the OSD that made it.
+    pub fn release_link(&mut self, conn: ConnId, message: &PeerMessage) -> Option<OsdId> {
+        let PeerMessage::Hello { .. } = message else { return None };
+        let osd = (*self.accepted.get(&conn)?)?;
+        self.accepted.remove(&conn);
+        Some(osd)
+    }
+
+    /// Time of an OSD's last answer.
+    pub fn heard_at(&self, osd: OsdId) -> Option<Steady> {
+        self.peers.get(&osd).map(|peer| peer.heard)
     }
 
     /// Handles a successful attempt. Returns whether it was on the public network.
@@ -105,7 +118,7 @@ impl PublicPings {
         let peer = self.peers.values_mut().find(|peer| peer.line == Line::Open(conn));
         let is_ours = peer.is_some();
         peer.into_iter().for_each(|peer| peer.line = Line::Idle(later));
-        self.accepted.remove(&conn) || is_ours
+        self.accepted.remove(&conn).is_some() || is_ours
     }
 
     /// Handles a message. Returns it if its connection is not on the public network. `answers`: this OSD is
@@ -118,7 +131,7 @@ impl PublicPings {
         (epoch, answers): (Epoch, bool),
         out: &mut Vec<Effect>,
     ) -> Option<PeerMessage> {
-        if self.accepted.contains(&conn) {
+        if self.accepted.contains_key(&conn) {
             match message {
                 PeerMessage::Ping(Ping { seq, .. }) if answers => {
                     let message = PeerMessage::Pong(Pong { seq, epoch });
@@ -198,6 +211,7 @@ impl Osd {
             let network = match (is_silent(peer.heard), is_silent(self.peers.heard_at(*osd)?)) {
                 (true, false) => Network::Public,
                 (false, true) => Network::Cluster,
+                (false, false) if self.peers.has_fallen_back(*osd) => Network::Cluster,
                 // It may be marked down for this before it counts as silent. Without power it is not heard here, either.
                 (false, false)
                     if self.peers.unanswered_since(*osd).is_some_and(|since| peer.heard > since) =>

@@ -1,9 +1,10 @@
 //! Whether an OSD that was marked down although it runs can do anything useful.
 //!
 //! If its cable of the cluster network is cut, the monitors still hear it. It would boot at once, its groups
-//! would wait for it until it is found dead again, and so on. So it first has to reach another OSD over the
-//! cluster network, or to try for some minutes.
+//! would wait for it until it is found dead again, and so on. So it first has to reach another OSD over a
+//! network that carries links, or to try for some minutes.
 
+use super::peers::fallback;
 use super::{Attempt, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_types::{EntityAddr, OsdMap};
@@ -58,10 +59,15 @@ impl Reach {
                 .skip(self.tried as usize % others.len())
                 .take(TRIED_MAX.min(others.len()))
             {
-                let attempt = Attempt(FIRST_ATTEMPT + self.tried);
+                let attempt = Attempt(FIRST_ATTEMPT + 2 * self.tried);
                 self.tried += 1;
                 self.attempts.insert(attempt);
                 out.push(Effect::Connect { attempt, peer: *peer, addr: *addr });
+                if let Some(addr) = fallback::address(map, *peer) {
+                    let attempt = Attempt(attempt.0 + 1);
+                    self.attempts.insert(attempt);
+                    out.push(Effect::ConnectPublic { attempt, peer: *peer, addr });
+                }
             }
         }
         self.until.is_none()

@@ -23,7 +23,7 @@ pub enum Who {
     Client(Sender),
     /// Another OSD that connected to this one.
     Peer(OsdId),
-    /// Another OSD that sends heartbeats on the public network.
+    /// Another OSD that connected to the public address.
     PublicPeer(OsdId),
     /// Another OSD that this one connected to.
     Dialed(OsdId),

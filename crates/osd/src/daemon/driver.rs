@@ -203,7 +203,7 @@ impl Shared {
         let event = match who {
             Who::Client(sender) => Event::ClientOpened { conn, sender: sender.clone() },
             Who::Peer(osd) => Event::PeerAccepted { conn, osd: *osd },
-            Who::PublicPeer(_) => Event::PublicPeerAccepted { conn },
+            Who::PublicPeer(osd) => Event::PublicOsdAccepted { conn, osd: *osd },
             Who::Dialed(_) => return,
         };
         {

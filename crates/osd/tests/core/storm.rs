@@ -1,6 +1,6 @@
 //! Random faults while clients append. Every acknowledged append must be there exactly once.
 
-use crate::core::world::{MS, SECOND, World};
+use crate::core::world::{Cable, MS, SECOND, World};
 use bytes::Bytes;
 use cairn_types::{Level, OsdId};
 use cairn_wire::op::OpKind;
@@ -77,6 +77,14 @@ pub fn run(world: &mut World, appends: u32, has_snapshots: bool) {
                 }
             }
             12 if n > appends / 2 => world.change(|map| map.levels.cluster = Level::NEWEST),
+            13 if world.has_public_network => {
+                let osd = world.rng.choose(&osds).copied().expect("an OSD");
+                let cable =
+                    world.rng.choose(&[None, Some(Cable::Cut), Some(Cable::Refuses), Some(Cable::DropsData)]);
+                world.set_cluster_fault(cable.copied().flatten().map(|cable| (osd, cable)));
+                let pause = world.rng.between(1, 4_000) * MS;
+                world.run(pause);
+            }
             _ => {}
         }
     }
@@ -144,6 +152,18 @@ fn storms() {
     for n in 0..seed("CAIRN_OSD_SEEDS").unwrap_or(12) {
         println!("seed {}", 1_000 + n);
         storm(1_000 + n);
+    }
+}
+
+/// The last fault of the cluster network is not mended.
+#[test]
+fn storms_on_two_networks() {
+    for seed in 0..seed("CAIRN_OSD_SEEDS").unwrap_or(6) {
+        println!("seed {seed}");
+        let mut world = World::new(seed, 3 + (seed % 2) as i32);
+        world.has_public_network = true;
+        world.start_all();
+        run(&mut world, 120, false);
     }
 }
 

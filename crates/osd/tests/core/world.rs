@@ -163,6 +163,10 @@ pub struct World {
     /// The public addresses of the OSDs are on another network than their cluster addresses.
     pub has_public_network: bool,
     is_public_network_cut: bool,
+    /// The OSD whose cluster network is broken.
+    cluster_fault: Option<(OsdId, Cable)>,
+    /// Connections that the cluster network has lost.
+    pub lost_conns: usize,
     /// Random numbers for changing some of the messages and requests in flight.
     pub hostile: Option<Rng>,
     /// Number of messages and requests that were changed.
@@ -170,6 +174,17 @@ pub struct World {
     /// Sends changed messages to copies of OSDs.
     pub liar: Option<Box<Liar>>,
     trace: bool,
+}
+
+/// What a broken cluster network does to new connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cable {
+    /// Attempts time out.
+    Cut,
+    /// A firewall refuses them.
+    Refuses,
+    /// They succeed, and the connections hang at the first message of a group, as with a wrong MTU.
+    DropsData,
 }
 
 /// Host of all public addresses when `has_public_network` is set.
@@ -255,6 +270,8 @@ impl World {
             has_late_answers: false,
             has_public_network: false,
             is_public_network_cut: false,
+            cluster_fault: None,
+            lost_conns: 0,
             hostile: None,
             garbled: 0,
             liar: None,
@@ -433,8 +450,30 @@ impl World {
     /// Cuts the network of an OSD's machine. The systems at both ends notice that nothing is acknowledged.
     pub fn cut_network(&mut self, osd: OsdId) {
         self.nodes.get_mut(&osd).expect("a node").isolated = true;
-        let conns = self.conns.extract_if(.., |_, conn| conn.ends.iter().any(|end| end.0 == osd));
+        self.lose_conns(osd, true);
+    }
+
+    /// Breaks the cluster network of one OSD, or mends it.
+    pub fn set_cluster_fault(&mut self, fault: Option<(OsdId, Cable)>) {
+        self.cluster_fault = fault;
+        fault.into_iter().for_each(|(osd, _)| self.lose_conns(osd, false));
+    }
+
+    fn cable(&self, ends: [OsdId; 2]) -> Option<Cable> {
+        self.cluster_fault.filter(|(osd, _)| ends.contains(osd)).map(|(_, cable)| cable)
+    }
+
+    /// Number of connections on the cluster network.
+    pub fn cluster_conns(&self) -> usize {
+        self.conns.keys().filter(|conn| !self.public_conns.contains(conn)).count()
+    }
+
+    fn lose_conns(&mut self, osd: OsdId, public_too: bool) {
+        let conns = self.conns.extract_if(.., |id, conn| {
+            conn.ends.iter().any(|end| end.0 == osd) && (public_too || !self.public_conns.contains(id))
+        });
         for (conn, Conn { ends }) in conns.collect::<Vec<_>>() {
+            self.lost_conns += 1;
             for (osd, life) in ends {
                 let event = Box::new(Event::PeerClosed { conn, is_unanswered: true });
                 // A second after the first message, which follows within half a second.
@@ -580,6 +619,13 @@ impl World {
 
     fn send(&mut self, from: OsdId, conn: ConnId, lane: Lane, message: PeerMessage) {
         let Some(&Conn { ends }) = self.conns.get(&conn) else { return };
+        if let Some((osd, Cable::DropsData)) = self.cluster_fault
+            && ends.iter().any(|end| end.0 == osd)
+            && !self.public_conns.contains(&conn)
+            && matches!(message, PeerMessage::Group { .. })
+        {
+            return self.lose_conns(osd, false);
+        }
         let frame = to_frame(message.clone()).expect("it fits into a message");
         from_frame(lane, frame).expect("whoever gets it takes it");
         let to = if ends[0].0 == from { ends[1].0 } else { ends[0].0 };
@@ -686,6 +732,14 @@ impl World {
         let is_public = addr.socket.ip() == IpAddr::from(PUBLIC_HOST);
         let cut = other.isolated || self.nodes[&from].isolated || (is_public && self.is_public_network_cut);
         let other_life = other.life;
+        if let Some(cable @ (Cable::Cut | Cable::Refuses)) = self.cable([from, peer]).filter(|_| !is_public) {
+            let refused = cable == Cable::Refuses;
+            let (event, wait) = (
+                Box::new(Event::PeerUnreachable { attempt, refused }),
+                if refused { MS } else { 5 * SECOND },
+            );
+            return self.after(wait, wait + MS, Ev::Osd { osd: from, life, event });
+        }
         if cut || other.osd.is_none() || addr.nonce != other_life {
             let event = Box::new(Event::PeerUnreachable { attempt, refused: !cut });
             return self.after(MS, 5 * MS, Ev::Osd { osd: from, life, event });
@@ -696,7 +750,7 @@ impl World {
         if self.is_alive(from, life) {
             if is_public {
                 self.public_conns.insert(conn);
-                self.drive(peer, Event::PublicPeerAccepted { conn });
+                self.drive(peer, Event::PublicOsdAccepted { conn, osd: from });
             } else {
                 self.drive(peer, Event::PeerAccepted { conn, osd: from });
             }
