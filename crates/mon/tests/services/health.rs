@@ -472,3 +472,20 @@ fn a_machine_that_does_not_answer_is_one_problem() {
     cluster.ok(maintenance("a", false));
     assert_eq!(codes(&read(&cluster, &["b", "c"])), [HealthCode::NodeDown]);
 }
+
+#[test]
+fn a_dead_disk_in_a_machine_that_answers_is_replaced_by_one_command() {
+    let mut cluster = healthy();
+    let addr = crate::services::support::addr(9001, 1);
+    cluster.ok(node("n3", 3));
+    cluster.ok(Request::Leader(LeaderCommand::MgrSeen { name: "n3".to_owned(), addr }));
+    cluster.ok(down(2));
+    let (mut digest, state) = (digest(), PgState::ACTIVE | PgState::UNDERSIZED);
+    digest.pg_states = [(state, 32)].into();
+    let problem = |seed| PgProblem { pg: PgId { pool: PoolId(1), seed }, state, acting: vec![], for_ms: 0 };
+    digest.problems = (0..32).map(problem).collect();
+    let checks = read(&cluster, Some(&digest)).checks;
+    assert!(checks[&HealthCode::OsdDown].next_step.ends_with("`cairn osd replace 2 --device PATH`"));
+    assert!(checks[&HealthCode::OsdHostDown].next_step.starts_with("the machine answers"));
+    assert_eq!(checks[&HealthCode::PgDegraded].detail[3..], ["and 29 more, which `cairn pg ls` lists"]);
+}

@@ -2,6 +2,7 @@
 
 use super::{View, add, count_of};
 use crate::service::nodes::health::reported;
+use crate::service::nodes::machine::machines;
 use crate::service::osd::command::flapping_until;
 use crate::service::osd::crush::Topology;
 use crate::service::osd::slow::{self, SlowDisk};
@@ -44,9 +45,11 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         })
         .collect();
     let summary = format!("{} down", count_of(down.len() as u64, "OSD"));
-    let step = "start the OSD again or look at its log and its disk; if the disk is dead, replace it: \
-                `cairn osd destroy ID --yes`, then `cairn osd create --id ID`";
-    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, step);
+    let step = format!(
+        "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {}",
+        replacement(view, topology, &down)
+    );
+    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, &step);
 
     let hosts = topology.by_host();
     let dead: Vec<(&&str, &Vec<OsdId>)> =
@@ -57,8 +60,24 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         .map(|(host, osds)| format!("host {host} ({}) is down", count_of(osds.len() as u64, "OSD")));
     let detail = detail.collect();
     let summary = format!("{} ({}) down", count_of(dead.len() as u64, "host"), count_of(osds as u64, "OSD"));
-    let step = "look at the host's power and network, then start its daemons";
+    let machines = machines(view.state, view.quorum);
+    let answers = |host: &str| machines.get(host).is_some_and(|machine| !machine.is_down());
+    let step = match dead.iter().all(|(host, _)| answers(host)) {
+        true => "the machine answers, but none of its OSDs: look at its disks and their controller",
+        false => "look at the host's power and network, then start its daemons",
+    };
     add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, step);
+}
+
+/// The commands that give these OSDs new disks. `osd replace` needs the agent of a machine.
+fn replacement(view: View<'_>, topology: &Topology, osds: &[OsdId]) -> String {
+    let id = if let [osd] = osds { osd.0.to_string() } else { "ID".to_owned() };
+    let nodes: BTreeSet<String> =
+        view.state.services.nodes.nodes.iter().map(|(name, _)| name.to_string()).collect();
+    match osds.iter().all(|osd| nodes.contains(&*topology.host(*osd))) {
+        true => format!("`cairn osd replace {id} --device PATH`"),
+        false => format!("`cairn osd destroy {id} --yes`, then `cairn osd create --id {id}`"),
+    }
 }
 
 fn flapping(view: View<'_>, health: &mut Health) {
@@ -159,8 +178,7 @@ fn unheard(view: View<'_>, topology: &Topology, health: &mut Health) {
     };
     let detail: Vec<String> = digest.unheard.iter().map(line).collect();
     let summary = format!("{} reached on one of two networks only", count_of(detail.len() as u64, "OSD"));
-    let step = "clients use the public network and OSDs among themselves the cluster network: look at the host's interface, \
-                cable and firewall of the network that is named";
+    let step = "look at the interface, cable, MTU and firewall of that network, first on the host that most OSDs miss";
     add(health, HealthCode::OsdUnreachable, Severity::Warning, summary, detail, step);
 }
 
@@ -187,10 +205,11 @@ fn slow_disks(view: View<'_>, topology: &Topology, health: &mut Health) {
     detail.extend(judged.into_values().flatten().map(|slow| line(slow, "takes")));
     let summary = format!("{} much slower than others", count_of(detail.len() as u64, "disk"));
     let step = match is_quarantined {
-        true => {
+        true => &format!(
             "look at the disk (`smartctl -a`) and the kernel's log. Its OSD boots by itself when the disk is fast again or its copies are needed, \
-             and at once after `cairn osd in ID`. To replace the disk: `cairn osd destroy ID --yes`, then `cairn osd create --id ID`"
-        }
+             and at once after `cairn osd in ID`. To replace the disk: {}",
+            replacement(view, topology, &quarantine::quarantined(view.state).collect::<Vec<_>>())
+        ),
         false => {
             "writes to its groups wait for it: look at the disk (`smartctl -a`) and the kernel's log. The monitors take it out of service if it stays so \
              and no group needs it; `cairn osd out ID` copies its data elsewhere"

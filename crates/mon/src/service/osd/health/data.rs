@@ -5,6 +5,8 @@ use cairn_types::{Digest, Health, HealthCode, OsdInfo, OsdMap, PgProblem, PgStat
 
 /// OSDs named in one suggested command, so that it fits on a screen.
 const OSDS_NAMED_MAX: usize = 20;
+/// Groups named as examples of a common state.
+const EXAMPLES: usize = 3;
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
     availability(view, health);
@@ -16,6 +18,17 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
 
 fn lines(digest: &Digest, test: impl Fn(PgState) -> bool) -> Vec<String> {
     digest.problems.iter().filter(|problem| test(problem.state)).map(line).collect()
+}
+
+/// The same for states that many groups have from one cause, so that nobody acts on a single group.
+fn examples(digest: &Digest, test: impl Fn(PgState) -> bool) -> Vec<String> {
+    let mut lines = lines(digest, &test);
+    if lines.len() > EXAMPLES + 1 {
+        let more = digest.pgs_where(&test).max(lines.len() as u64) - EXAMPLES as u64;
+        lines.truncate(EXAMPLES);
+        lines.push(format!("and {more} more, which `cairn pg ls` lists"));
+    }
+    lines
 }
 
 fn line(problem: &PgProblem) -> String {
@@ -51,7 +64,7 @@ fn availability(view: View<'_>, health: &mut Health) {
     let severe = digest.pgs_where(|state| state.has_any(stuck)) > 0 || !stopped.is_empty();
     let severity = if severe { Severity::Error } else { Severity::Warning };
     let summary = format!("Reduced data availability: {} inactive", count_of(inactive, "pg"));
-    let detail = stopped.into_iter().map(|(_, why)| why).chain(lines(digest, is_unavailable)).collect();
+    let detail = stopped.into_iter().map(|(_, why)| why).chain(examples(digest, is_unavailable)).collect();
     let step = format!(
         "I/O to these groups waits and goes on by itself once enough of their OSDs are up and in: {}; \
          `cairn pg show PG` says where a group is",
@@ -104,7 +117,7 @@ fn degraded(digest: &Digest, health: &mut Health) {
     );
     let step = "copies are made by themselves once there are OSDs for them; start the OSDs that are down, or \
                 replace their disks";
-    let detail = lines(digest, test);
+    let detail = examples(digest, test);
     add_counted(health, HealthCode::PgDegraded, Severity::Warning, summary, groups, detail, step);
 }
 
@@ -172,7 +185,7 @@ fn objects(digest: &Digest, health: &mut Health) {
         let share = percent(misplaced, copies);
         let summary = format!("{misplaced}/{copies} objects misplaced ({share}%)");
         let step = "nothing: they are complete and move by themselves to where they belong";
-        let detail = lines(digest, |state| state.has(PgState::REMAPPED));
+        let detail = examples(digest, |state| state.has(PgState::REMAPPED));
         add_counted(health, HealthCode::ObjectMisplaced, Severity::Warning, summary, misplaced, detail, step);
     }
 }
