@@ -52,8 +52,9 @@ fn a_renamed_pool_does_not_reach_into_its_namesake() {
 
 #[test]
 fn a_pool_stays_for_clones_elsewhere_and_an_orphan_can_be_removed() {
+    let cluster = with_image();
     play(
-        &with_image(),
+        &cluster,
         "pool create other --size 1 --pg-num 2
          image snap create vms/a@base
          image clone vms/a@base other/clone
@@ -62,10 +63,12 @@ fn a_pool_stays_for_clones_elsewhere_and_an_orphan_can_be_removed() {
          image trash mv vms/a
          pool rm vms --confirm vms ! clone other/clone
          pool rm vms --confirm vms --force
-         image ls other = its parent cannot be read
-         image snap rm --all other/clone
-         image rm other/clone",
+         image ls other = its parent cannot be read",
     );
+    let missing = || cluster.status().unwrap()["health"]["checks"]["IMAGE_MISSING"].to_string();
+    crate::harness::soon("health names the orphan", || missing().contains("other/clone"));
+    play(&cluster, "image snap rm --all other/clone\nimage rm other/clone");
+    crate::harness::soon("health forgets it", || missing() == "null");
 }
 
 #[test]
@@ -95,6 +98,7 @@ fn a_trash_takes_no_guard_away() {
          image snap ls vms/a = first
          image rm vms/a --force
          image trash purge vms --all ! protected
+         pool rm vms --confirm vms ! vms/a@kept (in the trash)
          image trash rm vms/a --force",
     );
 }

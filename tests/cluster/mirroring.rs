@@ -131,3 +131,19 @@ fn a_copy_takes_over_when_its_cluster_is_lost_and_gives_back_what_has_changed() 
     assert!(ended.contains("`cairn image promote vms/disk` there"), "{ended}");
     cluster.ok(&["image", "promote", DISK, "--conf", EAST]);
 }
+
+#[test]
+fn a_peer_gets_new_credentials_and_a_demotion_fails_without_it() {
+    let cluster = Cluster::new();
+    ["east", "west"].into_iter().for_each(|dir| start(&cluster, dir));
+    join(&cluster, EAST, "west");
+    at(&cluster, EAST, "image create vms/disk --size 1MiB");
+    at(&cluster, EAST, "schedule add vms/disk --every 1h --to west:vms");
+    soon("there is a copy", || copy(&cluster, EAST, "copied_ms").is_u64());
+    join(&cluster, EAST, "west");
+    cluster.ok(&["down", "--dir", "west"]);
+    cluster.refused(
+        &["image", "demote", DISK, "--timeout", "2s", "--conf", EAST],
+        "last changes have not arrived",
+    );
+}

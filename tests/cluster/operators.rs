@@ -417,6 +417,9 @@ fn the_cluster_empties_the_trash_except_for_the_disks_of_vms() {
     let list = request("image trash ls", "q", json!({}));
     operator.host().wait_for("the purge", |_| operator.by_command(&list) == Ok(json!([])));
     ok("image trash restore p/web");
+    ok("image create q/mirror --size 1MiB");
+    ok("image demote q/mirror");
+    operator.host().refused(&["vm", "set", "web", "--attach", "q/mirror"], "cairn image promote");
 }
 
 #[test]

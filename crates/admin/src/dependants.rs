@@ -2,7 +2,7 @@
 
 use crate::session::unexpected;
 use anyhow::bail;
-use cairn_client::image::{self, ImageError, InTrash, PROTECTED};
+use cairn_client::image::{self, ImageError, InTrash, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
@@ -158,10 +158,8 @@ impl References {
     ) -> Result<Vec<Dependant>, ImageError> {
         let mut all = self.of_image(pool, name, id);
         all.retain(|dependant| *dependant != Dependant::Schedule);
-        let snaps = or_gone(image::snapshots(pool, name).await)?.into_iter();
-        let protected = snaps.filter(|snap| snap.protection == PROTECTED);
         all.extend(
-            protected.map(|snap| Dependant::Protected(format!("{}/{name}@{}", pool.pool_name(), snap.name))),
+            protected(pool, name, or_gone(image::snapshots(pool, name).await)?).map(Dependant::Protected),
         );
         all.extend(source(pool, name).await?);
         all.extend(readers(pool, name).await?);
@@ -179,8 +177,18 @@ impl References {
             let id = or_gone(image::id_of(pool, &name).await)?;
             all.extend(self.of_removal(pool, &name, &id).await?);
         }
+        for entry in image::trash(pool).await? {
+            let names = protected(pool, &entry.image.name, or_gone(entry.snapshots(pool).await)?);
+            all.extend(names.map(|name| Dependant::Protected(format!("{name} (in the trash)"))));
+        }
         Ok(all)
     }
+}
+
+/// Full names of those of an image's snapshots that are protected.
+fn protected(pool: &Pool, image: &str, snaps: Vec<Snapshot>) -> impl Iterator<Item = String> {
+    let protected = snaps.into_iter().filter(|snap| snap.protection == PROTECTED);
+    protected.map(move |snap| format!("{}/{image}@{}", pool.pool_name(), snap.name))
 }
 
 /// Fails if a VM has this image in the trash, unless its deletion has begun and cannot be undone.

@@ -82,15 +82,17 @@ impl<'a> Target<'a> {
         self.tell_name(Some(name)).await?;
         let until = match keep {
             None => None,
-            Some(keep) => match image::move_to_trash(pool, name, Timestamp(now_ms()), keep).await {
-                // Nobody can use what is left of it.
-                Err(ImageError::Unfinished { .. }) => None,
-                moved => Some(self.explain(moved).await?),
-            },
+            Some(keep) => {
+                match image::move_to_trash_by_id(pool, name, &self.id, Timestamp(now_ms()), keep).await {
+                    // Nobody can use what is left of it.
+                    Err(ImageError::Unfinished { .. }) => None,
+                    moved => Some(self.explain(moved).await?),
+                }
+            }
         };
         if until.is_none() {
             let progress = progress::bar("removing", "objects");
-            self.explain(image::remove(pool, name, progress.counter()).await).await?;
+            self.explain(image::remove_by_id(pool, name, &self.id, progress.counter()).await).await?;
         }
         self.tell_name(None).await?;
         Ok(until)

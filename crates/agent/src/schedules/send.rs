@@ -78,7 +78,8 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         Err(error) => {
             // Expired snapshots may be what fills the other cluster.
             if matches!(error.code(), ErrorCode::NOSPC | ErrorCode::DQUOT)
-                && let Err(error) = thin(&to, name, &snaps, &send.keep, cairn_clock::now().wall).await
+                && let Ok(Some(mirror)) = image::mirror_of(&cluster, &from, name, &to).await
+                && let Err(error) = thin(&to, &mirror, &snaps, &send.keep, cairn_clock::now().wall).await
             {
                 tracing::info!(image = %send.image, to = %send.to, %error, "cannot remove old snapshots");
             }

@@ -88,7 +88,7 @@ pub(super) async fn begin_header<I: ObjectIo>(
 ) -> Result<(String, Header), ImageError> {
     match create_as(io, name, options, call::begin_header).await {
         Err(ImageError::Unfinished { .. }) => {
-            remove_if(io, name, Which::Unfinished, |_, _| {}).await?;
+            remove_if(io, name, id_of(io, name).await?, Which::Unfinished, |_, _| {}).await?;
             create_as(io, name, options, call::begin_header).await
         }
         created => created,
@@ -196,7 +196,28 @@ pub(super) async fn directory(io: &impl ObjectIo) -> Result<Vec<(String, String)
 /// [`ImageError::InUse`], [`ImageError::HasSnapshots`], or the error of a failed operation. An interrupted removal
 /// can be repeated.
 pub async fn remove<I: ObjectIo>(io: &I, name: &str, told: impl Fn(u64, u64)) -> Result<(), ImageError> {
-    remove_if(io, name, Which::Any, told).await
+    remove_if(io, name, id_of(io, name).await?, Which::Any, told).await
+}
+
+/// As [`remove`], but only if the image of this name has this id.
+///
+/// # Errors
+/// As there. [`ImageError::NotFound`] if another image has got the name.
+pub async fn remove_by_id<I: ObjectIo>(
+    io: &I,
+    name: &str,
+    id: &str,
+    told: impl Fn(u64, u64),
+) -> Result<(), ImageError> {
+    check_id(io, name, id).await?;
+    remove_if(io, name, id.to_owned(), Which::Any, told).await
+}
+
+pub(super) async fn check_id(io: &impl ObjectIo, name: &str, id: &str) -> Result<(), ImageError> {
+    match id_of(io, name).await? == id {
+        true => Ok(()),
+        false => Err(ImageError::NotFound { pool: io.pool_name().into(), name: name.into() }),
+    }
 }
 
 /// Images that [`remove_if`] removes.
@@ -216,10 +237,10 @@ impl Which {
 async fn remove_if<I: ObjectIo>(
     io: &I,
     name: &str,
+    id: String,
     which: Which,
     told: impl Fn(u64, u64),
 ) -> Result<(), ImageError> {
-    let id = id_of(io, name).await?;
     match header_of(io, name, &id).await {
         Ok(header) if which.spares(&header) => Err(exists(io, name)),
         Ok(header) => {

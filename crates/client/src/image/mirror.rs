@@ -165,6 +165,26 @@ pub async fn send_from<S: ObjectIo, T: ObjectIo>(
     deliver(Some(cluster), shipment, to, progress).await
 }
 
+fn identity(cluster: &str, io: &impl ObjectIo, id: &str) -> String {
+    format!("{cluster}/{}/{id}", io.pool_id().0)
+}
+
+/// Returns the name that the mirror of an image has in `to`. It changes nothing, so it works in a full pool.
+///
+/// # Errors
+/// If either pool cannot be read.
+pub async fn mirror_of<S: ObjectIo, T: ObjectIo>(
+    cluster: &str,
+    io: &S,
+    name: &str,
+    to: &T,
+) -> Result<Option<String>, ImageError> {
+    let id = super::id_of(io, name).await?;
+    let primary =
+        Primary { identity: Some(identity(cluster, io, &id)), snaps: snapshots::all(io, name, &id).await? };
+    primary.find_mirror(to, name).await
+}
+
 async fn deliver<S: ObjectIo, T: ObjectIo>(
     cluster: Option<&str>,
     shipment: &Shipment<'_, S>,
@@ -179,7 +199,7 @@ async fn deliver<S: ObjectIo, T: ObjectIo>(
     };
     own.truncate(at + 1);
     let options = CreateOptions { size: own[at].size, order: info.order };
-    let identity = cluster.map(|cluster| format!("{cluster}/{}/{}", io.pool_id().0, info.id));
+    let identity = cluster.map(|cluster| identity(cluster, io, &info.id));
     let primary = Primary { identity, snaps: own };
     let name = primary.name_mirror(to, name).await?;
     let copy = match open(to, &name, options, source).await {

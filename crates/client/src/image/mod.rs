@@ -55,7 +55,7 @@ mod trash;
 mod writes;
 
 pub use cairn_wire::rbd::{PROTECTED, Parent, ParentSpec, Snapshot};
-pub use catalog::{CreateOptions, begin, create, list, remove, rename};
+pub use catalog::{CreateOptions, begin, create, list, remove, remove_by_id, rename};
 pub use clones::{ImageRef, children, clone, clones_elsewhere, name_by_id, parent_name};
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
@@ -65,7 +65,8 @@ pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts, lost_snapshots};
 pub use mirror::{
-    Delivery, Mirror, Shipment, Standing, demote, promote, remove_copied, send, send_from, set_line, standing,
+    Delivery, Mirror, Shipment, Standing, demote, mirror_of, promote, remove_copied, send, send_from,
+    set_line, standing,
 };
 pub use names::{
     FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP, FEATURE_OPERATIONS,
@@ -80,7 +81,8 @@ pub use stream::{
 pub use together::create_snapshots;
 pub use transfer::{CHUNK_LEN, Chunk, Destination, Pipe, Progress, Source, copy, export, import};
 pub use trash::{
-    InTrash, Removed, find_in_trash, move_to_trash, remove_or_keep, set_trash_keeps, trash, trash_keeps,
+    InTrash, Removed, find_in_trash, move_to_trash, move_to_trash_by_id, remove_or_keep, set_trash_keeps,
+    trash, trash_keeps,
 };
 
 use crate::io::{Ack, Notice, ObjectIo, OpError, Watch, WatchHandler};

@@ -59,7 +59,7 @@ impl Primary {
         })
     }
 
-    async fn find_mirror<T: ObjectIo>(&self, io: &T, name: &str) -> Result<Option<String>, ImageError> {
+    pub async fn find_mirror<T: ObjectIo>(&self, io: &T, name: &str) -> Result<Option<String>, ImageError> {
         match id_of(io, name).await {
             // After an interrupted rename, the directory has the old name.
             Ok(id) if self.is_followed_by(io, &id).await? => return name_by_id(io, &id).await,

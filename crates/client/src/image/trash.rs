@@ -17,7 +17,7 @@ use cairn_types::Timestamp;
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Reader, Writer};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpKind, OpOutput};
-use cairn_wire::rbd::{TRASH_PREFIX, Trashed, UNPROTECTED};
+use cairn_wire::rbd::{Snapshot, TRASH_PREFIX, Trashed, UNPROTECTED};
 use std::time::Duration;
 
 /// Source of an entry: a user.
@@ -129,7 +129,31 @@ pub async fn move_to_trash<I: ObjectIo>(
     now: Timestamp,
     keep: Duration,
 ) -> Result<Timestamp, ImageError> {
-    let id = id_of(io, name).await?;
+    move_found(io, name, id_of(io, name).await?, now, keep).await
+}
+
+/// As [`move_to_trash`], but only if the image of this name has this id.
+///
+/// # Errors
+/// As there. [`ImageError::NotFound`] if another image has got the name.
+pub async fn move_to_trash_by_id<I: ObjectIo>(
+    io: &I,
+    name: &str,
+    id: &str,
+    now: Timestamp,
+    keep: Duration,
+) -> Result<Timestamp, ImageError> {
+    catalog::check_id(io, name, id).await?;
+    move_found(io, name, id.to_owned(), now, keep).await
+}
+
+async fn move_found<I: ObjectIo>(
+    io: &I,
+    name: &str,
+    id: String,
+    now: Timestamp,
+    keep: Duration,
+) -> Result<Timestamp, ImageError> {
     let header = match header_of(io, name, &id).await {
         Ok(header) if !header.is_unfinished => header,
         Ok(_) | Err(ImageError::NotFound { .. }) => return Err(unfinished(io, name)),
@@ -222,6 +246,14 @@ impl InTrash {
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.image.state == Trashed::IS_DELETED
             || (self.image.state == Trashed::KEPT && self.image.kept_until <= now)
+    }
+
+    /// Returns its snapshots.
+    ///
+    /// # Errors
+    /// If its header cannot be read.
+    pub async fn snapshots(&self, io: &impl ObjectIo) -> Result<Vec<Snapshot>, ImageError> {
+        snapshots::all(io, &self.image.name, &self.id).await
     }
 
     /// Returns whether the image is in the pool's directory, because a move was interrupted or is in progress.

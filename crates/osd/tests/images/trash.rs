@@ -274,3 +274,23 @@ fn an_image_that_can_be_opened_is_never_due() {
         });
     }
 }
+
+#[test]
+fn a_removal_by_id_spares_a_namesake() {
+    use cairn_client::image::{id_of, move_to_trash_by_id, remove_by_id, rename};
+    run(async {
+        let pools = Pools::new(1);
+        let io = pools.client();
+        disk(&io, "web", 1).await;
+        let id = id_of(&io, "web").await.unwrap();
+        rename(&io, "web", "old").await.unwrap();
+        disk(&io, "web", 2).await;
+        assert!(matches!(remove_by_id(&io, "web", &id, |_, _| {}).await, Err(ImageError::NotFound { .. })));
+        assert!(matches!(
+            move_to_trash_by_id(&io, "web", &id, NOW, WEEK).await,
+            Err(ImageError::NotFound { .. })
+        ));
+        move_to_trash_by_id(&io, "old", &id, NOW, WEEK).await.unwrap();
+        assert_is(&io, "web", 2).await;
+    });
+}
