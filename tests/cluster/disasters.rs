@@ -6,6 +6,7 @@ use crate::harness::served::Served;
 use crate::harness::{Cluster, SOON, is_clean, report_time, soon};
 use serde_json::Value;
 use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -121,6 +122,7 @@ fn lost_monitors_are_rebuilt_from_the_osds() {
 
     // The agents keep a copy of what OSDs do not have.
     soon("there is a copy", || first.path("cluster/mon.backup").exists());
+    assert_eq!(first.path("cluster/mon.backup").metadata().unwrap().mode() & 0o777, 0o600);
     third.switch_off();
     for host in hosts.all() {
         std::fs::remove_dir_all(host.path("cluster").join(format!("mon.{}", host.name))).unwrap();

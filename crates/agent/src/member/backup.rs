@@ -4,7 +4,9 @@ use cairn_admin::session::Session;
 use cairn_conf::Layout;
 use cairn_files::new_file::{Existing, NewFile};
 use cairn_mon_api::{Query, Reading};
+use std::fs::Permissions;
 use std::io::Write;
+use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -24,10 +26,14 @@ pub async fn keep(session: Session, layout: Layout) {
 async fn update(session: &Session, layout: &Layout) -> anyhow::Result<()> {
     let Reading::Backup(backup) = session.mon.read(Query::Backup).await? else { return Ok(()) };
     let path = layout.mon_backup();
-    if std::fs::read(&path).is_ok_and(|known| known == backup) {
+    // It has the monitors' secrets, and a copy elsewhere keeps its mode.
+    let private = Permissions::from_mode(0o600);
+    let is_private = path.metadata().is_ok_and(|file| file.permissions().mode() & 0o077 == 0);
+    if is_private && std::fs::read(&path).is_ok_and(|known| known == backup) {
         return Ok(());
     }
     let file = NewFile::create(&path)?;
+    file.file().set_permissions(private)?;
     file.file().write_all(&backup)?;
     file.publish(Existing::Replace)
 }
