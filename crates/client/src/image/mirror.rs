@@ -179,7 +179,7 @@ pub async fn mirror_of<S: ObjectIo, T: ObjectIo>(
     name: &str,
     to: &T,
 ) -> Result<Option<String>, ImageError> {
-    let id = super::id_of(io, name).await?;
+    let id = id_of(io, name).await?;
     let primary =
         Primary { identity: Some(identity(cluster, io, &id)), snaps: snapshots::all(io, name, &id).await? };
     primary.find_mirror(to, name).await

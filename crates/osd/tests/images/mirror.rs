@@ -356,8 +356,8 @@ fn a_mirror_follows_its_image_through_renames_and_failovers() {
         let refused = advance("a", &a, "web", &snap(2, 1), &b).await;
         assert!(matches!(refused, Err(ImageError::OtherImage { .. })), "{refused:?}");
         create(&b, "old", DISK).await.unwrap();
-        assert_eq!(cairn_client::image::mirror_of("a", &a, "old", &b).await, Ok(Some("web".to_owned())));
-        assert_eq!(cairn_client::image::mirror_of("a", &a, "web", &b).await, Ok(None));
+        assert_eq!(mirror_of("a", &a, "old", &b).await, Ok(Some("web".to_owned())));
+        assert_eq!(mirror_of("a", &a, "web", &b).await, Ok(None));
         assert_eq!(advance("a", &a, "old", &snap(3, 1), &b).await, one_block("web"));
         remove(&b, "old", |_, _| {}).await.unwrap();
         assert_eq!(advance("a", &a, "old", &snap(4, 1), &b).await, one_block("old"));

@@ -277,7 +277,6 @@ fn an_image_that_can_be_opened_is_never_due() {
 
 #[test]
 fn a_removal_by_id_spares_a_namesake() {
-    use cairn_client::image::{id_of, move_to_trash_by_id, remove_by_id, rename};
     run(async {
         let pools = Pools::new(1);
         let io = pools.client();
