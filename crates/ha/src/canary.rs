@@ -49,6 +49,26 @@ canaries! {
     ReturnWithoutAsking,
     /// A guest that has arrived runs before the monitors have given it the VM.
     RunWithoutTakingOver,
+    /// Placement and plans look only at memory and bridges.
+    FeaturesIgnored,
+    /// A bridge without a link, or a machine without KVM, counts as good as any.
+    FlawsIgnored,
+    /// A plan gives the same free memory to several VMs.
+    MemoryPlannedTwice,
+    /// Health takes a guest that was started for one that runs.
+    HaltIgnored,
+    /// A machine may be stopped whatever becomes of its VMs.
+    StopIgnoresVms,
+    /// VMs that leave a machine take the best place of the moment, not that of the plan.
+    PlanNotFollowed,
+    /// A machine stops its monitor and OSDs as soon as its own guests are gone.
+    StorageStopsFirst,
+    /// A machine in maintenance that shuts down leaves a guest without another place running.
+    MaintenanceHidesShutdown,
+    /// The power button is pressed once.
+    PressOnce,
+    /// A guest runs on without its network fence.
+    RunUnfenced,
 }
 
 thread_local! {
@@ -57,8 +77,25 @@ thread_local! {
 
 impl Canary {
     /// Bugs that need several rare events at once. Random faults do not have to find them: unit tests do.
-    pub const TOO_RARE: &'static [Canary] =
-        &[Canary::AnswerBeforeOffice, Canary::AnswerWhileMoving, Canary::RegisterLate];
+    pub const TOO_RARE: &'static [Canary] = &[
+        Canary::AnswerBeforeOffice,
+        Canary::AnswerWhileMoving,
+        Canary::RegisterLate,
+        Canary::PlanNotFollowed,
+    ];
+
+    /// Bugs that need unequal machines, events on them, or a shutdown of all.
+    pub const OF_HOSTS: &'static [Canary] = &[
+        Canary::FeaturesIgnored,
+        Canary::FlawsIgnored,
+        Canary::MemoryPlannedTwice,
+        Canary::HaltIgnored,
+        Canary::StopIgnoresVms,
+        Canary::StorageStopsFirst,
+        Canary::MaintenanceHidesShutdown,
+        Canary::PressOnce,
+        Canary::RunUnfenced,
+    ];
 
     /// Whether a test fails with this bug.
     #[cfg(test)]

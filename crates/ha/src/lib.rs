@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | [`State`] | in all monitors, as data | whether a change is valid |
 //! | [`placement`] | | the machine for a VM |
+//! | [`health`] | in the leading monitor | what is wrong, and whether a machine may be stopped |
 //! | [`manager`] | in the leading monitor | leases, lost machines, starts, moves |
 //! | [`agent`] | on each machine | which processes of VMs there have to be |
 //! | [`guard`] | in each VM's process | when the guest is frozen, silenced, thawed and killed |
@@ -15,12 +16,14 @@ pub mod agent;
 #[cfg(any(test, feature = "canary"))]
 mod canary;
 pub mod guard;
+pub mod health;
 pub mod limits;
 pub mod manager;
 mod message;
 mod names;
 pub mod placement;
 mod refusal;
+mod report;
 mod state;
 pub mod timing;
 
@@ -30,9 +33,10 @@ pub use message::{Answer, Assignment, BootId, Guest, Order, Renewal};
 pub use names::{Incarnation, ParseVmNameError, RuleId, VmName};
 pub use placement::{Capacity, Machines, NoPlace};
 pub use refusal::Refusal;
+pub use report::{Feature, Halt, Host, Line, Note, Status};
 pub use state::{
     Batch, Command, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Reason, Requested, Restart,
-    Rule, Spec, State, Step, Vm,
+    Rule, Shutdown, Spec, State, Step, Vm,
 };
 
 /// Whether a deliberate bug is switched on. Always false outside tests.

@@ -14,6 +14,10 @@ pub const MAX_POOLS: usize = 16;
 pub const MAX_BRIDGES: usize = 16;
 /// Bridges of a machine.
 pub const MAX_MACHINE_BRIDGES: usize = 256;
+/// Features of a machine.
+pub const MAX_FEATURES: usize = 256;
+/// Guests whose faults one renewal describes. Failed and halted ones come first.
+pub const MAX_STATUSES: usize = 256;
 /// Length of a bridge's name: Linux allows 15 bytes.
 pub const BRIDGE_LEN_MAX: usize = 15;
 /// Memory of a VM: 64 TiB.
@@ -29,7 +33,7 @@ pub const MAX_FENCED: usize = 1 << 13;
 pub const MAX_CONFIRMATIONS: usize = 1 << 10;
 /// Guests in the report of a machine: what an answer can name.
 pub const MAX_GUESTS: usize = MAX_VMS + MAX_CONFIRMATIONS;
-/// Decisions in one batch. Each changes at most one VM of less than 3 KiB, so that the transaction stays
+/// Decisions in one batch. Each changes at most one VM of less than 3.5 KiB, so that the transaction stays
 /// below the 960 KiB that the monitors' log takes. The next batch follows as soon as one is applied.
 pub const MAX_STEPS: usize = 1 << 8;
 

@@ -2,18 +2,19 @@
 //!
 //! Both always say everything, so that any message can get lost, be repeated or come late.
 
-use crate::{Capacity, End, Incarnation, VmName};
+use crate::{Capacity, End, Incarnation, Status, VmName};
 use cairn_core::Steady;
+use cairn_types::{Level, Since, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Identifies one start of a machine. The agent takes it from the kernel's `boot_id`.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct BootId(pub u128);
 
 /// A machine asks to renew its lease.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Renewal {
     /// The start of the machine.
     pub boot: BootId,
@@ -25,6 +26,12 @@ pub struct Renewal {
     pub guests: BTreeMap<Incarnation, Guest>,
     /// Whether the machine is being shut down. Its VMs have to leave it.
     pub shuts_down: bool,
+    /// The guests with which something is wrong.
+    #[serde(default, with = "Since::<2>")]
+    pub statuses: BTreeMap<Incarnation, Status>,
+    /// Version of the state in the first answer that this agent got. It tells when the agent started.
+    #[serde(default, with = "Since::<2>")]
+    pub first_version: u64,
 }
 
 /// The state of a VM's process.
@@ -44,7 +51,7 @@ pub enum Guest {
 
 /// The leader's answer to a [`Renewal`]. The lease of the machine lasts from the time at which it **sent**
 /// the renewal.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Answer {
     /// The start of the machine that the renewal named.
     pub boot: BootId,
@@ -56,6 +63,12 @@ pub struct Answer {
     pub version: u64,
     /// What to do with each incarnation. Processes of others must end.
     pub orders: BTreeMap<Incarnation, Assignment>,
+    /// The cluster's level. Renewals have nothing above it.
+    #[serde(default, with = "Since::<2>")]
+    pub level: Level,
+    /// The machine is being shut down, and no guest waits for its monitor and its OSDs.
+    #[serde(default, with = "Since::<2>")]
+    pub may_stop: bool,
 }
 
 /// An incarnation that a machine has to take care of.
@@ -84,4 +97,7 @@ pub enum Order {
     Receive,
     /// Send the running guest to the machine that waits for it. The monitors know the address.
     Send,
+    /// Like [`Order::ShutDown`], with this many seconds until the guest is killed.
+    #[serde(with = "VariantSince::<2>")]
+    ShutDownWithin(u32),
 }

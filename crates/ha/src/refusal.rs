@@ -1,7 +1,7 @@
 //! The reasons against a request.
 
 use crate::limits::{MAX_MEMORY_MIB, MAX_TRIES};
-use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN};
+use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN, SHUTDOWN_S_MAX};
 use crate::{Incarnation, RuleId, VmName};
 use cairn_types::HostName;
 use thiserror::Error;
@@ -18,7 +18,7 @@ pub enum Refusal {
     NoNode { node: HostName },
     #[error("VM {vm} exists; choose another name")]
     VmExists { vm: VmName },
-    #[error("VM {vm} is {phase}; stop it first")]
+    #[error("VM {vm} is {}; stop it first: `cairn vm shutdown {vm}`", .phase.in_words())]
     NotStopped { vm: VmName, phase: crate::Phase },
     #[error("VM {vm} belongs to rule {rule}; remove that rule first")]
     InRule { vm: VmName, rule: RuleId },
@@ -44,7 +44,7 @@ pub enum Refusal {
     NoNodeLeft { vm: VmName },
     #[error("the rule would move {}; add it again with `--move-vms` to have them moved", list(.vms))]
     WouldMove { vms: Vec<VmName> },
-    #[error("VM {vm} is {phase}; only a running VM can move")]
+    #[error("VM {vm} is {}; only a running VM can move", .phase.in_words())]
     NotStarted { vm: VmName, phase: crate::Phase },
     #[error("VM {vm} is on {node} already")]
     IsThere { vm: VmName, node: HostName },
@@ -52,6 +52,8 @@ pub enum Refusal {
     NotAllowed { vm: VmName, node: HostName, rule: RuleId },
     #[error("rule {rule} prefers {node} and would have VM {vm} return at once; change the rule first")]
     WouldReturn { vm: VmName, node: HostName, rule: RuleId },
+    #[error("invalid timeout of {found_s} s: must be 1 to {SHUTDOWN_S_MAX}")]
+    Timeout { found_s: u32 },
 }
 
 fn list(vms: &[VmName]) -> String {

@@ -45,8 +45,19 @@ pub const STABLE_AFTER: Duration = Duration::from_secs(60);
 /// again would take them along each time.
 pub const RETURN_AFTER: Duration = Duration::from_secs(60);
 
-/// Longest time for a guest to shut down. Then it is killed.
+/// Time for a guest to shut down, unless its owner sets another. Then it is killed.
 pub const SHUTDOWN_MAX: Duration = Duration::from_secs(120);
+
+/// Longest time that an owner can give a guest to shut down, in seconds.
+pub const SHUTDOWN_S_MAX: u32 = 86_400;
+
+/// Interval at which the power button is pressed again. A guest that still boots misses it.
+pub const PRESS_AGAIN: Duration = Duration::from_secs(10);
+
+/// While guests run elsewhere, a machine that is being shut down waits for so long whether others follow.
+pub const LINGER: Duration = Duration::from_secs(3);
+/// The same if the cluster may not serve without it. A UPS does not reach all machines in the same second.
+pub const LINGER_IF_NEEDED: Duration = Duration::from_secs(30);
 
 /// A machine that is being shut down waits for so long after the end of its lease that the monitors have its guests
 /// shut down. Without monitors nobody can do that: their disks do not answer either.

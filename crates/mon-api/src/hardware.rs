@@ -160,6 +160,11 @@ impl Hardware {
         self.nets.iter().filter_map(bridge).collect()
     }
 
+    /// What its machine must have.
+    pub fn needs(&self) -> BTreeSet<cairn_ha::Feature> {
+        BTreeSet::new()
+    }
+
     /// Memory that the VM takes on its machine, in MiB.
     pub fn total_memory_mib(&self) -> u64 {
         self.memory_mib + PROCESS_MIB
@@ -185,7 +190,7 @@ impl VmPatch {
         }
         merge!(0: Hardware { cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel } except { uuid });
         // The exceptions follow from the hardware.
-        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges });
+        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });
         Ok(now)
     }
 }

@@ -1,7 +1,7 @@
 //! Whether daemons may be stopped without an outage, the reasons against it, and which job may stop them.
 
 use crate::{TaskId, Work};
-use cairn_types::{EntityName, HostName};
+use cairn_types::{EntityName, HostName, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -50,6 +50,9 @@ pub enum StopRisk {
     },
     /// No mgr would be left.
     LastMgr,
+    /// A VM would not run as it does now.
+    #[serde(with = "VariantSince::<2>")]
+    Vm(String),
 }
 
 impl fmt::Display for StopRisk {
@@ -71,6 +74,7 @@ impl fmt::Display for StopRisk {
                     "the monitors would lose their quorum: {left} would be left, and {needed} are needed"
                 )
             }
+            StopRisk::Vm(risk) => f.write_str(risk),
             StopRisk::LastMgr => f.write_str("it is the last mgr: there would be no statistics"),
         }
     }

@@ -474,8 +474,12 @@ fn machines_renew_leases_while_there_are_vms() {
     solo.hand(Event::Subscribe { subscriber: Subscriber(1), wants });
     let renew = |solo: &mut Solo, guests| {
         let sent = Steady(solo.now_ms);
-        let capacity = Capacity { memory_mib: 65_536, ..Capacity::default() };
-        let renewal = Renewal { boot: BootId(1), sent, capacity, guests, shuts_down: false };
+        let capacity = Capacity {
+            memory_mib: 65_536,
+            host: Some(cairn_ha::Host { features: Hardware::new(1).needs(), ..Default::default() }),
+            ..Capacity::default()
+        };
+        let renewal = Renewal { boot: BootId(1), sent, capacity, guests, ..Renewal::default() };
         solo.hand(Event::News(DaemonNews::Renewal { node: node.clone(), renewal: Box::new(renewal) }));
         std::mem::take(&mut solo.published)
     };
@@ -512,4 +516,5 @@ fn machines_renew_leases_while_there_are_vms() {
     solo.wait(10_000);
     let Reading::Vms(state) = solo.read(Query::Vms) else { panic!("the VMs") };
     assert_eq!(state.vms[&vm].placement.incarnation, incarnation);
+    assert_eq!(state.vms[&vm].placement.status.halt, Some(cairn_ha::Halt::MachineLost));
 }

@@ -6,9 +6,11 @@
 #[cfg(test)]
 mod tests;
 
+use crate::limits::{MAX_FEATURES, MAX_MACHINE_BRIDGES, MAX_STATUSES};
 use crate::timing::{LEASE_MS_DEFAULT, LEASE_MS_MAX, RENEWALS_PER_LEASE, SHUTDOWN_ALONE_MAX, UNHANDLED_MAX};
-use crate::{Answer, BootId, Capacity, End, Guest, Incarnation, Order, Renewal, VmName, canary_on};
+use crate::{Answer, BootId, Capacity, End, Guest, Incarnation, Order, Renewal, Status, VmName, canary_on};
 use cairn_core::{Core, Now, Steady};
+use cairn_types::Level;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -40,6 +42,13 @@ pub enum Event {
     },
     /// The machine is being shut down. Its VMs leave it first: see [`Agent::may_stop`].
     ShutDown,
+    /// What is wrong with a guest has changed. The cause of a failure has to come before its end.
+    Status {
+        /// The incarnation.
+        incarnation: Incarnation,
+        /// All that is wrong with it.
+        status: Status,
+    },
 }
 
 /// An action for the driver.
@@ -86,6 +95,12 @@ pub struct Agent {
     /// instead of seconds: a pause of the whole machine is not the fault of a process.
     unhandled: BTreeMap<Incarnation, u32>,
     shuts_down: bool,
+    statuses: BTreeMap<Incarnation, Status>,
+    /// The cluster's level, by the newest answer.
+    level: Level,
+    first_version: Option<u64>,
+    /// The leader has said that no guest waits for this machine's daemons.
+    is_released: bool,
 }
 
 impl Agent {
@@ -103,6 +118,10 @@ impl Agent {
             guests: BTreeMap::new(),
             unhandled: BTreeMap::new(),
             shuts_down: false,
+            statuses: BTreeMap::new(),
+            level: Level::FIRST,
+            first_version: None,
+            is_released: false,
         }
     }
 
@@ -122,9 +141,12 @@ impl Agent {
     }
 
     /// Whether the storage daemons of a machine that is being shut down may stop: the monitors know that all of
-    /// its VMs have ended, or have not answered for so long that nobody shuts them down.
+    /// its VMs have ended and that no other guest waits for them, or have not answered for so long that nobody shuts
+    /// guests down.
     pub fn may_stop(&self, now: Steady) -> bool {
-        self.guests.is_empty() || now >= self.until + SHUTDOWN_ALONE_MAX
+        let needs_release = self.needs_lease() && self.level > Level::FIRST && !canary_on!(StorageStopsFirst);
+        (self.guests.is_empty() && (self.is_released || !needs_release))
+            || now >= self.until + SHUTDOWN_ALONE_MAX
     }
 
     fn renew(&mut self, now: Steady, effects: &mut Vec<Effect>) {
@@ -133,9 +155,28 @@ impl Agent {
             // See `kill_hanging`.
             self.next_renewal = self.next_renewal.min(self.until);
         }
-        let (boot, capacity, guests) = (self.boot, self.capacity.clone(), self.guests.clone());
-        let shuts_down = self.shuts_down;
-        effects.push(Effect::Renew(Renewal { boot, sent: now, capacity, guests, shuts_down }));
+        let Capacity { memory_mib, bridges, host } = self.capacity.clone();
+        // The leader ignores a renewal above its limits, and the guests would freeze.
+        let bridges = bridges.into_iter().take(MAX_MACHINE_BRIDGES).collect();
+        let mut renewal = Renewal {
+            boot: self.boot,
+            sent: now,
+            capacity: Capacity { memory_mib, bridges, host: None },
+            guests: self.guests.clone(),
+            shuts_down: self.shuts_down,
+            ..Renewal::default()
+        };
+        if self.level > Level::FIRST {
+            let mut host = host.unwrap_or_default();
+            host.features = host.features.into_iter().take(MAX_FEATURES).collect();
+            host.bridge_faults.retain(|bridge, _| renewal.capacity.bridges.contains(bridge));
+            renewal.capacity.host = Some(host);
+            let mut statuses: Vec<_> = self.statuses.clone().into_iter().collect();
+            statuses.sort_by_key(|(_, it)| (it.error.is_none(), it.halt.is_none(), it.network.is_none()));
+            renewal.statuses = statuses.into_iter().take(MAX_STATUSES).collect();
+            renewal.first_version = self.first_version.unwrap_or_default();
+        }
+        effects.push(Effect::Renew(renewal));
     }
 
     /// Passes an order on to the process of a VM.
@@ -166,16 +207,19 @@ impl Agent {
             return;
         }
         self.version = answer.version;
+        self.first_version.get_or_insert(answer.version);
+        self.is_released = self.shuts_down && answer.may_stop;
         self.lease = Duration::from_millis(answer.lease_ms.min(LEASE_MS_MAX));
         let from = if canary_on!(LeaseFromAnswer) { now } else { answer.sent };
         self.until = self.until.max(from + self.lease);
         // Nobody asks for these any more.
         self.guests.retain(|incarnation, guest| answer.orders.contains_key(incarnation) || !has_ended(guest));
+        self.statuses.retain(|incarnation, _| self.guests.contains_key(incarnation));
         let unknown = self.guests.keys().filter(|known| !answer.orders.contains_key(known));
         for incarnation in unknown.copied().collect::<Vec<_>>() {
             self.tell(incarnation, Order::Kill, effects);
         }
-        let mut has_news = false;
+        let mut has_news = std::mem::replace(&mut self.level, answer.level) < answer.level;
         for (incarnation, assignment) in answer.orders {
             let order = assignment.order;
             match self.guests.get(&incarnation) {
@@ -241,6 +285,14 @@ impl Core for Agent {
                 if let Some(known) = known.filter(|known| !has_ended(known) && **known != guest) {
                     *known = guest;
                     self.unhandled.remove(&incarnation);
+                    self.renew(now, effects);
+                }
+            }
+            Event::Status { incarnation, status } => {
+                let before = self.statuses.remove(&incarnation).unwrap_or_default();
+                let is_news = before != status;
+                self.statuses.extend((status != Status::default()).then_some((incarnation, status)));
+                if is_news && self.needs_lease() {
                     self.renew(now, effects);
                 }
             }

@@ -15,7 +15,7 @@ fn started() -> Driver<Agent> {
 fn answer(sent: Steady, version: u64, orders: &[(Incarnation, Order)]) -> Event {
     let assignment = |order| Assignment { vm: "web".parse().unwrap(), order };
     let orders = orders.iter().map(|&(incarnation, order)| (incarnation, assignment(order))).collect();
-    Event::Answer(Answer { boot: BOOT, sent, lease_ms: 3_000, version, orders })
+    Event::Answer(Answer { boot: BOOT, sent, lease_ms: 3_000, version, orders, ..Answer::default() })
 }
 
 #[test]
@@ -107,4 +107,24 @@ fn processes_follow_the_orders() {
     driver.handle(answer(sent, 5, &[]));
     // After a restart of the machine there is no process of an incarnation that was started.
     reports(&driver.handle(answer(sent, 6, &[(ONE, Order::Keep)])), &[(ONE, Guest::Ended(End::Missing))]);
+}
+
+#[test]
+fn a_renewal_has_nothing_above_the_level_of_the_cluster() {
+    let mut driver = started();
+    let sent = driver.now().steady;
+    let host = crate::Host { emulates: true, ..Default::default() };
+    driver.handle(Event::Capacity(Capacity { host: Some(host.clone()), ..Capacity::default() }));
+    driver.handle(answer(sent, 4, &[(ONE, Order::Start)]));
+    let status = Status { is_emulated: true, ..Status::default() };
+    let mut renewal =
+        Renewal { boot: BOOT, sent, guests: [(ONE, Guest::Starting)].into(), ..Renewal::default() };
+    let effects = driver.handle(Event::Status { incarnation: ONE, status: status.clone() });
+    assert_eq!(effects, [Effect::Renew(renewal.clone())]);
+
+    let Event::Answer(next) = answer(sent, 9, &[(ONE, Order::Keep)]) else { unreachable!() };
+    let effects = driver.handle(Event::Answer(Answer { level: Level(2), ..next }));
+    (renewal.capacity.host, renewal.statuses, renewal.first_version) =
+        (Some(host), [(ONE, status)].into(), 4);
+    assert_eq!(effects.last(), Some(&Effect::Renew(renewal)));
 }

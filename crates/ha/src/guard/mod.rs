@@ -9,7 +9,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::timing::{SHUTDOWN_MAX, SWITCH_MAX};
+use crate::timing::{PRESS_AGAIN, SHUTDOWN_MAX, SWITCH_MAX};
 use crate::{End, Guest, Order, canary_on};
 use cairn_core::{Core, Now, Steady};
 use std::time::Duration;
@@ -49,6 +49,11 @@ pub enum Event {
         /// Whether the guest is still that of this process.
         is_accepted: bool,
     },
+    /// The kernel's rules that silence the guest cannot be restored, or are back. It is frozen meanwhile.
+    Fence {
+        /// Whether they are in place.
+        is_intact: bool,
+    },
 }
 
 /// An action for the driver.
@@ -77,7 +82,7 @@ pub enum Effect {
     Thaw,
     /// Tell the network where the guest is.
     Announce,
-    /// Press the power button.
+    /// Resume the guest if it is paused, then press the power button.
     ShutDown,
     /// Kill the guest, or end its start. Answer with [`Event::Ended`] when it is gone.
     Kill,
@@ -140,6 +145,11 @@ pub struct Guard {
     until: Steady,
     /// Time at which the guest is killed, since it did not shut down.
     kill_at: Option<Steady>,
+    /// The time that the guest has to shut down.
+    patience: Duration,
+    /// Time from which the power button is pressed again, with the next order.
+    press_at: Option<Steady>,
+    has_fence: bool,
     /// Whether the guest came from another machine. It is in this process before it runs.
     is_received: bool,
     sending: Sending,
@@ -154,6 +164,9 @@ impl Default for Guard {
             order: Order::Hold,
             until: Steady(0),
             kill_at: None,
+            patience: SHUTDOWN_MAX,
+            press_at: None,
+            has_fence: true,
             is_received: false,
             sending: Sending::No,
             return_at: None,
@@ -170,7 +183,7 @@ impl Guard {
     /// Takes the next step towards the order, as far as the lease allows.
     fn proceed(&mut self, now: Steady, effects: &mut Vec<Effect>) {
         let has_lease = now < self.until;
-        if self.state == State::Running && !has_lease {
+        if self.state == State::Running && !(has_lease && self.has_fence) {
             effects.extend([Effect::Silence, Effect::Freeze]);
             self.enter(State::Frozen, Guest::Frozen, effects);
         }
@@ -217,15 +230,27 @@ impl Guard {
                 }
                 effects.push(Effect::Start);
             }
-            (_, State::Frozen) => self.thaw(effects),
-            (Order::ShutDown, State::Running) if self.kill_at.is_none() => {
-                self.kill_at = Some(now + SHUTDOWN_MAX);
-                effects.push(Effect::ShutDown);
-            }
+            (_, State::Frozen) if self.has_fence => self.thaw(effects),
             _ => {}
+        }
+        if has_lease && self.order == Order::ShutDown {
+            self.shut_down(now, effects);
         }
         if self.kill_at.is_some_and(|at| at <= now) {
             self.kill(effects);
+        }
+    }
+
+    /// A guest that cannot hear the button has the same time as any other.
+    fn shut_down(&mut self, now: Steady, effects: &mut Vec<Effect>) {
+        if !matches!(self.state, State::Starting | State::Running | State::Frozen) {
+            return;
+        }
+        let kill_at = *self.kill_at.get_or_insert(now + self.patience);
+        let is_due = self.press_at.is_none_or(|at| at <= now && !canary_on!(PressOnce));
+        if self.state == State::Running && is_due && now < kill_at {
+            self.press_at = Some(now + PRESS_AGAIN);
+            effects.push(Effect::ShutDown);
         }
     }
 
@@ -286,7 +311,15 @@ impl Core for Guard {
         let now = now.steady;
         match event {
             Event::Tick => {}
+            Event::Fence { is_intact } => self.has_fence = is_intact || canary_on!(RunUnfenced),
             Event::Order { order, until } => {
+                let (order, patience) = match order {
+                    Order::ShutDownWithin(seconds) => (Order::ShutDown, seconds * SECOND),
+                    order => (order, self.patience),
+                };
+                if std::mem::replace(&mut self.patience, patience) != patience {
+                    self.kill_at = self.kill_at.map(|_| now + patience);
+                }
                 (self.order, self.until) = (order, self.until.max(until));
                 if self.state == State::Running && order != Order::Kill && now < self.until {
                     effects.push(Effect::Admit { until: self.until });
@@ -323,7 +356,7 @@ impl Core for Guard {
                 false => self.enter(State::Ended, Guest::Ended(End::Killed), effects),
             },
             Event::Started if self.state == State::Starting => {
-                if now < self.until {
+                if now < self.until && self.has_fence {
                     effects.extend([Effect::Admit { until: self.until }, Effect::Announce]);
                 }
                 self.enter(State::Running, Guest::Running, effects);

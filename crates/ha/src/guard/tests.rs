@@ -75,7 +75,9 @@ fn a_guest_that_does_not_shut_down_is_killed() {
         effects.extend(driver.sleep(Duration::from_secs(1)));
         effects.extend(order(&mut driver, Order::ShutDown));
     }
-    let killed_at = effects.iter().position(|effect| !matches!(effect, Effect::Admit { .. })).unwrap();
+    assert_eq!(effects.iter().filter(|effect| **effect == Effect::ShutDown).count(), 11, "every 10 s");
+    let killed_at =
+        effects.iter().position(|effect| !matches!(effect, Effect::Admit { .. } | Effect::ShutDown)).unwrap();
     assert_eq!(effects[killed_at..], [Effect::Silence, Effect::Kill], "once, and it stays silent");
     assert_eq!(driver.handle(Event::Ended(End::Failed)), [Effect::Report(Guest::Ended(End::Killed))]);
 }
@@ -168,4 +170,29 @@ fn a_move_ends_with_its_order_or_the_lease() {
     assert!(order(&mut driver, Order::Send).ends_with(&[Effect::Send]), "another attempt");
     let frozen = [Effect::Silence, Effect::Freeze, Effect::Report(Guest::Frozen), Effect::Cancel];
     assert_eq!(driver.sleep(LEASE), frozen);
+}
+
+#[test]
+fn the_owner_sets_the_time_to_shut_down() {
+    for seconds in [5, 600] {
+        let mut driver = running();
+        order(&mut driver, Order::ShutDown);
+        let killed_after = (1..1_000).find(|_| {
+            order(&mut driver, Order::ShutDownWithin(seconds));
+            driver.sleep(SECOND).contains(&Effect::Kill)
+        });
+        assert_eq!(killed_after, Some(seconds));
+    }
+}
+
+#[test]
+fn a_guest_is_frozen_while_it_has_no_fence() {
+    let mut driver = running();
+    let frozen = [Effect::Silence, Effect::Freeze, Effect::Report(Guest::Frozen)];
+    assert_eq!(driver.handle(Event::Fence { is_intact: false }), frozen);
+    assert_eq!(order(&mut driver, Order::Keep), []);
+    assert!(driver.handle(Event::Fence { is_intact: true }).contains(&Effect::Thaw));
+    driver.handle(Event::Fence { is_intact: false });
+    assert_eq!(order(&mut driver, Order::ShutDownWithin(1)), []);
+    assert_eq!(driver.sleep(SECOND), [Effect::Silence, Effect::Kill], "it can still be stopped");
 }

@@ -2,17 +2,17 @@
 
 use super::{Manager, Node};
 use crate::limits::MAX_STEPS;
-use crate::placement::{choose, preference};
+use crate::placement::{Planner, choose, preference, whatif};
 use crate::timing::{
     LISTEN_MAX, MOST_SILENT_WAIT, MOVES_AT_ONCE, PAUSE_MAX, PAUSE_MIN, RETURN_AFTER, SHUTDOWN_MAX,
     SHUTDOWN_MOVE_MAX, SHUTDOWN_MOVES_MAX, STABLE_AFTER, lease_end,
 };
 use crate::{
-    End, Guest, Leave, Machines, NoPlace, Phase, Reason, Requested, Restart, Rule, State, Step, Vm, VmName,
-    canary_on,
+    End, Guest, Halt, Incarnation, Leave, Machines, NoPlace, Phase, Reason, Requested, Restart, Rule, State,
+    Step, Vm, VmName, canary_on,
 };
 use cairn_core::{Now, Steady};
-use cairn_types::HostName;
+use cairn_types::{HostName, Level};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -30,6 +30,18 @@ impl Draft {
             self.steps.push(step);
         }
     }
+
+    /// Records the error of a process of a VM, if its machine has told one.
+    fn add_cause(&mut self, vm: &VmName, node: &Node, process: Incarnation) {
+        if let Some(error) = node.heard.as_ref().and_then(|heard| heard.statuses.get(&process)?.error.clone())
+        {
+            self.add(Step::Cause((vm.clone(), self.state.vms[vm].placement.incarnation, error)));
+        }
+    }
+
+    fn is_unfenced(&self, vm: &VmName) -> bool {
+        self.state.vms[vm].placement.status.halt == Some(Halt::Unfenced)
+    }
 }
 
 impl Manager {
@@ -38,12 +50,16 @@ impl Manager {
         self.remember(now.steady);
         let mut vms: Vec<VmName> = self.state.vms.keys().cloned().collect();
         vms.sort_by_cached_key(|vm| self.state.rank(vm));
-        let mut draft = Draft { state: self.state.clone(), steps: Vec::new(), now };
+        let mut draft = Draft { state: self.observe(&self.state, now.steady), steps: Vec::new(), now };
+        if let Some(step) = self.powered_on(now.steady) {
+            return vec![step];
+        }
         self.confirm_gone(&mut draft);
         for vm in &vms {
             self.follow_reports(&mut draft, vm);
         }
         let machines = self.machines(now.steady);
+        self.plan(&draft.state, &machines, now.steady);
         if !self.are_most_silent(now.steady) {
             for vm in &vms {
                 self.lose(&mut draft, vm);
@@ -69,7 +85,31 @@ impl Manager {
     }
 
     fn is_to_be_left(&self, node: &HostName) -> bool {
-        self.nodes.get(node).is_some_and(Node::is_to_be_left)
+        self.state.shutdown.is_some() || self.nodes.get(node).is_some_and(Node::is_to_be_left)
+    }
+
+    fn is_shutting_down(&self, node: &HostName) -> bool {
+        self.nodes.get(node).is_some_and(|node| self.shuts_down(node))
+    }
+
+    /// Fixes where the VMs of a machine go when they begin to leave it. They leave in any order, and one must not take
+    /// the only place of another.
+    fn plan(&mut self, state: &State, machines: &Machines, now: Steady) {
+        let is_settled = self.is_settled(now);
+        for (name, node) in &mut self.nodes {
+            if !node.is_to_be_left() || canary_on!(PlanNotFollowed) {
+                node.plan = None;
+            } else if node.plan.is_none() && is_settled {
+                let plan = whatif(state, machines, name).into_iter();
+                node.plan = Some(plan.filter_map(|(vm, on)| Some((vm, on.ok()?))).collect());
+            }
+        }
+    }
+
+    /// The planned machine of a VM, if it is still a place for it.
+    fn planned(&self, state: &State, machines: &Machines, name: &VmName, moves: bool) -> Option<HostName> {
+        let from = self.nodes.get(state.vms[name].placement.node.as_ref()?)?;
+        choose(state, &only(machines, from.plan.as_ref()?.get(name)?), name, moves).ok()
     }
 
     /// Whether a machine shuts down so soon that guests have to shut down as well instead of moving.
@@ -119,13 +159,23 @@ impl Manager {
         let Some(node) = placement.occupies().and_then(|node| self.nodes.get(node)) else { return };
         let (vm, incarnation) = (name.clone(), placement.incarnation);
         let is_silent = draft.now.steady >= node.until;
+        let is_brief = self.level > Level::FIRST && node.heard.as_ref().is_some_and(|heard| heard.is_brief);
         match node.guest(incarnation) {
-            Some(Guest::Ended(how)) => draft.add(Step::Ended { vm, incarnation, how }),
+            // The cause comes with the next renewal.
+            Some(Guest::Ended(End::Failed)) if is_brief && !is_silent => {}
+            Some(Guest::Ended(how)) => {
+                draft.add(Step::Ended { vm, incarnation, how });
+                if how == End::Failed {
+                    draft.add_cause(name, node, incarnation);
+                }
+            }
             _ if is_silent && !node.is_member => {
                 draft.add(Step::Ended { vm, incarnation, how: End::Missing });
             }
             Some(Guest::Running) if !is_silent => draft.add(Step::Started { vm, incarnation }),
-            Some(Guest::Frozen) if !is_silent => draft.add(Step::Frozen { vm, incarnation }),
+            Some(Guest::Frozen) if !is_silent && !draft.is_unfenced(name) => {
+                draft.add(Step::Frozen { vm, incarnation })
+            }
             Some(Guest::Sending(percent)) if !is_silent => draft.add(Step::Sent { vm, incarnation, percent }),
             _ => {}
         }
@@ -145,6 +195,7 @@ impl Manager {
         let node = self.nodes.get(&migration.to);
         let has_ended = node.is_none_or(|node| {
             draft.now.steady >= node.until
+                || self.shuts_down(node)
                 || matches!(node.guest(migration.incarnation), Some(Guest::Ended(_)))
         });
         let is_late = migration.listens.is_none()
@@ -153,8 +204,11 @@ impl Manager {
             });
         let is_last_minute =
             placement.node.as_ref().is_some_and(|from| self.ends_moves(from, draft.now.steady));
-        if has_ended || is_late || is_last_minute {
+        if has_ended || is_late || is_last_minute || draft.is_unfenced(name) {
             draft.add(Step::NotMoved { vm: name.clone(), incarnation: placement.incarnation });
+            if let Some(node) = node {
+                draft.add_cause(name, node, migration.incarnation);
+            }
         }
     }
 
@@ -173,7 +227,9 @@ impl Manager {
         let restarts = vm.spec.restart == Restart::Always;
         if vm.placement.phase == Phase::Stopping && !(restarts && vm.is_wanted()) {
             // A guest that was shutting down can complete that if its machine is back soon.
-            let patience = if vm.requested == Requested::ShutDown { SHUTDOWN_MAX } else { Duration::ZERO };
+            let timeout =
+                self.timeout_s(vm).map_or(SHUTDOWN_MAX, |seconds| Duration::from_secs(seconds.into()));
+            let patience = if vm.requested == Requested::ShutDown { timeout } else { Duration::ZERO };
             let node = vm.placement.occupies().and_then(|node| self.nodes.get(node));
             if node.is_some_and(|node| draft.now.steady >= node.until + patience) {
                 let incarnation = vm.placement.incarnation;
@@ -221,10 +277,6 @@ impl Manager {
         now: Steady,
     ) -> Result<HostName, NoPlace> {
         let placement = &vm.placement;
-        let only = |node: &HostName| {
-            let capacity = machines.get(node).cloned();
-            capacity.map(|capacity| Machines::from([(node.clone(), capacity)])).unwrap_or_default()
-        };
         if let Some(home) = placement.home.as_ref().filter(|home| self.is_in_maintenance(home))
             && state.way_to_leave(name) == Leave::Stop
         {
@@ -242,22 +294,26 @@ impl Manager {
         // The first restarts after a failure are on the same machine.
         let has_failed = placement.restarts > 0 && matches!(placement.why, Reason::Failed(_));
         let same = placement.node.as_ref().filter(|_| has_failed);
-        if let Some(Ok(node)) = same.map(|node| choose(state, &only(node), name, false)) {
+        if let Some(Ok(node)) = same.map(|node| choose(state, &only(machines, node), name, false)) {
             return Ok(node);
         }
-        choose(state, machines, name, false).or_else(|why| {
-            // Better try a machine again where it has failed than wait for ever.
-            let mut forgiving = state.clone();
-            for vm in state.group(name).1 {
-                forgiving.vms.get_mut(&vm).into_iter().for_each(|vm| vm.placement.failed.clear());
-            }
-            choose(&forgiving, machines, name, false).map_err(|_| why)
-        })
+        match self.planned(state, machines, name, false) {
+            Some(node) => Ok(node),
+            None => Planner::new(state, machines).start(name).or_else(NoPlace::last_resort),
+        }
     }
 
     /// Has a VM leave its machine, with those that run together with it, if it has to run elsewhere.
     fn leave(&self, draft: &mut Draft, machines: &Machines, name: &VmName) {
         let vm = &draft.state.vms[name];
+        // A guest that is about to run can still move, unless all machines stop.
+        let cannot_move = draft.state.shutdown.is_some()
+            || (vm.placement.phase == Phase::Starting && vm.placement.session.is_none());
+        if let Some(node) = vm.placement.occupies().filter(|node| cannot_move && self.is_shutting_down(node))
+        {
+            let (incarnation, why) = (vm.placement.incarnation, Reason::ShutsDown(node.clone()));
+            return draft.add(Step::Leave { vm: name.clone(), incarnation, why });
+        }
         let runs = |vm: &Vm| vm.is_wanted() && vm.placement.phase == Phase::Started;
         let Some(node) = vm.placement.occupies().filter(|_| runs(vm)) else { return };
         let (together, group) = draft.state.group(name);
@@ -307,21 +363,24 @@ impl Manager {
         let elsewhere = |machines: &Machines, moves: bool| {
             let mut machines = machines.clone();
             machines.remove(node);
-            choose(state, &machines, name, moves).ok()
+            choose(state, &machines, name, moves)
         };
-        if self.is_in_maintenance(node) {
-            let on = elsewhere(machines, true);
+        let refuge =
+            || self.planned(state, machines, name, true).map_or_else(|| elsewhere(machines, true), Ok);
+        let is_urgent = self.is_shutting_down(node) && !canary_on!(MaintenanceHidesShutdown);
+        if self.is_in_maintenance(node) && (way == Leave::Stop || !is_urgent) {
+            let on = refuge().ok();
             return (way == Leave::Stop || on.is_some()).then(|| (Reason::Maintenance(node.clone()), on));
         }
         if self.is_to_be_left(node) {
             // A guest that cannot move is shut down, and starts when there is another place.
             let may_move = vm.placement.failed_moves < SHUTDOWN_MOVES_MAX && !self.ends_moves(node, now);
-            let on = may_move.then(|| elsewhere(machines, true)).flatten();
+            let on = may_move.then(|| refuge().or_else(NoPlace::last_resort).ok()).flatten();
             return Some((Reason::ShutsDown(node.clone()), on));
         }
         let (together, group) = state.group(name);
         if let Some(rule) = state.broken_rule(name) {
-            let on = elsewhere(machines, Some(rule) != together);
+            let on = elsewhere(machines, Some(rule) != together).or_else(NoPlace::last_resort).ok();
             return on.map(|on| (Reason::Rule(rule), Some(on)));
         }
         let failback = state.node_rule(name).filter(|rule| rule.3).map(|rule| rule.1);
@@ -330,12 +389,18 @@ impl Manager {
         if !has_wish || way == Leave::Stop || group.iter().find(runs) != Some(name) {
             return None;
         }
+        // VMs that have to leave their machine come first.
+        let is_going =
+            |node: &Node| now < node.until && (self.shuts_down(node) || self.recent(node, now).is_none());
+        if self.members().any(is_going) {
+            return None;
+        }
         let is_back =
             |name: &HostName| self.nodes.get(name).is_some_and(|node| now >= node.up_since + RETURN_AFTER);
         let mut back = machines.clone();
         back.retain(|name, _| is_back(name));
         let present = preference(state, name, node);
-        let best = || elsewhere(&back, true).filter(|node| preference(state, name, node) >= present);
+        let best = || elsewhere(&back, true).ok().filter(|node| preference(state, name, node) >= present);
         if let Some(home) = vm.placement.home.as_ref().filter(|home| back.contains_key(*home)) {
             return best().filter(|node| node == home).map(|home| (Reason::Home(home.clone()), Some(home)));
         }
@@ -351,9 +416,13 @@ impl Node {
         self.in_maintenance || self.shuts_down_since.is_some()
     }
 
-    fn guest(&self, incarnation: crate::Incarnation) -> Option<Guest> {
+    fn guest(&self, incarnation: Incarnation) -> Option<Guest> {
         self.heard.as_ref()?.guests.get(&incarnation).copied()
     }
+}
+
+fn only(machines: &Machines, node: &HostName) -> Machines {
+    machines.get(node).map(|capacity| (node.clone(), capacity.clone())).into_iter().collect()
 }
 
 /// Pause before the next start of a VM that fails.

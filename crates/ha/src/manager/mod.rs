@@ -8,17 +8,20 @@
 //! sent at once or not at all.
 
 mod decide;
+mod observe;
 mod orders;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 
-use crate::limits::{MAX_GUESTS, MAX_MACHINE_BRIDGES, check_bridges};
+use crate::limits::{MAX_FEATURES, MAX_GUESTS, MAX_MACHINE_BRIDGES, MAX_STATUSES, check_bridges};
 use crate::timing::{PROPOSE_AGAIN, lease_end};
 use crate::{
-    Answer, Batch, BootId, Capacity, Guest, Incarnation, Machines, Renewal, State, Step, VmName, canary_on,
+    Answer, Batch, BootId, Capacity, Guest, Incarnation, Machines, Renewal, State, Status, Step, VmName,
+    canary_on,
 };
 use cairn_core::{Core, Now, Steady};
-use cairn_types::{HostName, PoolId};
+use cairn_types::{HostName, Level, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -40,6 +43,8 @@ pub enum Event {
         /// Its request and report.
         renewal: Renewal,
     },
+    /// The cluster's level. It counts as the first before.
+    Level(Level),
 }
 
 /// An action for the driver.
@@ -71,6 +76,8 @@ struct Node {
     /// Time since which it is being shut down.
     shuts_down_since: Option<Steady>,
     heard: Option<Heard>,
+    /// Where its VMs go, while they have to leave it.
+    plan: Option<BTreeMap<VmName, HostName>>,
 }
 
 /// The newest renewal of a machine.
@@ -81,6 +88,10 @@ struct Heard {
     sent: Steady,
     capacity: Capacity,
     guests: BTreeMap<Incarnation, Guest>,
+    statuses: BTreeMap<Incarnation, Status>,
+    first_version: u64,
+    /// Its agent has left out what level 2 added. It sends that as soon as an answer has told it the level.
+    is_brief: bool,
 }
 
 /// A batch that the state does not show yet.
@@ -97,6 +108,7 @@ struct Proposal {
 pub struct Manager {
     state: State,
     term: u64,
+    level: Level,
     nodes: BTreeMap<HostName, Node>,
     pools_down: BTreeSet<PoolId>,
     proposal: Option<Proposal>,
@@ -119,6 +131,7 @@ impl Manager {
         let is_rebuilt = state.term > 0 && state.number == 0;
         let mut manager = Manager {
             term: state.term + 1,
+            level: Level::FIRST,
             nodes: BTreeMap::new(),
             pools_down: BTreeSet::new(),
             proposal: None,
@@ -142,21 +155,36 @@ impl Manager {
         manager
     }
 
-    /// Whether all machines that are up have had the time to renew their leases.
+    /// Whether all machines that are up have renewed their leases, or have had the time to.
     pub fn is_settled(&self, now: Steady) -> bool {
-        now >= self.settled_at
+        now >= self.settled_at || self.members().all(|node| self.recent(node, now).is_some())
     }
 
     /// The machines on which VMs can be started now.
     pub fn machines(&self, now: Steady) -> Machines {
         let is_up = |node: &Node| {
-            // Some renewals in a row are missing: do not send VMs there.
-            let silence_max = Duration::from_millis(self.state.lease_ms) / 2;
-            let heard = node.heard.as_ref().filter(|heard| now.since(heard.at) < silence_max)?;
+            let heard = self.recent(node, now)?;
             let can_start = node.is_member && !node.is_to_be_left() && now < node.until;
             can_start.then(|| heard.capacity.clone())
         };
         self.nodes.iter().filter_map(|(name, node)| Some((name.clone(), is_up(node)?))).collect()
+    }
+
+    fn members(&self) -> impl Iterator<Item = &Node> {
+        self.nodes.values().filter(|node| node.is_member)
+    }
+
+    /// The newest renewal of a machine, unless some in a row are missing or its features are still unknown.
+    fn recent<'a>(&self, node: &'a Node, now: Steady) -> Option<&'a Heard> {
+        let silence_max = Duration::from_millis(self.state.lease_ms) / 2;
+        let heard = node.heard.as_ref().filter(|heard| now.since(heard.at) < silence_max)?;
+        (self.level == Level::FIRST || heard.capacity.host.is_some()).then_some(heard)
+    }
+
+    fn answer_all(&mut self, now: Steady, effects: &mut Vec<Effect>) {
+        let names: Vec<HostName> = self.nodes.keys().cloned().collect();
+        names.iter().for_each(|name| self.answer(now, name, effects));
+        self.next_check = now;
     }
 
     fn add_node(&mut self, now: Steady, name: HostName) {
@@ -169,6 +197,7 @@ impl Manager {
             up_since: now,
             shuts_down_since: None,
             heard: None,
+            plan: None,
         };
         self.nodes.entry(name).or_insert(node);
     }
@@ -209,14 +238,25 @@ impl Manager {
                 changed.extend(placement.node.iter().chain(moves_to).cloned());
             }
         }
+        // All have to learn that they may stop before the first of them takes the quorum along.
+        let stopping = self.nodes.iter().filter(|(_, node)| node.shuts_down_since.is_some());
+        changed.extend(stopping.map(|(name, _)| name.clone()));
         changed.iter().for_each(|name| self.answer(now, name, effects));
         self.next_check = now;
     }
 
     fn renewed(&mut self, now: Steady, from: HostName, renewal: Renewal, effects: &mut Vec<Effect>) {
         let Some(node) = self.nodes.get_mut(&from).filter(|node| node.is_member) else { return };
-        let Renewal { boot, sent, capacity, guests, shuts_down } = renewal;
-        if guests.len() > MAX_GUESTS || !check_bridges(&capacity.bridges, MAX_MACHINE_BRIDGES) {
+        let Renewal { boot, sent, mut capacity, guests, shuts_down, mut statuses, first_version } = renewal;
+        let is_excessive = capacity.host.as_ref().is_some_and(|host| {
+            host.features.len() > MAX_FEATURES
+                || host.bridge_faults.keys().any(|it| !capacity.bridges.contains(it))
+        });
+        if is_excessive
+            || statuses.len() > MAX_STATUSES
+            || guests.len() > MAX_GUESTS
+            || !check_bridges(&capacity.bridges, MAX_MACHINE_BRIDGES)
+        {
             return; // No agent sends that.
         }
         let heard = node.heard.as_ref();
@@ -227,12 +267,22 @@ impl Manager {
             node.up_since = now;
             self.next_check = now;
         }
-        let is_known = heard.is_some_and(|heard| heard.guests == guests && heard.capacity == capacity);
+        let is_brief = capacity.host.is_none();
+        if self.level == Level::FIRST {
+            (capacity.host, statuses) = (None, BTreeMap::new());
+        } else if let Some(heard) = heard.filter(|heard| is_brief && heard.boot == boot) {
+            // Only its agent is new.
+            (capacity.host, statuses) = (heard.capacity.host.clone(), heard.statuses.clone());
+        }
+        let is_known = heard.is_some_and(|heard| {
+            heard.is_brief == is_brief && heard.guests == guests && heard.capacity == capacity
+        });
         if !is_known || node.shuts_down_since.is_some() != shuts_down {
             self.next_check = now;
         }
+        node.plan.take_if(|_| node.shuts_down_since.is_some() != shuts_down);
         node.shuts_down_since = shuts_down.then(|| node.shuts_down_since.unwrap_or(now));
-        node.heard = Some(Heard { at: now, boot, sent, capacity, guests });
+        node.heard = Some(Heard { at: now, boot, sent, capacity, guests, statuses, first_version, is_brief });
         self.answer(now, &from, effects);
     }
 
@@ -284,9 +334,11 @@ impl Core for Manager {
             }
             Event::PoolsDown(pools) => {
                 self.pools_down = pools;
-                let names: Vec<HostName> = self.nodes.keys().cloned().collect();
-                names.iter().for_each(|name| self.answer(now.steady, name, effects));
-                self.next_check = now.steady;
+                self.answer_all(now.steady, effects);
+            }
+            Event::Level(level) => {
+                self.level = level;
+                self.answer_all(now.steady, effects);
             }
             Event::Applied(state) => self.applied(now.steady, state, effects),
             Event::Renewal { from, renewal } => self.renewed(now.steady, from, renewal, effects),

@@ -17,6 +17,7 @@ impl Manager {
             return;
         }
         let orders = self.orders(name);
+        let (level, may_stop) = (self.level, self.may_stop(name, now));
         let lease_ms = self.state.lease_ms;
         let wait = if canary_on!(StartBeforeLeaseEnds) {
             lease_end(lease_ms) / 2
@@ -35,7 +36,7 @@ impl Manager {
         let (boot, sent, version) = (heard.boot, heard.sent, self.state.version);
         effects.push(Effect::Answer {
             to: name.clone(),
-            answer: Answer { boot, sent, lease_ms, version, orders },
+            answer: Answer { boot, sent, lease_ms, version, orders, level, may_stop },
         });
     }
 
@@ -47,7 +48,9 @@ impl Manager {
             let is_started = vm.placement.session.is_some();
             let order = match (vm.placement.phase, vm.requested) {
                 (Phase::Stopping, Requested::Killed) => Order::Kill,
-                (Phase::Stopping | Phase::Relocate, _) => Order::ShutDown,
+                (Phase::Stopping | Phase::Relocate, _) => {
+                    self.timeout_s(vm).map_or(Order::ShutDown, Order::ShutDownWithin)
+                }
                 _ if vm.placement.migration.as_ref().is_some_and(|it| it.listens.is_some()) => Order::Send,
                 _ if is_started => Order::Keep,
                 _ if starts.contains(&vm.placement.incarnation) => Order::Start,

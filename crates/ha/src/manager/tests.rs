@@ -48,9 +48,28 @@ impl Cluster {
     fn renew(&mut self, index: usize, guests: &[(Incarnation, Guest)]) {
         let capacity = Capacity { memory_mib: 64_000, ..Capacity::default() };
         let (sent, guests) = (self.driver.now().steady, guests.iter().copied().collect());
-        let renewal = Renewal { boot: BootId(1), sent, capacity, guests, shuts_down: self.shuts_down };
+        let renewal = Renewal {
+            boot: BootId(1),
+            sent,
+            capacity,
+            guests,
+            shuts_down: self.shuts_down,
+            ..Renewal::default()
+        };
         let effects = self.driver.handle(Event::Renewal { from: node(index), renewal });
         self.follow(effects);
+    }
+
+    fn hand(&mut self, event: Event) {
+        let effects = self.driver.handle(event);
+        self.follow(effects);
+    }
+
+    /// Renews as an agent of level 2.
+    fn report(&mut self, index: usize, memory_mib: u64, rest: Renewal) {
+        let capacity = Capacity { memory_mib, host: Some(crate::Host::default()), ..Capacity::default() };
+        let renewal = Renewal { boot: BootId(1), sent: self.driver.now().steady, capacity, ..rest };
+        self.hand(Event::Renewal { from: node(index), renewal });
     }
 
     fn sleep(&mut self, ms: u64) {
@@ -173,13 +192,7 @@ fn a_machine_is_not_answered_while_its_vms_are_moved() {
 fn a_new_leader_answers_nobody_before_its_first_batch() {
     let nodes = BTreeMap::from([(node(0), false)]);
     let mut driver = Driver::new(Manager::new(Steady(0), State::default(), nodes));
-    let renewal = Renewal {
-        boot: BootId(1),
-        sent: Steady(0),
-        capacity: Capacity::default(),
-        guests: BTreeMap::new(),
-        shuts_down: false,
-    };
+    let renewal = Renewal::default();
     let effects = driver.handle(Event::Renewal { from: node(0), renewal });
     let [Effect::Propose(batch)] = effects.as_slice() else { panic!("{effects:?}") };
     assert_eq!((batch.term, batch.number, batch.steps.len()), (1, 1, 0));
@@ -422,4 +435,54 @@ fn a_machine_in_maintenance_is_left_by_two_vms_at_a_time() {
 fn these_tests_find_canaries() {
     assert!(Canary::AnswerWhileMoving.is_found_by(a_machine_is_not_answered_while_its_vms_are_moved));
     assert!(Canary::AnswerBeforeOffice.is_found_by(a_new_leader_answers_nobody_before_its_first_batch));
+}
+
+#[test]
+fn vms_that_leave_in_any_order_follow_one_plan() {
+    fn test() {
+        // The large one comes first in the plan, and last in fact: it has to shut down.
+        let mut state = vms(2);
+        let large = &mut state.vms.get_mut(&vm(1)).unwrap().spec;
+        (large.memory_mib, large.leave) = (2_000, crate::Leave::Restart);
+        let mut cluster = Cluster::new(3, state);
+        for (index, memory_mib) in [3_000, 2_000, 1_000].into_iter().enumerate() {
+            cluster.report(index, memory_mib, Renewal::default());
+        }
+        let guests = [1, 2].map(|number| (Incarnation(number), Guest::Running)).into();
+        cluster.report(0, 3_000, Renewal { guests, shuts_down: true, ..Renewal::default() });
+        assert_eq!(cluster.state.vms[&vm(0)].placement.heads_for(), Some(&node(2)));
+    }
+    test();
+    assert!(Canary::PlanNotFollowed.is_found_by(test));
+}
+
+#[test]
+fn the_cause_of_a_failure_is_kept_even_if_the_agent_is_new() {
+    let mut cluster = Cluster::new(1, vms(1));
+    cluster.hand(Event::Level(Level(2)));
+    cluster.renew(0, &[]);
+    assert_eq!(cluster.orders(0), [], "the features of the machine are unknown");
+    cluster.report(0, 2_000, Renewal::default());
+    let failed = [(Incarnation(1), Guest::Ended(End::Failed))];
+    cluster.renew(0, &failed);
+    let status = Status { error: Some(crate::Note::new("qemu: no such device")), ..Status::default() };
+    let statuses = [(Incarnation(1), status)].into();
+    cluster.report(0, 2_000, Renewal { guests: failed.into(), statuses, ..Renewal::default() });
+    assert_eq!(cluster.state.vms[&vm(0)].describe(), "the VM failed on n0: qemu: no such device");
+}
+
+#[test]
+fn a_shutdown_ends_when_half_of_the_machines_have_restarted() {
+    let mut state = vms(1);
+    state.run(&Command::ShutDownAll(60), &BTreeSet::new(), Timestamp(0)).unwrap();
+    let mut cluster = Cluster::new(3, state);
+    cluster.hand(Event::Level(Level(2)));
+    for restarted in 0..3 {
+        for index in 0..3 {
+            let first_version = if index < restarted { cluster.state.version } else { 1 };
+            cluster.report(index, 2_000, Renewal { first_version, ..Renewal::default() });
+        }
+        cluster.sleep(1_000);
+        assert_eq!(cluster.state.vms[&vm(0)].placement.is_gone, restarted < 2);
+    }
 }

@@ -1,10 +1,14 @@
 //! The choice of a machine for a VM, and what would happen if a machine were lost.
 
+mod plan;
 #[cfg(test)]
 mod tests;
 
-use crate::{Phase, Restart, RuleId, State, Step, Vm, VmName};
-use cairn_types::{HostName, PoolId, Timestamp, VariantSince};
+pub(crate) use plan::Planner;
+pub use plan::{unprotected, whatif};
+
+use crate::{Feature, Host, Note, Phase, RuleId, State, Vm, VmName, canary_on};
+use cairn_types::{HostName, PoolId, Since, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,13 +21,16 @@ pub struct Capacity {
     pub memory_mib: u64,
     /// Network bridges to which VMs can be connected.
     pub bridges: BTreeSet<String>,
+    /// The rest. At level 1 it is unknown, and the machine is taken to have everything.
+    #[serde(default, with = "Since::<2>")]
+    pub host: Option<Host>,
 }
 
 /// The machines on which VMs can be started now.
 pub type Machines = BTreeMap<HostName, Capacity>;
 
-/// What a VM needs in order to start. If machines lack different things, the last in this order is named: it
-/// comes closest to a place.
+/// What a VM needs in order to start. If machines lack different things, that of the one that comes
+/// closest to a place is named.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub enum NoPlace {
     /// No machine is up.
@@ -47,6 +54,34 @@ pub enum NoPlace {
     /// An image that does not exist: its pool and its name.
     #[serde(with = "VariantSince::<2>")]
     Image((PoolId, String)),
+    /// No machine has this.
+    #[serde(with = "VariantSince::<2>")]
+    Feature(Feature),
+    /// The best machine has a flaw that the VM's present one has not. It goes there only if it cannot stay.
+    #[serde(with = "VariantSince::<2>")]
+    Flawed((HostName, Note)),
+    /// The cluster is shut down.
+    #[serde(with = "UnitSince::<2>")]
+    Shutdown,
+}
+
+impl NoPlace {
+    /// Returns the flawed machine, for a VM that has to go somewhere.
+    pub fn last_resort(self) -> Result<HostName, NoPlace> {
+        match self {
+            NoPlace::Flawed((node, _)) => Ok(node),
+            why => Err(why),
+        }
+    }
+
+    /// The nearest reason that a program of level 1 can decode.
+    pub fn at_first_level(&self) -> NoPlace {
+        match self {
+            NoPlace::Image((pool, _)) => NoPlace::Pool(*pool),
+            NoPlace::Feature(_) | NoPlace::Flawed(_) | NoPlace::Shutdown => NoPlace::NoMachine,
+            why => why.clone(),
+        }
+    }
 }
 
 impl fmt::Display for NoPlace {
@@ -61,9 +96,32 @@ impl fmt::Display for NoPlace {
             NoPlace::Maintenance(node) => write!(f, "waits for the end of the maintenance of {node}"),
             NoPlace::Pool(pool) => write!(f, "waits until pool {pool} serves its disk"),
             NoPlace::Image((_, name)) => write!(f, "cannot start: its image '{name}' is missing"),
+            NoPlace::Feature(feature) => write!(f, "waits for a machine with {feature}"),
+            NoPlace::Flawed((node, flaw)) => write!(f, "has no better machine than {node}, where {flaw}"),
+            NoPlace::Shutdown => f.write_str("waits for power-on, or for `cairn cluster shutdown --cancel`"),
             NoPlace::Pause => f.write_str("pauses before the next restart"),
         }
     }
+}
+
+type Candidates<'a> = [(&'a HostName, &'a Capacity)];
+
+/// Memory that VMs take on each machine, in MiB.
+type Load = BTreeMap<HostName, u64>;
+
+fn load<'a>(vms: impl Iterator<Item = &'a Vm>) -> Load {
+    let mut load = Load::new();
+    for vm in vms {
+        // One that moves needs its memory twice.
+        let moves_to = vm.placement.migration.as_ref().map(|migration| &migration.to);
+        for node in vm.placement.occupies().into_iter().chain(moves_to) {
+            match load.get_mut(node) {
+                Some(used_mib) => *used_mib += vm.spec.memory_mib,
+                None => drop(load.insert(node.clone(), vm.spec.memory_mib)),
+            }
+        }
+    }
+    load
 }
 
 /// Chooses a machine for a VM.
@@ -71,6 +129,19 @@ impl fmt::Display for NoPlace {
 /// VMs that have to run together are placed where all of them fit. `moves` says that they are to leave their
 /// present machine. Otherwise a VM joins those that run already.
 pub fn choose(state: &State, machines: &Machines, vm: &VmName, moves: bool) -> Result<HostName, NoPlace> {
+    choose_under(state, &Vec::from_iter(machines), &load(state.vms.values()), vm, moves)
+}
+
+fn choose_under(
+    state: &State,
+    machines: &Candidates<'_>,
+    used: &Load,
+    vm: &VmName,
+    moves: bool,
+) -> Result<HostName, NoPlace> {
+    if state.shutdown.is_some() {
+        return Err(NoPlace::Shutdown);
+    }
     let (rule, group) = state.group(vm);
     let mut placed = Vec::new();
     let mut fixed = None;
@@ -88,36 +159,57 @@ pub fn choose(state: &State, machines: &Machines, vm: &VmName, moves: bool) -> R
             _ => {}
         }
     }
-    let needed_mib = placed.iter().map(|name| state.vms[*name].spec.memory_mib).sum();
-    let mut used_mib: BTreeMap<&HostName, u64> = BTreeMap::new();
-    for (name, other) in &state.vms {
-        let placement = &other.placement;
-        // One that moves needs its memory twice.
-        let moves_to = placement.migration.as_ref().map(|migration| &migration.to);
-        for node in placement.occupies().into_iter().chain(moves_to).filter(|_| !placed.contains(&name)) {
-            *used_mib.entry(node).or_default() += other.spec.memory_mib;
+    let vms: Vec<&Vm> = placed.iter().map(|name| &state.vms[*name]).collect();
+    let needed_mib = vms.iter().map(|vm| vm.spec.memory_mib).sum();
+    let own = load(vms.iter().copied());
+    let Some(placement) = state.vms.get(vm).map(|vm| &vm.placement) else { return Err(NoPlace::NoMachine) };
+    let preferred = state.node_rule(placed[0]).map(|rule| rule.1);
+    let mut why = ((false, false), NoPlace::NoMachine);
+    let (mut best, mut host) = (None, None);
+    for &(node, capacity) in machines {
+        let there = |load: &Load| load.get(node).copied().unwrap_or_default();
+        let free_mib = capacity.memory_mib.saturating_sub(there(used).saturating_sub(there(&own)));
+        let is_known = (placement.home.as_ref() == Some(node), placement.node.as_ref() == Some(node));
+        // A slow guest is better than one that nobody reaches.
+        let is_sound = flaws_of(capacity).map_or((true, true), |host| {
+            (vms.iter().all(|vm| host.fault_of(&vm.spec.bridges).is_none()), !host.emulates)
+        });
+        let rank =
+            Some((is_sound, preferred.and_then(|nodes| nodes.get(node)), is_known, free_mib, Reverse(node)));
+        if rank < best {
+            continue;
         }
-    }
-    let mut why = NoPlace::NoMachine;
-    let mut best = None;
-    for (node, capacity) in machines {
-        let free_mib = capacity.memory_mib.saturating_sub(used_mib.get(node).copied().unwrap_or_default());
         let is_elsewhere = fixed.is_some_and(|fixed| fixed != node);
         let obstacle = rule
             .filter(|_| is_elsewhere)
             .map(NoPlace::Rule)
             .or_else(|| placed.iter().find_map(|name| obstacle(state, name, &placed, node, capacity)))
             .or_else(|| (free_mib < needed_mib).then_some(NoPlace::Memory(needed_mib)));
-        if let Some(obstacle) = obstacle {
-            why = why.max(obstacle);
-            continue;
+        match obstacle {
+            // What a machine lacks that only stores data must not hide what the others lack.
+            Some(it) => {
+                let is_close = (capacity.memory_mib > 0, matches!(it, NoPlace::Failed | NoPlace::Memory(_)));
+                why = why.max((is_close, it));
+            }
+            None => (best, host) = (rank, flaws_of(capacity)),
         }
-        let placement = &state.vms[vm].placement;
-        let is_known = (placement.home.as_ref() == Some(node), placement.node.as_ref() == Some(node));
-        let rank = (preference(state, placed[0], node), is_known, free_mib, Reverse(node));
-        best = best.max(Some(rank));
     }
-    best.map(|(_, _, _, Reverse(node))| node.clone()).ok_or(why)
+    let (.., Reverse(node)) = best.ok_or(why.1)?;
+    match vms.iter().find_map(|vm| new_flaw(vm, host?)) {
+        Some(flaw) => Err(NoPlace::Flawed((node.clone(), flaw))),
+        None => Ok(node.clone()),
+    }
+}
+
+fn flaws_of(capacity: &Capacity) -> Option<&Host> {
+    capacity.host.as_ref().filter(|_| !canary_on!(FlawsIgnored))
+}
+
+/// What would be worse for a VM on this machine than where it is.
+fn new_flaw(vm: &Vm, host: &Host) -> Option<Note> {
+    let status = &vm.placement.status;
+    let network = host.fault_of(&vm.spec.bridges).filter(|_| status.network.is_none()).cloned();
+    network.or_else(|| (host.emulates && !status.is_emulated).then(|| Note::new("KVM is missing")))
 }
 
 /// Chooses the machine to which a running VM can move, or checks the one that its owner wants.
@@ -161,45 +253,9 @@ fn obstacle(
     if let Some(bridge) = vm.spec.bridges.difference(&capacity.bridges).next() {
         return Some(NoPlace::Bridge(bridge.clone()));
     }
-    vm.placement.failed.contains(node).then_some(NoPlace::Failed)
-}
-
-/// Returns where the VMs of a machine would go if it were lost now, in the order in which they would start.
-pub fn whatif(
-    state: &State,
-    machines: &Machines,
-    lost: &HostName,
-) -> Vec<(VmName, Result<HostName, NoPlace>)> {
-    let mut left = machines.clone();
-    left.remove(lost);
-    let mut state = state.clone();
-    let is_there = |vm: &Vm| vm.is_wanted() && vm.placement.occupies() == Some(lost);
-    let restarts = |vm: &Vm| vm.spec.restart == Restart::Always;
-    let all = state.vms.iter().filter(|(_, vm)| is_there(vm) && restarts(vm));
-    let mut vms: Vec<VmName> = all.map(|(name, _)| name.clone()).collect();
-    vms.sort_by_key(|vm| state.rank(vm));
-    for vm in &vms {
-        let incarnation = state.vms[vm].placement.incarnation;
-        state.step(&Step::Lost { vm: vm.clone(), incarnation }, Timestamp(0));
+    let host = capacity.host.as_ref().filter(|_| !canary_on!(FeaturesIgnored));
+    if let Some(feature) = host.and_then(|host| vm.spec.needs.difference(&host.features).next()) {
+        return Some(NoPlace::Feature(feature.clone()));
     }
-    let mut place = |vm: VmName| {
-        let choice = choose(&state, &left, &vm, false);
-        if let Ok(node) = &choice {
-            let after = state.vms[&vm].placement.incarnation;
-            state.step(&Step::Place { vm: vm.clone(), after, on: node.clone() }, Timestamp(0));
-        }
-        (vm, choice)
-    };
-    vms.into_iter().map(&mut place).collect()
-}
-
-/// Returns the VMs that would have no place if a machine were lost, by that machine. Empty if any one machine
-/// may be lost.
-pub fn unprotected(state: &State, machines: &Machines) -> BTreeMap<HostName, Vec<VmName>> {
-    let without = |node: &HostName| {
-        let plan = whatif(state, machines, node).into_iter();
-        let left: Vec<VmName> = plan.filter(|(_, place)| place.is_err()).map(|(vm, _)| vm).collect();
-        (!left.is_empty()).then(|| (node.clone(), left))
-    };
-    machines.keys().filter_map(without).collect()
+    vm.placement.failed.contains(node).then_some(NoPlace::Failed)
 }

@@ -1,12 +1,14 @@
 use super::*;
+use crate::Step;
 use crate::{Command, Spec};
+use cairn_types::Timestamp;
 
 fn node(name: &str) -> HostName {
     name.parse().unwrap()
 }
 
 fn machines(all: &[(&str, u64)]) -> Machines {
-    let capacity = |memory_mib| Capacity { memory_mib, bridges: ["br0".to_owned()].into() };
+    let capacity = |memory_mib| Capacity { memory_mib, bridges: ["br0".to_owned()].into(), host: None };
     all.iter().map(|&(name, memory_mib)| (node(name), capacity(memory_mib))).collect()
 }
 
@@ -77,4 +79,49 @@ fn a_large_cluster_has_a_place_for_every_vm() {
         place(&mut state, &machines, &vm).unwrap();
     }
     assert!(unprotected(&state, &machines).is_empty());
+}
+
+#[test]
+fn a_missing_feature_excludes_a_machine_and_a_flaw_makes_it_the_last() {
+    let mut state = State::default();
+    let needs = BTreeSet::from([Feature::new("UEFI firmware")]);
+    let bridges = BTreeSet::from(["br0".to_owned()]);
+    let vm =
+        add(&mut state, "web", Spec { needs: needs.clone(), bridges: bridges.clone(), ..Spec::default() });
+    let whole = Host { features: needs, ..Host::default() };
+    let bridge_faults = [("br0".to_owned(), Note::new("br0 has no link"))].into();
+    let mut machines = Machines::new();
+    for (name, host, answer) in [
+        ("n1", Host::default(), "waits for a machine with UEFI firmware"),
+        (
+            "n2",
+            Host { bridge_faults, ..whole.clone() },
+            "has no better machine than n2, where br0 has no link",
+        ),
+        (
+            "n3",
+            Host { emulates: true, ..whole.clone() },
+            "has no better machine than n3, where KVM is missing",
+        ),
+        ("n4", whole, "n4"),
+    ] {
+        machines
+            .insert(node(name), Capacity { memory_mib: 4_096, bridges: bridges.clone(), host: Some(host) });
+        let choice = choose(&state, &machines, &vm, false);
+        assert_eq!(choice.map_or_else(|why| why.to_string(), |node| node.to_string()), answer);
+    }
+}
+
+#[test]
+fn the_largest_cluster_is_planned_too() {
+    let mut state = State::default();
+    let capacity = Capacity { memory_mib: 64 * 2_048, ..Capacity::default() };
+    let mut machines: Machines = (0..64).map(|n| (node(&format!("n{n}")), capacity.clone())).collect();
+    for (index, on) in (0..crate::limits::MAX_VMS).zip(machines.keys().cloned().cycle()) {
+        let vm = add(&mut state, &format!("vm{index}"), Spec::default());
+        assert!(state.step(&Step::Place { vm, after: crate::Incarnation(0), on }, Timestamp(0)));
+    }
+    machines.insert(node("spare"), Capacity { memory_mib: 63 * 2_048, ..capacity });
+    let problems = crate::health::problems(&state, Some(&machines), Timestamp(0));
+    assert_eq!(problems.len(), 64, "one VM of each machine");
 }

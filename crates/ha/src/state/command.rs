@@ -1,10 +1,10 @@
 //! Requests of users, and of the processes of VMs.
 
-use super::{Phase, Placement, Reason, Requested, Rule, Spec, State, Vm};
+use super::{Phase, Placement, Reason, Requested, Rule, Shutdown, Spec, State, Vm};
 use crate::limits::{MAX_FENCED, MAX_VMS};
-use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN};
+use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN, SHUTDOWN_S_MAX};
 use crate::{Incarnation, Moment, Refusal, RuleId, VmName, canary_on};
-use cairn_types::{HostName, SessionId, Timestamp};
+use cairn_types::{HostName, SessionId, Timestamp, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -108,6 +108,19 @@ pub enum Command {
         /// Incarnation of the process.
         incarnation: Incarnation,
     },
+    /// Has a guest shut down, and kills it after this many seconds.
+    #[serde(with = "VariantSince::<2>")]
+    ShutDownWithin((VmName, u32)),
+    /// Has all guests shut down within this many seconds. They start again when the machines have restarted.
+    #[serde(with = "VariantSince::<2>")]
+    ShutDownAll(u32),
+    /// Ends [`Command::ShutDownAll`] without a restart of the machines.
+    #[serde(with = "UnitSince::<2>")]
+    CancelShutdown,
+}
+
+fn check_timeout(found_s: u32) -> Result<u32, Refusal> {
+    (1..=SHUTDOWN_S_MAX).contains(&found_s).then_some(found_s).ok_or(Refusal::Timeout { found_s })
 }
 
 /// The result of a request.
@@ -173,6 +186,17 @@ impl State {
             }
             Command::Start { vm } => self.vm_mut(vm)?.start(now),
             Command::Stop { vm, at_once } => self.vm_mut(vm)?.stop(*at_once, now),
+            Command::ShutDownWithin((vm, timeout_s)) => {
+                let vm = self.vm_mut(vm)?;
+                vm.stop(false, now);
+                vm.placement.timeout_s = Some(check_timeout(*timeout_s)?);
+            }
+            Command::ShutDownAll(timeout_s) => {
+                let shutdown = Shutdown { version: self.version + 1, timeout_s: check_timeout(*timeout_s)? };
+                // Without VMs, no machine reports its restart.
+                self.shutdown = (!self.vms.is_empty()).then_some(shutdown);
+            }
+            Command::CancelShutdown => self.shutdown = None,
             Command::AddRule { rule, accepts_moves } => {
                 return self.add_rule(rule, nodes, *accepts_moves).map(Done::Rule);
             }

@@ -19,7 +19,7 @@ pub use vm::{End, Leave, Migration, Moment, Phase, Placement, Reason, Requested,
 
 use crate::timing::LEASE_MS_DEFAULT;
 use crate::{Incarnation, Refusal, RuleId, VmName};
-use cairn_types::{HostName, SessionId, SharedMap, Timestamp};
+use cairn_types::{HostName, SessionId, SharedMap, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// Rules that may have been added since the copy with which monitors continue.
@@ -34,6 +34,15 @@ pub struct Fence {
     pub incarnation: Incarnation,
     /// The machine that has to confirm that it is gone.
     pub node: HostName,
+}
+
+/// A shutdown of the whole cluster: all guests shut down, and none starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Shutdown {
+    /// The first version of the state that has it. It ends when the machines have restarted since.
+    pub version: u64,
+    /// Seconds that each guest has to shut down.
+    pub timeout_s: u32,
 }
 
 /// All VMs and rules of a cluster. Clones are cheap, and so is the difference between two versions.
@@ -61,6 +70,9 @@ pub struct State {
     /// the same transaction on, and must not expire there while it is in this list.** After that it is an
     /// ordinary entry with an ordinary duration.
     pub fenced: SharedMap<SessionId, Fence>,
+    /// Set while the cluster is shut down.
+    #[serde(default, with = "Since::<2>")]
+    pub shutdown: Option<Shutdown>,
 }
 
 impl Default for State {
@@ -76,6 +88,7 @@ impl Default for State {
             vms: SharedMap::new(),
             rules: SharedMap::new(),
             fenced: SharedMap::new(),
+            shutdown: None,
         }
     }
 }

@@ -3,9 +3,9 @@
 use super::{Fence, State};
 use crate::limits::MAX_FENCED;
 use crate::{
-    End, Incarnation, Moment, NoPlace, Phase, Placement, Reason, Requested, Restart, VmName, canary_on,
+    End, Incarnation, Moment, NoPlace, Note, Phase, Placement, Reason, Requested, Restart, VmName, canary_on,
 };
-use cairn_types::{HostName, SessionId, Timestamp};
+use cairn_types::{HostName, SessionId, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Highest progress of a move: its end is that the VM has another machine.
@@ -134,6 +134,12 @@ pub enum Step {
         /// Share of the memory in percent.
         percent: u8,
     },
+    /// Records why the newest incarnation of a VM has failed, or could not move.
+    #[serde(with = "VariantSince::<2>")]
+    Cause((VmName, Incarnation, Note)),
+    /// The machines have restarted since the [shutdown](super::Shutdown) with this version.
+    #[serde(with = "VariantSince::<2>")]
+    PoweredOn(u64),
 }
 
 impl State {
@@ -154,6 +160,7 @@ impl State {
     pub(crate) fn step(&mut self, step: &Step, now: Timestamp) -> bool {
         let (vm, incarnation) = match step {
             Step::Gone { session } => return self.fenced.remove(session).is_some(),
+            Step::PoweredOn(version) => return self.shutdown.take_if(|it| it.version == *version).is_some(),
             Step::LeaseSettled { former_ms } => {
                 let fits = self.former_lease_ms == *former_ms;
                 self.former_lease_ms = if fits { self.lease_ms } else { self.former_lease_ms };
@@ -161,6 +168,7 @@ impl State {
             }
             Step::Place { vm, after, on } => return self.place(vm, *after, on, now).is_some(),
             Step::Lost { vm, incarnation }
+            | Step::Cause((vm, incarnation, _))
             | Step::Abandon { vm, incarnation }
             | Step::Wait { vm, incarnation, .. }
             | Step::Started { vm, incarnation }
@@ -215,7 +223,9 @@ impl State {
                 placement.note(now, Moment::Started);
             }
             Step::Leave { why, .. } => {
-                if placement.phase != Phase::Started || !is_wanted {
+                let may_leave = placement.phase == Phase::Started
+                    || (placement.phase == Phase::Starting && matches!(why, Reason::ShutsDown(_)));
+                if !may_leave || !is_wanted {
                     return false;
                 }
                 placement.remember_home(why, vm.spec.leave);
@@ -237,10 +247,12 @@ impl State {
                 (placement.restarts, placement.failed_moves) = (0, 0);
                 placement.failed.clear();
             }
+            Step::Cause((.., error)) => placement.error = Some(error.clone()),
             Step::Ended { how, .. } => return vm.ended(*how, now),
             Step::Place { .. }
             | Step::Abandon { .. }
             | Step::Migrate { .. }
+            | Step::PoweredOn(_)
             | Step::Gone { .. }
             | Step::LeaseSettled { .. } => {}
         }
@@ -251,7 +263,8 @@ impl State {
     /// old session fenced.
     fn place(&mut self, name: &VmName, after: Incarnation, on: &HostName, now: Timestamp) -> Option<()> {
         let before = self.vms.get(name)?.placement.clone();
-        let is_due = before.phase == Phase::Recovery && before.incarnation == after;
+        let is_due =
+            before.phase == Phase::Recovery && before.incarnation == after && self.shutdown.is_none();
         if !is_due || !self.vms[name].is_wanted() || self.fenced.len() >= MAX_FENCED {
             return None;
         }

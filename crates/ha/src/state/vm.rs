@@ -2,8 +2,8 @@
 
 use crate::limits::{MAX_BRIDGES, MAX_MEMORY_MIB, MAX_POOLS, MAX_TIMELINE, MAX_TRIES};
 use crate::placement::NoPlace;
-use crate::{Incarnation, Refusal, RuleId};
-use cairn_types::{HostName, PoolId, SessionId, Timestamp};
+use crate::{Feature, Halt, Incarnation, Note, Refusal, RuleId, Status};
+use cairn_types::{HostName, PoolId, SessionId, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,6 +27,9 @@ pub struct Spec {
     pub max_relocate: u8,
     /// How it leaves a machine that needs maintenance.
     pub leave: Leave,
+    /// What its machine must have. It is neither stored nor sent: the leader derives it from the hardware.
+    #[serde(skip)]
+    pub needs: BTreeSet<Feature>,
 }
 
 impl Default for Spec {
@@ -41,6 +44,7 @@ impl Default for Spec {
             max_restart: 1,
             max_relocate: 1,
             leave: Leave::Migrate,
+            needs: BTreeSet::new(),
         }
     }
 }
@@ -116,6 +120,22 @@ pub enum Phase {
     Migrate,
 }
 
+impl Phase {
+    /// The words that follow "the VM is".
+    pub fn in_words(self) -> &'static str {
+        match self {
+            Phase::Stopped => "stopped",
+            Phase::Starting => "starting",
+            Phase::Started => "started",
+            Phase::Stopping => "stopping",
+            Phase::Relocate => "shutting down to start elsewhere",
+            Phase::Recovery => "waiting to start",
+            Phase::Error => "in error",
+            Phase::Migrate => "migrating",
+        }
+    }
+}
+
 impl fmt::Display for Phase {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -182,16 +202,14 @@ impl fmt::Display for Reason {
             Reason::ShutDownInside => f.write_str("the guest shut down by itself"),
             Reason::MachineLost(node) => write!(f, "lost contact with {node}"),
             Reason::MachineRestarted(node) => write!(f, "{node} restarted"),
-            Reason::Failed(node) => write!(f, "the VM failed on {node}; its log there has the cause"),
+            Reason::Failed(node) => write!(f, "the VM failed on {node}"),
             Reason::Maintenance(node) => write!(f, "maintenance of {node}"),
             Reason::Home(node) => write!(f, "returns to {node} after its maintenance"),
             Reason::Rule(rule) => write!(f, "rule {rule} does not allow its node"),
             Reason::Rebuilt => f.write_str("the monitors were rebuilt"),
             Reason::ShutsDown(node) => write!(f, "{node} is shutting down"),
             Reason::Failback(node) => write!(f, "{node} is back and preferred by a rule"),
-            Reason::NotMoved(node) => {
-                write!(f, "could not move to {node}; the VM's logs on both machines have the cause")
-            }
+            Reason::NotMoved(node) => write!(f, "could not move to {node}"),
         }
     }
 }
@@ -226,7 +244,7 @@ impl fmt::Display for Moment {
         match self {
             Moment::Interrupted(why) => why.fmt(f),
             Moment::Waits(what) => what.fmt(f),
-            Moment::Placed(node) => write!(f, "fenced on its former machine, and placed on {node}"),
+            Moment::Placed(node) => write!(f, "placed on {node}"),
             Moment::Registered => f.write_str("its process may write to its disks"),
             Moment::Started => f.write_str("it runs"),
             Moment::Frozen => f.write_str("it stood still while its machine had no lease, and goes on"),
@@ -287,6 +305,15 @@ pub struct Placement {
     pub failed_moves: u8,
     /// The latest interruption, oldest moment first, by the clocks of the leaders.
     pub timeline: Vec<(Timestamp, Moment)>,
+    /// Seconds that its owner has given the guest to shut down.
+    #[serde(default, with = "Since::<2>")]
+    pub timeout_s: Option<u32>,
+    /// The cause of the latest interruption, in the words of QEMU or of the VM's process.
+    #[serde(default, with = "Since::<2>")]
+    pub error: Option<Note>,
+    /// What is wrong with the guest now. It is not stored: the leader adds it to its answers.
+    #[serde(default, with = "Since::<2>")]
+    pub status: Status,
 }
 
 impl Placement {
@@ -306,12 +333,35 @@ impl Placement {
             migration: None,
             failed_moves: 0,
             timeline: Vec::new(),
+            timeout_s: None,
+            error: None,
+            status: Status::default(),
         }
     }
 
     /// The machine on which its process may still exist.
     pub fn occupies(&self) -> Option<&HostName> {
         self.node.as_ref().filter(|_| !self.is_gone)
+    }
+
+    /// Whether its last guest ended without shutting down. Only a clean end gives the session up; that of a lost
+    /// machine is fenced.
+    pub fn was_cut_off(&self) -> bool {
+        self.is_gone && (self.session.is_some() || matches!(self.why, Reason::MachineLost(_)))
+    }
+
+    /// The cause of its latest failure or failed migration, if its machine has told one.
+    pub fn cause(&self) -> Option<&Note> {
+        self.error.as_ref().or(self.status.error.as_ref())
+    }
+
+    /// Replaces what a program of level 1 cannot decode.
+    pub fn lower_to_first_level(&mut self) {
+        let noted = self.timeline.iter_mut().filter_map(|(_, moment)| match moment {
+            Moment::Waits(what) => Some(what),
+            _ => None,
+        });
+        noted.chain(&mut self.waits_for).for_each(|what| *what = what.at_first_level());
     }
 
     /// Whether the last thing known of it is that it stood still.
@@ -332,11 +382,12 @@ impl Placement {
     /// Changes the phase. A move in progress ends with it.
     pub(crate) fn enter(&mut self, phase: Phase, why: Reason, now: Timestamp) {
         (self.phase, self.why, self.since, self.waits_for) = (phase, why, now, None);
-        self.migration = None;
+        (self.migration, self.timeout_s) = (None, None);
     }
 
     /// Begins a new timeline.
     pub(crate) fn interrupt(&mut self, now: Timestamp) {
+        self.error = None;
         self.timeline = vec![(now, Moment::Interrupted(self.why.clone()))];
     }
 
@@ -362,11 +413,34 @@ pub struct Vm {
 impl Vm {
     /// Says why it is in its phase, or what it waits for.
     pub fn describe(&self) -> String {
-        let Placement { phase, why, waits_for, .. } = &self.placement;
-        match (waits_for, &self.placement.migration) {
-            (Some(what), _) if *phase == Phase::Recovery => format!("{why}; {what}"),
-            (_, Some(migration)) => format!("moves to {}, {} %: {why}", migration.to, migration.percent),
+        let Placement { phase, why, waits_for, migration, status, .. } = &self.placement;
+        let why = match (why, self.placement.cause()) {
+            (Reason::Failed(_) | Reason::NotMoved(_), Some(cause)) => format!("{why}: {cause}"),
+            (Reason::Failed(_), None) => format!("{why}; its log there has the cause"),
+            (Reason::NotMoved(_), None) => format!("{why}; the VM's logs on both machines have the cause"),
+            (Reason::Asked | Reason::ShutsDown(_), _)
+                if self.placement.was_cut_off() && (*phase == Phase::Stopped || *why != Reason::Asked) =>
+            {
+                format!("{why}; its power was cut")
+            }
             _ => why.to_string(),
+        };
+        match (waits_for, migration, status.halt) {
+            (Some(what), ..) if *phase == Phase::Recovery => format!("{why}; {what}"),
+            (_, Some(migration), _) => format!("moves to {}, {} %: {why}", migration.to, migration.percent),
+            (.., Some(halt)) if *phase == Phase::Started => halt.to_string(),
+            _ => why,
+        }
+    }
+
+    /// What the guest does, whatever the phase: `off`, `starting`, `running`, or the name of a [`Halt`].
+    pub fn condition(&self) -> &'static str {
+        match (self.placement.status.halt, self.placement.phase) {
+            _ if self.placement.is_gone => "off",
+            (Some(halt), _) => halt.name(),
+            (None, Phase::Recovery) => Halt::MachineLost.name(),
+            (None, Phase::Starting) => "starting",
+            (None, _) => "running",
         }
     }
 

@@ -5,7 +5,7 @@ use cairn_core::Steady;
 use cairn_core::kit::timeline::Ticket;
 use cairn_ha::agent::{self, Agent};
 use cairn_ha::guard::{self, Guard};
-use cairn_ha::{BootId, Capacity, Command, Guest, Incarnation, VmName};
+use cairn_ha::{BootId, Capacity, Command, Guest, Halt, Incarnation, VmName};
 use cairn_types::{HostName, SessionId};
 use std::collections::BTreeMap;
 
@@ -62,6 +62,10 @@ pub struct VmProcess {
     pub has_seen: Option<u64>,
     /// A request to the monitors that has no answer yet.
     pub asks: Option<Command>,
+    /// Why the guest does nothing although QEMU runs.
+    pub halt: Option<Halt>,
+    /// The guest still boots until then, and misses the power button.
+    pub hears_from: Steady,
 }
 
 #[derive(Debug)]
@@ -85,7 +89,9 @@ impl Machine {
     /// The incarnations whose packets reach the network.
     pub fn on_network(&self, real: Steady) -> impl Iterator<Item = (Incarnation, &VmProcess)> {
         let now = self.clock.at(real);
-        let talks = move |vm: &VmProcess| vm.qemu == Qemu::Running && now < vm.admitted_until;
+        let talks = move |vm: &VmProcess| {
+            vm.qemu == Qemu::Running && (now < vm.admitted_until || vm.halt == Some(Halt::Unfenced))
+        };
         let all = self.vms.iter().filter(|_| self.lives());
         all.filter(move |(_, vm)| talks(vm)).map(|(&incarnation, vm)| (incarnation, vm))
     }

@@ -5,11 +5,13 @@
 mod clock;
 mod disks;
 mod faults;
+mod hosts;
 mod machine;
 mod monitors;
 mod moves;
 mod plan;
 mod processes;
+mod promises;
 mod stories;
 mod world;
 
@@ -78,7 +80,10 @@ fn nobody_is_restarted_because_of_a_switch() {
 fn the_simulation_finds_every_canary() {
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for &canary in Canary::ALL.iter().filter(|canary| !Canary::TOO_RARE.contains(canary)) {
+    for &canary in Canary::ALL
+        .iter()
+        .filter(|canary| !Canary::TOO_RARE.contains(canary) && !Canary::OF_HOSTS.contains(canary))
+    {
         Canary::set(Some(canary));
         let found = (1..=CANARY_SEEDS).find_map(|seed| {
             let run = catch_unwind(AssertUnwindSafe(|| plan::run(seed, Profile::Narrow, false).failure));

@@ -7,7 +7,7 @@ use cairn_core::kit::network::HostId;
 use cairn_core::kit::timeline::Timeline;
 use cairn_core::{Core, Steady};
 use cairn_ha::manager::{self, Manager};
-use cairn_ha::{Batch, Command, Done, Incarnation, Phase, Refusal, Rule, State, VmName};
+use cairn_ha::{Batch, Command, Done, Incarnation, Machines, Phase, Refusal, Rule, State, VmName};
 use cairn_types::{HostName, PoolId, SessionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -113,6 +113,16 @@ impl World {
         leader.is_some_and(|leader| self.machines[leader.machine].lives() && now <= leader.lease_until)
     }
 
+    /// What the leader bases its answers about health and stops on.
+    pub fn view(&self) -> Option<(State, Option<Machines>)> {
+        let leader = self.monitors.leader.as_ref().filter(|_| self.leads())?;
+        let (manager, now) = (&leader.manager.core, self.machines[leader.machine].clock.at(self.now()));
+        Some((
+            manager.observe(&self.monitors.state, now),
+            manager.is_settled(now).then(|| manager.machines(now)),
+        ))
+    }
+
     pub fn elect(&mut self) {
         self.line.after_us(QUORUM_US, Event::Quorum);
         let now = self.now();
@@ -158,6 +168,7 @@ impl World {
         let manager = Process::new(manager);
         monitors.leader = Some(Leader { machine, number, lease_until: now + LEASE, manager });
         self.note(|| format!("n{machine} leads the monitors"));
+        self.tell_manager(manager::Event::Level(cairn_types::Level::NEWEST));
         let pools_down = pools(self.monitors.pools_down);
         self.tell_manager(manager::Event::PoolsDown(pools_down));
     }

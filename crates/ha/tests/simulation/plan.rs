@@ -84,7 +84,7 @@ pub fn prepare(world: &mut World, vms: usize, rules: &[Rule], rng: &mut Rng) {
     }
 }
 
-fn rules(rng: &mut Rng, machines: usize) -> Vec<Rule> {
+pub fn rules(rng: &mut Rng, machines: usize) -> Vec<Rule> {
     let nodes = |indices: &[usize]| {
         indices.iter().enumerate().map(|(at, &index)| (name(index), -(at as i32))).collect()
     };

@@ -87,6 +87,8 @@ impl World {
             first: incarnation,
             has_seen: None,
             asks: None,
+            halt: None,
+            hears_from: Steady(0),
         };
         self.machines[machine].vms.insert(incarnation, process);
     }
@@ -141,9 +143,14 @@ impl World {
             | guard::Effect::HandOver
             | guard::Effect::Return => self.move_guest(machine, incarnation, effect),
             guard::Effect::ShutDown => {
-                // Some guests do not listen.
-                if !self.rng.permille(100) {
-                    let after = self.rng.between(100_000, 3_000_000);
+                // A guest reacts once, or never.
+                if process.hears_from > self.line.now() {
+                    return;
+                }
+                process.hears_from = Steady(u64::MAX);
+                if !(self.has_deaf_guests && self.rng.permille(100)) {
+                    let after =
+                        self.rng.between(100_000, if self.has_deaf_guests { 3_000_000 } else { 40_000_000 });
                     self.line.after_us(after, Event::PowersOff { machine, incarnation });
                 }
             }
@@ -159,6 +166,7 @@ impl World {
                     if matches!(how, End::ShutDown | End::Asked) {
                         let (vm, session) = (process.vm.clone(), process.session);
                         self.disks.unlock(&vm, session);
+                        self.dirty.remove(&vm);
                     }
                     self.remove(machine, incarnation);
                 }
@@ -193,8 +201,15 @@ impl World {
     }
 
     pub fn up(&mut self, machine: usize, incarnation: Incarnation) {
+        if self.fails_to_start(machine, incarnation) {
+            return;
+        }
         let now = self.now();
         let Some(process) = self.machines[machine].vms.get_mut(&incarnation) else { return };
+        self.dirty.insert(process.vm.clone());
+        if !self.has_deaf_guests {
+            process.hears_from = now + std::time::Duration::from_secs(5);
+        }
         (process.qemu, process.has_disks) = (Qemu::Running, process.has_seen.is_none());
         // A write of an earlier guest may still arrive where this one has not been yet.
         let written = self.disks.writes_since(&process.vm, process.first);

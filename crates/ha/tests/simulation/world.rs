@@ -168,6 +168,10 @@ pub struct World {
     pub trace: bool,
     /// VMs that their owner has stopped.
     pub stopped: BTreeSet<usize>,
+    /// VMs whose last guest has not shut down.
+    pub dirty: BTreeSet<VmName>,
+    /// Whether some guests ignore the power button for good.
+    pub has_deaf_guests: bool,
     pub last_session: u64,
     last_boot: u128,
     drifts: Vec<i64>,
@@ -195,6 +199,8 @@ impl World {
             failure: None,
             trace,
             stopped: BTreeSet::new(),
+            dirty: BTreeSet::new(),
+            has_deaf_guests: true,
             last_session: 0,
             last_boot: 0,
             drifts,
@@ -207,7 +213,7 @@ impl World {
                 boot: BootId(0),
                 is_on: false,
                 is_paused: false,
-                capacity: Capacity { memory_mib, bridges },
+                capacity: Capacity { memory_mib, bridges, host: None },
                 agent: None,
                 vms: BTreeMap::new(),
             });

@@ -70,7 +70,9 @@ fn add_vms(page: &mut Page, state: &cairn_ha::State) {
         let node = placement.occupies().map_or("", |node| node.as_str());
         page.add(&VM_STATUS, [name, node, &placement.phase.to_string()], true);
         page.add(&VM_WANTED, [name], vm.requested == cairn_ha::Requested::Started);
-        page.add(&VM_RUNNING, [name], placement.phase == Phase::Started);
+        // A guest on a silent machine may still run.
+        let is_halted = placement.status.halt.is_some_and(|halt| halt != cairn_ha::Halt::MachineSilent);
+        page.add(&VM_RUNNING, [name], placement.phase == Phase::Started && !is_halted);
         page.add(&VM_STATE_TIME, [name], seconds(placement.since));
         if let Some(failover) = Failover::of(vm) {
             let node = failover.node.as_str();

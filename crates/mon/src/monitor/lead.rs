@@ -143,6 +143,11 @@ impl Lead {
         answers.filter_map(|(to, answer)| Some((*self.renewed_at.get(&to)?, to, answer))).collect()
     }
 
+    /// What this leader knows of VMs beyond the state.
+    pub fn vms(&self) -> &crate::service::vms::Watch {
+        &self.watch.vms
+    }
+
     /// The machines on which VMs can be started now.
     pub fn machines(&self, now: Now) -> Option<cairn_ha::Machines> {
         self.watch.vms.machines(now.steady)

@@ -7,6 +7,7 @@ use crate::service::vms::images;
 use crate::service::{ClusterState, Refusal};
 use crate::service::{status, stop, versions};
 use cairn_mon_api::{Answer, Query, Reading};
+use cairn_types::Level;
 use std::collections::BTreeMap;
 
 /// Different queries answered in one turn. Computing the health of a large cluster takes several
@@ -40,7 +41,26 @@ impl Monitor {
         later
     }
 
+    /// The state with what only the leader knows of VMs, for the queries that depend on it.
+    fn observed(&self, state: &ClusterState, query: &Query) -> Option<ClusterState> {
+        let depends = match query {
+            Query::Status
+            | Query::Health
+            | Query::NodeStopChecks
+            | Query::VmWhatIf(_)
+            | Query::VmDestination(..) => true,
+            // An older monitor may have to pass the answer on.
+            Query::Vms => state.level() > Level::FIRST,
+            _ => false,
+        };
+        let vms =
+            self.lead.as_ref().filter(|_| depends)?.vms().observed(&state.services.vms, self.now.steady)?;
+        Some(state.with_vms(vms))
+    }
+
     fn read(&self, state: &ClusterState, query: &Query) -> Result<Reading, Refusal> {
+        let observed = self.observed(state, query);
+        let state = observed.as_ref().unwrap_or(state);
         let quorum = self.quorum();
         let machines = self.lead.as_ref().and_then(|lead| lead.machines(self.now));
         let (digest, now) = (self.fresh_digest(), self.wall());
@@ -89,6 +109,13 @@ impl Monitor {
                 let (ha, machines) = (&state.services.vms.ha, machines.ok_or(Refusal::MachinesUnknown)?);
                 let place = cairn_ha::placement::destination(ha, &machines, vm, to.as_ref());
                 Reading::VmDestination(images::check_present(state, vm).and(place))
+            }
+            Query::Vm(_) if state.level() > Level::FIRST => {
+                let mut reading = state.services.read(query.clone())?;
+                if let (Reading::Vm(whole), Some(lead)) = (&mut reading, &self.lead) {
+                    whole.vm.placement.status = lead.vms().status(&whole.vm, self.now.steady);
+                }
+                reading
             }
             Query::Backup => Reading::Backup(encode_state(&state.backup()).as_slice().to_vec()),
             _ => state.services.read(query.clone())?,

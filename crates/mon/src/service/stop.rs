@@ -15,6 +15,7 @@ pub fn check_nodes(view: View<'_>) -> BTreeMap<String, StopCheck> {
     let machines = machines(view.state, view.quorum);
     let sets = machines.iter().flat_map(|(name, machine)| machine.osds.iter().map(move |osd| (*osd, name)));
     let mut pools = pool_risks(view, &sets.collect());
+    let mut vms = super::vms::health::stop_risks(view);
     let mut checks = BTreeMap::new();
     for (name, machine) in &machines {
         let mut risks = pools.remove(name).unwrap_or_default();
@@ -24,6 +25,7 @@ pub fn check_nodes(view: View<'_>) -> BTreeMap<String, StopCheck> {
         if machine.has_mgr && mgrs(view.state.mgr_map()).count() == 1 {
             risks.push(StopRisk::LastMgr);
         }
+        risks.extend(vms.remove(name).unwrap_or_default());
         checks.insert(name.clone(), StopCheck { is_down: machine.is_down(), risks });
     }
     checks

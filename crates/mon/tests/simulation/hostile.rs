@@ -135,9 +135,16 @@ fn renewal(incarnation: u64) -> DaemonNews {
     let renewal = Renewal {
         boot: BootId(1),
         sent: Steady(incarnation),
-        capacity: Capacity { memory_mib: 65_536, ..Capacity::default() },
+        capacity: Capacity {
+            memory_mib: 65_536,
+            host: Some(cairn_ha::Host { features: Hardware::new(1).needs(), ..Default::default() }),
+            ..Capacity::default()
+        },
         guests: [(Incarnation(incarnation), Guest::Running)].into(),
         shuts_down: incarnation.is_multiple_of(7),
+        statuses: [(Incarnation(incarnation), cairn_ha::Status { is_emulated: true, ..Default::default() })]
+            .into(),
+        first_version: incarnation,
     };
     DaemonNews::Renewal { node: "n1".parse().expect("a name"), renewal: Box::new(renewal) }
 }

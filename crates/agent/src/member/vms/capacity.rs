@@ -14,7 +14,7 @@ pub fn read(layout: &Layout) -> Capacity {
     let memory_bytes = cairn_node::load::report(cairn_clock::now().wall).memory_bytes;
     // Machines without QEMU only store data.
     let memory_mib = if is_installed() { for_vms(memory_bytes >> 20, osds_mib(layout)) } else { 0 };
-    Capacity { memory_mib, bridges: bridges() }
+    Capacity { memory_mib, bridges: bridges(), host: Some(Default::default()) }
 }
 
 fn for_vms(machine_mib: u64, osds_mib: u64) -> u64 {

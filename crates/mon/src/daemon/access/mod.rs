@@ -20,7 +20,7 @@ use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
-    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, TaskCommand, VmCommand,
+    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
     timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
@@ -275,9 +275,7 @@ pub(super) fn narrow(map: &OsdMap, rights: &Rights, call: &mut Call) {
 /// Leaves out of a reading what its receiver may not see, or cannot decode at its level.
 pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
     let older = |place: &mut Result<HostName, NoPlace>| {
-        if let Err(NoPlace::Image((pool, _))) = place {
-            *place = Err(NoPlace::Pool(*pool));
-        }
+        *place = place.clone().or_else(NoPlace::last_resort).map_err(|why| why.at_first_level());
     };
     match reading {
         Reading::VmImages(images) if matches!(rights, Rights::Hypervisor { .. }) => {
@@ -304,6 +302,15 @@ pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
             plan.iter_mut().for_each(|(_, place)| older(place))
         }
         Reading::VmDestination(place) if level == Level::FIRST => older(place),
+        Reading::Vm(whole) if level == Level::FIRST => whole.vm.placement.lower_to_first_level(),
+        Reading::Vms(state) if level == Level::FIRST => {
+            for name in state.vms.clone().keys() {
+                state.vms.get_mut(name).into_iter().for_each(|vm| vm.placement.lower_to_first_level());
+            }
+        }
+        Reading::NodeStopChecks(checks) if level == Level::FIRST => {
+            checks.values_mut().for_each(|check| check.risks.retain(|risk| !matches!(risk, StopRisk::Vm(_))));
+        }
         _ => {}
     }
 }

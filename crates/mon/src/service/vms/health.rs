@@ -1,50 +1,49 @@
-//! Health checks for VMs.
+//! Health checks for VMs, and what they have against stopping a machine. `cairn_ha::health` finds both.
 
-use crate::service::health::{View, add, count_of};
-use cairn_ha::placement::unprotected;
-use cairn_ha::{Phase, State, Vm};
-use cairn_types::{Health, HealthCode, Severity};
+use super::images;
+use crate::service::health::{View, add};
+use crate::service::limits::MAX_DETAIL_LINES;
+use cairn_ha::health::{self, Problem};
+use cairn_mon_api::StopRisk;
+use cairn_types::{Health, HealthCode, Level, Severity};
+use std::collections::BTreeMap;
 
-/// A VM that has not run for so long is reported. Most starts take less.
-const DOWN_AFTER_MS: u64 = 15_000;
-/// Most VMs for which the loss of each machine is planned with each look at the health: the time grows with
-/// the square of their number.
-const PLANNED_MAX: usize = 512;
+/// Each check with its summary for several problems.
+const CHECKS: [(HealthCode, Severity, &str); 5] = [
+    (HealthCode::VmDown, Severity::Error, "VMs do not run"),
+    (HealthCode::VmHalted, Severity::Error, "VMs are halted"),
+    (HealthCode::VmUnprotected, Severity::Warning, "VMs would not survive the loss of their machine"),
+    (HealthCode::VmNetwork, Severity::Warning, "VMs or bridges are cut off from the network"),
+    (HealthCode::VmEmulated, Severity::Warning, "VMs are emulated, because KVM is missing"),
+];
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
-    let state = &view.state.services.vms.ha;
-    let is_down = |vm: &Vm| match vm.placement.phase {
-        Phase::Error => true,
-        Phase::Starting | Phase::Recovery => view.now.since_ms(vm.placement.since) >= DOWN_AFTER_MS,
-        _ => false,
-    };
-    let down = state.vms.iter().filter(|(_, vm)| is_down(vm));
-    let detail: Vec<String> = down.map(|(name, vm)| format!("VM {name}: {}", vm.describe())).collect();
-    let summary = match &detail[..] {
-        [one] => format!("a VM does not run: {one}"),
-        several => format!("{} do not run", count_of(several.len() as u64, "VM")),
-    };
-    let step = "`cairn vm why NAME` shows what happened; `cairn vm start NAME` tries again";
-    add(health, HealthCode::VmDown, Severity::Error, summary, detail, step);
-    check_plans(state, view, health);
+    let all = health::problems(&view.state.services.vms.ha, view.machines, view.now);
+    for (code, severity, several) in CHECKS {
+        let found: Vec<&Problem> = all.iter().filter(|problem| problem.code == code).collect();
+        let summary = match found[..] {
+            [] => continue,
+            [one] if code == HealthCode::VmDown => format!("a VM does not run: {}", one.what),
+            [one] => one.what.clone(),
+            _ => format!("{} {several}", found.len()),
+        };
+        let detail = found.iter().map(|problem| problem.what.clone()).collect();
+        add(health, code, severity, summary, detail, &found[0].next_step);
+    }
 }
 
-/// Reports the VMs that would have no place after the loss of a machine.
-fn check_plans(state: &State, view: View<'_>, health: &mut Health) {
-    let Some(machines) = view.machines.filter(|_| state.vms.len() <= PLANNED_MAX) else { return };
-    let plans = unprotected(state, machines);
-    let detail: Vec<String> = plans
-        .iter()
-        .flat_map(|(node, vms)| {
-            vms.iter().map(move |vm| format!("VM {vm} has no other place if {node} fails"))
-        })
-        .collect();
-    let summary = match &detail[..] {
-        [one] => one.clone(),
-        several => {
-            format!("{} would not survive the loss of their machine", count_of(several.len() as u64, "VM"))
+/// Returns the risks for VMs by machine. Level 1 cannot express them.
+pub fn stop_risks(view: View<'_>) -> BTreeMap<String, Vec<StopRisk>> {
+    if view.state.level() == Level::FIRST {
+        return BTreeMap::new();
+    }
+    let state = &view.state.services.vms.ha;
+    let mut all = health::stop_risks(state, view.machines);
+    for (name, vm) in state.vms.iter().filter(|(_, vm)| vm.is_wanted()) {
+        if let (Some(node), Err(why)) = (vm.placement.occupies(), images::check_present(view.state, name)) {
+            all.entry(node.clone()).or_default().push(format!("VM {name} {why}"));
         }
-    };
-    let step = "`cairn ha whatif NODE` says what is missing; add memory or a machine, or change the rules";
-    add(health, HealthCode::VmUnprotected, Severity::Warning, summary, detail, step);
+    }
+    let shown = |risks: Vec<String>| risks.into_iter().take(MAX_DETAIL_LINES).map(StopRisk::Vm).collect();
+    all.into_iter().map(|(node, risks)| (node.to_string(), shown(risks))).collect()
 }

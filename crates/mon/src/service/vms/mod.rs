@@ -9,14 +9,14 @@
 //! | health checks | `health` |
 
 pub(super) mod fence;
-mod health;
+pub(super) mod health;
 pub mod images;
 mod watch;
 
 use super::health::View;
 use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
-use super::{ApplyError, Genesis, Refusal};
+use super::{ApplyError, ClusterState, Genesis, Refusal};
 use cairn_ha::{Command as HaCommand, Done, Fence, Rule, RuleId, Spec, State, Vm, VmName};
 use cairn_mon_api::message::MonSubscribe;
 use cairn_mon_api::{
@@ -60,6 +60,15 @@ pub struct VmsChange {
     hardware: BTreeMap<VmName, Option<Hardware>>,
     #[serde(default, with = "Since::<2>")]
     dangling: Option<Dangling>,
+}
+
+impl ClusterState {
+    /// A copy for queries, with other VMs. It lacks the remembered replies, which are many.
+    pub(crate) fn with_vms(&self, vms: State) -> ClusterState {
+        let mut services = self.services.clone();
+        services.vms.ha = vms;
+        ClusterState { services, remembered: Default::default(), ..*self }
+    }
 }
 
 fn without_maps(state: &State) -> State {
@@ -208,7 +217,13 @@ fn patched(map: &VmMap, patch: &VmPatch) -> Result<(Hardware, Spec), Refusal> {
 fn spec_of(hardware: &Hardware, spec: &Spec) -> Result<Spec, Refusal> {
     hardware.check().map_err(misfit)?;
     let memory_mib = hardware.total_memory_mib();
-    Ok(Spec { memory_mib, pools: hardware.pools(), bridges: hardware.bridges(), ..spec.clone() })
+    Ok(Spec {
+        memory_mib,
+        needs: BTreeSet::new(),
+        pools: hardware.pools(),
+        bridges: hardware.bridges(),
+        ..spec.clone()
+    })
 }
 
 #[cfg(test)]

@@ -8,9 +8,9 @@ use crate::service::ClusterState;
 use crate::service::watch::{Due, Observe};
 use cairn_core::{Core, Now, Steady};
 use cairn_ha::manager::{Effect, Event, Manager};
-use cairn_ha::{Answer, Machines, Renewal, State};
-use cairn_mon_api::LeaderCommand;
-use cairn_types::{Digest, HostName, PgState, PoolId, Timestamp};
+use cairn_ha::{Answer, Machines, Renewal, State, Status, Vm};
+use cairn_mon_api::{LeaderCommand, VmMap};
+use cairn_types::{Digest, HostName, Level, PgState, PoolId, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -31,6 +31,9 @@ pub struct Watch {
     manager: Option<Manager>,
     /// The state has changed since the manager saw it.
     is_behind: bool,
+    /// The VMs as the manager saw them last: as stored, and with their needs.
+    known: (VmMap, State),
+    level: Level,
     nodes: BTreeMap<HostName, bool>,
     pools_down: BTreeSet<PoolId>,
     /// Time of the newest statistics.
@@ -78,6 +81,32 @@ impl Watch {
         self.manager.as_ref().filter(|manager| manager.is_settled(now)).map(|manager| manager.machines(now))
     }
 
+    /// The VMs with their needs and the status of their guests.
+    pub fn observed(&self, map: &VmMap, now: Steady) -> Option<State> {
+        Some(self.manager.as_ref()?.observe(&self.with_needs(map), now))
+    }
+
+    /// What is wrong with the guest of a VM.
+    pub fn status(&self, vm: &Vm, now: Steady) -> Status {
+        self.manager.as_ref().map(|manager| manager.status(vm, now)).unwrap_or_default()
+    }
+
+    /// Needs are not stored, so VMs of older releases have them too. Only those of changed VMs are derived anew.
+    fn with_needs(&self, map: &VmMap) -> State {
+        let (before, mut vms) = (&self.known.0, self.known.1.vms.clone());
+        let rebuilt = before.hardware.changes(&map.hardware).map(|(name, ..)| name);
+        for name in before.ha.vms.changes(&map.ha.vms).map(|(name, ..)| name).chain(rebuilt) {
+            match map.ha.vms.get(name).cloned() {
+                Some(mut vm) => {
+                    vm.spec.needs = map.hardware.get(name).map(|it| it.needs()).unwrap_or_default();
+                    vms.insert(name.clone(), vm)
+                }
+                None => vms.remove(name),
+            };
+        }
+        State { vms, ..map.ha.clone() }
+    }
+
     /// Tells the manager which pools do not serve.
     fn look_at_pools(&mut self, digest: Option<&Digest>, now: Steady, due: &mut Due) {
         let down = match digest {
@@ -102,8 +131,9 @@ impl Watch {
         if !std::mem::take(&mut self.is_behind) {
             return;
         }
-        let ha = &state.services.vms.ha;
-        if !is_used(ha) {
+        let ha = self.with_needs(&state.services.vms);
+        self.known = (state.services.vms.clone(), ha.clone());
+        if !is_used(&ha) {
             self.manager = None;
             return;
         }
@@ -111,14 +141,19 @@ impl Watch {
         let nodes = nodes.map(|(name, node)| (name.clone(), node.maintenance_since.is_some())).collect();
         let is_new = self.manager.is_none();
         let are_new = std::mem::replace(&mut self.nodes, nodes) != self.nodes;
+        let has_new_level = std::mem::replace(&mut self.level, state.level()) != self.level;
         if is_new {
-            self.manager = Some(Manager::new(now, ha.clone(), self.nodes.clone()));
+            self.manager = Some(Manager::new(now, ha, self.nodes.clone()));
+            self.handle(now, Event::Level(self.level), due);
             return self.handle(now, Event::PoolsDown(self.pools_down.clone()), due);
         }
         if are_new {
             self.handle(now, Event::Nodes(self.nodes.clone()), due);
         }
-        self.handle(now, Event::Applied(ha.clone()), due);
+        self.handle(now, Event::Applied(ha), due);
+        if has_new_level {
+            self.handle(now, Event::Level(self.level), due);
+        }
     }
 
     fn handle(&mut self, now: Steady, event: Event, due: &mut Due) {
