@@ -48,6 +48,9 @@ enum Command {
     /// Create a cluster of several machines, and manage them
     #[command(subcommand)]
     Node(cmd::node::Command),
+    /// Shut down the whole cluster
+    #[command(subcommand)]
+    Cluster(cmd::cluster::Command),
     /// List and change the settings of the cluster
     #[command(subcommand)]
     Config(cmd::config::Command),
@@ -133,6 +136,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
         Command::Notify(command) => cmd::done(cmd::notify::run(&context, command)),
         Command::Node(command) => cmd::node::run(&context, command),
+        Command::Cluster(command) => cmd::done(cmd::cluster::run(&context, command)),
         Command::Config(command) => cmd::done(cmd::config::run(&context, command)),
         Command::Mon(command) => cmd::done(cmd::mon::run(&context, command)),
         Command::Osd(command) => cmd::osd::run(&context, command),

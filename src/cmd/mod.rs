@@ -3,6 +3,7 @@
 pub mod auth;
 pub mod bars;
 pub mod bench;
+pub mod cluster;
 pub mod config;
 pub mod crush;
 pub mod daemon;

@@ -20,6 +20,10 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
   await keyboard.press('Enter');
   const web = row(page, 'web');
   await web.getByRole('cell', { name: 'started', exact: true }).waitFor();
+  json('vm', 'pause', 'web');
+  await web.getByRole('cell', { name: 'paused', exact: true }).waitFor();
+  json('vm', 'resume', 'web');
+  await web.getByRole('cell', { name: 'running', exact: true }).waitFor();
 
   const { node } = json('vm', 'show', 'web');
   const other = ['n1', 'n2', 'n3'].find((name) => name !== node) ?? '';

@@ -39,6 +39,7 @@ mod rights;
 mod schedules;
 mod scrub;
 mod servicing;
+mod shutdown;
 mod snapshots;
 mod stopped;
 mod transfer;

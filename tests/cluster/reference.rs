@@ -161,6 +161,7 @@ const NEED_MORE: [&str; 39] = [
     "notify rm",
     "metrics alerts",
     "metrics grafana",
+    "cluster shutdown",
     "ha lease",
     "ha whatif",
     "mon rebuild",

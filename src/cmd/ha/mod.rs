@@ -39,7 +39,7 @@ pub struct Machine {
 }
 
 /// Asks where the VMs of a machine would start if it failed now. A new leader knows after some seconds.
-async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
+pub async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
     let since = Instant::now();
     loop {
         match session.mon.read(Query::VmWhatIf(node.clone())).await {

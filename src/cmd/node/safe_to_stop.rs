@@ -4,7 +4,8 @@ use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::bail;
 use cairn_api::document::stop::StopAnswer;
-use cairn_mon_api::StopCheck;
+use cairn_mon_api::{StopCheck, StopRisk};
+use cairn_types::Level;
 use serde_json::json;
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -14,7 +15,8 @@ const EXIT_UNSAFE: u8 = 3;
 
 /// Tell whether a machine may be switched off now; exit code 3 if not
 ///
-/// It may be if every placement group keeps enough complete copies, the monitors keep their quorum, and a mgr is left.
+/// It may be if every placement group keeps enough complete copies, the monitors keep their quorum, a mgr is left, and
+/// each of its VMs would run on another machine.
 #[derive(clap::Args)]
 pub struct Args {
     /// Name of the machine
@@ -22,7 +24,21 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
-    let mut checks = block_on(async { Ok(context.session().await?.mon.node_stop_checks().await?) })?;
+    let mut checks = block_on(async {
+        let session = context.session().await?;
+        let mut checks = session.mon.node_stop_checks().await?;
+        // At that level the monitors' answer leaves VMs out.
+        if let (Some(check), Ok(node)) = (checks.get_mut(node).filter(|check| !check.is_down), node.parse())
+            && session.mon.osd_map().await?.levels.cluster == Level::FIRST
+        {
+            for (vm, place) in crate::cmd::ha::plan(&session, &node).await? {
+                check.risks.extend(
+                    place.err().map(|why| StopRisk::Vm(format!("VM {vm} has no other place: it {why}"))),
+                );
+            }
+        }
+        Ok(checks)
+    })?;
     let Some(check) = checks.remove(node) else {
         bail!("there is no machine '{node}': `cairn node ls` lists them")
     };
@@ -62,7 +78,6 @@ fn text(what: &str, check: &StopCheck, down: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use cairn_mon_api::StopRisk;
 
     #[test]
     fn the_answer_has_the_reasons_and_what_to_do_first() {

@@ -8,7 +8,7 @@ use cairn_admin::actions::vm::IMAGE_TIMEOUT;
 use cairn_admin::name::ImageName;
 use cairn_admin::sentence;
 use cairn_api::document::vms;
-use cairn_ha::{Phase, VmName};
+use cairn_ha::{Phase, Reason, VmName};
 use cairn_mon_api::WholeVm;
 use cairn_mon_api::hardware::{CpuModel, DiskKind, Link};
 use cairn_types::Timestamp;
@@ -28,13 +28,14 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
     }
     let now = Timestamp(now_ms());
     print(&columns(
-        ["NAME", "STATE", "NODE", ">SINCE", "REASON"],
+        ["NAME", "STATE", "NODE", ">SINCE", "CONDITION", "REASON"],
         state.vms.iter().map(|(name, vm)| {
             [
                 name.to_string(),
                 vm.placement.phase.to_string(),
                 vm.placement.occupies().map_or("-".to_owned(), ToString::to_string),
                 text::age(now.since_ms(vm.placement.since)),
+                vm.condition().to_owned(),
                 vm.describe(),
             ]
         }),
@@ -81,6 +82,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     print(&table(&[
         ("name", name.to_string()),
         ("state", format!("{}: {}", vm.placement.phase, vm.describe())),
+        ("condition", vm.condition().to_owned()),
         ("machine", vm.placement.occupies().map_or("-".to_owned(), ToString::to_string)),
         ("processors", hardware.cpus.to_string()),
         ("processor model", cpu.to_owned()),
@@ -122,12 +124,18 @@ fn link(link: &Link) -> String {
 
 pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let WholeVm { vm, hardware } = block_on(async { Ok(context.session().await?.mon.vm(name).await?) })?;
-    let timeline = &vm.placement.timeline;
+    let mut timeline: Vec<_> =
+        vm.placement.timeline.iter().map(|(at, what)| (*at, what.to_string())).collect();
+    if let Some(cause) = vm.placement.cause() {
+        timeline.push((vm.placement.since, format!("cause: {cause}")));
+    } else if vm.placement.was_cut_off() && !matches!(vm.placement.why, Reason::Failed(_)) {
+        timeline.push((vm.placement.since, "it did not shut down: its power was cut".to_owned()));
+    }
     let start = timeline.first().map_or(Timestamp(0), |(at, _)| *at);
     if context.format == Format::Json {
-        let steps = timeline.iter().map(
-            |(at, what)| json!({"time_ms": at, "after_ms": at.since_ms(start), "what": what.to_string()}),
-        );
+        let steps = timeline
+            .iter()
+            .map(|(at, what)| json!({"time_ms": at, "after_ms": at.since_ms(start), "what": what}));
         return print_json(&steps.collect::<Vec<_>>());
     }
     let now = Timestamp(now_ms());
@@ -135,6 +143,12 @@ pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         true => format!("VM {name} has not been started yet.\n"),
         false => format!("The last change of VM {name} began {} ago.\n", text::age(now.since_ms(start))),
     };
+    let status = &vm.placement.status;
+    head.extend(status.halt.map(|halt| format!("Now {halt}: {}.\n", halt.next_step(name))));
+    head.extend(status.network.iter().map(|fault| format!("Its network: {fault}.\n")));
+    if matches!(vm.placement.why, Reason::Failed(_) | Reason::NotMoved(_)) && vm.placement.cause().is_none() {
+        head += &format!("Reason: {}.\n", vm.describe());
+    }
     if vm.placement.phase != Phase::Started {
         let unusable = block_on(async {
             Ok(cairn_vm::unusable_images(&client(context).await?, &hardware, IMAGE_TIMEOUT).await)
@@ -143,7 +157,7 @@ pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     }
     let rows = timeline
         .iter()
-        .map(|(at, what)| [format!("{:.3} s", at.since_ms(start) as f64 / 1_000.0), what.to_string()]);
+        .map(|(at, what)| [format!("{:.3} s", at.since_ms(start) as f64 / 1_000.0), what.clone()]);
     print(&format!(
         "{head}{}",
         if timeline.is_empty() { String::new() } else { columns([">AFTER", "WHAT"], rows) }

@@ -2,6 +2,7 @@
 
 pub mod auth;
 pub mod clone;
+pub mod cluster;
 pub mod config;
 pub mod image;
 pub mod mirror;

@@ -4,11 +4,12 @@ use super::prelude::*;
 use super::target::Target;
 use super::vm_owner::{is_named_after, owner};
 pub use super::vm_wait::PLAN_TIMEOUT;
-use super::vm_wait::{destination, until_it_has_moved, until_it_runs, until_it_stops};
+use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
 use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
 use cairn_client::image::{self, ImageError};
-use cairn_ha::{Command, Vm, VmName};
+use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
+use cairn_ha::{Command, Phase, Vm, VmName};
 use cairn_mon_api::hardware::{ImageId, Link};
 use cairn_mon_api::{VmAction, VmCommand, WholeVm, Work};
 use cairn_types::{HostName, ShellWord};
@@ -21,6 +22,8 @@ outputs! {
         node: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         task: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        power_cut: Option<bool>,
     }
     /// A VM after a live migration.
     Moved { name: String, state: String, node: Option<String>, from: String, took_ms: u64 }
@@ -30,7 +33,7 @@ outputs! {
 
 pub(super) fn placed(name: &VmName, vm: &Vm) -> Placed {
     let node = vm.placement.occupies().map(ToString::to_string);
-    Placed { name: name.to_string(), state: vm.placement.phase.to_string(), node, task: None }
+    Placed { name: name.to_string(), state: vm.placement.phase.to_string(), node, ..Placed::default() }
 }
 
 pub(super) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply> {
@@ -38,8 +41,8 @@ pub(super) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply
 }
 
 async fn as_it_is(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
-    let placed = placed(name, &admin.mon().vm(name).await?.vm);
-    done(format!("VM {name} is {}.", placed.state), placed)
+    let vm = admin.mon().vm(name).await?.vm;
+    done(format!("VM {name} is {}.", vm.placement.phase.in_words()), placed(name, &vm))
 }
 
 /// Longest wait for one operation while the images of a VM are checked.
@@ -54,9 +57,13 @@ async fn unusable_images(
 }
 
 pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+    let before = admin.mon().vm(name).await?.vm.placement;
     ask(admin, Command::Start { vm: name.clone() }).await?;
     if !admin.waits() {
         return as_it_is(admin, name).await;
+    }
+    if let (Phase::Started | Phase::Migrate, Some(node)) = (before.phase, before.occupies()) {
+        confirm_machine(&admin.session, name, node).await?;
     }
     let started = until_it_runs(&admin.session, name).await;
     if started.is_err()
@@ -68,12 +75,23 @@ pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<P
     done(format!("VM {name} runs on {}.", placed.node.as_deref().unwrap_or_default()), placed)
 }
 
-async fn stop(admin: &Admin, name: &VmName, at_once: bool) -> anyhow::Result<Done<Placed>> {
-    ask(admin, Command::Stop { vm: name.clone(), at_once }).await?;
+async fn stop(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+    ask(admin, Command::Stop { vm: name.clone(), at_once: true }).await?;
     if !admin.waits() {
         return as_it_is(admin, name).await;
     }
-    done(format!("VM {name} is stopped."), placed(name, &until_it_stops(&admin.session, name).await?))
+    done(
+        format!("VM {name} is stopped."),
+        placed(name, &until_it_stops(&admin.session, name, SHUTDOWN_MAX).await?),
+    )
+}
+
+/// Checks the time that a guest gets to shut down.
+pub(super) fn timeout_s(timeout: Duration) -> anyhow::Result<u32> {
+    let seconds = u32::try_from(timeout.as_secs()).ok().filter(|it| (1..=SHUTDOWN_S_MAX).contains(it));
+    seconds.ok_or_else(|| {
+        invalid(format!("invalid time for --timeout: must be 1s to {}h", SHUTDOWN_S_MAX / 3_600))
+    })
 }
 
 fn node_of<'a>(name: &VmName, vm: &'a Vm) -> anyhow::Result<&'a HostName> {
@@ -118,16 +136,58 @@ macro_rules! buttons {
 buttons! {
     /// Start a VM, and keep it running
     Start "vm start" => start();
-    /// Have the operating system of a VM shut down; after 2 min its plug is pulled
-    Shutdown "vm shutdown" => stop(false);
     /// Stop a VM at once, as by pulling its plug
-    Stop "vm stop" => stop(true);
+    Stop "vm stop" => stop();
     /// Press the reset button of a VM
     Reset "vm reset" => act(VmAction::Reset, "was reset");
     /// Stop the processors of a VM
     Pause "vm pause" => act(VmAction::Pause, "is paused");
     /// Let the processors of a paused VM go on
     Resume "vm resume" => act(VmAction::Resume, "goes on");
+}
+
+/// Have the operating system of a VM shut down
+///
+/// Resumes a paused guest, and presses its power button every 10 s. After the timeout its power is cut.
+#[derive(clap::Args)]
+pub struct Shutdown {
+    /// Name of the VM
+    name: VmName,
+    /// Time after which its power is cut; 2m without it
+    #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
+    timeout: Option<Duration>,
+}
+
+impl Action for Shutdown {
+    const COMMAND: &str = "vm shutdown";
+    const RIGHT: &str = VMS;
+    type Output = Placed;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let command = match self.timeout {
+            Some(timeout) => Command::ShutDownWithin((name.clone(), timeout_s(timeout)?)),
+            None => Command::Stop { vm: name.clone(), at_once: false },
+        };
+        let before = admin.mon().vm(name).await?.vm.placement;
+        ask(admin, command).await?;
+        if !admin.waits() {
+            return as_it_is(admin, name).await;
+        }
+        let earlier = before.timeout_s.map(|seconds| Duration::from_secs(seconds.into()));
+        let vm =
+            until_it_stops(&admin.session, name, self.timeout.or(earlier).unwrap_or(SHUTDOWN_MAX)).await?;
+        let is_cut = !before.is_gone && vm.placement.was_cut_off();
+        let how = match is_cut {
+            true => ", but did not shut down: its power was cut. Its disks may need a check",
+            false => "",
+        };
+        done(format!("VM {name} is stopped{how}."), Placed { power_cut: Some(is_cut), ..placed(name, &vm) })
+    }
 }
 
 /// Move a running VM to another machine without interrupting it
@@ -257,7 +317,10 @@ impl Action for Remove {
         let name = &self.name;
         let (WholeVm { vm, hardware }, map) = (admin.mon().vm(name).await?, admin.mon().osd_map().await?);
         if vm.placement.occupies().is_some() {
-            bail!("VM {name} is {}; stop it first: `cairn vm shutdown {name}`", vm.placement.phase);
+            bail!(
+                "VM {name} is {}; stop it first: `cairn vm shutdown {name}`",
+                vm.placement.phase.in_words()
+            );
         }
         let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
         for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {

@@ -3,10 +3,11 @@
 use super::prelude::*;
 use crate::progress::spinner;
 use crate::session::Session;
-use cairn_ha::{Leave, Phase, Reason, Vm, VmName};
+use cairn_ha::timing::SHUTDOWN_MAX;
+use cairn_ha::{Halt, Leave, NoPlace, Phase, Reason, State, Vm, VmName};
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::CallError;
-use cairn_types::HostName;
+use cairn_types::{HostName, Level};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
 
@@ -26,8 +27,22 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// A VM that lacks something is not waited for longer than this.
 const LACK_TIMEOUT: Duration = Duration::from_secs(8);
-/// Longest time until a VM has stopped: a guest has 2 min to shut down.
-const STOP_TIMEOUT: Duration = Duration::from_secs(150);
+/// Longest time from a guest's timeout until its VM has stopped.
+const KILL_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Waits until the monitors would have missed the machine of a started VM, if it has just failed.
+pub async fn confirm_machine(session: &Session, name: &VmName, node: &HostName) -> anyhow::Result<()> {
+    sleep(Duration::from_millis(session.mon.vms().await?.lease_ms) / 2).await;
+    // At that level they do not tell the status of guests.
+    if session.mon.osd_map().await?.levels.cluster == Level::FIRST
+        && session.mon.node_stop_checks().await?.get(node.as_str()).is_some_and(|check| check.is_down)
+    {
+        bail!(
+            "cannot tell whether VM {name} runs: no daemon of its machine {node} answers; see `cairn node ls`"
+        );
+    }
+    Ok(())
+}
 
 /// Waits until a VM runs.
 pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<Vm> {
@@ -35,8 +50,17 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
     loop {
         let vm = session.mon.vm(name).await?.vm;
         let (phase, why) = (vm.placement.phase, vm.describe());
-        match phase {
-            Phase::Started => return Ok(vm),
+        let is_started = matches!(phase, Phase::Started | Phase::Migrate);
+        match vm.placement.status.halt {
+            None if is_started => return Ok(vm),
+            // The cluster settles these by itself.
+            Some(Halt::MachineSilent | Halt::Frozen) => {}
+            Some(Halt::MachineLost) if vm.spec.restart == cairn_ha::Restart::Always => {}
+            Some(halt) if is_started => bail!("VM {name} does not run: {halt}; {}", halt.next_step(name)),
+            _ => {}
+        }
+        let phase = phase.in_words();
+        match vm.placement.phase {
             Phase::Error | Phase::Stopped => {
                 bail!("VM {name} is {phase}: {why}; `cairn vm why {name}` shows more")
             }
@@ -44,7 +68,7 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
                 bail!("VM {name} does not run yet, and starts as soon as it can: {why}")
             }
             _ if since.elapsed() > START_TIMEOUT => {
-                bail!("VM {name} is still {phase}; `cairn vm why {name}` shows how far it is")
+                bail!("VM {name} does not run yet: {why}; `cairn vm why {name}` shows how far it is")
             }
             _ => progress.set_message(format!("VM {name} is {phase}: {why}")),
         }
@@ -54,18 +78,41 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
 }
 
 /// Waits until a VM has stopped.
-pub async fn until_it_stops(session: &Session, name: &VmName) -> anyhow::Result<Vm> {
+pub async fn until_it_stops(session: &Session, name: &VmName, timeout: Duration) -> anyhow::Result<Vm> {
     let (progress, since) = (spinner(), Instant::now());
     loop {
         let vm = session.mon.vm(name).await?.vm;
         match vm.placement.phase {
             Phase::Stopped | Phase::Error => return Ok(vm),
-            phase if since.elapsed() > STOP_TIMEOUT => {
+            _ if vm.is_wanted() => bail!("VM {name} was started again by another request"),
+            phase if since.elapsed() > timeout.max(SHUTDOWN_MAX) + KILL_TIMEOUT => {
                 bail!("VM {name} is still {phase}; `cairn vm stop {name}` pulls its plug")
             }
             phase => progress.set_message(format!("VM {name} is {phase}")),
         }
         progress.tick();
+        sleep(INTERVAL).await;
+    }
+}
+
+/// Waits until no guest runs in a cluster that is shut down.
+pub async fn until_all_stop(session: &Session, timeout: Duration) -> anyhow::Result<State> {
+    let (progress, since) = (spinner(), Instant::now());
+    loop {
+        let state = session.mon.vms().await?;
+        if state.shutdown.is_none() && !state.vms.is_empty() {
+            bail!("the shutdown was cancelled, and the VMs start again: do not switch the machines off");
+        }
+        let runs = |vm: &Vm| !vm.placement.is_gone && vm.placement.status.halt != Some(Halt::MachineLost);
+        let left: Vec<&VmName> = state.vms.iter().filter(|(_, vm)| runs(vm)).map(|(name, _)| name).collect();
+        let Some(first) = left.first() else { return Ok(state) };
+        // A process of an older release knows only the default.
+        if since.elapsed() > timeout.max(SHUTDOWN_MAX) + KILL_TIMEOUT {
+            bail!(
+                "VM {first} still runs: do not switch the machines off yet; `cairn vm stop {first}` pulls its plug"
+            );
+        }
+        progress.set_message(format!("VMs that are still shutting down: {}", left.len()));
         sleep(INTERVAL).await;
     }
 }
@@ -84,6 +131,10 @@ pub async fn destination(
     loop {
         match session.mon.read(Query::VmDestination(name.clone(), to.cloned())).await {
             Ok(Reading::VmDestination(Ok(node))) => return Ok(node),
+            Ok(Reading::VmDestination(Err(NoPlace::Flawed((node, flaw))))) if to.is_some() => {
+                progress::note(&format!("VM {name} moves to {node} as requested, where {flaw}"));
+                return Ok(node);
+            }
             Ok(Reading::VmDestination(Err(why))) => {
                 let there = to.map(|to| format!(" to {to}")).unwrap_or_default();
                 bail!("VM {name} cannot move{there} and stays on {from}: it {why}")
@@ -112,7 +163,7 @@ pub async fn until_it_has_moved(session: &Session, name: &VmName, to: &HostName)
             (Phase::Started, None) if placement.why == Reason::Asked => {
                 bail!("VM {name} goes on where it was: the move was cancelled")
             }
-            (phase, None) => bail!("VM {name} has not moved, and is {phase}: {}", vm.describe()),
+            (phase, None) => bail!("VM {name} has not moved, and is {}: {}", phase.in_words(), vm.describe()),
         }
         if since.elapsed() > MOVE_TIMEOUT {
             bail!(

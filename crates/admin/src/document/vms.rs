@@ -14,6 +14,15 @@ pub struct Vm {
     /// `stopped`, `starting`, `started`, `stopping`, `relocate`, `recovery`, `error` or `migrate`.
     #[schema(value_type = String)]
     pub state: Phase,
+    /// What the guest does: `running`, `starting`, `off`, `paused`, `out-of-space`, `disk-error`, `panicked`,
+    /// `unfenced`, `frozen`, `machine-silent` or `machine-lost`.
+    pub condition: String,
+    /// The cause of its latest failure, in the words of QEMU or of its process.
+    pub error: Option<String>,
+    /// What is wrong with its network.
+    pub network_fault: Option<String>,
+    /// Whether it is emulated because its machine lacks KVM.
+    pub emulated: bool,
     /// The machine that it occupies.
     #[schema(value_type = Option<String>)]
     pub node: Option<HostName>,
@@ -131,6 +140,10 @@ impl Vm {
         Vm {
             name: name.clone(),
             state: placement.phase,
+            condition: vm.condition().to_owned(),
+            error: placement.cause().map(ToString::to_string),
+            network_fault: placement.status.network.as_ref().map(ToString::to_string),
+            emulated: placement.status.is_emulated,
             node: placement.occupies().cloned(),
             since_ms: placement.since,
             incarnation: placement.incarnation,

@@ -14,11 +14,17 @@ export function vms({ me, status, vms: all, nodes, pools, images }) {
   return [
     h('div', { class: 'heading' }, h('h1', null, 'VMs'),
       isReady && may(me, '/vms') && own.length > 0 && button('Create a VM', () => create(own, images))),
-    table('VMs', ['Name', 'State', 'Machine', '>Since', 'Reason', ''],
-      all.map((/** @type {any} */ vm) => [vm.name, state(vm.state, !['error', 'recovery'].includes(vm.state)), vm.node, age(vm.since_ms, status.time), vm.reason,
+    table('VMs', ['Name', 'State', 'Condition', 'Machine', '>Since', 'Reason', ''],
+      all.map((/** @type {any} */ vm) => [vm.name, state(vm.state, !['error', 'recovery'].includes(vm.state)), condition(vm), vm.node, age(vm.since_ms, status.time), vm.reason,
         may(me, `/vms/${vm.name}`) ? [vm.node && h('a', { key: 'screen', href: `/screen?vm=${vm.name}`, 'aria-label': `Screen of ${vm.name}` }, 'Screen'), ' ', actions(vm, nodes)] : '']),
       isReady ? 'There are none.' : 'There are none. They need a cluster of several machines: `cairn node init` creates one.'),
   ];
+}
+
+/** What the guest does, and what is wrong with it. @param {any} vm */
+function condition({ condition: now = '', network_fault: fault, emulated }) {
+  const text = [now.replaceAll('-', ' '), fault, emulated && 'emulated'].filter(Boolean).join('; ');
+  return ['', 'running', 'starting', 'off'].includes(text) ? text : state(text, false);
 }
 
 /** What makes sense in the state that a VM has. @param {any} vm @param {any[]} nodes */
