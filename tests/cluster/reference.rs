@@ -149,7 +149,7 @@ const COMMANDS: &str = "
 ";
 
 /// Commands that need three machines, disks, VMs, a long task, lost monitors, another cluster or a mail server.
-const NEED_MORE: [&str; 39] = [
+const NEED_MORE: [&str; 40] = [
     "peer invite",
     "peer add",
     "peer ls",

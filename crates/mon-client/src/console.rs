@@ -36,7 +36,7 @@ pub enum ConsoleError {
     #[error(transparent)]
     Call(#[from] CallError),
     /// The VM is on no machine.
-    #[error("VM {vm} is {phase}: `cairn vm start {vm}` starts it")]
+    #[error("VM {vm} is {}: `cairn vm start {vm}` starts it", .phase.in_words())]
     NotRunning {
         /// The VM.
         vm: VmName,

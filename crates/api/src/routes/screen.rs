@@ -85,7 +85,7 @@ async fn screen(
 
 fn reason(error: &ConsoleError) -> String {
     match error {
-        ConsoleError::NotRunning { vm, phase } => format!("{vm} is {phase}"),
+        ConsoleError::NotRunning { vm, phase } => format!("{vm} is {}", phase.in_words()),
         _ => error.to_string(),
     }
 }

@@ -166,8 +166,8 @@ impl Agent {
             shuts_down: self.shuts_down,
             ..Renewal::default()
         };
-        if self.level > Level::FIRST {
-            let mut host = host.unwrap_or_default();
+        // A new agent renews before it knows the features.
+        if let Some(mut host) = host.filter(|_| self.level > Level::FIRST) {
             host.features = host.features.into_iter().take(MAX_FEATURES).collect();
             host.bridge_faults.retain(|bridge, _| renewal.capacity.bridges.contains(bridge));
             renewal.capacity.host = Some(host);

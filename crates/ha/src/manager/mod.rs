@@ -90,7 +90,7 @@ struct Heard {
     guests: BTreeMap<Incarnation, Guest>,
     statuses: BTreeMap<Incarnation, Status>,
     first_version: u64,
-    /// Its agent has left out what level 2 added. It sends that as soon as an answer has told it the level.
+    /// Its agent has left out what level 2 added. It sends that as soon as it knows the level and the features.
     is_brief: bool,
 }
 

@@ -213,7 +213,7 @@ impl World {
                 boot: BootId(0),
                 is_on: false,
                 is_paused: false,
-                capacity: Capacity { memory_mib, bridges, host: None },
+                capacity: Capacity { memory_mib, bridges, host: Some(Default::default()) },
                 agent: None,
                 vms: BTreeMap::new(),
             });
