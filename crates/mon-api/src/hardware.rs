@@ -3,9 +3,13 @@
 //! Everything that a VM needs is in the cluster, as images: its disks, its ISO, its kernel. So each machine
 //! can start it.
 
+mod needs;
+
+pub use needs::Need;
+
 use crate::VmPatch;
 use cairn_ha::Spec;
-use cairn_types::{PoolId, Since};
+use cairn_types::{Level, PoolId, Since, UnitSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -125,6 +129,11 @@ impl Hardware {
         Ok(())
     }
 
+    /// The lowest level of a cluster that can store it.
+    pub fn level(&self) -> Level {
+        Level::NEWEST.measure(|| bincode::serde::encode_to_vec(self, bincode::config::standard())).1
+    }
+
     /// All images that the VM uses.
     pub fn images(&self) -> impl Iterator<Item = &ImageId> {
         let variables = match &self.firmware {
@@ -158,11 +167,6 @@ impl Hardware {
             Link::User { .. } => None,
         };
         self.nets.iter().filter_map(bridge).collect()
-    }
-
-    /// What its machine must have.
-    pub fn needs(&self) -> BTreeSet<cairn_ha::Feature> {
-        BTreeSet::new()
     }
 
     /// Memory that the VM takes on its machine, in MiB.
@@ -212,6 +216,40 @@ pub enum CpuModel {
     Common,
     /// All that the machine has. Faster for some programs, which fail if they continue on an older machine.
     Host,
+    /// x86-64-v3: also AVX2. RHEL 10 needs it.
+    #[serde(with = "UnitSince::<2>")]
+    V3,
+    /// x86-64-v4: also AVX-512.
+    #[serde(with = "UnitSince::<2>")]
+    V4,
+}
+
+impl CpuModel {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            CpuModel::Common => "x86-64-v2",
+            CpuModel::V3 => "x86-64-v3",
+            CpuModel::V4 => "x86-64-v4",
+            CpuModel::Host => "host",
+        }
+    }
+
+    /// QEMU's names of the flags that a machine must have, beyond those of `qemu64`.
+    pub fn flags(self) -> impl Iterator<Item = &'static str> {
+        let levels = [
+            "aes cx16 lahf-lm pclmulqdq popcnt sse4.1 sse4.2 ssse3",
+            "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave",
+            "avx512bw avx512cd avx512dq avx512f avx512vl",
+        ];
+        let count = match self {
+            CpuModel::Host => 0,
+            CpuModel::Common => 1,
+            CpuModel::V3 => 2,
+            CpuModel::V4 => 3,
+        };
+        levels.into_iter().take(count).flat_map(str::split_whitespace)
+    }
 }
 
 /// A machine type of QEMU, such as `pc-q35-7.2`.
@@ -225,7 +263,7 @@ impl MachineType {
 }
 
 impl Default for MachineType {
-    /// The newest type that QEMU of Debian 12 has. All later versions have it, too.
+    /// The newest type that QEMU of Debian 12 has. QEMU removes a type after six years.
     fn default() -> Self {
         MachineType("pc-q35-7.2".to_owned())
     }
@@ -470,6 +508,21 @@ mod tests {
         assert_eq!(hardware.check(), Ok(()));
         assert_eq!(hardware.pools(), [1, 2, 3, 4].map(PoolId).into());
         assert_eq!(hardware.bridges(), ["br0".to_owned()].into());
+    }
+
+    #[test]
+    fn firmware_and_bridges_need_their_packages() {
+        let more: Vec<_> =
+            whole().needs().difference(&Hardware::new(1).needs()).map(ToString::to_string).collect();
+        assert_eq!(
+            more,
+            [
+                "UEFI firmware (package ovmf)",
+                "access to nftables and /dev/net/tun",
+                "ip (package iproute2)",
+                "nft (package nftables)"
+            ]
+        );
     }
 
     #[test]

@@ -1,7 +1,18 @@
 //! Short runs of other programs.
 
+use cairn_conf::Held;
+use rustix::process::Signal;
 use std::io::{self, Write};
-use std::process::{Command, Stdio};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
+
+/// A program that takes longer is killed.
+const RUN_MAX: Duration = Duration::from_secs(30);
 
 /// Error from running a program.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +53,25 @@ impl ProgramError {
     }
 }
 
+/// Says how a process has ended, for a sentence that begins with its name.
+pub fn describe_end(status: io::Result<ExitStatus>) -> String {
+    match status {
+        Ok(status) if status.signal() == Some(libc::SIGKILL) => {
+            "was killed (SIGKILL); `journalctl -k` on its machine shows whether memory ran out".to_owned()
+        }
+        Ok(status) => format!("ended with {status}"),
+        Err(error) => format!("cannot be watched: {error}"),
+    }
+}
+
+/// Returns the path of a program if it is installed.
+pub fn find(program: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let runs =
+        |file: &PathBuf| file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    std::env::split_paths(&path).map(|folder| folder.join(program)).find(runs)
+}
+
 /// Runs a program of this package with some input, without blocking this thread.
 pub async fn run(
     program: &'static str,
@@ -49,27 +79,46 @@ pub async fn run(
     arguments: &'static [&'static str],
     input: String,
 ) -> Result<(), ProgramError> {
+    output(program, package, arguments, input).await.map(drop)
+}
+
+/// Like [`run`]. Returns what the program has printed.
+pub async fn output(
+    program: &'static str,
+    package: &'static str,
+    arguments: &[&str],
+    input: String,
+) -> Result<String, ProgramError> {
+    let mut command = Command::new(program);
+    command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let (started, mut held) = oneshot::channel();
     let work = move || {
-        let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut child =
             command.spawn().map_err(|source| ProgramError::from_start(program, package, source))?;
         let failed = |source| ProgramError::Run { program, source };
+        let _ = started.send(Held::of_child(&child));
         if let Some(mut stdin) = child.stdin.take() {
             // A program that ends early says why.
             let _ = stdin.write_all(input.as_bytes());
         }
         let output = child.wait_with_output().map_err(failed)?;
         match output.status.success() {
-            true => Ok(()),
+            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
             false => {
                 let why = String::from_utf8_lossy(&output.stderr).trim().replace('\n', "; ");
                 Err(ProgramError::Failed { program, why })
             }
         }
     };
-    match tokio::task::spawn_blocking(work).await {
-        Ok(done) => done,
-        Err(error) => Err(ProgramError::Run { program, source: error.into() }),
+    match timeout(RUN_MAX, tokio::task::spawn_blocking(work)).await {
+        Ok(Ok(done)) => done,
+        Ok(Err(error)) => Err(ProgramError::Run { program, source: error.into() }),
+        Err(elapsed) => {
+            if let Ok(Ok(held)) = held.try_recv() {
+                // It may have ended meanwhile.
+                let _ = held.signal(Signal::KILL);
+            }
+            Err(ProgramError::Run { program, source: elapsed.into() })
+        }
     }
 }

@@ -10,7 +10,7 @@ use cairn_admin::sentence;
 use cairn_api::document::vms;
 use cairn_ha::{Phase, Reason, VmName};
 use cairn_mon_api::WholeVm;
-use cairn_mon_api::hardware::{CpuModel, DiskKind, Link};
+use cairn_mon_api::hardware::{DiskKind, Link};
 use cairn_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -48,10 +48,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         Ok((session.mon.vm(name).await?, session.mon.osd_map().await?))
     })?;
     let spec = &vm.spec;
-    let cpu = match hardware.cpu {
-        CpuModel::Common => "common",
-        CpuModel::Host => "host",
-    };
+    let cpu = hardware.cpu.name();
     let disks: Vec<(String, &str)> = hardware
         .disks
         .iter()
@@ -86,6 +83,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("machine", vm.placement.occupies().map_or("-".to_owned(), ToString::to_string)),
         ("processors", hardware.cpus.to_string()),
         ("processor model", cpu.to_owned()),
+        ("machine type", hardware.machine.to_string()),
         ("memory", text::size(hardware.memory_mib << 20)),
         ("disks", lines(disks.iter().map(|(image, kind)| format!("{image} ({kind})")).collect())),
         ("network", lines(nets.iter().map(|(mac, link)| format!("{link} as {mac}")).collect())),

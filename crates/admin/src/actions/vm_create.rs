@@ -7,12 +7,11 @@ use super::vm_images::Images;
 use super::vm_net::{CreateNet, parse_net};
 use super::vm_settings::{Settings, existing};
 use crate::call::Content;
-use crate::local::device::random_uuid;
 use crate::name::{ImageAt, ImageName};
 use cairn_client::image;
 use cairn_files::Origin;
 use cairn_files::text::{TEXT_LEN_MAX, bytes};
-use cairn_ha::{Spec, VmName};
+use cairn_ha::VmName;
 use cairn_mon_api::hardware::{Disk, DiskKind, Firmware, Kernel, Link, Mac, Net, UEFI_VARIABLES_LEN};
 use cairn_mon_api::{Hardware, VmCommand};
 use cairn_mon_client::CallError;
@@ -21,7 +20,6 @@ use std::path::PathBuf;
 
 /// Size of a disk that nothing is copied to.
 const DISK_LEN: u64 = 20 << 30;
-const CPUS: u16 = 2;
 
 /// Create a VM and start it
 ///
@@ -186,11 +184,7 @@ impl Action for Create {
             bail!("VMs need a cluster of several machines: `cairn node init` creates one");
         }
         let nets = self.net.iter().filter_map(CreateNet::link).map(net).collect();
-        let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
-        let mut spec = Spec::default();
-        self.settings.apply(&mut hardware, &mut spec);
-        // What is wrong is better said before gigabytes are copied.
-        hardware.check().map_err(invalid)?;
+        let (mut hardware, spec) = self.settings.new_vm(admin, nets).await?;
         let mut images = Images::new(admin, &self.pool, name).await?;
         if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, iso).await {
             images.discard().await;

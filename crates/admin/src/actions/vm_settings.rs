@@ -6,16 +6,18 @@ use super::vm::{Placed, placed};
 use super::vm_owner::{NOBODY, owner, set_owner};
 use crate::dependants::leads_to;
 use crate::document::vms::{LeaveHow, RestartWhen};
+use crate::local::device::random_uuid;
 use crate::name::ImageName;
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
-use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, ImageId};
+use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, ImageId, MachineType, Net};
 use cairn_mon_api::{Hardware, VmCommand, VmPatch, WholeVm};
 use cairn_mon_client::CallError;
 use cairn_wire::ErrorCode;
 
 /// Attempts to change a VM that others change at the same time.
 const ATTEMPTS: usize = 8;
+const CPUS: u16 = 2;
 
 /// A field here is an option of `vm create` and `vm set`, a field of their routes, and a word in their audit entries.
 #[derive(clap::Args)]
@@ -26,9 +28,12 @@ pub(super) struct Settings {
     /// Number of processors; a new one has 2
     #[arg(long, value_name = "NUMBER")]
     cpus: Option<u16>,
-    /// Instructions that its processors have
+    /// Instructions that its processors have; a new one has x86-64-v2
     #[arg(long, value_name = "MODEL")]
     cpu: Option<Cpu>,
+    /// QEMU's machine type; a new one has pc-q35-7.2
+    #[arg(long, value_name = "TYPE")]
+    machine_type: Option<MachineType>,
     /// Whether to start it again after a failure, elsewhere if necessary
     #[arg(long, value_name = "WHEN")]
     restart: Option<RestartWhen>,
@@ -48,23 +53,58 @@ pub(super) struct Settings {
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Cpu {
-    /// x86-64-v2 and AES, which every machine has
-    Common,
+    /// SSE4.2 and AES, which nearly every machine has
+    #[value(name = "x86-64-v2", alias = "common")]
+    V2,
+    /// Also AVX2; RHEL 10 needs it
+    #[value(name = "x86-64-v3")]
+    V3,
+    /// Also AVX-512
+    #[value(name = "x86-64-v4")]
+    V4,
     /// All of its machine; it cannot be migrated live then
     Host,
 }
 
 impl Settings {
+    /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
+    pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
+        let level = admin.mon().osd_map().await?.levels.cluster;
+        let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
+        let mut spec = Spec::default();
+        self.apply(&mut hardware, &mut spec);
+        hardware.check().map_err(invalid)?;
+        if hardware.level() > level {
+            bail!("this hardware needs cluster level {}: run `cairn upgrade finish` first", hardware.level());
+        }
+        Ok((hardware, spec))
+    }
+
     /// Sets what was given, and leaves the rest.
-    pub(super) fn apply(&self, hardware: &mut Hardware, spec: &mut Spec) {
-        let Settings { memory, cpus, cpu, restart, priority, max_restart, max_relocate, maintenance } = *self;
+    fn apply(&self, hardware: &mut Hardware, spec: &mut Spec) {
+        let Settings {
+            memory,
+            cpus,
+            cpu,
+            ref machine_type,
+            restart,
+            priority,
+            max_restart,
+            max_relocate,
+            maintenance,
+        } = *self;
         hardware.memory_mib = memory.map_or(hardware.memory_mib, |bytes| bytes >> 20);
         hardware.cpus = cpus.unwrap_or(hardware.cpus);
         hardware.cpu = match cpu {
             None => hardware.cpu,
-            Some(Cpu::Common) => CpuModel::Common,
+            Some(Cpu::V2) => CpuModel::Common,
+            Some(Cpu::V3) => CpuModel::V3,
+            Some(Cpu::V4) => CpuModel::V4,
             Some(Cpu::Host) => CpuModel::Host,
         };
+        if let Some(machine) = machine_type {
+            hardware.machine = machine.clone();
+        }
         spec.restart = restart.map_or(spec.restart, Into::into);
         spec.priority = priority.unwrap_or(spec.priority);
         spec.max_restart = max_restart.unwrap_or(spec.max_restart);

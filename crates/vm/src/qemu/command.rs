@@ -38,9 +38,6 @@ pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 const FIRST_DISK_SLOT: usize = 0x4;
 const FIRST_NET_SLOT: usize = 0x10;
 
-/// x86-64-v2 with AES. The names of processor models differ between KVM and emulation; these flags do not.
-const COMMON_CPU: &str = "qemu64,+aes,+cx16,+lahf-lm,+pclmulqdq,+popcnt,+sse4.1,+sse4.2,+ssse3,-svm";
-
 /// The way in which QEMU executes the guest's instructions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Accelerator {
@@ -51,6 +48,15 @@ pub enum Accelerator {
 }
 
 impl Accelerator {
+    pub(crate) fn name(self) -> &'static str {
+        if self == Accelerator::Kvm { "kvm" } else { "tcg" }
+    }
+
+    /// Whether it emulates although nobody asked for that.
+    pub(crate) fn is_fallback(self) -> bool {
+        self == Accelerator::Tcg && std::env::var(ACCELERATOR_ENV).as_deref() != Ok("tcg")
+    }
+
     /// The best one of this machine, or that of [`ACCELERATOR_ENV`].
     pub fn select() -> Self {
         let has_kvm = || std::fs::File::options().read(true).write(true).open("/dev/kvm").is_ok();
@@ -65,8 +71,7 @@ impl Accelerator {
 
 /// Whether this machine has QEMU.
 pub fn is_installed() -> bool {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(PROGRAM).exists())
+    crate::program::find(PROGRAM).is_some()
 }
 
 /// Name under which a disk is served.
@@ -81,7 +86,7 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
     let mut line = Line::default();
     line.add("-name", format!("guest={vm}"));
     line.add("-uuid", uuid(hardware.uuid));
-    let accel = if accelerator == Accelerator::Kvm { "kvm" } else { "tcg" };
+    let accel = accelerator.name();
     let mut machine = format!("{},accel={accel}", hardware.machine);
     if let Firmware::Uefi { .. } = hardware.firmware {
         let code = json!({"driver": "file", "node-name": "firmware", "filename": UEFI, "read-only": true});
@@ -90,12 +95,7 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
         machine += &format!(",pflash0=firmware,pflash1={VARIABLES}");
     }
     line.add("-machine", machine);
-    let cpu = match (hardware.cpu, accelerator) {
-        (CpuModel::Common, _) => COMMON_CPU,
-        (CpuModel::Host, Accelerator::Kvm) => "host",
-        (CpuModel::Host, Accelerator::Tcg) => "max",
-    };
-    line.add("-cpu", cpu);
+    line.add("-cpu", cpu(hardware.cpu, accelerator));
     line.add("-smp", format!("cpus={0},sockets=1,cores={0},threads=1", hardware.cpus));
     line.add("-m", format!("size={}M", hardware.memory_mib));
     for flag in ["-S", "-nodefaults", "-no-user-config"] {
@@ -181,6 +181,17 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
         line.add("-incoming", "defer");
     }
     line.0
+}
+
+/// The names of processor models differ between KVM and emulation; flags do not.
+fn cpu(model: CpuModel, accelerator: Accelerator) -> String {
+    let flags: String = model.flags().map(|flag| format!(",+{flag}")).collect();
+    match (model, accelerator) {
+        (CpuModel::Host, Accelerator::Kvm) => "host".to_owned(),
+        (CpuModel::Host, Accelerator::Tcg) => "max".to_owned(),
+        // Without `enforce`, QEMU drops what the machine lacks, even from a guest that arrives and uses it.
+        _ => format!("qemu64{flags},-svm,enforce"),
+    }
 }
 
 #[derive(Default)]
@@ -271,6 +282,14 @@ mod tests {
                 ..Hardware::new(0x1234_5678_9abc_def0_1122_3344_5566_7788)
             },
         }
+    }
+
+    #[test]
+    fn processors_have_their_flags_or_do_not_start() {
+        let common = "qemu64,+aes,+cx16,+lahf-lm,+pclmulqdq,+popcnt,+sse4.1,+sse4.2,+ssse3,-svm,enforce";
+        assert_eq!(cpu(CpuModel::Common, Accelerator::Kvm), common);
+        let v3 = cpu(CpuModel::V3, Accelerator::Kvm);
+        assert!(v3.contains(",+avx2,") && !v3.contains("avx512") && v3.ends_with(",enforce"), "{v3}");
     }
 
     #[test]

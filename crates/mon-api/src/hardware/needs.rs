@@ -1,0 +1,52 @@
+//! What a machine must have for a VM.
+
+use super::{Firmware, Hardware, MachineType};
+use cairn_ha::Feature;
+use std::collections::BTreeSet;
+
+/// One thing that a VM needs, and a machine may have.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Need {
+    /// A QEMU that starts.
+    Qemu,
+    /// A machine type of QEMU.
+    Machine(MachineType),
+    /// One of [`super::CpuModel::flags`].
+    CpuFlag(&'static str),
+    /// The files of OVMF.
+    Uefi,
+    /// The program `nft`.
+    Nft,
+    /// The program `ip`.
+    Ip,
+    /// The kernel's support for taps and their fence, and the right to use it.
+    Taps,
+}
+
+impl From<Need> for Feature {
+    /// Monitors and agents of different releases compare these words, so they never change.
+    fn from(need: Need) -> Feature {
+        match need {
+            Need::Qemu => Feature::new("QEMU"),
+            Need::Machine(machine) => format!("QEMU machine type {machine}").into(),
+            Need::CpuFlag(flag) => format!("CPU flag {flag}").into(),
+            Need::Uefi => Feature::new("UEFI firmware (package ovmf)"),
+            Need::Nft => Feature::new("nft (package nftables)"),
+            Need::Ip => Feature::new("ip (package iproute2)"),
+            Need::Taps => Feature::new("access to nftables and /dev/net/tun"),
+        }
+    }
+}
+
+impl Hardware {
+    /// What its machine must have, besides memory and bridges.
+    pub fn needs(&self) -> BTreeSet<Feature> {
+        let mut needs = vec![Need::Qemu, Need::Machine(self.machine.clone())];
+        needs.extend(self.cpu.flags().map(Need::CpuFlag));
+        needs.extend((self.firmware != Firmware::Bios).then_some(Need::Uefi));
+        if !self.bridges().is_empty() {
+            needs.extend([Need::Nft, Need::Ip, Need::Taps]);
+        }
+        needs.into_iter().map(Feature::from).collect()
+    }
+}
