@@ -1,7 +1,9 @@
 //! The images of a VM: its disks, served to QEMU, and the files that QEMU reads when it starts.
 
+mod patient;
+
 use crate::error::StartError;
-use crate::qemu::command::{DISKS, INITRD, KERNEL, UEFI_VARIABLES, VARIABLES, disk_name};
+use crate::qemu::command::{DISKS, INITRD, KERNEL, NVRAM, UEFI_VARIABLES, VARIABLES, disk_name};
 use crate::qemu::growth::show_size;
 use crate::qemu::qmp::Qmp;
 use crate::run_dir::RunDir;
@@ -10,15 +12,17 @@ use cairn_client::image::{Image, ImageError, LockPolicy, OpenMode, Piece};
 use cairn_client::{Client, ObjectIo, Pool};
 use cairn_gateway::nbd::{Export, Listener, Server};
 use cairn_gateway::{Gated, ImageDevice, Valve};
+use cairn_ha::Halt;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{DiskKind, Firmware, ImageId};
-use futures_util::future::try_join_all;
+use futures_util::future::{FutureExt, join_all, try_join_all};
+use patient::Patient;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -86,6 +90,7 @@ pub struct Disks {
     images: Vec<Image<Pool>>,
     /// The right to write to them.
     pub writing: Writing,
+    halt: watch::Receiver<Option<Halt>>,
     stop: oneshot::Sender<()>,
     server: JoinHandle<()>,
 }
@@ -108,6 +113,9 @@ impl Disks {
         }
         let (mut exports, mut images, mut growable) = (Vec::new(), Vec::new(), Vec::new());
         let valve = Valve::default();
+        let (halts, halt) = watch::channel(None);
+        let (stop, stopped) = oneshot::channel::<()>();
+        let (stopped, mut servers) = (async { drop(stopped.await) }.boxed().shared(), Vec::new());
         for (name, image, is_read_only) in served {
             let mode = match is_read_only {
                 true => OpenMode::ReadOnly,
@@ -127,8 +135,15 @@ impl Disks {
                 let shown = AtomicU64::new(if is_running { 0 } else { opened.size() });
                 growable.push(Arc::new(GrowableDisk { name: name.clone(), image: opened.clone(), shown }));
             }
-            let device = Arc::new(Gated::new(ImageDevice::new(opened.clone()), &valve));
-            exports.push(Export { name, description: image.name.clone(), device });
+            let device = Gated::new(ImageDevice::new(opened.clone()), &valve);
+            let description = image.name.clone();
+            if name == VARIABLES {
+                let device = Arc::new(Patient { device, halt: halts.clone() });
+                let server = Server::new(vec![Export { name, description, device }])?;
+                servers.push(server.run(Listener::unix(&run.file(NVRAM))?, stopped.clone()).boxed());
+            } else {
+                exports.push(Export { name, description, device: Arc::new(device) });
+            }
             images.push(opened);
         }
         if let Some(kernel) = &hardware.kernel {
@@ -137,20 +152,20 @@ impl Disks {
                 copy(client, initrd, &run.file(INITRD)).await?;
             }
         }
-        let (stop, stopped) = oneshot::channel::<()>();
-        let stopped = async { drop(stopped.await) };
-        let server = match exports.is_empty() {
-            true => tokio::spawn(stopped),
-            false => {
-                let (server, listener) = (Server::new(exports)?, Listener::unix(&run.file(DISKS))?);
-                tokio::spawn(server.serve(listener, Box::pin(stopped)))
-            }
-        };
+        if !exports.is_empty() {
+            servers.push(Server::new(exports)?.serve(Listener::unix(&run.file(DISKS))?, stopped.boxed()));
+        }
+        let server = tokio::spawn(join_all(servers).map(drop));
         if !is_running {
             valve.open();
         }
         let writable = images.iter().filter(|image| !image.is_read_only()).cloned().collect();
-        Ok(Disks { growable, images, writing: Writing { images: writable, valve }, stop, server })
+        Ok(Disks { growable, images, writing: Writing { images: writable, valve }, halt, stop, server })
+    }
+
+    /// Why a write of UEFI variables waits. QEMU does nothing else meanwhile.
+    pub fn halt(&self) -> Option<Halt> {
+        *self.halt.borrow()
     }
 
     /// Starts a task that tells the guest of a disk that has grown, if there is one.
@@ -174,7 +189,7 @@ impl Disks {
     /// Finishes the requests in progress and releases the locks.
     pub async fn close(self) {
         let close = async {
-            drop(self.stop);
+            drop((self.stop, self.halt));
             let _ = self.server.await;
             for image in self.images {
                 if let Err(error) = image.close().await {

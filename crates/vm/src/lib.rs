@@ -6,6 +6,7 @@
 //! | what | module |
 //! |---|---|
 //! | the node agent starts and finds these processes, and passes on what the monitors decided | [`control`] |
+//! | the node agent finds what the machine offers, and repairs its network | [`host`] |
 //! | the process itself | [`process`] |
 //! | its disks | `disks` |
 //! | a running guest's way to another machine | [`migration`] |
@@ -19,6 +20,9 @@ pub mod console;
 pub mod control;
 mod disks;
 mod error;
+#[doc(hidden)]
+pub mod fuzzing;
+pub mod host;
 mod lines;
 pub mod migration;
 pub mod process;

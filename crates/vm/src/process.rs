@@ -3,49 +3,44 @@
 //! Everything runs on the main thread. QEMU is killed when the thread that started it ends, and that one
 //! stays. The same thread serves the disks, so that a guest whose guard hangs does not go on either.
 
+mod attend;
 mod moves;
+mod status;
 
-use crate::console;
 use crate::control::{Action, Host, Request};
 use crate::disks::Disks;
 use crate::error::StartError;
-use crate::migration::{self, News, Receiver, Sent};
+use crate::migration::{News, Receiver, Sent};
 use crate::program::ProgramError;
-use crate::qemu::command::{Accelerator, INITRD, KERNEL, PROGRAM, QMP, arguments, has_uefi};
-use crate::qemu::network::{Gate, Port, connect, expect, ports};
-use crate::qemu::qmp::{self, Qmp};
+use crate::qemu::command::{Accelerator, PROGRAM, arguments, has_uefi};
+use crate::qemu::network::{Gate, Port, ports};
+use crate::qemu::qmp::Qmp;
 use crate::register::register;
 use crate::run_dir::{RunDir, Start};
+use attend::{attend, execute};
 use cairn_client::{Client, ClientOptions};
 use cairn_conf::Held;
 use cairn_core::Core;
 use cairn_ha::guard::{Effect, Event, Guard};
-use cairn_ha::{End, Guest};
+use cairn_ha::{End, Guest, Halt, Note};
 use cairn_mon_api::hardware::Firmware;
 use cairn_types::HostName;
 use moves::{Arrival, Departure};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
-use serde_json::{Value, json};
+use serde_json::Value;
+use status::Observed;
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{AbortHandle, JoinError, JoinHandle};
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// Time for the first attempt to reach the cluster. Each further one has twice as much.
 const CONNECT_PATIENCE: Duration = Duration::from_millis(700);
 const CONNECT_PATIENCE_MAX: Duration = Duration::from_secs(30);
-/// Pause before the next attempt to reach a QEMU that has just been started.
-const QMP_INTERVAL: Duration = Duration::from_millis(5);
-/// Longest wait for an answer of QEMU. It gives none while it waits for a disk.
-const QMP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest time between QEMU's last event and its end.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Pause after which a guest goes on that was stopped by an error of a disk, such as a full pool.
-const DISK_RETRY: Duration = Duration::from_secs(5);
 /// Interval at which the sizes of the disks are compared with those that the guest knows.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -72,6 +67,20 @@ enum Input {
     Migration(String),
     /// The guest's processors were stopped.
     Stopped,
+    /// They run again.
+    Resumed,
+    /// QEMU's answer to `query-status`.
+    State(Value),
+    /// The guest waits after an error of a disk, or not any more.
+    Disk(Option<Halt>),
+    /// The guest's kernel has panicked, or was reset.
+    Panicked(bool),
+    /// The fence is back, or why it is missing.
+    Fence(Result<(), String>),
+    /// Why the guest, or its migration, is about to end.
+    Error(String),
+    /// Why the guest cannot be sent.
+    NotSent(String),
     /// Something for the guard.
     Guard(Event),
 }
@@ -107,6 +116,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         departure: None,
         is_handed_over: false,
         is_paused: false,
+        observed: Observed::default(),
         ended: None,
     };
     let mut growth = interval(GROWTH_INTERVAL);
@@ -131,6 +141,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
             }
             () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
         };
+        host.report_status(driver.status());
         if let Some(event) = event {
             driver.handle(event, &host);
         }
@@ -143,6 +154,9 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
                 disks.close().await;
             }
             tracing::info!(?how, "the VM has ended");
+            if let Some(Err(error)) = driver.observed.error.as_ref().map(|why| driver.run.set_error(why)) {
+                tracing::error!(%error, "cannot record why the VM has ended");
+            }
             driver.run.set_guest(Guest::Ended(how))?;
             return Ok(how);
         }
@@ -173,8 +187,9 @@ struct Driver {
     departure: Option<Departure>,
     /// The guest was stopped and its disks were given up, so that it can go on elsewhere.
     is_handed_over: bool,
-    /// The owner of a guest that moves has stopped its processors.
+    /// The owner of the guest has stopped its processors.
     is_paused: bool,
+    observed: Observed,
     ended: Option<End>,
 }
 
@@ -200,6 +215,9 @@ impl Driver {
             Input::Started(qmp) => {
                 tracing::info!("the guest runs");
                 self.qmp = Some(qmp);
+                if !self.arrival.is_expected {
+                    self.watch_fence();
+                }
                 Some(Event::Started)
             }
             Input::Rejected(why) => {
@@ -208,7 +226,7 @@ impl Driver {
                     false => tracing::error!("the guest lost its disks and is killed: {why}"),
                 }
                 self.gate.silence();
-                self.signal(Signal::KILL);
+                self.fail(&format!("the guest lost its disks: {why}"));
                 None
             }
             Input::Ended(how) => Some(Event::Ended(how)),
@@ -218,6 +236,7 @@ impl Driver {
                 None
             }
             Input::Ready(qmp) => {
+                self.watch_fence();
                 self.ready(qmp);
                 None
             }
@@ -229,8 +248,35 @@ impl Driver {
             Input::Migration(status) => self.follow_migration(&status),
             Input::Stopped => {
                 self.stopped();
+                self.query_state();
                 None
             }
+            Input::Resumed => {
+                self.query_state();
+                None
+            }
+            Input::State(state) => {
+                self.follow_state(&state);
+                None
+            }
+            Input::Disk(halt) => {
+                self.observed.disk = halt;
+                None
+            }
+            Input::Panicked(has_panicked) => {
+                self.observed.has_panicked = has_panicked;
+                None
+            }
+            Input::Fence(fenced) => {
+                let why = fenced.err().map(|why| format!("its network fence is missing: {why}"));
+                self.observed.unfenced = why.inspect(|why| tracing::error!("{why}")).map(Note::from);
+                Some(Event::Fence { is_intact: self.observed.unfenced.is_none() })
+            }
+            Input::Error(why) => {
+                self.report_failure(&why);
+                None
+            }
+            Input::NotSent(why) => self.not_sent(&why),
             Input::Guard(event) => Some(event),
         }
     }
@@ -263,7 +309,7 @@ impl Driver {
                         self.gate.announce(qmp.clone());
                     }
                 }
-                Effect::ShutDown => self.command("system_powerdown", None),
+                Effect::ShutDown => self.press_power_button(),
                 Effect::Kill => self.kill(),
                 Effect::Report(Guest::Ended(how)) => self.ended = Some(how),
                 Effect::Report(guest) => {
@@ -328,11 +374,12 @@ impl Driver {
     fn spawn(&mut self) -> Result<(), StartError> {
         let accelerator = Accelerator::select();
         tracing::info!(?accelerator, "starting QEMU");
+        self.observed.is_emulated = accelerator.is_fallback();
         let mut command = Command::new(PROGRAM);
         let is_incoming = self.arrival.is_expected;
         command.args(arguments(&self.start, accelerator, is_incoming)).current_dir(self.run.path());
-        // QEMU inherits the lock of this run as its standard input, and the log.
-        command.stdin(Stdio::inherit());
+        // QEMU inherits the lock of this run as its standard input.
+        command.stdin(Stdio::inherit()).stderr(Stdio::piped());
         let parent = Some(rustix::process::getpid());
         let follow = move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
@@ -384,22 +431,26 @@ impl Driver {
             Action::Pause => "stop",
             Action::Resume => "cont",
         };
-        self.command(command, Some(answer));
-    }
-
-    /// Has QEMU execute a command, and passes the result on.
-    fn command(&self, command: &'static str, answer: Option<oneshot::Sender<Result<(), String>>>) {
         let qmp = self.qmp.clone();
         tokio::spawn(async move {
             let done = match qmp {
                 Some(qmp) => execute(&qmp, command).await.map(drop),
                 None => Err("the guest does not run yet".to_owned()),
             };
-            match (answer, done) {
-                // Whoever asked may have gone.
-                (Some(answer), done) => drop(answer.send(done)),
-                (None, Err(error)) => tracing::warn!("{error}"),
-                (None, Ok(())) => {}
+            // Whoever asked may have gone.
+            let _ = answer.send(done);
+        });
+    }
+
+    /// A paused guest would not notice the button.
+    fn press_power_button(&self) {
+        let Some(qmp) = self.qmp.clone() else { return };
+        let resume = self.is_paused.then_some("cont");
+        tokio::spawn(async move {
+            for command in resume.into_iter().chain(["system_powerdown"]) {
+                if let Err(error) = execute(&qmp, command).await {
+                    tracing::warn!("{error}");
+                }
             }
         });
     }
@@ -425,145 +476,6 @@ async fn connect_client(options: &ClientOptions) -> Client {
 }
 
 fn cannot_start(error: &StartError) -> Event {
-    // The agent looks for the last error of this kind.
     tracing::error!("cannot start the VM: {error}");
     Event::Ended(End::Failed)
-}
-
-async fn execute(qmp: &Qmp, command: &str) -> Result<Value, String> {
-    match timeout(QMP_TIMEOUT, qmp.execute(command, json!({}))).await {
-        Ok(done) => done.map_err(|error| error.to_string()),
-        Err(_) => Err(format!("QEMU does not answer to {command}; its disks may wait")),
-    }
-}
-
-/// Brings a guest up, and stays with it until QEMU is gone.
-async fn attend(
-    mut child: Child,
-    qemu: &Held,
-    run: &RunDir,
-    ports: &[Port],
-    inputs: &mpsc::UnboundedSender<Input>,
-    is_incoming: bool,
-) -> End {
-    let mut end = tokio::task::spawn_blocking(move || child.wait());
-    let up = tokio::select! {
-        up = bring_up(run, ports, is_incoming) => up,
-        // It ended before it could be reached. The log has its last words.
-        status = &mut end => {
-            tracing::error!("cannot start the VM: QEMU has ended: {}", describe(status));
-            return End::Failed;
-        }
-    };
-    let (how, patience) = match up {
-        Ok((qmp, events)) => {
-            let up = if is_incoming { Input::Ready } else { Input::Started };
-            let _ = inputs.send(up(qmp.clone()));
-            // After its last event it closes its disks.
-            (follow(&qmp, events, inputs).await, CLOSE_TIMEOUT)
-        }
-        Err(error) => {
-            tracing::error!("cannot start the VM: {error}");
-            (End::Failed, Duration::ZERO)
-        }
-    };
-    let status = match timeout(patience, &mut end).await {
-        Ok(status) => status,
-        Err(_) => {
-            if let Err(error) = qemu.signal(Signal::KILL) {
-                tracing::error!(%error, "cannot kill QEMU");
-            }
-            end.await
-        }
-    };
-    tracing::info!("QEMU has ended: {}", describe(status));
-    how
-}
-
-fn describe(status: Result<io::Result<ExitStatus>, JoinError>) -> String {
-    match status {
-        Ok(Ok(status)) => status.to_string(),
-        Ok(Err(error)) => error.to_string(),
-        Err(error) => error.to_string(),
-    }
-}
-
-async fn bring_up(
-    run: &RunDir,
-    ports: &[Port],
-    is_incoming: bool,
-) -> Result<(Arc<Qmp>, mpsc::Receiver<qmp::Event>), StartError> {
-    let (qmp, events) = loop {
-        match Qmp::connect(&run.file(QMP)).await {
-            Ok(connected) => break connected,
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused) =>
-            {
-                sleep(QMP_INTERVAL).await;
-            }
-            Err(error) => return Err(StartError::Reach(error)),
-        }
-    };
-    console::start(run).await.map_err(StartError::Reach)?;
-    match is_incoming {
-        true => {
-            expect(ports).await?;
-            migration::wait(&qmp).await?;
-        }
-        false => {
-            connect(ports).await?;
-            qmp.execute("cont", json!({})).await?;
-        }
-    }
-    // They are in the memory of the guest now.
-    for copy in [KERNEL, INITRD] {
-        let _ = std::fs::remove_file(run.file(copy));
-    }
-    Ok((Arc::new(qmp), events))
-}
-
-/// Follows the events of a guest until QEMU ends, and returns how it ended.
-async fn follow(
-    qmp: &Qmp,
-    mut events: mpsc::Receiver<qmp::Event>,
-    inputs: &mpsc::UnboundedSender<Input>,
-) -> End {
-    let (mut how, mut retries) = (End::Failed, false);
-    loop {
-        let event = tokio::select! {
-            event = events.recv() => event,
-            () = sleep(DISK_RETRY), if retries => {
-                retries = retry(qmp).await;
-                continue;
-            }
-        };
-        let Some(qmp::Event { name, data }) = event else { return how };
-        match name.as_str() {
-            "SHUTDOWN" => {
-                tracing::info!(reason = %data["reason"], "the guest shuts down");
-                how = if data["reason"] == "guest-shutdown" { End::ShutDown } else { End::Failed };
-            }
-            "BLOCK_IO_ERROR" => {
-                tracing::warn!(disk = %data["node-name"], reason = %data["reason"], "the guest waits for a disk");
-                retries = true;
-            }
-            "MIGRATION" => {
-                let status = data["status"].as_str().unwrap_or_default().to_owned();
-                let _ = inputs.send(Input::Migration(status));
-            }
-            "STOP" => drop(inputs.send(Input::Stopped)),
-            _ => {}
-        }
-    }
-}
-
-/// Lets a guest go on that was stopped by an error of a disk. Returns whether it still has to wait.
-async fn retry(qmp: &Qmp) -> bool {
-    // A frozen QEMU does not answer. A stopped guest reports no further error that would begin this again.
-    let Ok(status) = execute(qmp, "query-status").await else { return true };
-    let is_stopped = status["status"] == "io-error";
-    if is_stopped && let Err(why) = execute(qmp, "cont").await {
-        tracing::debug!(why, "the guest cannot go on yet");
-    }
-    is_stopped
 }

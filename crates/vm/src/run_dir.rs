@@ -5,7 +5,7 @@
 //! last state, also of a VM that has ended while no agent ran.
 
 use cairn_conf::Layout;
-use cairn_ha::{End, Guest, Incarnation, VmName};
+use cairn_ha::{End, Guest, Incarnation, Note, VmName};
 use cairn_mon_api::Hardware;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -129,6 +129,16 @@ impl RunDir {
             (Guest::Ended(_), false) | (_, true) => known,
             (_, false) => Guest::Ended(End::Failed),
         }
+    }
+
+    /// Records why the guest has ended.
+    pub fn set_error(&self, why: &Note) -> io::Result<()> {
+        write_json(&self.file("error.json"), why)
+    }
+
+    /// Why the guest has ended, if its process could say so.
+    pub fn error(&self) -> Option<Note> {
+        read_json(&self.file("error.json")).ok()
     }
 
     /// Removes the directory.

@@ -1,8 +1,8 @@
 //! The end of a VM's process.
 
-use super::{Message, Request, SOCKET, known, lines, send};
+use super::{Message, Request, SOCKET, decode_request, lines, send};
 use crate::run_dir::RunDir;
-use cairn_ha::Guest;
+use cairn_ha::{Guest, Status};
 use std::io;
 use std::time::Duration;
 use tokio::net::{UnixListener, UnixStream};
@@ -27,6 +27,7 @@ pub struct Asked {
 pub struct Host {
     requests: mpsc::Receiver<Asked>,
     guest: watch::Sender<Guest>,
+    status: watch::Sender<Status>,
 }
 
 impl Host {
@@ -35,10 +36,13 @@ impl Host {
         let listener = UnixListener::bind(run.file(SOCKET))?;
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
         let (guest, shown) = watch::channel(Guest::Starting);
+        let (status, observed) = watch::channel(Status::default());
         tokio::spawn(async move {
             loop {
                 match listener.accept().await {
-                    Ok((stream, _)) => drop(tokio::spawn(serve(stream, sender.clone(), shown.clone()))),
+                    Ok((stream, _)) => {
+                        drop(tokio::spawn(serve(stream, sender.clone(), shown.clone(), observed.clone())))
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a connection");
                         tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -46,7 +50,7 @@ impl Host {
                 }
             }
         });
-        Ok(Host { requests, guest })
+        Ok(Host { requests, guest, status })
     }
 
     /// Waits for the next request.
@@ -62,10 +66,22 @@ impl Host {
     pub fn report(&self, guest: Guest) {
         self.guest.send_replace(guest);
     }
+
+    /// Tells the agent what is wrong with the guest, if that has changed.
+    pub fn report_status(&self, status: Status) {
+        if *self.status.borrow() != status {
+            self.status.send_replace(status);
+        }
+    }
 }
 
-async fn serve(stream: UnixStream, requests: mpsc::Sender<Asked>, guest: watch::Receiver<Guest>) {
-    if let Err(error) = converse(stream, requests, guest).await {
+async fn serve(
+    stream: UnixStream,
+    requests: mpsc::Sender<Asked>,
+    guest: watch::Receiver<Guest>,
+    status: watch::Receiver<Status>,
+) {
+    if let Err(error) = converse(stream, requests, guest, status).await {
         tracing::warn!(%error, "lost a connection to the node agent");
     }
 }
@@ -74,13 +90,20 @@ async fn converse(
     stream: UnixStream,
     requests: mpsc::Sender<Asked>,
     mut guest: watch::Receiver<Guest>,
+    mut status: watch::Receiver<Status>,
 ) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut lines = lines(read);
     guest.mark_changed();
+    status.mark_changed();
+    let mut sends_status = false;
     loop {
         tokio::select! {
             biased;
+            Ok(()) = status.changed(), if sends_status => {
+                let status = status.borrow_and_update().clone();
+                send(&mut write, &Message::Status(status)).await?;
+            }
             changed = guest.changed() => {
                 if changed.is_err() {
                     return Ok(());
@@ -90,12 +113,13 @@ async fn converse(
             }
             line = lines.next() => {
                 let Some(line) = line? else { return Ok(()) };
-                let Some(request) = known(line) else {
+                let Some((request, wants_status)) = decode_request(line) else {
                     let why = "the VM's process has another version of cairn, without this request: move the VM, or \
                                stop and start it";
                     send(&mut write, &Message::Failed(why.to_owned())).await?;
                     continue;
                 };
+                sends_status |= wants_status;
                 let (answer, answered) = oneshot::channel();
                 if requests.send(Asked { request, answer }).await.is_err() {
                     return Ok(());

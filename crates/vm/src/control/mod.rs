@@ -14,9 +14,11 @@ pub use processes::Processes;
 
 use crate::lines::Lines;
 use cairn_core::Steady;
-use cairn_ha::{Guest, Order};
+use cairn_ha::{Guest, Order, Status};
+use cairn_types::VariantSince;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use std::io;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -61,10 +63,36 @@ enum Message {
     Done,
     /// The oldest request without an answer has failed, for this reason.
     Failed(String),
+    /// What is wrong with the guest, at first and after each change. Only for an agent that asks, since one of 0.1.0 would
+    /// close the connection.
+    #[serde(with = "VariantSince::<2>")]
+    Status(Status),
+}
+
+/// Writes [`Request::Order`] so that every release reads it, since it carries the lease. They all ignore unknown members.
+fn encode_order(order: Order, until: Steady) -> Value {
+    let (order, timeout_s) = match order {
+        Order::ShutDownWithin(timeout_s) => (Order::ShutDown, Some(timeout_s)),
+        order => (order, None),
+    };
+    json!({"Order": {"order": order, "until": until, "timeout_s": timeout_s, "wants_status": true}})
+}
+
+/// Returns a request, and whether its sender wants [`Message::Status`].
+fn decode_request(document: Value) -> Option<(Request, bool)> {
+    let more = &document["Order"];
+    let (timeout_s, wants_status) = (known(more["timeout_s"].clone()), more["wants_status"] == true);
+    let mut request = known(document)?;
+    if let (Request::Order { order: order @ Order::ShutDown, .. }, Some(timeout_s)) =
+        (&mut request, timeout_s)
+    {
+        *order = Order::ShutDownWithin(timeout_s);
+    }
+    Some((request, wants_status))
 }
 
 /// Returns `None` for a document of another release. It must not end the connection, which carries the lease.
-fn known<T: DeserializeOwned>(document: serde_json::Value) -> Option<T> {
+fn known<T: DeserializeOwned>(document: Value) -> Option<T> {
     serde_json::from_value(document).ok()
 }
 

@@ -1,11 +1,12 @@
 //! The node agent's end: starts, finds, tells and kills the processes of the VMs of a machine.
 
-use super::{Action, Message, Request, SOCKET, known, lines, send};
+use super::{Action, Message, Request, SOCKET, encode_order, known, lines, send};
+use crate::program::describe_end;
 use crate::run_dir::{RunDir, Start, boot_id};
 use cairn_conf::Layout;
 use cairn_core::Steady;
 use cairn_ha::agent::Event;
-use cairn_ha::{Guest, Incarnation, Order, VmName};
+use cairn_ha::{End, Guest, Incarnation, Note, Order, Status, VmName};
 use cairn_mon_api::Hardware;
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use std::collections::BTreeMap;
@@ -130,18 +131,24 @@ impl Processes {
         tokio::spawn(keep_telling(socket, incarnation, told, events.clone()));
         // One thread for each VM: the kernel has no other way to wait for a lock.
         let wait = move || {
-            if let Some(mut child) = child
-                && let Err(error) = child.wait()
-            {
-                tracing::error!(%incarnation, %error, "cannot wait for the process of a VM");
-            }
+            let end = child.map(|mut child| format!("the VM's process {}", describe_end(child.wait())));
             if let Err(error) = run.wait_for_end() {
                 tracing::error!(%incarnation, %error, "cannot watch the process of a VM");
                 return;
             }
-            let _ = events.send(Event::Guest { incarnation, guest: run.guest(false) });
+            let guest = run.guest(false);
+            if guest == Guest::Ended(End::Failed) {
+                let status = Status { error: run.error().or(end.map(Note::from)), ..Status::default() };
+                let _ = events.send(Event::Status { incarnation, status });
+            }
+            let _ = events.send(Event::Guest { incarnation, guest });
         };
         std::thread::Builder::new().name(format!("vm-{incarnation}")).spawn(wait).map(drop)
+    }
+
+    /// Why a VM has failed, if its process could say so.
+    pub fn error(&self, incarnation: Incarnation) -> Option<Note> {
+        self.run_dir(incarnation).error()
     }
 
     /// Passes an order on. The event `Handled` follows.
@@ -199,7 +206,7 @@ async fn act(socket: PathBuf, action: Action) -> io::Result<()> {
     send(&mut write, &Request::Act(action)).await?;
     while let Some(message) = lines.next().await? {
         match known(message) {
-            Some(Message::Guest(_)) | None => {}
+            Some(Message::Guest(_) | Message::Status(_)) | None => {}
             Some(Message::Done) => return Ok(()),
             Some(Message::Failed(why)) => return Err(io::Error::other(why)),
         }
@@ -242,13 +249,14 @@ async fn tell(
                 }
                 let newest = *orders.borrow_and_update();
                 if let Some((order, until)) = newest {
-                    send(&mut write, &Request::Order { order, until }).await?;
+                    send(&mut write, &encode_order(order, until)).await?;
                 }
             }
             line = lines.next() => {
                 let Some(line) = line? else { return Ok(()) };
                 let event = match known(line) {
                     Some(Message::Guest(guest)) => Event::Guest { incarnation, guest },
+                    Some(Message::Status(status)) => Event::Status { incarnation, status },
                     Some(Message::Done | Message::Failed(_)) => Event::Handled { incarnation },
                     None => continue,
                 };

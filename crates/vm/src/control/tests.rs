@@ -46,6 +46,10 @@ async fn a_new_agent_finds_a_running_vm_and_learns_how_it_ends() {
     assert_eq!(asked.request, Request::Order { order: Order::Keep, until: Steady(5) });
     asked.answer.send(Ok(())).unwrap();
     assert_eq!(next(&mut events).await, Event::Handled { incarnation: SEVEN });
+    assert_eq!(next(&mut events).await, Event::Status { incarnation: SEVEN, status: Status::default() });
+    let status = Status { halt: Some(cairn_ha::Halt::Paused), ..Status::default() };
+    host.report_status(status.clone());
+    assert_eq!(next(&mut events).await, Event::Status { incarnation: SEVEN, status });
 
     let reset = tokio::spawn(processes.act(&"web".parse().unwrap(), Action::Reset));
     let asked = host.next().await;
@@ -84,6 +88,8 @@ async fn a_process_that_hangs_is_killed_with_its_children() {
         rustix::process::Pid::from_raw(std::fs::read_to_string(run.file("pid")).unwrap().parse().unwrap());
     assert_eq!(rustix::process::getsid(pid).ok(), pid);
     processes.kill(SEVEN).unwrap();
+    let Event::Status { status, .. } = next(&mut events).await else { panic!("the cause comes first") };
+    assert!(status.error.unwrap().to_string().starts_with("the VM's process was killed"));
     let guest = Guest::Ended(End::Failed);
     assert_eq!(next(&mut events).await, Event::Guest { incarnation: SEVEN, guest });
     assert!(!run.is_alive().unwrap());
@@ -145,7 +151,20 @@ async fn an_unknown_request_fails_and_the_lease_goes_on() {
     );
     let order = Request::Order { order: Order::Keep, until: Steady(5) };
     send(&mut write, &order).await.unwrap();
-    assert_eq!(host.next().await.request, order);
+    let asked = host.next().await;
+    assert_eq!(asked.request, order);
+    asked.answer.send(Ok(())).unwrap();
+    assert_eq!(lines.next().await.unwrap(), Some(Message::Done));
+    // That was the order of an older agent, which gets no status.
+    host.report(Guest::Running);
+    assert_eq!(lines.next().await.unwrap(), Some(Message::Guest(Guest::Running)));
+}
+
+#[test]
+fn an_older_process_shuts_down_without_the_timeout() {
+    let (order, until) = (Order::ShutDownWithin(9), Steady(5));
+    assert_eq!(known(encode_order(order, until)), Some(Request::Order { order: Order::ShutDown, until }));
+    assert_eq!(decode_request(encode_order(order, until)), Some((Request::Order { order, until }, true)));
 }
 
 #[tokio::test]

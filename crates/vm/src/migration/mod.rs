@@ -7,10 +7,12 @@
 //! The two processes have two connections: one for [`Message`]s, and one that carries QEMU's stream as it is. Each
 //! proves by its certificate that it belongs to a machine of the cluster.
 
+mod converge;
 mod link;
 mod receive;
 mod send;
 
+pub(crate) use converge::{PATIENCE, converge};
 pub use link::{Link, News};
 pub use receive::{Receiver, receive};
 pub use send::{Sent, begin, cancel, finish, prepare, progress, resume, settle, wait};
@@ -19,7 +21,7 @@ use crate::qemu::command::Accelerator;
 use cairn_client::{Client, ClientError};
 use cairn_mon_api::{Hardware, Query, Reading};
 use cairn_mon_client::CallError;
-use cairn_types::HostName;
+use cairn_types::{HostName, UnitSince};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
@@ -47,6 +49,9 @@ pub enum Message {
     Failed(String),
     /// The guest does not run here any more. What is sent to it should reach the other machine.
     Stopped,
+    /// The guest's kernel has panicked. QEMU does not remember that.
+    #[serde(with = "UnitSince::<2>")]
+    Panicked,
 }
 
 /// The reason why a guest cannot be sent or received.
@@ -73,6 +78,17 @@ pub enum MoveError {
     /// Its processors are those of its machine.
     #[error("its processors have all that those of this machine have; the other machine may lack some")]
     HostCpu,
+    /// QEMU waits to write UEFI variables, and takes no commands.
+    #[error("{0}; `cairn health` shows more")]
+    Halted(cairn_ha::Halt),
+    /// Nothing was sent for so many seconds.
+    #[error("nothing was sent for {0} s; check the network between the machines, and `cairn health`")]
+    Stalled(u64),
+    /// The deadline has passed, after so many seconds.
+    #[error(
+        "after {0} s the guest still changes its memory faster than the network carries it; retry when it is less busy, or pause it first"
+    )]
+    TooBusy(u64),
     /// QEMU rejected a command.
     #[error(transparent)]
     Qmp(#[from] crate::qemu::qmp::QmpError),

@@ -1,9 +1,10 @@
 //! The end from which a guest leaves.
 
+use super::converge::DOWNTIME_MIN_MS;
 use super::link::uri;
 use super::{INCOMING, Link, Message, MoveError, News, OUTGOING, addresses};
 use crate::qemu::command::Accelerator;
-use crate::qemu::qmp::{Qmp, QmpError};
+use crate::qemu::qmp::{Qmp, QmpError, is_paused};
 use crate::run_dir::{RunDir, Start};
 use cairn_client::{Client, ClientOptions};
 use cairn_mon_api::hardware::CpuModel;
@@ -17,8 +18,6 @@ use tokio::time::{sleep, timeout};
 
 /// Longest time until the other machine has the disks and QEMU ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
-/// QEMU stops the guest when it can send the rest in this time, in milliseconds.
-const DOWNTIME_MAX_MS: u64 = 20;
 /// Highest speed in bytes per second. QEMU's own limit is lower than that of fast networks.
 const BANDWIDTH_MAX: u64 = 4 << 30;
 /// Pause before the next attempt to let a guest go on.
@@ -55,7 +54,7 @@ pub async fn prepare(
     let peer = EntityName::new(EntityKind::Client, migration.to.as_str()).map_err(io::Error::other)?;
     let (told, mut news) = mpsc::unbounded_channel();
     let link = Link::connect(options.identity.clone(), peer, addrs, run.file(OUTGOING), told)?;
-    let is_paused = qmp.execute("query-status", json!({})).await?["status"] == "paused";
+    let is_paused = is_paused(&qmp.execute("query-status", json!({})).await?);
     link.tell(Message::Guest {
         hardware: Box::new(start.hardware.clone()),
         accelerator: Accelerator::select(),
@@ -76,10 +75,14 @@ pub async fn prepare(
 /// QEMU sometimes misses a change to the memory if it looks for changes while it emulates processors: one of thirty moves
 /// damaged a guest. Without any downtime allowed, QEMU 7 sends everything once, and looks when the guest is stopped.
 pub async fn begin(qmp: &Qmp, accelerator: Accelerator) -> Result<(), QmpError> {
+    begin_at(qmp, accelerator, BANDWIDTH_MAX).await
+}
+
+pub(super) async fn begin_at(qmp: &Qmp, accelerator: Accelerator, bytes_per_s: u64) -> Result<(), QmpError> {
     let on = ["events", "return-path", "pause-before-switchover", "auto-converge"];
     set_capabilities(qmp, &on).await?;
-    let downtime_ms = if accelerator == Accelerator::Tcg { 0 } else { DOWNTIME_MAX_MS };
-    let limits = json!({"downtime-limit": downtime_ms, "max-bandwidth": BANDWIDTH_MAX});
+    let downtime_ms = if accelerator == Accelerator::Tcg { 0 } else { DOWNTIME_MIN_MS };
+    let limits = json!({"downtime-limit": downtime_ms, "max-bandwidth": bytes_per_s});
     qmp.execute("migrate-set-parameters", limits).await?;
     qmp.execute("migrate", json!({"uri": uri(OUTGOING)})).await.map(drop)
 }

@@ -2,7 +2,7 @@
 
 use super::{Driver, Input, cannot_start, connect_client};
 use crate::error::StartError;
-use crate::migration::{self, Link, Message, MoveError, News, Receiver};
+use crate::migration::{self, Link, Message, MoveError, News, PATIENCE, Receiver};
 use crate::qemu::command::Accelerator;
 use crate::qemu::network::{Gate, attract, ports};
 use crate::qemu::qmp::Qmp;
@@ -10,18 +10,17 @@ use cairn_ha::guard::Event;
 use cairn_ha::{Command, End};
 use cairn_mon_api::{Request, VmCommand};
 use cairn_mon_client::CallError;
-use rustix::process::Signal;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-/// Time between two looks at how far a guest is.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Progress below this is not worth telling, in percent.
 const PROGRESS_MIN: u8 = 5;
+/// The cause of a failed migration travels through the agent, and should reach the monitors before its end does.
+const CAUSE_AHEAD: Duration = Duration::from_millis(500);
 /// Pause before the monitors are asked again.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -71,6 +70,7 @@ impl Driver {
                 Ok(receiver) => Input::Receiving(client, receiver),
                 Err(error) => {
                     tracing::error!("cannot wait for the VM: {error}");
+                    let _ = inputs.send(Input::Error(error.to_string()));
                     Input::Ended(End::Failed)
                 }
             };
@@ -102,14 +102,18 @@ impl Driver {
                 let ports = self.ports.clone();
                 tokio::spawn(async move { attract(&ports).await });
             }
+            News::Message(Message::Panicked) => self.observed.has_panicked = true,
             News::Message(Message::Ready) => {}
-            News::Message(Message::Failed(why)) => tracing::warn!("the other machine: {why}"),
+            News::Message(Message::Failed(why)) => {
+                tracing::warn!("the other machine: {why}");
+                self.note_error(&MoveError::Refused(why).to_string());
+            }
             // It is over when the guest has moved.
             News::Lost(error) if self.arrival.is_expected && !self.arrival.is_complete => {
                 tracing::warn!("lost the connection with the other machine: {error}");
-                match self.qemu {
-                    Some(_) => self.signal(Signal::KILL),
-                    None => return Some(Event::Ended(End::Failed)),
+                self.fail(&format!("lost the connection with the other machine: {error}"));
+                if self.qemu.is_none() {
+                    return Some(Event::Ended(End::Failed));
                 }
             }
             News::Lost(error) => tracing::info!("the connection with the other machine is closed: {error}"),
@@ -118,10 +122,15 @@ impl Driver {
     }
 
     /// Reports why a VM cannot start here, also to the machine from which it was to come.
-    pub(super) fn cannot_receive(&self, error: &StartError) -> Event {
-        if let Some(link) = &self.arrival.link {
-            link.tell(Message::Failed(error.to_string()));
+    pub(super) fn report_failure(&mut self, why: &str) {
+        self.note_error(why);
+        if let Some(link) = self.arrival.link.as_ref().filter(|_| !self.observed.has_killed) {
+            link.tell(Message::Failed(why.to_owned()));
         }
+    }
+
+    pub(super) fn cannot_receive(&mut self, error: &StartError) -> Event {
+        self.report_failure(&error.to_string());
         cannot_start(error)
     }
 
@@ -157,6 +166,8 @@ impl Driver {
 
     /// Sends the guest to the machine that waits for it.
     pub(super) fn send(&mut self) {
+        self.observed.error = None;
+        let halt = self.disks.as_ref().and_then(|disks| disks.halt());
         if let Some(growing) = self.growing.take() {
             growing.abort();
         }
@@ -166,32 +177,47 @@ impl Driver {
         let (options, start, run) = (self.options.clone(), self.start.clone(), self.run.clone());
         let inputs = self.inputs.clone();
         let send = async move {
-            let sent = migration::prepare(&client, &options, &start, &run, &qmp).await?;
-            // The link has to be known before QEMU reports anything.
-            let _ = inputs.send(Input::Sending(sent));
+            if let Some(halt) = halt {
+                return Err(MoveError::Halted(halt));
+            }
             let accelerator = Accelerator::select();
-            migration::begin(&qmp, accelerator).await?;
+            let begin = async {
+                let sent = migration::prepare(&client, &options, &start, &run, &qmp).await?;
+                // The link has to be known before QEMU reports anything.
+                let _ = inputs.send(Input::Sending(sent));
+                Ok(migration::begin(&qmp, accelerator).await?)
+            };
+            timeout(PATIENCE, begin).await.unwrap_or(Err(MoveError::Stalled(PATIENCE.as_secs())))?;
             let mut told = 0;
-            loop {
-                sleep(PROGRESS_INTERVAL).await;
-                migration::settle(&qmp, accelerator).await?;
-                if let Some(percent) =
-                    migration::progress(&qmp).await.filter(|now| *now >= told + PROGRESS_MIN)
-                {
+            let report = |percent| {
+                if percent >= told + PROGRESS_MIN {
                     told = percent;
                     let _ = inputs.send(Input::Guard(Event::Sent(percent)));
                 }
-            }
+            };
+            migration::converge(&qmp, accelerator, PATIENCE, report).await
         };
         let inputs = self.inputs.clone();
         let task = tokio::spawn(async move {
-            let outcome: Result<(), MoveError> = send.await;
-            if let Err(error) = outcome {
-                tracing::error!("cannot move the VM: {error}");
-                let _ = inputs.send(Input::Guard(Event::NotSent));
+            if let Err(error) = send.await {
+                let _ = inputs.send(Input::Error(error.to_string()));
+                sleep(CAUSE_AHEAD).await;
+                let _ = inputs.send(Input::NotSent(error.to_string()));
             }
         });
         self.departure = Some(Departure { task: task.abort_handle(), link: None });
+    }
+
+    /// Ends a migration that has failed. QEMU would go on sending, and throttling the guest.
+    pub(super) fn not_sent(&mut self, why: &str) -> Option<Event> {
+        tracing::error!("cannot move the VM: {why}");
+        self.note_error(why);
+        let has_begun = self.departure.take().is_some_and(|departure| departure.link.is_some());
+        if has_begun && !self.is_handed_over {
+            self.cancel();
+            return None;
+        }
+        Some(Event::NotSent)
     }
 
     pub(super) fn sending(&mut self, sent: migration::Sent) {
@@ -262,6 +288,12 @@ impl Driver {
     /// Gives the disks up, and has QEMU send the rest of the guest.
     pub(super) fn hand_over(&mut self) {
         self.is_handed_over = true;
+        // Only a cluster of level 2 has guests that report a panic, so the other process knows this message.
+        if self.observed.has_panicked
+            && let Some(Departure { link: Some(link), .. }) = &self.departure
+        {
+            link.tell(Message::Panicked);
+        }
         let (Some(disks), Some(qmp)) = (&self.disks, self.qmp.clone()) else { return };
         disks.writing.hold();
         if let Some(acquiring) = self.opening.take() {

@@ -23,6 +23,8 @@ pub const SERIAL: &str = "serial";
 pub const VNC: &str = "vnc";
 /// Socket at which this process serves the disks.
 pub const DISKS: &str = "disks";
+/// Socket at which it serves the firmware's variables.
+pub(crate) const NVRAM: &str = "nvram";
 /// Name under which the firmware's variables are served.
 pub const VARIABLES: &str = "variables";
 /// Copy of the kernel.
@@ -91,7 +93,9 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
     if let Firmware::Uefi { .. } = hardware.firmware {
         let code = json!({"driver": "file", "node-name": "firmware", "filename": UEFI, "read-only": true});
         line.add("-blockdev", code);
-        line.add("-blockdev", nbd(VARIABLES, false));
+        let mut variables = nbd(VARIABLES, false);
+        variables["server"]["path"] = NVRAM.into();
+        line.add("-blockdev", variables);
         machine += &format!(",pflash0=firmware,pflash1={VARIABLES}");
     }
     line.add("-machine", machine);

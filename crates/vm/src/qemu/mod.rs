@@ -2,7 +2,9 @@
 
 mod announce;
 pub mod command;
+pub(crate) mod fence;
 pub(crate) mod growth;
+pub(crate) mod messages;
 mod netlink;
 pub mod network;
 pub mod qmp;

@@ -19,6 +19,7 @@ const LIST_ITEM: c_int = 1;
 const ELEMENT_KEY: c_int = 1;
 const ELEMENT_TIMEOUT: c_int = 4;
 const DATA_VALUE: c_int = 1;
+const RULE_TABLE: c_int = 1;
 
 /// Length of the kernel's names of network devices, with a zero at the end.
 const NAME_LEN: usize = libc::IFNAMSIZ;
@@ -56,9 +57,10 @@ fn open(protocol: c_int) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Sends messages, of which `count` are answered. The kernel has carried them out when this returns.
-fn send(mut socket: &Socket, messages: &[u8], count: usize) -> io::Result<()> {
-    let (mut buffer, mut answered) = ([0; 8192], 0);
+/// Sends messages, of which `count` are answered. The kernel has carried them out when this returns. Returns the
+/// number of objects that it has listed.
+fn send(mut socket: &Socket, messages: &[u8], count: usize) -> io::Result<usize> {
+    let (mut buffer, mut answered, mut listed) = ([0; 8192], 0, 0);
     // After a failure, more answers may have been left.
     while socket.read(&mut buffer).is_ok() {}
     socket.send(messages)?;
@@ -67,7 +69,9 @@ fn send(mut socket: &Socket, messages: &[u8], count: usize) -> io::Result<()> {
         let mut rest = &buffer[..len];
         while let Some((header, _)) = rest.split_first_chunk::<ANSWER_LEN>() {
             let [len, .., error] = header.as_chunks::<4>().0 else { break };
+            let kind = c_int::from(u16::from_ne_bytes([header[4], header[5]]));
             match i32::from_ne_bytes(*error) {
+                _ if !matches!(kind, libc::NLMSG_ERROR | libc::NLMSG_DONE) => listed += 1,
                 0 => answered += 1,
                 error => return Err(io::Error::from_raw_os_error(-error)),
             }
@@ -75,7 +79,30 @@ fn send(mut socket: &Socket, messages: &[u8], count: usize) -> io::Result<()> {
             rest = rest.get(len.next_multiple_of(4)..).unwrap_or_default();
         }
     }
-    Ok(())
+    Ok(listed)
+}
+
+fn header(family: c_int, subsystem: c_int) -> [u8; 4] {
+    let [high, low] = (subsystem as u16).to_be_bytes();
+    [family as u8, libc::NFNETLINK_V0 as u8, high, low]
+}
+
+fn text(text: &str) -> Vec<u8> {
+    [text.as_bytes(), &[0]].concat()
+}
+
+/// A message about a port in a set, with more attributes of that element.
+fn element(kind: c_int, flags: c_int, set: &str, port: &str, more: Vec<u8>) -> Vec<u8> {
+    let mut name = port.as_bytes().to_vec();
+    name.resize(NAME_LEN, 0);
+    let key = nested(ELEMENT_KEY, &attribute(DATA_VALUE, &name));
+    let content = [
+        header(libc::NFPROTO_BRIDGE, 0).to_vec(),
+        attribute(LIST_TABLE, &text(TABLE)),
+        attribute(LIST_SET, &text(set)),
+        nested(LIST_ELEMENTS, &nested(LIST_ITEM, &[key, more].concat())),
+    ];
+    message(libc::NFNL_SUBSYS_NFTABLES << 8 | kind, flags | libc::NLM_F_ACK, &content.concat())
 }
 
 /// A change of a set of ports.
@@ -98,12 +125,7 @@ impl Nftables {
 
     /// Changes a set of ports: all changes take effect at once, or none.
     pub fn change(&self, set: &str, changes: &[Change<'_>]) -> io::Result<()> {
-        let header = |family: c_int, subsystem: c_int| {
-            let [high, low] = (subsystem as u16).to_be_bytes();
-            [family as u8, libc::NFNETLINK_V0 as u8, high, low]
-        };
         let bound = |kind| message(kind, 0, &header(libc::AF_UNSPEC, libc::NFNL_SUBSYS_NFTABLES));
-        let text = |text: &str| [text.as_bytes(), &[0]].concat();
         let change = |change: &Change<'_>| {
             let (kind, flags, port, timeout) = match change {
                 Change::Add(port, timeout) => {
@@ -113,21 +135,22 @@ impl Nftables {
                 }
                 Change::Remove(port) => (libc::NFT_MSG_DELSETELEM, 0, port, Vec::new()),
             };
-            let mut name = port.as_bytes().to_vec();
-            name.resize(NAME_LEN, 0);
-            let key = nested(ELEMENT_KEY, &attribute(DATA_VALUE, &name));
-            let element = nested(LIST_ITEM, &[key, timeout].concat());
-            let content = [
-                header(libc::NFPROTO_BRIDGE, 0).to_vec(),
-                attribute(LIST_TABLE, &text(TABLE)),
-                attribute(LIST_SET, &text(set)),
-                nested(LIST_ELEMENTS, &element),
-            ];
-            message(libc::NFNL_SUBSYS_NFTABLES << 8 | kind, flags | libc::NLM_F_ACK, &content.concat())
+            element(kind, flags, set, port, timeout)
         };
         let changed: Vec<u8> = changes.iter().flat_map(change).collect();
         let batch = [bound(libc::NFNL_MSG_BATCH_BEGIN), changed, bound(libc::NFNL_MSG_BATCH_END)].concat();
-        send(&self.0, &batch, changes.len())
+        send(&self.0, &batch, changes.len()).map(drop)
+    }
+
+    pub fn contains(&self, set: &str, port: &str) -> bool {
+        send(&self.0, &element(libc::NFT_MSG_GETSETELEM, 0, set, port, Vec::new()), 1).is_ok()
+    }
+
+    /// Number of rules in [`TABLE`]; 0 if it does not exist.
+    pub fn count_rules(&self) -> io::Result<usize> {
+        let content = [header(libc::NFPROTO_BRIDGE, 0).to_vec(), attribute(RULE_TABLE, &text(TABLE))];
+        let kind = libc::NFNL_SUBSYS_NFTABLES << 8 | libc::NFT_MSG_GETRULE;
+        send(&self.0, &message(kind, libc::NLM_F_DUMP, &content.concat()), 1)
     }
 }
 
@@ -149,7 +172,7 @@ pub fn learn(port: &str, Mac(mac): Mac) -> io::Result<()> {
     neighbour.extend([libc::NTF_MASTER, 0]);
     neighbour.extend(attribute(libc::NDA_LLADDR.into(), &mac));
     let flags = libc::NLM_F_CREATE | libc::NLM_F_REPLACE | libc::NLM_F_ACK;
-    send(&open(libc::NETLINK_ROUTE)?, &message(libc::RTM_NEWNEIGH.into(), flags, &neighbour), 1)
+    send(&open(libc::NETLINK_ROUTE)?, &message(libc::RTM_NEWNEIGH.into(), flags, &neighbour), 1).map(drop)
 }
 
 #[cfg(test)]
@@ -184,6 +207,15 @@ mod tests {
         nftables.change("ports", &[Change::Remove("cvm1n0")]).unwrap();
         let left = ports();
         assert!(!left.contains("cvm1n0") && left.contains("cvm1n1"), "{left}");
+        assert_eq!(["cvm1n0", "cvm1n1"].map(|port| nftables.contains("ports", port)), [false, true]);
+
+        assert_eq!(nftables.count_rules().unwrap(), 0);
+        for table in ["bridge cairn", "bridge other", "inet cairn"] {
+            shell(&format!("nft 'table {table} {{ chain c {{ {} }}; }}'", "counter; ".repeat(200)));
+        }
+        assert_eq!(nftables.count_rules().unwrap(), 200);
+        shell("nft flush ruleset");
+        assert_eq!(nftables.count_rules().unwrap(), 0);
 
         shell(
             "ip link add br0 up type bridge; ip link add cvm1n0 type veth peer name far; ip link set far up

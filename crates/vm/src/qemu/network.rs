@@ -4,9 +4,11 @@
 //! by itself. So a guest is silent after the end of the machine's lease, even if this process hangs.
 
 use super::announce::announce_from;
-use super::netlink::{Change as Element, Nftables, TABLE, learn};
+use super::fence::{self, ADMITTED, ARRIVING, Fence};
+use super::netlink::{Change as Element, Nftables, learn};
 use super::qmp::Qmp;
 use crate::error::StartError;
+use crate::host::devices::Devices;
 use crate::program::{ProgramError, run};
 use crate::run_dir::Start;
 use cairn_core::Steady;
@@ -17,20 +19,20 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::timeout;
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 /// Beginning of the names of all ports.
-const PREFIX: &str = "cvm";
+pub(crate) const PREFIX: &str = "cvm";
 /// Entries are renewed when they have less time left than this.
 const RENEW_BEFORE: Duration = Duration::from_secs(1);
 /// Time by which an entry ends early, so that a pause before the kernel counts does not make it end late.
 const MARGIN_MIN: Duration = Duration::from_millis(50);
 /// Time after which nothing is sent any more to the port of a guest that has not arrived.
 const ARRIVAL_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Set of the ports that pass frames.
-const ADMITTED: &str = "admitted";
-/// Set of the ports that only get frames. Their guests are on their way from another machine.
-const ARRIVING: &str = "arriving";
+/// Interval at which the fence is checked: a small part of the shortest lease.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A fence that is not restored in this time counts as missing.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pauses between the announcements of a guest that is about to arrive. Its own ones follow.
 const ANNOUNCEMENTS: [Duration; 3] = [Duration::from_millis(20), Duration::from_millis(60), Duration::ZERO];
 /// Longest wait for QEMU to announce the guest.
@@ -39,25 +41,6 @@ const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Name of the port of a network card. Linux allows 15 bytes.
 pub fn port(incarnation: Incarnation, index: usize) -> String {
     format!("{PREFIX}{}n{index}", incarnation.0 % 10_000_000_000)
-}
-
-/// Rules that drop the frames of all ports outside the sets. Running them again changes nothing.
-fn rules() -> String {
-    let (table, is_silent) = (format!("bridge {TABLE}"), format!("!= @{ADMITTED} drop"));
-    let chain = |hook: &str| {
-        format!(
-            "add chain {table} {hook} {{ type filter hook {hook} priority 0; policy accept; }}\n\
-             flush chain {table} {hook}\n\
-             add rule {table} {hook} iifname \"{PREFIX}*\" iifname {is_silent}\n"
-        )
-    };
-    format!(
-        "add table {table}\nadd set {table} {ADMITTED} {{ type ifname; flags timeout; }}\n\
-         add set {table} {ARRIVING} {{ type ifname; flags timeout; }}\n{}{}\
-         add rule {table} forward oifname \"{PREFIX}*\" oifname != @{ARRIVING} oifname {is_silent}\n",
-        chain("forward"),
-        chain("input")
-    )
 }
 
 /// The port of a network card.
@@ -88,12 +71,42 @@ pub async fn connect(ports: &[Port]) -> Result<(), ProgramError> {
     if ports.is_empty() {
         return Ok(());
     }
-    run("nft", "nftables", &["-f", "-"], rules()).await?;
-    // A bridge takes the lowest address of its ports as its own. It must not change with the guests.
+    fence::install().await?;
+    attach(ports.iter().enumerate()).await
+}
+
+/// Puts ports into their bridges, with the right MTU. Each comes with its number among those of its VM. The fence must be
+/// in place.
+pub(crate) async fn attach(ports: impl Iterator<Item = (usize, &Port)>) -> Result<(), ProgramError> {
+    // A bridge takes the lowest address and the lowest MTU of its ports as its own. They must not change with the guests.
     let link = |(at, Port { name, bridge, .. }): (usize, &Port)| {
-        format!("link set dev {name} address fe:00:00:00:00:{at:02x} master {bridge} up\n")
+        let mtu = Devices::default().port_mtu(bridge).map(|mtu| format!("mtu {mtu}")).unwrap_or_default();
+        format!("link set dev {name} address fe:00:00:00:00:{at:02x} {mtu} master {bridge} up\n")
     };
-    run("ip", "iproute2", &["-batch", "-"], ports.iter().enumerate().map(link).collect()).await
+    run("ip", "iproute2", &["-force", "-batch", "-"], ports.map(link).collect()).await
+}
+
+/// Keeps the fence in place, and reports when that fails, with the reason, and when it works again.
+pub(crate) async fn keep_fenced(report: impl Fn(Result<(), String>)) {
+    let (mut fence, mut known) = (Fence::default(), Ok(()));
+    let mut found = |now: Result<(), String>| {
+        if now != known {
+            known.clone_from(&now);
+            report(now);
+        }
+    };
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let mut repair = std::pin::pin!(fence.repair());
+        let repaired = match timeout(REPAIR_TIMEOUT, &mut repair).await {
+            Ok(repaired) => repaired,
+            Err(_) => {
+                found(Err("nft does not answer".to_owned()));
+                repair.await
+            }
+        };
+        found(repaired.map_err(|error| error.to_string()));
+    }
 }
 
 /// Prepares the port of a network card for a guest that is to arrive: frames for it wait there while it stands still.
@@ -121,7 +134,7 @@ pub async fn attract(ports: &[Port]) {
                 tracing::warn!(%error, bridge = port.bridge, "cannot announce the guest");
             }
         }
-        tokio::time::sleep(pause).await;
+        sleep(pause).await;
     }
 }
 
@@ -174,7 +187,10 @@ impl Gate {
 }
 
 async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) {
-    let mut ports = Admission { names, nftables: None };
+    let mut ports = Admission { names, fence: Fence::default() };
+    let mut checks = interval(CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut has_failed = false;
     // Until when the guest may use the network, and until when the kernel lets it.
     let (mut wanted, mut entered) = (Steady(0), Steady(0));
     loop {
@@ -185,6 +201,13 @@ async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) 
                 None => return,
             },
             () = cairn_clock::sleep_until(renewal) => None,
+            _ = checks.tick(), if !ports.names.is_empty() && wanted > cairn_clock::now().steady => {
+                // A table that was restored has no entries.
+                if has_failed || !ports.are_admitted() {
+                    entered = Steady(0);
+                }
+                None
+            }
         };
         match change {
             Some(Change::Admit(until)) => wanted = until,
@@ -199,14 +222,12 @@ async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) 
         }
         let now = cairn_clock::now().steady;
         if wanted > entered && entered <= now + RENEW_BEFORE {
-            match ports.admit(wanted) {
-                Ok(()) => entered = wanted,
-                Err(error) => {
-                    // The next order tries again.
-                    (wanted, entered) = (Steady(0), Steady(0));
-                    tracing::error!("the guest has no network: {error}");
-                }
+            let admitted = ports.admit(wanted);
+            if !has_failed && let Err(error) = &admitted {
+                tracing::warn!("cannot admit the guest to its network: {error}; retrying");
             }
+            // The next check tries again.
+            (entered, has_failed) = (wanted, admitted.is_err());
         }
     }
 }
@@ -227,18 +248,24 @@ fn micros(length: Duration) -> u64 {
 /// The ports of a VM in the set of those that pass frames.
 struct Admission {
     names: Vec<String>,
-    /// Opened when it is needed first.
-    nftables: Option<Nftables>,
+    fence: Fence,
 }
 
 impl Admission {
+    fn are_admitted(&mut self) -> bool {
+        self.fence
+            .nftables()
+            .is_ok_and(|nftables| self.names.iter().all(|port| nftables.contains(ADMITTED, port)))
+    }
+
     /// Lets frames pass until then or a little less.
     fn admit(&mut self, until: Steady) -> io::Result<()> {
         let mut margin = MARGIN_MIN;
         loop {
             let begun = cairn_clock::now().steady;
             let left = until.since(begun).saturating_sub(margin);
-            if left.is_zero() {
+            // To the kernel, 0 ms means for ever.
+            if left.as_millis() == 0 {
                 self.silence();
                 return Ok(());
             }
@@ -267,10 +294,7 @@ impl Admission {
         if self.names.is_empty() {
             return Ok(());
         }
-        let nftables = match &mut self.nftables {
-            Some(nftables) => nftables,
-            none => none.insert(Nftables::open()?),
-        };
+        let nftables = self.fence.nftables()?;
         let entries: Vec<Element<'a>> = self.names.iter().map(String::as_str).flat_map(entries).collect();
         nftables.change(ADMITTED, &entries)
     }

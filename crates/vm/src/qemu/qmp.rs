@@ -109,6 +109,11 @@ impl Qmp {
     }
 }
 
+/// Whether an answer to `query-status` is that of a paused guest. A reset or a failed migration renames its state.
+pub(crate) fn is_paused(state: &Value) -> bool {
+    matches!(state["status"].as_str(), Some("paused" | "prelaunch" | "postmigrate"))
+}
+
 async fn receive(mut lines: Lines<OwnedReadHalf>, waiting: Waiting, events: mpsc::Sender<Event>) {
     let take = |id| waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut()?.remove(&id);
     loop {

@@ -2,19 +2,20 @@
 
 use cairn_conf::{DaemonConf, Layout, Role};
 use cairn_ha::Capacity;
+use cairn_vm::host::{Findings, bridges};
 use cairn_vm::qemu::command::is_installed;
-use std::path::Path;
 
 /// Largest share of the memory for VMs, in percent.
 const MEMORY_PERCENT: u64 = 80;
 /// Share of the memory for VMs and OSDs together, in percent. The rest is for the system and the other daemons.
 const WITH_OSDS_PERCENT: u64 = 90;
 
-pub fn read(layout: &Layout) -> Capacity {
+pub fn read(layout: &Layout, findings: &Findings) -> Capacity {
     let memory_bytes = cairn_node::load::report(cairn_clock::now().wall).memory_bytes;
     // Machines without QEMU only store data.
     let memory_mib = if is_installed() { for_vms(memory_bytes >> 20, osds_mib(layout)) } else { 0 };
-    Capacity { memory_mib, bridges: bridges(), host: Some(Default::default()) }
+    let bridges = if findings.host.is_some() { findings.bridges.clone() } else { bridges() };
+    Capacity { memory_mib, bridges, host: findings.host.clone() }
 }
 
 fn for_vms(machine_mib: u64, osds_mib: u64) -> u64 {
@@ -28,13 +29,6 @@ fn osds_mib(layout: &Layout) -> u64 {
         _ => None,
     };
     layout.daemons().unwrap_or_default().into_iter().filter_map(target).sum()
-}
-
-/// The network bridges of this machine. The kernel gives each a directory `bridge`.
-fn bridges() -> std::collections::BTreeSet<String> {
-    let Ok(devices) = Path::new("/sys/class/net").read_dir() else { return Default::default() };
-    let bridges = devices.flatten().filter(|device| device.path().join("bridge").is_dir());
-    bridges.filter_map(|device| device.file_name().into_string().ok()).collect()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 
 mod capacity;
 mod links;
+mod statuses;
 mod stop;
 
 use anyhow::Context;
@@ -10,19 +11,21 @@ use cairn_admin::session;
 use cairn_conf::{ClientConf, Layout};
 use cairn_core::{Core, Steady};
 use cairn_ha::agent::{Agent, Effect, Event};
-use cairn_ha::{BootId, End, Guest, Incarnation, Order, VmName};
+use cairn_ha::{BootId, End, Guest, Incarnation, Note, Order, Status, VmName};
 use cairn_mon_api::Hardware;
 use cairn_types::{HostName, SocketAddrs};
 use cairn_vm::control::{Action, Processes};
+use cairn_vm::host::{self, Findings};
 use cairn_vm::run_dir::boot_id;
 use links::Links;
+use statuses::Statuses;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 pub use stop::{RunningVms, Stops};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::MissedTickBehavior;
 
-/// Interval at which the machine looks at its memory and bridges.
+/// Interval at which the machine looks at its memory.
 const CAPACITY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What the machine's session with the monitors knows.
@@ -50,6 +53,9 @@ struct Driver {
     starting: BTreeMap<Incarnation, (VmName, Option<(Order, Steady)>)>,
     fetched: mpsc::UnboundedSender<Fetched>,
     known: Known,
+    statuses: Statuses,
+    /// The machine has been probed. Until then it asks for a lease only if it has guests.
+    is_probed: bool,
 }
 
 /// Runs the VMs of this machine until the process ends.
@@ -79,21 +85,31 @@ async fn run(
     let boot = u128::from_str_radix(&boot_id()?.replace('-', ""), 16)
         .context("the kernel's boot_id is no number")?;
     let (fetched, mut hardware) = mpsc::unbounded_channel();
+    let (reconciler, mut findings) = watch::channel(Findings::default());
+    let mut reconciler = Some(reconciler);
     let mut driver = Driver {
-        core: Agent::new(BootId(boot), capacity::read(layout)),
+        core: Agent::new(BootId(boot), capacity::read(layout, &Findings::default())),
         processes,
         links,
         starting: BTreeMap::new(),
         fetched,
         known: Known::default(),
+        statuses: Statuses::default(),
+        is_probed: false,
     };
     driver.handle(Event::HasVms(false));
+    for (&incarnation, _) in found.iter().filter(|(_, guest)| **guest == Guest::Ended(End::Failed)) {
+        driver.set_error(incarnation, driver.processes.error(incarnation));
+    }
     driver.handle(Event::Found(found));
     driver.follow(known.borrow_and_update().clone());
     let mut looks = tokio::time::interval(CAPACITY_INTERVAL);
     // There are none while the cluster has no VMs.
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        if let Some(findings) = reconciler.take_if(|_| driver.known.has_vms || driver.core.needs_lease()) {
+            host::reconcile(layout, findings).context("cannot watch the network of this machine")?;
+        }
         let wake_at = driver.core.next_wakeup();
         stops.set_free(driver.core.may_stop(cairn_clock::now().steady));
         tokio::select! {
@@ -104,6 +120,10 @@ async fn run(
                 driver.forget();
             }
             Some(event) = events.recv() => driver.handle(event),
+            Ok(()) = findings.changed() => {
+                let findings = findings.borrow_and_update().clone();
+                driver.follow_host(layout, findings);
+            }
             Some((incarnation, hardware)) = hardware.recv() => driver.start(incarnation, hardware),
             Ok(()) = known.changed() => driver.follow(known.borrow_and_update().clone()),
             Some(Act { vm, action, done }) = acts.recv() => {
@@ -115,14 +135,41 @@ async fn run(
                 driver.handle(Event::ShutDown);
             }
             _ = looks.tick(), if driver.core.needs_lease() => {
-                driver.handle(Event::Capacity(capacity::read(layout)));
+                driver.handle(Event::Capacity(capacity::read(layout, &findings.borrow())));
             }
         }
     }
 }
 
 impl Driver {
-    fn handle(&mut self, event: Event) {
+    fn handle(&mut self, mut event: Event) {
+        match &mut event {
+            Event::Status { incarnation, status } => {
+                self.statuses.report(*incarnation, status.clone());
+                *status = self.statuses.of(*incarnation);
+            }
+            Event::Guest { incarnation, guest: Guest::Ended(_) } => self.statuses.end(*incarnation),
+            _ => {}
+        }
+        self.dispatch(event);
+    }
+
+    fn set_error(&mut self, incarnation: Incarnation, error: Option<Note>) {
+        self.handle(Event::Status { incarnation, status: Status { error, ..Status::default() } });
+    }
+
+    fn follow_host(&mut self, layout: &Layout, findings: Findings) {
+        self.dispatch(Event::Capacity(capacity::read(layout, &findings)));
+        for incarnation in self.statuses.set_faults(findings.faults) {
+            self.dispatch(Event::Status { incarnation, status: self.statuses.of(incarnation) });
+        }
+        if !self.is_probed && findings.host.is_some() {
+            self.is_probed = true;
+            self.follow(self.known.clone());
+        }
+    }
+
+    fn dispatch(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.core.handle(cairn_clock::now(), event, &mut effects);
         effects.into_iter().for_each(|effect| self.carry_out(effect));
@@ -147,6 +194,8 @@ impl Driver {
             }
             Effect::Kill { incarnation } => {
                 tracing::warn!(%incarnation, "kills the process of a VM that hangs");
+                self.set_error(incarnation, Some(Note::new("the VM's process hung, and was killed")));
+                self.statuses.end(incarnation);
                 if let Err(error) = self.processes.kill(incarnation) {
                     tracing::error!(%incarnation, %error, "cannot kill the process of a VM");
                 }
@@ -160,6 +209,7 @@ impl Driver {
         let spawned = hardware.and_then(|hardware| Ok(self.processes.spawn(&vm, incarnation, &hardware)?));
         if let Err(error) = spawned {
             tracing::error!(%vm, "cannot start a VM: {error:#}");
+            self.set_error(incarnation, Some(format!("cannot start its process: {error:#}").into()));
             return self.give_up(incarnation, End::Failed);
         }
         self.starting.remove(&incarnation);
@@ -177,6 +227,7 @@ impl Driver {
     /// Removes what is left of processes for which the monitors do not ask any more.
     fn forget(&mut self) {
         let core = &self.core;
+        self.statuses.retain(|incarnation| core.knows(incarnation));
         if let Err(error) = self.processes.forget_unless(|incarnation| core.knows(incarnation)) {
             tracing::warn!(%error, "cannot remove the files of ended VMs");
         }
@@ -188,6 +239,6 @@ impl Driver {
         let is_needed = self.known.has_vms || self.core.needs_lease();
         let none = BTreeSet::new();
         self.links.set(if is_needed { &self.known.monitors } else { &none });
-        self.handle(Event::HasVms(self.known.has_vms));
+        self.handle(Event::HasVms(self.known.has_vms && self.is_probed));
     }
 }

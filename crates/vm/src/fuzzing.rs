@@ -1,0 +1,28 @@
+//! The body of the fuzz target `host_tools`.
+
+use crate::host::firewall::Firewall;
+
+/// Reads any bytes as the output of nft, iptables and QEMU. That must end without a panic.
+pub fn host_tools(bytes: &[u8]) {
+    let text = String::from_utf8_lossy(bytes);
+    Firewall::from_nft(&text).drops("br0", true);
+    Firewall::from_iptables(&text).drops("br0", true);
+    crate::host::probe::features(&text);
+    let mut log = Vec::new();
+    crate::qemu::messages::relay(bytes, &mut log);
+    assert_eq!(log, bytes);
+}
+
+#[test]
+fn mutants_of_real_output_are_read() {
+    for seed in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data")).unwrap() {
+        let seed = std::fs::read(seed.unwrap().path()).unwrap();
+        for at in (0..seed.len()).step_by(1 + seed.len() / 100) {
+            let mut mutant = seed.clone();
+            mutant[at] ^= 1 << (at % 8);
+            host_tools(&mutant);
+            host_tools(&seed[..at]);
+        }
+    }
+    host_tools(b":FORWARD DROP\n-A FORWARD -j FORWARD\n");
+}

@@ -1,0 +1,105 @@
+//! Finds what this machine has of the things that VMs need.
+
+use crate::program::{find, output};
+use crate::qemu::command::{Accelerator, PROGRAM, has_uefi};
+use crate::qemu::fence::Fence;
+use cairn_ha::Feature;
+use cairn_mon_api::hardware::{CpuModel, Need};
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The model `max` has all that the accelerator can give a guest, which is less than `/proc/cpuinfo` lists.
+const QUESTIONS: &str = r#"{"execute":"qmp_capabilities"}
+{"execute":"query-machines","id":"machines"}
+{"execute":"query-cpu-model-expansion","arguments":{"type":"static","model":{"name":"max"}},"id":"cpu"}
+{"execute":"quit"}
+"#;
+/// Changes with each package, such as one of QEMU's libraries.
+const PACKAGES: &str = "/var/lib/dpkg/status";
+/// Pause before a QEMU that has failed is asked again.
+const RETRY: Duration = Duration::from_secs(10);
+
+/// What QEMU's answers depend on: the accelerator, and inode and change time of files.
+type Stamp = (Accelerator, [Option<(u64, i64, i64)>; 2]);
+
+#[derive(Default)]
+pub struct Probe {
+    stamp: Option<Stamp>,
+    of_qemu: BTreeSet<Feature>,
+    failed_at: Option<Instant>,
+    fence: Fence,
+}
+
+impl Probe {
+    /// Runs QEMU only if it may have changed.
+    pub async fn features(&mut self) -> BTreeSet<Feature> {
+        let Some(qemu) = find(PROGRAM) else { return BTreeSet::new() };
+        let accelerator = Accelerator::select();
+        let stamp = |file: PathBuf| file.metadata().ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
+        let stamp = (accelerator, [qemu, PACKAGES.into()].map(stamp));
+        let has_changed = self.stamp.replace(stamp) != Some(stamp);
+        if has_changed || self.failed_at.is_some_and(|at| at.elapsed() >= RETRY) {
+            let machine = format!("none,accel={}", accelerator.name());
+            let arguments =
+                ["-machine", &machine, "-nodefaults", "-no-user-config", "-display", "none", "-qmp", "stdio"];
+            let answers = output(PROGRAM, "qemu-system-x86", &arguments, QUESTIONS.to_owned()).await;
+            if has_changed && let Err(error) = &answers {
+                tracing::error!("this machine cannot start VMs: {error}");
+            }
+            self.of_qemu = features(&answers.unwrap_or_default());
+            self.failed_at = self.of_qemu.is_empty().then(Instant::now);
+        }
+        let others = [
+            has_uefi().then_some(Need::Uefi),
+            find("nft").map(|_| Need::Nft),
+            find("ip").map(|_| Need::Ip),
+            (self.fence.count_rules().is_ok() && Path::new("/dev/net/tun").exists()).then_some(Need::Taps),
+        ];
+        others.into_iter().flatten().map(Feature::from).chain(self.of_qemu.iter().cloned()).collect()
+    }
+}
+
+/// Reads the answers to [`QUESTIONS`].
+pub fn features(answers: &str) -> BTreeSet<Feature> {
+    let mut found = BTreeSet::new();
+    for answer in answers.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok()) {
+        let returned = &answer["return"];
+        if answer["id"] == "machines" {
+            let types =
+                returned.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()?.parse().ok());
+            found.extend(types.map(Need::Machine).chain([Need::Qemu]).map(Feature::from));
+        } else if answer["id"] == "cpu" {
+            let flags = CpuModel::V4.flags().filter(|flag| returned["model"]["props"][flag] == true);
+            found.extend(flags.map(Need::CpuFlag).map(Feature::from));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_mon_api::Hardware;
+
+    #[test]
+    fn an_emulator_of_debian_12_lacks_avx512_and_later_machine_types() {
+        let offered = features(include_str!("../../tests/data/qemu-7.2.jsonl"));
+        let missing = |cpu, machine: &str| -> Vec<String> {
+            let hardware = Hardware { cpu, machine: machine.parse().unwrap(), ..Hardware::new(1) };
+            hardware.needs().difference(&offered).map(ToString::to_string).collect()
+        };
+        assert!(
+            missing(CpuModel::Common, "pc-q35-7.2").is_empty()
+                && missing(CpuModel::V3, "pc-q35-6.0").is_empty()
+        );
+        assert_eq!(missing(CpuModel::Host, "pc-q35-8.0"), ["QEMU machine type pc-q35-8.0"]);
+        assert_eq!(
+            missing(CpuModel::V4, "pc-q35-7.2"),
+            ["bw", "cd", "dq", "f", "vl"].map(|it| format!("CPU flag avx512{it}"))
+        );
+        assert!(features("").is_empty());
+    }
+}
