@@ -46,5 +46,7 @@ mod transfer;
 mod ui;
 mod upgrades;
 mod users;
+mod vm_host;
 mod vm_process;
+mod vm_status;
 mod vms;

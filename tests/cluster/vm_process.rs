@@ -13,13 +13,13 @@ ip address add 10.99.0.2/24 dev eth0; ip link set eth0 up
 for button in /dev/input/event*; do (dd if=$button of=/dev/null bs=24 count=1 2>/dev/null; poweroff -f) & done
 while true; do say boot $(cat /proc/sys/kernel/random/boot_id); sleep 1; done
 ";
-const ADDRESS: &str = "10.99.0.2";
+pub const ADDRESS: &str = "10.99.0.2";
 /// A silent guest has not answered for so long.
 const SILENCE: Duration = Duration::from_secs(4);
 
 /// Waits until the guest has not answered for a while. Single answers are also late on a busy machine.
 #[track_caller]
-fn goes_silent(neighbour: &Neighbour) {
+pub fn goes_silent(neighbour: &Neighbour) {
     let mut last = Instant::now();
     soon("the guest is silent", || {
         if neighbour.reaches(ADDRESS) {

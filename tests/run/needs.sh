@@ -11,7 +11,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nft
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(migration|operators|shutdown|upgrades|vm_process|vms)::|$BROWSER"
+VMS="$CLUSTER(migration|operators|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -30,7 +30,7 @@ tests_of() {
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
+    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
@@ -66,6 +66,7 @@ missing_packages() {
   for pair in $(programs_of "$1"); do
     type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
   done | sort -u
+  [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
 }
 
 kernel=${CAIRN_GUEST_KERNEL:-$cache/guest-kernel}

@@ -1,0 +1,109 @@
+//! What cairn says about a guest that does not run.
+
+use crate::harness::hosts::{Host, Hosts};
+use crate::harness::soon;
+use crate::harness::vm::{boot, console, signal};
+use crate::vm_host::{becomes, create, health_forgets, one_machine, sh, shown};
+
+const BLANK: &str = "cairn vm create web --disk 1MiB --memory 128MiB --cpus 1";
+
+#[track_caller]
+fn explains(host: &Host, cause: &str) {
+    soon(cause, || host.ok(&["vm", "why", "web"]).contains(cause));
+}
+
+#[test]
+fn a_guest_is_shown_as_paused_or_out_of_space() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let writer = "while dd if=/dev/urandom of=/dev/vda count=1 conv=fsync 2>/dev/null; do say boot once; sleep 0.2; done";
+    create(host, "--net none", writer);
+    host.ok(&["vm", "pause", "web"]);
+    becomes(host, "paused");
+    assert_eq!(shown(host)["state"], "started");
+    host.ok(&["vm", "resume", "web"]);
+    becomes(host, "running");
+
+    sh(host, "cairn pool set vms quota_bytes 1MiB");
+    becomes(host, "out-of-space");
+    host.wait_for_health("VM_HALTED");
+    let lines = console(host, "web");
+    sh(host, "cairn pool set vms quota_bytes 1GiB");
+    becomes(host, "running");
+    assert_eq!(boot(&lines), "once");
+    health_forgets(host, "VM_HALTED");
+}
+
+#[test]
+fn a_failure_is_told_in_the_words_of_qemu() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let blank = format!("{BLANK} --net user,forward=tcp:2222:22 --max-restart 0 --max-relocate 0");
+    sh(host, &blank.replace("web", "first"));
+    assert!(!host.shell(&blank).status.success());
+    explains(host, "Could not set up host forwarding rule");
+    sh(host, "cairn vm stop first && cairn vm start web");
+    signal(host, "guest=web", "-KILL");
+    explains(host, "QEMU was killed (SIGKILL)");
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn uefi_variables_wait_for_space() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    sh(host, "head -c 4M /dev/urandom >x && cairn image import x vms/x");
+    sh(
+        host,
+        &format!("{BLANK} --uefi --net none && cairn vm pause web && cairn pool set vms quota_bytes 1MiB"),
+    );
+    host.wait_for_health("POOL_FULL");
+    // The firmware writes at each start.
+    sh(host, "cairn vm reset web && cairn vm resume web");
+    let has_dropped = || sh(host, "cat cluster/log/vm.web.log").contains("Could not update PFLASH");
+    soon("the firmware writes", || has_dropped() || shown(host)["condition"] == "out-of-space");
+    assert!(!has_dropped());
+    let variables = || sh(host, "cairn image export vms/web.uefi - | cksum");
+    let before = variables();
+    sh(host, "cairn pool set vms quota_bytes 1GiB");
+    becomes(host, "running");
+    soon("the variables are written", || variables() != before);
+    assert!(!has_dropped());
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn a_paused_guest_migrates_and_loses_its_machine() {
+    let hosts = Hosts::with_cluster(3, "1GiB");
+    let (all, first) = (hosts.all(), &hosts.all()[0]);
+    sh(first, &format!("{BLANK} --net none --restart never --cpu host"));
+    assert!(!first.run(&["vm", "migrate", "web"]).status.success());
+    // A refused migration is over.
+    first.ok(&["vm", "pause", "web"]);
+    explains(first, "the other machine may lack some");
+
+    sh(first, "cairn vm stop web && cairn vm set web --cpu x86-64-v2 && cairn vm start web");
+    sh(first, "cairn vm pause web && cairn vm migrate web");
+    becomes(first, "paused");
+    let node = shown(first)["node"].clone();
+    let (lost, others): (Vec<_>, Vec<_>) = all.iter().partition(|host| node == host.name.as_str());
+    lost[0].switch_off();
+    becomes(others[0], "machine-lost");
+    others[0].wait_for_health("VM_HALTED");
+    others[0].refused(&["vm", "start", "web"], "does not run");
+}
+
+#[test]
+#[ignore = "boots a guest twice"]
+fn a_guest_gets_the_processor_and_machine_type_that_were_chosen() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let guest = "while sleep 1; do say boot $(grep -ow avx2 /proc/cpuinfo) $(cat /sys/class/dmi/id/product_version); done";
+    create(host, "--net none --cpu x86-64-v3", guest);
+    assert_eq!(boot(&console(host, "web")), "avx2 pc-q35-7.2");
+    sh(host, "cairn vm stop web && cairn vm set web --cpu x86-64-v2 --machine-type pc-q35-99.0");
+    host.refused(&["vm", "start", "web"], "QEMU machine type pc-q35-99.0");
+    sh(host, "cairn vm set web --machine-type pc-q35-7.1");
+    becomes(host, "running");
+    assert_eq!(boot(&console(host, "web")), "pc-q35-7.1");
+}
