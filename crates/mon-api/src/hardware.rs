@@ -68,6 +68,9 @@ pub struct Hardware {
     pub nets: Vec<Net>,
     /// A kernel to start without the firmware's boot loader.
     pub kernel: Option<Kernel>,
+    /// It has a pvpanic device, through which its kernel reports a panic.
+    #[serde(default, with = "Since::<2>")]
+    pub has_panic_device: bool,
 }
 
 impl Hardware {
@@ -83,6 +86,7 @@ impl Hardware {
             disks: Vec::new(),
             nets: Vec::new(),
             kernel: None,
+            has_panic_device: false,
         }
     }
 
@@ -192,7 +196,7 @@ impl VmPatch {
                 )*
             };
         }
-        merge!(0: Hardware { cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel } except { uuid });
+        merge!(0: Hardware { cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });
         Ok(now)

@@ -49,6 +49,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     })?;
     let spec = &vm.spec;
     let cpu = hardware.cpu.name();
+    let panic_device = if hardware.has_panic_device { "on" } else { "off" };
     let disks: Vec<(String, &str)> = hardware
         .disks
         .iter()
@@ -62,6 +63,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         let more = json!({
             "cpus": hardware.cpus,
             "cpu": cpu,
+            "panic_device": panic_device,
             "memory_bytes": hardware.memory_mib << 20,
             "machine": hardware.machine.to_string(),
             "disks": disks.iter().map(|(image, kind)| json!({"image": image, "kind": kind})).collect::<Vec<_>>(),
@@ -84,6 +86,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("processors", hardware.cpus.to_string()),
         ("processor model", cpu.to_owned()),
         ("machine type", hardware.machine.to_string()),
+        ("panic device", panic_device.to_owned()),
         ("memory", text::size(hardware.memory_mib << 20)),
         ("disks", lines(disks.iter().map(|(image, kind)| format!("{image} ({kind})")).collect())),
         ("network", lines(nets.iter().map(|(mac, link)| format!("{link} as {mac}")).collect())),

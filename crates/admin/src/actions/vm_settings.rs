@@ -13,6 +13,7 @@ use cairn_ha::{Spec, VmName};
 use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, ImageId, MachineType, Net};
 use cairn_mon_api::{Hardware, VmCommand, VmPatch, WholeVm};
 use cairn_mon_client::CallError;
+use cairn_types::Level;
 use cairn_wire::ErrorCode;
 
 /// Attempts to change a VM that others change at the same time.
@@ -34,6 +35,9 @@ pub(super) struct Settings {
     /// QEMU's machine type; a new one has pc-q35-7.2
     #[arg(long, value_name = "TYPE")]
     machine_type: Option<MachineType>,
+    /// Whether its kernel can report a panic; a new one can
+    #[arg(long, value_name = "SWITCH")]
+    panic_device: Option<Switch>,
     /// Whether to start it again after a failure, elsewhere if necessary
     #[arg(long, value_name = "WHEN")]
     restart: Option<RestartWhen>,
@@ -66,11 +70,18 @@ enum Cpu {
     Host,
 }
 
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
 impl Settings {
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
         let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
+        hardware.has_panic_device = level > Level::FIRST;
         let mut spec = Spec::default();
         self.apply(&mut hardware, &mut spec);
         hardware.check().map_err(invalid)?;
@@ -87,6 +98,7 @@ impl Settings {
             cpus,
             cpu,
             ref machine_type,
+            panic_device,
             restart,
             priority,
             max_restart,
@@ -105,6 +117,7 @@ impl Settings {
         if let Some(machine) = machine_type {
             hardware.machine = machine.clone();
         }
+        hardware.has_panic_device = panic_device.map_or(hardware.has_panic_device, |it| it == Switch::On);
         spec.restart = restart.map_or(spec.restart, Into::into);
         spec.priority = priority.unwrap_or(spec.priority);
         spec.max_restart = max_restart.unwrap_or(spec.max_restart);

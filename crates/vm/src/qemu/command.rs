@@ -123,6 +123,11 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
     // Unlike a mouse, it points where the pointer of the VNC client is.
     line.add("-device", "usb-tablet,bus=usb.0");
     line.add("-device", "virtio-rng-pci,addr=0x3");
+    if hardware.has_panic_device {
+        line.add("-device", "pvpanic");
+        // QEMU would end. The guest may want to write a dump or to reboot.
+        line.add("-action", "panic=none");
+    }
     line.add("-object", "iothread,id=io");
     let mut cdroms = 0;
     for (index, disk) in hardware.disks.iter().enumerate() {
@@ -311,6 +316,7 @@ mod tests {
         has("-device", r#""bus":"ide.0","drive":"disk1""#);
         has("-append", "console=ttyS0, quiet");
         has("-incoming", "defer");
+        assert!(!arguments.contains(&"pvpanic".to_owned()), "an existing VM keeps its hardware");
         assert!(arguments.contains(&"-S".to_owned()));
     }
 }
