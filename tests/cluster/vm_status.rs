@@ -107,3 +107,22 @@ fn a_guest_gets_the_processor_and_machine_type_that_were_chosen() {
     becomes(host, "running");
     assert_eq!(boot(&console(host, "web")), "pc-q35-7.1");
 }
+
+#[test]
+#[ignore = "takes a minute"]
+fn a_panic_is_shown_until_the_guest_is_reset() {
+    let hosts = Hosts::with_cluster(3, "1GiB");
+    let host = &hosts.all()[0];
+    let panics_once = "[ \"$(head -c 4 /dev/vda)\" = once ] && sleep 9999
+        echo once | dd of=/dev/vda conv=fsync; echo c >/proc/sysrq-trigger; exit";
+    create(host, "--net none", panics_once);
+    assert_eq!(shown(host)["panic_device"], "on");
+    becomes(host, "panicked");
+    host.wait_for_health("its kernel has panicked");
+    sh(host, "cairn vm set web --panic-device off && cairn vm migrate web");
+    assert_eq!(shown(host)["panic_device"], "off");
+    becomes(host, "panicked");
+    host.ok(&["vm", "reset", "web"]);
+    becomes(host, "running");
+    health_forgets(host, "VM_HALTED");
+}

@@ -11,7 +11,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nft
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(migration|operators|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
+VMS="$CLUSTER(migration|operators|shutdown|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -90,7 +90,7 @@ advice() {
     case $1 in
       namespace) echo "a network namespace: allow \`unshare --map-root-user --net\`, or run ./test as root" ;;
       guests)
-        echo "a kernel for guests: unpack vmlinuz and the modules virtio*, failover, net_failover, button and evdev" \
+        echo "a kernel for guests: unpack vmlinuz and the modules virtio*, pvpanic*, failover, net_failover, button and evdev" \
           "of Debian's linux-image-cloud-amd64 into $kernel"
         ;;
       promtool) echo "promtool: install the package prometheus, and set CAIRN_PROMTOOL=/usr/bin/promtool" ;;
@@ -144,7 +144,7 @@ unpack() {
 make_kernel() {
   unpack "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image-/ { print $2; exit }')" &&
     mkdir result && cp files/boot/vmlinuz-* result/vmlinuz &&
-    find files -regextype posix-extended -regex '.*/(virtio.*|(net_)?failover|button|evdev)\.ko.*' -exec cp -t result {} +
+    find files -regextype posix-extended -regex '.*/(virtio.*|pvpanic.*|(net_)?failover|button|evdev)\.ko.*' -exec cp -t result {} +
 }
 
 # Installing the package would start the server.
@@ -188,7 +188,7 @@ provide() {
   ((${#packages[@]} == 0)) || apt_install "${packages[@]}" || return 1
   case $1 in
     namespace) has_namespaces || unshare --map-root-user --net true 2>/dev/null ;;
-    guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/button.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
+    guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/pvpanic.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
     promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;

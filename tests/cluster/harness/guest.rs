@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 /// Longest wait for the guest. Without hardware acceleration, its kernel alone needs ten seconds to boot.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Kernel modules for disks and network cards on the PCI bus and for the power button, in the order of their
+/// Kernel modules for disks and network cards on the PCI bus, the power button and panics, in the order of their
 /// dependencies.
-const MODULES: [&str; 11] = [
+const MODULES: [&str; 13] = [
     "virtio_ring",
     "virtio",
     "virtio_pci_modern_dev",
@@ -26,6 +26,8 @@ const MODULES: [&str; 11] = [
     "virtio_net",
     "button",
     "evdev",
+    "pvpanic",
+    "pvpanic-mmio",
 ];
 /// Prefix of the script's lines on the console.
 const MARK: &str = "guest: ";
