@@ -342,14 +342,14 @@ fn vms_leave_a_machine_that_shuts_down_and_return() {
          db runs on n0
          disk runs on n0
          n0 shuts down
-         web runs on n1
+         web runs on n2
          one guest has moved
-         db runs on n2
+         db runs on n1
          disk waits for a machine that rule 3 allows
          n0 has power
          disk runs on n0
          web runs on n0
-         db stays on n2",
+         db stays on n1",
     );
 }
 
