@@ -156,7 +156,7 @@ fn a_saved_key_replaces_the_only_one() {
 }
 
 #[test]
-#[ignore = "takes two minutes; `./test --long processes` runs it"]
+#[ignore = "takes a minute; `./test --long processes` runs it"]
 fn a_wrong_clock_signs_nothing() {
     let hosts = with_clocks(3);
     let [first, second, _] = hosts.all() else { panic!() };
@@ -279,7 +279,7 @@ fn gateways_and_mirrors_outlive_their_first_certificates() {
 }
 
 #[test]
-#[ignore = "takes five minutes; `./test --long processes` runs it"]
+#[ignore = "takes eight minutes; `./test --long processes` runs it"]
 fn a_guest_outlives_all_original_machines_and_ten_years() {
     let hosts = with_clocks(6);
     let all = hosts.all();
@@ -336,7 +336,13 @@ fn a_guest_outlives_all_original_machines_and_ten_years() {
     for day in (1..=7).map(|step| step * 523) {
         set_clocks(new, day);
         wait_for_renewal(new, day);
-        new[0].wait_for_health("HEALTH_OK");
+        wait_until_gone(&new[0], "AUTH_EXPIRES");
+    }
+    // All deep scrubs are overdue now, and take their turns.
+    let mut overdue = Some(u64::MAX);
+    while overdue.is_some() {
+        let count = |status: &Value| status["health"]["checks"]["PG_NOT_DEEP_SCRUBBED"]["count"].as_u64();
+        overdue = count(&new[0].wait_for("another PG is scrubbed", |status| count(status) < overdue));
     }
 
     // Only with its renewed certificates does a machine return, and the guest start elsewhere.

@@ -96,7 +96,7 @@ pub(super) async fn fetch_key(
 pub async fn renew(layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
     let Some(node) = NodeConf::load(layout)? else { return Ok(Vec::new()) };
     let first = ask_any(layout, &node, &for_keys(&node.name, BTreeMap::new())).await?;
-    // That signer may not have heard of a replacement yet.
+    // That signer may not have learned of a replacement yet.
     let ca_pem = (!key::succeeds(&key::trusted(layout)?, &first.ca_pem)).then_some(first.ca_pem.as_str());
     // Either clock may be the wrong one. A signer with a wrong clock refuses, and the next one is asked.
     let mut due = own::due(layout, ca_pem, cairn_clock::now().wall)?;
