@@ -20,6 +20,15 @@ const SHUTDOWN_S: u64 = 150;
 /// Longest time until VMs run again. A frozen guest uses up its time to shut down first.
 const RETURN_S: u64 = 240;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trial {
+    Loss,
+    Stop,
+    Shutdown,
+}
+
+const MIXED: &[Trial] = &[Trial::Loss, Trial::Loss, Trial::Stop, Trial::Stop, Trial::Shutdown];
+
 impl World {
     fn wait_ms(&mut self, range: (u64, u64)) {
         let ms = self.draw(range);
@@ -158,7 +167,7 @@ fn spec(rng: &mut Rng) -> Spec {
 }
 
 /// Runs one seed, and counts what it has tried.
-fn run(seed: u64, trace: bool, tried: &mut BTreeMap<&'static str, u64>) -> Option<String> {
+fn run(seed: u64, trials: &[Trial], trace: bool, tried: &mut BTreeMap<&'static str, u64>) -> Option<String> {
     let mut rng = Rng::fork(seed, "promises");
     let machines = rng.between(3, 5) as usize;
     let speed = Speed { commit_us: (500, 30_000), start_us: (500, 300_000) };
@@ -177,20 +186,20 @@ fn run(seed: u64, trace: bool, tried: &mut BTreeMap<&'static str, u64>) -> Optio
         world.wait_ms((0, 70_000));
         let (machine, other) = (rng.below(machines as u64) as usize, rng.below(machines as u64) as usize);
         let halt = [Halt::Panicked, Halt::OutOfSpace, Halt::Unfenced, Halt::Unfenced][rng.below(4) as usize];
-        let kind = rng.below(5);
+        let trial = trials[rng.below(trials.len() as u64) as usize];
         match rng.below(5) {
             0 => world.halt(&vm(rng.below(VMS as u64) as usize), Some(halt)),
             1 => world.refit(other, 1_024 * rng.between(4, 12), 4),
             // Maintenance has a health check of its own.
-            2 if kind >= 2 => world.begin(Fault::Maintenance(other)),
+            2 if trial != Trial::Loss => world.begin(Fault::Maintenance(other)),
             _ => {}
         }
         // The next renewals tell the leader.
         world.wait_ms((1_500, 6_000));
-        let what = match kind {
-            0 | 1 => world.lose_if_healthy(machine),
-            2 | 3 => world.stop_if_safe(machine),
-            _ => world.shut_down_all(),
+        let what = match trial {
+            Trial::Loss => world.lose_if_healthy(machine),
+            Trial::Stop => world.stop_if_safe(machine),
+            Trial::Shutdown => world.shut_down_all(),
         };
         *tried.entry(what).or_default() += 1;
         if world.failure.is_some() {
@@ -207,11 +216,11 @@ fn run(seed: u64, trace: bool, tried: &mut BTreeMap<&'static str, u64>) -> Optio
 fn health_and_safe_to_stop_keep_their_promises() {
     let mut tried = BTreeMap::new();
     if let Some(seed) = number("CAIRN_HA_SEED") {
-        return assert_eq!(run(seed, true, &mut tried), None);
+        return assert_eq!(run(seed, MIXED, true, &mut tried), None);
     }
     let (first, seeds) = (number("CAIRN_HA_FIRST").unwrap_or(1), number("CAIRN_HA_SEEDS").unwrap_or(100));
     let failed = (first..first + seeds)
-        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, false, &mut tried)?)));
+        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, MIXED, false, &mut tried)?)));
     let failed: Vec<String> = failed.take(10).collect();
     println!("{seeds} seeds from {first} on: {tried:?}");
     assert!(failed.is_empty(), "{failed:#?}\nreplay with CAIRN_HA_SEED and --no-capture");
@@ -221,21 +230,25 @@ fn health_and_safe_to_stop_keep_their_promises() {
 #[test]
 fn broken_promises_are_found() {
     for &canary in Canary::OF_HOSTS {
-        let promise = match canary {
-            Canary::StopIgnoresVms => "it was safe to stop",
+        let (trial, promise) = match canary {
+            Canary::StopIgnoresVms | Canary::FlawsIgnored => (Trial::Stop, "it was safe to stop"),
             Canary::StorageStopsFirst | Canary::MaintenanceHidesShutdown | Canary::PressOnce => {
-                "all machines were shut down"
+                (Trial::Shutdown, "all machines were shut down")
             }
-            Canary::RunUnfenced => "two guests",
-            _ => "health was OK",
+            Canary::RunUnfenced => (Trial::Loss, "two guests"),
+            _ => (Trial::Loss, "health was OK"),
         };
         Canary::set(Some(canary));
-        let fails =
-            |seed| Some((seed, run(seed, false, &mut BTreeMap::new()).filter(|it| it.starts_with(promise))?));
+        let fails = |seed| {
+            Some((
+                seed,
+                run(seed, &[trial], false, &mut BTreeMap::new()).filter(|it| it.starts_with(promise))?,
+            ))
+        };
         let found = (1..=CANARY_SEEDS).find_map(fails);
         Canary::set(None);
         let (seed, what) = found.unwrap_or_else(|| panic!("{canary:?} was not found"));
         println!("{canary:?}: seed {seed}: {what}");
-        assert_eq!(run(seed, false, &mut BTreeMap::new()), None, "without {canary:?}");
+        assert_eq!(run(seed, &[trial], false, &mut BTreeMap::new()), None, "without {canary:?}");
     }
 }

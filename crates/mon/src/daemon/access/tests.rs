@@ -408,4 +408,22 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
         given("client.admin", 1, plan(NoPlace::Image((PoolId(1), "a".into())))),
         plan(NoPlace::Pool(PoolId(1)))
     );
+    let (mut vms, web) = (cairn_ha::State::default(), "web".parse::<cairn_ha::VmName>().unwrap());
+    let (create, now) =
+        (cairn_ha::Command::Create { vm: web.clone(), spec: Default::default() }, cairn_types::Timestamp(0));
+    vms.run(&create, &Default::default(), now).unwrap();
+    let lack = NoPlace::Feature(cairn_ha::Feature::new("QEMU"));
+    let placement = &mut vms.vms.get_mut(&web).unwrap().placement;
+    placement.waits_for = Some(NoPlace::Shutdown);
+    placement.timeline.push((now, cairn_ha::Moment::Waits(lack.clone())));
+    let whole =
+        cairn_mon_api::WholeVm { vm: vms.vms[&web].clone(), hardware: cairn_mon_api::Hardware::new(1) };
+    let check = cairn_mon_api::StopCheck { is_down: false, risks: vec![StopRisk::Vm("no place".into())] };
+    let checks = Reading::NodeStopChecks([("n1".to_owned(), check)].into());
+    let fits = |it: &Reading| {
+        Level::FIRST.scope(|| bincode::serde::encode_to_vec(it, bincode::config::standard())).is_ok()
+    };
+    for reading in [Reading::Vms(vms), Reading::Vm(whole.into()), plan(lack), checks] {
+        assert!(!fits(&reading) && fits(&given("client.admin", 1, reading)));
+    }
 }
