@@ -43,8 +43,9 @@ impl Drop for Qemu {
 /// Migrates a guest that keeps changing 512 KiB, over a network of this speed. It is emulated, and treated as with KVM.
 async fn migrate_busy_guest(bytes_per_s: u64, patience: Duration) -> (Qemu, Qmp, Result<(), MoveError>) {
     let dir = tempfile::tempdir().unwrap();
-    // At the reset vector: inc ah; and ah, 0x7f; mov ds, ax; mov byte [0], 1; jmp back.
-    let code = [0xfe, 0xc4, 0x80, 0xe4, 0x7f, 0x8e, 0xd8, 0xc6, 0x06, 0, 0, 1, 0xeb, 0xf2, 0, 0];
+    // At the reset vector: inc ah; and ah, 0x7f; mov ds, ax; mov byte [bx], 1; invlpg [bx]; jmp back.
+    // Without invlpg, the emulator misses repeated writes to a page.
+    let code = [0xfe, 0xc4, 0x80, 0xe4, 0x7f, 0x8e, 0xd8, 0xc6, 0x07, 1, 0x0f, 0x01, 0x3f, 0xeb, 0xf1, 0];
     std::fs::write(dir.path().join("bios"), [&[0; 0xfff0][..], &code].concat()).unwrap();
     let sink = UnixListener::bind(dir.path().join(OUTGOING)).unwrap();
     tokio::spawn(async move { tokio::io::copy(&mut sink.accept().await?.0, &mut tokio::io::sink()).await });
@@ -57,6 +58,10 @@ async fn migrate_busy_guest(bytes_per_s: u64, patience: Duration) -> (Qemu, Qmp,
             break connected;
         }
     };
+    let last_page = || qmp.execute("human-monitor-command", json!({"command-line": "xp /1xb 0"}));
+    while !last_page().await.unwrap().to_string().contains("0x01") {
+        sleep(CHECK_INTERVAL).await;
+    }
     begin_at(&qmp, Accelerator::Kvm, bytes_per_s).await.unwrap();
     let outcome = converge(&qmp, Accelerator::Kvm, patience, drop).await;
     (qemu, qmp, outcome)
@@ -68,7 +73,7 @@ async fn query(qmp: &Qmp, what: &str) -> Value {
 
 #[tokio::test]
 async fn qemu_hands_a_busy_guest_over_with_a_higher_limit() {
-    let (_qemu, qmp, outcome) = migrate_busy_guest(1 << 20, PATIENCE).await;
+    let (_qemu, qmp, outcome) = migrate_busy_guest(512 << 10, PATIENCE).await;
     outcome.unwrap();
     assert_eq!(query(&qmp, "migrate").await["status"], "pre-switchover");
     assert!(query(&qmp, "migrate-parameters").await["downtime-limit"].as_u64() > Some(DOWNTIME_MIN_MS));
@@ -76,7 +81,7 @@ async fn qemu_hands_a_busy_guest_over_with_a_higher_limit() {
 
 #[tokio::test]
 async fn qemu_runs_a_guest_unthrottled_after_the_deadline() {
-    let (_qemu, qmp, outcome) = migrate_busy_guest(256 << 10, Duration::from_secs(5)).await;
+    let (_qemu, qmp, outcome) = migrate_busy_guest(200 << 10, Duration::from_secs(5)).await;
     assert!(matches!(outcome, Err(MoveError::TooBusy(_))), "{outcome:?}");
     assert!(query(&qmp, "migrate").await["cpu-throttle-percentage"].is_u64());
     cancel(&qmp).await.unwrap();
