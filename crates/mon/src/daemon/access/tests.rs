@@ -410,7 +410,7 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
     );
     let (mut vms, web) = (cairn_ha::State::default(), "web".parse::<cairn_ha::VmName>().unwrap());
     let (create, now) =
-        (cairn_ha::Command::Create { vm: web.clone(), spec: Default::default() }, cairn_types::Timestamp(0));
+        (cairn_ha::Command::Create { vm: web.clone(), spec: Default::default() }, Timestamp(0));
     vms.run(&create, &Default::default(), now).unwrap();
     let lack = NoPlace::Feature(cairn_ha::Feature::new("QEMU"));
     let placement = &mut vms.vms.get_mut(&web).unwrap().placement;
