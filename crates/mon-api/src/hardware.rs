@@ -243,7 +243,8 @@ impl CpuModel {
     pub fn flags(self) -> impl Iterator<Item = &'static str> {
         let levels = [
             "aes cx16 lahf-lm pclmulqdq popcnt sse4.1 sse4.2 ssse3",
-            "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave",
+            // Processors with AVX2 also have xsaveopt. Without it, Linux hangs in the emulator of QEMU 7.2.
+            "abm avx avx2 bmi1 bmi2 f16c fma movbe xsave xsaveopt",
             "avx512bw avx512cd avx512dq avx512f avx512vl",
         ];
         let count = match self {
