@@ -72,6 +72,9 @@ impl World {
         let protected = self.wanted(|vm| vm.spec.restart == Restart::Always).into_iter();
         let wanted: Vec<_> = protected.map(|vm| (vm, Service { has_network: true, has_kvm: true })).collect();
         self.begin(loss);
+        // On a machine that is cut off, only the kernel is left to silence the guests.
+        self.begin(Fault::PauseAgent(machine));
+        self.machines[machine].vms.values_mut().for_each(|process| process.guard.is_paused = true);
         self.wait_ms((10_000, 10_000));
         if is_ok {
             self.expect_service("health was OK", &wanted);
@@ -146,6 +149,7 @@ impl World {
 
     /// Repairs the faults of a round, and starts the VMs that they have stopped.
     fn restore(&mut self) {
+        (0..VMS).for_each(|index| self.end(Fault::PauseVm(index)));
         self.heal();
         (0..VMS).for_each(|index| self.halt(&vm(index), None));
         self.wait_ms((10_000, 10_000));
@@ -229,7 +233,7 @@ fn health_and_safe_to_stop_keep_their_promises() {
 
 #[test]
 fn broken_promises_are_found() {
-    for &canary in Canary::OF_HOSTS {
+    for &canary in Canary::OF_HOSTS.iter().rev() {
         let (trial, promise) = match canary {
             Canary::StopIgnoresVms | Canary::FlawsIgnored => (Trial::Stop, "it was safe to stop"),
             Canary::StorageStopsFirst | Canary::MaintenanceHidesShutdown | Canary::PressOnce => {
