@@ -131,14 +131,17 @@ impl Processes {
         tokio::spawn(keep_telling(socket, incarnation, told, events.clone()));
         // One thread for each VM: the kernel has no other way to wait for a lock.
         let wait = move || {
-            let end = child.map(|mut child| format!("the VM's process {}", describe_end(child.wait())));
+            // Only its parent learns how a process has ended.
+            let end = child
+                .map_or("ended without recording a cause".to_owned(), |mut child| describe_end(child.wait()));
             if let Err(error) = run.wait_for_end() {
                 tracing::error!(%incarnation, %error, "cannot watch the process of a VM");
                 return;
             }
             let guest = run.guest(false);
             if guest == Guest::Ended(End::Failed) {
-                let status = Status { error: run.error().or(end.map(Note::from)), ..Status::default() };
+                let error = run.error().or_else(|| Some(format!("the VM's process {end}").into()));
+                let status = Status { error, ..Status::default() };
                 let _ = events.send(Event::Status { incarnation, status });
             }
             let _ = events.send(Event::Guest { incarnation, guest });
