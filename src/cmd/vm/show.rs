@@ -128,7 +128,10 @@ pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let mut timeline: Vec<_> =
         vm.placement.timeline.iter().map(|(at, what)| (*at, what.to_string())).collect();
     if let Some(cause) = vm.placement.cause() {
-        timeline.push((vm.placement.since, format!("cause: {cause}")));
+        // If it runs again, the failure is the first step.
+        let first = timeline.first().filter(|_| vm.placement.phase == Phase::Started);
+        let (index, at) = first.map_or((timeline.len(), vm.placement.since), |(at, _)| (1, *at));
+        timeline.insert(index, (at, format!("cause: {cause}")));
     } else if vm.placement.was_cut_off() && !matches!(vm.placement.why, Reason::Failed(_)) {
         timeline.push((vm.placement.since, "it did not shut down: its power was cut".to_owned()));
     }
