@@ -155,7 +155,7 @@ fn storms() {
     }
 }
 
-/// The last fault of the cluster network is not mended.
+/// The last fault of the cluster network stays.
 #[test]
 fn storms_on_two_networks() {
     for seed in 0..seed("CAIRN_OSD_SEEDS").unwrap_or(6) {

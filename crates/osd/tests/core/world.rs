@@ -453,7 +453,7 @@ impl World {
         self.lose_conns(osd, true);
     }
 
-    /// Breaks the cluster network of one OSD, or mends it.
+    /// Breaks the cluster network of one OSD, or repairs it.
     pub fn set_cluster_fault(&mut self, fault: Option<(OsdId, Cable)>) {
         self.cluster_fault = fault;
         fault.into_iter().for_each(|(osd, _)| self.lose_conns(osd, false));
