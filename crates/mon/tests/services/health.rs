@@ -489,3 +489,9 @@ fn a_dead_disk_in_a_machine_that_answers_is_replaced_by_one_command() {
     assert!(checks[&HealthCode::OsdHostDown].next_step.starts_with("the machine answers"));
     assert_eq!(checks[&HealthCode::PgDegraded].detail[3..], ["and 29 more, which `cairn pg ls` lists"]);
 }
+
+/// The core cannot import this time, so its check for overdue renewals has a copy.
+#[test]
+fn renewals_are_due_when_health_expects_them() {
+    assert_eq!(cairn_net::pki::RENEWAL_BEFORE.as_secs(), 732 * 86_400);
+}

@@ -165,8 +165,7 @@ fn machines(signers: u8) -> ClusterState {
     let socket = |n: u8| cairn_types::SocketAddrs::from(std::net::SocketAddr::from(([127, 0, 0, n], 1)));
     let mons =
         (1..=3).map(|n| (format!("n{n}"), vec![cairn_types::EntityAddr { socket: socket(n), nonce: 0 }]));
-    let key =
-        AuthKey { expires: Timestamp(cairn_net::pki::CERTIFICATE_VALIDITY.as_millis() as u64), ..key(1) };
+    let key = AuthKey { expires: Timestamp((366 + 732) * 86_400_000), ..key(1) };
     let auth = [(name("client.n1"), AuthEntity::new(key, Rights::Machine))].into_iter().collect();
     let mut state =
         ClusterState::new(Genesis { fsid: Fsid([3; 16]), now: Timestamp(0), mons: mons.collect(), auth });
@@ -205,7 +204,7 @@ fn health_warns_a_week_after_a_renewal_was_due() {
     for gone in ["mon.n4", "osd.7"] {
         run(&mut state, create(gone, 2, Rights::Daemon { machine: "n1".parse().ok() })).expect("created");
     }
-    let due = (cairn_net::pki::CERTIFICATE_VALIDITY - cairn_net::pki::RENEWAL_BEFORE).as_secs() / 86_400;
+    let due = 366;
     assert_eq!(checked(&state, due + 7, HealthCode::AuthExpires), None);
     assert_eq!(
         checked(&state, due + 8, HealthCode::AuthExpires).expect("a warning").detail,
