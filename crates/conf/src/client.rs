@@ -104,14 +104,19 @@ impl ClientConf {
     }
 
     /// Replaces the monitors in the file of a standalone client, which several processes and users may share. It keeps
-    /// its owner and mode.
+    /// its owner and mode. A link, a read-only file and one with an operator's comments stay as they are.
     pub fn store_monitors(&self, monitors: &[SocketAddr]) -> Result<(), ConfError> {
         let path = &self.path;
         check_monitors(path, monitors)?;
         let failed = |source| ConfError::Write { path: path.clone(), source };
         let dir = std::fs::File::open(directory(path).join(".")).map_err(failed)?;
         flock(&dir, FlockOperation::NonBlockingLockExclusive).map_err(|error| failed(error.into()))?;
-        let before = path.metadata().map_err(failed)?;
+        let before = path.symlink_metadata().map_err(failed)?;
+        // The first line is the comment that `write` adds.
+        let has_comments = document::read_text(path)?.lines().skip(1).any(|line| line.contains('#'));
+        if before.is_symlink() || before.permissions().readonly() || has_comments {
+            return Ok(());
+        }
         ClientConf::set_monitors(path, monitors)?;
         chown(path, Some(before.uid()), Some(before.gid())).map_err(failed)?;
         std::fs::set_permissions(path, before.permissions()).map_err(failed)
@@ -181,6 +186,26 @@ key = "key.pem"
         assert_eq!(conf.identity.ca, dir.join("ca/ca.pem"));
         assert_eq!(conf.identity.cert, Path::new("/etc/cairn/cert.pem"));
         assert_eq!(conf.monitors.len(), 2);
+    }
+
+    #[test]
+    fn new_monitors_do_not_replace_a_file_that_an_operator_keeps() {
+        use std::os::unix::fs::{PermissionsExt, symlink};
+        let dir = tempfile::tempdir().unwrap();
+        for (name, more, mode) in
+            [("plain", "", 0o640), ("read-only", "", 0o444), ("edited", "# by tunnel\n", 0o644)]
+        {
+            std::fs::write(dir.path().join(name), format!("# About.\n{GOOD}{more}")).unwrap();
+            std::fs::set_permissions(dir.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
+        }
+        symlink("plain", dir.path().join("link")).unwrap();
+        let monitors = ["127.0.0.2:6789".parse().unwrap()];
+        let is_replaced = |name| {
+            let path = dir.path().join(name);
+            ClientConf::load(&path).unwrap().store_monitors(&monitors).unwrap();
+            ClientConf::load(&path).unwrap().monitors == monitors
+        };
+        assert_eq!(["link", "read-only", "edited", "plain"].map(is_replaced), [false, false, false, true]);
     }
 
     #[test]
