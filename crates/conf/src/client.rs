@@ -199,13 +199,17 @@ key = "key.pem"
             std::fs::set_permissions(dir.path().join(name), PermissionsExt::from_mode(mode)).unwrap();
         }
         symlink("plain", dir.path().join("link")).unwrap();
+        // `load` follows one link.
+        symlink("link", dir.path().join("chain")).unwrap();
         let monitors = ["127.0.0.2:6789".parse().unwrap()];
         let is_replaced = |name| {
             let path = dir.path().join(name);
             ClientConf::load(&path).unwrap().store_monitors(&monitors).unwrap();
             ClientConf::load(&path).unwrap().monitors == monitors
         };
-        assert_eq!(["link", "read-only", "edited", "plain"].map(is_replaced), [false, false, false, true]);
+        assert_eq!(["chain", "read-only", "edited", "link"].map(is_replaced), [false, false, false, true]);
+        assert!(dir.path().join("link").is_symlink());
+        assert_eq!(dir.path().join("plain").metadata().unwrap().mode() & 0o777, 0o640);
     }
 
     #[test]
