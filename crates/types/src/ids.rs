@@ -41,6 +41,34 @@ pub struct PgId {
     pub seed: u32,
 }
 
+impl PgId {
+    /// The group that had this one's objects when the pool had `pg_num` groups. It may be this one.
+    pub fn ancestor(self, pg_num: u32) -> PgId {
+        let mut seed = self.seed;
+        while seed >= pg_num.max(1) {
+            seed ^= 1 << seed.ilog2();
+        }
+        PgId { seed, ..self }
+    }
+
+    /// Number of low bits in which the hashes of its objects equal its seed, in a pool of `pg_num` groups. It rises
+    /// exactly when this group splits.
+    pub fn hash_bits(self, pg_num: u32) -> u8 {
+        let own = u32::BITS - self.seed.leading_zeros();
+        (own..u32::BITS).find(|bit| self.seed | (1 << bit) >= pg_num).unwrap_or(u32::BITS) as u8
+    }
+
+    /// Whether an object with this hash is in the group while that has `bits` [hash bits](PgId::hash_bits).
+    pub fn contains(self, bits: u8, hash: u32) -> bool {
+        (hash ^ self.seed).trailing_zeros() >= u32::from(bits)
+    }
+
+    /// The other groups of a pool of `pg_num` whose objects this one had with `bits` [hash bits](PgId::hash_bits).
+    pub fn children(self, bits: u8, pg_num: u32) -> impl Iterator<Item = PgId> {
+        (self.seed..pg_num).step_by(1 << bits.min(32)).skip(1).map(move |seed| PgId { seed, ..self })
+    }
+}
+
 /// Part of a placement group that one OSD has, by its position in the acting set. Messages and stores name it beside
 /// the group, because an OSD may have two parts of a group while erasure-coded data moves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
@@ -132,6 +160,24 @@ mod tests {
         let pg = PgId { pool: PoolId(2), seed: 0x1f };
         assert_eq!(pg.to_string(), "2.1f");
         assert_eq!("2.1f".parse(), Ok(pg));
+    }
+
+    #[test]
+    fn each_hash_is_in_one_group_which_descends_from_its_former_one() {
+        let group = |seed| PgId { pool: PoolId(1), seed };
+        let of = |hash, pg_num| {
+            let all = (0..pg_num).map(group).filter(|pg| pg.contains(pg.hash_bits(pg_num), hash));
+            let [only] = all.collect::<Vec<_>>()[..] else { panic!("hash {hash} of {pg_num} groups") };
+            only
+        };
+        for (before, after) in (1..20).flat_map(|before| (before..40).map(move |after| (before, after))) {
+            for hash in 0..64 {
+                let (old, new) = (of(hash, before), of(hash, after));
+                assert_eq!(new.ancestor(before), old);
+                assert_eq!(old.children(old.hash_bits(before), after).any(|pg| pg == new), new != old);
+            }
+        }
+        assert_eq!([of(13, 12), of(11, 12)], [group(5), group(11)]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The entry of a pool in the OSD map.
 
 use super::PoolFlags;
+use crate::level::Since;
 use crate::{Epoch, SnapId, SnapRanges, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +41,10 @@ pub struct Pool {
     pub created: Timestamp,
     /// Epoch of the last change to this entry.
     pub last_change: Epoch,
+    /// `pg_num` before the first split; `None` if there was none. Groups below it began empty, the others as a part
+    /// of another group.
+    #[serde(default, with = "Since::<2>")]
+    pub first_pg_num: Option<u32>,
 }
 
 impl Pool {
@@ -62,6 +67,15 @@ impl Pool {
             autoscale: false,
             created: Timestamp(0),
             last_change: Epoch(0),
+            first_pg_num: None,
+        }
+    }
+
+    /// Raises `pg_num`. `pgp_num` stays, so CRUSH places each new group with its ancestor.
+    pub fn split_to(&mut self, pg_num: u32) {
+        if pg_num > self.pg_num {
+            self.first_pg_num.get_or_insert(self.pg_num);
+            self.pg_num = pg_num;
         }
     }
 
