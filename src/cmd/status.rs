@@ -126,6 +126,7 @@ mod tests {
             },
             usage: Usage::default(),
             io: IoRates { write_ops_per_s: 7, ..IoRates::default() },
+            movement: None,
         };
         let text = text(&status);
         for line in [

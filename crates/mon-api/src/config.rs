@@ -60,6 +60,30 @@ const DAY_MS: u64 = 86_400_000;
 /// All options, sorted by name.
 pub const OPTIONS: &[OptionSpec] = &[
     OptionSpec {
+        name: "mgr_balancer",
+        kind: OptionKind::Integer { min: 0, max: 1 },
+        default: 1,
+        about: "1 if the balancer runs, 0 if not",
+    },
+    OptionSpec {
+        name: "mgr_balancer_interval_ms",
+        kind: OptionKind::Integer { min: 1_000, max: DAY_MS },
+        default: timing::BALANCER_INTERVAL_MS,
+        about: "time between rounds of the balancer and the autoscaler",
+    },
+    OptionSpec {
+        name: "mgr_balancer_misplaced_ratio",
+        kind: OptionKind::Share,
+        default: timing::BALANCER_MISPLACED_SHARE.0 as u64,
+        about: "the balancer moves at most this share of the data at a time",
+    },
+    OptionSpec {
+        name: "mgr_balancer_steady_ms",
+        kind: OptionKind::Integer { min: 1_000, max: DAY_MS },
+        default: timing::BALANCER_STEADY_MS,
+        about: "the balancer and the autoscaler wait this long after an OSD came or went",
+    },
+    OptionSpec {
         name: "mon_mgr_beacon_grace_ms",
         kind: OptionKind::Integer { min: 1_000, max: DAY_MS },
         default: timing::MGR_BEACON_GRACE_MS,

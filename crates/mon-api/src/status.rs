@@ -1,6 +1,6 @@
 //! Cluster status as structured data.
 
-use cairn_types::{Epoch, Fsid, Health, IoRates, PgState, Timestamp};
+use cairn_types::{Epoch, Fsid, Health, IoRates, Movement, PgState, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -27,6 +27,9 @@ pub struct Status {
     pub usage: Usage,
     /// Current throughput of clients and recovery.
     pub io: IoRates,
+    /// Progress of data movement, while there is any.
+    #[serde(default, with = "Since::<2>")]
+    pub movement: Option<Movement>,
 }
 
 /// Status of the monitors.

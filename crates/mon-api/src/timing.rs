@@ -60,3 +60,12 @@ pub const SESSION_SILENT_MS: u64 = 15_000;
 
 /// Time without a renewal after which a job loses its [lease](crate::StopLease).
 pub const STOP_LEASE_MS: u64 = 30_000;
+
+/// Default of `mgr_balancer_interval_ms`. Changed PGs have peered and reported by then.
+pub const BALANCER_INTERVAL_MS: u64 = 10_000;
+
+/// Default of `mgr_balancer_steady_ms`. Disks that are added one after the other are planned for together.
+pub const BALANCER_STEADY_MS: u64 = 60_000;
+
+/// Default of `mgr_balancer_misplaced_ratio`, as in Ceph.
+pub const BALANCER_MISPLACED_SHARE: Ratio = Ratio::percent(5);

@@ -1,7 +1,9 @@
 //! Cluster statistics that the active mgr collects for the monitors. They are not part of the replicated log:
 //! they are for display and steer nothing.
 
-use crate::{Epoch, OsdId, PgId, PgState, PoolId, Since, Timestamp, Unheard, saturating_sum};
+use crate::{
+    BalancerState, Epoch, Movement, OsdId, PgId, PgState, PoolId, Since, Timestamp, Unheard, saturating_sum,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -28,6 +30,12 @@ pub struct Digest {
     pub pools: BTreeMap<PoolId, PoolStat>,
     /// Rates of client I/O and of recovery.
     pub io: IoRates,
+    /// What the balancer does.
+    #[serde(default, with = "Since::<2>")]
+    pub balancer: BalancerState,
+    /// Progress of data movement, while there is any.
+    #[serde(default, with = "Since::<2>")]
+    pub movement: Option<Movement>,
 }
 
 /// A placement group that is not `active+clean`.

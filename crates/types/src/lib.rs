@@ -4,6 +4,7 @@
 //! number. Nothing in this crate reads a clock, draws random numbers or does I/O.
 
 mod addr;
+mod balance;
 mod build;
 mod digest;
 mod entity;
@@ -30,6 +31,7 @@ mod weight;
 pub use addr::{
     EntityAddr, IpAddrs, ParseEntityAddrError, ParseIpAddrsError, ParseSocketAddrsError, SocketAddrs,
 };
+pub use balance::{BalancerState, Movement};
 pub use build::Build;
 pub use digest::{Digest, IoRates, OsdStat, PgCounts, PgProblem, PoolStat};
 pub use entity::{EntityKind, EntityName, Fsid, ParseEntityNameError, ParseFsidError};

@@ -181,6 +181,7 @@ pub(crate) fn overview(health: Health) -> Overview {
             },
             usage: Usage::default(),
             io: IoRates::default(),
+            movement: None,
         },
         mons: MonMap {
             epoch: Epoch(3),

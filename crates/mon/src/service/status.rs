@@ -58,6 +58,7 @@ pub fn status(view: View<'_>) -> Status {
         },
         usage,
         io: digest.io,
+        movement: digest.movement,
     }
 }
 

@@ -120,6 +120,7 @@ fn cluster(hosts: usize) -> Seen {
         },
         usage: Usage::default(),
         io: IoRates::default(),
+        movement: None,
     };
     let (digest, vms, stop_check) = (Some(digest), State::default(), StopCheck::default());
     Seen { osd_map, mon_map, osd_tree, nodes, status, digest, vms, stop_check, reports }

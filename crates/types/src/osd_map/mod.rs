@@ -49,6 +49,11 @@ impl Ratio {
         Ratio(percent * 10_000)
     }
 
+    /// The fraction as a number, for estimates and display.
+    pub fn as_f64(self) -> f64 {
+        f64::from(self.0) / f64::from(Ratio::ONE.0)
+    }
+
     /// Returns whether `part` is at least this fraction of `whole`.
     pub fn reached_by(self, part: u64, whole: u64) -> bool {
         u128::from(part) * u128::from(Ratio::ONE.0) >= u128::from(whole) * u128::from(self.0)
