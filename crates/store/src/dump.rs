@@ -14,7 +14,7 @@ use crate::format::codec::{Malformed, Reader};
 use crate::format::mutation::Mutation;
 use crate::format::superblock::Superblock;
 use crate::fsck::reading_only;
-use crate::key::{object_key, object_of, pg_key};
+use crate::key::object_of;
 use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
 use crate::state::State;
 use crate::txn::JournalChange;
@@ -296,7 +296,7 @@ impl Dump {
     /// # Errors
     /// [`ReadError::NoObject`], or when the index cannot be read.
     pub fn object(&mut self, pg: PgId, object: &ObjectId) -> Result<ObjectDump, ReadError> {
-        let head = self.state.head(&object_key(pg, object))?;
+        let head = self.state.head(&self.state.key(pg, object))?;
         let head = head.ok_or_else(|| ReadError::NoObject { pg, object: Box::new(object.clone()) })?;
         let extents = self.extents(head.nid)?;
         let mut omap_keys = Vec::new();
@@ -389,8 +389,7 @@ fn each_key(
 ) -> Result<(), StoreError> {
     let mut after: Option<Bytes> = None;
     loop {
-        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let keys = state.head_keys(&pg_key(pg), from, PAGE)?;
+        let keys = state.keys_of(pg, state.span(pg), after.as_deref(), PAGE)?;
         keys.iter().try_for_each(&mut visit)?;
         match keys.last() {
             Some(last) => after = Some(last.clone()),
@@ -425,6 +424,9 @@ fn step(mutation: &Mutation) -> String {
     };
     match mutation {
         Mutation::PutCollection(pg) => format!("create collection {pg}"),
+        Mutation::PutSpan(pg, span) => {
+            format!("split collection {pg}: {} bits, keys of seed {:x}", span.bits, span.key_seed)
+        }
         Mutation::DropCollection(pg) => format!("drop collection {pg}"),
         Mutation::PutHead { key, head } => format!(
             "put {}: number {}, {} bytes, {} xattrs, omap {}",

@@ -183,6 +183,24 @@ pub enum TransactionError {
     /// The collection to remove still has objects.
     #[error("placement group {0} still has objects")]
     CollectionNotEmpty(PgId),
+    /// The split is impossible.
+    #[error(
+        "cannot split placement group {child} from {parent}: it is no part of it, or the store is not upgraded"
+    )]
+    BadSplit {
+        /// Collection that has the objects.
+        parent: PgId,
+        /// Collection that was to get some.
+        child: PgId,
+    },
+    /// Another collection has had the object's hash since a split.
+    #[error("object {object} does not belong to placement group {pg}")]
+    OutsideSpan {
+        /// Collection that was named.
+        pg: PgId,
+        /// Name of the object.
+        object: Box<ObjectId>,
+    },
     /// The journal would lack entries within its range.
     #[error("the change leaves a gap in the journal of placement group {0}")]
     JournalGap(PgId),

@@ -39,6 +39,16 @@ fn pool_of(bytes: &[u8]) -> Option<PoolId> {
     Some(PoolId((u64::from_be_bytes(bytes.try_into().ok()?) ^ (1 << 63)) as i64))
 }
 
+/// Bytes with which the keys of a group's objects with this hash begin.
+pub fn hash_key(pg: PgId, hash: u32) -> Vec<u8> {
+    [&pg_key(pg)[..], &hash.reverse_bits().to_be_bytes()].concat()
+}
+
+/// The hash in the key of an object.
+pub fn hash_of(key: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(key.get(PG_BYTES..PG_BYTES + 4)?.try_into().ok()?).reverse_bits())
+}
+
 /// Key of an object.
 pub fn object_key(pg: PgId, object: &ObjectId) -> Bytes {
     Bytes::copy_from_slice(&object_key_buf(pg, object))
@@ -69,7 +79,7 @@ pub fn object_key_buf(pg: PgId, object: &ObjectId) -> KeyBuf {
 /// Decodes the key of an object. Returns `None` if it is not one.
 pub fn object_of(key: &[u8]) -> Option<(PgId, ObjectId)> {
     let pg = pg_of(key)?;
-    let hash = u32::from_be_bytes(key.get(PG_BYTES..PG_BYTES + 4)?.try_into().ok()?).reverse_bits();
+    let hash = hash_of(key)?;
     let mut rest = &key[PG_BYTES + 4..];
     let mut part = || {
         let mut name = Vec::new();

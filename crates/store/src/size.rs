@@ -187,7 +187,9 @@ impl Transaction {
         let mut size = RecordSize::default();
         for op in &self.ops {
             match op {
-                Op::CreateCollection(_) | Op::RemoveCollection(_) => size.add(OTHER),
+                Op::CreateCollection(_) | Op::RemoveCollection(_) | Op::SplitCollection { .. } => {
+                    size.add(OTHER)
+                }
                 Op::Journal(_, change) => size.add(OTHER + change.bytes()),
                 Op::Object(_, object, edits) => size.edits(object, edits)?,
             }

@@ -26,6 +26,19 @@ pub enum Op {
     Journal(PgId, JournalChange),
     /// Edits an object of a collection, in order.
     Object(PgId, ObjectKey, Edits),
+    /// Makes `child` consist of a part of the objects of `parent`, in constant time. Objects with hash 0 stay where
+    /// they are, and `child` must have no others of its own.
+    ///
+    /// Both have that part until `parent` is split with itself as the child. A collection that is created again while
+    /// its former children exist needs that, too. The store must be upgraded.
+    SplitCollection {
+        /// Collection that has the objects.
+        parent: PgId,
+        /// Existing collection that gets them.
+        child: PgId,
+        /// Number of low bits in which their hashes equal the child's seed.
+        bits: u8,
+    },
 }
 
 impl Op {

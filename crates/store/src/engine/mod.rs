@@ -29,6 +29,8 @@ mod reshape;
 pub mod runner;
 pub(crate) mod scratch;
 mod scrub;
+#[cfg(test)]
+mod split_tests;
 mod sums;
 mod writeback;
 

@@ -10,7 +10,7 @@ use crate::device::Device;
 use crate::error::{ReadError, StoreError};
 use crate::format::journal::JournalHead;
 use crate::format::values::Head;
-use crate::key::{object_key, object_of, pg_key};
+use crate::key::{object_key, object_of};
 use crate::limits::{BLOCK_BYTES, INDEX_COPIES_SHARE, INDEX_RESERVE_SHARE};
 use crate::state::RESERVE_BLOCKS;
 use bytes::Bytes;
@@ -155,7 +155,7 @@ impl<D: Device> Engine<D> {
 
     pub(super) fn head(&mut self, pg: PgId, object: &ObjectId) -> Result<Arc<Head>, ReadError> {
         self.check()?;
-        let head = self.state.head(&object_key(pg, object))?;
+        let head = self.state.head(&self.state.key(pg, object))?;
         head.ok_or_else(|| ReadError::NoObject { pg, object: Box::new(object.clone()) })
     }
 
@@ -172,8 +172,7 @@ impl<D: Device> Engine<D> {
     ) -> Result<Vec<ObjectId>, StoreError> {
         self.check()?;
         let after = after.map(|object| object_key(pg, object));
-        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let keys = self.state.head_keys(&pg_key(pg), from, limit)?;
+        let keys = self.state.keys_of(pg, self.state.span(pg), after.as_deref(), limit)?;
         keys.iter()
             .map(|key| {
                 object_of(key).map(|(_, object)| object).ok_or_else(|| {
@@ -189,8 +188,9 @@ impl<D: Device> Engine<D> {
     /// If the index cannot be read.
     pub fn older_version(&mut self, pg: PgId, object: &ObjectId) -> Result<Option<ObjectId>, StoreError> {
         self.check()?;
-        let end = object_key(pg, object);
-        let first = object_key(pg, &ObjectId { snap: SnapId(0), pool: PoolId(i64::MIN), ..object.clone() });
+        let end = self.state.key(pg, object);
+        let first =
+            self.state.key(pg, &ObjectId { snap: SnapId(0), pool: PoolId(i64::MIN), ..object.clone() });
         // A key ends with the pool, which tells pieces of versions that are on their way.
         let pool = end.slice(end.len() - size_of::<u64>()..);
         let found = self.state.last_head_key(&first, &end, |key| key.ends_with(&pool))?;

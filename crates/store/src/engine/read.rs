@@ -5,7 +5,6 @@ use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
 use crate::error::{ReadError, SubmitError};
 use crate::format::values::Slot;
-use crate::key::object_key;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use cairn_types::{ObjectId, ObjectKey, PgId};
@@ -147,7 +146,7 @@ impl<D: Device> Engine<D> {
         if self.reads.len() >= crate::limits::QUEUE_TRANSACTIONS_MAX {
             return Err(SubmitError::Busy);
         }
-        let key = object_key(request.pg, &request.object);
+        let key = self.state.key(request.pg, &request.object);
         let id = self.reads.next;
         self.reads.next += 1;
         let active = Box::new(Active {
@@ -519,6 +518,7 @@ mod tests {
     use crate::device::Wait;
     use crate::device::sim::{Fault, FaultRule, OpKind, SimDevice};
     use crate::engine::fixture::{PG, checkpoint, commit, object, store, write};
+    use crate::key::object_key;
     use crate::state::ReadCache;
 
     #[test]

@@ -3,7 +3,6 @@
 use super::Engine;
 use crate::device::Device;
 use crate::error::ReadError;
-use crate::key::object_key;
 use crate::limits::BLOCK_BYTES;
 use cairn_types::{ObjectId, PgId};
 
@@ -20,7 +19,7 @@ impl<D: Device> Engine<D> {
         ranges: &[(u64, u64)],
     ) -> Result<(Vec<Option<u32>>, bool), ReadError> {
         self.check()?;
-        let head = self.state.head(&object_key(pg, object))?;
+        let head = self.state.head(&self.state.key(pg, object))?;
         let head = head.ok_or_else(|| ReadError::NoObject { pg, object: Box::new(object.clone()) })?;
         let (mut sums, mut is_damaged) = (Vec::new(), false);
         for (offset, len) in ranges {

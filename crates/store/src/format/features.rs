@@ -15,7 +15,7 @@ pub struct Features {
 }
 
 impl Features {
-    /// The `incompat` bit of what stores have from level 2 on: families, moves, and extensions of the index.
+    /// The `incompat` bit of what stores have from level 2 on: families, moves, spans, and extensions of the index.
     pub const LEVEL_2: u64 = 1 << 2;
 
     /// The features that this version knows.

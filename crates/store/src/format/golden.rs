@@ -295,6 +295,7 @@ fn mutations() -> Vec<(&'static str, Mutation)> {
         ("mutation_11_drop_omap", Mutation::DropOmap { omap: 9 }),
         ("mutation_12_journal", Mutation::Journal(PG, journal())),
         ("mutation_13_move", Mutation::Move { nid, block, unit, count }),
+        ("mutation_14_put_span", Mutation::PutSpan(PG, super::span::Span { key_seed: 3, bits: 7 })),
     ]
 }
 

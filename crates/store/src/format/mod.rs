@@ -12,6 +12,7 @@ pub mod mutation;
 #[cfg(test)]
 mod properties;
 pub mod record;
+pub mod span;
 pub mod superblock;
 pub mod values;
 pub mod xattrs;

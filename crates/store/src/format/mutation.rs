@@ -3,6 +3,7 @@
 
 use super::codec::{Malformed, Put, Reader};
 use super::journal::{put_entries, take_entries};
+use super::span::Span;
 use super::values::Head;
 use crate::limits::{
     BLOCK_BYTES, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX, OMAP_KEY_BYTES_MAX,
@@ -108,6 +109,8 @@ pub enum Mutation {
         /// Number of blocks. None is a hole.
         count: u64,
     },
+    /// Sets the span of a collection.
+    PutSpan(PgId, Span),
 }
 
 impl Mutation {
@@ -123,6 +126,10 @@ impl Mutation {
         match self {
             Mutation::PutCollection(pg) => put_pg(out, 1, pg),
             Mutation::DropCollection(pg) => put_pg(out, 2, pg),
+            Mutation::PutSpan(pg, span) => {
+                put_pg(out, 14, pg);
+                span.encode(out);
+            }
             Mutation::PutHead { key, head } => {
                 out.put_u8(3);
                 out.put_bytes(key);
@@ -240,6 +247,7 @@ impl Mutation {
                 }
                 Mutation::Move { nid, block, unit, count }
             }
+            14 => Mutation::PutSpan(take_pg(reader)?, Span::decode(reader)?),
             _ => return Err(Malformed),
         })
     }

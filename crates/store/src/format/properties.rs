@@ -117,6 +117,8 @@ fn mutation() -> impl Strategy<Value = Mutation> {
     prop_oneof![
         pg().prop_map(Mutation::PutCollection),
         pg().prop_map(Mutation::DropCollection),
+        (pg(), any::<u32>(), 0..=32u8)
+            .prop_map(|(pg, key_seed, bits)| Mutation::PutSpan(pg, super::span::Span { key_seed, bits })),
         (blob(60), head()).prop_map(|(key, head)| Mutation::PutHead { key, head: head.into() }),
         blob(60).prop_map(|key| Mutation::DropHead { key }),
         map.prop_map(|(nid, block, unit, crcs, fill)| {

@@ -188,16 +188,16 @@ impl Walker<'_> {
         if !self.deep && self.walk.objects.is_multiple_of(PAGE_OBJECTS as u64) {
             self.advance(PAGE_OBJECTS as u64);
         }
-        let named = object_of(key);
+        let (named, owner) = (object_of(key), self.state.collection_of(key));
         let object: Box<str> = match &named {
-            Some((pg, object)) => format!("{object} of {pg}").into(),
+            Some((pg, object)) => format!("{object} of {}", owner.unwrap_or(*pg)).into(),
             None => {
                 let key = format!("{key:02x?}");
                 self.findings.add(Finding::Entry(Damage::Entry { table: "heads", key: key.clone() }));
                 key.into()
             }
         };
-        if let Some(pg) = pg_of(key).filter(|pg| !self.state.collections().contains(pg)) {
+        if let Some(pg) = pg_of(key).filter(|_| owner.is_none()) {
             self.findings.add(Finding::NoCollection { object: object.clone(), pg });
         }
         let head = match self.state.head(key) {

@@ -4,10 +4,11 @@ use super::database::{Instance, Place};
 use super::shards::{FAMILIES, Stored};
 use super::{
     BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, HEADS, Index, JournalBatch, META, OMAP, REFS, SHARD_REFS,
-    SHARDS, journal,
+    SHARDS, journal, spans,
 };
 use crate::error::{IndexError, StoreError};
 use crate::format::family::Family;
+use crate::format::span::Span;
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey};
 use crate::key::pg_key;
 use crate::pace::Pace;
@@ -22,6 +23,8 @@ use std::sync::Arc;
 pub struct Batch {
     /// Collections that were created (`true`) or removed (`false`).
     pub collections: Vec<(PgId, bool)>,
+    /// Spans that were set or removed, in order.
+    pub spans: Vec<(PgId, Option<Span>)>,
     /// Heads by key; `None` for those that were removed.
     pub heads: Vec<(Bytes, Option<Arc<Head>>)>,
     /// Shards by object and index; `None` for empty ones.
@@ -159,6 +162,7 @@ impl Index {
                 };
                 tally.sub(old.map(|old| 8 + key.len() + old.value().len()));
             }
+            spans::commit(&txn, &batch.spans)?;
             journal::commit(&txn, batch, &mut tally)?;
             let mut table = txn.open_table(REFS).map_err(IndexError)?;
             for &(unit, count) in &batch.refs {

@@ -7,6 +7,7 @@ mod free_map;
 mod journal;
 mod shards;
 mod space;
+mod spans;
 
 pub use batch::Batch;
 pub use journal::JournalBatch;

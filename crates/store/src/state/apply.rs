@@ -50,6 +50,15 @@ impl State {
                 self.collections.remove(pg);
                 self.drop_journal(*pg);
                 self.collection_changes.push((*pg, false));
+                self.span_changes.extend(self.spans.remove(pg).map(|_| (*pg, None)));
+            }
+            Mutation::PutSpan(pg, span) => {
+                if !self.collections.contains(pg) {
+                    return Err(Misfit::Contradiction("it splits a collection that does not exist"));
+                }
+                self.spans.insert(*pg, *span);
+                self.span_changes.push((*pg, Some(*span)));
+                self.added_bytes += 64;
             }
             Mutation::PutHead { key, head } => {
                 self.next_nid = self.next_nid.max(head.nid + 1).max(head.omap + 1);

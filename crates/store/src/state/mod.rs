@@ -14,6 +14,7 @@ mod prefetch;
 mod read_cache;
 mod relocate;
 mod room;
+mod spans;
 mod walk;
 
 pub use apply::{Freed, Misfit};
@@ -28,6 +29,7 @@ use crate::device::fetch::Fetching;
 use crate::engine::OpenOptions;
 use crate::error::{ReadError, StoreError};
 use crate::format::family::{Block, Family};
+use crate::format::span::Span;
 use crate::format::superblock::Superblock;
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey, Slot};
 use crate::index::{Batch, Index, Snapshot, Space, Stored};
@@ -70,6 +72,9 @@ pub struct State {
     upgrading: Option<u64>,
     collections: BTreeSet<PgId>,
     collection_changes: Vec<(PgId, bool)>,
+    /// Spans of the collections that result from a split.
+    spans: BTreeMap<PgId, Span>,
+    span_changes: Vec<(PgId, Option<Span>)>,
     heads: Cache<Bytes, Head>,
     shards: Cache<ShardKey, Stored>,
     families: Cache<u64, Family>,
@@ -147,6 +152,8 @@ impl State {
             space,
             is_upgraded: superblock.is_upgraded(),
             upgrading: None,
+            spans: index.spans()?,
+            span_changes: Vec::new(),
             index,
             device,
             collections,
@@ -379,12 +386,20 @@ impl State {
             Bound::Unbounded => Bound::Included(prefix),
             bound => bound,
         };
+        self.head_keys_while(from, |key| key.starts_with(prefix), limit)
+    }
+
+    fn head_keys_while(
+        &self,
+        from: Bound<&[u8]>,
+        is_within: impl Fn(&[u8]) -> bool,
+        limit: usize,
+    ) -> Result<Vec<Bytes>, StoreError> {
         let mut found: Vec<Bytes> = Vec::new();
         let owned = from.map(Bytes::copy_from_slice);
-        let mut overlay =
-            self.heads.pinned(owned.as_ref()).take_while(|(key, _)| key.starts_with(prefix)).peekable();
+        let mut overlay = self.heads.pinned(owned.as_ref()).take_while(|(key, _)| is_within(key)).peekable();
         self.snapshot.each_head(from, |key| {
-            if !key.starts_with(prefix) {
+            if !is_within(key) {
                 return false;
             }
             while let Some((own, head)) = overlay.next_if(|(own, _)| &own[..] < key) {
@@ -488,6 +503,7 @@ impl State {
         let (common_shards, shard_refs) = self.common.take_changes(current);
         let batch = Batch {
             collections: mem::take(&mut self.collection_changes),
+            spans: mem::take(&mut self.span_changes),
             heads: self.heads.take_dirty(),
             shards: self.shards.take_dirty(),
             families: self.families.take_dirty(),

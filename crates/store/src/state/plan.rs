@@ -3,11 +3,13 @@
 //! transaction is known to be possible.
 
 use super::State;
+use super::spans::is_key_of;
 use crate::alloc::Run;
 use crate::error::{StoreError, TransactionError};
 use crate::format::mutation::Mutation;
+use crate::format::span::Span;
 use crate::format::values::{Head, Shard, ShardKey};
-use crate::key::{object_key, object_key_buf, pg_key};
+use crate::key::{object_key, object_key_buf};
 use crate::limits::{
     BLOCK_BYTES, DIRECT_BYTES_MIN, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX,
     OMAP_KEY_BYTES_MAX, OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
@@ -64,7 +66,8 @@ pub struct Plan {
 pub(super) struct Planner<'a> {
     pub state: &'a mut State,
     pub plan: Plan,
-    collections: BTreeMap<PgId, bool>,
+    /// Collections that this transaction changed; `None` for removed ones.
+    collections: BTreeMap<PgId, Option<Span>>,
     /// Entries of journals that this transaction has changed, the newest last.
     journals: SmallVec<[(PgId, Range<u64>); 1]>,
     /// Heads that this transaction changed, without that of `last`.
@@ -193,7 +196,7 @@ impl<'a> Planner<'a> {
                 if self.has_collection(*pg) {
                     return Err(TransactionError::CollectionExists(*pg).into());
                 }
-                self.collections.insert(*pg, true);
+                self.collections.insert(*pg, Some(Span::whole(*pg)));
                 self.push(Mutation::PutCollection(*pg));
             }
             Op::RemoveCollection(pg) => {
@@ -201,10 +204,11 @@ impl<'a> Planner<'a> {
                 if self.has_objects(*pg)? {
                     return Err(TransactionError::CollectionNotEmpty(*pg).into());
                 }
-                self.collections.insert(*pg, false);
+                self.collections.insert(*pg, None);
                 self.journals.push((*pg, 0..0));
                 self.push(Mutation::DropCollection(*pg));
             }
+            Op::SplitCollection { parent, child, bits } => self.split(*parent, *child, *bits)?,
             Op::Journal(pg, change) => self.journal(*pg, change)?,
             Op::Object(pg, object, edits) => {
                 for edit in edits {
@@ -268,7 +272,7 @@ impl<'a> Planner<'a> {
             Edit::Rename { target_pg, target } => {
                 let (key, head) = self.existing(pg, object)?;
                 self.collection(*target_pg)?;
-                let target_key = checked_key(*target_pg, target)?;
+                let target_key = object_key(self.key_pg(*target_pg, target)?, target);
                 if self.head(&target_key)?.is_some() {
                     let object = Box::new(ObjectId::clone(target));
                     return Err(TransactionError::ObjectExists { pg: *target_pg, object }.into());
@@ -348,7 +352,39 @@ impl<'a> Planner<'a> {
     }
 
     fn has_collection(&self, pg: PgId) -> bool {
-        self.collections.get(&pg).copied().unwrap_or_else(|| self.state.collections.contains(&pg))
+        self.collections.get(&pg).map_or_else(|| self.state.collections.contains(&pg), Option::is_some)
+    }
+
+    fn span(&self, pg: PgId) -> Span {
+        self.collections.get(&pg).copied().flatten().unwrap_or_else(|| self.state.span(pg))
+    }
+
+    fn split(&mut self, parent: PgId, child: PgId, bits: u8) -> Result<(), TransactionError> {
+        self.collection(parent)?;
+        self.collection(child)?;
+        let whole = self.span(parent);
+        let is_part = child.pool == parent.pool
+            && parent.contains(whole.bits, child.seed)
+            && (whole.bits..=32).contains(&bits)
+            && child.seed.unbounded_shr(bits.into()) == 0;
+        if !is_part || !self.state.is_upgraded {
+            return Err(TransactionError::BadSplit { parent, child });
+        }
+        self.lay_last();
+        let span = Span { bits, ..whole };
+        self.collections.insert(child, Some(span));
+        self.push(Mutation::PutSpan(child, span));
+        Ok(())
+    }
+
+    /// The group in the key of an object, if the collection can have that object.
+    fn key_pg(&self, pg: PgId, object: &ObjectId) -> Result<PgId, TransactionError> {
+        check_name(object)?;
+        let span = self.span(pg);
+        if !span.admits(pg, object.hash) {
+            return Err(TransactionError::OutsideSpan { pg, object: Box::new(object.clone()) });
+        }
+        Ok(span.key_pg(pg, object.hash))
     }
 
     fn collection(&self, pg: PgId) -> Result<(), TransactionError> {
@@ -357,14 +393,14 @@ impl<'a> Planner<'a> {
 
     fn has_objects(&mut self, pg: PgId) -> Result<bool, StoreError> {
         self.lay_last();
-        let prefix = pg_key(pg);
-        let here = |key: &&Bytes| key.starts_with(&prefix);
+        let span = self.span(pg);
+        let here = |key: &&Bytes| is_key_of(pg, span, key);
         if self.heads.iter().any(|(key, laid)| here(&key) && laid.head.is_some()) {
             return Ok(true);
         }
         // Each name removed by this transaction may hide one that stays.
         let gone = self.heads.keys().filter(here).count();
-        let found = self.state.head_keys(&prefix, Bound::Unbounded, gone + 1)?;
+        let found = self.state.keys_of(pg, span, None, gone + 1)?;
         Ok(found.iter().any(|key| !self.heads.contains_key(key)))
     }
 
@@ -391,9 +427,8 @@ impl<'a> Planner<'a> {
         {
             return Ok((last.key.clone(), last.laid.head.clone()));
         }
-        check_name(object)?;
+        let name = object_key_buf(self.key_pg(pg, object)?, object);
         self.lay_last();
-        let name = object_key_buf(pg, object);
         let changed = self.heads.get_key_value(&name[..]).map(|(key, laid)| (key.clone(), laid.clone()));
         let is_changed = changed.is_some();
         let (key, laid) = match changed {
@@ -484,7 +519,7 @@ impl<'a> Planner<'a> {
 
     fn clone(&mut self, pg: PgId, source: &'a ObjectKey, target: &'a ObjectKey) -> Result<(), PlanError> {
         let (source_key, from) = self.existing(pg, source)?;
-        let key = checked_key(pg, target)?;
+        let key = object_key(self.key_pg(pg, target)?, target);
         if key == source_key {
             return Ok(());
         }
@@ -640,11 +675,6 @@ fn check_name(object: &ObjectId) -> Result<(), TransactionError> {
     limit("an object's name", object.namespace.len() + object.key.len() + object.name.len(), NAME_BYTES_MAX)
 }
 
-fn checked_key(pg: PgId, object: &ObjectId) -> Result<Bytes, TransactionError> {
-    check_name(object)?;
-    Ok(object_key(pg, object))
-}
-
 /// Upper bound of the bytes that a mutation adds to the index.
 fn entry_bytes(mutation: &Mutation) -> u64 {
     match mutation {
@@ -652,7 +682,7 @@ fn entry_bytes(mutation: &Mutation) -> u64 {
         Mutation::Map { crcs, .. } => 64 + 16 * crcs.len() as u64,
         Mutation::Share { count, .. } => 64 + 24 * count,
         Mutation::PutOmap { key, value, .. } => (16 + key.len() + value.len()) as u64,
-        Mutation::PutCollection(_) => 64,
+        Mutation::PutCollection(_) | Mutation::PutSpan(..) => 64,
         Mutation::Journal(_, change) => (64 + change.bytes()) as u64,
         _ => 0,
     }

@@ -6,7 +6,6 @@ use crate::error::{ReadError, StoreError};
 use crate::format::mutation::Mutation;
 use crate::format::values::Slot;
 use crate::index::Stored;
-use crate::key::object_key_buf;
 use crate::limits::BLOCK_BYTES;
 use crate::txn::{Edit, Op, Transaction};
 use cairn_types::{ObjectId, PgId};
@@ -16,7 +15,7 @@ impl State {
     pub fn prefetch(&mut self, transaction: &Transaction) -> Result<(), ReadError> {
         for op in &transaction.ops {
             let Op::Object(pg, object, edits) = op else { continue };
-            self.find_head(&object_key_buf(*pg, object))?;
+            self.find_head(&self.key_buf(*pg, object))?;
             for edit in edits {
                 let (object, offset, len) = match edit {
                     Edit::Write { offset, data, .. } => (object, *offset, data.len() as u64),
@@ -40,7 +39,7 @@ impl State {
         offset: u64,
         end: u64,
     ) -> Result<(), ReadError> {
-        let (_, Some(head)) = self.find_head(&object_key_buf(pg, object))? else { return Ok(()) };
+        let (_, Some(head)) = self.find_head(&self.key_buf(pg, object))? else { return Ok(()) };
         let (first, size) = (offset / BLOCK_BYTES, head.size.next_multiple_of(BLOCK_BYTES));
         self.prefetch_blocks(head.nid, first, end.min(size).div_ceil(BLOCK_BYTES).saturating_sub(first))?;
         for edge in [offset, end].into_iter().filter(|edge| *edge < size && !edge.is_multiple_of(BLOCK_BYTES))

@@ -152,6 +152,7 @@ impl State {
 
     fn apply_op(&mut self, op: &Op) {
         match op {
+            Op::SplitCollection { .. } => unreachable!("no history splits"),
             Op::CreateCollection(pg) => {
                 self.collections.insert(pg.seed, BTreeMap::new());
             }
@@ -300,6 +301,7 @@ impl State {
     fn check(&self, op: &Op) -> Result<(), Refusal> {
         let collection = |pg: &PgId| self.collections.get(&pg.seed).ok_or(Refusal::NoCollection);
         match op {
+            Op::SplitCollection { .. } => unreachable!("no history splits"),
             Op::CreateCollection(pg) => match collection(pg) {
                 Ok(_) => Err(Refusal::CollectionExists),
                 Err(_) => Ok(()),
