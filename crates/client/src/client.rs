@@ -11,7 +11,7 @@ use cairn_mon_api::{ClusterCommand, DaemonNews, Need, PoolCommand, Query, Readin
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
 use cairn_types::{
-    EntityAddr, Epoch, Fenced, Level, ObjectId, OsdMap, PoolId, SessionId, SnapId, SocketAddrs,
+    EntityAddr, Epoch, Fenced, Level, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId, SocketAddrs,
 };
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
@@ -369,29 +369,30 @@ impl ObjectIo for Pool {
     }
 
     async fn list(&self, after: Option<ObjectId>, max: u32) -> Result<Listing, OpError> {
-        let (pg_num, max) = (self.pg_num()?, max.max(1));
-        let first = after.as_ref().map_or(0, |after| seed_of(after.hash, pg_num));
-        let mut after = after;
-        let mut objects: Vec<ObjectId> = Vec::new();
-        for seed in first..pg_num {
-            loop {
-                let room = (max as usize).saturating_sub(objects.len()).clamp(1, LIST_PAGE_MAX as usize);
-                let page = self.list_group(seed, after.take(), room as u32).await?;
-                objects.extend(page.objects);
-                if objects.len() >= max as usize {
-                    // If this group has no more objects, its last object serves as the position. The next
-                    // call then continues with the next group.
-                    let last_group = seed + 1 == pg_num && page.next.is_none();
-                    let next = page.next.or_else(|| objects.last().cloned().filter(|_| !last_group));
-                    return Ok(Listing { objects, next });
-                }
-                match page.next {
-                    Some(next) => after = Some(next),
-                    None => break,
-                }
+        // In the order of reversed hashes each group is one range, so a position outlasts a split.
+        let (mut hash, mut after) = (after.as_ref().map_or(0, |after| after.hash), after);
+        let (mut objects, max) = (Vec::new(), max.max(1) as usize);
+        loop {
+            let pg_num = self.pg_num()?;
+            let pg = PgId { pool: self.id, seed: seed_of(hash, pg_num) };
+            let room = (max - objects.len()).min(LIST_PAGE_MAX as usize);
+            let page = self.list_group(pg.seed, after.clone(), room as u32).await?;
+            if self.pg_num()? != pg_num {
+                continue;
+            }
+            objects.extend(page.objects);
+            after = page.next;
+            let group_end = pg.seed.reverse_bits() | u32::MAX.unbounded_shr(pg.hash_bits(pg_num).into());
+            hash = match (&after, group_end.checked_add(1)) {
+                (Some(after), _) => after.hash,
+                (None, Some(next_group)) => next_group.reverse_bits(),
+                (None, None) => return Ok(Listing { objects, next: None }),
+            };
+            if objects.len() >= max {
+                // If this group has no more objects, its last object serves as the position.
+                return Ok(Listing { next: after.or_else(|| objects.last().cloned()), objects });
             }
         }
-        Ok(Listing { objects, next: None })
     }
 
     async fn watch(&self, object: &str, handler: Arc<dyn WatchHandler>) -> Result<Watch, OpError> {

@@ -393,6 +393,7 @@ impl GroupMessage {
             Body::QueryInfo
             | Body::QueryLog { .. }
             | Body::Share { .. }
+            | Body::Recounted(_)
             | Body::RepOpReply { .. }
             | Body::ReserveSlot { .. }
             | Body::SlotGranted { .. }

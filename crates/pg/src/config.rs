@@ -165,4 +165,18 @@ pub enum Canary {
     ForgetKeptClones,
     /// Only the primary of the interval knows that data is lost.
     ForgetLostData,
+    /// A split makes no children, so they are created like the groups of a new pool.
+    ChildStartsEmpty,
+    /// The same, but only for a copy that is not active.
+    StrayDoesNotSplit,
+    /// A parent keeps the objects of its children, and removes them with its own.
+    ParentKeepsObjects,
+    /// A child knows no interval before the split. The OSD does a part of it.
+    ChildLacksPast,
+    /// A child does not know the read leases of its parent.
+    ChildLacksLeases,
+    /// A child misses no object.
+    ChildLacksMissing,
+    /// A child does not know the requests that its parent has carried out.
+    ChildLacksRequests,
 }

@@ -13,7 +13,7 @@ use crate::requests::{RequestMemory, RequestsChange};
 use crate::stats::PgStats;
 use crate::version::Version;
 use bytes::Bytes;
-use cairn_types::{Epoch, ObjectKey, OsdId, SnapId};
+use cairn_types::{Epoch, ObjectKey, OsdId, PgId, SnapId};
 use smallvec::SmallVec;
 use std::collections::BTreeSet;
 
@@ -79,6 +79,9 @@ pub enum StoreChange {
     Remove(ObjectKey),
     /// Change this copy's clone index.
     Index(IndexChange),
+    /// From now on the group consists of those objects of this group that [`PgInfo::split_bits`] gives it. It is
+    /// the parent, which may be the group itself.
+    SplitFrom(PgId),
 }
 
 /// Change of the index from snapshots to clones. Each copy has its own, which the driver maintains.
@@ -99,7 +102,7 @@ impl StoreChange {
             StoreChange::Apply { objects, .. } => objects.iter().map(|(object, _)| object).collect(),
             // A piece that does not complete the object is stored beside it.
             StoreChange::Put { piece, .. } if piece.next.is_some() => SmallVec::new(),
-            StoreChange::Discard(_) | StoreChange::Index(_) => SmallVec::new(),
+            StoreChange::Discard(_) | StoreChange::Index(_) | StoreChange::SplitFrom(_) => SmallVec::new(),
             StoreChange::Restore { object, clone, .. } => SmallVec::from_slice(&[object, clone]),
             StoreChange::Put { object, .. }
             | StoreChange::Remove(object)
@@ -207,6 +210,7 @@ impl PersistedPg {
                 StoreChange::Apply { .. }
                 | StoreChange::Remove(_)
                 | StoreChange::Index(_)
+                | StoreChange::SplitFrom(_)
                 | StoreChange::Relabel { .. }
                 | StoreChange::Restore { .. } => {}
             }

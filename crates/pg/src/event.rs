@@ -5,6 +5,7 @@ use crate::effect::IndexChange;
 use crate::interval::PgMap;
 use crate::message::Message;
 use crate::piece::Piece;
+use crate::recount::SizePage;
 use crate::scrub::CopyState;
 use crate::version::{Position, Version};
 use bytes::Bytes;
@@ -286,6 +287,8 @@ pub enum Event {
     Tick,
     /// Change the limit of objects recovered at once (at least 1).
     SetRecoveryLimit(usize),
+    /// Answer to [`crate::Pg::next_to_count`].
+    Counted(SizePage),
 }
 
 /// Range of objects to list: `(begin, end]`.

@@ -50,6 +50,9 @@ pub struct Tally {
     pub objects: u64,
     /// Total size of the objects, bytes.
     pub bytes: u64,
+    /// Whether both are a share of the group before a split, until the objects are counted.
+    #[serde(default, with = "Since::<2>")]
+    pub is_estimate: bool,
 }
 
 impl Tally {
@@ -59,7 +62,14 @@ impl Tally {
         Tally {
             objects: self.objects.wrapping_add_signed(objects),
             bytes: self.bytes.wrapping_add_signed(bytes),
+            ..self
         }
+    }
+
+    /// The same without negative numbers, to which deletions may bring an estimate.
+    pub fn at_least_zero(self) -> Tally {
+        let floor = |count: u64| if self.is_estimate && count.cast_signed() < 0 { 0 } else { count };
+        Tally { objects: floor(self.objects), bytes: floor(self.bytes), ..self }
     }
 }
 
@@ -87,6 +97,9 @@ pub struct PgInfo {
     pub born: Epoch,
     /// Facts about the group as a whole.
     pub history: History,
+    /// [`PgId::split_bits`] of the objects that this copy has. It tells a copy that was away whether it has to split.
+    #[serde(default, with = "Since::<2>")]
+    pub split_bits: u8,
 }
 
 impl PgInfo {
@@ -104,6 +117,7 @@ impl PgInfo {
             tally: Tally::default(),
             born,
             history: History { epoch_created, ..History::default() },
+            split_bits: 0,
         }
     }
 

@@ -39,6 +39,8 @@ pub struct PgMap {
     pub size: usize,
     /// Least number of copies with which writes are acknowledged.
     pub min_size: usize,
+    /// See [`cairn_types::PgId::split_bits`].
+    pub split_bits: u8,
     /// States of all OSDs, shared by the groups of one daemon.
     pub osds: Arc<BTreeMap<OsdId, OsdState>>,
 }
@@ -57,6 +59,7 @@ impl PgMap {
             up_primary: self.up_primary,
             size: self.size,
             min_size: self.min_size,
+            split_bits: self.split_bits,
             up_from: self.up.iter().chain(&self.acting).map(|osd| self.osd(*osd).up_from).collect(),
         }
     }
@@ -204,6 +207,7 @@ mod tests {
         let acting: OsdSet = acting.iter().copied().map(OsdId).collect();
         PgMap {
             since: Epoch(epoch),
+            split_bits: 0,
             epoch: Epoch(epoch),
             up: acting.clone(),
             up_primary: acting.first().copied(),

@@ -19,6 +19,7 @@ mod order;
 mod peering;
 mod piece;
 mod read_lease;
+mod recount;
 mod recovery;
 mod redo;
 mod removal;
@@ -26,6 +27,7 @@ mod replicate;
 mod requests;
 mod scrub;
 mod slots;
+mod split;
 mod state;
 mod stats;
 mod steps;
@@ -50,8 +52,10 @@ pub use log::{EntryKind, LogEntry, LogSegment, PgLog};
 pub use message::{Activation, Body, LeaseBound, Message};
 pub use missing::{MissingItem, MissingSet};
 pub use piece::{Piece, Progress};
+pub use recount::{ObjectSize, SizePage};
 pub use requests::{KeptRequest, RequestLimits, RequestMemory, RequestsChange, SentRequests};
 pub use scrub::CopyState;
+pub use split::Split;
 pub use state::State;
 pub use stats::{PgStats, StateFlags};
 pub use unfound::Witness;
@@ -65,6 +69,7 @@ use ops::Ops;
 use peering::{Peering, unsettled};
 use piece::Partial;
 use read_lease::Leases;
+use recount::Recount;
 use recovery::{Recovery, Wanted};
 use replicate::Replication;
 use requests::RequestClock;
@@ -90,6 +95,9 @@ pub struct Pg {
     requests: RequestMemory,
     request_clock: RequestClock,
     missing: MissingSet,
+    /// Objects that went to children in a split, and are still in the stored missing set.
+    missing_in_children: Vec<ObjectKey>,
+    recount: Option<Recount>,
     partial: Partial,
     past: PastIntervals,
     past_dirty: bool,
@@ -201,6 +209,7 @@ impl Core for Pg {
             }
             Event::Reserved(reservation) => self.on_reserved(reservation),
             Event::ReservationRefused(reservation) => self.on_reservation_refused(reservation),
+            Event::Counted(page) => self.on_counted(page),
             Event::Tick => self.on_tick(),
             Event::SetRecoveryLimit(limit) => {
                 self.recovery.limit = limit.max(1);
@@ -235,7 +244,7 @@ impl Pg {
         } else {
             Leases::unknown(now.plus_ms(config.lease_bound_ms()))
         };
-        Pg {
+        let mut pg = Pg {
             whoami,
             recovery: Recovery::new(config.recovery_limit),
             config,
@@ -250,6 +259,8 @@ impl Pg {
             request_clock: RequestClock::load(now, &requests),
             requests,
             missing,
+            missing_in_children: Vec::new(),
+            recount: None,
             partial: partial.into_iter().map(|object| (object, None)).collect(),
             past: past_intervals,
             past_dirty: false,
@@ -268,7 +279,9 @@ impl Pg {
             after_persist: VecDeque::new(),
             told: None,
             out: Vec::new(),
-        }
+        };
+        pg.disown_children();
+        pg
     }
 
     /// First map to deliver after [`Pg::load`]: the one with which its last known interval began. If it is no
@@ -493,6 +506,9 @@ impl Pg {
         if epoch < self.interval() || self.state == State::Removed {
             return;
         }
+        if self.names_sibling(&body) {
+            return self.contradicted(from, "it names an object that has gone to another group in a split");
+        }
         let from_primary = self.primary() == Some(from) && !self.is_primary();
         if self.is_primary() {
             match body {
@@ -558,6 +574,7 @@ impl Pg {
                 Body::LeaseRequest { seq } => self.on_lease_request(from, seq),
                 Body::ScrubObject { object, round } => self.scrub_copy(from, object, round),
                 Body::MarkMissing { object, need } => self.pull_failed(from, object, need),
+                Body::Recounted((head, tally)) => self.on_recounted(head, tally),
                 Body::RemoveCopy => self.on_remove_copy(),
                 _ => {}
             }

@@ -70,8 +70,26 @@ impl LogEntry {
         }
     }
 
+    /// A marker: an entry that only holds a version, since that change went to another group in a split.
+    pub(crate) fn marker(&self, version: Version) -> LogEntry {
+        LogEntry {
+            version,
+            prior_version: Version::ZERO,
+            object: self.object.clone(),
+            kind: EntryKind::Error,
+            len_change: 0,
+            request: None,
+            result: Bytes::new(),
+            answered_below: 0,
+        }
+    }
+
+    pub(crate) fn is_marker(&self) -> bool {
+        self.kind == EntryKind::Error && self.request.is_none()
+    }
+
     /// Difference in the number of objects.
-    fn objects_change(&self) -> i64 {
+    pub(crate) fn objects_change(&self) -> i64 {
         let was_there = self.prior_version != Version::ZERO;
         match self.kind {
             EntryKind::Error => 0,
@@ -146,10 +164,14 @@ impl Merge {
     /// copy has not taken part in the activation that this log belongs to. If it took part in the one before,
     /// its own log was no longer than this one.
     pub fn in_steps(self, bytes: usize) -> Vec<Merge> {
-        let Merge { rewind_to, divergent, added, older, tail } = self;
+        let Merge { rewind_to, divergent, mut added, older, tail } = self;
         let mut steps = Vec::new();
         if !divergent.is_empty() {
-            steps.push(Merge { rewind_to, divergent, ..Merge::default() });
+            // Markers stand for changes that may be committed. The log must never end before those.
+            let markers = added.iter().take_while(|entry| entry.is_marker()).count();
+            let at_once = markers + usize::from(divergent.iter().all(LogEntry::is_marker));
+            let added = added.drain(..at_once.min(added.len())).collect();
+            steps.push(Merge { rewind_to, divergent, added, ..Merge::default() });
         }
         steps.extend(
             in_steps(added, bytes, merge_bytes).into_iter().map(|added| Merge { added, ..Merge::default() }),
@@ -389,15 +411,24 @@ impl PgLog {
     /// Changes that make this log equal to `auth`.
     pub(crate) fn plan_merge(&self, auth: &LogSegment) -> Merge {
         let common = self.common_with(auth);
-        let older: Vec<LogEntry> = if auth.tail < self.tail {
+        let mut older: Vec<LogEntry> = if auth.tail < self.tail {
             auth.entries.iter().filter(|entry| entry.version <= self.tail).cloned().collect()
         } else {
             Vec::new()
         };
+        let mut added: Vec<LogEntry> =
+            auth.entries.iter().filter(|e| e.version > common.max(self.tail)).cloned().collect();
+        // After a split, one log may begin or end with a version of which the other has no entry.
+        if auth.tail < self.tail && self.tail <= auth.head && older.is_empty() {
+            older.extend(auth.entries.first().map(|entry| entry.marker(self.tail)));
+        }
+        if added.is_empty() && common < auth.head && auth.head < self.head {
+            added.extend(self.entries.back().map(|entry| entry.marker(auth.head)));
+        }
         Merge {
             rewind_to: common,
             divergent: self.entries.iter().filter(|entry| entry.version > common).cloned().collect(),
-            added: auth.entries.iter().filter(|e| e.version > common.max(self.tail)).cloned().collect(),
+            added,
             tail: if older.is_empty() { self.tail } else { auth.tail },
             older,
         }
@@ -436,7 +467,7 @@ pub(crate) enum ObjectFate {
 /// Objects that a request changed together with others. Its last entry has its id.
 fn changed_together(entries: &[LogEntry]) -> BTreeSet<&ObjectKey> {
     let (mut together, mut of_request) = (BTreeSet::new(), Vec::new());
-    for entry in entries {
+    for entry in entries.iter().filter(|entry| !entry.is_marker()) {
         of_request.push(&entry.object);
         if entry.request.is_some() {
             if of_request.len() > 1 {

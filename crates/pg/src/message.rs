@@ -3,7 +3,7 @@
 use crate::blob::Blob;
 use crate::delta::RefusedDelta;
 use crate::event::{SlotKind, SlotPriority};
-use crate::info::{History, PgInfo};
+use crate::info::{History, PgInfo, Tally};
 use crate::log::{LogEntry, LogSegment};
 use crate::missing::MissingItem;
 use crate::piece::{Piece, Progress};
@@ -149,6 +149,9 @@ pub enum Body {
     /// To the primary, in place of a [`Body::PushReply`]: the copy cannot use the bases, and needs all data.
     #[serde(with = "VariantSince::<2>")]
     DeltaRefused(RefusedDelta),
+    /// From the primary to all copies: the size of the group after this version, as counted after a split.
+    #[serde(with = "VariantSince::<2>")]
+    Recounted((Version, Tally)),
 }
 
 impl Body {

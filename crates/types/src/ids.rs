@@ -58,6 +58,13 @@ impl PgId {
         (own..u32::BITS).find(|bit| self.seed | (1 << bit) >= pg_num).unwrap_or(u32::BITS) as u8
     }
 
+    /// Its [hash bits](PgId::hash_bits) if it results from a split, otherwise 0. So a group that never split is
+    /// stored and sent as at the first level.
+    pub fn split_bits(self, first_pg_num: Option<u32>, pg_num: u32) -> u8 {
+        let bits = self.hash_bits(pg_num);
+        if first_pg_num.is_some_and(|first| self.ancestor(first).hash_bits(first) < bits) { bits } else { 0 }
+    }
+
     /// Whether an object with this hash is in the group while that has `bits` [hash bits](PgId::hash_bits).
     pub fn contains(self, bits: u8, hash: u32) -> bool {
         (hash ^ self.seed).trailing_zeros() >= u32::from(bits)

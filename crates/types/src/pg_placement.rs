@@ -1,6 +1,6 @@
 //! Placement of a placement group in one interval.
 
-use crate::{Epoch, OsdId, OsdSet};
+use crate::{Epoch, OsdId, OsdSet, Since};
 use serde::{Deserialize, Serialize};
 
 /// Copies of a placement group, and the settings that decide whether they serve clients.
@@ -23,4 +23,7 @@ pub struct PgPlacement {
     pub min_size: usize,
     /// `up_from` of every member, in the order up, acting. A restarted member has lost everything in flight.
     pub up_from: Vec<Epoch>,
+    /// See [`crate::PgId::split_bits`].
+    #[serde(default, with = "Since::<2>")]
+    pub split_bits: u8,
 }

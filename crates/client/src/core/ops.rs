@@ -145,7 +145,7 @@ impl<C> Objecter<C> {
         op.state = State::Unsent;
         let Some((osd, addr)) = target.primary else { return };
         let Some(conn) = self.session(osd, addr) else { return };
-        let answered_below = self.answered_below(target.pg, tid);
+        let answered_below = self.answered_below(&target, tid);
         let now = self.now.steady;
         let Some(op) = self.ops.get_mut(&tid) else { return };
         op.request.epoch = epoch;
@@ -171,9 +171,12 @@ impl<C> Objecter<C> {
 
     /// Returns the lowest tid among the unanswered requests to the group and `tid` itself. Requests that have
     /// not been sent yet count too, because OSDs must recognize their resends.
-    fn answered_below(&self, pg: PgId, tid: u64) -> u64 {
+    fn answered_below(&self, to: &Target, tid: u64) -> u64 {
         let is_open = |&(&other, op): &(&u64, &Pending<C>)| {
-            other == tid || op.target.as_ref().is_some_and(|target| target.pg == pg)
+            // While a new map is handled, some requests still have the group from before a split.
+            other == tid
+                || op.target.as_ref().is_some_and(|target| target.pg == to.pg)
+                || to.has_inherited(op.stall_key())
         };
         let mut open = self.ops.iter().filter(is_open).map(|(_, op)| op.request.request.tid);
         // Without renumbered requests, they are already in the order of their tids.

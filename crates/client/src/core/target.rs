@@ -21,6 +21,14 @@ pub(super) struct Target {
     placement: PgPlacement,
 }
 
+impl Target {
+    /// Whether a split has given the group the objects with this pool and hash.
+    pub(super) fn has_inherited(&self, (pool, hash): (PoolId, u32)) -> bool {
+        let bits = self.placement.split_bits;
+        bits > 0 && pool == self.pg.pool && self.pg.contains(bits, hash)
+    }
+}
+
 /// Error for maps from the monitors that cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum MapError {
@@ -134,6 +142,7 @@ impl Maps {
             up_primary: *up_primary,
             size: info.size.into(),
             min_size: info.min_size.into(),
+            split_bits: pg.split_bits(info.first_pg_num, info.pg_num),
         };
         let target = Arc::new(Target { pg, primary, placement });
         self.targets.insert(pg, target.clone());

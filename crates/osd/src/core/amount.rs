@@ -172,6 +172,7 @@ impl Amount {
             StoreChange::Index(change) => {
                 Amount { data: 0, index: change.add.iter().map(|(_, clone)| clone_entry_bytes(clone)).sum() }
             }
+            StoreChange::SplitFrom(_) => Amount { data: 0, index: OBJECT_BYTES },
             StoreChange::Remove(_)
             | StoreChange::Discard(_)
             | StoreChange::Relabel { .. }

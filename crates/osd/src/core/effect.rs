@@ -5,7 +5,7 @@ use super::superblock::Superblock;
 use super::{Attempt, CloneSearch, ConnId, MonitorTag, QueryToken};
 use crate::object::ReadNeeded;
 use cairn_mon_api::{DaemonNews, Request};
-use cairn_pg::{Base, ListRange, ObjectKey, PgTransaction, Progress};
+use cairn_pg::{Base, ListRange, ObjectKey, PgTransaction, Position, Progress};
 use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, OsdMapIncremental, OsdReport, PgId, SnapRanges};
 use cairn_wire::op::{Backoff, OpReply, WatchEvent};
 use cairn_wire::{GoodbyeReason, Lane, Payload};
@@ -74,6 +74,11 @@ pub enum Query {
     Scrub {
         /// Object to read.
         object: ObjectKey,
+    },
+    /// A page of objects with their sizes.
+    Sizes {
+        /// End of the previous page.
+        after: Position,
     },
 }
 

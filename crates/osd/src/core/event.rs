@@ -5,7 +5,7 @@ use super::superblock::Superblock;
 use super::{Attempt, ClonePage, ConnId, MonitorTag, QueryToken};
 use crate::object::{ReadResult, Sender};
 use cairn_mon_api::{MapBatch, Reply};
-use cairn_pg::{CopyState, ObjectKey, PersistToken, PersistedPg, Piece, Version};
+use cairn_pg::{CopyState, ObjectKey, PersistToken, PersistedPg, Piece, SizePage, Version};
 use cairn_types::{EntityAddr, OsdId, OsdMap, OsdMapIncremental, PgId};
 use cairn_wire::op::{NotifyAck, OpRequest};
 use cairn_wire::{ErrorCode, Payload};
@@ -149,6 +149,8 @@ pub enum QueryAnswer {
     Clones(Option<ClonePage>),
     /// To [`super::Query::Scrub`].
     Scrubbed(CopyState),
+    /// To [`super::Query::Sizes`].
+    Sizes(SizePage),
     /// The data is damaged and cannot be read. Never the answer to [`super::Query::Object`] and
     /// [`super::Query::Scrub`]. If the store has stopped, the driver hands in [`Event::StoreFailed`] instead.
     Damaged,

@@ -43,6 +43,8 @@ pub(super) enum Asked {
     Scrub { pgid: PgId, token: ReadToken },
     /// Clones for the turn with this number.
     Clones { turn: u64 },
+    /// Sizes of objects, after a split.
+    Sizes { pgid: PgId },
 }
 
 /// A clone of an object, or its head.
@@ -294,6 +296,7 @@ impl Osd {
             (Some(Asked::Objects { pgid, token }), QueryAnswer::Listed(objects)) => {
                 self.tell(pgid, PgEvent::Listed { token, objects });
             }
+            (Some(Asked::Sizes { pgid }), answer) => self.objects_counted(pgid, answer),
             (Some(Asked::Clones { turn }), answer) => self.clones_found(turn, answer),
             (Some(Asked::Scrub { pgid, token }), QueryAnswer::Scrubbed(copy)) => {
                 self.tell(pgid, PgEvent::ObjectScrubbed { token, copy });

@@ -8,11 +8,11 @@ use super::pace::Piece;
 use super::peers::Incoming;
 use super::view::Moved;
 use super::{Amount, Config, Effect, Osd};
-use cairn_core::Core;
+use cairn_core::{Core, Steady};
 use cairn_mon_api::{PgCommand, Request, limits::MAX_PGS_PER_REQUEST};
 use cairn_pg::{
-    Body, Effect as PgEffect, Event as PgEvent, Message, MonitorRequest, ObjectKey, PersistedPg, Pg, Reply,
-    Reservation, SlotKind, SlotPriority,
+    Body, Effect as PgEffect, Event as PgEvent, Message, MonitorRequest, ObjectKey, PersistedPg, Pg, PgInfo,
+    Reply, Reservation, SlotKind, SlotPriority,
 };
 use cairn_types::{Epoch, OsdFlag, OsdId, PgId};
 use cairn_wire::Lane;
@@ -82,7 +82,7 @@ impl Osd {
         self.end_backoffs(pgid);
     }
 
-    fn carry_out(&mut self, pgid: PgId, effect: PgEffect) {
+    pub(super) fn carry_out(&mut self, pgid: PgId, effect: PgEffect) {
         match effect {
             PgEffect::Persist(mut txn) => {
                 self.index_clones(pgid, &mut txn);
@@ -295,7 +295,10 @@ impl Osd {
         let Some(born) = self.superblock.born else { return };
         for &pgid in &new {
             let created = self.maps.pool_created(pgid.pool);
-            let pg = Pg::new(self.whoami(), pgid, created, born, self.group_config());
+            let pool = self.maps.current().and_then(|map| map.pools.get(&pgid.pool));
+            let split_bits = pool.map_or(0, |pool| pgid.split_bits(pool.first_pg_num, pool.pg_num));
+            let empty = PersistedPg::new(PgInfo { split_bits, ..PgInfo::new(pgid, created, born) });
+            let pg = Pg::load(Steady::default(), self.whoami(), empty, self.group_config());
             self.groups.insert(pgid, Group::new(pg));
         }
         self.share_log_room();
@@ -434,6 +437,11 @@ impl Osd {
     pub(super) fn leads(&self, pgid: PgId) -> bool {
         let map = self.groups.get(&pgid).and_then(|group| group.map.as_ref());
         map.is_some_and(|map| map.primary == Some(self.whoami()))
+    }
+
+    /// Returns whether this OSD is the group's primary, and no split has taken the object from the group.
+    pub(super) fn leads_object(&self, pgid: PgId, object: &ObjectKey) -> bool {
+        self.leads(pgid) && self.groups.get(&pgid).is_some_and(|group| group.pg.may_have(object))
     }
 
     /// OSDs to ping: those that share groups with this one, and its neighbours by number if these are few.

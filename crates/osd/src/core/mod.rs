@@ -8,6 +8,7 @@
 //! | messages between OSDs; links that lose none; heartbeats | `message`, `link`, `peers` |
 //! | all epochs of the map, the placement of groups in them, and their delivery to groups | `maps`, `view`, `past` |
 //! | creation, loading and removal of groups; their effects | `groups`, `group` |
+//! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client` |
 //! | clients that wait until a group can take more | `backoff` |
 //! | execution of operations, and the data it needs from the store | `execute`, `cache` |
@@ -52,6 +53,7 @@ mod report;
 mod reserve;
 mod room;
 mod scrub;
+mod split;
 mod stall;
 mod superblock;
 mod trim;
@@ -170,6 +172,8 @@ pub struct Osd {
     watches: Watches,
     trims: Trims,
     scrubs: Scrubs,
+    /// Whether a [`Query::Sizes`] is unanswered.
+    is_counting: bool,
     /// Damaged objects found in the store since the start.
     damaged_objects: u64,
 
@@ -268,6 +272,7 @@ impl Osd {
             watches: Watches::default(),
             trims: Trims::default(),
             scrubs: Scrubs::default(),
+            is_counting: false,
             damaged_objects: 0,
             counters: OsdCounters::default(),
             report_at: Some(now.steady.plus_ms(config.report_interval_ms)),
@@ -370,6 +375,7 @@ impl Osd {
     }
 
     fn start(&mut self) {
+        self.split_groups();
         self.catch_up(self.groups.keys().copied().collect::<Vec<_>>());
         self.remove_groups_without_pool();
         if self.superblock.clean.is_some() {
@@ -410,11 +416,16 @@ impl Osd {
             return;
         }
         let maps::Taken { restart, full, increments } = taken;
+        // The store must have the map before the split that follows from it.
+        let before_splits = self.out.len();
+        self.split_groups();
+        let maps_at = (self.out.len() > before_splits).then_some(before_splits);
         self.groups_on_maps(restart);
         // After a gap, older maps are useless.
         let trimmed = self.maps.trim(self.oldest_needed);
         let remove_before = trimmed.or(restart);
-        self.out.push(Effect::KeepMaps { full, increments, remove_before });
+        self.out
+            .insert(maps_at.unwrap_or(self.out.len()), Effect::KeepMaps { full, increments, remove_before });
         // Each effect removes a limited number. An epoch has a change, and may have a whole map.
         let epochs = remove_before.map_or(0, |first| first.min(before).0.saturating_sub(oldest_before.0));
         for _ in 0..2 * epochs as usize / KEEP_MAPS_STEP {

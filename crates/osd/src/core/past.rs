@@ -8,7 +8,7 @@
 
 use super::Osd;
 use super::view::{Moved, View};
-use cairn_pg::{Event as PgEvent, OsdState, PgMap};
+use cairn_pg::{Canary, Event as PgEvent, OsdState, PgMap};
 use cairn_types::{Epoch, OsdId, PgId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Osd {
         loop {
             while joining.first().is_some_and(|(first, _)| *first <= view.epoch) {
                 let Some((_, pgid)) = joining.pop_first() else { break };
-                let map = view.group(pgid, &mut self.places);
+                let map = self.placement_in(&view, pgid);
                 if let Some(group) = self.groups.get_mut(&pgid) {
                     group.map = map;
                     here.insert(pgid);
@@ -80,7 +80,8 @@ impl Osd {
             match &moved {
                 Moved::Nobody => {}
                 Moved::Only(some) => {
-                    some.intersection(&here).for_each(|pgid| self.group_on_epoch(*pgid, &view, &before));
+                    let moved = here.iter().filter(|pgid| some.contains(&view.ancestor(**pgid)));
+                    moved.for_each(|pgid| self.group_on_epoch(*pgid, &view, &before));
                 }
                 Moved::Everybody => here.iter().for_each(|pgid| self.group_on_epoch(*pgid, &view, &before)),
             }
@@ -96,9 +97,15 @@ impl Osd {
         view
     }
 
+    /// Before its split, a group has the past of its ancestor.
+    fn placement_in(&mut self, view: &View, pgid: PgId) -> Option<PgMap> {
+        let pgid = if self.config.pg.canary(Canary::ChildLacksPast) { pgid } else { view.ancestor(pgid) };
+        view.group(pgid, &mut self.places)
+    }
+
     /// Handles an epoch that may have moved a group. If it has, the group gets the map of its previous state.
     fn group_on_epoch(&mut self, pgid: PgId, view: &View, before: &Arc<BTreeMap<OsdId, OsdState>>) {
-        let new = view.group(pgid, &mut self.places);
+        let new = self.placement_in(view, pgid);
         let Some(group) = self.groups.get_mut(&pgid) else { return };
         if let (Some(old), Some(new)) = (&group.map, &new)
             && new.is_same_interval(old)

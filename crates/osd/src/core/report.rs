@@ -18,6 +18,7 @@ impl Osd {
         self.report_at = Some(self.now.steady.next_round_ms(self.config.report_interval_ms));
         self.fullness.ask(&mut self.out);
         self.salvage_unfound();
+        self.count_objects();
         let Some(up_from) = self.up_from() else { return };
         let slow_before = self.now.steady.0.saturating_sub(self.config.slow_op_ms * 1_000);
         let slow_ops = self.ops.values().filter(|op| op.arrived_us < slow_before).count() as u32;
@@ -49,7 +50,7 @@ impl Osd {
 
 fn report(group: &super::group::Group) -> Option<PgReport> {
     let (stats, map) = (group.pg.stats()?, group.map.as_ref()?);
-    let Tally { objects, bytes } = group.pg.info().tally;
+    let Tally { objects, bytes, .. } = group.pg.info().tally.at_least_zero();
     // The tally may come from another OSD, so the number of objects can be anything.
     let copies = |count: usize| objects.saturating_mul(count as u64);
     // Copies without an OSD and copies that need a backfill, in addition to those known to be missing.

@@ -201,7 +201,7 @@ impl Osd {
     /// Share of the time for all groups that an object of this size has, microseconds.
     fn scrub_pace_us(&self, len: u64) -> u64 {
         let all = self.led().map(|group| {
-            let Tally { objects, bytes } = group.pg.info().tally;
+            let Tally { objects, bytes, .. } = group.pg.info().tally.at_least_zero();
             bytes.saturating_add(objects.saturating_mul(OBJECT_BYTES_MIN))
         });
         let all = all.fold(0, u64::saturating_add).max(1);

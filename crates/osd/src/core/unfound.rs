@@ -161,6 +161,7 @@ impl Osd {
         let mut had_copy = BTreeMap::new();
         let Some(mut view) = self.maps.oldest_view() else { return had_copy };
         loop {
+            let pgid = view.ancestor(pgid);
             let map = view.group(pgid, &mut self.places);
             let members: Vec<OsdId> =
                 map.into_iter().flat_map(|map| [&map.up[..], &map.acting].concat()).collect();

@@ -15,6 +15,7 @@ struct PoolView {
     placement: placement::Pool,
     size: usize,
     min_size: usize,
+    first_pg_num: Option<u32>,
 }
 
 impl PoolView {
@@ -23,6 +24,7 @@ impl PoolView {
             placement: placement::Pool::of_map(id, pool),
             size: usize::from(pool.size),
             min_size: usize::from(pool.min_size),
+            first_pg_num: pool.first_pg_num,
         }
     }
 }
@@ -223,8 +225,14 @@ impl View {
             primary: mapping.acting_primary,
             size: pool.size,
             min_size: pool.min_size,
+            split_bits: pgid.split_bits(pool.first_pg_num, pool.placement.pg_num),
             osds: Arc::clone(&self.states),
         })
+    }
+
+    /// The group that has the objects of `pgid` in this epoch: itself, or the one that it splits from later.
+    pub fn ancestor(&self, pgid: PgId) -> PgId {
+        self.pools.get(&pgid.pool).map_or(pgid, |pool| pgid.ancestor(pool.placement.pg_num))
     }
 
     pub fn states(&self) -> &Arc<BTreeMap<OsdId, OsdState>> {

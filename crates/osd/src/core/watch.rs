@@ -390,7 +390,7 @@ impl Osd {
         let Some(map) = self.maps.current().cloned() else { return };
         let (mut blocked, mut elsewhere) = (Vec::new(), BTreeSet::new());
         for (place, watches) in &self.watches.objects {
-            if !self.leads(place.0) {
+            if !self.leads_object(place.0, &place.1) {
                 elsewhere.insert(place.clone());
                 continue;
             }
@@ -408,7 +408,7 @@ impl Osd {
                 self.watches.timers.remove(&(watch.until, place.clone(), id));
             }
         }
-        let lost = |n: &Notification| !self.leads(n.place.0);
+        let lost = |n: &Notification| !self.leads_object(n.place.0, &n.place.1);
         let lost: Vec<u64> =
             self.watches.notifications.iter().filter(|(_, n)| lost(n)).map(|(number, _)| *number).collect();
         for number in lost {

@@ -388,7 +388,7 @@ impl Shared {
                 if Writer::needs_upgrade(full.as_deref(), &increments) {
                     inner.disk.upgrade();
                 }
-                let write = inner.disk.writer.maps(full.as_deref(), &increments, remove_before);
+                let write = inner.disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| inner.disk.commit(write));
             }
             Effect::SaveSuperblock(superblock) => inner.disk.commit(Writer::superblock(&superblock)),

@@ -3,7 +3,7 @@
 
 use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
 use super::scrub::Scrubbing;
-use super::{OWN_POOL, find_clones, meta_object};
+use super::{OWN_POOL, find_clones, meta_object, sizes};
 use crate::core::{CloneSearch, Query, QueryAnswer};
 use crate::object::{
     Changes, LOST_XATTR, OMAP_PAGE_LEN_MAX, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared,
@@ -37,6 +37,7 @@ enum State {
     Clones { search: CloneSearch, removed: SnapRanges },
     List { range: ListRange, found: Vec<(ObjectKey, Version)> },
     Scrub(Scrubbing),
+    Sizes { after: Position },
 }
 
 /// Piece of an object in preparation.
@@ -113,6 +114,7 @@ impl Answering {
             Query::Bases { object, bases, reads_data } => State::Bases { object, bases, reads_data },
             Query::Clones { search, removed } => State::Clones { search, removed },
             Query::List { range } => State::List { range, found: Vec::new() },
+            Query::Sizes { after } => State::Sizes { after },
             Query::Scrub { object } => State::Scrub(Scrubbing::new(pgid, object)),
         };
         Answering { pgid, state }
@@ -158,13 +160,14 @@ impl Answering {
                 Ok(Step::Done(QueryAnswer::Clones(find_clones(engine, pgid, &search, &removed)?)))
             }
             State::List { range, found } => list_step(engine, pgid, range, found),
+            State::Sizes { after } => Ok(Step::Done(QueryAnswer::Sizes(sizes(engine, pgid, &after)?))),
             State::Scrub(scrubbing) => scrubbing.step(engine),
         }
     }
 }
 
 /// Turns damage into `None` after logging it. Only an error of the store itself is returned.
-fn unless_damaged<T>(
+pub(super) fn unless_damaged<T>(
     what: &dyn std::fmt::Display,
     result: Result<T, ReadError>,
 ) -> Result<Option<T>, StoreError> {

@@ -162,7 +162,11 @@ impl GroupWriter {
     pub fn transaction(&mut self, txn: &PgTransaction) -> Result<Transaction, BadChange> {
         // A client's write changes its object and the group's log.
         let (pgid, mut out) = (self.pgid, Transaction { ops: Vec::with_capacity(2) });
+        let split_from = |parent| Op::SplitCollection { parent, child: pgid, bits: txn.info.split_bits };
+        // Children of an earlier copy may still have keys that begin with this group.
+        let narrows = !self.exists && txn.info.split_bits > 0;
         self.begin(&mut out);
+        out.ops.extend(narrows.then(|| split_from(pgid)));
         for change in &txn.objects {
             match change {
                 StoreChange::Apply { payload, objects } => apply(payload, pgid, objects, &mut out)?,
@@ -172,6 +176,7 @@ impl GroupWriter {
                 StoreChange::Remove(object) => remove(pgid, object.clone(), &mut out.ops),
                 StoreChange::Discard(object) => remove(pgid, partial_object(object), &mut out.ops),
                 StoreChange::Index(change) => out.ops.push(clone_index::operation(pgid, change)),
+                StoreChange::SplitFrom(parent) => out.ops.push(split_from(*parent)),
                 StoreChange::Restore { object, clone, version } => {
                     restore(pgid, object, clone, *version, &mut out.ops);
                 }

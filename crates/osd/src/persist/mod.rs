@@ -20,6 +20,7 @@ mod form;
 mod group;
 mod host;
 mod scrub;
+mod sizes;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -32,6 +33,7 @@ pub use group::{GroupWriter, LoadedGroup, begin_removal, load_group, meta_object
 pub use host::{
     HOST, Host, KEEP_MAPS_STEP, MapsKept, create_host, load_host, maps_transaction, read_maps, superblock_op,
 };
+pub use sizes::sizes;
 pub use usage::look;
 pub use writer::{Purpose, Writer};
 

@@ -299,6 +299,26 @@ fn increment(epoch: u32) -> OsdMapIncremental {
 }
 
 #[test]
+fn maps_that_exceed_a_record_together_are_stored_without_a_gap() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&made(&dir));
+    store.commit(create_host(&superblock(None))).unwrap();
+    let large = |epoch| OsdMapIncremental {
+        crush: Some(CrushBlob::new(epoch, vec![7; 200 << 10])),
+        ..increment(epoch)
+    };
+    let mut writer = Writer::default();
+    let mut steps = writer.maps_in_steps(Some(&map(1)), &[large(2)], Some(Epoch(1)));
+    steps.extend(writer.maps_in_steps(Some(&map(25)), &(3..=25).map(large).collect::<Vec<_>>(), None));
+    assert_eq!(steps.len(), 24);
+    for (n, (step, _)) in steps.into_iter().enumerate() {
+        store.commit(step).unwrap();
+        let (first, changes) = ask(&store, load_host).unwrap().maps.unwrap();
+        assert_eq!((first.epoch, changes.len()), (Epoch(1), n + 1));
+    }
+}
+
+#[test]
 fn the_host_comes_back_with_the_longest_run_of_maps_that_has_no_hole() {
     let dir = tempfile::tempdir().unwrap();
     let path = made(&dir);

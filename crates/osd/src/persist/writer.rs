@@ -8,6 +8,9 @@ use cairn_store::Transaction;
 use cairn_types::{Epoch, Level, OsdMap, OsdMapIncremental, PgId};
 use std::collections::BTreeMap;
 
+/// Bytes of maps that share a transaction.
+const MAPS_STEP_BYTES: usize = 256 << 10;
+
 /// Purpose of a transaction, which decides what follows when it is durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Purpose {
@@ -61,6 +64,31 @@ impl Writer {
     ) -> Option<(Transaction, Purpose)> {
         let out = maps_transaction(&mut self.maps, full, increments, before);
         (!out.ops.is_empty()).then_some((out, Purpose::Maps))
+    }
+
+    /// Like [`Writer::maps`], for maps that together exceed a record of the store. Each transaction leaves a chain of
+    /// epochs without a gap.
+    pub fn maps_in_steps(
+        &mut self,
+        full: Option<&OsdMap>,
+        increments: &[OsdMapIncremental],
+        before: Option<Epoch>,
+    ) -> Vec<(Transaction, Purpose)> {
+        let mut parts: Vec<_> = increments.chunks(1).map(|one| (None, one, None)).collect();
+        let full_at = increments.partition_point(|change| full.is_some_and(|map| change.epoch <= map.epoch));
+        parts.insert(full_at, (full, &[], None));
+        parts.push((None, &[], before));
+        let mut steps: Vec<(Transaction, Purpose)> = Vec::new();
+        for (full, increments, before) in parts {
+            let Some((next, purpose)) = self.maps(full, increments, before) else { continue };
+            match steps.last_mut() {
+                Some((last, _)) if last.payload_bytes() + next.payload_bytes() <= MAPS_STEP_BYTES => {
+                    last.ops.extend(next.ops)
+                }
+                _ => steps.push((next, purpose)),
+            }
+        }
+        steps
     }
 
     /// Marks a group as removed. Returns `None` if nothing of it is stored.

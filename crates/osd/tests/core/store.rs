@@ -201,6 +201,7 @@ impl State {
                         StoreChange::Index(change) => {
                             operate(&mut group.index, clone_index::operation(*pgid, change))
                         }
+                        StoreChange::SplitFrom(_) => unreachable!("no pool splits here"),
                         StoreChange::Discard(object) => {
                             changes.ops.push(Op::edit(*pgid, partial_object(object), Edit::Remove));
                         }
@@ -379,6 +380,7 @@ impl State {
             Query::Clones { search, removed } => {
                 QueryAnswer::Clones(find_clones(&mut &*group, pgid, search, removed).expect("it never fails"))
             }
+            Query::Sizes { .. } => unreachable!("splits are tested with real stores, in crates/sim"),
             Query::List { range } => QueryAnswer::Listed(list(group, range)),
             Query::Scrub { object } => QueryAnswer::Scrubbed(scrub(group.objects.get(object))),
         }

@@ -179,6 +179,7 @@ mod tests {
         let ids = |list: &[i32]| list.iter().copied().map(OsdId).collect();
         PgMap {
             since: Epoch(9),
+            split_bits: 0,
             epoch: Epoch(9),
             up: ids(up),
             up_primary: up.first().copied().map(OsdId),

@@ -125,6 +125,7 @@ impl Pg {
         self.reset_slots();
         self.recovery.reset();
         self.scrub.reset();
+        self.recount = None;
         self.replication = Default::default();
         self.peering = Peering::default();
         self.leases.reset();
@@ -160,6 +161,8 @@ impl Pg {
 
     fn start_interval(&mut self) {
         self.discard_partial();
+        let gone = std::mem::take(&mut self.missing_in_children);
+        self.forget_missing(gone);
         // Past intervals and the start of this one must be durable before any peer gets a message in it.
         self.persist(Draft::default());
         if self.is_primary() {

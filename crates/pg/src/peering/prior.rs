@@ -93,6 +93,7 @@ mod tests {
         });
         PgMap {
             since: Epoch(9),
+            split_bits: 0,
             epoch: Epoch(9),
             up: vec![OsdId(0)].into(),
             up_primary: Some(OsdId(0)),

@@ -51,6 +51,7 @@ impl Authority {
         let acting = if self.pg_temp.is_empty() { up.clone() } else { self.pg_temp.clone() };
         self.maps.push(PgMap {
             since: self.next(),
+            split_bits: 0,
             epoch: self.next(),
             up_primary: up.first().copied(),
             up: up.into(),

@@ -107,7 +107,7 @@ impl State {
                 StoreChange::Relabel { object, version } => {
                     self.objects.get_mut(object).expect("the object is there").0 = *version;
                 }
-                StoreChange::Index(_) => {}
+                StoreChange::Index(_) | StoreChange::SplitFrom(_) => {}
                 StoreChange::Remove(object) => drop(self.objects.remove(object)),
             }
         }
@@ -178,7 +178,10 @@ fn replaced(change: &StoreChange) -> Option<&ObjectKey> {
         StoreChange::Apply { objects, .. } => {
             objects.last().filter(|(_, version)| version.is_none()).map(|(object, _)| object)
         }
-        StoreChange::Discard(_) | StoreChange::Relabel { .. } | StoreChange::Index(_) => None,
+        StoreChange::Discard(_)
+        | StoreChange::Relabel { .. }
+        | StoreChange::Index(_)
+        | StoreChange::SplitFrom(_) => None,
     }
 }
 
@@ -198,7 +201,10 @@ impl Store {
                 300 + data.meta.len()
             }
             StoreChange::Remove(object) | StoreChange::Discard(object) => 145 + names_len(object),
-            StoreChange::Relabel { .. } | StoreChange::Restore { .. } | StoreChange::Index(_) => 300,
+            StoreChange::Relabel { .. }
+            | StoreChange::Restore { .. }
+            | StoreChange::Index(_)
+            | StoreChange::SplitFrom(_) => 300,
         });
         let log = &txn.log;
         let older = log.prepend.iter().flat_map(|(_, older)| older);

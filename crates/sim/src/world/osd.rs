@@ -368,7 +368,7 @@ impl World {
                 if self.guest.lets_upgrade(self.shape.ageing) {
                     node.disk.upgrade();
                 }
-                let write = node.disk.writer.maps(full.as_deref(), &increments, remove_before);
+                let write = node.disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| node.disk.commit(write));
                 self.wake_store(osd);
             }

@@ -147,6 +147,23 @@ fn ok() -> OpResult {
 }
 
 #[test]
+fn a_split_causes_a_resend_to_parent_and_child_only() {
+    let mut bench = Bench::new();
+    for (token, seed) in [(1, 0), (2, 8), (3, 1)] {
+        let name = (0..).map(|n| format!("o{n}")).find(|name| object(name).hash % 16 == seed).unwrap();
+        bench.submit(token, &name, None);
+    }
+    bench.connect_all();
+    assert_eq!(bench.requests().len(), 3);
+    let mut pool = bench.map.pools.get(&POOL).unwrap().clone();
+    pool.split_to(9);
+    bench.change(|next| drop(next.pools.insert(POOL, pool)));
+    let resent: Vec<_> =
+        bench.requests().iter().map(|(_, request)| (request.request.tid, request.pg.seed)).collect();
+    assert_eq!(resent, [(1, 0), (2, 8)]);
+}
+
+#[test]
 fn an_operation_goes_to_the_primary_and_its_reply_to_the_caller() {
     let mut bench = Bench::new();
     bench.submit(1, "a", None);

@@ -189,6 +189,7 @@ impl LoneGroup {
         }
         let map = PgMap {
             since: self.epoch,
+            split_bits: 0,
             epoch: self.epoch,
             up_primary: up.first().copied(),
             primary: acting.first().copied(),

@@ -93,10 +93,10 @@ impl World {
                 return Err(Violation::CopiesDiffer { osd });
             }
             let lens = stored.objects.values().map(|(_, content)| content.len() as u64);
-            let tally = Tally { objects: stored.objects.len() as u64, bytes: lens.sum() };
+            let tally = Tally { objects: stored.objects.len() as u64, bytes: lens.sum(), is_estimate: false };
             // The log may not know the sizes of objects that were given up.
             let is_right = |counted: Tally| {
-                let (Tally { objects, bytes }, more) = (counted, !self.given_up.is_empty());
+                let (Tally { objects, bytes, .. }, more) = (counted, !self.given_up.is_empty());
                 objects == tally.objects && (bytes == tally.bytes || more && bytes > tally.bytes)
             };
             if meta.is_none_or(|meta| !is_right(meta.info.tally)) {
