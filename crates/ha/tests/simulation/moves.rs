@@ -81,7 +81,12 @@ impl World {
         }
         let event = match command {
             Command::Return { .. } => guard::Event::Returned { is_accepted: done.is_ok() },
-            _ if done.is_err() => guard::Event::Ended(End::Failed),
+            _ if done.is_err() => {
+                if self.machines[machine].vms[&incarnation].has_seen.is_some() {
+                    self.fail(format!("incarnation {incarnation} has its guest, and still asks for it"));
+                }
+                guard::Event::Ended(End::Failed)
+            }
             _ => return,
         };
         let after = self.draw(self.speed.commit_us);
@@ -107,11 +112,16 @@ impl World {
         if !process.is_sending {
             return;
         }
-        let is_ready = process.qemu == Qemu::Running && !process.is_writing;
+        // The real receiver starts QEMU only when the monitors have answered its `Listen`, and the sender waits for that.
+        let receiver = self.receiver(machine, incarnation);
+        let is_early = receiver.is_some_and(|(to, next)| {
+            matches!(self.machines[to].vms[&next].asks, Some(Command::Listen { .. }))
+        });
+        let is_ready = process.qemu == Qemu::Running && !process.is_writing && !is_early;
         if !is_ready || self.acts(machine, incarnation).is_none() {
             return self.after(5_000, Event::Copied { machine, incarnation });
         }
-        let is_there = self.receiver(machine, incarnation).is_some();
+        let is_there = receiver.is_some();
         if let Some(process) = self.machines[machine].vms.get_mut(&incarnation).filter(|_| is_there) {
             process.qemu = Qemu::Stopped;
             return self.tell_guard(machine, incarnation, guard::Event::Stopped);

@@ -232,6 +232,13 @@ fn health_and_safe_to_stop_keep_their_promises() {
 }
 
 #[test]
+fn a_lost_answer_to_the_receiver_of_a_guest_breaks_no_promise() {
+    for seed in [5_500_320, 5_500_352] {
+        assert_eq!(run(seed, MIXED, false, &mut BTreeMap::new()), None, "seed {seed}");
+    }
+}
+
+#[test]
 fn broken_promises_are_found() {
     for &canary in Canary::OF_HOSTS.iter().rev() {
         let (trial, promise) = match canary {
