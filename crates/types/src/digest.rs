@@ -36,6 +36,9 @@ pub struct Digest {
     /// Progress of data movement, while there is any.
     #[serde(default, with = "Since::<2>")]
     pub movement: Option<Movement>,
+    /// `stored_bytes` of each PG by seed, for pools whose PGs have all reported. The mgr limits their number.
+    #[serde(default, with = "Since::<2>")]
+    pub pg_bytes: BTreeMap<PoolId, Vec<u64>>,
 }
 
 /// A placement group that is not `active+clean`.
