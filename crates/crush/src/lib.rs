@@ -3,6 +3,8 @@
 pub mod binary;
 pub mod build;
 pub mod hash;
+pub mod layout;
+pub mod legal;
 mod ln;
 mod map;
 mod mapper;

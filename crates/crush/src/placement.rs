@@ -221,7 +221,13 @@ impl Placement<'_> {
     }
 
     /// Maps a group by CRUSH, and removes OSDs that do not exist.
-    fn map_raw(&self, pool: &Pool, placement_seed: u32, scratch: &mut Scratch, raw: &mut Vec<i32>) {
+    pub(crate) fn map_raw(
+        &self,
+        pool: &Pool,
+        placement_seed: u32,
+        scratch: &mut Scratch,
+        raw: &mut Vec<i32>,
+    ) {
         let choose_args = self.placer.choose_args(pool.id.0);
         let weights = self.osds.weights();
         let size = pool.size as usize;
@@ -236,7 +242,7 @@ impl Placement<'_> {
         }
     }
 
-    fn apply_upmap(&self, pg: PgId, raw: &mut Vec<i32>) {
+    pub(crate) fn apply_upmap(&self, pg: PgId, raw: &mut Vec<i32>) {
         if let Some(wanted) = self.overrides.upmap.get(&pg) {
             if wanted.iter().any(|&osd| osd != NO_ITEM && self.osds.is_out(osd)) {
                 return;

@@ -61,6 +61,19 @@ pub struct Disk {
     pub content: Content,
 }
 
+impl Disk {
+    /// The device class of a disk for which the operator names none.
+    pub fn class(is_rotational: bool) -> &'static str {
+        if is_rotational { "hdd" } else { "ssd" }
+    }
+
+    /// The OSD on this disk or on one of its partitions.
+    pub fn osd(&self) -> Option<cairn_types::OsdId> {
+        let Content::InUse(user) = &self.content else { return None };
+        user.rsplit(" has ").next()?.parse::<cairn_types::EntityName>().ok()?.osd_id()
+    }
+}
+
 /// What is on a disk.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Content {

@@ -1,7 +1,8 @@
 //! Requests about OSDs and the CRUSH map, and reports of failed OSDs.
 
+use crate::CrushEdit;
 use bytes::Bytes;
-use cairn_types::{EntityAddr, Epoch, OsdId, OsdUuid, Weight};
+use cairn_types::{EntityAddr, Epoch, OsdId, OsdUuid, VariantSince, Weight};
 use serde::{Deserialize, Serialize};
 
 /// A position in the CRUSH hierarchy: type and name of each bucket above an item, such as `root=default
@@ -116,6 +117,9 @@ pub enum OsdCommand {
         /// Encoded CRUSH map. The bytes are shared, because requests are copied each time they are forwarded.
         bytes: Bytes,
     },
+    /// Edits a known version of the CRUSH map.
+    #[serde(with = "VariantSince::<2>")]
+    CrushEdit(CrushEdit),
 }
 
 /// The condition of an OSD that asks to boot.

@@ -1,6 +1,6 @@
 //! Requests about placement groups, from OSDs and the balancer.
 
-use cairn_types::{Epoch, OsdId, PgId};
+use cairn_types::{Epoch, OsdId, PgId, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -37,4 +37,16 @@ pub enum PgCommand {
         /// Replacements as pairs (from, to).
         items: Option<Vec<(OsdId, OsdId)>>,
     },
+    /// Changes the upmaps of many groups, all or none.
+    #[serde(with = "VariantSince::<2>")]
+    Upmaps(UpmapPlan),
+}
+
+/// New places for placement groups.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct UpmapPlan {
+    /// Epoch of the map for which it was made. The request fails with `STALE` if placement has changed since.
+    pub epoch: Epoch,
+    /// All OSDs of each group, the primary first. An empty set leaves the group to CRUSH.
+    pub sets: BTreeMap<PgId, Vec<OsdId>>,
 }

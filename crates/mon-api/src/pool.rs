@@ -78,8 +78,7 @@ pub enum PoolSetting {
     Size(u8),
     /// Copies that must be available for I/O.
     MinSize(u8),
-    /// Number of placement groups. Rejected unless it equals the current number, because placement groups
-    /// cannot be split or merged yet.
+    /// Number of placement groups. Raising it splits groups and moves no data. It cannot be lowered.
     PgNum(u32),
     /// Name of the CRUSH rule.
     Rule(String),
@@ -95,4 +94,8 @@ pub enum PoolSetting {
     Autoscale(bool),
     /// New name of the pool.
     Name(String),
+    /// Number of groups that CRUSH places independently. It can be raised up to `pg_num`. Upmaps keep the groups where
+    /// they are, as far as the map has room for them.
+    #[serde(with = "VariantSince::<2>")]
+    PgpNum(u32),
 }

@@ -201,6 +201,9 @@ pub enum LeaderCommand {
     /// Ends the lease of a job, if its last renewal is still that of this state version.
     #[serde(with = "VariantSince::<2>")]
     StopLeaseExpired(u64),
+    /// Gives an OSD without a device class that of its disk.
+    #[serde(with = "VariantSince::<2>")]
+    OsdClass((OsdId, String)),
 }
 
 /// The result of an accepted request.

@@ -160,6 +160,10 @@ codes! {
     VmHalted = "VM_HALTED",
     /// A VM is emulated because its machine lacks KVM.
     VmEmulated = "VM_EMULATED",
+    /// A pool uses disks of several device classes.
+    PoolMixedClasses = "POOL_MIXED_CLASSES",
+    /// A machine gets no data until it has a rack.
+    NodeNoRack = "NODE_NO_RACK",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

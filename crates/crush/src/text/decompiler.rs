@@ -22,6 +22,12 @@ pub fn decompile(map: &CrushMap) -> Result<String, DecompileError> {
     Decompiler { map, weights: Weights::ThreeDecimals, out: String::new() }.run()
 }
 
+/// Text of a map with exact weights. Unlike [`decompile_exact`], it accepts that compiling renumbers device classes and
+/// computes sums and straws again.
+pub fn decompile_for_editing(map: &CrushMap) -> Result<String, DecompileError> {
+    Decompiler { map, weights: Weights::Exact, out: String::new() }.run()
+}
+
 /// Text of a map with exact weights. It is guaranteed to compile to an identical map.
 ///
 /// # Errors
@@ -29,7 +35,7 @@ pub fn decompile(map: &CrushMap) -> Result<String, DecompileError> {
 /// the map. Examples are straws or tree nodes that were computed by another version, sums that do not add up,
 /// and class numbers in another order than the compiler assigns.
 pub fn decompile_exact(map: &CrushMap) -> Result<String, DecompileError> {
-    let text = Decompiler { map, weights: Weights::Exact, out: String::new() }.run()?;
+    let text = decompile_for_editing(map)?;
     match compile(&text) {
         Ok(again) if again == *map => Ok(text),
         Ok(again) => Err(DecompileError::NotReproducible(first_difference(map, &again))),

@@ -9,7 +9,7 @@ mod parser;
 mod rules;
 
 pub use compiler::compile;
-pub use decompiler::{decompile, decompile_exact};
+pub use decompiler::{decompile, decompile_exact, decompile_for_editing};
 
 use std::fmt;
 use thiserror::Error;

@@ -2,10 +2,12 @@
 //! takes long to link.
 
 mod binary;
+mod ceph_osd_map;
 mod crushtool;
 mod edit_oracle;
 mod fuzz_smoke;
 mod hostile_maps;
+mod legal;
 mod mapping_golden;
 mod mapping_oracle;
 mod mappings;
@@ -17,3 +19,4 @@ mod random_text;
 mod tester_oracle;
 mod text_errors;
 mod text_oracle;
+mod upmap_oracle;

@@ -1,4 +1,4 @@
-//! Deliberate bugs in the handling of levels, which the simulation must find.
+//! Deliberate bugs in the handling of levels and placement, which the simulations must find.
 
 /// A deliberate bug of the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -9,4 +9,17 @@ pub enum LevelCanary {
     AcceptsNewFeature,
     /// Raises the level without looking at the builds.
     RaisesBlindly,
+}
+
+/// A deliberate bug of the leader about placement.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PlacementCanary {
+    /// Leaves the upmaps as they are when the CRUSH map changes.
+    UpmapSurvivesMove,
+    /// Checks a plan only against the map for which it was made.
+    AcceptsStalePlan,
+    /// Ignores the version in an edit of the CRUSH map.
+    AcceptsStaleCrush,
+    /// Gives the new groups of a split no upmaps.
+    UpmapNotInherited,
 }

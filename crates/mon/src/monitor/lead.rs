@@ -263,6 +263,9 @@ impl Lead {
             }
             DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } => None,
             DaemonNews::Node { name, report } => {
+                for request in self.watch.osd.classes(&name, &report.disks) {
+                    self.want(request);
+                }
                 self.watch.nodes.report(state, &name, *report, now);
                 None
             }
@@ -500,6 +503,8 @@ impl Monitor {
         let Some(lead) = &mut self.lead else { return };
         let mut items = Vec::new();
         let mut draft = Draft::new(state, self.now.wall);
+        #[cfg(feature = "canary")]
+        draft.set_canary(self.placement_canary);
         let mut voting = voting(state, self.node.responsive());
         let (mut answers, mut refused) = (Vec::new(), Vec::new());
         let mut needs_entry = false;

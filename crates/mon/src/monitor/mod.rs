@@ -31,7 +31,7 @@ pub use cairn_core::Now;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{Answer, DaemonNews};
 pub use calls::{CALL_TIMEOUT_MS, MAX_CALLS};
-pub use canary::LevelCanary;
+pub use canary::{LevelCanary, PlacementCanary};
 pub use event::{
     Checkpoint, Effect, Event, Fault, Notice, PeerMessage, Save, Subscriber, Subscription, WriteBatch,
 };
@@ -170,6 +170,8 @@ pub struct Monitor {
     builds: Builds,
     #[cfg(feature = "canary")]
     canary: Option<LevelCanary>,
+    #[cfg(feature = "canary")]
+    placement_canary: Option<PlacementCanary>,
     /// The mgr statistics and their arrival time, in milliseconds of this monitor's monotonic time.
     digest: Option<(Digest, u64)>,
     /// Slot of the newest checkpoint, which may still be in the process of being written.
@@ -265,6 +267,8 @@ impl Monitor {
             builds: Builds::default(),
             #[cfg(feature = "canary")]
             canary: None,
+            #[cfg(feature = "canary")]
+            placement_canary: None,
             digest: None,
             checkpointed: applied,
             saving: false,
@@ -536,6 +540,12 @@ impl Monitor {
     #[cfg(feature = "canary")]
     pub fn set_level_canary(&mut self, canary: Option<LevelCanary>) {
         self.canary = canary;
+    }
+
+    /// Switches a deliberate bug about placement on or off.
+    #[cfg(feature = "canary")]
+    pub fn set_placement_canary(&mut self, canary: Option<PlacementCanary>) {
+        self.placement_canary = canary;
     }
 
     fn level_canary(&self) -> Option<LevelCanary> {

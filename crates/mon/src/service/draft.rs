@@ -23,6 +23,12 @@ impl<'a> Draft<'a> {
         Draft { base, now, next: Drafts::new(base), work: 0, remember: Vec::new() }
     }
 
+    /// Switches a deliberate bug on or off.
+    #[cfg(feature = "canary")]
+    pub fn set_canary(&mut self, canary: Option<crate::monitor::PlacementCanary>) {
+        self.next.osd.canary = canary;
+    }
+
     /// Applies a command that must take effect only once. If it was applied before, in this draft or in the
     /// state, returns the original reply.
     pub fn run_once(&mut self, once: Once, request: &Request) -> Result<Reply, Refusal> {

@@ -38,6 +38,16 @@ pub const MAX_MGRS: usize = 32;
 pub const MAX_OSDS_PER_REQUEST: usize = 1 << 12;
 /// Levels in a CRUSH location.
 pub const MAX_LOCATION_LEVELS: usize = 12;
+/// Changes in one edit of the CRUSH map.
+pub const MAX_CRUSH_CHANGES: usize = 256;
+/// Tries that a CRUSH map may ask for. The leader runs its rules. Ceph's rules have up to 100.
+pub const MAX_CRUSH_TRIES: u32 = 1_000;
+/// Placement groups that the leader maps for one edit. It does nothing else meanwhile.
+pub const MAX_PGS_EXAMINED: usize = 1 << 15;
+/// Upmaps from which on no pins are added. The rest of the limit is for the balancer and for splits.
+pub const MAX_PINS: usize = 1 << 13;
+/// Upmaps that are rewritten after one request, so that it fits into a log entry. Further ones are dropped.
+pub const MAX_REPAIRS: usize = 1 << 12;
 /// Reporters stored for one failing OSD.
 pub const MAX_REPORTERS: usize = 64;
 /// Times of failures stored for one OSD.

@@ -82,7 +82,7 @@ pub enum Refusal {
     )]
     TooManyPgs { pg_num: u32, per_osd: u64, osds: u64 },
     #[error(
-        "pool '{pool}' has {have} placement groups, and a pool keeps the number it was made with; make another pool with `cairn pool create --pg-num N` and copy the data"
+        "pool '{pool}' has {have} placement groups, and their number cannot be lowered; make another pool with `cairn pool create --pg-num N` and copy the data"
     )]
     PgNumFixed { pool: String, have: u32 },
     #[error("flag '{flag}' is set and cleared by the monitors themselves")]

@@ -11,6 +11,7 @@ mod large;
 mod members;
 mod osd;
 mod pg;
+mod placement;
 mod pool;
 mod property;
 mod quarantine;

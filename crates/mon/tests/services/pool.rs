@@ -96,13 +96,14 @@ fn settings_are_checked_against_each_other_and_the_flags() {
 }
 
 #[test]
-fn the_number_of_groups_of_a_pool_stays() {
+fn the_number_of_groups_of_a_pool_never_falls() {
     let mut cluster = Cluster::usual();
     cluster.ok(set(PoolSetting::PgNum(32)));
-    for pg_num in [31, 64] {
-        let refusal = cluster.refused(set(PoolSetting::PgNum(pg_num)));
-        assert_eq!(refusal, Refusal::PgNumFixed { pool: "vms".to_owned(), have: 32 });
-    }
+    let refusal = cluster.refused(set(PoolSetting::PgNum(31)));
+    assert_eq!(refusal, Refusal::PgNumFixed { pool: "vms".to_owned(), have: 32 });
+    cluster.ok(set(PoolSetting::PgNum(50)));
+    let pool = &cluster.state.osd_map().pools[&PoolId(1)];
+    assert_eq!((pool.pg_num, pool.pgp_num, pool.first_pg_num), (50, 32, Some(32)));
 }
 
 #[test]

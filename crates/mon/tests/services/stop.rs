@@ -87,6 +87,14 @@ fn a_copy_counts_when_it_is_complete() {
 }
 
 #[test]
+fn the_new_groups_of_a_split_are_unknown_until_they_report() {
+    let mut cluster = Cluster::usual();
+    let before = clean(&cluster);
+    cluster.ok(Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting: PoolSetting::PgNum(40) }));
+    assert_eq!(risks(&cluster, &before, "n1"), [StopRisk::UnknownPgs { pgs: 8 }]);
+}
+
+#[test]
 fn groups_that_nobody_has_reported_speak_against_it() {
     let cluster = Cluster::usual();
     let mut digest = clean(&cluster);

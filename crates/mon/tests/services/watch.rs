@@ -212,6 +212,9 @@ fn epochs_go_once_every_group_is_clean_past_them() {
     assert_eq!(trim(&digest(32, Some(Epoch(20)))), vec![], "too few to be worth an entry");
     assert_eq!(trim(&digest(31, Some(Epoch(699)))), vec![], "one group has not reported");
     assert_eq!(trim(&digest(32, None)), vec![]);
+    cluster.ok(Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting: PoolSetting::PgNum(40) }));
+    let due = watch.tick(&cluster.state, Some(&digest(32, Some(Epoch(699)))), at(0));
+    assert_eq!(due.requests, vec![], "the new groups have not reported");
 }
 
 #[test]

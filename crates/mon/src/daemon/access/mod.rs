@@ -10,7 +10,7 @@
 //! | operator, machine | make all changes |
 //! | `client.NODE`, a machine | report the state of machine NODE; claim and end its tasks; renew its lease for VMs, register their sessions, and move them |
 //! | `osd.N` | boot, stop, create, report and request changes for placement groups as OSD N |
-//! | `mgr.*` | send beacons and statistics as itself; while it is the active one, send notices |
+//! | `mgr.*` | send beacons and statistics as itself; send plans of upmaps; raise `pg_num` and `pgp_num`; while it is the active one, send notices |
 //! | `mon.*` that is in a monitor map known here | send the messages of monitors |
 //! | any other `mon.*` | send a monitor map |
 
@@ -20,8 +20,8 @@ use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
-    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
-    timing::LOCK_FENCE_MS,
+    OsdCommand, PgCommand, PoolCommand, PoolSetting, Query, Reading, Reply, Request, StopRisk, TaskCommand,
+    VmCommand, timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
     EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
@@ -132,6 +132,10 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         Request::Osd(OsdCommand::Create { id: Some(osd), .. }) if who.kind() == EntityKind::Osd => {
             Required::Osd(*osd)
         }
+        Request::Pg(PgCommand::Upmaps(_))
+        | Request::Pool(PoolCommand::Set {
+            setting: PoolSetting::PgNum(_) | PoolSetting::PgpNum(_), ..
+        }) if who.kind() == EntityKind::Mgr => Required::Nothing,
         Request::Pool(PoolCommand::NextSnap { name } | PoolCommand::RemoveSnap { name, .. }) => {
             Required::Pool(name)
         }

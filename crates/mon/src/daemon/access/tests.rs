@@ -130,6 +130,16 @@ fn changes_of_operators() -> Vec<Request> {
 }
 
 #[test]
+fn a_mgr_balances_and_splits() {
+    let set = |setting| Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting });
+    let plan = PgCommand::Upmaps(cairn_mon_api::UpmapPlan { epoch: Epoch(1), sets: BTreeMap::new() });
+    for request in [Request::Pg(plan), set(PoolSetting::PgNum(64)), set(PoolSetting::PgpNum(64))] {
+        let senders = ["mgr.a", "client.admin", "client.hv1", "client.grafana", "osd.1"];
+        assert_eq!(senders.map(|who| may(who, request.clone())), [true, true, false, false, false]);
+    }
+}
+
+#[test]
 fn only_operators_and_machines_change_the_cluster() {
     for request in changes_of_operators() {
         for who in ["client.admin", "client.n1"] {

@@ -1,12 +1,12 @@
 //! OSD commands: create, boot, down, in, out, destroy.
 
-use super::crush;
 use super::limits::{MAX_MARK_DOWNS, MAX_OSD_ID, MAX_OSDS_PER_REQUEST};
 use super::quarantine;
 use super::timing::{FLAP_HOLD_MAX_MS, FLAP_HOLD_MS, FLAP_LIMIT, FLAP_WINDOW_MS};
 use super::{Command, Draft, OsdCounts, OsdRecord, OsdState, QuarantineState, Refusal};
+use super::{crush, edit, racks};
 use crate::service::auth::release_osd;
-use cairn_mon_api::{Config, Location, OsdCommand, Readiness, Reply};
+use cairn_mon_api::{Config, CrushChange, Location, OsdCommand, Readiness, Reply};
 use cairn_types::{
     EntityAddr, Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, OsdUuid, PgId, Ratio, SharedMap, Timestamp, Weight,
 };
@@ -68,20 +68,29 @@ impl Command<OsdState> for OsdCommand {
             }
             OsdCommand::CrushPlace { osd, weight, class, location } => {
                 draft.osd(*osd)?;
+                let before = draft.map().clone();
                 draft.change_crush(|map| crush::place_osd(map, *osd, *weight, class.as_deref(), location))?;
+                edit::conclude(&before, &mut draft.next.osd_map, false, draft.work)?;
                 Ok(Reply::Done)
             }
             OsdCommand::CrushSet { bytes } => {
-                draft.crush()?;
-                let map = &mut draft.next.osd_map;
-                let replacement = crush::replacement(bytes, map)?;
-                if replacement.bytes() != map.crush.bytes() {
-                    map.crush = replacement;
-                }
+                let change = CrushChange::Replace { bytes: bytes.clone() };
+                edit::apply(&mut draft.next.osd_map, &[change], false, draft.work)?;
                 Ok(Reply::Done)
             }
+            OsdCommand::CrushEdit(edit) => edit::run(draft, edit),
         }
     }
+}
+
+/// Sets the device class of an OSD that has none.
+pub(super) fn adopt_class(draft: &mut Draft<'_>, osd: OsdId, class: &str) -> Result<Reply, Refusal> {
+    draft.change_crush(|map| {
+        if !map.item_classes.contains_key(&osd.0) {
+            map.set_class(osd.0, Some(class))?;
+        }
+        Ok(Reply::Done)
+    })
 }
 
 fn create(
@@ -115,7 +124,11 @@ fn create(
     let weight_in = if no_in { Weight::ZERO } else { Weight::ONE };
     let info = OsdInfo { lost_at, down_at, weight: weight_in, ..OsdInfo::new(uuid) };
     draft.next.osd_map.osds.insert(osd, info);
-    draft.change_crush(|map| crush::place_osd(map, osd, Some(weight), class, location))?;
+    let osd_map = draft.map().clone();
+    draft.change_crush(|map| {
+        let location = racks::admit(&osd_map, map, location);
+        crush::place_osd(map, osd, Some(weight), class, &location)
+    })?;
     Ok(Reply::Osd { osd })
 }
 

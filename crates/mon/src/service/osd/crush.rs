@@ -1,7 +1,7 @@
 //! The CRUSH map inside the OSD map. `cairn-crush` decodes, changes and encodes it.
 
 use super::Refusal;
-use super::limits::{MAX_LOCATION_LEVELS, MAX_OSD_ID};
+use super::limits::{MAX_CRUSH_TRIES, MAX_LOCATION_LEVELS, MAX_OSD_ID};
 use cairn_crush::build::{EditError, ReplicaMode, SimpleRule};
 use cairn_crush::{Algorithm, CrushMap, Step, Tunables, binary};
 use cairn_mon_api::{Location, TreeNode};
@@ -133,7 +133,7 @@ pub(super) fn rule(map: &CrushMap, name: Option<&str>) -> Result<u32, Refusal> {
 
 /// Decodes and checks a complete replacement for the CRUSH map. It must keep every rule in use and must not
 /// contain device numbers that are invalid for OSDs. OSDs missing from it receive no data.
-pub(super) fn replacement(bytes: &[u8], osd_map: &OsdMap) -> Result<CrushBlob, Refusal> {
+pub(super) fn replacement(bytes: &[u8], osd_map: &OsdMap) -> Result<CrushMap, Refusal> {
     let bad = |why: String| Refusal::BadCrush { why };
     let map = binary::decode(bytes).map_err(|error| bad(error.to_string()))?;
     map.validate().map_err(|error| bad(error.to_string()))?;
@@ -145,8 +145,25 @@ pub(super) fn replacement(bytes: &[u8], osd_map: &OsdMap) -> Result<CrushBlob, R
             return Err(bad(format!("it lacks rule {}, which pool '{}' uses", pool.crush_rule, pool.name)));
         }
     }
-    let bytes = binary::encode(&map).map_err(|error| bad(error.to_string()))?;
-    Ok(CrushBlob::new(osd_map.crush.version + 1, bytes))
+    if most_tries(&map) > MAX_CRUSH_TRIES {
+        return Err(bad(format!("it asks for more than {MAX_CRUSH_TRIES} tries")));
+    }
+    Ok(map)
+}
+
+/// The largest number of attempts that a tunable or a step allows.
+fn most_tries(map: &CrushMap) -> u32 {
+    let steps = map.rules.iter().flatten().flat_map(|rule| &rule.steps).filter_map(|step| match *step {
+        Step::SetChooseTries(num)
+        | Step::SetChooseleafTries(num)
+        | Step::SetChooseLocalTries(num)
+        | Step::SetChooseLocalFallbackTries(num)
+        | Step::ChooseFirstn { num, .. }
+        | Step::ChooseleafFirstn { num, .. } => u32::try_from(num).ok(),
+        _ => None,
+    });
+    let Tunables { choose_local_tries, choose_local_fallback_tries, choose_total_tries, .. } = map.tunables;
+    steps.chain([choose_local_tries, choose_local_fallback_tries]).fold(choose_total_tries, u32::max)
 }
 
 /// Location and device class of every OSD, extracted from a CRUSH map.

@@ -7,6 +7,12 @@ use cairn_types::{Epoch, MapFault, OsdMap, OsdMapIncremental, SharedMap};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+/// Bytes of upmaps, temporary sets and CRUSH maps in one batch of increments. An OSD stores a batch and a full map in
+/// one transaction, which holds 4 MiB.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Most bytes of the entry of one placement group.
+const PG_ENTRY_BYTES: usize = 64;
+
 /// The epochs `first..=current` of the OSD map. There is a full map for `first` and an increment for every
 /// later epoch, so every map can be rebuilt. Full maps share the memory of unchanged parts, and clones of the
 /// history share all of it.
@@ -107,11 +113,19 @@ impl OsdMapHistory {
             .try_fold(full.clone(), |map, (_, change)| map.apply(change).ok())
     }
 
-    /// Returns the increments for `from..=to`, at most [`MAX_MAPS_PER_MESSAGE`].
+    /// Returns the increments for `from..=to`, at most [`MAX_MAPS_PER_MESSAGE`], and fewer if they are large.
     pub fn increments(&self, from: Epoch, to: Epoch) -> Vec<OsdMapIncremental> {
         let wanted = self.increments.range(from..).take_while(|(at, _)| **at <= to);
+        let mut bytes = 0;
+        let fits = |(_, change): &(&Epoch, &Arc<OsdMapIncremental>)| {
+            let is_first = bytes == 0;
+            bytes += PG_ENTRY_BYTES * (change.pg_temp.len() + change.upmap.len() + change.upmap_items.len());
+            bytes += change.crush.as_ref().map_or(0, |crush| crush.bytes().len());
+            is_first || bytes <= BATCH_BYTES_MAX
+        };
         wanted
             .take(MAX_MAPS_PER_MESSAGE as usize)
+            .take_while(fits)
             .map(|(_, change)| OsdMapIncremental::clone(change))
             .collect()
     }

@@ -6,9 +6,9 @@
 //! | access to the map while a request is carried out | `draft` |
 //! | OSDs: create, boot, out, in, down, destroy | `command` |
 //! | pools; names that they had | `pool`; `former_names` |
-//! | `pg_temp`, `up_thru`, upmap | `pg` |
+//! | `pg_temp`, `up_thru`; upmaps; `pg_num` and `pgp_num` | `pg`; `upmap`; `split` |
 //! | flags, ratios, blocklist | `cluster` |
-//! | location of the OSDs | `crush` |
+//! | location of the OSDs; its edits; racks; rules | `crush`; `edit`; `racks`; `rules` |
 //! | full maps, increments, trimming; numbers of OSDs up and in | `history`, `counts` |
 //! | selection of maps for a subscriber | `subscription` |
 //! | failure reports, down → out | `failure`, `watch` |
@@ -20,6 +20,7 @@ mod command;
 mod counts;
 pub mod crush;
 mod draft;
+pub mod edit;
 mod failure;
 mod former_names;
 mod health;
@@ -27,15 +28,20 @@ mod history;
 mod pg;
 mod pool;
 mod quarantine;
+mod racks;
 pub(super) mod redundancy;
+pub mod rules;
 mod slow;
+mod split;
 pub mod subscription;
+mod upmap;
 mod watch;
 
 pub(super) use command::mark_down;
 pub use counts::OsdCounts;
 pub use failure::Verdict;
 pub use former_names::FormerName;
+pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
 pub use quarantine::{Quarantine, QuarantineState};
 pub use watch::Watch;
@@ -44,6 +50,7 @@ use super::health::View;
 use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
+use crate::monitor::PlacementCanary;
 use cairn_mon_api::{LeaderCommand, Query, Reading, Reply};
 use cairn_types::{
     Epoch, Fenced, Health, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since, Timestamp, Weight,
@@ -102,6 +109,13 @@ pub struct Working {
     /// Counts for the OSDs in `osd_map`, before the current command.
     counts: OsdCounts,
     former_names: SharedMap<String, FormerName>,
+    pub(super) canary: Option<PlacementCanary>,
+}
+
+impl Working {
+    fn has_bug(&self, bug: PlacementCanary) -> bool {
+        cfg!(feature = "canary") && self.canary == Some(bug)
+    }
 }
 
 /// Change of OSDs, pools and groups in a transaction.
@@ -152,6 +166,7 @@ impl Service for OsdState {
             blocks: self.blocks.clone(),
             former_names: self.former_names.clone(),
             trim_to: None,
+            canary: None,
             counts: self.maps.counts(),
         }
     }
@@ -160,6 +175,7 @@ impl Service for OsdState {
         Some(match command {
             LeaderCommand::OsdFailed { osd, up_from } => command::failed(draft, *osd, *up_from),
             LeaderCommand::OsdAutoOut { osd } => command::auto_out(draft, *osd),
+            LeaderCommand::OsdClass((osd, class)) => command::adopt_class(draft, *osd, class),
             LeaderCommand::OsdSlow { osd, is_slow } => slow::set(draft, *osd, *is_slow),
             LeaderCommand::OsdQuarantine { osd, up_from, own_us, others_us } => {
                 quarantine::begin(draft, *osd, *up_from, (*own_us, *others_us))
@@ -183,9 +199,15 @@ impl Service for OsdState {
         })
     }
 
-    /// No command may produce a map that the monitors would reject.
+    /// No command may produce a map that the monitors would reject, or an up set that breaks its rule.
     fn check(before: &Working, next: &mut Working) -> Result<usize, Refusal> {
-        let examined = next.osd_map.check_changes(&before.osd_map)?;
+        let is_moved = before.osd_map.crush.version != next.osd_map.crush.version;
+        let mut examined = 0;
+        if !(is_moved && next.has_bug(PlacementCanary::UpmapSurvivesMove)) {
+            examined += upmap::repair(&before.osd_map, &mut next.osd_map)?;
+        }
+        upmap::check_count(&before.osd_map, &next.osd_map)?;
+        examined += next.osd_map.check_changes(&before.osd_map)?;
         next.counts.follow(&before.osd_map.osds, &next.osd_map.osds);
         Ok(examined)
     }

@@ -1,6 +1,6 @@
 //! Changes to placement groups, requested by OSDs and the balancer.
 
-use super::{Command, Draft, OsdState, Refusal};
+use super::{Command, Draft, OsdState, Refusal, upmap};
 use cairn_mon_api::{PgCommand, Reply, limits::MAX_PGS_PER_REQUEST};
 use cairn_types::{OsdId, PgId, SharedMap};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ impl Command<OsdState> for PgCommand {
                     check_set(draft, *pg, set)?;
                 }
                 change(&mut draft.next.osd_map.upmap, *pg, set.clone());
-                Ok(Reply::Done)
+                upmap::check_new(draft, *pg)
             }
             PgCommand::UpmapItems { pg, items } => {
                 if let Some(items) = items {
@@ -35,8 +35,9 @@ impl Command<OsdState> for PgCommand {
                     check_set(draft, *pg, &to)?;
                 }
                 change(&mut draft.next.osd_map.upmap_items, *pg, items.clone());
-                Ok(Reply::Done)
+                upmap::check_new(draft, *pg)
             }
+            PgCommand::Upmaps(plan) => upmap::apply_plan(draft, plan),
         }
     }
 }
@@ -66,7 +67,7 @@ fn temp(draft: &mut Draft<'_>, from: OsdId, sets: &BTreeMap<PgId, Vec<OsdId>>) -
 
 /// Checks a set for a placement group. Its members must be distinct existing OSDs, and at most as many as the
 /// pool has copies.
-fn check_set(draft: &Draft<'_>, pg: PgId, set: &[OsdId]) -> Result<(), Refusal> {
+pub(super) fn check_set(draft: &Draft<'_>, pg: PgId, set: &[OsdId]) -> Result<(), Refusal> {
     let map = &draft.next.osd_map;
     let pool = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num).ok_or(Refusal::NoPg { pg })?;
     let distinct: BTreeSet<_> = set.iter().collect();

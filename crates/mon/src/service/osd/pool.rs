@@ -4,10 +4,11 @@ use super::clip;
 use super::crush;
 use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
 use super::timing::{EPOCHS_KEPT_MIN, MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
-use super::{Command, Draft, OsdState, Refusal};
+use super::{Command, Draft, OsdState, Refusal, edit, split};
 use crate::service::vms::images;
-use cairn_mon_api::{PoolCommand, PoolSetting, Reply};
-use cairn_types::{OsdFlag, OsdMap, Pool, PoolFlag, PoolId, SnapId};
+use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply};
+use cairn_types::{OsdFlag, OsdId, OsdMap, Pool, PoolFlag, PoolId, SnapId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Largest number of snapshots in a pool. Each may add 16 bytes to the map, which every daemon and client
 /// receives when a snapshot is removed.
@@ -100,8 +101,9 @@ fn create(
     check_sizes(size, min_size)?;
     let crush_rule = crush::rule(&draft.crush()?, rule)?;
     let map = &mut draft.next.osd_map;
-    let pg_num = pg_num.unwrap_or_else(|| choose_pg_num(map, size));
-    check_pg_num(map, None, pg_num, size)?;
+    let load = Load::of(map, crush_rule, None)?;
+    let pg_num = pg_num.unwrap_or_else(|| choose_pg_num(load, size));
+    check_pg_num(load, pg_num, size)?;
     let id = PoolId(map.pool_max.0 + 1);
     map.pool_max = id;
     let pool = Pool {
@@ -117,31 +119,57 @@ fn create(
     Ok(Reply::Pool { pool: id, pg_num })
 }
 
+/// The OSDs of a rule that are in, and the copies of placement groups on them.
+#[derive(Clone, Copy)]
+struct Load {
+    osds: u64,
+    copies: u64,
+}
+
+impl Load {
+    /// Counts all pools but `except`, each as spread evenly over its own OSDs.
+    fn of(map: &OsdMap, rule: u32, except: Option<PoolId>) -> Result<Load, Refusal> {
+        let crush = crush::decode(&map.crush)?;
+        let reach = |rule| -> BTreeSet<i32> {
+            let below =
+                crush::rule_roots(&crush, rule).into_iter().flat_map(|root| crush.devices_below(root));
+            below.filter(|&osd| map.osds.get(&OsdId(osd)).is_some_and(|info| info.is_in())).collect()
+        };
+        let mut by_rule: BTreeMap<u32, u64> = BTreeMap::new();
+        for (_, pool) in map.pools.iter().filter(|(id, _)| Some(**id) != except) {
+            *by_rule.entry(pool.crush_rule).or_default() += u64::from(pool.pg_num) * u64::from(pool.size);
+        }
+        let own = reach(rule);
+        let shared = |(rule, copies): (u32, u64)| {
+            let theirs = reach(rule);
+            copies * theirs.intersection(&own).count() as u64 / theirs.len().max(1) as u64
+        };
+        Ok(Load { osds: own.len() as u64, copies: by_rule.into_iter().map(shared).sum() })
+    }
+}
+
 /// Chooses the number of placement groups for a new pool. It is half of what the OSDs can still hold up to
 /// [`TARGET_PGS_PER_OSD`], rounded down to a power of two, which leaves room for further pools. Three OSDs
 /// and three copies result in 32.
-pub(super) fn choose_pg_num(map: &OsdMap, size: u8) -> u32 {
-    let osds = map.in_count() as u64;
+fn choose_pg_num(Load { osds, copies }: Load, size: u8) -> u32 {
     if osds == 0 {
         return PG_NUM_WITHOUT_OSDS;
     }
-    let room = (osds * TARGET_PGS_PER_OSD).saturating_sub(pg_copies(map, None)) / u64::from(size) / 2;
+    let room = (osds * TARGET_PGS_PER_OSD).saturating_sub(copies) / u64::from(size) / 2;
     let fits = room.clamp(PG_NUM_CHOSEN_MIN.into(), PG_NUM_CHOSEN_MAX.into());
     1 << fits.ilog2()
 }
 
-/// Returns the number of placement group copies on all OSDs, without those of the pool `except`.
-pub(super) fn pg_copies(map: &OsdMap, except: Option<PoolId>) -> u64 {
-    let others = map.pools.iter().filter(|(id, _)| Some(**id) != except);
-    others.map(|(_, pool)| u64::from(pool.pg_num) * u64::from(pool.size)).sum()
+/// Returns the number of placement group copies on all OSDs.
+pub(super) fn pg_copies(map: &OsdMap) -> u64 {
+    map.pools.values().map(|pool| u64::from(pool.pg_num) * u64::from(pool.size)).sum()
 }
 
-fn check_pg_num(map: &OsdMap, pool: Option<PoolId>, pg_num: u32, size: u8) -> Result<(), Refusal> {
+fn check_pg_num(Load { osds, copies }: Load, pg_num: u32, size: u8) -> Result<(), Refusal> {
     if !(1..=MAX_PG_NUM).contains(&pg_num) {
         return Err(Refusal::BadPgNum { found: pg_num });
     }
-    let osds = map.in_count() as u64;
-    let copies = pg_copies(map, pool) + u64::from(pg_num) * u64::from(size);
+    let copies = copies + u64::from(pg_num) * u64::from(size);
     if osds > 0 && copies > osds * MAX_PGS_PER_OSD {
         return Err(Refusal::TooManyPgs { pg_num, per_osd: copies.div_ceil(osds), osds });
     }
@@ -182,7 +210,7 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         PoolSetting::Size(size) => {
             held(PoolFlag::NoSizeChange)?;
             check_sizes(*size, pool.min_size)?;
-            check_pg_num(map, Some(id), pool.pg_num, *size)?;
+            check_pg_num(Load::of(map, pool.crush_rule, Some(id))?, pool.pg_num, *size)?;
             pool.size = *size;
         }
         PoolSetting::MinSize(min_size) => {
@@ -192,12 +220,22 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         }
         PoolSetting::PgNum(pg_num) => {
             held(PoolFlag::NoPgChange)?;
-            // OSDs would look for objects in new placement groups that do not contain them.
-            if *pg_num != pool.pg_num {
+            if *pg_num < pool.pg_num {
                 return Err(Refusal::PgNumFixed { pool: name.to_owned(), have: pool.pg_num });
             }
+            if *pg_num > pool.pg_num {
+                check_pg_num(Load::of(map, pool.crush_rule, Some(id))?, *pg_num, pool.size)?;
+                split::raise_pg_num(draft, id, &mut pool, *pg_num)?;
+            }
         }
-        PoolSetting::Rule(rule) => pool.crush_rule = crush::rule(&draft.crush()?, Some(rule))?,
+        PoolSetting::PgpNum(pgp_num) => {
+            held(PoolFlag::NoPgChange)?;
+            split::raise_pgp_num(draft, id, &mut pool, *pgp_num)?;
+        }
+        PoolSetting::Rule(rule) => {
+            let change = CrushChange::PoolRuleNamed { pool: id, rule: rule.clone() };
+            edit::apply(&mut draft.next.osd_map, &[change], false, draft.work)?;
+        }
         PoolSetting::Flag(flag @ (PoolFlag::Full | PoolFlag::SelfManagedSnaps), _) => {
             return Err(Refusal::FlagOfTheMonitors { flag: flag.as_str() });
         }

@@ -12,7 +12,7 @@ use super::timing::{
 use super::{Block, ClusterState, QuarantineState, Verdict, quarantine, redundancy, slow};
 use crate::service::watch::{Due, Observe, ms, note};
 use cairn_core::Steady;
-use cairn_mon_api::{FailureReport, LeaderCommand, NodeInfo, Request};
+use cairn_mon_api::{Disk, FailureReport, LeaderCommand, NodeInfo, Request};
 use cairn_types::{Digest, Epoch, Fenced, HostName, OsdFlag, OsdId, OsdInfo, OsdMap, PoolFlag, SharedMap};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -108,6 +108,18 @@ impl Watch {
         let verdict = self.reports.take(report, rules(state, &self.hosts), ms(now));
         let dead = LeaderCommand::OsdFailed { osd: report.target, up_from: report.up_from };
         (verdict, (verdict == Verdict::Dead).then_some(Request::Leader(dead)))
+    }
+
+    /// Returns the requests that give the OSDs of a machine the classes of their disks, where they have none.
+    pub fn classes(&self, host: &HostName, disks: &[Disk]) -> Vec<Request> {
+        let topology = &self.hosts.topology;
+        let request = |disk: &Disk| {
+            let osd = disk
+                .osd()
+                .filter(|&osd| topology.class(osd).is_empty() && topology.host(osd) == host.as_str())?;
+            Some(Request::Leader(LeaderCommand::OsdClass((osd, Disk::class(disk.is_rotational).to_owned()))))
+        };
+        disks.iter().filter_map(request).collect()
     }
 
     /// Records a beacon of an OSD incarnation.

@@ -2,7 +2,10 @@
 
 mod daemons;
 mod data;
+mod placement;
 mod pools;
+
+pub use placement::mixed_classes;
 
 use crate::service::health::{View, add, add_counted, count_of};
 use cairn_types::Health;
@@ -11,4 +14,5 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     daemons::check(view, health);
     data::check(view, health);
     pools::check(view, health);
+    placement::check(view, health);
 }

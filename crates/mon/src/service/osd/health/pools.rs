@@ -99,14 +99,13 @@ fn too_few_groups(map: &OsdMap, health: &mut Health) {
     };
     let detail = pools(map, few, say);
     let summary = format!("{} with too few placement groups", count_of(detail.len() as u64, "pool"));
-    let step = "data and load spread unevenly: make a pool with more by `cairn pool create --pg-num N` and move \
-                what matters there";
+    let step = "data and load spread unevenly: `cairn pool set POOL autoscale true`, or `cairn pool set POOL pg_num N`";
     add(health, HealthCode::PoolTooFewPgs, Severity::Warning, summary, detail, step);
 }
 
 fn too_many_groups(map: &OsdMap, health: &mut Health) {
     let osds = map.in_count() as u64;
-    let copies = pg_copies(map, None);
+    let copies = pg_copies(map);
     if osds > 0 && copies > osds * MAX_PGS_PER_OSD {
         let per_osd = copies.div_ceil(osds);
         let detail = vec![format!("{copies} copies of placement groups on {}", count_of(osds, "OSD"))];
