@@ -95,8 +95,9 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> 
     file.sync_all()
 }
 
-/// Replaces a file atomically: readers see either the old or the new content.
-pub(crate) fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
+/// Replaces a file atomically: readers see either the old or the new content, also after a power cut.
+/// `mode` has its permissions. Only one writer may do this at a time.
+pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let mut next = path.as_os_str().to_owned();
     next.push(".new");
     let next = Path::new(&next);
@@ -118,6 +119,18 @@ pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_replaced_file_inherits_nothing_from_an_interrupted_write() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, left) = (dir.path().join("state.json"), dir.path().join("state.json.new"));
+        write_new(&left, b"half of a longer text", PUBLIC).unwrap();
+        replace(&path, b"secret", SECRET).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"secret");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, SECRET);
+        assert!(!left.exists());
+    }
 
     #[test]
     fn a_position_counts_lines_and_characters_from_one() {

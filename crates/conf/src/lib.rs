@@ -33,6 +33,7 @@ pub use create::{
     stage_client,
 };
 pub use daemon::{DaemonConf, MgrConf, MonConf, OsdConf, Role};
+pub use document::replace as replace_file;
 pub use error::{ConfError, CreateError, PidFileError};
 pub use identity::IdentityFiles;
 pub use layout::Layout;

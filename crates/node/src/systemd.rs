@@ -49,14 +49,9 @@ fn own_unit(program: &Path) -> String {
 fn install(unit: &str) -> Result<(), NodeError> {
     for (path, text) in [(OWN_NEEDRESTART, NEEDRESTART), (OWN_UNIT, unit)] {
         let path = Path::new(path);
-        let write = || {
-            let new = path.with_extension("new");
-            std::fs::create_dir_all(path.with_file_name(""))?;
-            std::fs::write(&new, text)?;
-            std::fs::File::open(&new)?.sync_all()?;
-            std::fs::rename(new, path)
-        };
-        write().map_err(|source| NodeError::File { path: path.into(), source })?;
+        std::fs::create_dir_all(path.with_file_name(""))
+            .and_then(|()| cairn_conf::replace_file(path, text.as_bytes(), 0o644))
+            .map_err(|source| NodeError::File { path: path.into(), source })?;
     }
     systemctl(&["daemon-reload"]).map(drop)
 }

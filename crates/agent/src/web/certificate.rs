@@ -12,7 +12,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -83,13 +82,7 @@ fn make(path: &Path, name: &str, address: IpAddr, now: SystemTime) -> anyhow::Re
     (params.not_before, params.not_after) = ((now - DAY).into(), (now + VALIDITY).into());
     let key = KeyPair::generate()?;
     let text = params.self_signed(&key)?.pem() + &key.serialize_pem();
-    let partial = path.with_extension("partial");
-    let _ = fs::remove_file(&partial);
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
-    std::io::Write::write_all(&mut file, text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&partial, path)?;
-    Ok(())
+    Ok(cairn_conf::replace_file(path, text.as_bytes(), 0o600)?)
 }
 
 #[cfg(test)]

@@ -3,9 +3,7 @@
 use crate::core::quorum::{Kept, QuorumWatch, turn};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_types::{EntityName, Fsid};
-use std::fs::File;
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -81,10 +79,5 @@ impl StateFile {
 }
 
 fn write(path: &Path, kept: &Kept) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(&serde_json::to_vec(kept)?)?;
-    file.sync_all()?;
-    std::fs::rename(new, path)?;
-    File::open(path.with_file_name("."))?.sync_all()
+    cairn_conf::replace_file(path, &serde_json::to_vec(kept)?, 0o600)
 }
