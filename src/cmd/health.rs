@@ -40,10 +40,35 @@ fn text(health: &Health) -> String {
             Severity::Error => "ERR",
         };
         let _ = writeln!(out, "[{word}] {code}: {}", check.summary);
-        for line in &check.detail {
+        // The summary of a single problem often quotes it.
+        let is_quoted = matches!(&check.detail[..], [one] if check.summary.contains(one));
+        for line in check.detail.iter().filter(|_| !is_quoted) {
             let _ = writeln!(out, "    {line}");
         }
         let _ = writeln!(out, "    next: {}", check.next_step);
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_types::{HealthCheck, HealthCode};
+
+    #[test]
+    fn a_problem_is_printed_once() {
+        let line = "n2 does not answer: 1 OSD";
+        for summary in [line, "n2 does not answer: 1 OSD. Switch it on", "1 machine is down"] {
+            let check = HealthCheck {
+                severity: Severity::Warning,
+                summary: summary.to_owned(),
+                count: 1,
+                detail: vec![line.to_owned()],
+                next_step: String::new(),
+            };
+            let health =
+                Health { status: HealthStatus::Warning, checks: [(HealthCode::NodeDown, check)].into() };
+            assert_eq!(text(&health).matches(line).count(), 1, "{summary}");
+        }
+    }
 }
