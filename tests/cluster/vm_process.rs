@@ -66,8 +66,11 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     signal(host, "node run", "-CONT");
     soon("the guest answers again", || neighbour.reaches(ADDRESS));
     assert_eq!(boot(&lines), first);
-    let stood_still =
-        ["lost contact with n1", "it stood still while its machine had no lease, and goes on", "it runs"];
+    let stood_still = [
+        "its lease was not renewed in time: the leading monitor failed or was not reached",
+        "it stood still while its machine had no lease, and goes on",
+        "it runs",
+    ];
     soon("that is known", || why(host, "web") == stood_still);
 
     // The process that has to freeze it hangs. The kernel silences the guest.

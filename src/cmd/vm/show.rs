@@ -125,8 +125,7 @@ fn link(link: &Link) -> String {
 
 pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     let WholeVm { vm, hardware } = block_on(async { Ok(context.session().await?.mon.vm(name).await?) })?;
-    let mut timeline: Vec<_> =
-        vm.placement.timeline.iter().map(|(at, what)| (*at, what.to_string())).collect();
+    let mut timeline = vm.placement.describe_timeline();
     if let Some(cause) = vm.placement.cause() {
         // If it runs again, the failure is the first step.
         let first = timeline.first().filter(|_| vm.placement.phase == Phase::Started);

@@ -355,6 +355,19 @@ impl Placement {
         self.error.as_ref().or(self.status.error.as_ref())
     }
 
+    /// The timeline in words.
+    pub fn describe_timeline(&self) -> Vec<(Timestamp, String)> {
+        let was_frozen = matches!(self.timeline.get(1), Some((_, Moment::Frozen)));
+        let describe = |moment: &Moment| match moment {
+            // No leader has declared that machine lost. The lost one may be that of the former leader.
+            Moment::Interrupted(Reason::MachineLost(_)) if was_frozen => {
+                "its lease was not renewed in time: the leading monitor failed or was not reached".to_owned()
+            }
+            moment => moment.to_string(),
+        };
+        self.timeline.iter().map(|(at, moment)| (*at, describe(moment))).collect()
+    }
+
     /// Replaces what a program of level 1 cannot decode.
     pub fn lower_to_first_level(&mut self) {
         let noted = self.timeline.iter_mut().filter_map(|(_, moment)| match moment {
