@@ -135,7 +135,7 @@ pub fn stop_risks(state: &State, machines: Option<&Machines>) -> BTreeMap<HostNa
     };
     let mut add = |node: &HostName, risk| risks.entry(node.clone()).or_default().push(risk);
     for (node, name, why) in stranded(state, machines) {
-        add(&node, format!("VM {name} has no other place: it {why}"));
+        add(&node, no_other_place(&name, &why));
     }
     let mut under_way = None;
     for (name, vm, node) in placed(state) {
@@ -144,10 +144,7 @@ pub fn stop_risks(state: &State, machines: Option<&Machines>) -> BTreeMap<HostNa
             add(node, format!("VM {name} is still leaving it"));
             under_way = Some((name, node));
         } else if vm.spec.restart == Restart::Never {
-            add(
-                node,
-                format!("VM {name} is not restarted elsewhere: `cairn node maintenance on {node}` moves it"),
-            );
+            add(node, not_restarted(name, node));
         } else if vm.placement.status.halt == Some(Halt::MachineSilent) {
             under_way = Some((name, node));
         }
@@ -159,4 +156,24 @@ pub fn stop_risks(state: &State, machines: Option<&Machines>) -> BTreeMap<HostNa
         }
     }
     risks
+}
+
+/// The part of [`stop_risks`] that a client can work out from the leader's failover plan for `node`, if it has one yet.
+pub fn stop_risks_by_plan(
+    state: &State,
+    node: &HostName,
+    plan: Option<&[(VmName, Result<HostName, NoPlace>)]>,
+) -> Vec<String> {
+    let Some(plan) = plan else { return vec![UNCHECKED.into()] };
+    let stranded = plan.iter().filter_map(|(vm, place)| Some(no_other_place(vm, place.as_ref().err()?)));
+    let staying = placed(state).filter(|(_, vm, on)| *on == node && vm.spec.restart == Restart::Never);
+    stranded.chain(staying.map(|(vm, ..)| not_restarted(vm, node))).collect()
+}
+
+fn no_other_place(vm: &VmName, why: &NoPlace) -> String {
+    format!("VM {vm} has no other place: it {why}")
+}
+
+fn not_restarted(vm: &VmName, node: &HostName) -> String {
+    format!("VM {vm} is not restarted elsewhere: `cairn node maintenance on {node}` moves it")
 }

@@ -7,7 +7,7 @@ use crate::cmd::act;
 use anyhow::bail;
 use cairn_admin::Call;
 use cairn_admin::actions::{rule, vm::PLAN_TIMEOUT};
-use cairn_mon_api::{Query, Reading, WhatIf};
+use cairn_mon_api::{Query, Reading, StopRisk, WhatIf};
 use cairn_types::HostName;
 use cairn_wire::ErrorCode;
 use serde_json::json;
@@ -39,7 +39,7 @@ pub struct Machine {
 }
 
 /// Asks where the VMs of a machine would start if it failed now. A new leader knows after some seconds.
-pub async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
+async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
     let since = Instant::now();
     loop {
         match session.mon.read(Query::VmWhatIf(node.clone())).await {
@@ -53,30 +53,65 @@ pub async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> 
     }
 }
 
+/// The risk that keeps a VM with disks in these pools from starting, whichever machine has room for it.
+fn obstacle<'a>(risks: &'a [StopRisk], pools: &[&str]) -> Option<&'a StopRisk> {
+    let stops_disk =
+        |risk: &&StopRisk| matches!(risk, StopRisk::Pool { pool, .. } if pools.contains(&pool.as_str()));
+    lost_quorum(risks).or_else(|| risks.iter().find(stops_disk))
+}
+
+fn lost_quorum(risks: &[StopRisk]) -> Option<&StopRisk> {
+    risks.iter().find(|risk| matches!(risk, StopRisk::Quorum { .. }))
+}
+
 fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
-    let plan = block_on(async {
+    let (plan, risks, state, map) = block_on(async {
         let session = context.session().await?;
-        if !session.mon.nodes().await?.nodes.contains_key(node) {
+        let mon = &session.mon;
+        if !mon.nodes().await?.nodes.contains_key(node) {
             bail!("there is no machine {node}: `cairn node ls` lists them");
         }
-        plan(&session, node).await
+        let plan = plan(&session, node).await?;
+        let check = mon.node_stop_checks().await?.remove(node.as_str()).unwrap_or_default();
+        Ok((plan, check.risks, mon.vms().await?, mon.osd_map().await?))
     })?;
-    if context.format == Format::Json {
-        let document = |(vm, place): &(_, Result<HostName, cairn_ha::NoPlace>)| {
-            let why = place.as_ref().err().map(ToString::to_string);
-            json!({"name": vm, "node": place.as_ref().ok(), "reason": why})
+    let places = plan.iter().map(|(vm, place)| {
+        let pools = state.vms.get(vm).into_iter().flat_map(|vm| &vm.spec.pools);
+        let pools: Vec<&str> = pools.filter_map(|pool| Some(map.pools.get(pool)?.name.as_str())).collect();
+        let place = match (place, obstacle(&risks, &pools)) {
+            (Err(why), _) => Err(why.to_string()),
+            (Ok(_), Some(risk)) => Err(format!("cannot start: {risk}")),
+            (Ok(node), None) => Ok(node),
         };
-        return print_json(&plan.iter().map(document).collect::<Vec<_>>());
-    }
-    if plan.is_empty() {
-        return print(&format!("No VM would have to leave {node}.\n"));
-    }
-    let rows = plan.iter().map(|(vm, place)| {
-        let place = match place {
-            Ok(node) => format!("starts on {node}"),
-            Err(why) => why.to_string(),
-        };
-        [vm.to_string(), place]
+        (vm, place)
     });
-    print(&columns(["NAME", "THEN"], rows))
+    if context.format == Format::Json {
+        let all =
+            places.map(|(vm, place)| json!({"name": vm, "node": place.as_ref().ok(), "reason": place.err()}));
+        return print_json(&all.collect::<Vec<_>>());
+    }
+    let rows = places
+        .map(|(vm, place)| [vm.to_string(), place.map_or_else(|why| why, |on| format!("starts on {on}"))]);
+    let mut text = match plan.is_empty() {
+        true => format!("No VM would have to leave {node}.\n"),
+        false => columns(["NAME", "THEN"], rows),
+    };
+    if lost_quorum(&risks).is_some() {
+        text += "The VMs of all machines would freeze without a quorum: start or add monitors, see `cairn mon ls`.\n";
+    }
+    print(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vm_needs_the_quorum_and_its_own_pools() {
+        let pool = StopRisk::Pool { pool: "vms".to_owned(), pgs: 1, of: 8, min_size: 2 };
+        let risks = [StopRisk::LastMgr, pool, StopRisk::Quorum { left: 1, needed: 2 }];
+        assert_eq!(obstacle(&risks, &["other"]), Some(&risks[2]));
+        assert_eq!(obstacle(&risks[..2], &["other", "vms"]), Some(&risks[1]));
+        assert_eq!(obstacle(&risks[..2], &["other"]), None);
+    }
 }

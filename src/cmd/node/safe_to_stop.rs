@@ -3,9 +3,8 @@
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::bail;
-use cairn_api::document::stop::StopAnswer;
-use cairn_mon_api::{StopCheck, StopRisk};
-use cairn_types::Level;
+use cairn_api::document::stop::{StopAnswer, node_checks};
+use cairn_mon_api::StopCheck;
 use serde_json::json;
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -24,21 +23,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
-    let mut checks = block_on(async {
-        let session = context.session().await?;
-        let mut checks = session.mon.node_stop_checks().await?;
-        // At that level the monitors' answer leaves VMs out.
-        if let (Some(check), Ok(node)) = (checks.get_mut(node).filter(|check| !check.is_down), node.parse())
-            && session.mon.osd_map().await?.levels.cluster == Level::FIRST
-        {
-            for (vm, place) in crate::cmd::ha::plan(&session, &node).await? {
-                check.risks.extend(
-                    place.err().map(|why| StopRisk::Vm(format!("VM {vm} has no other place: it {why}"))),
-                );
-            }
-        }
-        Ok(checks)
-    })?;
+    let mut checks = block_on(async { Ok(node_checks(&context.session().await?.mon).await?) })?;
     let Some(check) = checks.remove(node) else {
         bail!("there is no machine '{node}': `cairn node ls` lists them")
     };
@@ -56,7 +41,12 @@ pub fn show(context: &Context, what: &str, check: &StopCheck, down: Vec<String>)
         }
         Format::Text => print(&text(what, check, &down))?,
     }
-    Ok(if check.is_safe() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) })
+    Ok(exit_code(check.is_safe()))
+}
+
+/// The exit code of a command that says whether something may be stopped.
+pub fn exit_code(is_safe: bool) -> ExitCode {
+    if is_safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) }
 }
 
 fn text(what: &str, check: &StopCheck, down: &[String]) -> String {
@@ -78,6 +68,7 @@ fn text(what: &str, check: &StopCheck, down: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_mon_api::StopRisk;
 
     #[test]
     fn the_answer_has_the_reasons_and_what_to_do_first() {

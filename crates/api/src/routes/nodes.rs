@@ -5,7 +5,7 @@ use super::osds::{Begun, begun};
 use crate::cluster::Cluster;
 use crate::document::disks::Disk;
 use crate::document::machines::{Machine, machines};
-use crate::document::stop::StopAnswer;
+use crate::document::stop::{StopAnswer, node_checks};
 use crate::rights::{Need, visible};
 use crate::{Identity, Problem};
 use axum::Json;
@@ -51,7 +51,7 @@ async fn safe_to_stop(
     State(cluster): State<Cluster>,
     caller: Identity,
 ) -> Result<Json<Vec<StopAnswer>>, Problem> {
-    let checks = cluster.mon.node_stop_checks().await?.into_iter().collect();
+    let checks = node_checks(&cluster.mon).await?.into_iter().collect();
     let checks = visible(&caller, "/nodes", checks, |(name, _)| name.clone());
     Ok(Json(checks.iter().map(|(name, check)| StopAnswer::new(name, check)).collect()))
 }

@@ -356,6 +356,21 @@ fn a_guest_that_stood_still_says_so_once() {
     let all = [cause, Moment::Frozen, Moment::Started];
     assert_eq!(timeline(Guest::Running), all);
     assert_eq!(timeline(Guest::Running), all);
+    let (_, said) = &cluster.state.vms[&vm(0)].placement.describe_timeline()[0];
+    assert!(said.contains("the leading monitor") && !said.contains(node(0).as_str()), "{said}");
+}
+
+#[test]
+fn a_client_finds_the_leaders_risks_of_a_stop_in_its_plan() {
+    use crate::health::{stop_risks, stop_risks_by_plan};
+    let mut cluster = Cluster::new(1, vms(2));
+    cluster.renew(0, &[]);
+    let (mut state, machines) = (cluster.state, [(node(0), Capacity::default())].into());
+    state.vms.get_mut(&vm(1)).unwrap().spec.restart = crate::Restart::Never;
+    let plan = crate::placement::whatif(&state, &machines, &node(0));
+    let risks = stop_risks_by_plan(&state, &node(0), Some(&plan));
+    assert_eq!((risks.len(), &risks), (2, &stop_risks(&state, Some(&machines))[&node(0)]));
+    assert_eq!(stop_risks_by_plan(&state, &node(0), None), stop_risks(&state, None)[&node(0)]);
 }
 
 #[test]
