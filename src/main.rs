@@ -136,7 +136,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Metrics(command) => cmd::done(cmd::metrics::run(command)),
         Command::Notify(command) => cmd::done(cmd::notify::run(&context, command)),
         Command::Node(command) => cmd::node::run(&context, command),
-        Command::Cluster(command) => cmd::done(cmd::cluster::run(&context, command)),
+        Command::Cluster(command) => cmd::cluster::run(&context, command),
         Command::Config(command) => cmd::done(cmd::config::run(&context, command)),
         Command::Mon(command) => cmd::done(cmd::mon::run(&context, command)),
         Command::Osd(command) => cmd::osd::run(&context, command),

@@ -1,8 +1,10 @@
 //! `cairn cluster`: acts on all machines at once.
 
-use super::{Context, act};
+use super::node::safe_to_stop::exit_code;
+use super::{Context, output_of};
 use cairn_admin::Call;
 use cairn_admin::actions::cluster;
+use std::process::ExitCode;
 
 /// Subcommands of `cairn cluster`.
 #[derive(clap::Subcommand)]
@@ -11,8 +13,8 @@ pub enum Command {
 }
 
 /// Runs a subcommand of `cairn cluster`.
-pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
+pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Shutdown(call) => act(context, &call),
+        Command::Shutdown(call) => Ok(exit_code(output_of(context, &call)?.safe || call.request.cancel)),
     }
 }

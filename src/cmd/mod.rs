@@ -66,9 +66,15 @@ fn is_standard(file: &Path) -> bool {
 
 /// Carries out an action, and prints its result.
 fn act<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<()> {
+    output_of(context, call).map(drop)
+}
+
+/// Like [`act`], for a command whose exit code depends on the output.
+fn output_of<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<A::Output> {
     call.request.check()?;
     let done = session::block_on(async { context.admin(call.request.dir()).await?.carry_out(call).await })?;
-    print_line(context.format, &done.text, &done.output)
+    print_line(context.format, &done.text, &done.output)?;
+    Ok(done.output)
 }
 
 /// The exit code of a command with no other result than success or failure.

@@ -2,8 +2,11 @@
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts};
+use crate::harness::released::{MACHINES, document, isolated};
 use crate::harness::vm::{console, processes, signal, why};
 use crate::harness::{SOON, is_clean, soon};
+use crate::releases::WEB;
+use crate::users::ask;
 use serde_json::{Value, json};
 
 /// Says how it ended last. It needs two leases to shut down, and its disk at the end.
@@ -71,6 +74,13 @@ fn guests_shut_down_before_storage_and_quorum_go() {
     all.iter().for_each(Host::switch_off);
     all.iter().for_each(Host::switch_on);
     assert_eq!(last_end(host), "clean");
+
+    signal(host, "node run", "-STOP");
+    let answer = all[1].run(&["cluster", "shutdown"]);
+    let said = String::from_utf8_lossy(&answer.stdout);
+    assert_eq!(answer.status.code(), Some(3), "{answer:?}");
+    assert!(said.contains("machines are lost: web") && !said.contains("No VM runs"), "{said}");
+    all[1].ok(&["cluster", "shutdown", "--cancel"]);
 }
 
 #[test]
@@ -85,6 +95,37 @@ fn a_machine_is_not_safe_to_stop_while_its_vm_has_no_other_place() {
     assert!(said.contains("VM web has no other place: it waits for a machine that rule 1 allows"), "{said}");
     host.ok(&["rule", "rm", "1"]);
     soon("its machine may stop", || host.run(&["node", "safe-to-stop", "n1"]).status.success());
+
+    assert!(host.ok(&["ha", "whatif", "n1"]).contains("starts on"));
+    hosts.all()[2].switch_off();
+    soon("the VM would have no monitors", || {
+        let plan = host.run(&["ha", "whatif", "n1"]).stdout;
+        String::from_utf8_lossy(&plan).contains("cannot start: the monitors would lose their quorum")
+    });
+    assert_eq!(host.json(&["ha", "whatif", "n1"])[0]["node"], Value::Null);
+}
+
+#[test]
+fn at_level_1_the_api_knows_that_a_vm_needs_its_machine() {
+    isolated(
+        "shutdown::at_level_1_the_api_knows_that_a_vm_needs_its_machine",
+        "80fdb4b4",
+        60,
+        |mut clusters| {
+            clusters.start(&MACHINES);
+            clusters.ok("vm create web --no-start --disk 1MiB --net none --memory 128MiB --cpus 1");
+            clusters.ok("rule add nodes web --on n1 --strict");
+            clusters.ok("vm start web");
+            let secrets = document(clusters.release, "secrets.json");
+            let bearer = format!("Authorization: Bearer {}", secrets["tokens"][0]["token"].as_str().unwrap());
+            soon("only its machine is needed", || {
+                let (_, all) = ask(WEB, "/api/v1/safe-to-stop", &["--header", &bearer], None);
+                all[0]["reasons"].to_string().contains("VM web has no other place") && all[1]["safe"] == true
+            });
+            assert_eq!(clusters.run("node safe-to-stop n1").status.code(), Some(3));
+            clusters.ok("vm stop web");
+        },
+    );
 }
 
 #[test]

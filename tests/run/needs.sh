@@ -18,7 +18,7 @@ NETLINK='netlink::tests::the_kernel_understands'
 tests_of() {
   case $1 in
     root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
-    namespace) echo "$CLUSTER(interfaces::|releases::.*cluster)" ;;
+    namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
@@ -27,7 +27,7 @@ tests_of() {
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
-    curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|users::)" ;;
+    curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;

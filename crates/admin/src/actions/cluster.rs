@@ -13,7 +13,8 @@ outputs! {
 /// Shut down all VMs, so that all machines can be switched off
 ///
 /// Monitors and OSDs keep running. When the command has ended, switch the machines off in any order. The VMs start again
-/// at power-on: as soon as cairn has restarted on half of the machines that are up.
+/// at power-on: as soon as cairn has restarted on half of the machines that are up. The exit code is 3 if a VM
+/// could not be reached.
 #[derive(clap::Args)]
 pub struct Shutdown {
     /// Time after which the power of a guest is cut
@@ -21,7 +22,7 @@ pub struct Shutdown {
     timeout: Duration,
     /// Start the VMs again without a restart of the machines
     #[arg(long)]
-    cancel: bool,
+    pub cancel: bool,
 }
 
 impl Action for Shutdown {
@@ -64,8 +65,13 @@ impl Action for Shutdown {
         ] {
             text.extend((!vms.is_empty()).then(|| format!("{what}: {}.\n", vms.join(", "))));
         }
-        text += "No VM runs. Stop other clients of the storage, then switch the machines off in any order.\n\
-                 The VMs start again at power-on, or after `cairn cluster shutdown --cancel`.";
+        text += match output.safe {
+            true => {
+                "No VM runs. Stop other clients of the storage, then switch the machines off in any order.\n"
+            }
+            false => "Bring those machines back and repeat the command, or their guests lose unsaved data.\n",
+        };
+        text += "The VMs start again at power-on, or after `cairn cluster shutdown --cancel`.";
         done(text, output)
     }
 }
