@@ -122,13 +122,20 @@ fn a_port_follows_its_bridge() {
         "ip link add br0 up type bridge && ip link set up0 master br0",
         &format!("ip link set {port} nomaster"),
         &format!("ip link set {port} down"),
+        &format!("ip link delete {port}"),
+        &format!("ip link delete {port}"),
     ] {
         sh(host, event);
         soon(event, || neighbour.reaches(ADDRESS));
     }
     soon("the new bridge has the MTU of the card", || mtus() == "8000\n8000");
     health_forgets(host, "VM_NETWORK");
-    sh(host, &format!("ip link delete {port}"));
+
+    // A restored port is behind the fence. One whose name is taken is reported.
+    signal(host, "vm run", "-STOP");
+    goes_silent(&neighbour);
+    sh(host, &format!("ip link delete {port} && ip link add {port} type bridge"));
+    signal(host, "vm run", "-CONT");
     host.wait_for_health(&format!("{port} was deleted"));
 }
 
@@ -154,6 +161,15 @@ fn health_tells_what_cuts_a_guest_off() {
     assert!(!neighbour.reaches(ADDRESS));
     sh(host, "nft add rule ip filter FORWARD iifname br0 oifname br0 accept");
     soon("the guest answers again", || neighbour.reaches(ADDRESS));
+    health_forgets(host, "VM_NETWORK");
+
+    sh(host, "echo 1 >/proc/sys/net/bridge/bridge-nf-call-ip6tables && ip address add fd00:7::1/64 dev br0");
+    sh(
+        host,
+        "nft 'table ip6 filter { chain FORWARD { type filter hook forward priority 0; policy drop; }; }'",
+    );
+    host.wait_for_health("forward policy drops IPv6 packets on bridge br0");
+    sh(host, "nft add rule ip6 filter FORWARD iifname br0 oifname br0 accept");
     health_forgets(host, "VM_NETWORK");
 }
 

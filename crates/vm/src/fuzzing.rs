@@ -1,12 +1,12 @@
 //! The body of the fuzz target `host_tools`.
 
-use crate::host::firewall::Firewall;
+use crate::host::firewall::{Firewall, Ip};
 
 /// Reads any bytes as the output of nft, iptables and QEMU. That must end without a panic.
 pub fn host_tools(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    Firewall::from_nft(&text).drops("br0", true);
-    Firewall::from_iptables(&text).drops("br0", true);
+    Firewall::from_nft(&text).drops("br0", Ip::V6, true);
+    Firewall::from_iptables(&text, Ip::V4).drops("br0", Ip::V4, true);
     crate::host::probe::features(&text);
     let mut log = Vec::new();
     crate::qemu::messages::relay(bytes, &mut log);

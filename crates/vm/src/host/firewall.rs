@@ -6,7 +6,41 @@
 use super::devices::Devices;
 use crate::program::output;
 use serde_json::Value;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A version of IP. Each has its own chains, tools and switches.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Ip {
+    V4,
+    V6,
+}
+
+impl Ip {
+    /// Its name in nftables.
+    fn family(self) -> &'static str {
+        match self {
+            Ip::V4 => "ip",
+            Ip::V6 => "ip6",
+        }
+    }
+
+    fn named(name: &str) -> Option<Ip> {
+        match name {
+            "ip" | "ipv4" => Some(Ip::V4),
+            "ip6" | "ipv6" => Some(Ip::V6),
+            _ => None,
+        }
+    }
+
+    /// Says that its packets are dropped on a bridge, and what to do.
+    pub fn fault(self, bridge: &str) -> String {
+        let (family, packets) = (self.family(), if self == Ip::V6 { "IPv6 packets" } else { "packets" });
+        format!(
+            "the firewall's forward policy drops {packets} on bridge {bridge}; accept them, as with \
+             `{family}tables -I FORWARD -i {bridge} -o {bridge} -j ACCEPT`"
+        )
+    }
+}
 
 /// Family, table and name.
 type Chain = [String; 3];
@@ -19,17 +53,21 @@ struct Rule {
     interfaces: Vec<(Vec<String>, bool)>,
     /// It is only for known connections or ICMP, which stock firewalls accept.
     is_stock: bool,
+    /// The version to which it is limited.
+    only: Option<Ip>,
     accepts: bool,
     jump: Option<String>,
 }
 
 impl Rule {
-    fn applies_to(&self, bridge: &str) -> bool {
+    fn applies_to(&self, bridge: &str, ip: Ip) -> bool {
         let fits = |pattern: &String| match pattern.strip_suffix(['*', '+']) {
             Some(start) => bridge.starts_with(start),
             None => pattern == bridge,
         };
-        !self.is_stock && self.interfaces.iter().all(|(patterns, must)| patterns.iter().any(fits) == *must)
+        !self.is_stock
+            && self.only.is_none_or(|only| only == ip)
+            && self.interfaces.iter().all(|(patterns, must)| patterns.iter().any(fits) == *must)
     }
 
     /// Adds a statement of libnftables-json(5).
@@ -45,9 +83,13 @@ impl Rule {
         if is_interface && !text(right).starts_with('@') && self.chain[0] != "bridge" {
             self.interfaces.push((values.clone(), statement["match"]["op"] != "!="));
         }
+        let protocol = text(&left["payload"]["protocol"]);
+        let is_version = left["meta"]["key"] == "nfproto" && statement["match"]["op"] == "==";
+        self.only = self.only.or(if is_version { Ip::named(&text(right)) } else { Ip::named(&protocol) });
         self.is_stock |= (left["ct"]["key"] == "state" && has("established") && !has("new"))
             || has("icmp")
-            || left["payload"]["protocol"] == "icmp"
+            || has("ipv6-icmp")
+            || protocol.starts_with("icmp")
             // nft does not show the states of a rule of iptables.
             || (matches!(statement["xt"]["name"].as_str(), Some("conntrack" | "state")) && self.interfaces.is_empty());
         self.accepts |= statement.get("accept").is_some()
@@ -76,8 +118,7 @@ impl Firewall {
             (serde_json::from_str::<Value>(listing).unwrap_or_default(), Self::default());
         for object in listing["nftables"].as_array().into_iter().flatten() {
             let (chain, rule) = (&object["chain"], &object["rule"]);
-            // Many machines drop IPv6 because their network has none.
-            if chain["hook"] == "forward" && chain["policy"] == "drop" && chain["family"] != "ip6" {
+            if chain["hook"] == "forward" && chain["policy"] == "drop" {
                 firewall.dropping.push(["family", "table", "name"].map(|key| text(&chain[key])));
             }
             if let Some(statements) = rule["expr"].as_array() {
@@ -92,10 +133,10 @@ impl Firewall {
         firewall
     }
 
-    /// Reads the output of `iptables-legacy-save -t filter`.
-    pub fn from_iptables(listing: &str) -> Self {
+    /// Reads the output of `iptables-legacy-save -t filter`, or of its sibling for IPv6.
+    pub fn from_iptables(listing: &str, ip: Ip) -> Self {
         let mut firewall = Self::default();
-        let chain = |name| ["iptables-legacy", "filter", name].map(str::to_owned);
+        let chain = |name| [ip.family(), "filter", name].map(str::to_owned);
         for line in listing.lines() {
             let words: Vec<&str> = line.split(' ').collect();
             if line.starts_with(":FORWARD DROP") {
@@ -109,7 +150,7 @@ impl Firewall {
                         rule.interfaces.push((vec![name.to_owned()], before != "!"))
                     }
                     [_, "--ctstate" | "--state", states] => rule.is_stock |= !states.contains("NEW"),
-                    [_, "-p", "icmp"] => rule.is_stock = true,
+                    [_, "-p", "icmp" | "ipv6-icmp"] => rule.is_stock = true,
                     [_, "-j", "ACCEPT"] => rule.accepts = true,
                     [_, "-j" | "-g", target] => rule.jump = Some(target.to_owned()),
                     _ => {}
@@ -120,11 +161,11 @@ impl Firewall {
         firewall
     }
 
-    fn may_accept(&self, [family, table, first]: &Chain, bridge: &str) -> bool {
+    fn may_accept(&self, [family, table, first]: &Chain, bridge: &str, ip: Ip) -> bool {
         let (mut seen, mut open) = (BTreeSet::from([first]), vec![first]);
         while let Some(name) = open.pop() {
             let applies =
-                |rule: &&Rule| rule.chain.each_ref() == [family, table, name] && rule.applies_to(bridge);
+                |rule: &&Rule| rule.chain.each_ref() == [family, table, name] && rule.applies_to(bridge, ip);
             for rule in self.rules.iter().filter(applies) {
                 if rule.accepts {
                     return true;
@@ -136,17 +177,22 @@ impl Firewall {
     }
 
     /// Whether a chain drops what crosses a bridge. `passes_ip` says that the chains of IP see that.
-    pub fn drops(&self, bridge: &str, passes_ip: bool) -> bool {
-        self.dropping
-            .iter()
-            .any(|chain| (passes_ip || chain[0] == "bridge") && !self.may_accept(chain, bridge))
+    pub fn drops(&self, bridge: &str, ip: Ip, passes_ip: bool) -> bool {
+        let sees =
+            |family: &str| family == "bridge" || (passes_ip && ["inet", ip.family()].contains(&family));
+        self.dropping.iter().any(|chain| sees(&chain[0]) && !self.may_accept(chain, bridge, ip))
     }
 }
 
+/// Whether `/proc/net/if_inet6` lists an address of global scope.
+fn uses_ipv6(addresses: &str) -> bool {
+    addresses.lines().any(|line| line.split_whitespace().nth(3) == Some("00"))
+}
+
 /// Those of these bridges whose packets are dropped. A firewall that cannot be read counts as none.
-pub async fn blocked(bridges: &BTreeSet<String>) -> BTreeSet<String> {
+pub async fn blocked(bridges: &BTreeSet<String>) -> BTreeMap<String, Ip> {
     if bridges.is_empty() {
-        return BTreeSet::new();
+        return BTreeMap::new();
     }
     let list = async |what| {
         let listing = output("nft", "nftables", &["-j", "-t", "list", what], String::new()).await;
@@ -159,18 +205,28 @@ pub async fn blocked(bridges: &BTreeSet<String>) -> BTreeSet<String> {
     if !list("chains").await.dropping.is_empty() {
         firewalls.push(list("ruleset").await);
     }
-    // Otherwise the question would create the table.
-    if has_line("/proc/net/ip_tables_names", "filter") {
-        let listing = output("iptables-legacy-save", "iptables", &["-t", "filter"], String::new()).await;
-        firewalls.push(Firewall::from_iptables(&listing.unwrap_or_default()));
+    // Many machines drop IPv6 because their network has none.
+    let has_ipv6 = uses_ipv6(&std::fs::read_to_string("/proc/net/if_inet6").unwrap_or_default());
+    let mut blocked = BTreeMap::new();
+    for (ip, save) in std::iter::once((Ip::V4, "iptables-legacy-save"))
+        .chain(has_ipv6.then_some((Ip::V6, "ip6tables-legacy-save")))
+    {
+        let family = ip.family();
+        // Otherwise the question would create the table.
+        if has_line(format!("/proc/net/{family}_tables_names"), "filter") {
+            let listing = output(save, "iptables", &["-t", "filter"], String::new()).await;
+            firewalls.push(Firewall::from_iptables(&listing.unwrap_or_default(), ip));
+        }
+        let all_pass_ip = has_line(format!("/proc/sys/net/bridge/bridge-nf-call-{family}tables"), "1");
+        for bridge in bridges {
+            let passes_ip = all_pass_ip
+                || Devices::default().number(bridge, &format!("bridge/nf_call_{family}tables")) == Some(1);
+            if firewalls.iter().any(|firewall| firewall.drops(bridge, ip, passes_ip)) {
+                blocked.entry(bridge.clone()).or_insert(ip);
+            }
+        }
     }
-    let all_pass_ip = has_line("/proc/sys/net/bridge/bridge-nf-call-iptables", "1");
-    let is_blocked = |bridge: &&String| {
-        let passes_ip =
-            all_pass_ip || Devices::default().number(bridge, "bridge/nf_call_iptables") == Some(1);
-        firewalls.iter().any(|firewall| firewall.drops(bridge, passes_ip))
-    };
-    bridges.iter().filter(is_blocked).cloned().collect()
+    blocked
 }
 
 #[cfg(test)]
@@ -182,23 +238,46 @@ mod tests {
         for firewall in [
             Firewall::from_nft(include_str!("../../tests/data/docker.json")),
             Firewall::from_nft(include_str!("../../tests/data/native.json")),
-            Firewall::from_iptables(include_str!("../../tests/data/docker.txt")),
+            Firewall::from_iptables(include_str!("../../tests/data/docker.txt"), Ip::V4),
         ] {
             assert_eq!(
-                ["br0", "br1", "vmbr1"].map(|bridge| firewall.drops(bridge, true)),
+                ["br0", "br1", "vmbr1"].map(|bridge| firewall.drops(bridge, Ip::V4, true)),
                 [true, true, false]
             );
-            assert!(!firewall.drops("br0", false), "without br_netfilter");
+            assert!(!firewall.drops("br0", Ip::V4, false), "without br_netfilter");
         }
+    }
+
+    #[test]
+    fn each_version_of_ip_has_its_own_policy_and_rules() {
+        let drops = |firewall: &Firewall, bridge| [Ip::V4, Ip::V6].map(|ip| firewall.drops(bridge, ip, true));
+        for firewall in [
+            Firewall::from_nft(include_str!("../../tests/data/docker6.json")),
+            Firewall::from_iptables(include_str!("../../tests/data/docker6.txt"), Ip::V6),
+        ] {
+            assert_eq!(drops(&firewall, "br0"), [false, true]);
+            assert_eq!(drops(&firewall, "vmbr1"), [false, false]);
+        }
+        let both = Firewall::from_nft(include_str!("../../tests/data/native.json"));
+        assert_eq!(
+            ["br0", "br4", "br6"].map(|bridge| drops(&both, bridge)),
+            [[true, true], [false, true], [true, false]]
+        );
+    }
+
+    #[test]
+    fn a_link_local_address_is_no_use_of_ipv6() {
+        assert!(!uses_ipv6("fe800000000000000000000000000001 02 40 20 80     eth0\n"));
+        assert!(uses_ipv6("fd000007000000000000000000000001 02 40 00 80     eth0\n"));
     }
 
     #[test]
     fn a_rule_for_all_bridged_packets_is_enough() {
         for firewall in [
             Firewall::from_nft(include_str!("../../tests/data/physdev.json")),
-            Firewall::from_iptables(include_str!("../../tests/data/physdev.txt")),
+            Firewall::from_iptables(include_str!("../../tests/data/physdev.txt"), Ip::V4),
         ] {
-            assert_eq!((firewall.dropping.len(), firewall.drops("br0", true)), (1, false));
+            assert_eq!((firewall.dropping.len(), firewall.drops("br0", Ip::V4, true)), (1, false));
         }
     }
 }

@@ -71,7 +71,7 @@ fn update(findings: &watch::Sender<Findings>, change: impl FnOnce(&mut Findings)
 }
 
 async fn check(findings: &watch::Sender<Findings>) {
-    let (devices, mut probe, mut blocked) = (Devices::default(), probe::Probe::default(), BTreeSet::new());
+    let (devices, mut probe, mut blocked) = (Devices::default(), probe::Probe::default(), BTreeMap::new());
     for round in 0u64.. {
         let (features, bridges) = (probe.features().await, devices.bridges());
         if round % CHECKS_PER_FIREWALL == 0 {
@@ -80,13 +80,8 @@ async fn check(findings: &watch::Sender<Findings>) {
         let fault = |bridge: &String| {
             let fault = if !devices.has_link(bridge) {
                 format!("bridge {bridge} has no link")
-            } else if blocked.contains(bridge) {
-                format!(
-                    "the firewall's forward policy drops packets on bridge {bridge}; accept them, as with \
-                     `iptables -I FORWARD -i {bridge} -o {bridge} -j ACCEPT`"
-                )
             } else {
-                return None;
+                blocked.get(bridge)?.fault(bridge)
             };
             Some((bridge.clone(), Note::new(&fault)))
         };

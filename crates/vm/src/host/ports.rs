@@ -68,7 +68,7 @@ impl Ports {
         let mut fault = None;
         for (at, port @ Port { name, bridge, .. }) in ports.iter().enumerate() {
             if !self.devices.is_tap(name) {
-                // QEMU cannot give a card another one.
+                // The VM's process restores it, unless it is of an older release.
                 fault = Some(format!("its port {name} was deleted; migrate the VM, or stop and start it"));
             } else if !mtus.contains_key(bridge) {
                 fault = Some(format!("bridge {bridge} does not exist"));

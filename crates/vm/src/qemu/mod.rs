@@ -8,3 +8,4 @@ pub(crate) mod messages;
 mod netlink;
 pub mod network;
 pub mod qmp;
+pub(crate) mod taps;
