@@ -64,7 +64,6 @@ pub fn encode(map: &OsdMap) -> Vec<u8> {
     let count = map.osds.keys().next_back().map_or(0, |last| last.0 + 1);
     let each =
         |field: fn(&OsdInfo) -> u32| (0..count).map(move |osd| map.osds.get(&OsdId(osd)).map_or(0, field));
-    let blanks = |out: &mut Writer, bytes| out.list(0..count, |out, _| out.zeros(bytes));
     let of_clients = |out: &mut Writer| {
         out.zeros(16);
         out.words([map.epoch.0, 0, 0, 0, 0]);
@@ -79,7 +78,7 @@ pub fn encode(map: &OsdMap) -> Vec<u8> {
         out.words([map.pool_max.0 as u32, 0, count as u32]);
         out.list(each(|osd| 1 + 2 * u32::from(osd.up)), |out, state| out.0.push(state as u8));
         out.list(each(|osd| osd.weight.0), |out, weight| out.words([weight]));
-        blanks(out, ADDRESS_BYTES);
+        out.list(0..count, |out, _| out.zeros(ADDRESS_BYTES));
         out.by_pg(&map.pg_temp, |out, set| out.osds(set));
         out.by_pg(&map.primary_temp, |out, osd| out.words([osd.0 as u32]));
         out.list(each(|osd| osd.primary_affinity.0), |out, affinity| out.words([affinity]));
@@ -94,8 +93,12 @@ pub fn encode(map: &OsdMap) -> Vec<u8> {
     let mut out = Writer::default();
     out.versioned(7, 7, |out| {
         out.versioned(4, 1, of_clients);
-        // The nine fields that only OSDs read.
-        out.versioned(1, 1, |out| out.zeros(9 * 4));
+        // Of the nine fields that only OSDs need, the tool reads the extended information of each OSD.
+        out.versioned(1, 1, |out| {
+            out.zeros(7 * 4);
+            out.list(0..count, |out, _| out.versioned(1, 1, |out| out.zeros(16)));
+            out.zeros(4);
+        });
     });
     out.0
 }

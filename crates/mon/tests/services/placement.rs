@@ -141,9 +141,9 @@ fn only_a_change_of_placement_outdates_a_plan() {
 fn a_repair_moves_only_the_copy_that_must_move() {
     for change in [place(4, "n0"), Request::Osd(OsdCommand::Out { osds: ids(&[4]) })] {
         let mut cluster = cluster();
-        (0..12).for_each(|seed| {
-            drop(cluster.ok(Request::Pg(PgCommand::Upmap { pg: pg(seed), set: Some(ids(&[0, 2, 4])) })))
-        });
+        for seed in 0..12 {
+            cluster.ok(Request::Pg(PgCommand::Upmap { pg: pg(seed), set: Some(ids(&[0, 2, 4])) }));
+        }
         cluster.ok(change);
         for mut set in cluster.sets() {
             set.sort_unstable();

@@ -43,6 +43,7 @@ pub use failure::Verdict;
 pub use former_names::FormerName;
 pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
+pub use pool::DEFAULT_SIZE;
 pub use quarantine::{Quarantine, QuarantineState};
 pub use watch::Watch;
 
