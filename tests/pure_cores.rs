@@ -7,12 +7,13 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Crates that only compute and decide, without clock, entropy, runtime or I/O.
-const PURE: [&str; 8] = ["types", "core", "crush", "wire", "mon-api", "paxos", "pg", "ha"];
+const PURE: [&str; 9] = ["types", "core", "crush", "balance", "wire", "mon-api", "paxos", "pg", "ha"];
 
 /// All crates that they may depend on, except for `[dev-dependencies]`. Adding one here is a deliberate
 /// decision.
-const ALLOWED: [&str; 13] = [
+const ALLOWED: [&str; 14] = [
     "cairn-core",
+    "cairn-crush",
     "cairn-ha",
     "cairn-types",
     "cairn-wire",
@@ -120,7 +121,8 @@ const FOREIGN: [&str; 14] = [
 ];
 
 /// Sources that cores use, with the same rules.
-const USED_BY_CORES: [&str; 6] = [
+const USED_BY_CORES: [&str; 7] = [
+    "crates/balance/src",
     "crates/paxos/src",
     "crates/osd/src/object",
     "crates/mon/src/service",

@@ -7,7 +7,7 @@ use crate::recorder::{self, Question};
 use crate::{exporter, http, notices};
 use cairn_clock::Alarm;
 use cairn_core::Core;
-use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading};
+use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANSWER, Reading, Request};
 use cairn_mon_client::console::send;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{BindError, Config, Connection, Delivery, Endpoint, Identity, Incoming, Listen, Receive};
@@ -224,7 +224,8 @@ impl Driver {
                             self.rights(&peer.name, &peer.key).is_some_and(Rights::is_operator)
                         });
                     }
-                    Update::MonMap(_) | Update::Config { .. } | Update::Tasks(_) | Update::HasVms(_) | Update::Lease(_)
+                    Update::Config { values, .. } => self.handle(Event::Config(values), &answer),
+                    Update::MonMap(_) | Update::Tasks(_) | Update::HasVms(_) | Update::Lease(_)
                     | Update::Schedules => {}
                 },
                 Some(overview) = answers.recv() => self.handle(Event::Overview(overview), &answer),
@@ -242,6 +243,7 @@ impl Driver {
         self.monitors.subscribe(Wants {
             osd_map: Some((have, Need::Newest)),
             mgr_map: true,
+            config: true,
             ..Wants::default()
         });
     }
@@ -290,10 +292,25 @@ impl Driver {
                     self.monitors.tell(DaemonNews::Digest { mgr, digest });
                 }
                 Effect::AskOverview => self.ask_overview(answer),
+                Effect::Request(request) => self.request(request),
                 Effect::AskOsdMap => self.subscribe(Epoch(0)),
                 Effect::Rejected(why) => tracing::debug!(%why, "report rejected"),
             }
         }
+    }
+
+    /// Sends a request in the background. The timeout bounds how many are pending.
+    fn request(&self, request: Request) {
+        let monitors = self.monitors.with_timeout(QUERY_TIMEOUT);
+        if let Request::Pool(change) = &request {
+            tracing::info!(?change, "the autoscaler changes a pool");
+        }
+        tokio::spawn(async move {
+            let action = request.action();
+            if let Err(error) = monitors.change(request).await {
+                tracing::info!(%error, "cannot {action}; the next round plans again");
+            }
+        });
     }
 
     /// Requests an overview from the monitors in the background. Does nothing if a request is pending.

@@ -8,6 +8,7 @@
 //! | behaviour | module |
 //! |---|---|
 //! | collected data, its expiry, summaries; without I/O | `core` |
+//! | when the balancer and the autoscaler run; without I/O | `core::balancing` |
 //! | what is told by mail and webhook, and when; without I/O | `core::notices` |
 //! | when images get scheduled snapshots, and which of them stay; without I/O | `core::schedules` |
 //! | figures over time; without I/O | `core::figures` |

@@ -2,11 +2,16 @@
 
 use super::REPORT_LIFETIME;
 use cairn_core::Steady;
-use cairn_types::{Digest, Epoch, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat};
+use cairn_types::{
+    Digest, Epoch, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, saturating_sum,
+};
 use std::collections::BTreeMap;
 
 /// Largest number of placement groups listed in a digest. The counts include all of them.
 pub const PROBLEMS_MAX: usize = 100;
+
+/// Most PGs whose sizes a digest lists.
+const SIZES_MAX: u32 = 16_384;
 
 /// Time without a scrub after which the monitors warn, milliseconds: two weeks.
 pub const SCRUB_LATE_MS: u64 = 14 * 24 * 3_600_000;
@@ -71,6 +76,42 @@ impl Groups {
             *pools.entry(pg.pool).or_default().entry(group.state(now, map)).or_default() += 1;
         }
         pools
+    }
+
+    pub(super) fn report(&self, pg: PgId) -> Option<&PgReport> {
+        self.0.get(&pg).map(|group| &group.report)
+    }
+
+    pub(super) fn states(&self, now: Steady, map: &OsdMap) -> impl Iterator<Item = PgState> {
+        self.0.values().map(move |group| group.state(now, map))
+    }
+
+    pub(super) fn with_short_up_set(&self, map: &OsdMap) -> impl Iterator<Item = PgId> {
+        let size = |pg: &PgId| map.pools.get(&pg.pool).map_or(0, |pool| usize::from(pool.size));
+        self.0.iter().filter(move |(pg, group)| group.report.up.len() < size(pg)).map(|(pg, _)| *pg)
+    }
+
+    /// See [`Digest::pg_bytes`].
+    pub(super) fn sizes(&self, map: &OsdMap) -> BTreeMap<PoolId, Vec<u64>> {
+        let mut left = SIZES_MAX;
+        let pools = map.pools.iter().filter_map(|(&pool, entry)| {
+            left = left.checked_sub(entry.pg_num)?;
+            let sizes = (0..entry.pg_num).map(|seed| Some(self.report(PgId { pool, seed })?.stored_bytes));
+            Some((pool, sizes.collect::<Option<_>>()?))
+        });
+        pools.collect()
+    }
+
+    /// Object replicas that recovery and backfill have to copy. Those without an OSD to go to do not count.
+    pub(super) fn objects_to_copy(&self) -> u64 {
+        let recovery = PgState::RECOVERING | PgState::RECOVERY_WAIT | PgState::RECOVERY_TOOFULL;
+        saturating_sum(self.0.values().map(|Group { report, .. }| {
+            let replicas = |count: usize| report.objects.saturating_mul(count as u64);
+            let backfill = replicas(report.up.iter().filter(|osd| !report.acting.contains(osd)).count());
+            let absent = report.counts.copies.saturating_sub(replicas(report.acting.len()));
+            let missing = report.counts.degraded.saturating_sub(absent);
+            backfill.saturating_add(if report.state.has_any(recovery) { missing } else { 0 })
+        }))
     }
 
     /// Removes placement groups that are not in the map.

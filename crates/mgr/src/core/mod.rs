@@ -1,20 +1,29 @@
-//! State machine of the mgr. Its inputs are reports, maps and the time; its outputs are beacons and digests.
+//! State machine of the mgr. Its inputs are reports, maps and the time; its outputs are beacons, digests and
+//! requests to the monitors.
 
+mod balancing;
 pub mod figures;
 mod groups;
+mod movement;
 pub mod notices;
 mod overview;
 pub mod quorum;
 mod rates;
 pub mod schedules;
 
+use balancing::Balancer;
+pub use balancing::Balancing;
+#[cfg(feature = "canary")]
+pub use cairn_balance::Canary;
 use cairn_core::{Core, Now, Steady};
+use cairn_mon_api::Request;
 use cairn_types::{
-    Digest, EntityAddr, Epoch, IoRates, MgrMap, OsdCounters, OsdId, OsdMap, OsdMapIncremental, OsdReport,
-    OsdStat, PgState, PoolId, Unheard,
+    Digest, EntityAddr, Epoch, IoRates, Level, MgrMap, OsdCounters, OsdId, OsdMap, OsdMapIncremental,
+    OsdReport, OsdStat, PgState, PoolId, Unheard,
 };
 use groups::Groups;
 pub use groups::{PROBLEMS_MAX, SCRUB_LATE_MS};
+use movement::Progress;
 pub use overview::{Failover, Overview};
 use rates::Rates;
 use std::collections::BTreeMap;
@@ -55,6 +64,8 @@ pub enum Event {
     },
     /// New answers of the monitors.
     Overview(Arc<Overview>),
+    /// The options that are set for this mgr.
+    Config(BTreeMap<String, String>),
 }
 
 /// An action for the driver.
@@ -70,6 +81,8 @@ pub enum Effect {
     AskOsdMap,
     /// A report was rejected and has changed nothing.
     Rejected(ReportRejected),
+    /// A request to send to the monitors, once. Its result shows in the maps.
+    Request(Request),
 }
 
 /// The reason a report was rejected.
@@ -104,6 +117,9 @@ pub enum ReportRejected {
     },
 }
 
+/// OSD maps do not follow the one known here.
+struct MapGap;
+
 /// The latest data about an OSD.
 #[derive(Clone, PartialEq, Debug)]
 pub struct OsdSeen {
@@ -130,6 +146,8 @@ pub struct Mgr {
     overview: Option<Arc<Overview>>,
     osds: BTreeMap<OsdId, OsdSeen>,
     groups: Groups,
+    balancer: Balancer,
+    progress: Progress,
     beacon_at: Steady,
     digest_at: Steady,
     overview_at: Steady,
@@ -146,10 +164,29 @@ impl Mgr {
             overview: None,
             osds: BTreeMap::new(),
             groups: Groups::default(),
+            balancer: Balancer::default(),
+            progress: Progress::default(),
             beacon_at: Steady(0),
             digest_at: Steady(0),
             overview_at: Steady(0),
         }
+    }
+
+    /// Returns it with other settings of the balancer and the autoscaler.
+    #[must_use]
+    pub fn with_balancing(mut self, settings: Balancing) -> Mgr {
+        self.set_balancing(settings);
+        self
+    }
+
+    /// Changes the settings of the balancer and the autoscaler.
+    pub fn set_balancing(&mut self, settings: Balancing) {
+        self.balancer.settings = settings;
+    }
+
+    /// Whether the balancer and the autoscaler have found nothing to do in the newest map.
+    pub fn is_at_rest(&self) -> bool {
+        self.osd_map.as_ref().is_some_and(|map| self.balancer.is_at_rest(map))
     }
 
     /// Name without `mgr.`.
@@ -194,11 +231,29 @@ impl Mgr {
         }
         if self.is_active() {
             if due(&mut self.digest_at, now, DIGEST_INTERVAL) {
-                effects.push(Effect::Digest(Box::new(self.digest(now))));
+                let mut digest = self.digest(now);
+                self.balance(now.steady, &mut digest, effects);
+                effects.push(Effect::Digest(Box::new(digest)));
             }
             if due(&mut self.overview_at, now, OVERVIEW_INTERVAL) {
                 effects.push(Effect::AskOverview);
             }
+        }
+    }
+
+    /// Runs the balancer, and adds the fields of level 2 to the digest.
+    fn balance(&mut self, now: Steady, digest: &mut Digest, effects: &mut Vec<Effect>) {
+        let Some(map) = &self.osd_map else { return };
+        // Before the round: its moves are in the reports only some seconds later.
+        let left = self.groups.objects_to_copy().saturating_add(self.balancer.objects_later);
+        self.progress.add(now, left, digest.io.recovery_objects_per_s);
+        effects.extend(
+            self.balancer.tick(now, map, &self.groups, &digest.osds).into_iter().map(Effect::Request),
+        );
+        // An older monitor would reject the whole digest.
+        if map.levels.cluster >= Level(2) {
+            (digest.balancer, digest.movement) = (self.balancer.state, self.progress.movement());
+            digest.pg_bytes = self.groups.sizes(map);
         }
     }
 
@@ -212,20 +267,21 @@ impl Mgr {
             self.osds.clear();
             self.groups = Groups::default();
             self.overview = None;
+            self.balancer.reset();
+            self.progress = Progress::default();
         }
     }
 
-    /// Fails if the maps do not follow the one known here.
     fn take_osd_maps(
         &mut self,
         full: Option<OsdMap>,
         increments: &[OsdMapIncremental],
-    ) -> Result<(), Effect> {
+    ) -> Result<(), MapGap> {
         let mut map = match (full, self.osd_map.take()) {
             (Some(full), Some(own)) if full.epoch < own.epoch => own,
             (Some(full), _) => full,
             (None, Some(own)) => own,
-            (None, None) => return Err(Effect::AskOsdMap),
+            (None, None) => return Err(MapGap),
         };
         for change in increments {
             if change.epoch <= map.epoch {
@@ -235,7 +291,7 @@ impl Mgr {
                 Ok(next) => map = next,
                 Err(_) => {
                     self.osd_map = Some(map);
-                    return Err(Effect::AskOsdMap);
+                    return Err(MapGap);
                 }
             }
         }
@@ -326,8 +382,14 @@ impl Core for Mgr {
                 self.take_mgr_map(map);
                 Ok(())
             }
-            Event::OsdMaps { full, increments } => self.take_osd_maps(full, &increments),
+            Event::OsdMaps { full, increments } => {
+                self.take_osd_maps(full, &increments).map_err(|MapGap| Effect::AskOsdMap)
+            }
             Event::Report { from, report } => self.take_report(now, from, *report).map_err(Effect::Rejected),
+            Event::Config(options) => {
+                self.balancer.options = options;
+                Ok(())
+            }
             Event::Overview(overview) => {
                 // It may come late, when this mgr is no longer active.
                 self.overview = Some(overview).filter(|_| self.is_active());

@@ -4,7 +4,7 @@
 use super::{Ev, World};
 use crate::plan::Proc;
 use cairn_core::{Core, Now};
-use cairn_mgr::core::{Effect, Event, Mgr};
+use cairn_mgr::core::{Balancing, Effect, Event, Mgr};
 use cairn_mon::monitor::{Event as MonEvent, Monitor};
 use cairn_mon_api::DaemonNews;
 use cairn_types::{EntityAddr, OsdReport};
@@ -17,7 +17,7 @@ impl World {
     pub(super) fn begin_mgr(&mut self) {
         if self.shape.mgr {
             let addr = EntityAddr { socket: ([10, 0, 0, 0], 9_000).into(), nonce: 1 };
-            self.mgr = Some(Mgr::new(NAME, addr));
+            self.mgr = Some(Mgr::new(NAME, addr).with_balancing(Balancing::off()));
             self.line.after_us(TICK_MS * 1_000, Ev::MgrTick);
         }
     }
@@ -51,7 +51,9 @@ impl World {
             let news = match effect {
                 Effect::Beacon => DaemonNews::MgrBeacon { name: NAME.to_owned(), addr },
                 Effect::Digest(digest) => DaemonNews::Digest { mgr: NAME.to_owned(), digest },
-                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) => continue,
+                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) | Effect::Request(_) => {
+                    continue;
+                }
             };
             self.tell_mon(leader, MonEvent::News(news));
         }

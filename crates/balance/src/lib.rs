@@ -1,0 +1,31 @@
+//! The balancer, the autoscaler and estimates of space, as functions of an OSD map and statistics.
+//!
+//! | what | module |
+//! |---|---|
+//! | the cluster as the planners see it | `model` |
+//! | the share of data that each OSD should get | `capacity` |
+//! | the size that each PG will have when the cluster is full | `projection` |
+//! | one round of the balancer, and its limits | `plan` |
+//! | moves of replicas, and choice of primaries | `replicas`, `primaries` |
+//! | replicas for which CRUSH finds no OSD | `short_sets` |
+//! | the number of PGs | `autoscale` |
+//! | what can still be written, and whether a loss can be healed | [`space`] |
+//!
+//! `docs/decisions/balancer.md` has the reasons.
+
+mod autoscale;
+mod capacity;
+mod model;
+mod plan;
+mod primaries;
+mod projection;
+mod replicas;
+mod short_sets;
+pub mod space;
+
+pub use autoscale::Scaling;
+pub use model::{Model, ModelError};
+#[cfg(feature = "canary")]
+pub use plan::Canary;
+pub use plan::{Limits, Plan};
+pub use short_sets::complete_set;

@@ -1,0 +1,106 @@
+//! The size that each PG will have when the cluster is full.
+//!
+//! That is when balance matters. Pools are expected to grow in proportion to their size, and new objects spread by
+//! their hash. So a nearly empty cluster is balanced by hash ranges, and a nearly full one by bytes.
+
+use crate::model::{Model, Scope};
+use cairn_types::{OsdId, OsdStat, PgId};
+use std::collections::BTreeMap;
+
+/// Share of the space that all pools together are assumed to have beyond their data. Without it, the first few
+/// objects would decide which pool counts.
+const HEAD_START: f64 = 0.02;
+/// Growth that is expected even of a full pool, as a share of its final size. No PG has size 0.
+const GROWTH_MIN: f64 = 0.01;
+/// Steps in which the fill of OSDs that several rules share is approximated.
+const FIT_STEPS: usize = 12;
+
+/// The share of a pool's hashes that belongs to a PG.
+pub(crate) fn hash_share(pg: PgId, pg_num: u32) -> f64 {
+    1.0 / (1_u64 << pg.hash_bits(pg_num)) as f64
+}
+
+impl Model<'_> {
+    /// Sets the sizes of PGs and the shares of pools.
+    pub(crate) fn project(&mut self, stats: &BTreeMap<OsdId, OsdStat>) {
+        self.estimate_allocation(stats);
+        let head_start = HEAD_START / self.pools.len() as f64;
+        let stored: Vec<f64> = self
+            .pools
+            .iter()
+            .map(|pool| self.pgs[pool.pgs.clone()].iter().map(|pg| pg.bytes).sum())
+            .collect();
+        let mut demands = vec![0.0; self.scopes.len()];
+        let mut own_fills = Vec::new();
+        for (pool, stored) in self.pools.iter().zip(&stored) {
+            let own = stored * f64::from(pool.entry.size) / self.scopes[pool.scope].capacity + head_start;
+            demands[pool.scope] += own;
+            own_fills.push(own);
+        }
+        let fills = self.balanced_fills(&demands);
+        for ((pool, stored), own) in self.pools.iter_mut().zip(stored).zip(own_fills) {
+            let scope = &self.scopes[pool.scope];
+            pool.share = own / fills[pool.scope].max(own);
+            let at_end =
+                pool.share * scope.capacity * self.map.ratios.full.as_f64() / f64::from(pool.entry.size);
+            let growth = (at_end - stored).max(at_end * GROWTH_MIN);
+            for pg in &mut self.pgs[pool.pgs.clone()] {
+                pg.projected = pg.bytes + growth * hash_share(pg.report.pg, pool.entry.pg_num);
+            }
+        }
+    }
+
+    /// How full the OSDs of each scope are once all is balanced, given how full its own pools make them. It does not
+    /// depend on where PGs are, so moves do not change it.
+    fn balanced_fills(&self, demands: &[f64]) -> Vec<f64> {
+        let mut appeal = vec![1.0; self.osds.len()];
+        let mut fills = Vec::new();
+        for _ in 0..FIT_STEPS {
+            let weight = |osd: i32| self.osd(osd).capacity * appeal[osd as usize];
+            let sum = |scope: &Scope<'_>, of: &dyn Fn(i32) -> f64| {
+                scope.targets.iter().map(|(osd, _)| of(*osd)).sum::<f64>()
+            };
+            let mut fill = vec![0.0; self.osds.len()];
+            for (scope, demand) in self.scopes.iter().zip(demands) {
+                let per_appeal = demand * scope.capacity / sum(scope, &weight);
+                scope
+                    .targets
+                    .iter()
+                    .for_each(|&(osd, _)| fill[osd as usize] += per_appeal * appeal[osd as usize]);
+            }
+            let mean = |scope| {
+                sum(scope, &|osd| weight(osd) * fill[osd as usize])
+                    / sum(scope, &weight).max(f64::MIN_POSITIVE)
+            };
+            fills = self.scopes.iter().map(mean).collect();
+            // Pools that have a choice avoid the OSDs that others need.
+            appeal.iter_mut().zip(fill).for_each(|(appeal, fill)| *appeal /= fill.clamp(1e-6, 1e6));
+        }
+        fills
+    }
+
+    /// PGs report the lengths of their objects, with holes and without snapshots. This scales them to what the OSDs
+    /// have allocated.
+    fn estimate_allocation(&mut self, stats: &BTreeMap<OsdId, OsdStat>) {
+        let mut reported = vec![0.0; self.osds.len()];
+        for report in self.pgs.iter().map(|pg| pg.report) {
+            for osd in &report.acting {
+                if let Some(sum) = reported.get_mut(osd.0 as usize) {
+                    *sum += report.stored_bytes as f64;
+                }
+            }
+        }
+        let scale = |targets: &[(i32, usize)]| {
+            let used = targets
+                .iter()
+                .filter_map(|(osd, _)| stats.get(&OsdId(*osd)))
+                .map(|stat| stat.used_bytes as f64);
+            let reported: f64 = targets.iter().map(|(osd, _)| reported[*osd as usize]).sum();
+            if reported > 0.0 { used.sum::<f64>() / reported } else { 1.0 }
+        };
+        let scales: Vec<f64> = self.scopes.iter().map(|scope| scale(&scope.targets)).collect();
+        for pg in &mut self.pgs {
+            pg.bytes = pg.report.stored_bytes as f64 * scales[self.pools[pg.pool].scope];
+        }
+    }
+}

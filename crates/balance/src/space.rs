@@ -1,0 +1,205 @@
+//! What can still be written, and whether a loss can be healed. It needs only the OSD map and the mgr's digest.
+
+use crate::projection::hash_share;
+use cairn_crush::layout::{Layout, LayoutError};
+use cairn_crush::{CrushMap, Scratch};
+use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PgId, PoolFlag, PoolId, Weight};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Machines, and disks, whose loss is tried for each pool: the largest ones.
+const LOSSES_TRIED: usize = 12;
+
+/// The space of a pool.
+#[derive(Clone, PartialEq, Debug)]
+pub struct PoolSpace {
+    /// Bytes that clients can add before an OSD is full or the quota is reached, if no other pool grows.
+    pub writable_bytes: u64,
+    /// The OSD that is full then; `None` if the quota comes first.
+    pub first_full: Option<OsdId>,
+    /// The worst loss among its largest machines.
+    pub machine: Option<Loss>,
+    /// The worst loss among its largest disks.
+    pub disk: Option<Loss>,
+}
+
+/// What follows if a machine or a disk is lost for good.
+#[derive(Clone, PartialEq, Debug)]
+pub struct Loss {
+    /// Name of the machine or OSD.
+    pub name: String,
+    /// Whether all replicas are restored.
+    pub healing: Healing,
+}
+
+/// Whether a pool gets all its replicas back. Worse outcomes compare greater.
+#[derive(Clone, Copy, PartialEq, PartialOrd, Debug)]
+pub enum Healing {
+    /// It does. The fullest OSD that receives data is this full then, from 0 to 1.
+    Heals(f64),
+    /// An OSD would have to be this full, and refuses backfill before.
+    NoSpace(f64),
+    /// Too few failure domains are left.
+    NoDomain,
+    /// Some PG has no other replica.
+    DataLost,
+}
+
+/// The OSDs of each machine.
+pub fn machines(crush: &CrushMap) -> BTreeMap<String, Vec<i32>> {
+    let host = crush.type_by_name("host");
+    let buckets = crush.buckets.iter().flatten();
+    let hosts = buckets.filter(|bucket| Some(i32::from(bucket.kind)) == host && !crush.is_shadow(bucket.id));
+    hosts
+        .filter_map(|host| Some((crush.item_names.get(&host.id)?.clone(), crush.devices_below(host.id))))
+        .collect()
+}
+
+/// Estimates the space of each pool that has an OSD that has reported.
+pub fn of_pools(map: &OsdMap, digest: &Digest) -> Result<BTreeMap<PoolId, PoolSpace>, LayoutError> {
+    let layout = Layout::of(map)?;
+    let survey = Survey::new(map, digest, &layout);
+    let disks = map.osds.keys().map(|osd| (osd.to_string(), vec![osd.0])).collect();
+    let (mut machine, mut disk) = (survey.worst(machines(layout.crush()))?, survey.worst(disks)?);
+    let space = |id: &PoolId| {
+        let (writable_bytes, first_full) = survey.writable(*id)?;
+        Some((
+            *id,
+            PoolSpace { writable_bytes, first_full, machine: machine.remove(id), disk: disk.remove(id) },
+        ))
+    };
+    Ok(map.pools.keys().filter_map(space).collect())
+}
+
+struct Pg {
+    id: PgId,
+    set: Vec<i32>,
+    /// Estimate of what one replica has allocated.
+    bytes: f64,
+}
+
+struct Survey<'a> {
+    map: &'a OsdMap,
+    digest: &'a Digest,
+    pgs: Vec<Pg>,
+    /// The share of each pool that each OSD has.
+    shares: BTreeMap<PoolId, BTreeMap<i32, f64>>,
+    /// Bytes that each OSD uses once the running moves have ended.
+    used: BTreeMap<i32, f64>,
+}
+
+impl<'a> Survey<'a> {
+    fn new(map: &'a OsdMap, digest: &'a Digest, layout: &Layout) -> Self {
+        let up = digest.osds.iter().filter(|(osd, _)| map.is_up(**osd));
+        let allocated: f64 = up.map(|(_, stat)| stat.used_bytes as f64).sum();
+        // Pools report the lengths of their objects, with holes and without snapshots.
+        let scale = allocated / digest.sum_of_pools(|pool| pool.used_bytes).max(1) as f64;
+        let used = digest.osds.iter().map(|(osd, stat)| (osd.0, stat.used_bytes as f64)).collect();
+        let mut survey = Survey { map, digest, pgs: Vec::new(), shares: BTreeMap::new(), used };
+        let mut scratch = Scratch::new();
+        for (&pool, entry) in &map.pools {
+            let stored = digest.pools.get(&pool).map_or(0.0, |stat| stat.stored_bytes as f64 * scale);
+            let sizes = digest.pg_bytes.get(&pool).filter(|sizes| sizes.len() == entry.pg_num as usize);
+            let shares = survey.shares.entry(pool).or_default();
+            for id in (0..entry.pg_num).map(|seed| PgId { pool, seed }) {
+                let (set, share) = (layout.set(id, &mut scratch), hash_share(id, entry.pg_num));
+                let bytes = sizes.map_or(stored * share, |sizes| sizes[id.seed as usize] as f64 * scale);
+                set.iter().for_each(|osd| *shares.entry(*osd).or_default() += share);
+                if let Some(acting) = map.pg_temp.get(&id) {
+                    set.iter().for_each(|osd| *survey.used.entry(*osd).or_default() += bytes);
+                    acting.iter().for_each(|osd| *survey.used.entry(osd.0).or_default() -= bytes);
+                }
+                survey.pgs.push(Pg { id, set, bytes });
+            }
+        }
+        survey
+    }
+
+    fn stat(&self, osd: i32) -> Option<&OsdStat> {
+        self.digest.osds.get(&OsdId(osd)).filter(|stat| stat.total_bytes > 0)
+    }
+
+    fn writable(&self, id: PoolId) -> Option<(u64, Option<OsdId>)> {
+        let until_full = |(&osd, share): (&i32, &f64)| {
+            let stat = self.stat(osd)?;
+            // Space that a move will free cannot be written yet.
+            let used = self.used[&osd].max(stat.used_bytes as f64);
+            Some((
+                ((stat.total_bytes as f64 * self.map.ratios.full.as_f64() - used) / share) as u64,
+                Some(OsdId(osd)),
+            ))
+        };
+        let by_space = self.shares.get(&id)?.iter().filter_map(until_full).min()?;
+        let pool = self.map.pools.get(&id)?;
+        if self.map.flags.has(OsdFlag::Full) {
+            // One full OSD stops all pools.
+            let is_full = |stat: &OsdStat| self.map.ratios.full.reached_by(stat.used_bytes, stat.total_bytes);
+            let mut osds = self.map.osds.iter().filter(|(_, info)| info.is_in()).map(|(osd, _)| *osd);
+            return Some((0, osds.find(|osd| self.stat(osd.0).is_some_and(is_full)).or(by_space.1)));
+        }
+        let by_quota = match pool.quota_bytes {
+            _ if pool.flags.has(PoolFlag::Full) => 0,
+            0 => return Some(by_space),
+            quota => quota.saturating_sub(self.digest.pools.get(&id).map_or(0, |stat| stat.stored_bytes)),
+        };
+        Some(by_space.min((by_quota, None)))
+    }
+
+    /// For each pool, the worst loss among the largest of these groups of OSDs.
+    fn worst(&self, groups: BTreeMap<String, Vec<i32>>) -> Result<BTreeMap<PoolId, Loss>, LayoutError> {
+        let mut tried = BTreeSet::new();
+        for shares in self.shares.values() {
+            let size = |osds: &[i32]| {
+                let own = osds.iter().filter(|osd| shares.contains_key(osd));
+                cairn_types::saturating_sum(own.filter_map(|osd| Some(self.stat(*osd)?.total_bytes)))
+            };
+            let mut by_size: Vec<_> = groups.iter().map(|(name, osds)| (Reverse(size(osds)), name)).collect();
+            by_size.sort_unstable();
+            tried.extend(by_size.into_iter().take(LOSSES_TRIED).map(|(_, name)| name));
+        }
+        let mut worst: BTreeMap<PoolId, Loss> = BTreeMap::new();
+        for name in tried {
+            for (pool, healing) in self.lose(&groups[name])? {
+                if worst.get(&pool).is_none_or(|known| healing > known.healing) {
+                    worst.insert(pool, Loss { name: name.clone(), healing });
+                }
+            }
+        }
+        Ok(worst)
+    }
+
+    /// The outcome for each PG on these OSDs. CRUSH chooses the new places, since the balancer waits while PGs are
+    /// degraded.
+    fn lose(&self, lost: &[i32]) -> Result<Vec<(PoolId, Healing)>, LayoutError> {
+        let mut after = self.map.clone();
+        for osd in lost {
+            if let Some(info) = after.osds.get_mut(&OsdId(*osd)) {
+                info.weight = Weight::ZERO;
+            }
+        }
+        let layout = Layout::of(&after)?;
+        let (mut used, mut scratch) = (self.used.clone(), Scratch::new());
+        let (mut outcomes, mut receivers) = (Vec::new(), BTreeSet::new());
+        for pg in self.pgs.iter().filter(|pg| pg.set.iter().any(|osd| lost.contains(osd))) {
+            let pool = pg.id.pool;
+            if pg.set.iter().all(|osd| lost.contains(osd)) {
+                outcomes.push((pool, Healing::DataLost));
+                continue;
+            }
+            let set = layout.nearest(pool, &pg.set, &layout.by_crush(pg.id, &mut scratch));
+            if after.pools.get(&pool).is_some_and(|entry| set.len() < usize::from(entry.size)) {
+                outcomes.push((pool, Healing::NoDomain));
+            }
+            for &osd in set.iter().filter(|osd| !pg.set.contains(osd)) {
+                *used.entry(osd).or_default() += pg.bytes;
+                receivers.insert((pool, osd));
+            }
+        }
+        outcomes.extend(receivers.into_iter().filter_map(|(pool, osd)| {
+            let fill = used[&osd] / self.stat(osd)?.total_bytes as f64;
+            let fits = fill < self.map.ratios.backfillfull.as_f64();
+            Some((pool, if fits { Healing::Heals(fill) } else { Healing::NoSpace(fill) }))
+        }));
+        Ok(outcomes)
+    }
+}
