@@ -1,7 +1,7 @@
 //! The identity of this process, loaded from its files and checked before anything listens.
 
 use super::lifetime::expires;
-use super::verify::is_signed_by;
+use super::verify::{AuthError, Expect, PeerId, PeerVerifier, is_signed_by, unix_time};
 use super::{Credentials, PublicKey, key_hash, names_of};
 use cairn_types::{AuthKey, EntityName, Fsid, Timestamp};
 use parking_lot::RwLock;
@@ -11,7 +11,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::fmt;
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Certificate and private key of this process, and the CAs that may have signed the certificates of its
 /// peers. Clones share a renewed certificate.
@@ -134,6 +134,13 @@ impl Identity {
         newest.add(CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(pem)?)?;
         let certificate = self.certified().cert[0].clone();
         Ok(is_signed_by(&certificate, &newest))
+    }
+
+    /// Checks the certificate of `peer` as a handshake of this process would at the time `now`.
+    pub fn verify(&self, peer: &Identity, now: SystemTime) -> Result<PeerId, AuthError> {
+        let (verifier, chain) =
+            (PeerVerifier::new(self.roots(), self.fsid, Expect::Member), &peer.certified().cert);
+        verifier.check(&chain[0], &chain[1..], unix_time(now), webpki::KeyUsage::client_auth())
     }
 
     pub(crate) fn certified(&self) -> Arc<CertifiedKey> {

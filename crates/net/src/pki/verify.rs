@@ -1,5 +1,6 @@
 //! Verification of a peer's certificate, once for each stream, during the TLS handshake.
 
+use super::lifetime::expires;
 use super::{key_hash, names_of};
 use cairn_types::{EntityKind, EntityName, Fsid, KeyHash};
 use parking_lot::Mutex;
@@ -10,6 +11,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCer
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::fmt;
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 use webpki::{EndEntityCert, KeyUsage};
 
 /// Entities that are accepted as the peer of a connection.
@@ -107,13 +109,19 @@ impl fmt::Debug for PeerVerifier {
 /// Returns whether one of these CAs has signed a certificate itself. Ignores the time of day.
 pub(super) fn is_signed_by(certificate: &CertificateDer<'_>, cas: &RootCertStore) -> bool {
     let algorithms = rustls::crypto::aws_lc_rs::default_provider().signature_verification_algorithms;
-    let now = UnixTime::now();
+    // Outside of its validity, the signature would not be checked.
+    let Some(end) = expires(certificate) else { return false };
+    let now = unix_time(end);
     let outcome = EndEntityCert::try_from(certificate).and_then(|parsed| {
         parsed
             .verify_for_usage(algorithms.all, &cas.roots, &[], now, KeyUsage::server_auth(), None, None)
             .map(drop)
     });
-    matches!(outcome, Ok(()) | Err(webpki::Error::CertExpired { .. } | webpki::Error::CertNotValidYet { .. }))
+    outcome.is_ok()
+}
+
+pub(super) fn unix_time(time: SystemTime) -> UnixTime {
+    UnixTime::since_unix_epoch(time.duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
 impl PeerVerifier {
@@ -127,7 +135,7 @@ impl PeerVerifier {
         self.outcome.lock().clone()
     }
 
-    fn check(
+    pub(super) fn check(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
