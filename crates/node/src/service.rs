@@ -1,6 +1,6 @@
 //! The node agent as a service: keeps all daemons of a directory running until it is stopped.
 
-use crate::authority::Keeper;
+use crate::authority::{Keeper, System};
 use crate::core::Restart;
 use crate::directory::{node_pid_file, up_pid_file, wanted};
 use crate::limits::raise_limits;
@@ -32,7 +32,7 @@ pub enum End {
 pub struct Service {
     layout: Layout,
     agent: Agent,
-    keeper: Option<Keeper>,
+    keeper: Option<Keeper<System>>,
     wake_keeper: Arc<Notify>,
     _pid_file: PidFile,
 }
@@ -47,7 +47,7 @@ impl Service {
         raise_limits();
         let wake_keeper = Arc::new(Notify::new());
         let keeper = match NodeConf::load(layout)? {
-            Some(_) => Some(Keeper::start(layout, wake_keeper.clone()).await?),
+            Some(_) => Some(Keeper::start(System, layout, wake_keeper.clone()).await?),
             None => None,
         };
         let agent = Agent::new(layout.clone(), Restart::Always, None)?;

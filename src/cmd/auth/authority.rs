@@ -1,16 +1,14 @@
 //! `cairn auth replace-authority`.
 
-use crate::cmd::session::{Session, block_on};
+use crate::cmd::session::block_on;
 use crate::cmd::{Context, print_line};
 use crate::local::{self, DEFAULT_DIR};
 use anyhow::bail;
-use cairn_conf::{ClientConf, Layout, NodeConf, read_ca};
-use cairn_net::pki::{CERTIFICATE_VALIDITY, authority_name};
-use cairn_node::authority::{ca_created, publish_ca};
-use cairn_types::{OsdMap, Timestamp};
+use cairn_conf::{NodeConf, read_ca};
+use cairn_node::authority::{left_behind, publish_ca};
 use serde_json::json;
 use std::path::PathBuf;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 /// Replace the key with which the cluster makes certificates
 ///
@@ -56,7 +54,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         }
         true if !is_under_way => bail!("the key is not being replaced"),
         true => {
-            let left = block_on(without_new_certificate(&layout))?;
+            let left = block_on(async { Ok(left_behind(&layout, &node).await?) })?;
             if !left.is_empty() && !args.force {
                 bail!(
                     "certificates by the old key are left: {}. Machines that run renew theirs within minutes; replace those of \
@@ -68,17 +66,4 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             print_line(context.format, "Only the new key counts from now on.", &json!({"state": "new"}))
         }
     }
-}
-
-async fn without_new_certificate(layout: &Layout) -> anyhow::Result<Vec<String>> {
-    let map = Session::start(&ClientConf::load(&layout.client_conf())?).await?.mon.osd_map().await?;
-    let replaced = ca_created(layout)?.duration_since(UNIX_EPOCH)?;
-    Ok(older(&map, Timestamp((replaced + CERTIFICATE_VALIDITY).as_secs() * 1000)))
-}
-
-/// Entities whose newest certificate expires before this time: it was made earlier than those that expire later.
-fn older(map: &OsdMap, expires: Timestamp) -> Vec<String> {
-    let entities = map.auth.iter().filter(|(name, _)| **name != authority_name());
-    let is_older = entities.filter(|(_, entity)| entity.keys.last().is_some_and(|key| key.expires < expires));
-    is_older.map(|(name, _)| name.to_string()).collect()
 }

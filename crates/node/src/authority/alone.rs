@@ -1,7 +1,8 @@
 //! Certificates of a cluster of `cairn up`. Its directory has the private key of the CA, so nobody has to be asked.
 
-use super::entities::OfMonitors;
-use super::own::{record, renew_here};
+use super::entities::{OfMonitors, Session};
+use super::own::record;
+use super::renew_here;
 use cairn_conf::Layout;
 use std::time::Duration;
 use tokio::task::spawn_blocking;

@@ -1,7 +1,9 @@
 //! Asking for certificates.
 
-use super::entities::{Entities, OfMonitors};
-use super::talk::{Who, ask};
+use super::canary::Canary;
+use super::entities::Entities;
+use super::env::Env;
+use super::talk::Who;
 use super::{Certified, Request, Want, key, own, rules, signers};
 use crate::NodeError;
 use cairn_conf::{ClientConf, CreateError, IdentityFiles, Layout, NodeConf, read_ca};
@@ -10,7 +12,7 @@ use cairn_net::{ClusterCa, Credentials, Identity, JoinToken, NewKey, Validity};
 use cairn_types::{EntityKind, EntityName, Fsid, SocketAddrs};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// What a machine has after it has joined.
 #[derive(Clone, Debug)]
@@ -25,34 +27,42 @@ pub struct Joined {
     pub credentials: BTreeMap<EntityName, Credentials>,
 }
 
-/// Joins a cluster as the machine `node`, with certificates for these entities.
-pub async fn join(token: &JoinToken, node: &str, names: &[EntityName]) -> Result<Joined, NodeError> {
+pub(super) async fn join(
+    env: &impl Env,
+    token: &JoinToken,
+    node: &str,
+    names: &[EntityName],
+) -> Result<Joined, NodeError> {
     let keys = new_keys(names)?;
     let request = Request { token: Some(token.to_string()), ..for_keys(node, public(&keys)) };
-    let certified = ask(token.addresses.clone(), Who::Invited(token.ca), &request).await?;
+    let certified = env.ask(token.addresses.clone(), Who::Invited(token.ca), &request).await?;
     joined(certified, keys)
 }
 
-/// Tells the authority that this machine has its certificates. From then on, its join string is useless.
-pub async fn report_arrival(layout: &Layout) -> Result<(), NodeError> {
+pub(super) async fn report_arrival(env: &impl Env, layout: &Layout) -> Result<(), NodeError> {
     match NodeConf::load(layout)? {
-        Some(node) => ask_one(layout, node.authority, &for_keys(&node.name, BTreeMap::new())).await.map(drop),
+        Some(node) => {
+            ask_one(env, layout, node.authority, &for_keys(&node.name, BTreeMap::new())).await.map(drop)
+        }
         None => Ok(()),
     }
 }
 
-/// Returns a new certificate and key for a daemon of this machine, or for a client that an operator makes.
-pub async fn credentials(layout: &Layout, name: &EntityName) -> Result<Credentials, NodeError> {
+pub(super) async fn credentials(
+    env: &impl Env,
+    layout: &Layout,
+    name: &EntityName,
+) -> Result<Credentials, NodeError> {
     let Some(node) = NodeConf::load(layout)? else {
-        let issued = read_ca(layout)?.issue(name, Validity::from_now(SystemTime::now()));
+        let issued = read_ca(layout)?.issue(name, Validity::from_now(env.time()));
         return Ok(issued.map_err(CreateError::from)?);
     };
     let keys = new_keys(std::slice::from_ref(name))?;
-    let answer = ask_any(layout, &node, &for_keys(&node.name, public(&keys))).await?;
+    let answer = ask_any(env, layout, &node, &for_keys(&node.name, public(&keys))).await?;
     // Before the monitor votes, so that no quorum lacks the key.
     if name.kind() == EntityKind::Mon
         && key::load(layout).is_err()
-        && let Err(error) = fetch_key(layout, &node, Some(answer.authority)).await
+        && let Err(error) = fetch_key(env, layout, &node, Some(answer.authority)).await
     {
         tracing::info!("the node agent fetches the CA key later: {error}");
     }
@@ -60,46 +70,44 @@ pub async fn credentials(layout: &Layout, name: &EntityName) -> Result<Credentia
     credentials.next().ok_or_else(|| missing(name))
 }
 
-/// Returns a join string of this machine, or of another one if this one cannot sign.
-pub async fn invitation(
+pub(super) async fn invitation(
+    env: &impl Env,
     layout: &Layout,
     node: &NodeConf,
     lifetime: Duration,
 ) -> Result<JoinToken, NodeError> {
     if let Some(own) = key::address(layout, node) {
-        return rules::invite(layout, own, lifetime);
+        return rules::invite(env, layout, own, lifetime);
     }
     let request = Request::new(&node.name, Want::Invitation { lifetime_s: lifetime.as_secs() });
-    let answer = ask_any(layout, node, &request).await?;
+    let answer = ask_any(env, layout, node, &request).await?;
     answer.invitation.and_then(|token| token.0.parse().ok()).ok_or_else(|| too_old(answer.authority))
 }
 
 /// Fetches the CA key from this signer, or from any.
 pub(super) async fn fetch_key(
+    env: &impl Env,
     layout: &Layout,
     node: &NodeConf,
     from: Option<SocketAddrs>,
 ) -> Result<(), NodeError> {
     let request = Request::new(&node.name, Want::Key);
     let answer = match from {
-        Some(signer) => ask_one(layout, signer, &request).await?,
-        None => ask_any(layout, node, &request).await?,
+        Some(signer) => ask_one(env, layout, signer, &request).await?,
+        None => ask_any(env, layout, node, &request).await?,
     };
     let secret = answer.ca_key.ok_or_else(|| too_old(answer.authority))?;
     let ca = ClusterCa::from_pem(&answer.ca_pem, &secret.chain_pem, &secret.key_pem.0);
     key::store(layout, &ca.map_err(CreateError::from)?)
 }
 
-/// Renews certificates of this machine that are invalid or expire after less than
-/// [`RENEWAL_BEFORE`](cairn_net::pki::RENEWAL_BEFORE), and all of them when the authority has changed. Their keys stay.
-/// Returns the renewed ones.
-pub async fn renew(layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
+pub(super) async fn renew(env: &impl Env, layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
     let Some(node) = NodeConf::load(layout)? else { return Ok(Vec::new()) };
-    let first = ask_any(layout, &node, &for_keys(&node.name, BTreeMap::new())).await?;
+    let first = ask_any(env, layout, &node, &for_keys(&node.name, BTreeMap::new())).await?;
     // That signer may not have learned of a replacement yet.
     let ca_pem = (!key::succeeds(&key::trusted(layout)?, &first.ca_pem)).then_some(first.ca_pem.as_str());
     // Either clock may be the wrong one. A signer with a wrong clock refuses, and the next one is asked.
-    let mut due = own::due(layout, ca_pem, cairn_clock::now().wall)?;
+    let mut due = own::due(layout, ca_pem, env.now().wall)?;
     if let Some(time) = first.time.filter(|_| due.is_empty()) {
         due = own::due(layout, ca_pem, time)?;
     }
@@ -110,13 +118,23 @@ pub async fn renew(layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
         let mut request = Request::new(&node.name, Want::Renewal);
         request.keys.insert(name.clone(), public.to_string());
         let mut certified =
-            match ask_any(layout, &NodeConf { authority: first.authority, ..node.clone() }, &request).await {
+            match ask_any(env, layout, &NodeConf { authority: first.authority, ..node.clone() }, &request)
+                .await
+            {
                 Err(error @ NodeError::Rejected(_)) => {
                     refusal = Some(error);
                     continue;
                 }
                 answer => answer?,
             };
+        // Another signer has answered, with another CA. By its date, a certificate of the old one would pass for new.
+        if key::each_ca(&certified.ca_pem).next() != key::each_ca(&first.ca_pem).next()
+            && !Canary::RenewedByOldCa.is_on()
+        {
+            return Err(NodeError::Unavailable(
+                "the signers do not have the same CA key yet; retry in a minute".to_owned(),
+            ));
+        }
         let _lock = key::lock(layout)?;
         files.renew(&certified.certificates.remove(&name).ok_or_else(|| missing(&name))?)?;
         renewed.push(name);
@@ -145,20 +163,24 @@ pub struct Extended {
     pub cert_pem: Option<String>,
 }
 
-/// Renews the certificate of a client with the rights of a hypervisor if it is due. `trusted` has its CA certificates.
-pub async fn extend(identity: &Identity, trusted: &str, nodes: &NodeMap) -> Result<Extended, NodeError> {
+pub(super) async fn extend(
+    env: &impl Env,
+    identity: &Identity,
+    trusted: &str,
+    nodes: &NodeMap,
+) -> Result<Extended, NodeError> {
     let (name, mut failure) = (identity.name(), NodeError::NoSigner);
     for signer in signers::listed(nodes) {
         let attempt = async {
             let mut request = Request::new(name.id(), Want::Time);
-            let ca_pem = ask(signer.all().collect(), Who::Member(identity), &request).await?.ca_pem;
+            let ca_pem = env.ask(signer.all().collect(), Who::Member(identity), &request).await?.ca_pem;
             let ca_pem = if key::succeeds(trusted, &ca_pem) { trusted.to_owned() } else { ca_pem };
-            if !own::is_due(identity, Some(&ca_pem), cairn_clock::now().wall)? {
+            if !own::is_due(identity, Some(&ca_pem), env.now().wall)? {
                 return Ok(Extended { ca_pem, cert_pem: None });
             }
             request.want = Some(Want::Extension);
             request.keys.insert(name.clone(), identity.public_key().to_string());
-            let mut answer = ask(signer.all().collect(), Who::Member(identity), &request).await?;
+            let mut answer = env.ask(signer.all().collect(), Who::Member(identity), &request).await?;
             let cert_pem = answer.certificates.remove(name).ok_or_else(|| missing(name))?;
             Ok(Extended { ca_pem, cert_pem: Some(cert_pem) })
         };
@@ -205,12 +227,17 @@ fn too_old(signer: SocketAddrs) -> NodeError {
 }
 
 /// Asks one signer after the other, until one answers for the cluster.
-async fn ask_any(layout: &Layout, node: &NodeConf, request: &Request) -> Result<Certified, NodeError> {
+async fn ask_any(
+    env: &impl Env,
+    layout: &Layout,
+    node: &NodeConf,
+    request: &Request,
+) -> Result<Certified, NodeError> {
     let (mut tried, mut failure) = (Vec::new(), NodeError::NoSigner);
     let mut candidates = [vec![node.authority], signers::remembered(layout)].concat();
     for asks_monitors in [false, true] {
         if asks_monitors {
-            let Ok((_, nodes)) = OfMonitors::open(layout).await?.members().await else { break };
+            let Ok((_, nodes)) = env.monitors(layout).await?.members().await else { break };
             candidates = signers::listed(&nodes);
             if candidates.is_empty() {
                 return Err(NodeError::NoSigner);
@@ -221,7 +248,7 @@ async fn ask_any(layout: &Layout, node: &NodeConf, request: &Request) -> Result<
                 continue;
             }
             tried.push(signer);
-            match ask_one(layout, signer, request).await {
+            match ask_one(env, layout, signer, request).await {
                 answer @ (Ok(_) | Err(NodeError::Rejected(_) | NodeError::Removed { .. })) => return answer,
                 // The reason of one that answers says more than the silence of another.
                 Err(_) if matches!(failure, NodeError::Unavailable(_)) => {}
@@ -232,20 +259,34 @@ async fn ask_any(layout: &Layout, node: &NodeConf, request: &Request) -> Result<
     Err(failure)
 }
 
-async fn ask_one(layout: &Layout, signer: SocketAddrs, request: &Request) -> Result<Certified, NodeError> {
+async fn ask_one(
+    env: &impl Env,
+    layout: &Layout,
+    signer: SocketAddrs,
+    request: &Request,
+) -> Result<Certified, NodeError> {
     let (files, addrs) = (ClientConf::load(&layout.client_conf())?.identity, Vec::from_iter(signer.all()));
-    let identity = if own::is_valid(&files)? || key::load(layout).is_ok() {
-        own::identity(layout)?
+    let identity = if own::is_valid(env, &files)? || key::load(layout).is_ok() {
+        own::identity(env, layout)?
     } else {
         let trusted = key::trusted(layout)?;
-        let (_, certificate) = provisional(addrs.clone(), Who::Stranger(&trusted), &files, None).await?;
+        let mut answer = Err(NodeError::NoSigner);
+        // The newest CA may have been lost with the only signer that had it.
+        for ca in key::each_ca(&trusted) {
+            answer = provisional(env, addrs.clone(), Who::Stranger(ca), &files, None).await;
+            if !matches!(answer, Err(NodeError::Handshake { .. })) || Canary::NewestCaOnly.is_on() {
+                break;
+            }
+        }
+        let (_, certificate) = answer?;
         own::with_certificate(&files, &trusted, &certificate)?
     };
-    ask(addrs, Who::Member(&identity), request).await
+    env.ask(addrs, Who::Member(&identity), request).await
 }
 
 /// Asks for a provisional certificate for this machine's key. Returns it beside the answer.
 pub(super) async fn provisional(
+    env: &impl Env,
     addrs: Vec<SocketAddr>,
     who: Who<'_>,
     files: &IdentityFiles,
@@ -254,7 +295,7 @@ pub(super) async fn provisional(
     let own = files.load()?;
     let keys = [(own.name().clone(), own.public_key().to_string())].into();
     let request = Request { token, keys, ..Request::new(own.name().id(), Want::Provisional) };
-    let mut answer = ask(addrs, who, &request).await?;
+    let mut answer = env.ask(addrs, who, &request).await?;
     let certificate = answer.certificates.remove(own.name()).ok_or_else(|| missing(own.name()))?;
     Ok((answer, certificate))
 }

@@ -1,10 +1,10 @@
 //! What the monitors know about entities and OSDs, and the entries that the authority makes for certificates.
 
 use super::clocks::Clock;
-use super::own;
+use super::{System, own};
 use crate::NodeError;
 use cairn_conf::{ClientConf, Layout};
-use cairn_mon_api::{AuthCommand, NodeMap, Query, Reading, Request, SILENT_MAX, TreeNode};
+use cairn_mon_api::{AuthCommand, NodeCommand, NodeMap, Query, Reading, Request, SILENT_MAX, TreeNode};
 use cairn_mon_client::{MonClient, Monitors};
 use cairn_net::{Config, Endpoint, Identity, random_u64};
 use cairn_types::{IpAddrs, MonMap, OsdId, OsdMap};
@@ -31,10 +31,19 @@ pub(crate) trait Entities: Send + Sync + 'static {
     fn change(&self, command: AuthCommand) -> impl Future<Output = Result<(), String>> + Send;
 }
 
+/// A machine's session with the monitors.
+pub(crate) trait Session: Entities + Clone + std::fmt::Debug {
+    /// Uses the machine's present certificate for new connections.
+    fn reload(&self, layout: &Layout) -> Result<(), NodeError>;
+
+    /// Changes the list of machines.
+    async fn register(&self, command: NodeCommand) -> Result<(), String>;
+}
+
 /// The list as the monitors have it.
 #[derive(Clone, Debug)]
 pub(crate) struct OfMonitors {
-    pub client: MonClient,
+    client: MonClient,
     identity: Identity,
 }
 
@@ -42,7 +51,7 @@ impl OfMonitors {
     pub(crate) async fn open(layout: &Layout) -> Result<Self, NodeError> {
         let path = layout.client_conf();
         let conf = ClientConf::load(&path)?;
-        let identity = own::identity(layout)?;
+        let identity = own::identity(&System, layout)?;
         let config = Config { incarnation: random_u64(), ..Config::new(identity.clone(), None) };
         let endpoint =
             Endpoint::bind(config).await.map_err(|error| NodeError::Rejected(error.to_string()))?;
@@ -52,10 +61,15 @@ impl OfMonitors {
             identity,
         })
     }
+}
 
-    /// Uses the machine's present certificate for new connections.
-    pub(crate) fn reload(&self, layout: &Layout) -> Result<(), NodeError> {
-        self.identity.renew(&own::identity(layout)?);
+impl Session for OfMonitors {
+    async fn register(&self, command: NodeCommand) -> Result<(), String> {
+        self.client.change(Request::Node(command)).await.map(drop).map_err(|error| error.to_string())
+    }
+
+    fn reload(&self, layout: &Layout) -> Result<(), NodeError> {
+        self.identity.renew(&own::identity(&System, layout)?);
         Ok(())
     }
 }

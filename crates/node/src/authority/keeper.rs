@@ -1,20 +1,21 @@
 //! The node agent's part: it signs while this machine has the CA key, and keeps that key and the certificates current.
 
+use super::canary::Canary;
 use super::client::{fetch_key, renew};
 use super::clocks::{Verdict, is_on};
-use super::entities::{Entities, OfMonitors};
+use super::entities::{Entities, Session};
+use super::env::Env;
 use super::rules::{has_monitor, record_ca};
-use super::server::Authority;
 use super::{key, own, signers};
 use crate::NodeError;
 use cairn_conf::{Layout, NodeConf, lifetime};
-use cairn_mon_api::{NodeCommand, Request};
+use cairn_core::Steady;
+use cairn_mon_api::NodeCommand;
 use cairn_types::{AuthKey, EntityName, HostName, IpAddrs, KeyHash, SocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// Time between two checks of this machine's files and of the list of signers.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -40,24 +41,25 @@ fn conf(layout: &Layout) -> Result<NodeConf, NodeError> {
 }
 
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct Keeper<V: Env> {
+    env: V,
     layout: Layout,
-    monitors: OfMonitors,
+    monitors: V::Monitors,
     /// Asks for a full check at once.
     wake: Arc<Notify>,
     /// Where this machine signs, and the task that does.
-    serving: Option<(SocketAddrs, JoinSet<()>)>,
-    ask_at: Instant,
+    serving: Option<(SocketAddrs, V::Listener)>,
+    ask_at: Steady,
     /// Certificates that a renewal has left due, because they are revoked or this clock is wrong. They wait for `ask_at`.
     still_due: Vec<EntityName>,
 }
 
-impl Keeper {
+impl<V: Env> Keeper<V> {
     /// Listens at once if it can. The daemons must start even if it cannot.
-    pub(crate) async fn start(layout: &Layout, wake: Arc<Notify>) -> Result<Self, NodeError> {
-        let (layout, monitors) = (layout.clone(), OfMonitors::open(layout).await?);
+    pub(crate) async fn start(env: V, layout: &Layout, wake: Arc<Notify>) -> Result<Self, NodeError> {
+        let (layout, monitors) = (layout.clone(), env.monitors(layout).await?);
         let mut keeper =
-            Keeper { layout, monitors, wake, serving: None, ask_at: Instant::now(), still_due: Vec::new() };
+            Keeper { env, layout, monitors, wake, serving: None, ask_at: Steady(0), still_due: Vec::new() };
         if let Err(error) = keeper.listen().await {
             tracing::warn!("{error}");
         }
@@ -75,32 +77,34 @@ impl Keeper {
             }
             logged = failure;
             if timeout(INTERVAL, keeper.wake.notified()).await.is_ok() {
-                keeper.ask_at = Instant::now();
+                keeper.hurry();
             }
         }
     }
 
+    /// Makes the next check ask the signers.
+    pub(super) fn hurry(&mut self) {
+        self.ask_at = Steady(0);
+    }
+
     /// No step is left out because an earlier one has failed: it may be the remedy.
-    async fn check(&mut self) -> Result<(), NodeError> {
+    pub(super) async fn check(&mut self) -> Result<(), NodeError> {
         let listening = self.listen().await;
         let node = conf(&self.layout)?;
         let reissued = self.reissue(&node).await;
         self.monitors.reload(&self.layout)?;
         let followed = self.follow(&node).await;
         // If the monitors do not answer, a signer may know where they are, or that this machine was removed.
-        if followed.is_err() || self.due()? != self.still_due || self.ask_at <= Instant::now() {
-            self.ask_at = Instant::now();
+        if followed.is_err() || self.due()? != self.still_due || self.ask_at <= self.env.now().steady {
+            self.hurry();
             self.renew(&node).await?;
-            self.ask_at = Instant::now() + ASK_INTERVAL;
+            self.ask_at = self.env.now().steady + ASK_INTERVAL;
         }
         listening.and(reissued).and(followed)
     }
 
     fn due(&self) -> Result<Vec<EntityName>, NodeError> {
-        Ok(own::due(&self.layout, None, cairn_clock::now().wall)?
-            .into_iter()
-            .map(|(name, ..)| name)
-            .collect())
+        Ok(own::due(&self.layout, None, self.env.now().wall)?.into_iter().map(|(name, ..)| name).collect())
     }
 
     async fn listen(&mut self) -> Result<(), NodeError> {
@@ -109,14 +113,10 @@ impl Keeper {
             self.serving = None;
         }
         if self.serving.is_none() {
-            let Some(authority) = Authority::bind(layout, self.monitors.clone(), self.wake.clone()).await?
-            else {
-                return Ok(());
-            };
-            let (at, mut task) = (authority.address(), JoinSet::new());
-            task.spawn(authority.serve());
-            tracing::info!(%at, "this machine signs certificates");
-            self.serving = Some((at, task));
+            self.serving = self.env.listen(layout, self.monitors.clone(), self.wake.clone()).await?;
+            if let Some((at, _)) = &self.serving {
+                tracing::info!(%at, "this machine signs certificates");
+            }
         }
         Ok(())
     }
@@ -124,11 +124,12 @@ impl Keeper {
     /// Replaces invalid certificates without the monitors, which may need them for their quorum.
     async fn reissue(&mut self, node: &NodeConf) -> Result<(), NodeError> {
         if self.serving.is_some()
-            && !own::are_valid(&self.layout)?
-            && signers::compare_directly(&self.layout, node).await? == Verdict::Agrees
+            && !Canary::NoReissue.is_on()
+            && !own::are_valid(&self.env, &self.layout)?
+            && signers::compare_directly(&self.env, &self.layout, node).await? == Verdict::Agrees
         {
-            log(&own::renew_here(&self.layout)?);
-            self.ask_at = Instant::now();
+            log(&own::renew_here(&self.env, &self.layout)?);
+            self.hurry();
         }
         Ok(())
     }
@@ -142,12 +143,16 @@ impl Keeper {
         let Some((_, entry)) = nodes.nodes.iter().find(|(name, _)| name.as_str() == node.name) else {
             return outcome;
         };
-        if has_monitor(&mons, entry) && !listed.is_empty() && key::load(&self.layout).is_err() {
-            outcome = fetch_key(&self.layout, node, None).await.and(self.listen().await).and(outcome);
+        if has_monitor(&mons, entry)
+            && !listed.is_empty()
+            && key::load(&self.layout).is_err()
+            && !Canary::KeyAskedOnce.is_on()
+        {
+            outcome =
+                fetch_key(&self.env, &self.layout, node, None).await.and(self.listen().await).and(outcome);
         }
         if entry.authority != key::address(&self.layout, &conf(&self.layout)?) {
-            let told = self.monitors.client.change(Request::Node(registration(&self.layout)?)).await;
-            told.map_err(|error| NodeError::Unavailable(error.to_string()))?;
+            self.monitors.register(registration(&self.layout)?).await.map_err(NodeError::Unavailable)?;
         }
         outcome
     }
@@ -156,15 +161,18 @@ impl Keeper {
         let layout = &self.layout;
         let renewed = async {
             if let Ok(ca) = key::load(layout)
-                && let Some(newer) = signers::poll(node, &ca, &signers::remembered(layout)).await.newer
+                && let Some(newer) =
+                    signers::poll(&self.env, node, &ca, &signers::remembered(layout)).await.newer
             {
-                fetch_key(layout, node, Some(newer)).await?;
+                fetch_key(&self.env, layout, node, Some(newer)).await?;
             }
-            renew(layout).await
+            renew(&self.env, layout).await
         };
         let renewed = renewed.await;
         // Only on the word of another signer, so that the last key is never deleted.
-        if matches!(&renewed, Err(NodeError::Removed { addr, .. }) if !is_on((*addr).into(), node.address)) {
+        if matches!(&renewed, Err(NodeError::Removed { addr, .. }) if !is_on((*addr).into(), node.address))
+            && !Canary::RemovedKeepsKey.is_on()
+        {
             self.serving = None;
             key::delete(layout)?;
         }
@@ -176,7 +184,7 @@ impl Keeper {
             let key =
                 AuthKey { hash: KeyHash(ca.fingerprint().0), expires: lifetime(&layout.ca_cert())?.end };
             let (map, _) = self.monitors.read().await.map_err(NodeError::Unavailable)?;
-            if let Some(command) = record_ca(&map, key, cairn_clock::now().wall) {
+            if let Some(command) = record_ca(&map, key, self.env.now().wall) {
                 self.monitors.change(command).await.map_err(NodeError::Rejected)?;
             }
         }

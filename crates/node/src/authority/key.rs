@@ -4,8 +4,9 @@ use crate::NodeError;
 use cairn_conf::{
     CreateError, DaemonConf, Layout, NodeConf, Role, free_ports, lifetime, read_ca, replace_ca,
 };
+use cairn_net::pki::{CERTIFICATE_VALIDITY, authority_name};
 use cairn_net::{ClusterCa, Fingerprint, Validity, random_u64};
-use cairn_types::{IpAddrs, SocketAddrs};
+use cairn_types::{EntityName, IpAddrs, OsdMap, SocketAddrs, Timestamp};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::File;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -40,13 +41,22 @@ pub fn ca_created(layout: &Layout) -> Result<SystemTime, NodeError> {
 }
 
 /// The validity of a certificate that is signed now.
-pub(super) fn validity(layout: &Layout, ca: &ClusterCa) -> Result<Validity, NodeError> {
-    let mut validity = Validity::from_now(SystemTime::now());
+pub(super) fn validity(layout: &Layout, ca: &ClusterCa, now: SystemTime) -> Result<Validity, NodeError> {
+    let mut validity = Validity::from_now(now);
     if !ca.chain_pem().is_empty() {
         // The end tells certificates of the new CA from older ones, also if this clock is a little slow.
         validity.not_after = validity.not_after.max(Validity::from_now(ca_created(layout)?).not_after);
     }
     Ok(validity)
+}
+
+/// The entities whose newest certificate is from before the newest CA. Its end tells that.
+pub(super) fn not_renewed(layout: &Layout, map: &OsdMap) -> Result<Vec<EntityName>, NodeError> {
+    let replaced = ca_created(layout)?.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let expires = Timestamp((replaced + CERTIFICATE_VALIDITY).as_secs() * 1000);
+    let entities = map.auth.iter().filter(|(name, _)| **name != authority_name());
+    let older = entities.filter(|(_, entity)| entity.keys.last().is_some_and(|key| key.expires < expires));
+    Ok(older.map(|(name, _)| name.clone()).collect())
 }
 
 /// The address at which this machine signs; `None` without the key.
@@ -107,6 +117,11 @@ pub(super) fn delete(layout: &Layout) -> Result<(), NodeError> {
         }
     }
     Ok(())
+}
+
+/// Each CA of a list as a PEM text of its own.
+pub(super) fn each_ca(pem: &str) -> impl Iterator<Item = &str> {
+    pem.split_inclusive("-----END CERTIFICATE-----\n").filter(|block| !block.trim().is_empty())
 }
 
 fn certificates(pem: &str) -> Vec<&str> {

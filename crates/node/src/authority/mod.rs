@@ -23,11 +23,15 @@
 //! | who may have which certificate; invitations | `rules` |
 //! | the entries of entities that the monitors keep | `entities` |
 //! | the listening side, and its answers | `server`, `office` |
+//! | clock and network, real or simulated; the entry points with the real ones | `env`, `commands` |
 
 mod alone;
+mod canary;
 mod client;
 mod clocks;
+mod commands;
 mod entities;
+mod env;
 mod keeper;
 mod key;
 mod office;
@@ -41,14 +45,15 @@ mod talk;
 mod tests;
 
 pub use alone::keep_renewed_here;
-pub use client::{Extended, Joined, credentials, extend, invitation, join, renew, report_arrival};
+pub use client::{Extended, Joined};
+pub use commands::{
+    credentials, extend, invitation, invite, join, left_behind, publish_ca, recover, recover_from, renew,
+    renew_here, report_arrival,
+};
+pub(crate) use env::System;
 pub(crate) use keeper::Keeper;
 pub use keeper::registration;
 pub use key::{ca_created, restore_key};
-pub use own::renew_here;
-pub use recover::{recover, recover_from};
-pub use rules::invite;
-pub use signers::publish_ca;
 
 use cairn_mon_api::notices::Secret;
 use cairn_types::{EntityName, Fsid, SocketAddrs, Timestamp};
@@ -74,7 +79,7 @@ const IS_MEMBER: u8 = b'm';
 
 /// A request for certificates.
 #[derive(Serialize, Deserialize, Debug)]
-struct Request {
+pub(crate) struct Request {
     /// Name of the machine.
     node: String,
     /// The join string, if the machine is not a member yet.
@@ -126,7 +131,7 @@ enum Reply {
 
 /// Certificates, and what else a machine has to know of its cluster.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, Debug)]
-struct Certified {
+pub(crate) struct Certified {
     fsid: Fsid,
     monitors: Vec<SocketAddr>,
     authority: SocketAddrs,

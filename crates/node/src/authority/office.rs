@@ -1,6 +1,8 @@
 //! What a signer answers.
 
+use super::canary::Canary;
 use super::entities::Entities;
+use super::env::Env;
 use super::rules::{
     admit, arrived, check_holder, check_hypervisor, check_listed, check_member, invite, record, withdraw,
 };
@@ -16,7 +18,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::Notify;
 
 #[derive(Debug)]
-pub(super) struct Office<E> {
+pub(crate) struct Office<V, E> {
+    pub env: V,
     pub entities: E,
     pub layout: Layout,
     pub node: NodeConf,
@@ -28,7 +31,7 @@ fn unavailable(why: impl Display) -> Reply {
     Reply::Unavailable(why.to_string())
 }
 
-impl<E: Entities> Office<E> {
+impl<V: Env, E: Entities> Office<V, E> {
     pub(super) async fn reply(&self, ca: &ClusterCa, request: &Request, member: Option<&PeerId>) -> Reply {
         match self.decide(ca, request, member).await {
             Ok(certified) => Reply::Certified(Box::new(certified)),
@@ -47,7 +50,7 @@ impl<E: Entities> Office<E> {
         member: Option<&PeerId>,
     ) -> Result<Certified, Reply> {
         let (want, layout) = (request.want.unwrap_or(Want::Certificates), &self.layout);
-        let now = cairn_clock::now().wall;
+        let now = self.env.now().wall;
         let mut answer = Certified {
             fsid: ca.fsid(),
             monitors: Vec::new(),
@@ -90,13 +93,13 @@ impl<E: Entities> Office<E> {
             }
             Want::Invitation { lifetime_s } => {
                 self.check_fit(ca).await?;
-                let token = invite(layout, self.node.authority, Duration::from_secs(lifetime_s));
+                let token = invite(&self.env, layout, self.node.authority, Duration::from_secs(lifetime_s));
                 answer.invitation = Some(Secret(token.map_err(unavailable)?.to_string()));
             }
             // Anybody may have asked, so the monitors are not told. It is useless without the private key.
             Want::Provisional => {
                 self.check_fit(ca).await?;
-                answer.certificates = certify(ca, request, own::provisional_validity())?;
+                answer.certificates = certify(ca, request, own::provisional_validity(&self.env))?;
                 withdraw(layout, request);
             }
             Want::Certificates if request.keys.is_empty() => {}
@@ -107,7 +110,7 @@ impl<E: Entities> Office<E> {
                     }
                 }
                 self.check_fit(ca).await?;
-                let validity = key::validity(layout, ca).map_err(unavailable)?;
+                let validity = key::validity(layout, ca, self.env.time()).map_err(unavailable)?;
                 answer.certificates = certify(ca, request, validity)?;
                 self.record(request, &map, validity).await?;
             }
@@ -117,14 +120,14 @@ impl<E: Entities> Office<E> {
 
     /// Fails if this machine's clock is wrong, or its key outdated.
     async fn check_fit(&self, ca: &ClusterCa) -> Result<(), Reply> {
-        let before = cairn_clock::now().wall;
+        let before = self.env.now().wall;
         let (verdict, is_outdated) =
-            signers::consult(&self.node, ca, &self.entities).await.map_err(unavailable)?;
+            signers::consult(&self.env, &self.node, ca, &self.entities).await.map_err(unavailable)?;
         if is_outdated {
             self.wake.notify_one();
             return Err(unavailable(signers::outdated(&self.node.name)));
         }
-        if u128::from(before.0.abs_diff(cairn_clock::now().wall.0)) > ANSWER_TIMEOUT.as_millis() {
+        if u128::from(before.0.abs_diff(self.env.now().wall.0)) > ANSWER_TIMEOUT.as_millis() {
             return Err(unavailable(format!(
                 "the clock of {} was set while it was checked; retry",
                 self.node.name
@@ -139,6 +142,13 @@ impl<E: Entities> Office<E> {
         let expires = validity.not_after.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let expires = Timestamp(expires * 1000);
         for (name, key) in &request.keys {
+            // The answer may get lost. The machine reports the new end when it has stored the certificate.
+            if request.want == Some(Want::Renewal)
+                && map.auth.contains_key(name)
+                && !Canary::RecordedBeforeDelivery.is_on()
+            {
+                continue;
+            }
             let hash = parse(name, key)?.hash();
             if let Some(command) = record(map, &request.node, name, AuthKey { hash, expires }) {
                 self.entities.change(command).await.map_err(Reply::Rejected)?;

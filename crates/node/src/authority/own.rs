@@ -1,6 +1,7 @@
 //! The certificates in this machine's directory.
 
 use super::entities::Entities;
+use super::env::Env;
 use super::key;
 use crate::NodeError;
 use cairn_conf::{ClientConf, ConfError, CreateError, IdentityFiles, Layout, lifetime};
@@ -8,23 +9,24 @@ use cairn_mon_api::AuthCommand;
 use cairn_net::pki::RENEWAL_BEFORE;
 use cairn_net::{Identity, PublicKey, Validity};
 use cairn_types::{AuthEntity, EntityName, Timestamp};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 /// Life of a certificate that serves only to ask for proper ones. Longer than clocks that agree may differ.
 const PROVISIONAL_VALIDITY: Duration = Duration::from_secs(2 * 3600);
 
-pub(super) fn provisional_validity() -> Validity {
-    let now = SystemTime::now();
+pub(super) fn provisional_validity(env: &impl Env) -> Validity {
+    let now = env.time();
     Validity { not_after: now + PROVISIONAL_VALIDITY, ..Validity::from_now(now) }
 }
 
-pub(super) fn is_valid(files: &IdentityFiles) -> Result<bool, NodeError> {
-    Ok(lifetime(&files.cert)?.contains(&cairn_clock::now().wall))
+pub(super) fn is_valid(env: &impl Env, files: &IdentityFiles) -> Result<bool, NodeError> {
+    let identity = files.load()?;
+    Ok(identity.verify(&identity, env.time()).is_ok())
 }
 
-/// Whether no certificate has expired or begins in the future.
-pub(super) fn are_valid(layout: &Layout) -> Result<bool, NodeError> {
-    layout.identities()?.iter().try_fold(true, |all, files| Ok(all && is_valid(files)?))
+/// Whether no certificate has expired, begins in the future, or is of a CA that is no longer trusted.
+pub(super) fn are_valid(env: &impl Env, layout: &Layout) -> Result<bool, NodeError> {
+    layout.identities()?.iter().try_fold(true, |all, files| Ok(all && is_valid(env, files)?))
 }
 
 /// An identity with another certificate than that in its files.
@@ -39,14 +41,14 @@ pub(super) fn with_certificate(
 }
 
 /// The identity of the machine. If its certificate is invalid, a signer has a provisional one, which is never stored.
-pub(super) fn identity(layout: &Layout) -> Result<Identity, NodeError> {
+pub(super) fn identity(env: &impl Env, layout: &Layout) -> Result<Identity, NodeError> {
     let conf = ClientConf::load(&layout.client_conf())?;
     let stored = conf.load_identity()?;
-    if is_valid(&conf.identity)? {
+    if is_valid(env, &conf.identity)? {
         return Ok(stored);
     }
     let Ok(ca) = key::load(layout) else { return Ok(stored) };
-    let certificate = ca.certify(stored.name(), &stored.public_key(), provisional_validity());
+    let certificate = ca.certify(stored.name(), &stored.public_key(), provisional_validity(env));
     with_certificate(&conf.identity, ca.certificate_pem(), &certificate.map_err(CreateError::from)?)
 }
 
@@ -72,21 +74,20 @@ pub(super) fn due(
     Ok(due)
 }
 
-/// Renews the certificates that are due with this directory's CA key and this machine's clock. Their keys stay. Returns
-/// the renewed ones.
-pub fn renew_here(layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
+pub(super) fn renew_here(env: &impl Env, layout: &Layout) -> Result<Vec<EntityName>, NodeError> {
     let _lock = key::lock(layout)?;
     let ca = key::load(layout)?;
-    let validity = key::validity(layout, &ca)?;
+    let validity = key::validity(layout, &ca, env.time())?;
     let mut renewed = Vec::new();
-    for (name, files, key) in due(layout, Some(ca.certificate_pem()), cairn_clock::now().wall)? {
+    for (name, files, key) in due(layout, Some(ca.certificate_pem()), env.now().wall)? {
         files.renew(&ca.certify(&name, &key, validity).map_err(CreateError::from)?)?;
         renewed.push(name);
     }
     Ok(renewed)
 }
 
-/// Tells the monitors until when the certificates are valid, where they know an earlier end.
+/// Tells the monitors until when the certificates are valid, where they know an earlier end. They take that
+/// as this machine's consent to finishing a replacement of the CA.
 pub(super) async fn record(layout: &Layout, entities: &impl Entities) -> Result<(), NodeError> {
     let (map, _) = entities.read().await.map_err(NodeError::Unavailable)?;
     for files in layout.identities()? {

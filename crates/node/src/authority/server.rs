@@ -2,7 +2,7 @@
 
 use super::entities::Entities;
 use super::office::Office;
-use super::{ANSWER_TIMEOUT, IS_MEMBER, JOINS, REQUEST_TIMEOUT, Reply, Request, key, receive, send};
+use super::{ANSWER_TIMEOUT, IS_MEMBER, JOINS, REQUEST_TIMEOUT, Reply, Request, System, key, receive, send};
 use crate::NodeError;
 use cairn_conf::{Layout, NodeConf};
 use cairn_net::{Expect, Identity, Validity, pki};
@@ -30,7 +30,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Authority<E> {
     listeners: Vec<TcpListener>,
-    office: Arc<Office<E>>,
+    office: Arc<Office<System, E>>,
 }
 
 impl<E: Entities> Authority<E> {
@@ -57,7 +57,7 @@ impl<E: Entities> Authority<E> {
             }
             listeners => listeners?,
         };
-        let office = Office { entities, layout: layout.clone(), node, wake };
+        let office = Office { env: System, entities, layout: layout.clone(), node, wake };
         Ok(Some(Authority { listeners, office: Arc::new(office) }))
     }
 
@@ -113,7 +113,10 @@ async fn listen(node: &NodeConf) -> Result<Vec<TcpListener>, NodeError> {
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Returns a sentence for the log, if anything was signed.
-async fn talk<E: Entities>(office: &Office<E>, mut stream: TcpStream) -> Result<Option<String>, Failure> {
+async fn talk<E: Entities>(
+    office: &Office<System, E>,
+    mut stream: TcpStream,
+) -> Result<Option<String>, Failure> {
     let asked = async {
         stream.set_nodelay(true)?;
         let kind = stream.read_u8().await?;

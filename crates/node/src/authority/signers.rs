@@ -1,18 +1,20 @@
 //! The other machines that sign: where they are, what time they have, and which CA.
 
+use super::canary::Canary;
 use super::clocks::{Clock, Verdict, is_on, judge};
-use super::entities::{Entities, OfMonitors};
-use super::talk::{Who, ask};
-use super::{Request, Want, key, own, rules};
+use super::entities::Entities;
+use super::env::Env;
+use super::talk::Who;
+use super::{Request, Want, key, own};
 use crate::NodeError;
-use cairn_conf::{ClientConf, Layout, NodeConf};
+use cairn_conf::{ClientConf, Layout, NodeConf, replace_file};
 use cairn_mon_api::{NodeMap, REPORT_INTERVAL};
 use cairn_net::ClusterCa;
 use cairn_types::SocketAddrs;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 
 /// Longest wait for the time of another signer.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,7 +41,8 @@ pub(super) fn remember(layout: &Layout, signers: &[SocketAddrs]) -> Result<(), N
     if remembered(layout) != signers {
         let lines: Vec<String> = signers.iter().map(|addrs| format!("{addrs}\n")).collect();
         let path = path(layout);
-        rules::replace(&path, &lines.concat()).map_err(|source| NodeError::File { path, source })?;
+        replace_file(&path, lines.concat().as_bytes(), 0o644)
+            .map_err(|source| NodeError::File { path, source })?;
     }
     if let (Some(node), Some(first)) = (NodeConf::load(layout)?, signers.first())
         && !layout.ca_key().exists()
@@ -56,27 +59,37 @@ pub(super) struct Poll {
     clocks: Vec<Clock>,
     /// One whose CA is to replace this machine's.
     pub newer: Option<SocketAddrs>,
+    /// Those with the same key as this machine.
+    same: Vec<SocketAddrs>,
 }
 
 /// Asks the other signers. That needs neither monitors nor a valid certificate.
-pub(super) async fn poll(node: &NodeConf, ca: &ClusterCa, signers: &[SocketAddrs]) -> Poll {
+pub(super) async fn poll(env: &impl Env, node: &NodeConf, ca: &ClusterCa, signers: &[SocketAddrs]) -> Poll {
     let mut asked = JoinSet::new();
     for &signer in signers.iter().filter(|signer| !is_on(**signer, node.address)) {
         let (ca_pem, request) = (ca.certificate_pem().to_owned(), Request::new(&node.name, Want::Time));
+        let env = env.clone();
         asked.spawn(async move {
             // The other one may not have the newest CA yet, or trust no other any more.
-            for ca_pem in ca_pem.split_inclusive("-----END CERTIFICATE-----\n") {
-                let asking = ask(signer.all().collect(), Who::Stranger(ca_pem), &request);
+            for ca_pem in key::each_ca(&ca_pem) {
+                let asking = env.ask(signer.all().collect(), Who::Stranger(ca_pem), &request);
                 if let Ok(answer) = timeout(POLL_TIMEOUT, asking).await.ok()? {
-                    return Some((signer, answer.time?.0.abs_diff(cairn_clock::now().wall.0), answer.ca_pem));
+                    return Some((signer, answer.time?.0.abs_diff(env.now().wall.0), answer.ca_pem));
                 }
             }
             None
         });
     }
-    let mut poll = Poll { clocks: vec![Clock { machine: node.address, difference_ms: 0 }], newer: None };
+    let mut poll = Poll {
+        clocks: vec![Clock { machine: node.address, difference_ms: 0 }],
+        newer: None,
+        same: vec![node.authority],
+    };
     for (signer, difference_ms, ca_pem) in asked.join_all().await.into_iter().flatten() {
         poll.clocks.push(Clock { machine: signer.ips(), difference_ms });
+        if key::each_ca(&ca_pem).next() == key::each_ca(ca.certificate_pem()).next() {
+            poll.same.push(signer);
+        }
         if key::prevails(&ca_pem, ca.certificate_pem()) {
             poll.newer = Some(signer);
         }
@@ -86,28 +99,33 @@ pub(super) async fn poll(node: &NodeConf, ca: &ClusterCa, signers: &[SocketAddrs
 
 /// Compares this machine's clock with the quorum's. Also returns whether another signer has a newer CA.
 pub(super) async fn consult(
+    env: &impl Env,
     node: &NodeConf,
     ca: &ClusterCa,
     entities: &impl Entities,
 ) -> Result<(Verdict, bool), String> {
     // A new leader knows the clocks of machines without the key only after their next reports.
-    let until = Instant::now() + REPORT_INTERVAL + POLL_INTERVAL;
+    let until = env.now().steady + REPORT_INTERVAL + POLL_INTERVAL;
     loop {
         let (mons, nodes) = entities.members().await?;
         let monitors: Vec<_> = mons.mons.values().filter_map(|mon| Some(mon.addrs.first()?.socket)).collect();
-        let Poll { mut clocks, newer } = poll(node, ca, &listed(&nodes)).await;
+        let Poll { mut clocks, newer, .. } = poll(env, node, ca, &listed(&nodes)).await;
         if judge(&monitors, &clocks) != Verdict::Agrees {
             clocks.extend(entities.clocks(&mons, &nodes).await?);
         }
         match judge(&monitors, &clocks) {
-            Verdict::Unknown if Instant::now() < until => sleep(POLL_INTERVAL).await,
+            Verdict::Unknown if env.now().steady < until => env.sleep(POLL_INTERVAL).await,
             verdict => return Ok((verdict, newer.is_some())),
         }
     }
 }
 
 /// Compares this machine's clock with those of the monitors' machines, without asking the monitors.
-pub(super) async fn compare_directly(layout: &Layout, node: &NodeConf) -> Result<Verdict, NodeError> {
+pub(super) async fn compare_directly(
+    env: &impl Env,
+    layout: &Layout,
+    node: &NodeConf,
+) -> Result<Verdict, NodeError> {
     let signers = remembered(layout);
     let mut monitors = Vec::new();
     for addr in ClientConf::load(&layout.client_conf())?.monitors {
@@ -118,7 +136,7 @@ pub(super) async fn compare_directly(layout: &Layout, node: &NodeConf) -> Result
             monitors.push(monitor);
         }
     }
-    Ok(judge(&monitors, &poll(node, &key::load(layout)?, &signers).await.clocks))
+    Ok(judge(&monitors, &poll(env, node, &key::load(layout)?, &signers).await.clocks))
 }
 
 /// The reason why a signer with an outdated key signs nothing.
@@ -128,26 +146,45 @@ pub(super) fn outdated(node: &str) -> String {
     )
 }
 
-/// Replaces the CA on this machine, and has the other signers fetch it. Returns those that could not be told. They
-/// fetch it when they are back.
-pub async fn publish_ca(layout: &Layout, node: &NodeConf, ca: &ClusterCa) -> Result<Vec<String>, NodeError> {
-    let monitors = OfMonitors::open(layout).await?;
+pub(super) async fn publish_ca(
+    env: &impl Env,
+    layout: &Layout,
+    node: &NodeConf,
+    ca: &ClusterCa,
+) -> Result<Vec<String>, NodeError> {
+    let monitors = env.monitors(layout).await?;
     let (verdict, is_outdated) =
-        consult(node, &key::load(layout)?, &monitors).await.map_err(NodeError::Unavailable)?;
+        consult(env, node, &key::load(layout)?, &monitors).await.map_err(NodeError::Unavailable)?;
     verdict.allow(&node.name).map_err(NodeError::Unavailable)?;
     if is_outdated {
         return Err(NodeError::Unavailable(outdated(&node.name)));
     }
     let (_, nodes) = monitors.members().await.map_err(NodeError::Unavailable)?;
     key::store(layout, ca)?;
-    let (identity, request) = (own::identity(layout)?, Request::new(&node.name, Want::Refresh));
+    let (identity, request) = (own::identity(env, layout)?, Request::new(&node.name, Want::Refresh));
     let mut untold = Vec::new();
     for (name, info) in &nodes.nodes {
         if let Some(signer) = info.authority
-            && ask(signer.all().collect(), Who::Member(&identity), &request).await.is_err()
+            && env.ask(signer.all().collect(), Who::Member(&identity), &request).await.is_err()
         {
             untold.push(name.to_string());
         }
     }
     Ok(untold)
+}
+
+pub(super) async fn left_behind(
+    env: &impl Env,
+    layout: &Layout,
+    node: &NodeConf,
+) -> Result<Vec<String>, NodeError> {
+    let monitors = env.monitors(layout).await?;
+    let (_, nodes) = monitors.members().await.map_err(NodeError::Unavailable)?;
+    // A signer that has missed the new CA makes certificates whose dates pass for new ones.
+    let same = poll(env, node, &key::load(layout)?, &listed(&nodes)).await.same;
+    let is_unsure = |signer| !same.contains(&signer) && !Canary::FinishByDatesAlone.is_on();
+    let unsure = nodes.nodes.iter().filter(|(_, info)| info.authority.is_some_and(is_unsure));
+    let unsure = unsure.map(|(name, _)| format!("{name} (does not confirm that it has the new key)"));
+    let (map, _) = monitors.read().await.map_err(NodeError::Unavailable)?;
+    Ok(key::not_renewed(layout, &map)?.iter().map(ToString::to_string).chain(unsure).collect())
 }

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 const GREETING_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// What the client has to show, and how it knows the signer.
-pub(super) enum Who<'a> {
+pub(crate) enum Who<'a> {
     /// No certificate. It has the CA's fingerprint from a join string.
     Invited(Fingerprint),
     /// No valid certificate. It has the CA's certificate.
@@ -45,14 +45,19 @@ pub(super) async fn ask(
             Who::Member(identity) => pki::connect_as_member(identity, stream).await,
         };
         let stream = stream.map_err(|source| NodeError::Handshake { addr, source })?;
-        match exchange(stream, request).await.map_err(|source| NodeError::Broken { addr, source })? {
-            Reply::Certified(certified) => Ok(*certified),
-            Reply::Rejected(why) => Err(NodeError::Rejected(why)),
-            Reply::Unavailable(why) => Err(NodeError::Unavailable(why)),
-            Reply::Removed(why) => Err(NodeError::Removed { addr, why }),
-        }
+        outcome(exchange(stream, request).await.map_err(|source| NodeError::Broken { addr, source })?, addr)
     };
     timeout(ANSWER_TIMEOUT, talk).await.unwrap_or_else(|_| Err(unreachable(no_answer())))
+}
+
+/// What the reply of the signer at `addr` means for its client.
+pub(super) fn outcome(reply: Reply, addr: SocketAddr) -> Result<Certified, NodeError> {
+    match reply {
+        Reply::Certified(certified) => Ok(*certified),
+        Reply::Rejected(why) => Err(NodeError::Rejected(why)),
+        Reply::Unavailable(why) => Err(NodeError::Unavailable(why)),
+        Reply::Removed(why) => Err(NodeError::Removed { addr, why }),
+    }
 }
 
 async fn greet(addrs: Vec<SocketAddr>, first: u8) -> io::Result<(TcpStream, String)> {

@@ -1,6 +1,7 @@
 //! Machines that join over loopback.
 
 mod several;
+mod simulation;
 
 use super::clocks::Clock;
 use super::entities::Entities;
@@ -239,6 +240,12 @@ fn certificates_are_renewed_long_before_they_expire() {
         let after = ClientConf::load(&second.client_conf()).unwrap().load_identity().unwrap();
         assert_eq!(after.key().hash, key.hash);
         assert!(after.key().expires > key.expires);
+        assert_eq!(
+            cluster.read().await.unwrap().0.auth[&name].keys,
+            [key],
+            "the signer cannot know that it arrived"
+        );
+        own::record(&second, &cluster).await.unwrap();
         assert_eq!(cluster.read().await.unwrap().0.auth[&name].keys, [after.key()]);
         // A process that runs with the old one uses the new one from now on.
         assert!(before.renew(&after));

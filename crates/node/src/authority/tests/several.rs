@@ -55,10 +55,11 @@ fn only_machines_with_a_monitor_get_the_key() {
         assert_eq!(read_ca(&second).unwrap().key_pem(), read_ca(&layout).unwrap().key_pem());
         assert_eq!(conf(&second).authority.ips(), machine(2));
 
-        let refused = fetch_key(&fourth, &conf(&fourth), None).await.unwrap_err().to_string();
+        let refused = fetch_key(&System, &fourth, &conf(&fourth), None).await.unwrap_err().to_string();
         assert!(refused.contains("n4 has no monitor"), "{refused}");
         let operator = listed(&layout, &cluster, name("client.anna"), Rights::Operator, 0).await;
-        let (anna, other) = (Identity::try_from(&operator).unwrap(), own::identity(&fourth).unwrap());
+        let (anna, other) =
+            (Identity::try_from(&operator).unwrap(), own::identity(&System, &fourth).unwrap());
         for want in [Want::Key, Want::Invitation { lifetime_s: 60 }] {
             for who in [Who::Stranger(&operator.ca_pem), Who::Member(&anna), Who::Member(&other)] {
                 let answer = ask(vec![node.authority.first], who, &Request::new("n2", want)).await;
@@ -89,7 +90,7 @@ fn a_join_string_works_at_one_signer_and_an_outdated_key_signs_nothing() {
         signers::remember(&fourth, &[node.authority, other]).unwrap();
         let osd = Identity::try_from(&credentials(&fourth, &name("osd.0")).await.unwrap()).unwrap();
         assert!(osd.is_issued_by(new.certificate_pem()).unwrap());
-        fetch_key(&second, &conf(&second), Some(node.authority)).await.unwrap();
+        fetch_key(&System, &second, &conf(&second), Some(node.authority)).await.unwrap();
         assert_eq!(read_ca(&second).unwrap().key_pem(), new.key_pem(), "it does not go back");
     });
 }
@@ -132,7 +133,7 @@ fn a_signer_replaces_its_certificate_from_the_future() {
     let (key, validity) = (files.load().unwrap().public_key(), Validity::from_now(SystemTime::now() + YEAR));
     files.renew(&read_ca(&layout).unwrap().certify(&node.client(), &key, validity).unwrap()).unwrap();
     serving(&layout, cluster, async { assert_eq!(renew(&layout).await.unwrap(), [node.client()]) });
-    assert!(own::are_valid(&layout).unwrap());
+    assert!(own::are_valid(&System, &layout).unwrap());
 }
 
 #[test]
@@ -169,4 +170,13 @@ fn a_hypervisor_renews_only_its_newest_key() {
             assert!(extended(&other).await.unwrap_err().to_string().contains("may not renew"));
         }
     });
+}
+
+#[test]
+fn an_expired_certificate_is_not_taken_for_one_of_the_next_ca() {
+    let old = ClusterCa::create(Fsid([1; 16]), SystemTime::now()).unwrap();
+    let new = old.successor(SystemTime::now()).unwrap();
+    let expired = old.issue(&name("client.n1"), Validity::from_now(SystemTime::now() - 5 * YEAR)).unwrap();
+    let expired = Identity::try_from(&expired).unwrap();
+    assert_eq!([old, new].map(|ca| expired.is_issued_by(ca.certificate_pem()).unwrap()), [true, false]);
 }
