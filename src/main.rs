@@ -34,6 +34,8 @@ enum Command {
     Status,
     /// Show failed health checks and the next steps; exit code 3 for HEALTH_WARN, 4 for HEALTH_ERR
     Health,
+    /// Show what each pool can still take, and whether it heals after a loss
+    Df,
     /// Print cluster events as they happen
     Watch,
     /// List the build and level of each process
@@ -60,6 +62,9 @@ enum Command {
     /// Manage OSDs
     #[command(subcommand)]
     Osd(cmd::osd::Command),
+    /// Show and switch the balancer, which fills all OSDs evenly
+    #[command(subcommand)]
+    Balancer(cmd::balancer::Command),
     /// List, show and stop the work that machines do for the cluster
     #[command(subcommand)]
     Task(cmd::task::Command),
@@ -137,6 +142,8 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Notify(command) => cmd::done(cmd::notify::run(&context, command)),
         Command::Node(command) => cmd::node::run(&context, command),
         Command::Cluster(command) => cmd::cluster::run(&context, command),
+        Command::Df => cmd::done(cmd::df::run(&context)),
+        Command::Balancer(command) => cmd::done(cmd::balancer::run(&context, command)),
         Command::Config(command) => cmd::done(cmd::config::run(&context, command)),
         Command::Mon(command) => cmd::done(cmd::mon::run(&context, command)),
         Command::Osd(command) => cmd::osd::run(&context, command),

@@ -1,6 +1,7 @@
 //! The commands, with one module for each top-level command, and helpers that they share.
 
 pub mod auth;
+pub mod balancer;
 pub mod bars;
 pub mod bench;
 pub mod cluster;
@@ -8,6 +9,7 @@ pub mod config;
 pub mod crush;
 pub mod daemon;
 pub mod dev;
+pub mod df;
 pub mod down;
 pub mod generate;
 pub mod ha;

@@ -3,6 +3,7 @@
 use super::session::block_on;
 use super::text::{bytes, counted};
 use super::{Context, Format, print, print_json, versions};
+use cairn_api::document::balancer::progress;
 use cairn_mon_api::Status;
 use std::fmt::Write;
 
@@ -75,6 +76,9 @@ fn text(status: &Status) -> String {
         let head = if n == 0 { "pgs:" } else { "" };
         let _ = writeln!(out, "    {head:<8} {count:<width$} {state}");
     }
+    if let Some(movement) = &status.movement {
+        let _ = writeln!(out, "    moving:  {}", progress(movement));
+    }
     let client = io.read_bytes_per_s + io.write_bytes_per_s + io.read_ops_per_s + io.write_ops_per_s > 0;
     let recovery = io.recovery_bytes_per_s + io.recovery_objects_per_s > 0;
     if client || recovery {
@@ -97,7 +101,7 @@ fn text(status: &Status) -> String {
 mod tests {
     use super::*;
     use cairn_mon_api::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Usage};
-    use cairn_types::{Epoch, Fsid, Health, IoRates, PgState, Timestamp};
+    use cairn_types::{Epoch, Fsid, Health, IoRates, Movement, PgState, Timestamp};
 
     #[test]
     fn the_status_reads_as_operators_expect() {
@@ -126,7 +130,7 @@ mod tests {
             },
             usage: Usage::default(),
             io: IoRates { write_ops_per_s: 7, ..IoRates::default() },
-            movement: None,
+            movement: Some(Movement { objects_total: 12, objects_left: 3, seconds_left: Some(300) }),
         };
         let text = text(&status);
         for line in [
@@ -138,6 +142,7 @@ mod tests {
             "    objects: 4 objects, 1.5 KiB\n",
             "             3/12 objects degraded (25.000%)\n",
             "    pgs:     30 active+clean\n",
+            "    moving:  75% done, 3 objects to copy, about 5 min left\n",
             "    client:   0 B/s rd, 0 B/s wr, 0 op/s rd, 7 op/s wr\n",
         ] {
             assert!(text.contains(line), "{line:?} is not in\n{text}");

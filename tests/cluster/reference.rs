@@ -20,6 +20,10 @@ const COMMANDS: &str = "
     osd ls
     osd tree
     osd df
+    df
+    balancer off
+    balancer status
+    balancer on
     config set mon_osd_down_out_interval_ms 30min
     config ls
     config rm mon_osd_down_out_interval_ms

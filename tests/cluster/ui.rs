@@ -164,6 +164,9 @@ fn the_page_shows_what_the_commands_print_to_who_has_the_link() {
     }
     let status = page.json("status");
     assert_eq!(status["fsid"], cluster.json(&["status"])["fsid"]);
+    assert_eq!(page.json("df")["pools"][0]["name"], cluster.json(&["df"])["pools"][0]["name"]);
+    assert_eq!(page.change("actions/balancer/off", &json!({})).0, 200);
+    assert_eq!(page.json("balancer")["state"], "off");
     let may_stop = page.json("safe-to-stop");
     assert!(
         may_stop

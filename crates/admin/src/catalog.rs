@@ -1,8 +1,8 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, clone, cluster, config, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule,
-    schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
+    auth, balancer, clone, cluster, config, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool,
+    rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -72,6 +72,7 @@ macro_rules! entries {
 /// Every action of this library.
 pub static ALL: &[Entry] = entries! {
     auth: Create, Rotate, Revoke, Remove;
+    balancer: On, Off;
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
     config: Set, Remove, Ratios;

@@ -5,19 +5,21 @@ use crate::cmd::session::{Session, block_on};
 use crate::cmd::text::bytes;
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::Context as _;
-use cairn_api::document::osds::{NO_STATISTICS, Osds, state, total};
+use cairn_api::document::osds::{NO_STATISTICS, OsdUsage, Osds, total};
 use cairn_types::{Digest, OsdMap, OsdStat};
 
-async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest)> {
+async fn read(session: &Session) -> anyhow::Result<(OsdMap, Digest, Osds)> {
     let digest = session.mon.digest().await?.context(NO_STATISTICS)?;
-    Ok((session.mon.osd_map().await?, digest))
+    let map = session.mon.osd_map().await?;
+    let osds = Osds::new(&map, &digest).with_devices(&session.mon.node_reports().await?);
+    Ok((map, digest, osds))
 }
 
 pub fn run(context: &Context) -> anyhow::Result<()> {
-    let (map, digest) = block_on(async { read(&context.session().await?).await })?;
+    let (map, digest, osds) = block_on(async { read(&context.session().await?).await })?;
     match context.format {
-        Format::Json => print_json(&Osds::new(&map, &digest)),
-        Format::Text => print(&text(&map, &digest)),
+        Format::Json => print_json(&osds),
+        Format::Text => print(&text(&map, &digest, &osds)),
     }
 }
 
@@ -25,10 +27,13 @@ fn share(stat: &OsdStat) -> f64 {
     stat.used_bytes as f64 / stat.total_bytes.max(1) as f64
 }
 
-fn text(map: &OsdMap, digest: &Digest) -> String {
+fn text(map: &OsdMap, digest: &Digest, osds: &Osds) -> String {
     let all = total(map, digest);
-    let row = |name: String, reweight: String, stat: Option<&OsdStat>, state: &str| {
+    let row = |name: String, reweight: String, stat: Option<&OsdStat>, osd: Option<&OsdUsage>| {
         let figure = |figure: fn(&OsdStat) -> String| stat.map_or_else(|| "-".to_owned(), figure);
+        let own = |cell: fn(&OsdUsage) -> Option<String>| {
+            osd.map_or_else(String::new, |osd| cell(osd).unwrap_or_else(|| "-".to_owned()))
+        };
         [
             name,
             reweight,
@@ -42,18 +47,37 @@ fn text(map: &OsdMap, digest: &Digest) -> String {
                 |stat| format!("{:.2}", share(stat) / share(&all).max(f64::EPSILON)),
             ),
             figure(|stat| stat.pgs.to_string()),
-            state.to_owned(),
+            osd.map_or("", |osd| osd.state).to_owned(),
             // Last, because scripts count the other columns.
             figure(|stat| if stat.metadata_bytes == 0 { "-".to_owned() } else { bytes(stat.metadata_bytes) }),
+            own(|osd| osd.machine.clone()),
+            own(|osd| osd.device.clone()),
+            own(|osd| {
+                let us = osd.usage.as_ref()?.commit_latency_us;
+                (us > 0).then(|| format!("{:.2} ms", f64::from(us) / 1e3))
+            }),
         ]
     };
-    let osds = map
-        .osds
-        .iter()
-        .map(|(osd, info)| row(osd.to_string(), info.weight.to_string(), digest.osds.get(osd), state(info)));
-    let sum = row("TOTAL".to_owned(), String::new(), Some(&all), "");
+    let osds = map.osds.iter().zip(&osds.osds).map(|((osd, info), usage)| {
+        row(osd.to_string(), info.weight.to_string(), digest.osds.get(osd), Some(usage))
+    });
+    let sum = row("TOTAL".to_owned(), String::new(), Some(&all), None);
     columns(
-        ["OSD", ">REWEIGHT", ">SIZE", ">USED", ">AVAIL", ">%USE", ">VAR", ">PGS", "STATE", ">META"],
+        [
+            "OSD",
+            ">REWEIGHT",
+            ">SIZE",
+            ">USED",
+            ">AVAIL",
+            ">%USE",
+            ">VAR",
+            ">PGS",
+            "STATE",
+            ">META",
+            "MACHINE",
+            "DEVICE",
+            ">LATENCY",
+        ],
         osds.chain([sum]),
     )
 }
@@ -61,6 +85,7 @@ fn text(map: &OsdMap, digest: &Digest) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use cairn_mon_api::{Content, Disk, NodeId, NodeReport, NodeStatus};
     use cairn_types::{CrushBlob, Fsid, OsdId, OsdInfo, OsdUuid, Timestamp};
 
     #[test]
@@ -72,21 +97,42 @@ mod tests {
             total_bytes: 8 << 30,
             used_bytes: 2 << 30,
             pgs: 32,
+            commit_us: 1250,
             metadata_bytes: 9 << 20,
             ..OsdStat::default()
         };
         let mut digest = Digest::default();
         digest.osds.insert(OsdId(0), stat);
-        let text = text(&map, &digest);
+        let disk = |path: &str, user: &str| Disk {
+            path: path.to_owned(),
+            size_bytes: 0,
+            model: None,
+            serial: None,
+            is_rotational: false,
+            content: Content::InUse(user.to_owned()),
+        };
+        let disks = vec![disk("/dev/sda", "osd.0"), disk("/dev/sdb", "/dev/sdb2 has osd.1")];
+        let report = Some(NodeReport { disks, ..NodeReport::default() });
+        let node = NodeStatus {
+            id: NodeId(1),
+            name: "n1".parse().unwrap(),
+            silent_ms: 0,
+            clock_ahead_ms: 0,
+            report,
+        };
+        let text = text(&map, &digest, &Osds::new(&map, &digest).with_devices(&[node]));
         let fields: Vec<Vec<&str>> = text.lines().map(|line| line.split_whitespace().collect()).collect();
         assert_eq!(
             fields[1],
             [
                 "osd.0", "1.00000", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32", "down", "9",
-                "MiB"
+                "MiB", "-", "/dev/sda", "1.25", "ms"
             ]
         );
-        assert_eq!(fields[2], ["osd.1", "1.00000", "-", "-", "-", "-", "-", "-", "down", "-"]);
+        assert_eq!(
+            fields[2],
+            ["osd.1", "1.00000", "-", "-", "-", "-", "-", "-", "down", "-", "-", "/dev/sdb2", "-"]
+        );
         assert_eq!(
             fields[3],
             ["TOTAL", "8", "GiB", "2", "GiB", "6", "GiB", "25.00", "1.00", "32", "9", "MiB"]

@@ -1,6 +1,7 @@
 //! The actions, with one module for each subject.
 
 pub mod auth;
+pub mod balancer;
 pub mod clone;
 pub mod cluster;
 pub mod config;

@@ -1,11 +1,13 @@
 //! What the commands print with `--format json`, and the API answers. Both use these types.
 
 pub mod activity;
+pub mod balancer;
 pub mod disks;
 pub mod images;
 pub mod machines;
 pub mod osds;
 pub mod pools;
+pub mod space;
 pub mod stop;
 pub mod tasks;
 pub mod users;

@@ -1,7 +1,11 @@
 //! OSDs, and how full they are.
 
+use cairn_balance::space::machines;
+use cairn_crush::binary;
+use cairn_mon_api::{Content, Disk, NodeStatus};
 use cairn_types::{Digest, OsdId, OsdInfo, OsdMap, OsdStat};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// Why there are no figures.
@@ -27,6 +31,10 @@ pub struct OsdUsage {
     pub state: &'static str,
     /// Share of its CRUSH weight that it is given, from 0 to 1.
     pub reweight: f64,
+    /// Its host in the CRUSH map.
+    pub machine: Option<String>,
+    /// Path of its disk or partition. Missing for a file, and until its machine has reported.
+    pub device: Option<String>,
     /// Missing until it has reported.
     #[serde(flatten)]
     pub usage: Option<Usage>,
@@ -54,14 +62,36 @@ pub struct Usage {
 impl Osds {
     /// Describes the OSDs of a map.
     pub fn new(map: &OsdMap, digest: &Digest) -> Osds {
+        let machines = binary::decode(map.crush.bytes()).map(|crush| machines(&crush)).unwrap_or_default();
+        let machine_of: BTreeMap<_, _> =
+            machines.iter().flat_map(|(name, osds)| osds.iter().map(move |osd| (*osd, name))).collect();
         let osd = |(id, info): (&OsdId, &OsdInfo)| OsdUsage {
             id: *id,
             state: state(info),
             reweight: info.weight.as_f64(),
+            machine: machine_of.get(&id.0).map(ToString::to_string),
+            device: None,
             usage: digest.osds.get(id).map(Usage::new),
         };
         Osds { osds: map.osds.iter().map(osd).collect(), total: Usage::new(&total(map, digest)) }
     }
+
+    /// Adds the devices that the machines report.
+    #[must_use]
+    pub fn with_devices(mut self, nodes: &[NodeStatus]) -> Osds {
+        let disks = nodes.iter().filter_map(|node| node.report.as_ref()).flat_map(|report| &report.disks);
+        let devices: BTreeMap<&str, &str> = disks.filter_map(user_and_device).collect();
+        for osd in &mut self.osds {
+            osd.device = devices.get(osd.id.to_string().as_str()).map(ToString::to_string);
+        }
+        self
+    }
+}
+
+/// Reads `osd.3` or `/dev/sda2 has osd.3`, as [`crate::local::disks::Disks::list`] writes them.
+fn user_and_device(disk: &Disk) -> Option<(&str, &str)> {
+    let Content::InUse(user) = &disk.content else { return None };
+    Some(user.rsplit_once(" has ").map_or((user, &disk.path), |(partition, osd)| (osd, partition)))
 }
 
 impl Usage {

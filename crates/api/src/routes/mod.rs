@@ -14,6 +14,7 @@ mod pools;
 mod provider;
 mod screen;
 mod session;
+mod space;
 mod status;
 mod tasks;
 #[cfg(test)]
@@ -45,6 +46,7 @@ const PREFIX: &str = "/api/v1";
 pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = Routes(OpenApiRouter::default());
     let routes = status::add(routes);
+    let routes = space::add(routes);
     let routes = me::add(routes);
     let routes = figures::add(routes);
     let routes = nodes::add(routes);

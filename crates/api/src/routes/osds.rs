@@ -28,7 +28,9 @@ async fn osds(State(cluster): State<Cluster>) -> Result<Json<Osds>, Problem> {
     let digest = cluster.mon.digest().await?;
     let digest =
         digest.ok_or_else(|| Problem::new(StatusCode::SERVICE_UNAVAILABLE, NO_STATISTICS.to_owned()))?;
-    Ok(Json(Osds::new(&cluster.mon.osd_map().await?, &digest)))
+    Ok(Json(
+        Osds::new(&cluster.mon.osd_map().await?, &digest).with_devices(&cluster.mon.node_reports().await?),
+    ))
 }
 
 /// A disk for a new OSD.

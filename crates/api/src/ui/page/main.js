@@ -20,7 +20,7 @@ const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (docume
 const [main, nav, old, header] = [element('main'), element('screens'), element('old'), element('own')];
 
 /** Stands for what somebody may not see. @param {string} name */
-const hidden = (name) => ({ status: { time: Date.now(), usage: {}, osd: {} }, osds: { osds: [] } }[name] ?? []);
+const hidden = (name) => ({ status: { time: Date.now(), usage: {}, osd: {} }, osds: { osds: [] }, df: { pools: [] } }[name] ?? []);
 
 /** The newest answers, by path, and when each was asked for. @type {Record<string, any>} */
 const data = {};

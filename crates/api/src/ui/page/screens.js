@@ -36,9 +36,9 @@ function later(load) {
 
 /** @type {Screen[]} */
 export const SCREENS = [
-  { path: '/', name: 'Overview', sees: '/', needs: ['status', 'nodes', 'safe-to-stop'], view: overview },
-  { path: '/machines', name: 'Machines and disks', sees: '/nodes', needs: ['status', 'nodes', 'disks', 'osds', 'tasks'], view: machines },
-  { path: '/storage', name: 'Pools and images', sees: '/pools', needs: ['status', 'pools'], slow: ['images'], view: storage },
+  { path: '/', name: 'Overview', sees: '/', needs: ['status', 'nodes', 'safe-to-stop'], slow: ['df'], view: overview },
+  { path: '/machines', name: 'Machines and disks', sees: '/nodes', needs: ['status', 'nodes', 'disks', 'osds', 'tasks', 'balancer'], view: machines },
+  { path: '/storage', name: 'Pools and images', sees: '/pools', needs: ['status', 'pools'], slow: ['images', 'df'], view: storage },
   { path: '/image', name: 'Image', sees: '/pools', needs: ['status', 'pools'], slow: (query) => ['images', `images/${query.get('name')}/snapshots`], isPart: true, view: image },
   { path: '/vms', name: 'VMs', sees: '/vms', needs: ['status', 'vms', 'nodes', 'pools'], slow: ['images'], view: vms },
   { path: '/screen', name: 'Screen', sees: '/vms', needs: ['vms', 'nodes'], isPart: true, view: later(async () => (await import('./screens/screen.js')).screen) },

@@ -3,12 +3,12 @@
 import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
-import { bytes, button, may, state, table } from '../parts.js';
+import { bytes, button, may, state, table, words } from '../parts.js';
 import { outcome, stop } from './activity.js';
 import { health } from './overview.js';
 
 /** @param {any} data */
-export function machines({ me, status, nodes, disks, osds, tasks }) {
+export function machines({ me, status, nodes, disks, osds, tasks, balancer }) {
   const [title, colour] = health(status);
   const unfinished = tasks.filter((/** @type {any} */ task) => ['waiting', 'running'].includes(task.state));
   const [hasNodes, hasOsds] = [may(me, '/nodes'), may(me, '/osds')];
@@ -25,11 +25,12 @@ export function machines({ me, status, nodes, disks, osds, tasks }) {
         // Machines of `cairn up` are names only.
         hasNodes && node.state !== null ? [maintenance(node), restart(node)] : '']),
       'There are none.'),
-    table('OSDs', ['OSD', 'State', '>Size', '>Full', '>Groups', '>Commit', ''],
+    table('OSDs', ['OSD', 'State', '>Size', '>Full', '>Groups', '>Commit', 'Place', ''],
       osds.osds.map((/** @type {any} */ osd) => [`osd.${osd.id}`, state(osd.state, osd.state === 'up'), bytes(osd.total_bytes), full(osd), osd.pgs,
         osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`,
-        hasOsds ? replace(osd.id, nodes, disks) : '']),
+        osd.machine && `${osd.device ?? ''} on ${osd.machine}`, hasOsds ? replace(osd.id, nodes, disks) : '']),
       'There are none: `cairn osd create` makes one.'),
+    'state' in balancer && h('p', { key: 'balancer' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`)),
     table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', ''],
       disks.map((/** @type {any} */ disk) => [`${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
         disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),

@@ -10,7 +10,8 @@ const GIB = 2 ** 30;
 const COPIES = 3;
 
 /** @param {any} data */
-export function storage({ me, status, pools, images }) {
+export function storage({ me, status, pools, images, df }) {
+  const writable = new Map(df.pools.map((/** @type {any} */ pool) => [pool.name, pool.writable_bytes]));
   const changes = (/** @type {string} */ pool) => may(me, `/pools/${pool}`);
   const own = pools.filter((/** @type {any} */ { name }) => changes(name));
   return [
@@ -18,9 +19,9 @@ export function storage({ me, status, pools, images }) {
       may(me, '/pools') && button('Create a pool', () => createPool(status)),
       own.length > 0 && button('Create an image', () => createImage(own, status)),
       own.length > 0 && button('Upload a file', () => uploadFile(own))),
-    table('Pools', ['Name', '>Copies', '>At least', '>Groups', '>Objects', '>Stored', '>With copies', 'For', ''],
+    table('Pools', ['Name', '>Copies', '>At least', '>Groups', '>Objects', '>Stored', '>With copies', '>Writable', 'For', ''],
       pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }) => [name, size, min_size, pg_num, stats?.objects,
-        bytes(stats?.stored_bytes), bytes(stats?.used_bytes), application, changes(name) ? button('Remove', () => removePool(name, images), name) : '']),
+        bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application, changes(name) ? button('Remove', () => removePool(name, images), name) : '']),
       'There are none.'),
     table('Images', ['Name', '>Size', '>Snapshots', 'Made from', ''],
       images.map((/** @type {any} */ image) => {

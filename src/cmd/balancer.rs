@@ -1,0 +1,40 @@
+//! `cairn balancer`.
+
+use super::session::block_on;
+use super::{Context, Format, act, print, print_json, table};
+use cairn_admin::Call;
+use cairn_admin::actions::balancer;
+use cairn_api::document::balancer::{Balancer, progress};
+
+/// Subcommands of `cairn balancer`.
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// Show what the balancer does, or why it waits
+    Status,
+    On(Call<balancer::On>),
+    Off(Call<balancer::Off>),
+}
+
+/// Runs a subcommand of `cairn balancer`.
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Status => status(context),
+        Command::On(call) => act(context, &call),
+        Command::Off(call) => act(context, &call),
+    }
+}
+
+fn status(context: &Context) -> anyhow::Result<()> {
+    let balancer = block_on(async { Ok(Balancer::read(&context.session().await?.mon).await?) })?;
+    if context.format == Format::Json {
+        return print_json(&balancer);
+    }
+    let fills = balancer.emptiest.zip(balancer.fullest);
+    let fills = fills.map(|(low, high)| format!("{:.1} to {:.1} % full", low * 100.0, high * 100.0));
+    print(&table(&[
+        ("state", format!("{}: {}", balancer.state, balancer.reason)),
+        ("OSDs", fills.unwrap_or_else(|| "unknown".to_owned())),
+        ("upmaps", balancer.upmaps.to_string()),
+        ("movement", balancer.movement.as_ref().map_or("none".to_owned(), progress)),
+    ]))
+}

@@ -1,0 +1,49 @@
+//! `cairn df`.
+
+use super::output::columns;
+use super::session::block_on;
+use super::text::bytes;
+use super::{Context, Format, print, print_json};
+use anyhow::Context as _;
+use cairn_api::document::osds::NO_STATISTICS;
+use cairn_api::document::space::{Loss, Space};
+
+/// Prints the space of each pool.
+pub fn run(context: &Context) -> anyhow::Result<()> {
+    let space = block_on(async {
+        let session = context.session().await?;
+        let digest = session.mon.digest().await?.context(NO_STATISTICS)?;
+        Space::new(&session.mon.osd_map().await?, &digest)
+    })?;
+    match context.format {
+        Format::Json => print_json(&space),
+        Format::Text => print(&text(&space)),
+    }
+}
+
+fn text(space: &Space) -> String {
+    let heals = |loss: &Loss| if loss.heals { "heals" } else { "cannot heal" }.to_owned();
+    let rows = space.pools.iter().map(|pool| {
+        [
+            Some(pool.name.clone()),
+            pool.stored_bytes.map(bytes),
+            pool.writable_bytes.map(bytes),
+            pool.limited_by.clone(),
+            pool.machine_loss.as_ref().map(heals),
+            pool.disk_loss.as_ref().map(heals),
+        ]
+        .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
+    });
+    let mut out = columns(["POOL", ">STORED", ">WRITABLE", "LIMIT", "MACHINE LOST", "DISK LOST"], rows);
+    out += &format!(
+        "\n{} of {} in use, with all replicas.\n",
+        bytes(space.used_bytes),
+        bytes(space.total_bytes)
+    );
+    for pool in &space.pools {
+        for loss in pool.machine_loss.iter().chain(&pool.disk_loss).filter(|loss| !loss.heals) {
+            out += &format!("{}: {}.\n", pool.name, loss.reason);
+        }
+    }
+    out
+}
