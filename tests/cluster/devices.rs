@@ -44,6 +44,10 @@ fn an_osd_is_created_beside_udev_and_again_after_an_interruption() {
     assert!(cluster.ok(&create).contains("osd.1"));
     wait_until_up(&cluster, 2);
     assert_eq!(cluster.status().unwrap()["osd"]["total"], 2);
+    let tree = cluster.json(&["osd", "tree"]);
+    let osd = tree.as_array().unwrap().iter().find(|node| node["id"] == 1).unwrap();
+    let rotates = tools::succeed("lsblk", &["--noheadings", "--output", "ROTA", &disk.0]).trim() == "1";
+    assert_eq!(osd["class"], if rotates { "hdd" } else { "ssd" });
     cluster.refused(&["store", "info", &disk.0], "is in use");
 
     // A store that has been in use is never taken for an incomplete one.

@@ -30,6 +30,7 @@ mod model;
 mod node;
 mod notices;
 mod operators;
+mod placement;
 mod power;
 mod programs;
 mod recovery;

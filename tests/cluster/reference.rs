@@ -32,6 +32,11 @@ const COMMANDS: &str = "
     osd unset noout
     osd reweight osd.0 0.9
     osd reweight osd.0 1
+    osd crush class ssd 0 1 2
+    osd crush rack r1 n1 --dry-run
+    osd crush weight osd.0 1GiB
+    osd crush get
+    osd crush set map.txt
     osd blocklist add session:7 --for 1m
     osd blocklist ls
     osd blocklist rm session:7
@@ -64,6 +69,7 @@ const COMMANDS: &str = "
     pool ls
     pool show second
     pool set second min_size 1
+    pool set second --class ssd
     object put second thing disk.raw
     object ls second
     object stat second thing
@@ -309,6 +315,9 @@ fn every_command_of_the_reference_runs_and_prints_what_it_says() {
             }
             cluster.json(&words)
         };
+        if line == "osd crush get" {
+            std::fs::write(cluster.path("map.txt"), json["map"].as_str().unwrap()).unwrap();
+        }
         if let Some(printed) = json["join"].as_str() {
             printed.clone_into(&mut token);
         }

@@ -1,8 +1,8 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, balancer, clone, cluster, config, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool,
-    rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
+    auth, balancer, clone, cluster, config, crush, image, mirror, mon, node, notify, osd, osd_disk, peer, pg,
+    pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -76,6 +76,7 @@ pub static ALL: &[Entry] = entries! {
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
     config: Set, Remove, Ratios;
+    crush: Class, Rack, SetWeight, Set;
     image: Create, Resize, Remove, Rename;
     mirror: Promote, Demote;
     mon: Add, Remove;

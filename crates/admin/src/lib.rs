@@ -7,7 +7,7 @@
 //! | requests as command lines and as JSON | `call` |
 //! | the actions, by subject | [`actions`], [`catalog`] |
 //! | what needs an image or a pool | [`dependants`] |
-//! | what commands and the API show | [`document`], [`versions`], [`placed`], [`table`] |
+//! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
 //! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
 //! | the directory of a cluster on this machine | [`local`] |
 //! | names, sizes and times as people write them | [`name`], [`text`] |
@@ -20,6 +20,7 @@ pub mod catalog;
 pub mod dependants;
 pub mod document;
 mod error;
+pub mod forecast;
 pub mod job;
 pub mod local;
 pub mod name;

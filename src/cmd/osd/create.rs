@@ -27,15 +27,15 @@ pub struct Args {
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     match args.all_empty_disks {
-        true => block_on(create_all(context, args.one.request.node.as_ref(), args.yes)),
+        true => block_on(create_all(context, &args.one.request, args.yes)),
         false => act(context, &args.one),
     }
 }
 
 /// Creates an OSD on each empty disk of one machine, or of all.
-async fn create_all(context: &Context, node: Option<&HostName>, yes: bool) -> anyhow::Result<()> {
+async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Result<()> {
     let session = context.session().await?;
-    let mut disks = list(&session, node).await?;
+    let mut disks = list(&session, like.node.as_ref()).await?;
     disks.retain(|(_, disk)| disk.content == Content::Empty);
     if disks.is_empty() {
         bail!("there is no empty disk: `cairn node disks` shows what is on each");
@@ -45,8 +45,9 @@ async fn create_all(context: &Context, node: Option<&HostName>, yes: bool) -> an
     }
     // All machines work at the same time.
     let created = join_all(disks.iter().map(async |(node, disk)| {
-        let call =
-            Call::<Create>::from_json(&json!({"node": node, "device": disk.path, "serial": disk.serial}))?;
+        let call = Call::<Create>::from_json(
+            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class}),
+        )?;
         context.admin(None).await?.carry_out(&call).await?.output.osd.context("no OSD was made")
     }));
     let (mut made, mut failed) = (Vec::new(), 0);

@@ -2,6 +2,7 @@
 
 mod blocklist;
 mod create;
+mod crush;
 pub mod df;
 mod ls;
 pub mod safe_to_stop;
@@ -38,6 +39,9 @@ pub enum Command {
     Scrub(Call<pg::ScrubOsd>),
     Set(Call<osd::Set>),
     Unset(Call<osd::Unset>),
+    /// Set device classes, racks and weights, or edit the whole CRUSH map
+    #[command(subcommand)]
+    Crush(crush::Command),
     /// Fence clients: OSDs do not serve them
     #[command(subcommand)]
     Blocklist(blocklist::Command),
@@ -61,6 +65,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Scrub(call) => act(context, &call),
         Command::Set(call) => act(context, &call),
         Command::Unset(call) => act(context, &call),
+        Command::Crush(command) => crush::run(context, command),
         Command::Blocklist(command) => blocklist::run(context, command),
     })
 }

@@ -1,5 +1,6 @@
 //! Gives OSDs their disks.
 
+use super::crush::{editable_map, parse_class, prepare};
 use super::node::{begin, job_on};
 use super::osd::parse_osd;
 use super::prelude::*;
@@ -7,7 +8,7 @@ use crate::document::machines::machines;
 use crate::local::DEFAULT_DIR;
 use crate::local::osd::{NewOsd, create};
 use crate::{Refused, job, task};
-use cairn_mon_api::{NewDisk, Output, Work};
+use cairn_mon_api::{CrushChange, NewDisk, Output, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
 use std::path::{Path, PathBuf};
@@ -77,6 +78,9 @@ pub struct Create {
     /// Host it stands on, for CRUSH [default: this machine; with `cairn up` n1 for osd.0, and so on]
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
+    /// Device class [default: hdd or ssd, as the disk says; none for a file]
+    #[arg(long, value_parser = parse_class)]
+    pub class: Option<String>,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -99,7 +103,7 @@ impl Action for Create {
         let Some(node) = &self.node else {
             let (device, serial, host) =
                 (self.device.as_ref().map(PathBuf::from), self.serial.clone(), self.host.clone());
-            let new = NewOsd { id, size_bytes: size, device, wipe, serial, host };
+            let new = NewOsd { id, size_bytes: size, device, wipe, serial, host, class: self.class.clone() };
             return made(create(&admin.session, &admin.layout()?, &new).await?);
         };
         check_is_disk(admin, node, self.device.as_ref()).await?;
@@ -117,12 +121,24 @@ impl Action for Create {
                 )));
             }
         };
+        if self.class.is_some() {
+            editable_map(admin).await?;
+        }
         let task = begin(admin, node, Work::CreateOsd { id, disk }).await?;
-        if !admin.waits() {
+        if !admin.waits() && self.class.is_none() {
             return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
         }
         match task::wait(&admin.session, task).await? {
-            Output::Osd(osd) => made(osd),
+            Output::Osd(osd) => {
+                if let Some(class) = &self.class {
+                    let failed =
+                        || format!("{osd} is made, but needs `cairn osd crush class {class} {}`", osd.0);
+                    prepare(admin, CrushChange::Class { osd, class: Some(class.clone()) })
+                        .await
+                        .with_context(failed)?;
+                }
+                made(osd)
+            }
             Output::Nothing | Output::Note(_) => bail!("task {task} made no OSD: update cairn on {node}"),
         }
     }

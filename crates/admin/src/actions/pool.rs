@@ -1,16 +1,28 @@
 //! Creates, changes and removes pools.
 
+use super::crush::{Manner, edit, refused};
+use super::pool_rule::RuleOptions;
 use super::prelude::*;
 use crate::Refused;
 use crate::dependants::{References, refuse};
 use crate::document::pools::{APPLICATION, NewPool};
+use crate::forecast::Forecast;
 use cairn_client::image::{self, check_unused};
-use cairn_mon_api::{PoolCommand, PoolSetting};
-use cairn_types::{Pool, PoolFlag, ShellWord};
+use cairn_mon::service::Refusal;
+use cairn_mon::service::osd::DEFAULT_SIZE;
+use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting};
+use cairn_types::{Level, Pool, PoolFlag, ShellWord};
 
 outputs! {
     /// A setting of a pool.
-    Setting { name: String, key: String, value: String }
+    Setting {
+        name: String,
+        key: String,
+        value: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schema(inline)]
+        forecast: Option<Forecast>,
+    }
 }
 
 /// Create a pool
@@ -28,8 +40,10 @@ pub struct Create {
     #[arg(long, value_name = "N")]
     pg_num: Option<u32>,
     /// CRUSH rule [default: the first one]
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["class", "failure_domain"])]
     rule: Option<String>,
+    #[command(flatten)]
+    placement: RuleOptions,
     /// Application that uses the pool
     #[arg(long, value_name = "NAME", default_value = APPLICATION)]
     application: String,
@@ -42,7 +56,11 @@ impl Action for Create {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Create { size, min_size, pg_num, .. } = *self;
-        let (name, rule, application) = (self.name.clone(), self.rule.clone(), self.application.clone());
+        let (name, application) = (self.name.clone(), self.application.clone());
+        let rule = match self.placement.is_given() {
+            true => Some(self.placement.create_for(admin, &name, size.unwrap_or(DEFAULT_SIZE)).await?),
+            false => self.rule.clone(),
+        };
         let reply = admin
             .change(Request::Pool(PoolCommand::Create { name, size, min_size, pg_num, rule, application }))
             .await?;
@@ -57,17 +75,23 @@ impl Action for Create {
 
 /// Change a setting of a pool
 ///
-/// Settings: size and min_size (copies), pg_num, rule, application, quota_bytes and quota_objects (0 for
-/// none), autoscale, nodelete, nopgchange and nosizechange (true or false), name, trash (time for which
-/// removed images can be restored, such as 7d; 0 deletes them at once).
+/// Settings: size and min_size (copies), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
+/// quota_objects (0 for none), autoscale, nodelete, nopgchange and nosizechange (true or false), name,
+/// trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the pool
     name: String,
     /// Name of the setting
-    key: String,
+    #[arg(requires = "value", required_unless_present_any = ["class", "failure_domain"])]
+    #[arg(conflicts_with_all = ["class", "failure_domain"])]
+    key: Option<String>,
     /// New value
-    value: String,
+    value: Option<String>,
+    #[command(flatten)]
+    placement: RuleOptions,
+    #[command(flatten)]
+    manner: Manner,
 }
 
 // A role on one pool does not suffice: its quota and its size bound what it takes from the others.
@@ -77,13 +101,26 @@ impl Action for Set {
     type Output = Setting;
 
     fn check(&self) -> anyhow::Result<()> {
-        if self.key == "trash" { Ok(()) } else { parse(&self.key, &self.value).map(drop) }
+        let Some((key, value)) = self.key.as_ref().zip(self.value.as_ref()) else { return Ok(()) };
+        let is_rule = key != "trash" && matches!(parse(key, value)?, PoolSetting::Rule(_));
+        if !is_rule && (self.manner.dry_run || self.manner.no_pin) {
+            return Err(invalid("--dry-run and --no-pin apply only to --class, --failure-domain and rule"));
+        }
+        Ok(())
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (name, key, value) = (self.name.clone(), self.key.clone(), self.value.clone());
+        let name = self.name.clone();
+        let Some((key, value)) = self.key.clone().zip(self.value.clone()) else {
+            return self.set_rule(admin).await;
+        };
+        if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_)))
+            && (self.manner.dry_run || admin.mon().osd_map().await?.levels.cluster > Level::FIRST)
+        {
+            return self.set_rule(admin).await;
+        }
         let understood = if key == "trash" {
-            text::time_in_words(self.set_trash(admin).await?)
+            text::time_in_words(self.set_trash(admin, &value).await?)
         } else {
             let setting = parse(&key, &value)?;
             admin
@@ -94,15 +131,36 @@ impl Action for Set {
                 _ => value.clone(),
             }
         };
-        done(format!("Set pool '{name}': {key} = {understood}."), Setting { name, key, value })
+        done(
+            format!("Set pool '{name}': {key} = {understood}."),
+            Setting { name, key, value, forecast: None },
+        )
     }
 }
 
 impl Set {
+    /// Gives the pool the rule that the value names, or that the options describe.
+    async fn set_rule(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, map) = (self.name.clone(), admin.mon().osd_map().await?);
+        let (pool, entry) =
+            map.pool_by_name(&name).ok_or_else(|| refused(Refusal::NoPool { pool: name.clone() }))?;
+        let (value, change) = match self.value.clone() {
+            Some(rule) => (rule.clone(), CrushChange::PoolRuleNamed { pool, rule }),
+            None => {
+                let rule = self.placement.applied_to(&map, entry)?;
+                (rule.name(), CrushChange::PoolRule { pool, rule })
+            }
+        };
+        let edited = edit(admin, self.manner, |_| Ok(vec![change.clone()])).await?;
+        let key = self.key.clone().unwrap_or_else(|| "rule".to_owned());
+        let text = edited.text(&format!("Set pool '{name}': {key} = {value}."));
+        done(text, Setting { name, key, value, forecast: Some(edited.forecast) })
+    }
+
     /// Sets how long removed images are kept. The pool itself has this setting, where clients of RBD look for it.
-    async fn set_trash(&self, admin: &Admin) -> anyhow::Result<Duration> {
-        let keep = text::parse_retention(&self.value)
-            .map_err(|why| invalid(format!("invalid trash '{}': {why}", self.value)))?;
+    async fn set_trash(&self, admin: &Admin, value: &str) -> anyhow::Result<Duration> {
+        let keep =
+            text::parse_retention(value).map_err(|why| invalid(format!("invalid trash '{value}': {why}")))?;
         let who = &admin.session.name;
         if admin.mon().osd_map().await?.auth.get(who).is_some_and(|entity| !entity.rights.is_operator()) {
             return Err(Refused::Forbidden(format!("{who} may not change pools: ask an operator")).into());
@@ -121,6 +179,7 @@ fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {
         "size" => PoolSetting::Size(copies()?),
         "min_size" => PoolSetting::MinSize(copies()?),
         "pg_num" => PoolSetting::PgNum(value.parse().map_err(|_| wanted("a number, such as 32"))?),
+        "pgp_num" => PoolSetting::PgpNum(value.parse().map_err(|_| wanted("a number, such as 32"))?),
         "rule" | "crush_rule" => PoolSetting::Rule(value.to_owned()),
         "application" => PoolSetting::Application(value.to_owned()),
         "quota_bytes" => PoolSetting::QuotaBytes(

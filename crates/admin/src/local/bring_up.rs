@@ -73,11 +73,11 @@ pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::
         };
         match store::look(&conf, osd, map)? {
             Found::Store => {}
-            Found::Nothing => store::make(&layout, &conf, map, osd, None).await?,
+            Found::Nothing => store::make(&layout, &conf, map, osd, None, None).await?,
             Found::HalfMade => {
                 let destroy = OsdCommand::Destroy { osd, confirmed: true };
                 session.mon.change(Request::Osd(destroy)).await?;
-                store::make(&layout, &conf, map, osd, None).await?;
+                store::make(&layout, &conf, map, osd, None, None).await?;
             }
             Found::Gone => {
                 eprintln!(

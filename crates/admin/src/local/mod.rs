@@ -1,6 +1,7 @@
 //! The directory of a cluster on this machine, as commands name it.
 
 pub mod bring_up;
+mod class;
 pub mod convert;
 pub mod device;
 pub mod disks;

@@ -35,6 +35,8 @@ pub struct NewOsd {
     pub serial: Option<String>,
     /// Host on which CRUSH has it. Default: this machine.
     pub host: Option<String>,
+    /// Device class. Default: that of the device.
+    pub class: Option<String>,
 }
 
 /// Creates an OSD and starts it.
@@ -161,7 +163,7 @@ async fn create_as(
     }
     let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
     let _creating = claimed.map_or_else(|| claim(layout, osd), Ok)?;
-    if let Err(error) = store::make(layout, &conf, map, osd, disk.as_ref()).await {
+    if let Err(error) = store::make(layout, &conf, map, osd, disk.as_ref(), new.class.as_deref()).await {
         let owner = Owner { fsid: conf.fsid, osd, uuid: None };
         if !is_refused(&error) && new.device.as_ref().is_some_and(|device| owner.is_on(device)) {
             // The directory stays, so that the next attempt knows the store.

@@ -93,6 +93,7 @@ pub async fn make(
     map: &OsdMap,
     osd: OsdId,
     disk: Option<&Disk>,
+    class: Option<&str>,
 ) -> anyhow::Result<()> {
     let Role::Osd(own) = &conf.role else { bail!("{} is not an OSD", conf.name) };
     let admin = ClientConf::load(&layout.client_conf())?;
@@ -115,7 +116,7 @@ pub async fn make(
             ..CreateOptions::default()
         },
         id: Some(osd),
-        class: None,
+        class: class.or_else(|| super::class::of_new(map, osd, &disk?.path)).map(str::to_owned),
         weight: None,
         location: own.location.clone().into_iter().collect(),
     };

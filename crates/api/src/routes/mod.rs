@@ -3,6 +3,7 @@
 mod actions;
 mod activity;
 mod blink;
+mod crush;
 mod downloads;
 mod figures;
 mod images;
@@ -51,6 +52,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = figures::add(routes);
     let routes = nodes::add(routes);
     let routes = blink::add(routes);
+    let routes = crush::add(routes);
     let routes = osds::add(routes);
     let routes = pools::add(routes);
     let routes = images::add(routes);

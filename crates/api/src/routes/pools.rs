@@ -43,6 +43,10 @@ struct CreatePool {
     pg_num: Option<u32>,
     /// Name of the CRUSH rule.
     rule: Option<String>,
+    /// Device class of its OSDs, instead of a rule.
+    class: Option<String>,
+    /// What no two replicas may share: `host`, `rack` or `osd`.
+    failure_domain: Option<String>,
     /// The application that uses it.
     application: Option<String>,
 }

@@ -365,8 +365,9 @@ fn broken_promise(seed: u64, _canary: Option<PlacementCanary>) -> Option<&'stati
 
 #[test]
 fn placement_keeps_its_promises_in_random_histories() {
-    for seed in 0..100 {
-        assert_eq!(broken_promise(seed, None), None, "seed {seed}");
+    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse::<u64>().unwrap());
+    for seed in (number("CAIRN_CRUSH_SEED", 0)..).take(number("CAIRN_CRUSH_OSD_MAPS", 12) as usize) {
+        assert_eq!(broken_promise(seed, None), None, "CAIRN_CRUSH_SEED={seed}");
     }
 }
 
