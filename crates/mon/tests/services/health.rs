@@ -352,6 +352,11 @@ fn pools_with_too_few_groups_copies_or_osds() {
     for (name, groups, few) in [("p4", 4, false), ("p1", 1, true)] {
         cluster.ok(pool(name, 3, groups));
         digest.pg_states = [(CLEAN, 32 + u64::from(groups))].into();
+        assert!(!codes(&read(&cluster, Some(&digest))).contains(&HealthCode::PoolTooFewPgs));
+        cluster.ok(Request::Pool(PoolCommand::Set {
+            name: name.to_owned(),
+            setting: PoolSetting::Autoscale(false),
+        }));
         let found = codes(&read(&cluster, Some(&digest))).contains(&HealthCode::PoolTooFewPgs);
         assert_eq!(found, few, "{groups}");
         let (name, confirm) = (name.to_owned(), name.to_owned());
