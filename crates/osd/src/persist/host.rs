@@ -25,6 +25,8 @@ const INCREMENT: u8 = b'd';
 /// Length of one piece of a map, bytes, below the store's limit of a value.
 const PIECE_BYTES: usize = 512 << 10;
 
+/// Bytes of increments in a message, which may also have a whole map.
+const BATCH_BYTES: usize = 1 << 20;
 /// Entries read at once during a start. Pieces of maps are the longest.
 const LOAD_STEP: usize = 64;
 
@@ -241,8 +243,16 @@ pub fn read_maps<D: Device>(
     let Some((first, newest)) = kept.chain() else { return Ok(MapBatch::default()) };
     let full = (have < first).then(|| read_map(engine, kept, FULL, first)).transpose()?;
     let epochs = (have.max(first).0 + 1..=newest.0).take(MAX_MAPS_PER_MESSAGE as usize);
-    let increments = epochs.map(|epoch| read_map(engine, kept, INCREMENT, Epoch(epoch)));
-    Ok(MapBatch { full, increments: increments.collect::<Result<_, _>>()?, oldest: first })
+    let (mut increments, mut bytes) = (Vec::new(), 0);
+    for epoch in epochs {
+        let change: OsdMapIncremental = read_map(engine, kept, INCREMENT, Epoch(epoch))?;
+        bytes += form::encode(&change).len();
+        if bytes > BATCH_BYTES && (full.is_some() || !increments.is_empty()) {
+            break;
+        }
+        increments.push(change);
+    }
+    Ok(MapBatch { full, increments, oldest: first })
 }
 
 fn read_map<D: Device, T: serde::de::DeserializeOwned>(

@@ -316,6 +316,8 @@ fn maps_that_exceed_a_record_together_are_stored_without_a_gap() {
         let (first, changes) = ask(&store, load_host).unwrap().maps.unwrap();
         assert_eq!((first.epoch, changes.len()), (Epoch(1), n + 1));
     }
+    let batch = ask(&store, move |engine| read_maps(engine, &writer.maps, Epoch(1))).unwrap();
+    assert_eq!(batch.increments.len(), 5, "more would not fit into a message");
 }
 
 #[test]
