@@ -12,6 +12,7 @@ mod disasters;
 mod documents;
 mod failures;
 mod full_index;
+mod growth;
 mod guards;
 mod guests;
 mod harness;

@@ -3,11 +3,11 @@
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
 //! previous release.
 
+use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::served::Served;
-use crate::harness::tools::run;
 use crate::harness::vm::{processes, signal};
-use crate::harness::{is_clean, report_time, soon};
+use crate::harness::{is_clean, soon};
 use crate::migration::{create, next};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -16,9 +16,6 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Two programs, in a directory in which each machine can have a link to one.
@@ -77,47 +74,6 @@ fn reload(host: &Host) {
     std::thread::sleep(Duration::from_millis(200));
     host.switch_on();
     soon("the agent runs", || !processes(host, "node run").is_empty());
-}
-
-/// fio writes an image and verifies it, again and again, until it is dropped.
-struct Fio {
-    stop: Arc<AtomicBool>,
-    thread: Option<JoinHandle<Duration>>,
-}
-
-impl Fio {
-    fn start(served: &Served) -> Self {
-        let (stop, uri) = (Arc::new(AtomicBool::new(false)), format!("--uri={}", served.uri()));
-        let stopped = stop.clone();
-        let round = move |seed: u32| {
-            let job = "--name=verify --ioengine=nbd --rw=randwrite --bs=4k --size=2M --iodepth=4 --rate_iops=100 \
-                       --verify=crc32c --verify_fatal=1 --verify_state_save=0 --output-format=json";
-            let seed = format!("--randseed={seed}");
-            let output = run("fio", &job.split_whitespace().chain([uri.as_str(), &seed]).collect::<Vec<_>>());
-            let text = String::from_utf8(output.stdout).unwrap();
-            assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-            let job = &serde_json::from_str::<Value>(&text[text.find('{').unwrap()..]).unwrap()["jobs"][0];
-            assert_eq!((&job["error"], &job["read"]["total_ios"]), (&json!(0), &json!(512)), "{job}");
-            let longest = ["read", "write"].map(|kind| job[kind]["lat_ns"]["max"].as_u64().unwrap());
-            Duration::from_nanos(longest[0].max(longest[1]))
-        };
-        let rounds =
-            move || (1..).take_while(|n| *n == 1 || !stopped.load(Relaxed)).map(round).max().unwrap();
-        Fio { stop, thread: Some(std::thread::spawn(rounds)) }
-    }
-
-    /// Ends the load, and reports the longest time that a request took.
-    fn stop(mut self, during: &str) {
-        self.stop.store(true, Relaxed);
-        let longest = self.thread.take().unwrap().join().expect("fio finds no error");
-        report_time(&format!("the longest I/O pause {during}"), longest);
-    }
-}
-
-impl Drop for Fio {
-    fn drop(&mut self) {
-        self.stop.store(true, Relaxed);
-    }
 }
 
 /// Runs `cairn upgrade`, kills it at each step that it has not told before, and runs it again. Returns the steps.

@@ -20,7 +20,7 @@ tests_of() {
     root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
-    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
+    fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"

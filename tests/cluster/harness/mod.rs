@@ -8,7 +8,7 @@
 //! | the clusters that a release has left | `released` |
 //! | an image served by `cairn nbd serve` | `served` |
 //! | an NBD client that shows each reply to the test | `nbd` |
-//! | a load that checks the content of all blocks and measures outages | `load` |
+//! | a load that checks the content of all blocks and measures outages | `load`, `fio` |
 //! | the mgr's metrics | `metrics` |
 //! | servers that get notices | `sinks` |
 //! | times in which this machine stands still | `stalls` |
@@ -23,6 +23,7 @@ pub mod cd;
 pub mod cpio;
 pub mod debian;
 mod directory;
+pub mod fio;
 pub mod guest;
 pub mod hosts;
 pub mod load;
