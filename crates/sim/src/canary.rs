@@ -1,6 +1,7 @@
 //! Deliberate bugs, by name. Each must be found; otherwise the checkers are blind.
 
 use crate::shape::Profile;
+use cairn_mon::monitor::PlacementCanary;
 use cairn_paxos::Canary as Log;
 use cairn_pg::Canary as Group;
 use cairn_store::Canary as Store;
@@ -25,11 +26,15 @@ pub enum Canary {
     TakeLockWithoutBlocklist,
     /// A client that finds the image lock free uses a map that may lack the fence of an earlier owner.
     TakeLockWithOldMap,
+    /// A bug in how the monitors keep groups placed.
+    Placement(PlacementCanary),
+    /// The balancer makes moves that gain nothing.
+    NoHysteresis,
 }
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 26] = [
+    pub const ALL: [(&'static str, Canary); 38] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -56,6 +61,18 @@ impl Canary {
         ("trim-ahead-of-map", Canary::Pg(Group::TrimAheadOfMap)),
         ("forget-kept-clones", Canary::Pg(Group::ForgetKeptClones)),
         ("discards-are-free", Canary::Pg(Group::DiscardsAreFree)),
+        ("child-starts-empty", Canary::Pg(Group::ChildStartsEmpty)),
+        ("stray-does-not-split", Canary::Pg(Group::StrayDoesNotSplit)),
+        ("parent-keeps-objects", Canary::Pg(Group::ParentKeepsObjects)),
+        ("child-lacks-past", Canary::Pg(Group::ChildLacksPast)),
+        ("child-lacks-leases", Canary::Pg(Group::ChildLacksLeases)),
+        ("child-lacks-missing", Canary::Pg(Group::ChildLacksMissing)),
+        ("child-lacks-requests", Canary::Pg(Group::ChildLacksRequests)),
+        ("upmap-survives-move", Canary::Placement(PlacementCanary::UpmapSurvivesMove)),
+        ("accepts-stale-plan", Canary::Placement(PlacementCanary::AcceptsStalePlan)),
+        ("accepts-stale-crush", Canary::Placement(PlacementCanary::AcceptsStaleCrush)),
+        ("upmap-not-inherited", Canary::Placement(PlacementCanary::UpmapNotInherited)),
+        ("no-hysteresis", Canary::NoHysteresis),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -73,6 +90,17 @@ impl Canary {
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
+            Canary::Placement(_)
+            | Canary::NoHysteresis
+            | Canary::Pg(
+                Group::ChildStartsEmpty
+                | Group::StrayDoesNotSplit
+                | Group::ParentKeepsObjects
+                | Group::ChildLacksPast
+                | Group::ChildLacksLeases
+                | Group::ChildLacksMissing
+                | Group::ChildLacksRequests,
+            ) => Profile::Growth,
             _ => Profile::Narrow,
         }
     }

@@ -1,6 +1,7 @@
 //! The plan of a run: the faults, their times, and the operator's actions. It is drawn from the seed before
 //! the run, as data, so that it can be shortened and printed.
 
+mod growth;
 mod monitors;
 
 use crate::network::{HostId, Weather};
@@ -8,6 +9,7 @@ use crate::rng::Rng;
 use crate::shape::{Profile, Shape};
 use crate::timeline::Instant;
 use cairn_types::OsdId;
+pub use growth::{Edit, Growth};
 pub use monitors::{Ambush, WhichMon};
 use std::fmt;
 
@@ -209,6 +211,8 @@ pub enum Deed {
     RemoveMon(WhichMon),
     /// Changes a setting this many times in a row. Each change takes a slot of the monitors' log.
     Configure(u32),
+    /// Splits or moves groups.
+    Grow(Growth),
 }
 
 /// A step and its time.
@@ -251,6 +255,7 @@ impl Step {
             Step::Operator(Deed::AddMon(_)) => "monitor added",
             Step::Operator(Deed::RemoveMon(_)) => "monitor removed",
             Step::Operator(Deed::Configure(_)) => "settings",
+            Step::Operator(Deed::Grow(growth)) => growth.kind(),
             Step::PauseLeader { .. } => "leader paused",
             Step::Ambush(ambush) => ambush.kind(),
         }
@@ -261,7 +266,7 @@ impl Step {
 pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
     let rng = &mut Rng::fork(seed, "plan");
     let per_minute = match profile {
-        Profile::Narrow => rng.between(30, 90),
+        Profile::Narrow | Profile::Growth => rng.between(30, 90),
         Profile::Monitors => rng.between(60, 150),
         Profile::Light => rng.between(6, 20),
         Profile::Heavy => rng.between(15, 60),
@@ -276,6 +281,9 @@ pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
             Planned { at, step: draw_step(rng, profile, shape) }
         })
         .collect();
+    if profile == Profile::Growth {
+        growth::add_splits(rng, &mut plan);
+    }
     plan.sort_by_key(|planned| planned.at);
     keep_what_is_survivable(&mut plan, shape);
     plan
@@ -315,6 +323,8 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Images => return draw_images(rng, shape, process, for_ms),
         Profile::Full | Profile::Ageing => return draw_full(rng, shape, osd, process, for_ms),
         Profile::Wide => return draw_wide(rng, shape, osd, process, for_ms),
+        Profile::Growth if rng.permille(550) => return growth::draw(rng, shape, osd),
+        Profile::Growth => return draw_narrow(rng, shape, osd, process, for_ms),
         Profile::Light | Profile::Heavy => {}
     }
     match rng.below(if profile == Profile::Light { 90 } else { 124 }) {

@@ -2,7 +2,7 @@
 
 use crate::network::HostId;
 use crate::rng::Rng;
-use cairn_types::OsdId;
+use cairn_types::{OsdId, PoolId};
 
 /// Size of a store's data region, large enough not to get full.
 pub const DATA_BYTES: u64 = 38 << 20;
@@ -35,11 +35,13 @@ pub enum Profile {
     Wide,
     /// A tight index, which a guest fills with snapshots, writes and discards. Faults are those of `Full`.
     Ageing,
+    /// Two pools on unequal disks of two classes. Groups split, CRUSH is edited, and the mgr balances.
+    Growth,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 8] = [
+    pub const ALL: [Profile; 9] = [
         Profile::Narrow,
         Profile::Monitors,
         Profile::Light,
@@ -48,6 +50,7 @@ impl Profile {
         Profile::Full,
         Profile::Wide,
         Profile::Ageing,
+        Profile::Growth,
     ];
 }
 
@@ -64,8 +67,9 @@ impl std::str::FromStr for Profile {
             "full" => Ok(Profile::Full),
             "wide" => Ok(Profile::Wide),
             "ageing" => Ok(Profile::Ageing),
+            "growth" => Ok(Profile::Growth),
             _ => Err(format!(
-                "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide or ageing"
+                "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing or growth"
             )),
         }
     }
@@ -82,6 +86,7 @@ impl std::fmt::Display for Profile {
             Profile::Full => "full",
             Profile::Wide => "wide",
             Profile::Ageing => "ageing",
+            Profile::Growth => "growth",
         })
     }
 }
@@ -182,6 +187,8 @@ pub struct Shape {
     pub ageing: Option<Ageing>,
     /// Whether a mgr reports the state of OSDs and groups to the monitors.
     pub mgr: bool,
+    /// Whether there are a second pool, weights and classes, and the mgr splits and moves groups.
+    pub grows: bool,
     /// Whether OSDs compare all copies about once a minute, instead of weekly.
     pub scrubs: bool,
     /// Time during which clients send operations and faults happen, in milliseconds.
@@ -224,6 +231,7 @@ impl Shape {
             // One store per copy.
             Profile::Full | Profile::Ageing => ([1, 3][rng.below(2) as usize], 3),
             Profile::Heavy => ([1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize], rng.between(3, 12)),
+            Profile::Growth => ([1, 1, 3][rng.below(3) as usize], rng.between(4, 6)),
             Profile::Wide => (3, rng.between(60, 66)),
         };
         // There are more OSDs than hosts: some hosts have two or three.
@@ -268,6 +276,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 ageing: None,
+                grows: false,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(12_000, 20_000),
@@ -293,6 +302,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 ageing: None,
+                grows: false,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(12_000, 20_000),
@@ -322,6 +332,7 @@ impl Shape {
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 ageing: None,
+                grows: false,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(30_000, 50_000),
@@ -350,6 +361,7 @@ impl Shape {
                 index_bytes: 8 << 30,
                 bulk: Some(Bulk::draw(rng)),
                 ageing: None,
+                grows: false,
                 mgr: false,
                 scrubs: true,
                 busy_ms: rng.between(20_000, 30_000),
@@ -359,12 +371,13 @@ impl Shape {
             Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
             Profile::Images => rng.between(2, 3) as u16,
+            Profile::Growth => u16::from(rng.permille(150)),
         };
         let others = if profile == Profile::Images { 0 } else { rng.between(1, 3) as u16 };
         let size = if rng.permille(800) { 3 } else { 2 };
         let min_size = if size == 3 && rng.permille(150) { 1 } else { 2 };
         let draw = rng.below(4) as usize;
-        Shape {
+        let shape = Shape {
             hosts,
             mons: mons as u16,
             osds: osds as u16,
@@ -385,6 +398,7 @@ impl Shape {
             index_bytes: if profile == Profile::Images { 4 * INDEX_BYTES } else { INDEX_BYTES },
             bulk: None,
             ageing: None,
+            grows: false,
             mgr: profile == Profile::Heavy && Rng::fork(seed, "mgr").permille(500),
             scrubs: true,
             busy_ms: match profile {
@@ -392,6 +406,21 @@ impl Shape {
                 Profile::Images => rng.between(60_000, 120_000),
                 _ => rng.between(8_000, 20_000),
             },
+        };
+        if profile != Profile::Growth {
+            return shape;
+        }
+        Shape {
+            pg_num: rng.between(1, 3) as u32,
+            clients: 2 + lockers,
+            readers: u16::from(rng.permille(500)),
+            blocks: 1,
+            uneven_bytes: DATA_BYTES / 12,
+            mgr: true,
+            grows: true,
+            scrubs: rng.permille(300),
+            busy_ms: rng.between(8_000, 13_000),
+            ..shape
         }
     }
 
@@ -420,6 +449,11 @@ impl Shape {
             scrubs: upgrades_at.is_some(),
             ..Shape::draw(seed, Profile::Full)
         }
+    }
+
+    /// The pool of a client's object. The second one is made first, so that clients find both.
+    pub(crate) fn pool_of(&self, main: PoolId, number: u32) -> PoolId {
+        PoolId(main.0 - i64::from(self.grows && number % 4 == 3))
     }
 
     /// The host of an OSD.

@@ -64,4 +64,16 @@ canaries! {
     trim_ahead_of_map: "trim-ahead-of-map", 1;
     forget_kept_clones: "forget-kept-clones", 1;
     discards_are_free: "discards-are-free", 17;
+    child_starts_empty: "child-starts-empty", 1;
+    stray_does_not_split: "stray-does-not-split", 1;
+    parent_keeps_objects: "parent-keeps-objects", 1;
+    child_lacks_past: "child-lacks-past", 1;
+    child_lacks_leases: "child-lacks-leases", 1;
+    child_lacks_missing: "child-lacks-missing", 1;
+    child_lacks_requests: "child-lacks-requests", 1;
+    upmap_survives_move: "upmap-survives-move", 1;
+    accepts_stale_plan: "accepts-stale-plan", 1;
+    accepts_stale_crush: "accepts-stale-crush", 1;
+    upmap_not_inherited: "upmap-not-inherited", 1;
+    no_hysteresis: "no-hysteresis", 1;
 }

@@ -45,6 +45,7 @@ fn cluster_with(mons: u16) -> Shape {
         index_bytes: INDEX_BYTES,
         bulk: None,
         ageing: None,
+        grows: false,
         mgr: false,
         scrubs: true,
         busy_ms: 25_000,

@@ -76,6 +76,7 @@ ranges! {
     light_seeds_hold: Light, 1..=20;
     seeds_of_monitors_hold: Monitors, 1..=30;
     image_seeds_hold: Images, 1..=10;
+    growth_seeds_hold: Growth, 1..=20;
     full_seeds_hold: Full, 1..=10;
     ageing_seeds_hold: Ageing, 1..=8;
     ageing_seeds_with_a_growing_index_hold: Ageing, 96..=103;

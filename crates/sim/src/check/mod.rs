@@ -2,6 +2,7 @@
 
 pub mod image;
 pub mod journal;
+mod placement;
 pub mod register;
 
 use crate::timeline::Instant;
@@ -213,6 +214,7 @@ impl Checks {
         if let Some((newest, before)) = self.maps.last_key_value()
             && *newest < map.epoch
         {
+            placement::check(Some(before).filter(|_| newest.next() == map.epoch), map)?;
             for (&osd, old, new) in before.osds.changes(&map.osds) {
                 let (was_up, is_up) = (old.is_some_and(|info| info.up), new.is_some_and(|info| info.up));
                 if was_up != is_up {
@@ -249,6 +251,11 @@ impl Checks {
     /// The newest state version that any monitor has reached.
     pub fn newest_version(&self) -> Option<u64> {
         self.states.last_key_value().map(|(version, _)| *version)
+    }
+
+    /// The newest OSD map that any monitor has reached.
+    pub fn newest_map(&self) -> Option<&OsdMap> {
+        self.maps.values().next_back()
     }
 
     /// The newest OSD map epoch that any monitor has reached.

@@ -326,6 +326,7 @@ impl World {
         } else {
             (Asked::ReadJournal(number), OpKind::Read { offset: 0, len: JOURNAL_BYTES_MAX }, Payload::none())
         };
+        let pool = self.shape.pool_of(pool, number);
         Some(client.submit(object(pool, "journal", number), vec![op.into()], data, asked, sent))
     }
 
@@ -416,6 +417,7 @@ impl World {
         } else {
             (Asked::Read(blocks), vec![OpKind::Read { offset, len }.into()], Payload::none())
         };
+        let pool = self.shape.pool_of(pool, number);
         Some(client.submit(object(pool, "object", number), ops, data, asked, sent))
     }
 

@@ -74,8 +74,12 @@ impl World {
             return Some(format!("{osd} is not up"));
         }
         let clean = self.led().filter(|stats| stats.epoch == epoch && stats.state.clean).count();
-        if clean != self.shape.pg_num as usize {
+        let pools = self.checks.newest_map().into_iter().flat_map(|map| map.pools.values());
+        if clean != pools.map(|pool| pool.pg_num as usize).sum::<usize>() {
             return Some(format!("{clean} groups are clean; {}", self.group_states()));
+        }
+        if let Some(why) = self.growth_unsettled() {
+            return Some(why);
         }
         self.untrimmed().map(|(pgid, osd)| format!("{pgid} on {osd} may have objects of removed snapshots"))
     }
@@ -115,7 +119,7 @@ impl World {
         self.osds.values().any(|node| node.hurt) && self.led().any(|stats| stats.unfound > 0)
     }
 
-    fn cores(&self) -> impl Iterator<Item = (OsdId, &Osd)> {
+    pub(super) fn cores(&self) -> impl Iterator<Item = (OsdId, &Osd)> {
         self.osds.iter().filter_map(|(osd, node)| Some((*osd, node.core.as_ref()?)))
     }
 
@@ -158,6 +162,11 @@ impl World {
                     Err(_) if self.osds.get(&osd).is_some_and(|node| node.hurt) => continue,
                     Err(why) => return self.fail(Kind::Safety, format!("{pgid} on {osd}: {why}")),
                 };
+                if self.shape.grows
+                    && let Err(why) = self.check_share(osd, pgid)
+                {
+                    return self.fail(Kind::Safety, format!("{pgid} on {osd}: {why}"));
+                }
                 if let Some(left) = copy.keys().find(|name| is_of_image(name)) {
                     let why = format!("{left} is left in {pgid} on {osd}, although its image was removed");
                     return self.fail(Kind::Safety, why);
@@ -223,7 +232,7 @@ impl World {
     }
 
     /// Queries a store and waits for the answer, outside of virtual time.
-    fn answer_now(&mut self, osd: OsdId, pgid: PgId, query: Query) -> Result<QueryAnswer, String> {
+    pub(super) fn answer_now(&mut self, osd: OsdId, pgid: PgId, query: Query) -> Result<QueryAnswer, String> {
         let node = self.osds.get_mut(&osd).ok_or("there is no such OSD")?;
         let engine = node.disk.engine().ok_or("the store is not open")?;
         let mut answering = Answering::new(pgid, query);

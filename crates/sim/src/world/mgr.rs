@@ -2,12 +2,14 @@
 //! its connections are not tested here.
 
 use super::{Ev, World};
+use crate::canary::Canary;
 use crate::plan::Proc;
 use cairn_core::{Core, Now};
 use cairn_mgr::core::{Balancing, Effect, Event, Mgr};
 use cairn_mon::monitor::{Event as MonEvent, Monitor};
 use cairn_mon_api::DaemonNews;
 use cairn_types::{EntityAddr, OsdReport};
+use std::time::Duration;
 
 /// Time between two ticks.
 const TICK_MS: u64 = 1_000;
@@ -17,7 +19,16 @@ impl World {
     pub(super) fn begin_mgr(&mut self) {
         if self.shape.mgr {
             let addr = EntityAddr { socket: ([10, 0, 0, 0], 9_000).into(), nonce: 1 };
-            self.mgr = Some(Mgr::new(NAME, addr).with_balancing(Balancing::off()));
+            let balancing = Balancing {
+                is_enabled: self.shape.grows,
+                interval: Duration::from_secs(1),
+                steady_for: Duration::from_secs(2),
+                pgs_per_osd: 4,
+                canary: (self.canary == Some(Canary::NoHysteresis))
+                    .then_some(cairn_mgr::core::Canary::NoHysteresis),
+                ..Balancing::default()
+            };
+            self.mgr = Some(Mgr::new(NAME, addr).with_balancing(balancing));
             self.line.after_us(TICK_MS * 1_000, Ev::MgrTick);
         }
     }
@@ -51,7 +62,9 @@ impl World {
             let news = match effect {
                 Effect::Beacon => DaemonNews::MgrBeacon { name: NAME.to_owned(), addr },
                 Effect::Digest(digest) => DaemonNews::Digest { mgr: NAME.to_owned(), digest },
-                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) | Effect::Request(_) => {
+                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) => continue,
+                Effect::Request(request) => {
+                    self.demand(request);
                     continue;
                 }
             };

@@ -14,6 +14,7 @@
 //! | clients with large, crowded and hostile operations | `bulk` |
 //! | clients of images: the image code in virtual time | `image` |
 //! | the operator: set-up, actions, clean-up | `operator` |
+//! | splits, upmaps and edits of CRUSH | `growth` |
 //! | faults from the plan | `fault` |
 //! | checks of the state, for verdicts | `judge` |
 
@@ -23,6 +24,7 @@ mod bulk;
 mod client;
 mod disk;
 mod fault;
+mod growth;
 mod image;
 mod judge;
 mod log;
@@ -234,6 +236,8 @@ enum Ev {
     },
     /// The operator repeats its request.
     OperatorAsks,
+    /// The operator sends a request that was prepared earlier.
+    Demand(Box<cairn_mon_api::Request>),
     /// A step of the plan is due.
     Step(usize),
     Undo(fault::Undo),
@@ -271,6 +275,7 @@ impl Ev {
             | Ev::ClientRenew { .. }
             | Ev::Strike { .. }
             | Ev::OperatorAsks
+            | Ev::Demand(_)
             | Ev::MgrTick
             | Ev::Step(_)
             | Ev::Undo(_)
@@ -450,6 +455,7 @@ impl World {
             Ev::ClientRenew { client, life } => self.client_renew(client, life),
             Ev::Strike { process, down_ms } => self.strike(process, down_ms),
             Ev::OperatorAsks => self.ask_next(),
+            Ev::Demand(request) => self.demand(*request),
             Ev::MgrTick => self.mgr_tick(),
             Ev::Step(at) => self.step(at),
             Ev::Undo(undo) => self.undo(undo),

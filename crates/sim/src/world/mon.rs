@@ -136,6 +136,9 @@ impl World {
                 if let Some(Canary::Paxos(canary)) = canary {
                     monitor.set_canary(Some(canary));
                 }
+                if let Some(Canary::Placement(canary)) = canary {
+                    monitor.set_placement_canary(Some(canary));
+                }
                 mon.monitor = Some(monitor);
                 self.tell_mon(n, Event::Tick);
             }

@@ -43,6 +43,8 @@ pub(super) struct Operator {
     /// Open tasks. The first is being carried out.
     queue: VecDeque<Demand>,
     tickets: u64,
+    /// Version of the CRUSH map when the current request was sent.
+    crush_version: u32,
 }
 
 impl World {
@@ -51,6 +53,18 @@ impl World {
         self.operator.session = Some(session);
         for osd in self.osds.keys().copied().collect::<Vec<_>>() {
             self.create_osd(osd);
+        }
+        if self.shape.grows {
+            let (name, application) = ("second".to_owned(), "rbd".to_owned());
+            let (size, min_size, pg_num) = (Some(2), Some(2), Some(1));
+            self.demand(Request::Pool(PoolCommand::Create {
+                name,
+                size,
+                min_size,
+                pg_num,
+                rule: None,
+                application,
+            }));
         }
         self.demand(Request::Pool(PoolCommand::Create {
             name: POOL.to_owned(),
@@ -78,8 +92,8 @@ impl World {
         self.demand(Request::Osd(OsdCommand::Create {
             uuid: uuid(osd, incarnation),
             id: Some(osd),
-            class: None,
-            weight: Weight::ONE,
+            class: self.shape.grows.then(|| ["ssd", "ssd", "hdd"][osd.0 as usize % 3].to_owned()),
+            weight: Weight(Weight::ONE.0 / 8 * if self.shape.grows { 12 - osd.0 as u32 } else { 8 }),
             location: location.map(|(kind, name)| (kind.to_owned(), name)).into(),
         }));
     }
@@ -112,6 +126,7 @@ impl World {
 
     pub(super) fn ask_next(&mut self) {
         let Some(demand) = self.operator.queue.front() else { return };
+        self.operator.crush_version = self.checks.newest_map().map_or(0, |map| map.crush.version);
         self.operator.tickets += 1;
         let ticket = Ticket(self.operator.tickets);
         let event = match *demand {
@@ -168,7 +183,15 @@ impl World {
         match outcome {
             Outcome::Read(reading) => return self.operator_read(*reading),
             Outcome::Changed(reply) => {
-                self.operator.queue.pop_front();
+                if let Some(Demand::Change(Request::Osd(OsdCommand::CrushEdit(edit)))) =
+                    self.operator.queue.pop_front()
+                    && edit.version < self.operator.crush_version
+                {
+                    self.fail(
+                        Kind::Safety,
+                        format!("an edit of CRUSH version {} has overwritten a later one", edit.version),
+                    );
+                }
                 match reply {
                     Reply::Osd { osd } => {
                         if let Some(node) = self.osds.get_mut(&osd) {
@@ -176,7 +199,7 @@ impl World {
                         }
                         self.start(Proc::Osd(osd));
                     }
-                    Reply::Pool { pool, .. } => {
+                    Reply::Pool { pool, .. } if !self.shape.grows || pool.0 > 1 => {
                         self.pool = Some(pool);
                         for n in 0..self.shape.clients {
                             self.start(Proc::Client(n));
@@ -231,6 +254,7 @@ impl World {
                 Request::Cluster(ClusterCommand::Block { who, addr: None, for_ms: BLOCK_MS })
             }
             Deed::Replace(osd) => return self.replace_disk(*osd),
+            Deed::Grow(growth) => return self.grow(growth).unwrap_or_default(),
             Deed::AddMon(host) => return self.demand_all([Demand::AddMon(*host)]),
             Deed::RemoveMon(which) => return self.demand_all([Demand::RemoveMon(*which)]),
             Deed::Configure(times) => {

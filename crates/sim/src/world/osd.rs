@@ -50,6 +50,8 @@ pub(super) struct OsdProc {
     pub known: bool,
     /// Number of disks that the OSD has had. It is part of the store's id.
     pub disks: u8,
+    /// An incarnation that is about to be killed. Its effects are void.
+    pub dying_life: Option<u64>,
     wake_at: Option<u64>,
     wake_generation: u64,
     tickets: BTreeMap<Ticket, MonitorTag>,
@@ -87,6 +89,7 @@ impl World {
                         hurt: false,
                         known: false,
                         disks: 1,
+                        dying_life: None,
                         wake_at: None,
                         wake_generation: 0,
                         tickets: BTreeMap::new(),
@@ -149,6 +152,11 @@ impl World {
         }
         // The index has 1.4 MB. Four logs of the usual least length fill it, and there may be eight.
         config.log_entries_least = 256;
+        if self.shape.grows {
+            config.report_interval_ms = 1_000;
+            // Logs of different lengths, which are trimmed within seconds.
+            (config.pg.log_min_entries, config.pg.log_max_entries) = (8 << (osd.0 % 3), 64 << (osd.0 % 3));
+        }
         if self.shape.scrubs {
             // A week in little more than a minute.
             (config.scrub_after_ms, config.scrub_within_ms) = (10_000, 60_000);
@@ -303,6 +311,7 @@ impl World {
         }
         let life = node.life;
         self.compare_map(osd);
+        self.interrupt_split(osd, &mut effects);
         for effect in effects {
             self.log.say(at, Some(Proc::Osd(osd)), || format!("  → {effect:?}"));
             self.carry_out_osd(osd, life, effect);
