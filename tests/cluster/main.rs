@@ -43,6 +43,7 @@ mod scrub;
 mod servicing;
 mod shutdown;
 mod snapshots;
+mod splits;
 mod stopped;
 mod transfer;
 mod ui;

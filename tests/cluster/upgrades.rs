@@ -7,7 +7,7 @@ use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::served::Served;
 use crate::harness::vm::{processes, signal};
-use crate::harness::{is_clean, soon};
+use crate::harness::{Cluster, is_clean, soon};
 use crate::migration::{create, next};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -320,4 +320,16 @@ fn the_power_fails_while_the_level_rises() {
     n1.wait_for("the cluster is whole", |status| {
         is_clean(status) && status["health"]["status"] == "HEALTH_OK"
     });
+}
+
+#[test]
+#[ignore = "needs the previous release: ./test --long upgrade"]
+fn a_pool_of_the_previous_release_splits() {
+    let (programs, cluster) = (Programs::of_release(), Cluster::new());
+    crate::splits::fill(&cluster, &programs.old);
+    cluster.ok(&["down"]);
+    cluster.ok(&["up", "--detach"]);
+    cluster.refused(&["pool", "set", "p", "pg_num", "64"], "upgrade finish");
+    soon("the level is raised", || cluster.run(&["upgrade", "finish"]).status.success());
+    crate::splits::split(&cluster);
 }
