@@ -415,7 +415,7 @@ impl Shape {
             clients: 2 + lockers,
             readers: u16::from(rng.permille(500)),
             blocks: 1,
-            uneven_bytes: DATA_BYTES / 12,
+            uneven_bytes: 3 << 20,
             mgr: true,
             grows: true,
             scrubs: rng.permille(300),
