@@ -44,10 +44,13 @@ pub(super) fn with_certificate(
 pub(super) fn identity(env: &impl Env, layout: &Layout) -> Result<Identity, NodeError> {
     let conf = ClientConf::load(&layout.client_conf())?;
     let stored = conf.load_identity()?;
-    if is_valid(env, &conf.identity)? {
+    let Ok(ca) = key::load(layout) else { return Ok(stored) };
+    // The others may have finished the replacement, and refuse the former CA.
+    let is_outdated = !ca.chain_pem().is_empty()
+        && !stored.is_issued_by(ca.certificate_pem()).map_err(CreateError::from)?;
+    if !is_outdated && is_valid(env, &conf.identity)? {
         return Ok(stored);
     }
-    let Ok(ca) = key::load(layout) else { return Ok(stored) };
     let certificate = ca.certify(stored.name(), &stored.public_key(), provisional_validity(env));
     with_certificate(&conf.identity, ca.certificate_pem(), &certificate.map_err(CreateError::from)?)
 }

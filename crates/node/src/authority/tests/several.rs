@@ -180,3 +180,19 @@ fn an_expired_certificate_is_not_taken_for_one_of_the_next_ca() {
     let expired = Identity::try_from(&expired).unwrap();
     assert_eq!([old, new].map(|ca| expired.is_issued_by(ca.certificate_pem()).unwrap()), [true, false]);
 }
+
+#[test]
+fn a_signer_with_the_new_key_is_accepted_before_it_has_renewed() {
+    let dir = tempfile::tempdir().unwrap();
+    let (layout, ..) = first(&dir, 1);
+    let (old, now) = (read_ca(&layout).unwrap(), SystemTime::now());
+    let new = old.successor(now).unwrap();
+    key::store(&layout, &new).unwrap();
+    for ca in [old, new.without_predecessors()] {
+        let peer = Identity::try_from(&ca.issue(&name("mon.n2"), Validity::from_now(now)).unwrap()).unwrap();
+        assert_eq!(
+            peer.verify(&own::identity(&System, &layout).unwrap(), now).unwrap().name,
+            name("client.n1")
+        );
+    }
+}
