@@ -77,6 +77,11 @@ impl Backlog {
         self.due.take_if(|due| due.insert(snap) && due.len() > DUE_MAX);
     }
 
+    /// Lets the next pass visit the entries of all removed snapshots.
+    pub fn add_all(&mut self) {
+        self.due = None;
+    }
+
     /// Records that this pass leaves an entry of the snapshot undone.
     pub fn retry(&mut self, snap: SnapId, after_ms: u64) {
         self.add(snap);

@@ -26,6 +26,8 @@ impl Osd {
         let Some(parent) = self.groups.get_mut(&pgid) else { return };
         let Some(Split { children, effects }) = parent.pg.split(first_pg_num, pg_num) else { return };
         let map = parent.map.clone();
+        // Entries that wait for the deletion of their clone would stay if a child deletes it.
+        parent.backlog.add_all();
         // Its page may have clones of the children.
         self.trims.end_turn(pgid, self.now.steady);
         for pg in children {
