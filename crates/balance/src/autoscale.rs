@@ -64,10 +64,7 @@ impl Model<'_> {
     fn spread(&self, pool: &Pool<'_>) -> impl Iterator<Item = (usize, f64)> {
         let scope = &self.scopes[pool.scope];
         let per_byte = f64::from(pool.entry.size) / scope.capacity;
-        scope
-            .targets
-            .iter()
-            .map(move |&(osd, _)| (osd as usize, (self.osd(osd).capacity * per_byte).min(1.0)))
+        scope.targets.iter().map(move |&osd| (osd as usize, (self.osd(osd).capacity * per_byte).min(1.0)))
     }
 
     fn wanted_pg_num(&self, pool: &Pool<'_>, target: f64, budgets: &[f64]) -> u32 {

@@ -42,8 +42,10 @@ impl Osd {
 /// What pools with the same rule and size have in common.
 pub(crate) struct Scope<'a> {
     pub rule: &'a RuleCheck,
-    /// OSDs that can receive replicas, each with the index of its failure domain.
-    pub targets: Vec<(i32, usize)>,
+    /// OSDs that can receive replicas.
+    pub targets: Vec<i32>,
+    /// The index of each target's failure domain, by OSD id.
+    pub domain_of: Vec<Option<usize>>,
     pub domains: usize,
     /// Sum over the targets; at least 1.
     pub capacity: f64,
@@ -139,15 +141,14 @@ impl<'a> Model<'a> {
     }
 
     fn add_scope(&mut self, rule: &'a RuleCheck) -> usize {
-        let mut domains = BTreeMap::new();
-        let with_domain = |osd| {
+        let targets: Vec<i32> = rule.osds().filter(|osd| self.map.is_up(OsdId(*osd))).collect();
+        let (mut domains, mut domain_of) = (BTreeMap::new(), vec![None; self.osds.len()]);
+        for &osd in &targets {
             let next = domains.len();
-            (osd, *domains.entry(rule.domain(osd)).or_insert(next))
-        };
-        let targets: Vec<_> =
-            rule.osds().filter(|osd| self.map.is_up(OsdId(*osd))).map(with_domain).collect();
-        let capacity = targets.iter().map(|(osd, _)| self.osd(*osd).capacity).sum::<f64>().max(1.0);
-        self.scopes.push(Scope { rule, targets, domains: domains.len(), capacity });
+            domain_of[osd as usize] = Some(*domains.entry(rule.domain(osd)).or_insert(next));
+        }
+        let capacity = targets.iter().map(|osd| self.osd(*osd).capacity).sum::<f64>().max(1.0);
+        self.scopes.push(Scope { rule, targets, domain_of, domains: domains.len(), capacity });
         self.scopes.len() - 1
     }
 

@@ -58,15 +58,12 @@ impl Model<'_> {
         for _ in 0..FIT_STEPS {
             let weight = |osd: i32| self.osd(osd).capacity * appeal[osd as usize];
             let sum = |scope: &Scope<'_>, of: &dyn Fn(i32) -> f64| {
-                scope.targets.iter().map(|(osd, _)| of(*osd)).sum::<f64>()
+                scope.targets.iter().map(|osd| of(*osd)).sum::<f64>()
             };
             let mut fill = vec![0.0; self.osds.len()];
             for (scope, demand) in self.scopes.iter().zip(demands) {
                 let per_appeal = demand * scope.capacity / sum(scope, &weight);
-                scope
-                    .targets
-                    .iter()
-                    .for_each(|&(osd, _)| fill[osd as usize] += per_appeal * appeal[osd as usize]);
+                scope.targets.iter().for_each(|&osd| fill[osd as usize] += per_appeal * appeal[osd as usize]);
             }
             let mean = |scope| {
                 sum(scope, &|osd| weight(osd) * fill[osd as usize])
@@ -90,12 +87,10 @@ impl Model<'_> {
                 }
             }
         }
-        let scale = |targets: &[(i32, usize)]| {
-            let used = targets
-                .iter()
-                .filter_map(|(osd, _)| stats.get(&OsdId(*osd)))
-                .map(|stat| stat.used_bytes as f64);
-            let reported: f64 = targets.iter().map(|(osd, _)| reported[*osd as usize]).sum();
+        let scale = |targets: &[i32]| {
+            let used =
+                targets.iter().filter_map(|osd| stats.get(&OsdId(*osd))).map(|stat| stat.used_bytes as f64);
+            let reported: f64 = targets.iter().map(|osd| reported[*osd as usize]).sum();
             if reported > 0.0 { used.sum::<f64>() / reported } else { 1.0 }
         };
         let scales: Vec<f64> = self.scopes.iter().map(|scope| scale(&scope.targets)).collect();

@@ -14,6 +14,9 @@ const LIFT_GAIN_MIN: f64 = 0.002;
 /// PGs below this share of their OSD's mean stay. Moving them would gain little, and skew a pool that is still small.
 const SIZE_MIN: f64 = 1.0 / 16.0;
 
+/// OSDs by their load. The bits of a float that is not negative sort like its value.
+type ByLoad = BTreeSet<(u64, i32)>;
+
 #[derive(Clone, Copy)]
 struct Move {
     pg: usize,
@@ -23,16 +26,19 @@ struct Move {
 
 impl Round<'_> {
     pub(crate) fn move_replicas(&mut self) {
-        // The bits of a float that is not negative sort like its value.
         let key = |round: &Self, osd: i32| (round.model.osd(osd).load().max(0.0).to_bits(), osd);
-        let mut sources: BTreeSet<_> = (0..self.model.osds.len() as i32).map(|osd| key(self, osd)).collect();
+        let mut all: ByLoad = (0..self.model.osds.len() as i32).map(|osd| key(self, osd)).collect();
+        let mut sources = all.clone();
         let mut is_paced = false;
         while let Some((_, from)) = sources.pop_last().filter(|_| !self.is_full()) {
             // Once a fuller OSD has to wait, emptier ones must not use up the budget.
-            let Some(best) = self.best_move(from, is_paced) else { continue };
+            let Some(best) = self.best_move(&all, from, is_paced) else { continue };
             if self.can_afford(best) {
                 sources.remove(&key(self, best.to));
+                all.remove(&key(self, best.to));
+                all.remove(&key(self, from));
                 self.carry_out(best);
+                all.extend([key(self, best.to), key(self, from)]);
                 sources.insert(key(self, best.to));
             } else {
                 is_paced = true;
@@ -78,7 +84,7 @@ impl Round<'_> {
     }
 
     /// The move away from an OSD that leaves its target emptiest.
-    fn best_move(&self, from: i32, only_misplaced: bool) -> Option<Move> {
+    fn best_move(&self, all: &ByLoad, from: i32, only_misplaced: bool) -> Option<Move> {
         let mut by_scope: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
         for &index in &self.model.osd(from).pgs {
             let pg = &self.model.pgs[index];
@@ -91,31 +97,42 @@ impl Round<'_> {
             true => self.model.osd(from).load() * (1.0 - GAIN_MIN),
             false => f64::INFINITY,
         };
-        let targets = by_scope.iter().filter_map(|(scope, pgs)| self.best_target(from, *scope, pgs, limit));
+        let targets =
+            by_scope.iter().filter_map(|(scope, pgs)| self.best_target(all, from, *scope, pgs, limit));
         let (_, to) = targets.min_by(|a, b| a.0.total_cmp(&b.0))?;
         self.best_pg(from, to, by_scope.into_values().flatten(), limit)
     }
 
     /// The emptiest OSD that can take one of these PGs and stay below `limit`, with its load afterwards.
-    fn best_target(&self, from: i32, scope: usize, pgs: &[usize], limit: f64) -> Option<(f64, i32)> {
+    fn best_target(
+        &self,
+        all: &ByLoad,
+        from: i32,
+        scope: usize,
+        pgs: &[usize],
+        limit: f64,
+    ) -> Option<(f64, i32)> {
         let scope = &self.model.scopes[scope];
         let smallest = pgs.iter().map(|pg| self.model.pgs[*pg].projected).fold(f64::INFINITY, f64::min);
         // An oversized rack has thousands of empty OSDs that can take nothing. One of them answers for all.
         let mut is_closed = vec![false; scope.domains];
         let (mut best, mut lowest, mut set) = (None, limit, Vec::new());
-        for &(to, domain) in &scope.targets {
+        for &(before, to) in all {
+            if f64::from_bits(before) >= lowest {
+                break;
+            }
+            let Some(domain) = scope.domain_of[to as usize].filter(|domain| !is_closed[*domain]) else {
+                continue;
+            };
             let load = self.model.osd(to).load_with(smallest);
-            if load >= lowest || is_closed[domain] || to == from {
+            if load >= lowest || to == from {
                 continue;
             }
-            let mut legal = pgs
-                .iter()
-                .map(|&pg| Move { pg, from, to })
-                .filter(|one| self.is_legal(*one, &mut set))
-                .peekable();
-            is_closed[domain] = legal.peek().is_none();
-            if legal.any(|one| self.fits(one, limit)) {
+            let mut moves = pgs.iter().map(|&pg| Move { pg, from, to });
+            if moves.clone().any(|one| self.fits(one, limit) && self.is_legal(one, &mut set)) {
                 (best, lowest) = (Some((load, to)), load);
+            } else {
+                is_closed[domain] = !moves.any(|one| self.is_legal(one, &mut set));
             }
         }
         best
@@ -133,9 +150,10 @@ impl Round<'_> {
             let towards_crush = i32::from(pg.by_crush.contains(&to)) - i32::from(pg.by_crush.contains(&from));
             (-self.added_copies(*one), surplus[pg.pool].max(0.0_f64).to_bits(), towards_crush, pg.has_upmap)
         };
-        let mut set = Vec::new();
-        let moves = pgs.map(|pg| Move { pg, from, to });
-        moves.filter(|one| self.fits(*one, limit) && self.is_legal(*one, &mut set)).max_by_key(rank)
+        let moves = pgs.map(|pg| Move { pg, from, to }).filter(|one| self.fits(*one, limit));
+        let mut ranked: Vec<_> = moves.map(|one| (rank(&one), one)).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, one)| one).rfind(|one| self.is_legal(*one, &mut Vec::new()))
     }
 
     fn fits(&self, one: Move, limit: f64) -> bool {
