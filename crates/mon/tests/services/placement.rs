@@ -226,6 +226,13 @@ fn a_pool_gets_groups_for_the_osds_of_its_class() {
 }
 
 #[test]
+fn an_osd_that_is_out_keeps_the_failure_domain_that_its_pool_needs() {
+    let mut cluster = Cluster::usual();
+    cluster.ok(Request::Osd(OsdCommand::Out { osds: vec![OsdId(0)] }));
+    cluster.says(place(0, "n2"), "pool 'vms' could not place all copies");
+}
+
+#[test]
 fn no_request_takes_the_place_of_a_copy_away() {
     let mut cluster = Cluster::usual();
     let weight = |osd, weight| CrushChange::Weight { osd: OsdId(osd), weight: Weight(weight) };

@@ -7,7 +7,7 @@ use crate::monitor::PlacementCanary;
 use cairn_crush::layout::Layout;
 use cairn_crush::{CrushMap, Scratch};
 use cairn_mon_api::{CrushChange, CrushEdit, Reply};
-use cairn_types::{OsdId, OsdMap, PgId, PoolId};
+use cairn_types::{OsdId, OsdInfo, OsdMap, PgId, PoolId, Weight};
 use cairn_wire::ErrorCode;
 
 /// Returns the map that the monitors would make of an edit, or their refusal.
@@ -98,8 +98,31 @@ pub(super) fn conclude(
     pin: bool,
     work: &mut usize,
 ) -> Result<(), Refusal> {
-    let (old, new, scratch) = (upmap::layout(before)?, upmap::layout(map)?, &mut Scratch::new());
-    let groups = |pool: PoolId, count: u32| (0..count).map(move |seed| PgId { pool, seed });
+    let (old, new) = (upmap::layout(before)?, upmap::layout(map)?);
+    check_placeable(map, &old, &new, work)?;
+    // A pool that lacks replicas because an OSD is out must be able to heal when that returns.
+    if map.osds.values().any(|info| info.weight != Weight::ONE) {
+        check_placeable(map, &with_all_in(before)?, &with_all_in(map)?, work)?;
+    }
+    if pin {
+        let pgs = before.pools.iter().flat_map(|(&id, pool)| groups(id, pool.pg_num));
+        *work += upmap::pin(&old, &new, map, pgs);
+    }
+    Ok(())
+}
+
+fn groups(pool: PoolId, count: u32) -> impl Iterator<Item = PgId> {
+    (0..count).map(move |seed| PgId { pool, seed })
+}
+
+fn with_all_in(map: &OsdMap) -> Result<Layout, Refusal> {
+    let osds =
+        map.osds.iter().map(|(&osd, info)| (osd, OsdInfo { weight: Weight::ONE, ..info.clone() })).collect();
+    upmap::layout(&OsdMap { osds, ..map.clone() })
+}
+
+fn check_placeable(map: &OsdMap, old: &Layout, new: &Layout, work: &mut usize) -> Result<(), Refusal> {
+    let scratch = &mut Scratch::new();
     for (&id, pool) in &map.pools {
         // CRUSH itself is asked: it also gives up on very unequal weights, and on hosts outside the failure domains.
         let sample = pool.pgp_num.min((MAX_PGS_EXAMINED / 4 / map.pools.len()) as u32);
@@ -108,16 +131,12 @@ pub(super) fn conclude(
             groups(id, sample).map(|pg| layout.by_crush(pg, scratch).len()).sum()
         };
         let most = |layout: &Layout| layout.rule(id).map_or(0, |rule| rule.most_copies());
-        let (size, found) = (usize::from(pool.size), placed(&new));
+        let (size, found) = (usize::from(pool.size), placed(new));
         // If all weights in a bucket are 0, CRUSH takes its first item all the same.
-        let is_weightless = most(&new) == 0 && most(&old) > 0;
-        if is_weightless || found < sample as usize * size && found < placed(&old) {
-            return Err(unplaceable(&pool.name, size, most(&new)));
+        let is_weightless = most(new) == 0 && most(old) > 0;
+        if is_weightless || found < sample as usize * size && found < placed(old) {
+            return Err(unplaceable(&pool.name, size, most(new)));
         }
-    }
-    if pin {
-        let pgs = before.pools.iter().flat_map(|(&id, pool)| groups(id, pool.pg_num));
-        *work += upmap::pin(&old, &new, map, pgs);
     }
     Ok(())
 }
