@@ -67,12 +67,12 @@ canaries! {
     child_starts_empty: "child-starts-empty", 1;
     stray_does_not_split: "stray-does-not-split", 1;
     parent_keeps_objects: "parent-keeps-objects", 1;
-    child_lacks_past: "child-lacks-past", 1;
-    child_lacks_leases: "child-lacks-leases", 1;
-    child_lacks_missing: "child-lacks-missing", 1;
-    child_lacks_requests: "child-lacks-requests", 1;
-    upmap_survives_move: "upmap-survives-move", 1;
-    accepts_stale_plan: "accepts-stale-plan", 1;
+    child_lacks_past: "child-lacks-past", 81;
+    child_lacks_leases: "child-lacks-leases", 582;
+    child_lacks_missing: "child-lacks-missing", 53;
+    child_lacks_requests: "child-lacks-requests", 39;
+    upmap_survives_move: "upmap-survives-move", 16;
+    accepts_stale_plan: "accepts-stale-plan", 13;
     accepts_stale_crush: "accepts-stale-crush", 1;
     upmap_not_inherited: "upmap-not-inherited", 1;
     no_hysteresis: "no-hysteresis", 1;

@@ -154,6 +154,10 @@ impl World {
         config.log_entries_least = 256;
         if self.shape.grows {
             config.report_interval_ms = 1_000;
+            if self.shape.readers > 0 && self.shape.mons > 1 {
+                // Long enough to outlast the detection of a lost primary and a split.
+                config.pg.lease_ms = 6_000;
+            }
             // Logs of different lengths, which are trimmed within seconds.
             (config.pg.log_min_entries, config.pg.log_max_entries) = (8 << (osd.0 % 3), 64 << (osd.0 % 3));
         }
