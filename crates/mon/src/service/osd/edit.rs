@@ -116,8 +116,7 @@ fn groups(pool: PoolId, count: u32) -> impl Iterator<Item = PgId> {
 }
 
 fn with_all_in(map: &OsdMap) -> Result<Layout, Refusal> {
-    let osds =
-        map.osds.iter().map(|(&osd, info)| (osd, OsdInfo { weight: Weight::ONE, ..info.clone() })).collect();
+    let osds = map.osds.iter().map(|(&osd, info)| (osd, OsdInfo { weight: Weight::ONE, ..*info })).collect();
     upmap::layout(&OsdMap { osds, ..map.clone() })
 }
 
