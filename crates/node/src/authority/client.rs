@@ -154,7 +154,7 @@ pub(super) async fn renew(env: &impl Env, layout: &Layout) -> Result<Vec<EntityN
     Ok(renewed)
 }
 
-/// What a hypervisor or another cluster stores after [`extend`].
+/// What a hypervisor or another cluster stores after a renewal.
 #[derive(Clone, Debug)]
 pub struct Extended {
     /// The CA certificates to trust from now on.
