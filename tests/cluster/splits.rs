@@ -9,23 +9,20 @@ use std::process::Command;
 
 const IMAGE_LEN: u32 = 16 << 20;
 
-fn content() -> Vec<u8> {
-    (0..IMAGE_LEN / 4).flat_map(u32::to_le_bytes).collect()
-}
-
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
 /// Lets a program make a cluster with an image that was overwritten after its snapshot, and a clone of that.
 pub fn fill(cluster: &Cluster, program: &Path) {
-    std::fs::write(cluster.path("data"), content()).unwrap();
     for line in [
         "up --detach --mons 1 --osds 4 --osd-size 2GiB",
         "pool rm vms --confirm vms",
         "pool create p --pg-num 32",
         "image create p/load --size 1MiB --object-size 4KiB",
-        "image import data p/base --object-size 32KiB",
+        "image create p/base --size 16MiB --object-size 32KiB",
+        "bench image p/base --workload write --block-size 32KiB --ops 512",
+        "image export p/base first",
         "image snap create p/base@first",
         "image snap protect p/base@first",
         "image clone p/base@first p/clone",
@@ -61,7 +58,7 @@ pub fn split(cluster: &Cluster) {
     let recovered = || cluster.of_osds("cairn_osd_recovery_bytes_total").values().sum::<f64>();
     let check_images = || {
         let export = |image| cluster.run(&["image", "export", image, "-"]).stdout;
-        assert!(export("p/base@first") == content());
+        assert!(export("p/base@first") == std::fs::read(cluster.path("first")).unwrap());
         assert!(export("p/base") == std::fs::read(cluster.path("base")).unwrap());
         assert!(export("p/clone") == std::fs::read(cluster.path("clone")).unwrap());
     };
