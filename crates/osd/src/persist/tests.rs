@@ -301,7 +301,10 @@ fn increment(epoch: u32) -> OsdMapIncremental {
 #[test]
 fn maps_that_exceed_a_record_together_are_stored_without_a_gap() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open(&made(&dir));
+    // As an OSD has it at the level with upmaps.
+    let options = OpenOptions { stops_at_refusal: true, ..OpenOptions::default() };
+    let store = Store::open(&made(&dir), &options, QueueKind::Auto).unwrap();
+    ask(&store, |engine| engine.upgrade()).unwrap();
     store.commit(create_host(&superblock(None))).unwrap();
     let large = |epoch| OsdMapIncremental {
         crush: Some(CrushBlob::new(epoch, vec![7; 200 << 10])),
