@@ -1,7 +1,7 @@
 //! The mgr core. It receives the OSDs' reports without delay and talks to the leading monitor directly, since
 //! its connections are not tested here.
 
-use super::{Ev, World};
+use super::{Ev, Kind, World};
 use crate::canary::Canary;
 use crate::plan::Proc;
 use cairn_core::{Core, Now};
@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// Time between two ticks.
 const TICK_MS: u64 = 1_000;
+/// Most requests of the mgr after the last fault: several for each group that a run can have.
+const CALM_PLANS_MAX: u32 = 80;
 const NAME: &str = "x";
 
 impl World {
@@ -64,6 +66,13 @@ impl World {
                 Effect::Digest(digest) => DaemonNews::Digest { mgr: NAME.to_owned(), digest },
                 Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) => continue,
                 Effect::Request(request) => {
+                    self.calm_plans += u32::from(self.calm);
+                    if self.calm_plans > CALM_PLANS_MAX {
+                        return self.fail(
+                            Kind::Liveness,
+                            format!("the mgr has not come to rest after {CALM_PLANS_MAX} plans"),
+                        );
+                    }
                     self.demand(request);
                     continue;
                 }

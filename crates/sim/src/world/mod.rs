@@ -301,6 +301,8 @@ pub struct World {
     clients: BTreeMap<u16, ClientProc>,
     operator: Operator,
     mgr: Option<Mgr>,
+    /// Requests of the mgr since the faults ended.
+    calm_plans: u32,
     /// Events that wait for paused processes.
     paused: BTreeMap<Proc, VecDeque<Ev>>,
     pool: Option<PoolId>,
@@ -358,6 +360,7 @@ impl World {
             clients: BTreeMap::new(),
             operator: Operator::default(),
             mgr: None,
+            calm_plans: 0,
             paused: BTreeMap::new(),
             pool: None,
             image_is_gone: false,
