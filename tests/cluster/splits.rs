@@ -2,7 +2,7 @@
 
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
-use crate::harness::{Cluster, SOON, soon, tools};
+use crate::harness::{Cluster, SOON, tools};
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -38,10 +38,10 @@ pub fn fill(cluster: &Cluster, program: &Path) {
     }
 }
 
-fn wait_for_groups(cluster: &Cluster, count: usize, state: &str) {
-    soon(&format!("{count} PGs are {state}"), || {
-        let groups = cluster.json(&words("pg ls --pool p"));
-        groups.as_array().unwrap().iter().filter(|pg| pg["state"].as_str().unwrap().contains(state)).count()
+fn wait_for_groups(cluster: &Cluster, count: u64, state: &str) {
+    cluster.wait_for(&format!("{count} PGs are {state}"), SOON, |status| {
+        let states = status["pg"]["states"].as_object().unwrap().iter();
+        states.filter(|(name, _)| name.contains(state)).filter_map(|(_, pgs)| pgs.as_u64()).sum::<u64>()
             == count
     });
 }
