@@ -110,7 +110,7 @@ pub struct Config {
     pub measure_interval_ms: u64,
     /// Age from which on an operation counts as slow, milliseconds. Ceph's value.
     pub slow_op_ms: u64,
-    /// Epochs between two maps that are stored whole. Rebuilding a map applies at most this many changes.
+    /// Epochs between two maps that are stored whole, while half of the index is free.
     pub full_map_interval: u32,
 }
 

@@ -181,6 +181,11 @@ impl Fullness {
         }
     }
 
+    /// Whether optional entries of the index would soon take the space of clients' writes.
+    pub fn is_index_half_full(&self) -> bool {
+        self.usage.index.used_bytes > self.usage.index.total_bytes / 2
+    }
+
     fn left_below(&self, most: Amount) -> FreeSpace {
         let Usage { data, index, .. } = self.usage;
         let used = Amount { data: data.used_bytes, index: index.used_bytes };

@@ -81,6 +81,12 @@ impl Maps {
         map.check().map_err(|fault| MapsError::Bad { epoch: map.epoch, why: fault.to_string() })
     }
 
+    /// Epochs between two whole maps while space is short. Nothing is trimmed while a group is unclean; with this
+    /// interval, the number of whole maps grows only with the logarithm of the epochs.
+    pub fn sparse_interval(&self) -> u32 {
+        self.fulls.last().map_or(0, |newest| newest.0.saturating_sub(self.oldest().0) / 4)
+    }
+
     /// Accepts the new maps of a batch. If it starts with a whole map, all earlier epochs are forgotten.
     pub fn take(&mut self, batch: MapBatch, full_map_interval: u32) -> Result<Taken, MapsError> {
         let mut taken = Taken::default();

@@ -407,7 +407,8 @@ impl Osd {
         self.oldest_needed = self.oldest_needed.max(batch.oldest);
         let (before, map_before) = (self.maps.epoch(), self.maps.current().cloned());
         let oldest_before = self.maps.oldest();
-        let taken = match self.maps.take(batch, self.config.full_map_interval) {
+        let sparse = if self.fullness.is_index_half_full() { self.maps.sparse_interval() } else { 0 };
+        let taken = match self.maps.take(batch, self.config.full_map_interval.max(sparse)) {
             Ok(taken) => taken,
             Err(MapsError::Gap) => return self.out.push(Effect::Subscribe { have: before }),
             Err(error) => return self.stop(bad_map(error)),

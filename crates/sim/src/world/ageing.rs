@@ -30,8 +30,6 @@ const SLACK_BYTES: u64 = 96 << 10;
 
 /// Share of the index's limit below which clients can write. Logs alone may take 45 %.
 const WRITABLE_PERCENT: u64 = 65;
-/// The same if dense maps take up to half of it. Writes are refused from 75 % on.
-const WRITABLE_WITH_DENSE_MAPS_PERCENT: u64 = 70;
 
 /// What the guest remembers across its restarts.
 #[derive(Default)]
@@ -178,17 +176,13 @@ impl World {
 
     /// The reason why the guest's space has not come back, if it has not.
     pub(super) fn guest_unsettled(&self) -> Option<String> {
-        let most = if self.shape.ageing?.has_dense_maps {
-            WRITABLE_WITH_DENSE_MAPS_PERCENT
-        } else {
-            WRITABLE_PERCENT
-        };
+        self.shape.ageing?;
         if !self.guest.has_left {
             return Some("the guest has not removed its objects".to_owned());
         }
         let (osd, percent) =
             self.osds.iter().map(|(osd, node)| (*osd, node.disk.index_percent())).max_by_key(|of| of.1)?;
-        (percent > most).then(|| format!("the index of {osd} is {percent} % full"))
+        (percent > WRITABLE_PERCENT).then(|| format!("the index of {osd} is {percent} % full"))
     }
 }
 
