@@ -112,3 +112,13 @@ fn the_crush_map_is_edited_by_commands_and_as_text() {
     refused("pool set fast pg_num 4", "cannot be lowered");
     cluster.wait_until_clean(SOON);
 }
+
+#[test]
+fn a_crush_map_is_read_as_editors_save_it() {
+    let cluster = cluster();
+    let text = format!("\u{feff}{}", cluster.ok(&words("osd crush get")).replace('\n', "\r\n"));
+    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+        std::fs::write(cluster.path("map"), bytes).unwrap();
+        assert!(cluster.ok(&words("osd crush set map --dry-run")).contains("No data moves"));
+    }
+}

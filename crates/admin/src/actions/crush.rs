@@ -6,14 +6,13 @@ use crate::call::Content;
 use crate::document::crush::Crush;
 use crate::forecast::Forecast;
 use cairn_crush::binary;
-use cairn_crush::text::{MAX_TEXT_BYTES, compile};
+use cairn_crush::text::compile;
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::edit::preview;
 use cairn_mon_api::{CrushChange, CrushEdit, OsdCommand};
 use cairn_mon_client::CallError;
 use cairn_types::{Level, OsdId, OsdMap, Weight};
 use cairn_wire::ErrorCode;
-use std::io::Read;
 
 /// Attempts of an edit while others change the map, for example by creating OSDs.
 const ATTEMPTS_MAX: usize = 8;
@@ -218,12 +217,6 @@ pub struct Set {
     manner: Manner,
 }
 
-fn read_text(path: &std::path::Path) -> anyhow::Result<String> {
-    let text = std::fs::File::open(path)
-        .and_then(|file| std::io::read_to_string(file.take(MAX_TEXT_BYTES as u64 + 1)));
-    text.with_context(|| format!("cannot read {} as text", path.display()))
-}
-
 impl Action for Set {
     const COMMAND: &str = "osd crush set";
     const RIGHT: &str = OSDS;
@@ -232,7 +225,8 @@ impl Action for Set {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         // The map has the rules of all pools.
         admin.require(POOLS, None)?;
-        let text = admin.read(Some(&self.map), read_text)?.map(|text| text.0).unwrap_or_default();
+        let text =
+            admin.read(Some(&self.map), cairn_files::text::read)?.map(|text| text.0).unwrap_or_default();
         let crush = compile(&text).map_err(|error| invalid(format!("invalid CRUSH map: {error}")))?;
         let expected = self.if_version.or(Crush::version_in(&text)).ok_or_else(|| {
             invalid(
