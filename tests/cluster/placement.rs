@@ -122,3 +122,18 @@ fn a_crush_map_is_read_as_editors_save_it() {
         assert!(cluster.ok(&words("osd crush set map --dry-run")).contains("No data moves"));
     }
 }
+
+#[test]
+fn an_osd_gets_another_host_only_by_force() {
+    let cluster = cluster();
+    let get = || cluster.ok(&words("osd crush get"));
+    let text = get();
+    let swapped =
+        text.replace("item osd.0", "@").replace("item osd.1", "item osd.0").replace('@', "item osd.1");
+    for edited in [text.replace("n1", "n9"), swapped] {
+        std::fs::write(cluster.path("map"), edited).unwrap();
+        cluster.refused(&words("osd crush set map"), "changes the host of osd.0");
+    }
+    assert_eq!(get(), text);
+    assert_eq!(cluster.json(&words("osd crush set map --force"))["applied"], true);
+}

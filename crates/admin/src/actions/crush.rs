@@ -5,14 +5,16 @@ use super::prelude::*;
 use crate::call::Content;
 use crate::document::crush::Crush;
 use crate::forecast::Forecast;
-use cairn_crush::binary;
+use cairn_balance::space::machines;
 use cairn_crush::text::compile;
+use cairn_crush::{CrushMap, binary};
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::edit::preview;
 use cairn_mon_api::{CrushChange, CrushEdit, OsdCommand};
 use cairn_mon_client::CallError;
 use cairn_types::{Level, OsdId, OsdMap, Weight};
 use cairn_wire::ErrorCode;
+use std::collections::BTreeSet;
 
 /// Attempts of an edit while others change the map, for example by creating OSDs.
 const ATTEMPTS_MAX: usize = 8;
@@ -213,8 +215,17 @@ pub struct Set {
     /// Version that the cluster's map must still have [default: that in the first line of the text]
     #[arg(long, value_name = "N")]
     if_version: Option<u32>,
+    /// Allow the map to change the host of an OSD
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     manner: Manner,
+}
+
+/// Each OSD, with the name of each host that it is below.
+fn hosts_of_osds(crush: &CrushMap) -> BTreeSet<(OsdId, String)> {
+    let hosts = machines(crush);
+    hosts.iter().flat_map(|(host, osds)| osds.iter().map(|osd| (OsdId(*osd), host.clone()))).collect()
 }
 
 impl Action for Set {
@@ -244,6 +255,14 @@ impl Action for Set {
             if let Some(osd) = map.osds.keys().find(|osd| crush.parents_of(osd.0).next().is_none()) {
                 return Err(invalid(format!(
                     "{osd} is in no bucket of the map; to empty it, give it weight 0"
+                )));
+            }
+            let (before, after) = (hosts_of_osds(&binary::decode(map.crush.bytes())?), hosts_of_osds(&crush));
+            if !self.force
+                && let Some((osd, _)) = before.symmetric_difference(&after).next()
+            {
+                return Err(invalid(format!(
+                    "the map changes the host of {osd}, so one machine could get several copies of the same data; give --force if the new host is right"
                 )));
             }
             Ok(vec![CrushChange::Replace { bytes: binary::encode(&crush).map_err(invalid)?.into() }])
