@@ -7,8 +7,8 @@ use cairn_types::{Epoch, MapFault, OsdMap, OsdMapIncremental, SharedMap};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Bytes of upmaps, temporary sets and CRUSH maps in one batch of increments. An OSD stores a batch and a full map in
-/// one transaction, which holds 4 MiB.
+/// Bytes of upmaps, temporary sets and CRUSH maps in one batch of increments. It bounds the message, and what
+/// an OSD has to store before it can act.
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Most bytes of the entry of one placement group.
 const PG_ENTRY_BYTES: usize = 64;
