@@ -56,6 +56,8 @@ fn a_forecast_has_the_bytes_that_move() {
     let (had, forecast) = (sum(receivers), json(edit)["forecast"]["moved_bytes"].as_u64().unwrap());
     let sets = up_sets(&cluster);
     let pgs = |osd: usize| sets.iter().filter(|up| up.as_array().unwrap().contains(&osd.into())).count();
+    // An OSD reports its bytes one report later than its groups.
+    soon("the receivers report the data", || sum(receivers).saturating_sub(had) * 21 >= forecast * 20);
     soon("each OSD reports its new groups and no others", || {
         let df = json("osd df");
         let total = df["total"]["used_bytes"].as_u64().unwrap();
