@@ -4,6 +4,8 @@
 
 # Debian leaves these out of a user's PATH.
 export PATH=$PATH:/usr/sbin:/sbin
+# Guests are emulated also where /dev/kvm exists: nested in another VM, it often cannot run them.
+export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test

@@ -94,6 +94,7 @@ impl Cluster {
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
         command.args(arguments).current_dir(self.dir.path()).env_remove("CAIRN_CONF");
+        command.env("CAIRN_VM_ACCEL", "tcg");
         command
     }
 

@@ -112,6 +112,7 @@ impl Released {
     pub fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.program);
         command.args(line.split_whitespace()).current_dir(self.path("")).env("CAIRN_CONF", "n1/cairn.toml");
+        command.env("CAIRN_VM_ACCEL", "tcg");
         command
     }
 
