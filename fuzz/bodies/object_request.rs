@@ -405,6 +405,7 @@ impl Replica {
             entity: EntityName::new(EntityKind::Client, "any").expect("a name"),
             key: KeyHash([0; 32]),
             host: None,
+            is_ceph: false,
         };
         let stamp = Stamp {
             now: Timestamp(1_800_000_000_000),

@@ -14,6 +14,20 @@ pub const UNPROTECTED: u8 = 0;
 pub const PROTECTED: u8 = 2;
 /// Namespace of snapshots that users make: type `u32` 0.
 pub const USER_NAMESPACE: [u8; 4] = [0; 4];
+/// Start of the namespace of snapshots that were removed while they had clones: type `u32` 2.
+pub const TRASH_NAMESPACE: [u8; 4] = [2, 0, 0, 0];
+
+/// Omap key in the header of an unfinished image; an extension by cairn. Its value is the header that the
+/// image will have or had. The key `size` is missing meanwhile.
+pub const UNFINISHED: &str = "cairn.unfinished";
+/// Omap key in the header of an image that is being rolled back; an extension by cairn. Its value is the number
+/// of the snapshot (`u64`). The image can be opened again when a rollback has ended.
+pub const ROLLBACK: &str = "cairn.rollback";
+/// Omap key in the header of an image that has a part of a diff; an extension by cairn. Its value says which diff.
+pub const IMPORT: &str = "cairn.import";
+/// Omap key in the header of a copy of an image in another cluster; an extension by cairn. Such an image is not
+/// written by clients.
+pub const MIRROR: &str = "cairn.mirror";
 
 /// Key of a snapshot.
 pub fn snapshot_key(snap: SnapId) -> String {
@@ -75,6 +89,11 @@ impl Snapshot {
     /// Returns whether a user made it, not a group or the trash.
     pub fn is_users(&self) -> bool {
         self.namespace.starts_with(&USER_NAMESPACE)
+    }
+
+    /// Returns whether it was removed, and stays only for its clones.
+    pub fn is_in_trash(&self) -> bool {
+        self.namespace.starts_with(&TRASH_NAMESPACE)
     }
 
     /// Decodes the stored form. The first seven versions of the format are from releases that cannot have

@@ -269,6 +269,7 @@ impl Osd {
             entity: EntityName::from(self.whoami()),
             key: KeyHash([0; 32]),
             host: None,
+            is_ceph: false,
         };
         Some(self.take_in(None, Box::new(request), Payload::none(), Arc::new(sender)))
     }

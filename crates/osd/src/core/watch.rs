@@ -369,6 +369,7 @@ impl Osd {
             entity: EntityName::from(self.whoami()),
             key: KeyHash([0; 32]),
             host: None,
+            is_ceph: false,
         };
         let op = self.take_in(None, Box::new(request), Payload::none(), Arc::new(sender));
         if let Some(watch) = self.watches.get(place, id) {

@@ -130,7 +130,14 @@ fn client(incoming: &Incoming) -> Result<Who, &'static str> {
     }
     // The port of a client is arbitrary.
     let addr = EntityAddr { socket: (incoming.addr().ip(), 0).into(), nonce: client };
-    Ok(Who::Client(Sender { client, addr, entity, key: incoming.key(), host: incoming.host().cloned() }))
+    Ok(Who::Client(Sender {
+        client,
+        addr,
+        entity,
+        key: incoming.key(),
+        is_ceph: false,
+        host: incoming.host().cloned(),
+    }))
 }
 
 /// Identifies a peer on the public address.

@@ -12,9 +12,7 @@ use bytes::Bytes;
 use cairn_pg::Version;
 use cairn_store::limits::XATTRS_BYTES_MAX;
 use cairn_types::{ObjectId, ObjectKey, SnapId};
-use cairn_wire::op::{
-    CALL_LEN_MAX, OBJECT_LEN_MAX, OpKind, OpOutput, OpRequest, OpResult, WatchAction, Watcher,
-};
+use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpOutput, OpRequest, OpResult, WatchAction, Watcher};
 use cairn_wire::{ErrorCode, PAYLOAD_LEN_MAX, Payload, SEGMENTS_MAX, Segment};
 use smallvec::{SmallVec, smallvec};
 use std::cmp::Ordering;
@@ -66,11 +64,17 @@ pub fn execute(
         writes,
         data: Payload::none(),
         data_len: 0,
-        room: if writes { WRITE_OUTPUT_LEN_MAX } else { READ_OUTPUT_LEN_MAX },
+        room: match (writes, sender.is_ceph) {
+            (true, _) => WRITE_OUTPUT_LEN_MAX,
+            (false, false) => READ_OUTPUT_LEN_MAX,
+            // librbd loads an object map with one call.
+            (false, true) => OBJECT_LEN_MAX as usize,
+        },
         watch: Vec::new(),
     };
     let mut results = Vec::with_capacity(request.ops.len());
-    let mut segments = payload.segments().iter();
+    let restored = class::restored_map(request, payload);
+    let mut segments = restored.as_ref().unwrap_or(payload).segments().iter();
     let mut lacks_data = false;
     let mut code = ErrorCode::OK;
     for op in request.ops.iter() {
@@ -238,7 +242,7 @@ impl Run<'_> {
                 let Some(method) = class::find(class, method) else { return fail(ErrorCode::OPNOTSUPP) };
                 let (sender, now) = (self.sender, self.stamp.now);
                 let output = (method.run)(&mut Call { work, sender, now }, input)?;
-                if output.len() > CALL_LEN_MAX {
+                if output.len() > method.len_max {
                     return fail(ErrorCode::OVERFLOW);
                 }
                 self.keep(OpOutput::Bytes(output))

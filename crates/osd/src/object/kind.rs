@@ -131,7 +131,10 @@ fn check(op: &OpKind, ops: usize) -> Result<(), ErrorCode> {
         OpKind::OmapRemoveRange { first, end } => omap_position(first).and_then(|()| omap_position(end)),
         OpKind::OmapSetHeader { value } => omap_value(value),
         OpKind::OmapCompare { key, value } => omap_key(key).and_then(|()| omap_value(value)),
-        OpKind::Call { input, .. } => at_most(input.len(), CALL_LEN_MAX, ErrorCode::OVERFLOW),
+        OpKind::Call { class, method, input } => {
+            let len_max = class::find(class, method).map_or(CALL_LEN_MAX, |method| method.len_max);
+            at_most(input.len(), len_max, ErrorCode::OVERFLOW)
+        }
         OpKind::Notify { payload, .. } => {
             at_most(payload.len(), CALL_LEN_MAX, ErrorCode::OVERFLOW)?;
             at_most(ops, 1, ErrorCode::INVAL)

@@ -69,6 +69,8 @@ pub struct Sender {
     pub key: KeyHash,
     /// Host name, if the client sends one.
     pub host: Option<HostName>,
+    /// Whether it speaks the Ceph protocol.
+    pub is_ceph: bool,
 }
 
 impl Sender {

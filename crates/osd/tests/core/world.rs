@@ -203,7 +203,7 @@ const OPERATORS: u64 = 64;
 fn sender(client: u64, osd: OsdId) -> Sender {
     let addr = EntityAddr { socket: ([10, osd.0 as u8, 1, client as u8], 0).into(), nonce: client };
     let entity = EntityName::new(EntityKind::Client, &format!("c{client}")).expect("a name");
-    Sender { client, addr, entity, key: KEY, host: format!("h{client}").parse().ok() }
+    Sender { client, addr, entity, key: KEY, is_ceph: false, host: format!("h{client}").parse().ok() }
 }
 
 fn uuid(osd: OsdId) -> OsdUuid {

@@ -180,7 +180,7 @@ impl Pools {
 fn sender(client: u64) -> Sender {
     let addr = EntityAddr { socket: "10.1.2.3:0".parse().unwrap(), nonce: client };
     let entity = EntityName::new(EntityKind::Client, "admin").unwrap();
-    Sender { client, addr, entity, key: KeyHash([0; 32]), host: None }
+    Sender { client, addr, entity, key: KeyHash([0; 32]), host: None, is_ceph: false }
 }
 
 /// Ends of watches, to be told without the lock.

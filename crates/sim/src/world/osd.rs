@@ -240,7 +240,7 @@ impl World {
         // OSDs see a client at different addresses: hosts may have several networks, and some use NAT.
         let host = self.host_of(Proc::Client(client));
         let addr = EntityAddr { socket: ([10, osd.0 as u8, 1, host.0 as u8], 0).into(), nonce: session };
-        let sender = Sender { client: session, addr, entity, key: CLIENT_KEY, host: None };
+        let sender = Sender { client: session, addr, entity, key: CLIENT_KEY, is_ceph: false, host: None };
         self.tell_osd(osd, Event::ClientOpened { conn: ConnId(conn.0), sender });
     }
 

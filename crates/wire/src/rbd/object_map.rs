@@ -19,10 +19,26 @@ pub const BLOCK_LEN: usize = 4096;
 /// Ceph's limit: 1 PiB in objects of 4 MiB.
 pub const OBJECTS_MAX: u64 = 256_000_000;
 
-/// The object does not exist. To cairn, it has never existed in any version of the image.
+/// Start of the names of maps.
+pub const MAP_PREFIX: &str = "rbd_object_map.";
+/// Attribute with the lock that RBD clients take on the map of the current version. It stays when they release it.
+pub const LOCK_XATTR: &str = "lock.rbd_lock";
+/// Attribute that each native owner of the image draws anew, and that is emptied when an RBD client locks the map.
+/// Requests that an earlier owner has given up can then no longer change the map. An extension by cairn.
+pub const KEEPER: &str = "cairn.keeper";
+/// Attribute of the map of the current version: a snapshot id, `u64`. The map has the changes of all newer snapshots
+/// besides its own. An extension by cairn.
+pub const SINCE: &str = "cairn.since";
+/// Attribute with the image's number of objects, `u64`. Native clients never shorten a map, and Linux refuses one that
+/// is too long. An extension by cairn.
+pub const OBJECTS: &str = "cairn.objects";
+
+/// The object does not exist in this version of the image. Only RBD clients return an object to this state.
 pub const NONE: u8 = 0;
 /// The object may exist, and may have changed since the newest snapshot.
 pub const EXISTS: u8 = 1;
+/// An RBD client has begun to delete the object.
+pub const PENDING: u8 = 2;
 /// The object may exist. It has not changed since the newest snapshot.
 pub const EXISTS_CLEAN: u8 = 3;
 
@@ -110,6 +126,19 @@ pub fn replace(bits: &mut [u8], objects: Range<u64>, of: impl Fn(u8) -> u8) {
     }
 }
 
+/// The lower bit of each of the four states in a byte.
+const LOWER: u8 = 0b0101_0101;
+
+/// Sets the lower bit for each of four objects that may exist.
+fn exists(four: u8) -> u8 {
+    (four | four >> 1) & LOWER
+}
+
+/// Sets the lower bit for each of four objects that may have changed.
+fn has_changed(four: u8) -> u8 {
+    (four ^ four >> 1) & LOWER
+}
+
 /// A decoded map.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ObjectMap {
@@ -192,14 +221,37 @@ impl ObjectMap {
         if other.objects > self.objects {
             self.resize(other.objects, NONE);
         }
-        // Four objects at a time: the lower bit of each says that it exists, the upper one that it has not changed.
-        const LOWER: u8 = 0b0101_0101;
-        let exists = |byte: u8| (byte | byte >> 1) & LOWER;
-        let has_changed = |byte: u8| (byte ^ byte >> 1) & LOWER;
         for (own, other) in self.bits.iter_mut().zip(&other.bits) {
             let exists = exists(*own) | exists(*other);
             *own = exists | (exists & !(has_changed(*own) | has_changed(*other))) << 1;
         }
+    }
+
+    /// Marks the objects that have changed in an older version, and those that were deleted since.
+    pub fn inherit(&mut self, older: &ObjectMap) {
+        self.mark_by(older, |own, older| has_changed(older) | exists(older) & !exists(own));
+    }
+
+    /// Marks the objects that exist in only one of two versions.
+    pub fn mark_differences(&mut self, other: &ObjectMap) {
+        self.mark_by(other, |own, other| exists(own) ^ exists(other));
+    }
+
+    /// Marks the unchanged objects that have changed in a removed snapshot, or lie behind its end.
+    pub fn mark_changes_of(&mut self, removed: &ObjectMap) {
+        let mut removed = removed.clone();
+        removed.resize(self.objects, EXISTS);
+        self.mark_by(&removed, |own, removed| own & own >> 1 & has_changed(removed));
+    }
+
+    /// Gives [`EXISTS`] to the objects whose lower bit `which` sets. It gets four states of each map at a time.
+    fn mark_by(&mut self, other: &ObjectMap, which: impl Fn(u8, u8) -> u8) {
+        for (own, other) in self.bits.iter_mut().zip(other.bits.iter().chain(std::iter::repeat(&NONE))) {
+            let marked = which(*own, *other);
+            *own = *own & !(marked << 1) | marked;
+        }
+        // The other map may have more objects in the last byte.
+        self.resize(self.objects, NONE);
     }
 
     /// Decodes a map.
@@ -305,6 +357,23 @@ mod tests {
             }
             assert!(bytes == ObjectMap::new(objects, NONE).encode(true), "{objects} objects");
         }
+    }
+
+    #[test]
+    fn deleted_and_pending_objects_count_as_changed() {
+        let (mut own, mut older) = (ObjectMap::new(17, EXISTS_CLEAN), ObjectMap::new(16, NONE));
+        for n in 0..16 {
+            own.replace(n..n + 1, |_| n as u8 / 4);
+            older.replace(n..n + 1, |_| n as u8 % 4);
+        }
+        let after = |change: fn(&mut ObjectMap, &ObjectMap)| {
+            let mut map = own.clone();
+            change(&mut map, &older);
+            (0..17).map(|object| map.get(object).to_string()).collect::<String>()
+        };
+        assert_eq!(after(ObjectMap::inherit), "01111111211231133");
+        assert_eq!(after(ObjectMap::mark_differences), "01111111122213331");
+        assert_eq!(after(ObjectMap::mark_changes_of), "00001111222231131");
     }
 
     #[test]

@@ -7,6 +7,7 @@ use cairn_types::{EntityAddr, EntityKind, Timestamp};
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::XATTR_NAME_LEN_MAX;
+use cairn_wire::rbd::object_map::LOCK_XATTR;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -200,6 +201,9 @@ fn lock(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let (addr, description) = (encode_addr(&call.sender.addr), description.to_owned());
     lock.lockers.insert(id, Locker { expiration, addr, description });
     (lock.kind, lock.tag) = (kind, tag.to_owned());
+    if LOCK_XATTR.strip_prefix(PREFIX) == Some(name) {
+        call.take_map_over()?;
+    }
     call.write_lock(name, &lock)
 }
 

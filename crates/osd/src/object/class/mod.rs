@@ -8,12 +8,15 @@ mod lock;
 mod lost;
 mod rbd;
 
+pub use rbd::restored_map;
+
 use super::Sender;
 use super::work::{Stop, Work, fail};
 use bytes::Bytes;
 use cairn_types::Timestamp;
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
+use cairn_wire::op::{CALL_LEN_MAX, OBJECT_LEN_MAX};
 
 /// Converts invalid arguments to EINVAL.
 impl From<Malformed> for Stop {
@@ -40,16 +43,23 @@ pub struct Method {
     name: &'static str,
     /// Whether it may change the object.
     pub writes: bool,
+    /// Longest input and output, bytes.
+    pub len_max: usize,
     /// Function that runs it on the given input.
     pub run: fn(&mut Call<'_, '_>, &Bytes) -> Answer,
 }
 
 const fn reads(name: &'static str, run: fn(&mut Call<'_, '_>, &Bytes) -> Answer) -> Method {
-    Method { name, writes: false, run }
+    Method { name, writes: false, len_max: CALL_LEN_MAX, run }
 }
 
 const fn writes(name: &'static str, run: fn(&mut Call<'_, '_>, &Bytes) -> Answer) -> Method {
-    Method { name, writes: true, run }
+    Method { name, writes: true, len_max: CALL_LEN_MAX, run }
+}
+
+/// A method that takes or returns the data of a whole object.
+const fn large(method: Method) -> Method {
+    Method { len_max: OBJECT_LEN_MAX as usize, ..method }
 }
 
 /// Method with these names.

@@ -34,7 +34,7 @@ pub fn object(name: &str) -> ObjectKey {
 pub fn sender(client: u64) -> Sender {
     let addr = EntityAddr { socket: "10.1.2.3:0".parse().unwrap(), nonce: 0x0102_0304_0506_0708 };
     let entity = EntityName::new(EntityKind::Client, "admin").unwrap();
-    Sender { client, addr, entity, key: KeyHash([0; 32]), host: None }
+    Sender { client, addr, entity, key: KeyHash([0; 32]), host: None, is_ceph: false }
 }
 
 pub fn request(object: &ObjectKey, ops: Vec<Op>) -> OpRequest {
@@ -80,6 +80,7 @@ pub struct Cluster {
     pub dir: tempfile::TempDir,
     pub version: u64,
     pub client: u64,
+    pub is_ceph: bool,
     pub now: Timestamp,
     /// Snapshots that requests name.
     pub snaps: SnapContext,
@@ -95,7 +96,15 @@ impl Cluster {
         Engine::<FileDevice>::create(medium, &options).unwrap();
         let store = Store::open(&path, &OpenOptions::default(), QueueKind::Threads).unwrap();
         store.commit(Transaction { ops: vec![StoreOp::CreateCollection(PG)] }).unwrap();
-        Cluster { store, dir, version: 100, client: 4100, now: NOW, snaps: SnapContext::default() }
+        Cluster {
+            store,
+            dir,
+            version: 100,
+            client: 4100,
+            is_ceph: false,
+            now: NOW,
+            snaps: SnapContext::default(),
+        }
     }
 
     pub fn state(&self, object: &ObjectKey) -> ObjectState {
@@ -179,7 +188,7 @@ impl Cluster {
     /// predicted.
     pub fn run(&mut self, object: &ObjectKey, ops: Vec<Op>, payload: Payload) -> Outcome {
         let request = OpRequest { snaps: self.snaps.clone(), ..request(object, ops) };
-        let sender = sender(self.client);
+        let sender = Sender { is_ceph: self.is_ceph, ..sender(self.client) };
         self.version += 1;
         let record_bytes_max = RECORD_BYTES_MAX;
         let stamp = Stamp { now: self.now, user_version: self.version, record_bytes_max };

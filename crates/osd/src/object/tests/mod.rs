@@ -8,4 +8,5 @@ pub(crate) mod harness;
 mod images;
 mod model;
 mod operations;
+mod rbd_clients;
 mod snapshots;

@@ -12,6 +12,8 @@ const NOEXEC: ErrorCode = ErrorCode(-8);
 /// Bits of `op_features`: the image has clones, and it is a clone.
 const CLONE_PARENT: u64 = 1;
 const CLONE_CHILD: u64 = 1 << 1;
+/// The image has snapshots in the trash.
+pub const SNAP_TRASH: u64 = 1 << 3;
 
 impl Call<'_, '_> {
     pub fn parent(&mut self) -> Result<Option<Parent>, Stop> {
@@ -24,7 +26,7 @@ impl Call<'_, '_> {
     }
 
     /// Changes the bits of `mask` in `op_features`. The feature `OPERATIONS` says whether any is set.
-    fn set_op_features(&mut self, bits: u64, mask: u64) -> Result<(), Stop> {
+    pub fn set_op_features(&mut self, bits: u64, mask: u64) -> Result<(), Stop> {
         self.work.omap_want(&[b"features", b"op_features"])?;
         let features = self.need("features", u64_of)?;
         let before = self.get("op_features", u64_of)?.unwrap_or(0);
@@ -84,35 +86,50 @@ pub fn parent_overlap_get(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     answer(|out| put_optional(out, overlap))
 }
 
-/// Makes the image a clone. EEXIST if it is one already. With the third argument, sets the overlap of a clone
-/// again, which must have the same parent.
+/// Makes the image a clone. EEXIST if it is one already, unless the third argument is set.
+///
+/// Native clients send the overlap as an optional number, and never change the parent. RBD clients send a plain
+/// number, and set the bit in `op_features` themselves: it tells the format of the clone.
 pub fn parent_attach(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
-    let mut from = Reader::new(input);
-    let (spec, overlap) = (ParentSpec::decode(&mut from)?, optional(&mut from)?);
+    let (mut from, is_native) = (Reader::new(input), !call.sender.is_ceph);
+    let spec = ParentSpec::decode(&mut from)?;
+    let overlap = if is_native { optional(&mut from)? } else { Some(from.u64()?) };
     let is_again = !from.is_empty() && from.u8()? != 0;
     call.work.omap_want(&[b"features", b"parent", b"size"])?;
+    call.work.need()?;
     call.need_feature(feature::LAYERING)?;
-    if !spec.exists() {
+    if !spec.exists() || !is_native && overlap == Some(0) {
         return fail(ErrorCode::INVAL);
     }
-    match call.parent()? {
-        Some(_) if !is_again => return fail(ErrorCode::EXIST),
-        Some(parent) if parent.spec != spec => return fail(ErrorCode::INVAL),
-        _ => {}
+    let before = call.parent()?;
+    if let Some(before) = &before {
+        if !is_again && (is_native || before.overlap.is_some() || before.spec != spec) {
+            return fail(ErrorCode::EXIST);
+        }
+        if is_native && before.spec != spec {
+            return fail(ErrorCode::INVAL);
+        }
     }
     let size = call.need("size", u64_of)?;
     let parent = Parent { spec, overlap: overlap.map(|overlap| overlap.min(size)) };
     call.set("parent", |out| parent.encode(out))?;
-    call.set_op_features(CLONE_CHILD, CLONE_CHILD)?;
+    if is_native && before.is_none() {
+        call.set_op_features(CLONE_CHILD, CLONE_CHILD)?;
+    }
     nothing()
 }
 
-/// Ends the dependence of the image on its parent. Snapshots made before still need it.
+/// Ends the dependence of the image on its parent. Without deep-flatten, snapshots made before still need it.
 pub fn parent_detach(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     call.work.need()?;
     let Some(parent) = call.parent()?.filter(|parent| parent.overlap.is_some()) else {
         return fail(ErrorCode::NOENT);
     };
+    if call.need("features", u64_of)? & feature::DEEP_FLATTEN != 0 {
+        for snap in call.snaps()?.into_iter().filter(|snap| snap.parent_overlap.is_some()) {
+            call.set_snap(&Snapshot { parent_overlap: None, ..snap })?;
+        }
+    }
     call.set("parent", |out| Parent { overlap: None, ..parent }.encode(out))?;
     call.forget_parent()?;
     nothing()
@@ -127,6 +144,9 @@ fn snap_and_child(input: &Bytes) -> Result<(SnapId, Child), Stop> {
 pub fn child_attach(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let (snap, child) = snap_and_child(input)?;
     let mut snap = call.need_snap(snap)?;
+    if snap.is_in_trash() {
+        return fail(ErrorCode::NOENT);
+    }
     let mut children = call.children(snap.id)?;
     match children.binary_search(&child) {
         Ok(_) => return fail(ErrorCode::EXIST),
@@ -162,4 +182,14 @@ pub fn children_list(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 pub fn op_features_get(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     let features = call.get("op_features", u64_of)?.unwrap_or(0);
     answer(|out| _ = out.u64(features))
+}
+
+pub fn op_features_set(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
+    let mut from = Reader::new(input);
+    let (bits, mask) = (from.u64()?, from.u64()?);
+    if mask >= SNAP_TRASH << 1 {
+        return fail(ErrorCode::INVAL);
+    }
+    call.set_op_features(bits, mask)?;
+    nothing()
 }

@@ -1,9 +1,11 @@
 //! Header of an image: its omap holds size, features and other properties, each under its own key.
 
 use super::super::key_bytes;
-use super::{Answer, Bytes, Call, ErrorCode, answer, fail, nothing};
+use super::{Answer, Bytes, Call, ErrorCode, Stop, answer, fail, nothing};
 use cairn_types::{SnapId, Timestamp};
 use cairn_wire::ceph::{Malformed, Reader, Writer};
+use cairn_wire::op::OBJECT_LEN_MAX;
+use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, UNFINISHED};
 
 /// Feature bits, from Ceph's `include/rbd/features.h`.
 pub mod feature {
@@ -17,6 +19,10 @@ pub mod feature {
     pub const DATA_POOL: u64 = 1 << 7;
     pub const OPERATIONS: u64 = 1 << 8;
     pub const MIGRATING: u64 = 1 << 9;
+    /// Makes librbd open the image read-only.
+    pub const NON_PRIMARY: u64 = 1 << 10;
+    /// A bit that no RBD client knows, so that each refuses the image.
+    pub const INCOMPLETE: u64 = 1 << 62;
 
     /// Features that this class supports.
     pub const ALL: u64 =
@@ -42,10 +48,43 @@ pub mod feature {
 
 /// ENOSYS: the class does not support a feature.
 const NOSYS: ErrorCode = ErrorCode(-38);
+/// EDOM: librbd's code for an invalid object size.
+const DOM: ErrorCode = ErrorCode(-33);
 const NO_POOL: i64 = -1;
 
 pub fn u64_of(from: &mut Reader<'_>) -> Result<u64, Malformed> {
     from.u64()
+}
+
+impl Call<'_, '_> {
+    /// Order and object prefix of an unfinished image, if an RBD client asks. To these it is an empty image that cannot
+    /// be written: `rbd ls -l` fails if it cannot open an image, and an import may take hours.
+    pub fn unfinished(&mut self) -> Result<Option<(u8, String)>, Stop> {
+        if !self.sender.is_ceph {
+            return Ok(None);
+        }
+        self.get(UNFINISHED, |from| {
+            let (_, mut from) = from.section(1)?;
+            let (_size, order, _features) = (from.u64()?, from.u8()?, from.u64()?);
+            Ok((order, from.string()?.to_owned()))
+        })
+    }
+
+    /// Incompatible features that keep RBD clients from writing in states that only native clients know.
+    fn obstacles(&mut self) -> Result<u64, Stop> {
+        self.work.omap_want(&[MIRROR, ROLLBACK, IMPORT, UNFINISHED].map(str::as_bytes))?;
+        // A note of level 1 lacks the last field, and does not close the image.
+        let is_closing = |from: &mut Reader<'_>| {
+            let _diff = (from.bytes()?, from.bytes()?, from.u64()?);
+            Ok(!from.is_empty())
+        };
+        let is_imported = self.get(IMPORT, is_closing)? == Some(true);
+        let mut has = |key: &str| self.work.omap_get(key.as_bytes()).map(|value| value.is_some());
+        if has(ROLLBACK)? || is_imported || has(UNFINISHED)? {
+            return Ok(feature::INCOMPLETE);
+        }
+        Ok(if has(MIRROR)? { feature::NON_PRIMARY } else { 0 })
+    }
 }
 
 pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
@@ -54,6 +93,9 @@ pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let data_pool = if from.is_empty() { NO_POOL } else { from.i64()? };
     if features & !feature::ALL != 0 {
         return fail(NOSYS);
+    }
+    if u32::from(order) > OBJECT_LEN_MAX.ilog2() {
+        return fail(DOM);
     }
     let has_data_pool = features & feature::DATA_POOL != 0;
     if prefix.is_empty() || features & feature::OPERATIONS != 0 || has_data_pool != (data_pool != NO_POOL) {
@@ -90,7 +132,10 @@ pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 
 pub fn get_size(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let snap = Reader::new(input).u64()?;
-    call.work.omap_want(&[b"order", b"size"])?;
+    call.work.omap_want(&[b"order", b"size", UNFINISHED.as_bytes()])?;
+    if let Some((order, _)) = call.unfinished()? {
+        return answer(|out| _ = out.u8(order).u64(0));
+    }
     let order = call.need("order", |from| from.u8())?;
     let size = match SnapId(snap) {
         SnapId::HEAD => call.need("size", u64_of)?,
@@ -119,10 +164,11 @@ pub fn get_features(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let mut from = Reader::new(input);
     from.u64()?;
     let read_only = !from.is_empty() && from.u8()? != 0;
-    let features = call.need("features", u64_of)?;
+    let obstacles = if call.sender.is_ceph && !read_only { call.obstacles()? } else { 0 };
+    let features = if call.unfinished()?.is_some() { 0 } else { call.need("features", u64_of)? };
     let incompatible = if read_only { feature::INCOMPATIBLE } else { feature::RW_INCOMPATIBLE };
     answer(|out| {
-        out.u64(features).u64(features & incompatible);
+        out.u64(features).u64(features & incompatible | obstacles);
     })
 }
 
@@ -132,6 +178,9 @@ pub fn set_features(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let before = call.get("features", u64_of)?.unwrap_or(0);
     if mask & feature::INTERNAL != 0 {
         return fail(ErrorCode::INVAL);
+    }
+    if features & mask & !feature::ALL != 0 {
+        return fail(ErrorCode::OPNOTSUPP);
     }
     let mask = mask & feature::ALL;
     let (enabled, disabled) = (features & mask, !features & mask);
@@ -157,8 +206,12 @@ pub fn get_flags(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 pub fn set_flags(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let mut from = Reader::new(input);
     let (flags, mask) = (from.u64()?, from.u64()?);
-    if !from.is_empty() && from.u64()? != SnapId::HEAD.0 {
-        return fail(ErrorCode::OPNOTSUPP);
+    let snap = if from.is_empty() { SnapId::HEAD } else { SnapId(from.u64()?) };
+    if snap != SnapId::HEAD {
+        let mut snap = call.need_snap(snap)?;
+        snap.flags = snap.flags & !mask | flags & mask;
+        call.set_snap(&snap)?;
+        return nothing();
     }
     call.work.need()?;
     let before = call.get("flags", u64_of)?.unwrap_or(0);
@@ -167,7 +220,10 @@ pub fn set_flags(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 }
 
 pub fn get_object_prefix(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
-    let prefix = call.need("object_prefix", |from| from.string().map(str::to_owned))?;
+    let prefix = match call.unfinished()? {
+        Some((_, prefix)) => prefix,
+        None => call.need("object_prefix", |from| from.string().map(str::to_owned))?,
+    };
     answer(|out| {
         out.string(&prefix);
     })

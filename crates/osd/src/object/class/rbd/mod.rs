@@ -1,18 +1,24 @@
 //! Class `rbd`: the stored metadata of images, their snapshots and their clones.
 
+mod children;
 mod clones;
+mod data;
 mod directory;
 mod header;
 mod metadata;
+mod migration;
+mod namespaces;
 mod object_map;
 mod snapshots;
 mod trash;
 
-use super::{Answer, Call, Method, answer, nothing, reads, stored, writes};
-use crate::object::work::{Stop, fail};
+pub use object_map::restored_map;
+
+use super::{Answer, Call, Method, answer, large, nothing, reads, stored, writes};
+use crate::object::work::{FBIG, Stop, fail};
 use bytes::Bytes;
-use cairn_wire::ErrorCode;
 use cairn_wire::op::{CALL_LEN_MAX, OMAP_ENTRIES_MAX};
+use cairn_wire::{ErrorCode, Segment};
 
 pub const METHODS: &[Method] = &[
     writes("create", header::create),
@@ -33,6 +39,8 @@ pub const METHODS: &[Method] = &[
     reads("get_protection_status", snapshots::get_protection),
     writes("set_protection_status", snapshots::set_protection),
     reads("snapshot_get", snapshots::get),
+    reads("get_snapshot_name", snapshots::get_name),
+    writes("snapshot_trash_add", snapshots::trash_add),
     writes("snapshot_add", snapshots::add),
     writes("snapshot_remove", snapshots::remove),
     writes("snapshot_rename", snapshots::rename),
@@ -46,6 +54,23 @@ pub const METHODS: &[Method] = &[
     writes("child_detach", clones::child_detach),
     reads("children_list", clones::children_list),
     reads("op_features_get", clones::op_features_get),
+    writes("op_features_set", clones::op_features_set),
+    writes("add_child", children::add),
+    writes("remove_child", children::remove),
+    reads("get_children", children::get),
+    large(writes("copyup", data::copyup)),
+    large(writes("sparse_copyup", data::sparse_copyup)),
+    writes("sparsify", data::sparsify),
+    writes("assert_snapc_seq", data::assert_snapc_seq),
+    writes("migration_set", migration::set),
+    writes("migration_set_state", migration::set_state),
+    reads("migration_get", migration::get),
+    writes("migration_remove", migration::remove),
+    writes("namespace_add", namespaces::add),
+    writes("namespace_remove", namespaces::remove),
+    reads("namespace_list", namespaces::list),
+    reads("dir_state_assert", namespaces::state_assert),
+    writes("dir_state_set", namespaces::state_set),
     reads("get_all_features", header::get_all_features),
     reads("image_group_get", header::image_group_get),
     reads("get_id", directory::get_id),
@@ -60,8 +85,10 @@ pub const METHODS: &[Method] = &[
     reads("metadata_list", metadata::list),
     writes("metadata_set", metadata::set),
     writes("metadata_remove", metadata::remove),
-    reads("object_map_load", object_map::load),
-    writes("object_map_save", object_map::save),
+    large(reads("object_map_load", object_map::load)),
+    large(writes("object_map_save", object_map::save)),
+    writes("object_map_snap_add", object_map::snap_add),
+    large(writes("object_map_snap_remove", object_map::snap_remove)),
     writes("object_map_resize", object_map::resize),
     writes("object_map_update", object_map::update),
     writes("trash_add", trash::add),
@@ -69,9 +96,14 @@ pub const METHODS: &[Method] = &[
     reads("trash_list", trash::list),
     writes("trash_remove", trash::remove),
     writes("trash_state_set", trash::state_set),
+    reads("mirror_mode_get", mirror_mode_get),
     reads("mirror_image_get", mirror_image_get),
     writes("mirror_image_remove", mirror_image_remove),
 ];
+
+fn segment(offset: u64, bytes: Bytes) -> Result<Segment, Stop> {
+    Segment::new(offset, bytes).map_err(|_| Stop::Fail(FBIG))
+}
 
 /// Checks an id: it must consist of letters and digits.
 fn check_id(id: &str) -> Result<(), Stop> {
@@ -105,6 +137,11 @@ impl Call<'_, '_> {
             }
         }
     }
+}
+
+/// Always "disabled", since mirroring is not supported.
+fn mirror_mode_get(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
+    answer(|out| _ = out.u32(0))
 }
 
 /// Always ENOENT, since mirroring is not supported.

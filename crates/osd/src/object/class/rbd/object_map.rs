@@ -1,21 +1,17 @@
 //! Object map of an image: which of its data objects exist. [`cairn_wire::rbd::object_map`] has the format.
 
-use super::{Answer, Bytes, Call, ErrorCode, Stop, fail, nothing};
+use super::{Answer, Bytes, Call, ErrorCode, Stop, fail, nothing, segment};
 use crate::object::work::FBIG;
-use cairn_wire::Segment;
+use cairn_wire::Payload;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
-use cairn_wire::op::{CALL_LEN_MAX, OBJECT_LEN_MAX};
+use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpRequest};
 use cairn_wire::rbd::object_map::{
-    BITS_AT, BLOCK_LEN, EXISTS, EXISTS_CLEAN, OBJECTS_MAX, ObjectMap, bits_len, crc, decode_header, map_len,
-    replace,
+    BITS_AT, BLOCK_LEN, EXISTS, EXISTS_CLEAN, KEEPER, LOCK_XATTR, MAP_PREFIX, NONE, OBJECTS, OBJECTS_MAX,
+    ObjectMap, SINCE, bits_len, crc, decode_header, map_len, replace,
 };
 
 /// Maps up to this length are read whole, in one request.
 const WHOLE_LEN_MAX: u64 = 128 << 10;
-
-fn segment(offset: u64, bytes: Bytes) -> Result<Segment, Stop> {
-    Segment::new(offset, bytes).map_err(|_| Stop::Fail(FBIG))
-}
 
 impl Call<'_, '_> {
     fn read_map(&mut self) -> Result<ObjectMap, Stop> {
@@ -25,7 +21,45 @@ impl Call<'_, '_> {
             return fail(ErrorCode::NOENT);
         }
         let bytes = self.work.read(0, size)?;
-        ObjectMap::decode(&mut Reader::new(&bytes)).map_err(|Malformed| Stop::Fail(ErrorCode::IO))
+        // On EINVAL, librbd empties the map. Without its lock, a native client may still be storing the rest.
+        let code = if self.work.state.xattr(LOCK_XATTR).is_some() { ErrorCode::INVAL } else { ErrorCode::IO };
+        ObjectMap::decode(&mut Reader::new(&bytes)).map_err(|Malformed| Stop::Fail(code))
+    }
+
+    /// The map without the objects that a native client has left behind the end of the image.
+    fn read_visible_map(&mut self) -> Result<ObjectMap, Stop> {
+        let mut map = self.read_map()?;
+        if let Some(Ok(objects)) = self.work.state.xattr(OBJECTS).map(|value| Reader::new(value).u64()) {
+            map.resize(objects.min(map.objects()), NONE);
+        }
+        Ok(map)
+    }
+
+    /// Ends what native clients rely on, when an RBD client locks a map. Other objects lack these attributes.
+    pub fn take_map_over(&mut self) -> Result<(), Stop> {
+        if self.work.state.xattr(OBJECTS).is_some() {
+            match self.read_visible_map() {
+                Ok(map) => _ = self.write_map(&map)?,
+                Err(Stop::ReadNeeded) => return Err(Stop::ReadNeeded),
+                // The client finds the damage when it loads the map.
+                Err(_) => {}
+            }
+            self.work.remove_xattr(OBJECTS);
+        }
+        if self.work.state.xattr(SINCE).is_some() {
+            self.work.remove_xattr(SINCE);
+        }
+        if self.work.state.xattr(KEEPER).is_some() {
+            self.work.set_xattr(KEEPER, Bytes::new())?;
+        }
+        Ok(())
+    }
+
+    fn change_map(&mut self, change: impl FnOnce(&mut ObjectMap)) -> Answer {
+        let before = self.read_map()?;
+        let mut map = before.clone();
+        change(&mut map);
+        if map == before { nothing() } else { self.write_map(&map) }
     }
 
     fn write_map(&mut self, map: &ObjectMap) -> Answer {
@@ -39,8 +73,29 @@ impl Call<'_, '_> {
 }
 
 pub fn load(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
-    let bytes = call.read_map()?.encode(false);
-    if bytes.len() > CALL_LEN_MAX { fail(ErrorCode::OVERFLOW) } else { Ok(bytes) }
+    Ok(call.read_visible_map()?.encode(false))
+}
+
+pub fn snap_add(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
+    call.change_map(ObjectMap::forget_changes)
+}
+
+/// Adds the changes of the previous snapshot, which is being removed.
+pub fn snap_remove(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
+    let removed = ObjectMap::decode(&mut Reader::new(input))?;
+    call.change_map(|map| map.mark_changes_of(&removed))
+}
+
+/// Returns the data to store if a request is librbd's rollback of a map. librbd copies the snapshot's map as it is, but
+/// what was unchanged then may differ from the newest snapshot. Incremental backups would miss these objects.
+pub fn restored_map(request: &OpRequest, payload: &Payload) -> Option<Payload> {
+    let ([guard, write], [data]) = (&request.ops[..], payload.segments()) else { return None };
+    let is_rollback = matches!(&guard.kind, OpKind::Call { method, .. } if method == "assert_locked")
+        && matches!(write.kind, OpKind::WriteFull { .. })
+        && request.object.name.starts_with(MAP_PREFIX);
+    let mut map = is_rollback.then(|| ObjectMap::decode(&mut Reader::new(data.data())))?.ok()?;
+    map.replace(0..map.objects(), |state| if state == EXISTS_CLEAN { EXISTS } else { state });
+    Some(Payload::of(0, map.encode(true)))
 }
 
 pub fn save(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
@@ -62,7 +117,9 @@ pub fn resize(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         Err(Stop::Fail(ErrorCode::NOENT)) => ObjectMap::default(),
         read => read?,
     };
-    if objects < map.objects() && !map.is_all(objects..map.objects(), state) {
+    // Native clients leave the marks of the objects that they have deleted.
+    let has_leftovers = call.work.state.xattr(KEEPER).is_some_and(Bytes::is_empty);
+    if objects < map.objects() && !has_leftovers && !map.is_all(objects..map.objects(), state) {
         return fail(ErrorCode::STALE);
     }
     map.resize(objects, state);

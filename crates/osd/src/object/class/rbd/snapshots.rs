@@ -1,13 +1,14 @@
 //! Snapshots of an image: omap keys `snapshot_ID` in its header.
 
+use super::clones::SNAP_TRASH;
 use super::header::{feature, u64_of};
 use super::{Answer, Bytes, Call, ErrorCode, Stop, answer, fail, nothing, stored};
 use cairn_types::SnapId;
 use cairn_wire::ceph::{Reader, Writer};
 use cairn_wire::op::OMAP_ENTRIES_MAX;
 use cairn_wire::rbd::{
-    PROTECTED, SNAP_NAMES, SNAPSHOT_PREFIX, Snapshot, UNPROTECTED, USER_NAMESPACE, snap_name_key,
-    snapshot_key,
+    PROTECTED, SNAP_NAMES, SNAPSHOT_PREFIX, Snapshot, TRASH_NAMESPACE, UNPROTECTED, USER_NAMESPACE,
+    snap_name_key, snapshot_key,
 };
 
 /// Maximum number of snapshots that get keys for their names with one change.
@@ -80,6 +81,9 @@ fn number(input: &Bytes) -> Result<SnapId, Stop> {
 }
 
 pub fn get_context(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
+    if call.unfinished()?.is_some() {
+        return answer(|out| _ = out.u64(0).u32(0));
+    }
     let seq = call.need("snap_seq", u64_of)?;
     let mut ids = Vec::new();
     for (key, _) in call.snap_entries()? {
@@ -130,6 +134,11 @@ pub fn get(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     })
 }
 
+pub fn get_name(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
+    let snap = call.need_snap(number(input)?)?;
+    answer(|out| _ = out.string(&snap.name))
+}
+
 /// Adds a snapshot. ESTALE if a newer one was made meanwhile, EEXIST if the name or the number is taken, EDQUOT
 /// if the image has as many as it may have.
 pub fn add(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
@@ -175,6 +184,9 @@ pub fn add(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         call.name_snap(&snap)?;
         call.set(SNAP_NAMES, |out| _ = out.u64(id.0))?;
     }
+    if snap.is_in_trash() {
+        call.set_op_features(SNAP_TRASH, SNAP_TRASH)?;
+    }
     call.set("snap_seq", |out| _ = out.u64(id.0))?;
     call.set_snap(&snap)?;
     nothing()
@@ -190,7 +202,31 @@ pub fn remove(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     if snap.namespace == USER_NAMESPACE {
         call.remove(&snap_name_key(&snap.name))?;
     }
+    if snap.is_in_trash() && !call.snaps()?.iter().any(Snapshot::is_in_trash) {
+        call.set_op_features(0, SNAP_TRASH)?;
+    }
     call.forget_parent()?;
+    nothing()
+}
+
+/// Frees the name of a snapshot, and lets it get no more clones. EBUSY if it is protected, EEXIST if this was done.
+pub fn trash_add(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
+    let snap = call.need_snap(number(input)?)?;
+    if snap.protection != UNPROTECTED {
+        return fail(ErrorCode::BUSY);
+    }
+    if snap.is_in_trash() {
+        return fail(ErrorCode::EXIST);
+    }
+    call.set_op_features(SNAP_TRASH, SNAP_TRASH)?;
+    if snap.is_users() {
+        call.remove(&snap_name_key(&snap.name))?;
+    }
+    let kind = stored(&snap.namespace, |from| from.u32())?;
+    let namespace = answer(|out| _ = out.put(&TRASH_NAMESPACE).string(&snap.name).u32(kind))?.to_vec();
+    // RBD draws a UUID. The number is as unique, and needs no randomness.
+    let name = format!("{:08x}-0000-4000-8000-{:012x}", call.now.0 as u32, snap.id.0);
+    call.set_snap(&Snapshot { name, namespace, ..snap })?;
     nothing()
 }
 
@@ -201,12 +237,13 @@ pub fn rename(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         return fail(ErrorCode::INVAL);
     }
     let mut snap = call.need_snap(id)?;
+    if !snap.is_users() {
+        return fail(ErrorCode::INVAL);
+    }
     if !call.is_free(&name, &snap.namespace)? {
         return fail(ErrorCode::EXIST);
     }
-    if snap.namespace == USER_NAMESPACE {
-        call.remove(&snap_name_key(&snap.name))?;
-    }
+    call.remove(&snap_name_key(&snap.name))?;
     snap.name = name;
     call.name_snap(&snap)?;
     call.set_snap(&snap)?;
