@@ -1,6 +1,7 @@
 //! Calls, queries and notifications from clients and daemons, with their answers.
 
 use crate::activity::ActivityLog;
+use crate::ceph::{Service, TicketKeys};
 use crate::hardware::ImageId;
 use crate::provider::ProviderMap;
 use crate::users::UserMap;
@@ -10,8 +11,8 @@ use crate::{
 };
 use cairn_ha::NoPlace;
 use cairn_types::{
-    Build, Digest, EntityAddr, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap, SessionId, UnitSince,
-    VariantSince,
+    Build, Digest, EntityAddr, EntityName, Epoch, Health, HostName, MgrMap, MonMap, OsdId, OsdMap, SessionId,
+    UnitSince, VariantSince,
 };
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
@@ -143,6 +144,12 @@ pub enum Query {
     /// All images that VMs name. A hypervisor gets those in its own pools.
     #[serde(with = "UnitSince::<2>")]
     VmImages,
+    /// The keys that open the tickets of Ceph's clients now, for a daemon of this kind.
+    #[serde(with = "VariantSince::<2>")]
+    CephTicketKeys(Service),
+    /// The clients that have a cephx key.
+    #[serde(with = "UnitSince::<2>")]
+    CephClients,
 }
 
 /// The result of a query.
@@ -179,6 +186,10 @@ pub enum Reading {
     Versions(Versions),
     #[serde(with = "VariantSince::<2>")]
     VmImages(Vec<(cairn_ha::VmName, ImageId)>),
+    #[serde(with = "VariantSince::<2>")]
+    CephTicketKeys(TicketKeys),
+    #[serde(with = "VariantSince::<2>")]
+    CephClients(Vec<EntityName>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

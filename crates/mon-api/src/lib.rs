@@ -8,6 +8,7 @@
 pub mod activity;
 mod auth;
 mod call;
+pub mod ceph;
 mod cluster;
 mod config;
 mod crush;

@@ -1,6 +1,7 @@
 //! Requests to change the cluster state, and their replies.
 
 use crate::activity::ActivityCommand;
+use crate::ceph::CephCommand;
 use crate::provider::ProviderCommand;
 use crate::users::UserCommand;
 use crate::{
@@ -50,6 +51,9 @@ pub enum Request {
     Activity(ActivityCommand),
     /// A change to the provider of identities.
     Provider(ProviderCommand),
+    /// A change to the Ceph protocol.
+    #[serde(with = "VariantSince::<2>")]
+    Ceph(CephCommand),
 }
 
 impl Request {
@@ -89,6 +93,7 @@ impl Request {
             Request::User(_) => "change users",
             Request::Activity(_) => "write the log of changes",
             Request::Provider(_) => "change the provider of identities",
+            Request::Ceph(_) => "change the Ceph protocol",
         }
     }
 }

@@ -36,14 +36,14 @@ pub use config::{
     Tuning, UDP_BUFFER_LEN, UNACKNOWLEDGED_MAX, host_name,
 };
 pub use connection::{Connection, Peer};
-pub use endpoint::{Endpoint, Incoming};
+pub use endpoint::{ClientPlace, Endpoint, Incoming};
 pub use error::{BindError, CloseReason, ConnectError, PeerRefusal, SendError, StrangerError, TrySendError};
 pub use pki::{
     AuthError, ClusterCa, Credentials, Expect, Fingerprint, Identity, IdentityError, NewKey, PeerId,
     PublicKey, Validity,
 };
 pub use race::first_of;
-pub use random::random_u64;
+pub use random::{random_bytes, random_u64};
 pub use receive::{Delivery, Handler, NotAdmitted, Receive};
 pub use runtime::block_on;
 pub use sockets::raise_open_files;

@@ -47,7 +47,7 @@ pub use object::{ObjectId, ObjectKey};
 pub use osd_map::{
     AuthEntity, AuthKey, BlocklistEntry, CrushBlob, Fenced, KeyHash, Levels, MapFault, OsdFlag, OsdFlags,
     OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool, PoolAccess,
-    PoolFlag, PoolFlags, PoolSnaps, Ratio, Ratios, Rights,
+    PoolFlag, PoolFlags, PoolSnaps, Ratio, Ratios, Rights, Subnet,
 };
 pub use osd_set::OsdSet;
 pub use pg_placement::PgPlacement;

@@ -42,6 +42,18 @@ impl SessionId {
         self.0 >> OWNER_BITS
     }
 
+    /// The port and nonce of the address under which Ceph's clients see the session. They fence by address, so it has
+    /// the whole count and 8 bits of the owner's checksum. The port is never 0, as that of their own addresses is.
+    pub fn as_port_and_nonce(self) -> (u16, u32) {
+        (0x8000 | ((self.count() >> 32) as u16) << 8 | u16::from(self.0 as u8), self.count() as u32)
+    }
+
+    /// Returns the session of `owner` that has this port and nonce, if it can have one.
+    pub fn from_port_and_nonce(port: u16, nonce: u32, owner: &EntityName) -> Option<SessionId> {
+        let session = SessionId::new(u64::from(port >> 8 & 0x7f) << 32 | u64::from(nonce), owner);
+        (session.as_port_and_nonce() == (port, nonce)).then_some(session)
+    }
+
     /// Returns whether two sessions were assigned to the same entity.
     pub fn has_same_owner(self, other: SessionId) -> bool {
         (self.0 ^ other.0) & ((1 << OWNER_BITS) - 1) == 0
@@ -121,6 +133,18 @@ mod tests {
         assert!(!SessionId(session.0 | 1 << 63).belongs_to(&name("client.a")), "those are of OSDs");
         assert!(!SessionId(session.0 & ((1 << OWNER_BITS) - 1)).belongs_to(&name("client.a")));
         assert!(SessionId::new(2, &name("client.a")) > session);
+    }
+
+    #[test]
+    fn port_and_nonce_lead_back_to_the_session() {
+        let [own, other] = ["client.a", "client.b"].map(|name| name.parse::<EntityName>().unwrap());
+        for count in [1, 257, 1 << 32, (1 << COUNT_BITS) - 1] {
+            let session = SessionId::new(count, &own);
+            let (port, nonce) = session.as_port_and_nonce();
+            assert_eq!(SessionId::from_port_and_nonce(port, nonce, &own), Some(session));
+            assert_eq!(SessionId::from_port_and_nonce(port, nonce, &other), None);
+            assert_eq!(SessionId::from_port_and_nonce(0, nonce, &own), None);
+        }
     }
 
     #[test]

@@ -83,6 +83,14 @@ impl Monitor {
                 Reading::Health(health)
             }
             Query::Versions => Reading::Versions(self.versions()),
+            Query::CephTicketKeys(service) => {
+                let keys = state
+                    .services
+                    .osd
+                    .ticket_secret()
+                    .map(|secret| cairn_ceph::ticket::keys(&secret, *service, now));
+                Reading::CephTicketKeys(keys.unwrap_or_default())
+            }
             Query::Digest => Reading::Digest(self.fresh_digest().cloned()),
             Query::NodeStopChecks => Reading::NodeStopChecks(stop::check_nodes(view)),
             Query::OsdStopCheck(osds) => Reading::OsdStopCheck(stop::check_osds(view, osds)?),

@@ -78,7 +78,12 @@ impl ClusterState {
             let affinity_before_slow = Some(record.affinity_before_slow?);
             Some((*osd, OsdRecord { affinity_before_slow, ..OsdRecord::default() }))
         });
-        services.osd = OsdState { records: slow.collect(), ..empty.services.osd.clone() };
+        services.osd = OsdState {
+            records: slow.collect(),
+            ticket_secret: services.osd.ticket_secret,
+            cephx_keys: services.osd.cephx_keys.clone(),
+            ..empty.services.osd.clone()
+        };
         services.mgr = MgrMap::default();
         services.tasks = TaskMap { last_id: services.tasks.last_id, ..TaskMap::default() };
         services.vms.ha = services.vms.ha.without_placements();

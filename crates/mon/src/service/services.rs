@@ -253,7 +253,7 @@ macro_rules! services {
 
 // Append new services at the end: the log and the stored state refer to them by their position.
 services! {
-    Osd(osd: osd::OsdState) runs [Osd, Pool, Pg, Cluster, Auth];
+    Osd(osd: osd::OsdState) runs [Osd, Pool, Pg, Cluster, Auth, Ceph];
     Mon(mon: MonMap) runs [Mon];
     Mgr(mgr: MgrMap) runs [];
     Config(config: Config) runs [Config];

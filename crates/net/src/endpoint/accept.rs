@@ -235,6 +235,13 @@ impl Listener {
     async fn tcp_stream(self: Arc<Self>, socket: TcpStream, addr: SocketAddr, place: Place) {
         let within = self.core.config.tuning.handshake_timeout;
         let handshake = async {
+            if let Some(greet) = self.core.other.get()
+                && super::other::is_other(&socket).await
+            {
+                tcp::tune(&socket).ok()?;
+                greet(socket, addr).await;
+                return None;
+            }
             let (config, verifier) = tls::server(self.core.identity());
             match tcp::server_tls(socket, config).await {
                 Ok(mut socket) => {

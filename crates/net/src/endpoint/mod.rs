@@ -3,10 +3,12 @@
 mod accept;
 mod connect;
 mod handshakes;
+mod other;
 #[cfg(test)]
 mod tests;
 
 pub use accept::Incoming;
+pub use other::ClientPlace;
 
 use crate::background::Background;
 use crate::carrier::{quic, tcp};
@@ -19,8 +21,9 @@ use cairn_types::SocketAddrs;
 use cairn_wire::LaneSet;
 use cairn_wire::handshake::Offer;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, watch};
 
@@ -48,6 +51,7 @@ struct Core {
     config: Config,
     offer: Offer,
     quic: Option<quinn::Endpoint>,
+    other: OnceLock<other::Greeter>,
 }
 
 impl Core {
@@ -83,7 +87,7 @@ impl Endpoint {
                     Some(addr) => Some(quic.local_addr().map_err(listen_error(addr))?),
                     None => None,
                 };
-                core = Arc::new(Core { config, offer, quic: Some(quic.clone()) });
+                core = Arc::new(Core { config, offer, quic: Some(quic.clone()), other: OnceLock::new() });
                 if local_addr.is_some() {
                     accept::listen_quic(core.clone(), quic, incoming_tx, guard.clone());
                 }
@@ -118,7 +122,7 @@ impl Endpoint {
                     }
                     bound => bound.transpose()?,
                 };
-                core = Arc::new(Core { config, offer, quic: quic.clone() });
+                core = Arc::new(Core { config, offer, quic: quic.clone(), other: OnceLock::new() });
                 if let Some(quic) = quic.filter(|_| first.is_some()) {
                     accept::listen_quic(core.clone(), quic, incoming_tx.clone(), guard.clone());
                 }
@@ -137,6 +141,16 @@ impl Endpoint {
             guard: parking_lot::Mutex::new(Some(guard)),
             listening: parking_lot::Mutex::new(listening),
         })
+    }
+
+    /// Gives TCP connections that do not begin with TLS to `greet`; only the first call counts. It runs on the
+    /// background thread, within the limits on the number and time of handshakes. So it must hand the socket on when
+    /// the peer is authenticated, with a [`ClientPlace`].
+    pub fn greet_others<F>(&self, greet: impl Fn(TcpStream, SocketAddr) -> F + Send + Sync + 'static)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let _ = self.core.other.set(Box::new(move |socket, addr| Box::pin(greet(socket, addr))));
     }
 
     /// Address on which the endpoint listens.

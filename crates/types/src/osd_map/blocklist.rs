@@ -1,6 +1,6 @@
 //! The blocklist: clients that OSDs reject.
 
-use super::OsdMap;
+use super::{OsdMap, Subnet};
 use crate::text::serde_as_text;
 use crate::{HostName, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -8,9 +8,10 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// Client or host that a blocklist entry fences, printed `session:16912345` or `host:n1`.
+/// Client or host that a blocklist entry fences, printed `session:16912345`, `host:n1` or
+/// `network:192.0.2.0/24` (see [`Fenced::subnet`]).
 ///
-/// Entries hold no network addresses, because each OSD may see a different address of the same client. OSDs
+/// Locks are never fenced by address, because each OSD may see a different address of the same client. OSDs
 /// are never fenced by the blocklist; the map marks them down instead.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Fenced {
@@ -43,7 +44,10 @@ impl fmt::Display for Fenced {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Fenced::Session(session) => write!(f, "session:{session}"),
-            Fenced::Host(host) => write!(f, "host:{host}"),
+            Fenced::Host(host) => match self.subnet() {
+                Some(subnet) => write!(f, "network:{subnet}"),
+                None => write!(f, "host:{host}"),
+            },
         }
     }
 }
@@ -54,7 +58,10 @@ pub struct ParseFencedError;
 
 impl fmt::Display for ParseFencedError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an entry must be session:NUMBER for one client, or host:NAME for all clients of a host")
+        f.write_str(
+            "an entry must be session:NUMBER for one client, or host:NAME for all clients of a host, or \
+             network:ADDRESS/BITS",
+        )
     }
 }
 
@@ -69,6 +76,7 @@ impl FromStr for Fenced {
             Some(("session", number)) if number.bytes().all(|byte| byte.is_ascii_digit()) => {
                 number.parse().map(|number| Fenced::Session(SessionId(number))).map_err(|_| ParseFencedError)
             }
+            Some(("network", subnet)) => Subnet::parse(subnet).map(Fenced::from).ok_or(ParseFencedError),
             Some(("host", name)) => name.parse().map(Fenced::Host).map_err(|_| ParseFencedError),
             _ => Err(ParseFencedError),
         }

@@ -60,6 +60,9 @@ pub struct OsdMapIncremental {
     /// New levels; `None` keeps the current ones.
     #[serde(default, with = "Since::<2>")]
     pub levels: Option<Levels>,
+    /// New [`OsdMap::ceph_since`]; `None` keeps it.
+    #[serde(default, with = "Since::<2>")]
+    pub ceph_since: Option<Option<Epoch>>,
 }
 
 impl OsdMapIncremental {
@@ -87,6 +90,7 @@ impl OsdMapIncremental {
             blocklist: BTreeMap::new(),
             auth: BTreeMap::new(),
             levels: None,
+            ceph_since: None,
         }
     }
 }
@@ -117,6 +121,7 @@ impl OsdMap {
         map.flags = change.flags.unwrap_or(map.flags);
         map.ratios = change.ratios.unwrap_or(map.ratios);
         map.levels = change.levels.unwrap_or(map.levels);
+        map.ceph_since = change.ceph_since.unwrap_or(map.ceph_since);
         if let Some(crush) = &change.crush {
             map.crush = crush.clone();
         }
@@ -170,6 +175,7 @@ impl OsdMap {
         change.flags = (self.flags != next.flags).then_some(next.flags);
         change.ratios = (self.ratios != next.ratios).then_some(next.ratios);
         change.levels = (self.levels != next.levels).then_some(next.levels);
+        change.ceph_since = (self.ceph_since != next.ceph_since).then_some(next.ceph_since);
         change.crush = (self.crush != next.crush).then(|| next.crush.clone());
         change.pool_max = (self.pool_max != next.pool_max).then_some(next.pool_max);
         for (&pool, before, info) in self.pools.changes(&next.pools) {

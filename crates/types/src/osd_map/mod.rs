@@ -6,7 +6,7 @@
 //! | its validation | `check` |
 //! | one OSD, one pool | `osd`, `pool` |
 //! | flags | `flags` |
-//! | clients that OSDs reject | `blocklist` |
+//! | clients that OSDs reject | `blocklist`, `subnet` |
 //! | who may connect, and do what | `auth` |
 //! | levels that daemons and clients must have | `levels` |
 //! | the CRUSH map inside | `crush` |
@@ -21,6 +21,7 @@ mod incremental;
 mod levels;
 mod osd;
 mod pool;
+mod subnet;
 
 pub use auth::{AuthEntity, AuthKey, KeyHash, ParseKeyHashError, PoolAccess, Rights};
 pub use blocklist::{BlocklistEntry, Fenced, ParseFencedError};
@@ -30,6 +31,7 @@ pub use incremental::OsdMapIncremental;
 pub use levels::Levels;
 pub use osd::{OsdInfo, OsdUuid};
 pub use pool::{Pool, PoolSnaps};
+pub use subnet::Subnet;
 
 use crate::{EntityName, Epoch, Fsid, OsdId, PgId, PoolId, SharedMap, Since, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -125,6 +127,9 @@ pub struct OsdMap {
     /// Levels that daemons and clients must have.
     #[serde(default, with = "Since::<2>")]
     pub levels: Levels,
+    /// Epoch since which monitors and OSDs speak the Ceph protocol; `None` while they do not.
+    #[serde(default, with = "Since::<2>")]
+    pub ceph_since: Option<Epoch>,
 }
 
 /// Reason for which a map or a change is invalid.
@@ -249,6 +254,7 @@ impl OsdMap {
             blocklist: SharedMap::new(),
             auth: SharedMap::new(),
             levels: Levels::default(),
+            ceph_since: None,
         }
     }
 

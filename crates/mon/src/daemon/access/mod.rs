@@ -9,7 +9,7 @@
 //! | hypervisor | number snapshots and name images of pools that it may write; fence clients that are silent or can reach nothing beyond its own pools; write the activity log as itself |
 //! | operator, machine | make all changes |
 //! | `client.NODE`, a machine | report the state of machine NODE; claim and end its tasks; renew its lease for VMs, register their sessions, and move them |
-//! | `osd.N` | boot, stop, create, report and request changes for placement groups as OSD N |
+//! | `osd.N` | boot, stop, create, report and request changes for placement groups as OSD N; read the keys of cephx tickets |
 //! | `mgr.*` | send beacons and statistics as itself; send plans of upmaps; raise `pg_num` and `pgp_num`; while it is the active one, send notices |
 //! | `mon.*` that is in a monitor map known here | send the messages of monitors |
 //! | any other `mon.*` | send a monitor map |
@@ -18,6 +18,7 @@ use crate::service::Refusal;
 use crate::service::sessions::UNLOCK_ADVICE;
 use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
+use cairn_mon_api::ceph::Service;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
     OsdCommand, PgCommand, PoolCommand, PoolSetting, Query, Reading, Reply, Request, StopRisk, TaskCommand,
@@ -94,6 +95,8 @@ enum Required<'a> {
     Nothing,
     /// It is this OSD.
     Osd(OsdId),
+    /// It is a daemon of this kind.
+    Kind(EntityKind),
     /// It may read the state of the cluster that hypervisors do not need.
     Reading,
     /// It may write this pool.
@@ -186,6 +189,8 @@ fn required_to_read(query: &Query) -> Required<'_> {
         | Query::MgrMap
         | Query::Nodes
         | Query::VmImages => Required::Nothing,
+        Query::CephTicketKeys(Service::Osd) => Required::Kind(EntityKind::Osd),
+        Query::CephTicketKeys(Service::Mgr) => Required::Kind(EntityKind::Mgr),
         Query::Users => Required::Operator,
         Query::NoticesToSend(mgr) => Required::Mgr(mgr),
         // They have secrets.
@@ -223,6 +228,8 @@ pub(super) fn call(map: &OsdMap, who: &EntityName, rights: &Rights, call: &Call)
         Required::Nothing => Ok(()),
         Required::Leader => Err(Denied::OfTheLeader(Refusal::NotYours)),
         Required::Osd(osd) => as_osd(who, osd),
+        Required::Kind(kind) if who.kind() == kind => Ok(()),
+        Required::Kind(_) => no_right(what.to_owned()),
         Required::Mgr(mgr) => as_mgr(who, mgr),
         Required::Machine(node) => as_machine(who, rights, node),
         Required::SessionOf(node, session) => {

@@ -36,6 +36,8 @@ fn check_ends(view: View<'_>, health: &mut Health) {
                 ": its renewal is overdue",
                 "Machines renew theirs while their node agents run; log/node.log there says what fails.",
             ),
+            // A cephx key does not expire, and Ceph's clients never use the certificate beside it.
+            _ if !view.state.services.osd.cephx_keys_of(name).is_empty() => continue,
             _ if is_ca => (CA_WARN_MS, "", "Replace the CA with `cairn auth replace-authority`."),
             _ => (WARN_MS, "", "Replace a client's with `cairn auth rotate NAME`."),
         };

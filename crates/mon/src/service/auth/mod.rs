@@ -104,7 +104,7 @@ fn create(draft: &mut Draft<'_>, name: &EntityName, key: AuthKey, rights: &Right
 }
 
 fn add_key(draft: &mut Draft<'_>, name: &EntityName, key: AuthKey) -> Result<(), Refusal> {
-    let now = draft.now;
+    let (now, cephx_keys) = (draft.now, &draft.base.services.osd.cephx_keys);
     let AuthEntity { keys, rights } = entity(draft.auth(), name)?;
     if keys.is_empty() {
         return Err(Rejected::Revoked { name: name.clone() }.into());
@@ -119,7 +119,7 @@ fn add_key(draft: &mut Draft<'_>, name: &EntityName, key: AuthKey) -> Result<(),
         Rights::Daemon { .. } | Rights::Machine => drop(keys.drain(..keys.len() - 1)),
         // The client may use any of its keys.
         Rights::Operator | Rights::Monitoring | Rights::Hypervisor { .. } if keys.len() >= MAX_KEYS => {
-            keys.retain(|known| known.expires > now);
+            keys.retain(|known| known.expires > now || cephx_keys.contains_key(&known.hash));
             if keys.len() >= MAX_KEYS {
                 return Err(Rejected::TooManyKeys { name: name.clone() }.into());
             }

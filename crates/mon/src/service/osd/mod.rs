@@ -8,6 +8,7 @@
 //! | pools; names that they had | `pool`; `former_names` |
 //! | `pg_temp`, `up_thru`; upmaps; `pg_num` and `pgp_num` | `pg`; `upmap`; `split` |
 //! | flags, ratios, blocklist | `cluster` |
+//! | the switch and the secrets of the Ceph protocol | `ceph` |
 //! | location of the OSDs; its edits; racks; rules | `crush`; `edit`; `racks`; `rules` |
 //! | full maps, increments, trimming; numbers of OSDs up and in | `history`, `counts` |
 //! | selection of maps for a subscriber | `subscription` |
@@ -15,6 +16,7 @@
 //! | slow disks; OSDs kept down because of them; placement groups with copies to spare | `slow`; `quarantine`; `redundancy` |
 //! | health checks | `health` |
 
+mod ceph;
 mod cluster;
 mod command;
 mod counts;
@@ -52,9 +54,11 @@ use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
 use crate::monitor::PlacementCanary;
+use cairn_mon_api::ceph::Key;
 use cairn_mon_api::{LeaderCommand, Query, Reading, Reply};
 use cairn_types::{
-    Epoch, Fenced, Health, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since, Timestamp, Weight,
+    Epoch, Fenced, Health, KeyHash, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since, Timestamp,
+    Weight,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -96,6 +100,12 @@ pub struct OsdState {
     /// Names that pools had before a rename.
     #[serde(default, with = "Since::<2>")]
     pub former_names: SharedMap<String, FormerName>,
+    /// The secret from which the keys of cephx tickets are derived.
+    #[serde(default, with = "Since::<2>")]
+    pub ticket_secret: Option<Key>,
+    /// The cephx keys of clients, by the key of the certificate beside which each was made.
+    #[serde(default, with = "Since::<2>")]
+    pub cephx_keys: SharedMap<KeyHash, Key>,
 }
 
 /// The state while a transaction is built.
@@ -110,6 +120,8 @@ pub struct Working {
     /// Counts for the OSDs in `osd_map`, before the current command.
     counts: OsdCounts,
     former_names: SharedMap<String, FormerName>,
+    ticket_secret: Option<Key>,
+    cephx_keys: SharedMap<KeyHash, Key>,
     pub(super) canary: Option<PlacementCanary>,
 }
 
@@ -133,6 +145,12 @@ pub struct OsdChange {
     /// Changed former names of pools. `None` removes one.
     #[serde(default, with = "Since::<2>")]
     pub former_names: BTreeMap<String, Option<FormerName>>,
+    /// New [`OsdState::ticket_secret`]; `None` keeps it.
+    #[serde(default, with = "Since::<2>")]
+    pub ticket_secret: Option<Option<Key>>,
+    /// Changed cephx keys. `None` removes one.
+    #[serde(default, with = "Since::<2>")]
+    pub cephx_keys: BTreeMap<KeyHash, Option<Key>>,
 }
 
 impl OsdState {
@@ -145,6 +163,8 @@ impl OsdState {
             records: SharedMap::new(),
             blocks: SharedMap::new(),
             former_names: SharedMap::new(),
+            ticket_secret: None,
+            cephx_keys: SharedMap::new(),
         }
     }
 }
@@ -166,6 +186,8 @@ impl Service for OsdState {
             osd_records: self.records.clone(),
             blocks: self.blocks.clone(),
             former_names: self.former_names.clone(),
+            ticket_secret: self.ticket_secret,
+            cephx_keys: self.cephx_keys.clone(),
             trim_to: None,
             canary: None,
             counts: self.maps.counts(),
@@ -210,6 +232,7 @@ impl Service for OsdState {
         upmap::check_count(&before.osd_map, &next.osd_map)?;
         examined += next.osd_map.check_changes(&before.osd_map)?;
         next.counts.follow(&before.osd_map.osds, &next.osd_map.osds);
+        ceph::forget_revoked(&before.osd_map, next);
         Ok(examined)
     }
 
@@ -224,6 +247,8 @@ impl Service for OsdState {
             records: changes(&self.records, &next.osd_records),
             blocks: changes(&self.blocks, &next.blocks),
             former_names: changes(&self.former_names, &next.former_names),
+            ticket_secret: (self.ticket_secret != next.ticket_secret).then_some(next.ticket_secret),
+            cephx_keys: changes(&self.cephx_keys, &next.cephx_keys),
             trim_to: next.trim_to,
         };
         (change != OsdChange::default()).then_some(change)
@@ -239,6 +264,8 @@ impl Service for OsdState {
         set(&mut self.records, &change.records);
         set(&mut self.blocks, &change.blocks);
         set(&mut self.former_names, &change.former_names);
+        self.ticket_secret = change.ticket_secret.unwrap_or(self.ticket_secret);
+        set(&mut self.cephx_keys, &change.cephx_keys);
         Ok(())
     }
 
@@ -246,6 +273,10 @@ impl Service for OsdState {
         let map = self.maps.current();
         match query {
             Query::Auth => Some(Ok(Reading::Auth(map.auth.clone()))),
+            Query::CephClients => {
+                let names = map.auth.keys().filter(|name| !self.cephx_keys_of(name).is_empty());
+                Some(Ok(Reading::CephClients(names.cloned().collect())))
+            }
             Query::OsdTree => Some(crush::tree(map).map(Reading::OsdTree)),
             Query::OsdMap(None) => Some(Ok(Reading::OsdMap(map.clone()))),
             Query::OsdMap(Some(epoch)) => {

@@ -1,0 +1,51 @@
+//! The switch of the Ceph protocol, and its secrets. They are not in the OSD map, which every client receives.
+
+use super::{Command, Draft, OsdState, Refusal, Working};
+use cairn_mon_api::Reply;
+use cairn_mon_api::ceph::{CephCommand, Key};
+use cairn_types::{EntityKind, EntityName, KeyHash, OsdMap};
+
+impl Command<OsdState> for CephCommand {
+    fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
+        let next = &mut *draft.next;
+        match self {
+            // Rebuilt monitors may have only one of the two.
+            CephCommand::Enable(_) if next.osd_map.ceph_since.and(next.ticket_secret).is_some() => {}
+            CephCommand::Enable(secret) => {
+                (next.osd_map.ceph_since, next.ticket_secret) = (Some(next.osd_map.epoch), Some(*secret));
+            }
+            CephCommand::Disable => (next.osd_map.ceph_since, next.ticket_secret) = (None, None),
+            CephCommand::SetKey { name, beside, key } => {
+                if name.kind() != EntityKind::Client || next.osd_map.rights(name, beside).is_none() {
+                    return Err(Refusal::NoEntity { name: name.clone() });
+                }
+                next.cephx_keys.insert(*beside, *key);
+            }
+        }
+        Ok(Reply::Done)
+    }
+}
+
+/// Forgets the cephx keys whose certificates a request has revoked. So the limits on those bound these.
+pub(super) fn forget_revoked(before: &OsdMap, next: &mut Working) {
+    for (_, old, new) in before.auth.changes(&next.osd_map.auth) {
+        for key in old.iter().flat_map(|entity| &entity.keys) {
+            if new.is_none_or(|entity| !entity.has_key(&key.hash)) {
+                next.cephx_keys.remove(&key.hash);
+            }
+        }
+    }
+}
+
+impl OsdState {
+    /// The secret for the keys of tickets; `None` while the Ceph protocol is off.
+    pub fn ticket_secret(&self) -> Option<Key> {
+        self.maps.current().ceph_since.and(self.ticket_secret)
+    }
+
+    /// The cephx keys of a client, the newest last.
+    pub fn cephx_keys_of(&self, name: &EntityName) -> Vec<(KeyHash, Key)> {
+        let keys = self.maps.current().auth.get(name).into_iter().flat_map(|entity| &entity.keys);
+        keys.filter_map(|key| Some((key.hash, *self.cephx_keys.get(&key.hash)?))).collect()
+    }
+}
