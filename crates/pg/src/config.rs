@@ -179,4 +179,11 @@ pub enum Canary {
     ChildLacksMissing,
     /// A child does not know the requests that its parent has carried out.
     ChildLacksRequests,
+    /// A Ceph client gets the codes that ask a native one to try again. The OSD does it.
+    PassOnTryAgain,
+    /// Writes of a Ceph client overtake one that has to be tried again. The OSD does it.
+    OvertakeRefusedWrite,
+    /// Requests of a Ceph client are dropped in each new interval, although it resends only to a new primary. The OSD
+    /// does it.
+    DropInEachInterval,
 }

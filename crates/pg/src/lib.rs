@@ -53,7 +53,9 @@ pub use message::{Activation, Body, LeaseBound, Message};
 pub use missing::{MissingItem, MissingSet};
 pub use piece::{Piece, Progress};
 pub use recount::{ObjectSize, SizePage};
-pub use requests::{KeptRequest, RequestLimits, RequestMemory, RequestsChange, SentRequests};
+pub use requests::{
+    KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
+};
 pub use scrub::CopyState;
 pub use split::Split;
 pub use state::State;

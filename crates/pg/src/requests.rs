@@ -13,6 +13,9 @@
 //! unknown whether it was carried out. [`RequestMemory::may_have_forgotten`] recognises such a request by its
 //! age. Ages are elapsed time: a [`RequestClock`] continues from the newest stored time and does not count
 //! while the process is down, so an age is never overstated.
+//!
+//! Ceph's clients tell no age, and a forgotten request of theirs is carried out again, as in Ceph. Their requests form
+//! a ring of their own, which displaces no other request and casts no doubt on one.
 
 use crate::log::{LogEntry, PgLog};
 use crate::steps::in_steps;
@@ -25,7 +28,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest answer that is kept, bytes: that of a request with 60 writes. Answers of object classes may be
 /// longer.
-const RESULT_BYTES_MAX: usize = 512;
+pub const RESULT_BYTES_MAX: usize = 512;
+
+/// Part (1/n) of [`RequestLimits::total_max`] that the ring of Ceph's clients has at least. It also has what the other
+/// clients leave unused.
+const RING_PART: usize = 16;
 
 /// Start of a copy's clock. It is far enough from 0 to represent times before the copy existed.
 const CLOCK_START_MS: u64 = 1 << 42;
@@ -208,7 +215,7 @@ impl RequestMemory {
             let request = kept.request;
             new.insert(kept.version);
             self.insert(kept);
-            if self.of_session(&request).count() > limits.session_max {
+            if !request.is_of_ceph() && self.of_session(&request).count() > limits.session_max {
                 changed.extend(self.shorten_session(&request, &mut gone));
             }
         }
@@ -235,16 +242,18 @@ impl RequestMemory {
 
     fn drop_oldest(&mut self, clock_ms: u64, limits: &RequestLimits, gone: &mut Vec<Version>) -> Option<u64> {
         let before = self.forgotten_ms;
-        while let Some((&version, oldest)) = self.kept.first_key_value() {
-            let is_old = clock_ms.saturating_sub(oldest.kept_ms) > limits.keep_ms;
-            let most = if is_old { limits.total_min } else { limits.total_max };
-            if self.kept.len() <= most {
-                break;
-            }
-            self.forgotten_ms = self.forgotten_ms.max(Some(oldest.kept_ms));
-            self.remove(version);
-            gone.push(version);
-        }
+        let (ring, others): (Vec<_>, Vec<_>) = self.kept.values().partition(|kept| kept.request.is_of_ceph());
+        let excess = |all: &[&KeptRequest], max: usize| {
+            let is_old = |kept: &KeptRequest| clock_ms.saturating_sub(kept.kept_ms) > limits.keep_ms;
+            let most = |kept| if is_old(kept) { limits.total_min.min(max) } else { max };
+            all.iter().enumerate().take_while(|(dropped, kept)| all.len() - dropped > most(kept)).count()
+        };
+        let (forgotten, left) = others.split_at(excess(&others, limits.total_max));
+        let ring_max = (limits.total_max - left.len()).max(limits.total_max.div_ceil(RING_PART));
+        self.forgotten_ms = before.max(forgotten.iter().map(|kept| kept.kept_ms).max());
+        let first = gone.len();
+        gone.extend(forgotten.iter().chain(&ring[..excess(&ring, ring_max)]).map(|kept| kept.version));
+        gone[first..].iter().for_each(|version| self.remove(*version));
         self.forgotten_ms.filter(|_| self.forgotten_ms != before)
     }
 
@@ -311,12 +320,18 @@ mod tests {
     const LIMITS: RequestLimits =
         RequestLimits { session_max: 4, total_max: 8, total_min: 2, keep_ms: 1_000 };
 
+    const CEPH: u64 = 99;
+
     fn v(version: u64) -> Version {
         Version { epoch: Epoch(1), version }
     }
 
     fn request(client: u64, tid: u64) -> RequestId {
-        RequestId { client, incarnation: 0, tid }
+        if client == CEPH {
+            RequestId::of_ceph(client, tid)
+        } else {
+            RequestId { client, incarnation: 0, tid }
+        }
     }
 
     /// Log with the requests of these clients, as (client, tid, `answered_below`).
@@ -391,6 +406,19 @@ mod tests {
         assert!(memory.may_have_forgotten(&request(1, 1), 1, 5));
         assert!(!memory.may_have_forgotten(&request(1, 9), 1, 5));
         assert!(!memory.may_have_forgotten(&request(2, 3), 1, 5));
+    }
+
+    #[test]
+    fn requests_of_ceph_displace_only_each_other() {
+        for (natives, ring) in [(2, 6), (8, 1)] {
+            let mut memory = RequestMemory::default();
+            let all = (1..=natives).map(|client| (client, 1, 1)).chain((1..=20).map(|tid| (CEPH, tid, 0)));
+            trim(&mut memory, &log(&all.collect::<Vec<_>>()), natives + 20, 0);
+            let kept = (1..=natives).map(|client| request(client, 1));
+            let kept: Vec<_> = kept.chain((21 - ring..=20).map(|tid| request(CEPH, tid))).collect();
+            assert_eq!(memory.iter().map(|kept| kept.request).collect::<Vec<_>>(), kept);
+            assert_eq!(memory.forgotten_ms(), None);
+        }
     }
 
     #[test]

@@ -14,6 +14,18 @@ pub struct RequestId {
     pub tid: u64,
 }
 
+impl RequestId {
+    /// Id of a request that came by the Ceph protocol.
+    pub fn of_ceph(client: u64, tid: u64) -> RequestId {
+        RequestId { client, incarnation: u32::MAX, tid }
+    }
+
+    /// Returns whether the request came by the Ceph protocol. The rules of RADOS hold for it where they differ.
+    pub fn is_of_ceph(&self) -> bool {
+        self.incarnation == u32::MAX
+    }
+}
+
 /// Result of an operation: zero or a negative Linux `errno`, as in RADOS.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct ErrorCode(pub i32);
