@@ -10,11 +10,13 @@
 use crate::codec::List;
 use crate::envelope::{ErrorCode, RequestId};
 use bytes::Bytes;
-use cairn_types::{EntityAddr, Epoch, ObjectId, OsdId, PgId, SnapId, Timestamp};
+use cairn_types::{EntityAddr, Epoch, ObjectId, OsdId, PgId, SnapId, Timestamp, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of operations in a request.
 pub const OPS_MAX: usize = 64;
+/// The same for the Ceph protocol. librbd copies an object with one operation for each extent and each hole.
+pub const CEPH_OPS_MAX: usize = 4096;
 /// Maximum size of an object in bytes, almost four times that of an image's objects. Objects are recovered
 /// whole, and a frame carries 16 MiB.
 pub const OBJECT_LEN_MAX: u64 = 15 << 20;
@@ -142,7 +144,7 @@ pub enum OpKind {
     /// Zeroes a range and frees its space. Has no effect after the end of the object or if the object does
     /// not exist.
     Zero { offset: u64, len: u64 },
-    /// Sets the size. ENOENT if the object does not exist.
+    /// Sets the size. ENOENT if the object does not exist, except by the Ceph protocol.
     Truncate { size: u64 },
     /// Removes the object. ENOENT if it does not exist.
     Delete,
@@ -218,6 +220,10 @@ pub enum OpKind {
     /// Compares the object with what it was at an older snapshot, or with nothing if that is 0. Returns
     /// [`OpOutput::Diff`], also if the object does not exist. Must be the only operation of its request.
     Diff { since: SnapId },
+    /// Returns the clones and the head of the object as [`OpOutput::Snaps`]. ENOENT if it has neither. Must be the
+    /// only operation of a request to the head.
+    #[serde(with = "UnitSince::<2>")]
+    ListSnaps,
 }
 
 impl OpKind {
@@ -328,6 +334,30 @@ pub enum OpOutput {
     },
     Scrub(Box<ScrubStatus>),
     Diff(Box<ObjectDiff>),
+    #[serde(with = "VariantSince::<2>")]
+    Snaps(Box<SnapSet>),
+}
+
+/// All versions of an object.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SnapSet {
+    /// Newest snapshot that does not show the head.
+    pub seq: u64,
+    /// Clones, oldest first, and then the head if it exists.
+    pub versions: List<ObjectVersion>,
+}
+
+/// A clone or a head.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ObjectVersion {
+    /// Number of the clone, or [`SnapId::HEAD`].
+    pub id: SnapId,
+    /// Existing snapshots that show the clone, oldest first.
+    pub snaps: List<SnapId>,
+    /// Ranges (offset, length) in which the next version is known to be equal, ascending.
+    pub overlap: List<(u64, u64)>,
+    /// Size in bytes.
+    pub size: u64,
 }
 
 /// Result of a scrub, which may be in progress.

@@ -5,10 +5,10 @@ use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
-use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, Reply};
+use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reply};
 use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpOutput, OpReply, OpRequest, OpResult};
-use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, codec};
+use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -162,6 +162,17 @@ impl Remembered {
             // Results are bounded far below the codec's limit. Without them the answer is still correct.
             Err(_) => Remembered { results: List::default(), ..self.clone() }.encode(),
         }
+    }
+
+    /// Encodes the answer to a request. Ceph's clients expect only the code of a resent write, and cannot handle a
+    /// forgotten one, so theirs is kept short enough to outlive the log.
+    pub fn encode_for(&self, request: RequestId) -> Bytes {
+        let whole = self.encode();
+        if !request.is_of_ceph() || whole.len() <= RESULT_BYTES_MAX {
+            return whole;
+        }
+        let failed = self.results.last().filter(|_| self.code != ErrorCode::OK);
+        Remembered { results: failed.cloned().into_iter().collect(), ..*self }.encode()
     }
 
     /// Decodes an answer. Older versions of this program may have written it. If it is unreadable, the code

@@ -8,7 +8,9 @@ use super::event::QueryAnswer;
 use super::group::Group;
 use super::trim::is_trim;
 use super::{Effect, Osd, QueryToken};
-use crate::object::{Executed, ObjectState, ReadNeeded, ReadResult, Stamp, View, execute};
+use crate::object::{
+    Executed, ObjectState, ReadNeeded, ReadResult, SnapListing, Stamp, View, execute, list_snaps,
+};
 use bytes::Bytes;
 use cairn_pg::{
     Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind, Outcome, PgTransaction,
@@ -111,6 +113,14 @@ impl Osd {
         if is_listing(&op.request) {
             return self.list(id);
         }
+        if matches!(op.request.ops.first().map(|op| &op.kind), Some(OpKind::ListSnaps)) {
+            let (code, output) = match list_snaps(&op.view, is_removed) {
+                SnapListing::Needs(needed) => return self.need(id, needed),
+                SnapListing::Done(set) if set.versions.is_empty() => (ErrorCode::NOENT, OpOutput::None),
+                SnapListing::Done(set) => (ErrorCode::OK, OpOutput::Snaps(Box::new(set))),
+            };
+            return self.executed_without_change(id, code, vec![OpResult { code, output }]);
+        }
         if super::watch::is_notify(&op.request) {
             return match op.view.state().cloned() {
                 Some(state) if !state.exists() => {
@@ -142,6 +152,7 @@ impl Osd {
             user_version: group.pg.log().head().version + 1,
             record_bytes_max: self.config.record_bytes_max,
         };
+        let request = op.request.request;
         match execute(&op.request, &op.payload, &op.sender, &op.view, &stamp) {
             Executed::ReadsNeeded(needed) => self.need(id, needed),
             Executed::SnapsNeeded => self.executed_without_change(id, ErrorCode::RESTART, Vec::new()),
@@ -152,7 +163,7 @@ impl Osd {
                 let outcome = match op.kind {
                     Kind::Read => Outcome::Answer(Bytes::new()),
                     Kind::Write | Kind::ReadWrite | Kind::Removal | Kind::Trim => {
-                        let result = remembered.encode();
+                        let result = remembered.encode_for(request);
                         match self.lacks_room_for_entry(id, result.len()) {
                             None => Outcome::Failed(result),
                             Some(ErrorCode::BUSY) => {
@@ -173,7 +184,7 @@ impl Osd {
             Executed::Write { change, clone, results, code, deletes, after, user_version, watch } => {
                 let remembered = Remembered { code, user_version, results: results.into() };
                 // A resend gets the answer from the group's log.
-                let result = remembered.encode();
+                let result = remembered.encode_for(request);
                 if let Some(code) = self.lacks_room(id, &change, deletes, result.len()) {
                     // A BUSY reply without results means that the OSD is busy, not that another client holds
                     // a lock.

@@ -25,8 +25,8 @@ const READ_OUTPUT_LEN_MAX: usize = 3 << 20;
 const WATCHER_LEN_MAX: usize = 64;
 
 /// Executes a request. `view` may lack any data; see [`Executed::ReadsNeeded`]. ENOENT if the request only reads
-/// and the object does not exist, unless it is compared with an older version. OPNOTSUPP for `ListObjects` and `Notify`, which concern more than the
-/// object.
+/// and the object does not exist, unless it is compared with an older version. OPNOTSUPP for `ListObjects`,
+/// `ListSnaps` and `Notify`, which need more than the object.
 pub fn execute(
     request: &OpRequest,
     payload: &Payload,
@@ -86,6 +86,9 @@ pub fn execute(
             Ok(None)
         };
         let (before, operated) = match before {
+            Ok(before) if request.request.is_of_ceph() && run.truncates_nothing(&op.kind) => {
+                (before, Ok(OpOutput::None))
+            }
             Ok(before) => (before, run.operate(&op.kind, segment)),
             Err(stop) => (None, Err(stop)),
         };
@@ -258,6 +261,10 @@ impl Run<'_> {
             }
             _ => self.change(op, segment).map(|()| OpOutput::None),
         }
+    }
+
+    fn truncates_nothing(&self, op: &OpKind) -> bool {
+        matches!(op, OpKind::Truncate { .. }) && !self.work.state.exists
     }
 
     /// Executes an operation without output: a change or a condition.

@@ -6,7 +6,7 @@ use cairn_pg::OpKind as Kind;
 use cairn_types::SnapId;
 use cairn_wire::ErrorCode;
 use cairn_wire::op::{
-    CALL_LEN_MAX, OBJECT_NAME_LEN_MAX, OPS_MAX, Op, OpKind, OpRequest, SnapContext, WatchAction,
+    CALL_LEN_MAX, CEPH_OPS_MAX, OBJECT_NAME_LEN_MAX, OPS_MAX, Op, OpKind, OpRequest, SnapContext, WatchAction,
 };
 
 /// Largest number of snapshots in a request. The monitors allow as many in a pool.
@@ -21,7 +21,8 @@ const SNAPS_MAX: usize = 16_384;
 /// class or method. ROFS for a change of the object as it was at a snapshot.
 pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
     let object = &request.object;
-    if request.ops.is_empty() || request.ops.len() > OPS_MAX {
+    let ops_max = if request.request.is_of_ceph() { CEPH_OPS_MAX } else { OPS_MAX };
+    if request.ops.is_empty() || request.ops.len() > ops_max {
         return Err(ErrorCode::INVAL);
     }
     if [&object.name, &object.namespace, &object.key].iter().any(|name| name.len() > OBJECT_NAME_LEN_MAX) {
@@ -41,7 +42,8 @@ pub fn kind_of(request: &OpRequest) -> Result<Kind, ErrorCode> {
         if writes {
             return Err(ErrorCode::ROFS);
         }
-        let is_of_head = |op: &Op| matches!(op.kind, OpKind::Watch { .. } | OpKind::Notify { .. });
+        let is_of_head =
+            |op: &Op| matches!(op.kind, OpKind::Watch { .. } | OpKind::Notify { .. } | OpKind::ListSnaps);
         if object.snap == SnapId(0) || request.ops.iter().any(is_of_head) {
             return Err(ErrorCode::INVAL);
         }
@@ -87,6 +89,7 @@ fn needs(op: &OpKind) -> Result<(bool, bool), ErrorCode> {
         | OpKind::ListUnfound { .. }
         | OpKind::Scrub { .. }
         | OpKind::Diff { .. }
+        | OpKind::ListSnaps
         | OpKind::Watch { action: WatchAction::Ping, .. } => (true, false),
         OpKind::Create { exclusive: false }
         | OpKind::Write { .. }
@@ -144,6 +147,7 @@ fn check(op: &OpKind, ops: usize) -> Result<(), ErrorCode> {
         | OpKind::GiveUpUnfound { .. }
         | OpKind::Scrub { .. }
         | OpKind::Rollback { .. }
+        | OpKind::ListSnaps
         | OpKind::Diff { .. } => at_most(ops, 1, ErrorCode::INVAL),
         _ => Ok(()),
     }

@@ -16,6 +16,7 @@ mod execute;
 mod footprint;
 mod kind;
 mod pack;
+mod snap_set;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -31,6 +32,7 @@ pub use execute::execute;
 pub(crate) use footprint::Footprint;
 pub use kind::kind_of;
 pub use pack::{Changed, PIECE_DATA_LEN, PieceLimit, Shared, pack, partial_object, remove, restore, unpack};
+pub(crate) use snap_set::{SnapListing, list_snaps};
 pub use state::{
     BadObject, CLIENT_XATTR_PREFIX, INFO_XATTR, Info, LOST_RANGES_MAX, LOST_XATTR, ObjectState, SNAPS_XATTR,
     VERSION_XATTR, WATCHERS_MAX, WATCHERS_XATTR, decode_version, encode_version, note_lost,

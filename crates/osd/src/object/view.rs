@@ -141,7 +141,7 @@ pub struct View {
     /// Newest snapshot at which the object is the same as at `snap`; `None` if it has not changed since.
     until: Option<SnapId>,
     versions: Vec<KnownVersion>,
-    changes: Option<Changes>,
+    changes: Vec<Changes>,
     pub(crate) is_unreadable: bool,
     /// Version whose state is what cannot be read.
     pub(crate) unreadable_at: Option<SnapId>,
@@ -202,7 +202,12 @@ impl View {
 
     /// Differences between the two versions that the request compares, if they are known.
     pub(crate) fn changes(&self) -> Option<&Changes> {
-        self.changes.as_ref()
+        self.changes.last()
+    }
+
+    /// The versions and the differences that were read, in that order each.
+    pub(crate) fn history(&self) -> (&[KnownVersion], &[Changes]) {
+        (&self.versions, &self.changes)
     }
 
     /// Oldest version that may show the object as it was at a snapshot, if it is known.
@@ -254,7 +259,7 @@ impl View {
             (&ReadNeeded::Version { snap }, ReadResult::Version { at, state }) => {
                 self.versions.push(KnownVersion { snap, at, state });
             }
-            (ReadNeeded::Changes { .. }, ReadResult::Changes(changes)) => self.changes = Some(changes),
+            (ReadNeeded::Changes { .. }, ReadResult::Changes(changes)) => self.changes.push(changes),
             (_, ReadResult::UnreadableVersion { at }) => {
                 (self.is_unreadable, self.unreadable_at) = (true, Some(at))
             }

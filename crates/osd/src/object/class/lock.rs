@@ -237,7 +237,14 @@ fn set_cookie(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 
 fn get_info(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let (_, mut from) = Reader::new(input).section(1)?;
-    let lock = call.read_lock(from.string()?)?;
+    let mut lock = call.read_lock(from.string()?)?;
+    // librbd takes an owner for dead unless a watcher has its address, and an earlier primary may have seen the owner
+    // on another network.
+    for ((_, session, _), locker) in &mut lock.lockers {
+        if let Some(watcher) = call.work.state.watchers().iter().rfind(|of| of.client == *session as u64) {
+            locker.addr = encode_addr(&watcher.addr);
+        }
+    }
     answer(|out| lock.encode(out))
 }
 
