@@ -14,7 +14,7 @@ pub struct Placed {
     pub pg: PgId,
     /// The group's state; `None` if no report covers it.
     pub state: Option<PgState>,
-    /// Time since the group entered its state, in milliseconds, for groups that are not `active+clean`.
+    /// Time since the group entered its state, in milliseconds, for the worst groups that are not `active+clean`.
     pub for_ms: Option<u64>,
     /// The up set: the OSDs that should have the group, by the map.
     pub up: Vec<OsdId>,
@@ -87,8 +87,10 @@ impl<'a> Places<'a> {
         let Some(digest) = self.digest else { return (None, None) };
         match digest.problems.iter().find(|problem| problem.pg == pg) {
             Some(problem) => (Some(problem.state), Some(problem.for_ms)),
-            None if self.is_digest_whole => (Some(PgState::ACTIVE | PgState::CLEAN), None),
-            None => (None, None),
+            None => (
+                digest.state_of(pg).or(self.is_digest_whole.then_some(PgState::ACTIVE | PgState::CLEAN)),
+                None,
+            ),
         }
     }
 }
@@ -191,5 +193,8 @@ mod tests {
         let places = Places::new(&map, Some(&digest)).unwrap();
         assert_eq!(places.one(PgId { pool: id, seed: 0 }).unwrap().state, None);
         assert_eq!(places.one(pg).unwrap().state, Some(PgState::PEERING));
+        digest.state_runs.insert(id, [(0, PgState::DOWN), (1, well)].into());
+        let listed = Places::new(&map, Some(&digest)).unwrap().of_pool(id, pool);
+        assert_eq!([listed[0].state, listed[2].state], [Some(PgState::DOWN), Some(well)]);
     }
 }

@@ -39,6 +39,9 @@ pub struct Digest {
     /// `stored_bytes` of each PG by seed, for pools whose PGs have all reported. The mgr limits their number.
     #[serde(default, with = "Since::<2>")]
     pub pg_bytes: BTreeMap<PoolId, Vec<u64>>,
+    /// The states of a pool's PGs. Each holds from its seed up to the next one. The mgr limits their number.
+    #[serde(default, with = "Since::<2>")]
+    pub state_runs: BTreeMap<PoolId, BTreeMap<u32, PgState>>,
 }
 
 /// A placement group that is not `active+clean`.
@@ -124,6 +127,12 @@ impl Digest {
     /// Number of groups that have reported.
     pub fn pg_total(&self) -> u64 {
         self.pg_states.values().sum()
+    }
+
+    /// The state of a PG by [`Digest::state_runs`], if it has reported.
+    pub fn state_of(&self, pg: PgId) -> Option<PgState> {
+        let (_, state) = self.state_runs.get(&pg.pool)?.range(..=pg.seed).next_back()?;
+        Some(*state).filter(|state| *state != PgState::UNKNOWN)
     }
 
     /// Sum of a number over all pools.

@@ -12,6 +12,8 @@ pub const PROBLEMS_MAX: usize = 100;
 
 /// Most PGs whose sizes a digest lists.
 const SIZES_MAX: u32 = 16_384;
+/// Most runs of PGs with the same state that a digest lists.
+const STATE_RUNS_MAX: usize = 32_768;
 
 /// Time without a scrub after which the monitors warn, milliseconds: two weeks.
 pub const SCRUB_LATE_MS: u64 = 14 * 24 * 3_600_000;
@@ -100,6 +102,21 @@ impl Groups {
             Some((pool, sizes.collect::<Option<_>>()?))
         });
         pools.collect()
+    }
+
+    /// See [`Digest::state_runs`].
+    pub(super) fn state_runs(&self, now: Steady, map: &OsdMap) -> BTreeMap<PoolId, BTreeMap<u32, PgState>> {
+        let mut pools: BTreeMap<PoolId, BTreeMap<u32, PgState>> = BTreeMap::new();
+        let states: Vec<_> = self.0.iter().map(|(pg, group)| (*pg, group.state(now, map))).collect();
+        let runs = states
+            .chunk_by(|(a, first), (b, second)| (a.pool, a.seed + 1, first) == (b.pool, b.seed, second));
+        for run in runs.take(STATE_RUNS_MAX) {
+            let (pg, state) = run[0];
+            // A run that follows without a gap overwrites the end.
+            let end = (pg.seed + run.len() as u32, PgState::UNKNOWN);
+            pools.entry(pg.pool).or_default().extend([(pg.seed, state), end]);
+        }
+        pools
     }
 
     /// Object replicas that recovery and backfill have to copy. Those without an OSD to go to do not count.

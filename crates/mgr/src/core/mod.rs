@@ -254,6 +254,7 @@ impl Mgr {
         if map.levels.cluster >= Level(2) {
             (digest.balancer, digest.movement) = (self.balancer.state, self.progress.movement());
             digest.pg_bytes = self.groups.sizes(map);
+            digest.state_runs = self.groups.state_runs(now, map);
         }
     }
 

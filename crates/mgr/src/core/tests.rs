@@ -334,6 +334,7 @@ fn the_list_of_problems_is_limited_and_starts_with_the_worst() {
     let mut map = osd_map();
     map.epoch = Epoch(11);
     map.pools.get_mut(&PoolId(1)).unwrap().pg_num = 500;
+    map.levels.cluster = Level(2);
     tell(&mut mgr, 0, Event::OsdMaps { full: Some(map), increments: Vec::new() });
     let states = [
         PgState::ACTIVE | PgState::REMAPPED,
@@ -350,6 +351,13 @@ fn the_list_of_problems_is_limited_and_starts_with_the_worst() {
     assert!(shown[..40].iter().all(|state| *state == states[3]));
     assert!(shown[40..80].iter().all(|state| *state == states[2]));
     assert!(shown[80..].iter().all(|state| *state == states[1]));
+    let effects = handle(&mut mgr, 1_000, Event::Tick);
+    let Some(Effect::Digest(sent)) = effects.iter().find(|effect| matches!(effect, Effect::Digest(_))) else {
+        panic!("{effects:?}")
+    };
+    for seed in 0..600 {
+        assert_eq!(sent.state_of(pg(seed)), (seed < 200).then_some(states[seed as usize % 5]));
+    }
 }
 
 #[test]
