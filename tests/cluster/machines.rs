@@ -53,8 +53,14 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
     soon("the disk is reported", || state(first) == Some(("data".to_owned(), "unknown data".to_owned())));
     let on_disk = ["osd", "create", "--node", "n3", "--device", &disk];
     second.refused(&on_disk, "is not empty");
-    second.ok(&[&on_disk[..], &["--wipe"]].concat());
+    second.ok(&[&on_disk[..], &["--wipe", "--class", "nvme"]].concat());
+    let crush = second.ok(&["osd", "crush", "get"]);
+    assert!(
+        crush.contains("osd.2 class nvme") && !crush.contains("hdd") && !crush.contains("ssd"),
+        "{crush}"
+    );
     soon("it is in use", || state(first) == Some(("in use".to_owned(), "osd.2".to_owned())));
+    assert_eq!(first.json(&["osd", "df"])["osds"][2]["device"], disk.as_str());
     third.ok(&["dev", "stop", "osd.2", "--dir", "DIR"]);
     second.refused(&[&on_disk[..], &["--wipe"]].concat(), "is in use: osd.2");
     third.ok(&["dev", "start", "osd.2", "--dir", "DIR"]);

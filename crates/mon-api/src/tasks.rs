@@ -31,6 +31,9 @@ pub enum Work {
         id: Option<OsdId>,
         /// Where it keeps its data.
         disk: NewDisk,
+        /// Device class. Default: that of the disk.
+        #[serde(default, with = "Since::<2>")]
+        class: Option<String>,
     },
     /// Starts a daemon that is stopped.
     StartDaemon(EntityName),
@@ -190,6 +193,7 @@ impl Work {
     /// Whether a machine can do it.
     pub fn is_valid(&self) -> bool {
         match self {
+            Work::CreateOsd { class: Some(class), .. } if class.len() > TASK_TEXT_LEN_MAX => false,
             Work::CreateOsd { disk, .. } | Work::ReplaceOsd { disk: Some(disk), .. } => disk.is_valid(),
             Work::StartDaemon(name) | Work::StopDaemon(name) | Work::RestartDaemon(name) => {
                 name.kind() != EntityKind::Client
@@ -210,7 +214,7 @@ pub const TASK_TEXT_LEN_MAX: usize = 512;
 impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Work::CreateOsd { id, disk } => {
+            Work::CreateOsd { id, disk, .. } => {
                 match id {
                     Some(osd) => write!(f, "create {osd} on ")?,
                     None => write!(f, "create an OSD on ")?,

@@ -1,6 +1,6 @@
 //! Gives OSDs their disks.
 
-use super::crush::{editable_map, parse_class, prepare};
+use super::crush::parse_class;
 use super::node::{begin, job_on};
 use super::osd::parse_osd;
 use super::prelude::*;
@@ -8,7 +8,7 @@ use crate::document::machines::machines;
 use crate::local::DEFAULT_DIR;
 use crate::local::osd::{NewOsd, create};
 use crate::{Refused, job, task};
-use cairn_mon_api::{CrushChange, NewDisk, Output, Work};
+use cairn_mon_api::{NewDisk, Output, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
 use std::path::{Path, PathBuf};
@@ -121,24 +121,12 @@ impl Action for Create {
                 )));
             }
         };
-        if self.class.is_some() {
-            editable_map(admin).await?;
-        }
-        let task = begin(admin, node, Work::CreateOsd { id, disk }).await?;
-        if !admin.waits() && self.class.is_none() {
+        let task = begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone() }).await?;
+        if !admin.waits() {
             return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
         }
         match task::wait(&admin.session, task).await? {
-            Output::Osd(osd) => {
-                if let Some(class) = &self.class {
-                    let failed =
-                        || format!("{osd} is made, but needs `cairn osd crush class {class} {}`", osd.0);
-                    prepare(admin, CrushChange::Class { osd, class: Some(class.clone()) })
-                        .await
-                        .with_context(failed)?;
-                }
-                made(osd)
-            }
+            Output::Osd(osd) => made(osd),
             Output::Nothing | Output::Note(_) => bail!("task {task} made no OSD: update cairn on {node}"),
         }
     }

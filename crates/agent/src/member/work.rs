@@ -38,7 +38,7 @@ impl Machine {
     pub async fn work(&self, work: Work, told: &watch::Sender<String>) -> anyhow::Result<Output> {
         let Machine { session, layout, .. } = self;
         match work {
-            Work::CreateOsd { id, disk } => {
+            Work::CreateOsd { id, disk, class } => {
                 let new = match disk {
                     NewDisk::File { size_bytes } => {
                         NewOsd { size_bytes: Some(size_bytes), ..NewOsd::default() }
@@ -47,7 +47,7 @@ impl Machine {
                         NewOsd { device: Some(path.into()), serial, wipe, ..NewOsd::default() }
                     }
                 };
-                return Ok(Output::Osd(osd::create(session, layout, &NewOsd { id, ..new }).await?));
+                return Ok(Output::Osd(osd::create(session, layout, &NewOsd { id, class, ..new }).await?));
             }
             Work::StartDaemon(name) => {
                 check_known(layout, &name)?;

@@ -234,7 +234,7 @@ impl Plan for ReplaceOsd {
                 Step::Work(node, Work::RemoveOsd(osd))
             }
             None => match self.disk.take() {
-                Some(disk) => Step::Work(node, Work::CreateOsd { id: Some(osd), disk }),
+                Some(disk) => Step::Work(node, Work::CreateOsd { id: Some(osd), disk, class: None }),
                 None => Step::Done,
             },
         }

@@ -183,7 +183,7 @@ fn work(seen: &mut Seen, node: &HostName, work: &Work) -> String {
                 edit(osds, osd, |info| info.up_from = info.up_from.next());
             }
         }
-        Work::CreateOsd { id: Some(osd), disk } => {
+        Work::CreateOsd { id: Some(osd), disk, .. } => {
             osds.insert(*osd, OsdInfo { lost_at: Epoch(5), ..info(7) });
             let disks =
                 seen.reports.iter_mut().flat_map(|node| &mut node.report).flat_map(|of| &mut of.disks);
