@@ -45,7 +45,7 @@ pub use hardware::{Hardware, HardwareError};
 pub use maps::{MapBatch, Need, Publication};
 pub use mon::MonCommand;
 pub use node_report::{
-    Content, DISKS_MAX, Disk, NodeReport, NodeStatus, REPORT_INTERVAL, REPORT_TEXT_LEN_MAX,
+    Content, DISK_OSDS_MAX, DISKS_MAX, Disk, NodeReport, NodeStatus, REPORT_INTERVAL, REPORT_TEXT_LEN_MAX,
     REPORTS_PER_ANSWER, SILENT_MAX,
 };
 pub use nodes::{NodeCommand, NodeId, NodeInfo, NodeMap};

@@ -2,13 +2,15 @@
 //! of each machine in memory.
 
 use crate::NodeId;
-use cairn_types::{HostName, Since, Timestamp};
+use cairn_types::{HostName, OsdId, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::time::Duration;
 
 /// Most disks in a report. With the limit of texts it stays below 64 KiB.
 pub const DISKS_MAX: usize = 64;
+/// Most OSDs on all disks of a report.
+pub const DISK_OSDS_MAX: usize = 128;
 /// Most unreachable addresses in a report.
 pub const UNREACHABLE_MAX: usize = 16;
 /// Interval of the reports.
@@ -59,18 +61,15 @@ pub struct Disk {
     pub is_rotational: bool,
     /// What is on it.
     pub content: Content,
+    /// The OSDs on it or on its partitions, each with the path of its device.
+    #[serde(default, with = "Since::<2>")]
+    pub osds: Vec<(OsdId, String)>,
 }
 
 impl Disk {
     /// The device class of a disk for which the operator names none.
     pub fn class(is_rotational: bool) -> &'static str {
         if is_rotational { "hdd" } else { "ssd" }
-    }
-
-    /// The OSD on this disk or on one of its partitions.
-    pub fn osd(&self) -> Option<cairn_types::OsdId> {
-        let Content::InUse(user) = &self.content else { return None };
-        user.rsplit(" has ").next()?.parse::<cairn_types::EntityName>().ok()?.osd_id()
     }
 }
 
@@ -96,7 +95,10 @@ impl NodeReport {
             };
             fits(&disk.path) && [&disk.model, &disk.serial].into_iter().flatten().chain(content).all(fits)
         };
+        let devices = || self.disks.iter().flat_map(|disk| &disk.osds).map(|(_, device)| device);
         fits(&self.kernel)
+            && devices().count() <= DISK_OSDS_MAX
+            && devices().all(fits)
             && self.unreachable.len() <= UNREACHABLE_MAX
             && self.disks.len() <= DISKS_MAX
             && self.disks.iter().all(disk_fits)

@@ -103,15 +103,16 @@ mod tests {
         };
         let mut digest = Digest::default();
         digest.osds.insert(OsdId(0), stat);
-        let disk = |path: &str, user: &str| Disk {
+        let disk = |path: &str, osd, device: &str| Disk {
             path: path.to_owned(),
             size_bytes: 0,
             model: None,
             serial: None,
             is_rotational: false,
-            content: Content::InUse(user.to_owned()),
+            content: Content::InUse(String::new()),
+            osds: vec![(OsdId(osd), device.to_owned())],
         };
-        let disks = vec![disk("/dev/sda", "osd.0"), disk("/dev/sdb", "/dev/sdb2 has osd.1")];
+        let disks = vec![disk("/dev/sda", 0, "/dev/sda"), disk("/dev/sdb", 1, "/dev/sdb2")];
         let report = Some(NodeReport { disks, ..NodeReport::default() });
         let node = NodeStatus {
             id: NodeId(1),

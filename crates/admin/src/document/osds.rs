@@ -2,7 +2,7 @@
 
 use cairn_balance::space::machines;
 use cairn_crush::binary;
-use cairn_mon_api::{Content, Disk, NodeStatus};
+use cairn_mon_api::NodeStatus;
 use cairn_types::{Digest, OsdId, OsdInfo, OsdMap, OsdStat};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -80,18 +80,12 @@ impl Osds {
     #[must_use]
     pub fn with_devices(mut self, nodes: &[NodeStatus]) -> Osds {
         let disks = nodes.iter().filter_map(|node| node.report.as_ref()).flat_map(|report| &report.disks);
-        let devices: BTreeMap<&str, &str> = disks.filter_map(user_and_device).collect();
+        let devices: BTreeMap<OsdId, String> = disks.flat_map(|disk| disk.osds.clone()).collect();
         for osd in &mut self.osds {
-            osd.device = devices.get(osd.id.to_string().as_str()).map(ToString::to_string);
+            osd.device = devices.get(&osd.id).cloned();
         }
         self
     }
-}
-
-/// Reads `osd.3` or `/dev/sda2 has osd.3`, as [`crate::local::disks::Disks::list`] writes them.
-fn user_and_device(disk: &Disk) -> Option<(&str, &str)> {
-    let Content::InUse(user) = &disk.content else { return None };
-    Some(user.rsplit_once(" has ").map_or((user, &disk.path), |(partition, osd)| (osd, partition)))
 }
 
 impl Usage {

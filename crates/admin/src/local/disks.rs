@@ -3,7 +3,7 @@
 use crate::local::device::PROBE_BYTES;
 use crate::local::locate::Owner;
 use cairn_conf::{DaemonConf, Layout};
-use cairn_mon_api::{Content, Disk};
+use cairn_mon_api::{Content, DISK_OSDS_MAX, Disk, REPORT_TEXT_LEN_MAX};
 use cairn_node::disks::disk_of;
 use cairn_store::format::superblock::Superblock;
 use cairn_store::limits::BLOCK_BYTES;
@@ -58,6 +58,13 @@ impl Disks {
                 disk.content = Content::InUse(user);
             } else if disk.content == Content::Empty {
                 disk.content = self.read(disk);
+            }
+        }
+        for (device, name) in self.osds.iter().take(DISK_OSDS_MAX) {
+            let whole = disk_of(device).unwrap_or_else(|| device.clone());
+            let path = device.to_str().filter(|path| path.len() <= REPORT_TEXT_LEN_MAX);
+            if let Some(disk) = disks.iter_mut().find(|disk| Path::new(&disk.path) == whole) {
+                disk.osds.extend(name.osd_id().zip(path.map(str::to_owned)));
             }
         }
         self.seen.retain(|path, _| disks.iter().any(|disk| disk.path == *path));

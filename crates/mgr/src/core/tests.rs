@@ -151,6 +151,7 @@ pub(crate) fn overview(health: Health) -> Overview {
                 model: None,
                 serial: None,
                 is_rotational: true,
+                osds: Vec::new(),
                 content: cairn_mon_api::Content::Empty,
             }],
             ..NodeReport::default()

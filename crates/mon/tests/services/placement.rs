@@ -278,10 +278,10 @@ fn an_osd_without_a_class_gets_that_of_its_disk() {
     use cairn_mon_api::{Content, Disk};
     let mut cluster = Cluster::with_osds(&["n0", "n0", "n0", "n1"]);
     cluster.ok(cluster.edit([class(2, "nvme")]));
-    let disks = [("osd.0", true), ("/dev/sdb1 has osd.1", false), ("osd.2", false), ("osd.3", false)];
-    let disks = disks.map(|(user, is_rotational)| {
-        let content = Content::InUse(user.to_owned());
-        Disk { path: String::new(), size_bytes: 1, model: None, serial: None, is_rotational, content }
+    let disks = [([0, 3], true), ([1, 2], false)].map(|(osds, is_rotational)| {
+        let (content, osds) =
+            (Content::InUse(String::new()), osds.map(|osd| (OsdId(osd), String::new())).into());
+        Disk { path: String::new(), size_bytes: 1, model: None, serial: None, is_rotational, content, osds }
     });
     let watch = cairn_mon::service::watch::Watch::new(&cluster.state, cairn_core::Steady(0));
     cluster.batch(&watch.osd.classes(&"n0".parse().unwrap(), &disks));

@@ -82,6 +82,7 @@ fn disk(device: &Device) -> Disk {
         model: text(&device.model),
         serial: text(&device.serial),
         is_rotational: device.rota,
+        osds: Vec::new(),
         content: content(device),
     }
 }

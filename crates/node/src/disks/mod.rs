@@ -94,6 +94,7 @@ mod tests {
             model: None,
             serial: serial.map(str::to_owned),
             is_rotational: false,
+            osds: Vec::new(),
             content,
         };
         let data = || Content::Data("ext4".to_owned());

@@ -77,6 +77,7 @@ fn cluster(hosts: usize) -> Seen {
             model: None,
             serial: None,
             is_rotational: false,
+            osds: Vec::new(),
             content,
         };
         let disks = vec![

@@ -123,6 +123,7 @@ mod tests {
             model: None,
             serial: None,
             is_rotational: true,
+            osds: Vec::new(),
             content: Content::Empty,
         };
         let too_large = NodeReport { disks: (0..=DISKS_MAX).map(disk).collect(), ..report(8) };

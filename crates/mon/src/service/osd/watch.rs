@@ -113,13 +113,12 @@ impl Watch {
     /// Returns the requests that give the OSDs of a machine the classes of their disks, where they have none.
     pub fn classes(&self, host: &HostName, disks: &[Disk]) -> Vec<Request> {
         let topology = &self.hosts.topology;
-        let request = |disk: &Disk| {
-            let osd = disk
-                .osd()
-                .filter(|&osd| topology.class(osd).is_empty() && topology.host(osd) == host.as_str())?;
-            Some(Request::Leader(LeaderCommand::OsdClass((osd, Disk::class(disk.is_rotational).to_owned()))))
-        };
-        disks.iter().filter_map(request).collect()
+        disks
+            .iter()
+            .flat_map(|disk| disk.osds.iter().map(|(osd, _)| (*osd, Disk::class(disk.is_rotational))))
+            .filter(|&(osd, _)| topology.class(osd).is_empty() && topology.host(osd) == host.as_str())
+            .map(|(osd, class)| Request::Leader(LeaderCommand::OsdClass((osd, class.to_owned()))))
+            .collect()
     }
 
     /// Records a beacon of an OSD incarnation.
