@@ -16,6 +16,8 @@ const LARGEST_OSD_MAX: f64 = 2.0;
 /// Multiple of the target that all pools together may put on any OSD. PGs never merge, so a pool that grows late needs
 /// room above the target. The monitors allow the same as a mean.
 const BUDGET: f64 = 2.5;
+/// Share of its OSDs' space up to which a pool is moved after a split, so that its PGs need no upmaps.
+const SMALL_POOL_FILL: f64 = 0.02;
 
 /// A higher number for a pool.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -54,6 +56,14 @@ impl Model<'_> {
         let affected = pinned.saturating_add((f64::from(pg_num) * limits.misplaced.as_f64()) as u32);
         let step = if pg_num - pgp_num <= affected { pg_num } else { affected / pg_num.div_ceil(pgp_num) };
         Some(Scaling { pool: pool.id, to: pg_num.min(pgp_num + step.max(1)) })
+    }
+
+    /// Whether a pool has so little data that moving it costs less than an upmap for each new PG.
+    pub fn is_cheap_to_move(&self, id: PoolId) -> bool {
+        self.pools.iter().find(|pool| pool.id == id).is_some_and(|pool| {
+            let bytes: f64 = self.pgs[pool.pgs.clone()].iter().map(|pg| pg.bytes * pg.set.len() as f64).sum();
+            bytes <= self.scopes[pool.scope].capacity * SMALL_POOL_FILL
+        })
     }
 
     fn changeable(&self) -> impl Iterator<Item = &Pool<'_>> {

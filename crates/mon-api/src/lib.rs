@@ -52,7 +52,7 @@ pub use nodes::{NodeCommand, NodeId, NodeInfo, NodeMap};
 pub use notices::{NoticeCommand, NoticeMap};
 pub use osd::{Evidence, FailureReport, Location, OsdCommand, Readiness, TreeNode};
 pub use pg::{PgCommand, UpmapPlan};
-pub use pool::{NamedImage, PoolCommand, PoolSetting};
+pub use pool::{NamedImage, PoolCommand, PoolSetting, ScaleStep};
 pub use request::{LeaderCommand, Once, Reply, Request};
 pub use schedules::{ScheduleCommand, ScheduleMap};
 pub use status::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Status, Usage};

@@ -56,6 +56,20 @@ pub enum PoolCommand {
     /// Updates the references to an image in VMs and schedules.
     #[serde(with = "VariantSince::<2>")]
     NameImage(NamedImage),
+    /// Takes a step of the autoscaler, whatever name the pool has by now.
+    #[serde(with = "VariantSince::<2>")]
+    Scale((PoolId, ScaleStep)),
+}
+
+/// A step of the autoscaler.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum ScaleStep {
+    /// Like [`PoolSetting::PgNum`], unless `autoscale` is off by now.
+    PgNum(u32),
+    /// Like [`PoolSetting::PgpNum`].
+    PgpNum(u32),
+    /// Raises `pgp_num`, and lets the new groups move to where CRUSH puts them.
+    PgpNumUnpinned(u32),
 }
 
 /// The name that an image has now. Each reference with its id, or with no id and the name `from`, gets both.

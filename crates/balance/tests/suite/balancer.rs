@@ -34,6 +34,15 @@ fn grown_clusters_get_their_space_unattended() {
 }
 
 #[test]
+fn most_pgs_of_a_pool_that_splits_early_need_no_upmap() {
+    let mut cluster = Cluster::new(LARGE).with_pool(32, 0.01);
+    cluster.pool(FIRST).autoscale = true;
+    cluster.settle();
+    println!("{} of {} PGs have an upmap", cluster.upmaps(), cluster.pgs.len());
+    assert!(cluster.usable() >= 97.0 && cluster.upmaps() < cluster.pgs.len() / 3);
+}
+
+#[test]
 fn small_clusters_gain_without_a_split() {
     for hosts in [SMALL, MEDIUM] {
         let mut cluster = Cluster::new(hosts).with_pool(32, 0.4);

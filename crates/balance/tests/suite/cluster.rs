@@ -177,7 +177,7 @@ impl Cluster {
         self.map.upmap.len() + self.map.upmap_items.len()
     }
 
-    /// Takes one step of the autoscaler, with every PG staying where it is.
+    /// Takes one step of the autoscaler. Only the PGs of a small pool move.
     pub fn scale(&mut self) -> bool {
         match self.ask(|model| (model.next_pg_num(100), model.next_pgp_num(limits()))) {
             (Some(split), _) => {
@@ -189,6 +189,14 @@ impl Cluster {
                         parent.stored_bytes >> (pg.hash_bits(split.to) - parent.pg.hash_bits(before));
                     self.pgs.insert(pg, PgReport { pg, stored_bytes, objects: stored_bytes >> 22, ..parent });
                 }
+            }
+            (None, Some(step)) if self.ask(|model| model.is_cheap_to_move(step.pool)) => {
+                let before = std::mem::replace(&mut self.pool(step.pool).pgp_num, step.to);
+                for seed in before..step.to {
+                    write_upmap(&mut self.map, PgId { pool: step.pool, seed }, &[], &[]);
+                }
+                self.remap();
+                return true;
             }
             (None, Some(step)) => self.pool(step.pool).pgp_num = step.to,
             (None, None) => return false,

@@ -8,7 +8,7 @@ use cairn_core::Steady;
 use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
-use cairn_mon_api::{OptionSpec, PgCommand, PoolCommand, PoolSetting, Request, UpmapPlan, timing};
+use cairn_mon_api::{OptionSpec, PgCommand, PoolCommand, Request, ScaleStep, UpmapPlan, timing};
 use cairn_types::{BalancerState, Epoch, Level, OsdFlag, OsdId, OsdMap, OsdStat, PgState, Ratio, Weight};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -234,17 +234,18 @@ fn complete_sets(map: &OsdMap, layout: &Layout, groups: &Groups) -> Option<Reque
 
 /// The next request of the autoscaler.
 fn scaling(model: &Model<'_>, settings: Balancing, map: &OsdMap) -> Option<Request> {
-    let request = |scaling: Scaling, setting: fn(u32) -> PoolSetting| {
-        let name = map.pools.get(&scaling.pool)?.name.clone();
-        Some(Request::Pool(PoolCommand::Set { name, setting: setting(scaling.to) }))
-    };
     // New PGs need space for their metadata.
-    match model.next_pg_num(settings.pgs_per_osd).filter(|_| !map.flags.has(OsdFlag::Full)) {
-        Some(split) => request(split, PoolSetting::PgNum),
-        // It pins the PGs, and only the balancer lifts pins.
-        None if settings.moves_data => request(model.next_pgp_num(settings.limits())?, PoolSetting::PgpNum),
-        None => None,
-    }
+    let step = match model.next_pg_num(settings.pgs_per_osd).filter(|_| !map.flags.has(OsdFlag::Full)) {
+        Some(Scaling { pool, to }) => (pool, ScaleStep::PgNum(to)),
+        // It pins or moves the PGs, and only the balancer lifts pins.
+        None if settings.moves_data => {
+            let Scaling { pool, to } = model.next_pgp_num(settings.limits())?;
+            let moves = settings.misplaced != Ratio(0) && model.is_cheap_to_move(pool);
+            (pool, if moves { ScaleStep::PgpNumUnpinned(to) } else { ScaleStep::PgpNum(to) })
+        }
+        None => return None,
+    };
+    Some(Request::Pool(PoolCommand::Scale(step)))
 }
 
 #[cfg(test)]

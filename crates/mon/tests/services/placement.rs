@@ -11,7 +11,7 @@ use cairn_mon::service::osd::{edit, mixed_classes};
 use cairn_mon::service::{ClusterState, Draft, Genesis, Refusal};
 use cairn_mon_api::{
     CrushChange, CrushEdit, LeaderCommand, OsdCommand, PgCommand, PoolCommand, PoolSetting, Reply, Request,
-    RuleSpec, UpmapPlan,
+    RuleSpec, ScaleStep, UpmapPlan,
 };
 use cairn_types::{Fsid, Level, OsdId, OsdMap, PgId, PoolId, Weight};
 use cairn_wire::ErrorCode;
@@ -287,6 +287,30 @@ fn an_osd_without_a_class_gets_that_of_its_disk() {
     cluster.batch(&watch.osd.classes(&"n0".parse().unwrap(), &disks));
     let topology = Topology::of(&cluster.map().crush);
     assert_eq!([0, 1, 2, 3].map(|osd| topology.class(OsdId(osd))), ["hdd", "ssd", "nvme", ""]);
+}
+
+#[test]
+fn a_step_of_the_autoscaler_follows_a_rename_and_obeys_the_switch() {
+    let mut cluster = cluster();
+    let split = |pool| Request::Pool(PoolCommand::Scale((pool, ScaleStep::PgNum(32))));
+    cluster.ok(set(PoolSetting::Name("old".to_owned())));
+    cluster.ok(pool("vms", Some(12), None));
+    cluster.ok(set(PoolSetting::Autoscale(false)));
+    cluster.ok(split(POOL));
+    cluster.says(split(PoolId(2)), "no longer autoscaled");
+    assert_eq!(Vec::from_iter(cluster.map().pools.values().map(|pool| pool.pg_num)), [32, 12]);
+}
+
+#[test]
+fn unpinned_groups_lose_the_upmaps_that_they_inherited() {
+    let mut cluster = cluster();
+    let others: Vec<i32> = cluster.sets()[0].iter().map(|osd| osd ^ 1).collect();
+    cluster.ok(plan(cluster.map(), 0, &others));
+    cluster.ok(set(PoolSetting::PgNum(64)));
+    cluster.ok(Request::Pool(PoolCommand::Scale((POOL, ScaleStep::PgpNumUnpinned(64)))));
+    let map = cluster.map();
+    assert_eq!(map.pools[&POOL].pgp_num, 64);
+    assert_eq!(Vec::from_iter(map.upmap.keys().chain(map.upmap_items.keys())), [&pg(0)]);
 }
 
 /// A request of somebody who knows `map`, which may be old.

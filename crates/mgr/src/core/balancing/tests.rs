@@ -119,12 +119,12 @@ fn it_says_why_it_waits() {
 
 #[test]
 fn pg_num_comes_before_pgp_num_and_a_refusal_does_not_stop_the_balancer() {
-    let set = |setting| Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting });
+    let set = |step| Request::Pool(PoolCommand::Scale((PoolId(1), step)));
     let mut rig = Rig::new();
     rig.mgr.set_balancing(Balancing { pgs_per_osd: 5, ..Balancing::default() });
     rig.pool().autoscale = true;
-    assert_eq!(rig.run(70), (BalancerState::Splitting, vec![set(PoolSetting::PgNum(16))]));
+    assert_eq!(rig.run(70), (BalancerState::Splitting, vec![set(ScaleStep::PgNum(16))]));
     assert!(matches!(rig.run(10).1[..], [Request::Pool(_), Request::Pg(_)]));
     rig.pool().split_to(16);
-    assert_eq!(rig.run(10).1, [set(PoolSetting::PgpNum(16))]);
+    assert_eq!(rig.run(10).1, [set(ScaleStep::PgpNum(16))]);
 }

@@ -21,8 +21,8 @@ use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::ceph::Service;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
-    OsdCommand, PgCommand, PoolCommand, PoolSetting, Query, Reading, Reply, Request, StopRisk, TaskCommand,
-    VmCommand, timing::LOCK_FENCE_MS,
+    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
+    timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
     EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
@@ -135,10 +135,11 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         Request::Osd(OsdCommand::Create { id: Some(osd), .. }) if who.kind() == EntityKind::Osd => {
             Required::Osd(*osd)
         }
-        Request::Pg(PgCommand::Upmaps(_))
-        | Request::Pool(PoolCommand::Set {
-            setting: PoolSetting::PgNum(_) | PoolSetting::PgpNum(_), ..
-        }) if who.kind() == EntityKind::Mgr => Required::Nothing,
+        Request::Pg(PgCommand::Upmaps(_)) | Request::Pool(PoolCommand::Scale(_))
+            if who.kind() == EntityKind::Mgr =>
+        {
+            Required::Nothing
+        }
         Request::Pool(PoolCommand::NextSnap { name } | PoolCommand::RemoveSnap { name, .. }) => {
             Required::Pool(name)
         }

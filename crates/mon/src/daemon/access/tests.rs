@@ -1,4 +1,5 @@
 use super::*;
+use cairn_mon_api::PoolSetting;
 use cairn_mon_api::{
     AuthCommand, ConfigCommand, ConfigSection, Evidence, FailureReport, LeaderCommand, MonCommand,
     NodeCommand, Once, PoolSetting, Readiness, TaskId, Work,
@@ -131,9 +132,9 @@ fn changes_of_operators() -> Vec<Request> {
 
 #[test]
 fn a_mgr_balances_and_splits() {
-    let set = |setting| Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting });
+    let scale = PoolCommand::Scale((cairn_types::PoolId(1), cairn_mon_api::ScaleStep::PgNum(64)));
     let plan = PgCommand::Upmaps(cairn_mon_api::UpmapPlan { epoch: Epoch(1), sets: BTreeMap::new() });
-    for request in [Request::Pg(plan), set(PoolSetting::PgNum(64)), set(PoolSetting::PgpNum(64))] {
+    for request in [Request::Pg(plan), Request::Pool(scale)] {
         let senders = ["mgr.a", "client.admin", "client.hv1", "client.grafana", "osd.1"];
         assert_eq!(senders.map(|who| may(who, request.clone())), [true, true, false, false, false]);
     }

@@ -6,8 +6,9 @@ use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
 use super::timing::{EPOCHS_KEPT_MIN, MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
 use super::{Command, Draft, OsdState, Refusal, edit, split};
 use crate::service::vms::images;
-use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply};
+use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply, ScaleStep};
 use cairn_types::{OsdFlag, OsdId, OsdMap, Pool, PoolFlag, PoolId, SnapId};
+use cairn_wire::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Largest number of snapshots in a pool. Each may add 16 bytes to the map, which every daemon and client
@@ -33,6 +34,7 @@ impl Command<OsdState> for PoolCommand {
                 create(draft, name, *size, *min_size, *pg_num, rule.as_deref(), application)
             }
             PoolCommand::Set { name, setting } => set(draft, name, setting),
+            PoolCommand::Scale((pool, step)) => scale(draft, *pool, *step),
             PoolCommand::Remove { name, confirm } => remove(draft, name, confirm),
             PoolCommand::NameImage(named) => {
                 draft.next.pool_name(named.pool)?;
@@ -260,6 +262,28 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         draft.next.osd_map.pools.insert(id, pool);
     }
     Ok(Reply::Done)
+}
+
+fn scale(draft: &mut Draft<'_>, id: PoolId, step: ScaleStep) -> Result<Reply, Refusal> {
+    let name = draft.next.pool_name(id)?;
+    let (_, &mut Pool { autoscale, pg_num, pgp_num, .. }) = draft.pool(&name)?;
+    match step {
+        // A split cannot be undone, and the mgr may have planned it seconds ago.
+        ScaleStep::PgNum(_) if !autoscale => {
+            let why = format!("pool '{name}' is no longer autoscaled");
+            Err(Refusal::OfService { code: ErrorCode::STALE, why })
+        }
+        ScaleStep::PgNum(to) => set(draft, &name, &PoolSetting::PgNum(to)),
+        ScaleStep::PgpNum(to) => set(draft, &name, &PoolSetting::PgpNum(to)),
+        ScaleStep::PgpNumUnpinned(to) => {
+            set(draft, &name, &PoolSetting::PgpNum(to))?;
+            for pg in split::reseeded(id, pg_num, pgp_num, to) {
+                draft.next.osd_map.upmap.remove(&pg);
+                draft.next.osd_map.upmap_items.remove(&pg);
+            }
+            Ok(Reply::Done)
+        }
+    }
 }
 
 fn remove(draft: &mut Draft<'_>, name: &str, confirm: &str) -> Result<Reply, Refusal> {

@@ -75,7 +75,13 @@ pub(super) fn raise_pgp_num(
     let old = upmap::layout(map)?;
     pool.pgp_num = pgp_num;
     map.pools.insert(id, pool.clone());
-    let moved = (have..pg_num).filter(|&seed| stable_mod(seed, have) != stable_mod(seed, pgp_num));
-    *draft.work += upmap::pin(&old, &upmap::layout(map)?, map, moved.map(|seed| PgId { pool: id, seed }));
+    *draft.work += upmap::pin(&old, &upmap::layout(map)?, map, reseeded(id, pg_num, have, pgp_num));
     Ok(())
+}
+
+/// The groups that CRUSH places anew when `pgp_num` rises.
+pub(super) fn reseeded(pool: PoolId, pg_num: u32, from: u32, to: u32) -> impl Iterator<Item = PgId> {
+    (from..pg_num)
+        .filter(move |&seed| stable_mod(seed, from) != stable_mod(seed, to))
+        .map(move |seed| PgId { pool, seed })
 }
