@@ -2,10 +2,10 @@
 
 use crate::Refused;
 use crate::text::{bytes, counted};
+use cairn_balance::sizes::{SizedPg, of_pgs};
 use cairn_balance::{Limits, Model};
 use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
-use cairn_crush::placement::{PgMapping, Pool};
 use cairn_mon::service::osd::mixed_classes;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
 use cairn_types::{Digest, OsdId, OsdMap, OsdStat, PgId, PgReport, PgState, Ratio};
@@ -52,8 +52,7 @@ impl Forecast {
     /// missing.
     pub fn checked(before: &OsdMap, after: &OsdMap, digest: &Digest) -> anyhow::Result<Forecast> {
         let layout = Layout::of(after)?;
-        let mut groups = groups(before, &Layout::of(before)?, &layout, digest);
-        add_snapshots(&mut groups, digest);
+        let groups = groups(before, &Layout::of(before)?, &layout, digest);
         let (otherwise, then) =
             (usage(&groups, digest, |group| &group.old), usage(&groups, digest, |group| &group.new));
         let mut forecast = Forecast { warnings: mixed_classes(after, layout.crush()), ..Forecast::default() };
@@ -105,36 +104,16 @@ impl Forecast {
 }
 
 fn groups(map: &OsdMap, before: &Layout, after: &Layout, digest: &Digest) -> Vec<Group> {
-    let (mut groups, mut scratch, mut now) = (Vec::new(), Scratch::new(), PgMapping::default());
-    let ids = |osds: &[i32]| osds.iter().copied().map(OsdId).collect::<Vec<_>>();
-    for (&id, pool) in &map.pools {
-        let sizes = digest.pg_bytes.get(&id).filter(|sizes| sizes.len() == pool.pg_num as usize);
-        let stored = digest.pools.get(&id).map_or(0, |stat| stat.stored_bytes);
-        for pg in (0..pool.pg_num).map(|seed| PgId { pool: id, seed }) {
-            before.placement().map(&Pool::of_map(id, pool), pg.seed, &mut scratch, &mut now);
-            let (mut holders, old) = (ids(&now.acting), ids(&now.raw));
-            holders.extend(old.iter().filter(|osd| !map.is_up(**osd)));
-            let bytes = sizes.map_or(stored >> pg.hash_bits(pool.pg_num), |sizes| sizes[pg.seed as usize]);
-            groups.push(Group { pg, holders, old, new: ids(&after.set(pg, &mut scratch)), bytes });
-        }
-    }
-    groups
-}
-
-/// Groups report no snapshots, so each is scaled by what its OSDs really use. The lowest factor counts, because an OSD
-/// may still have groups that it is deleting.
-fn add_snapshots(groups: &mut [Group], digest: &Digest) {
-    let mut reported: BTreeMap<OsdId, f64> = BTreeMap::new();
-    for group in &*groups {
-        group.holders.iter().for_each(|osd| *reported.entry(*osd).or_default() += group.bytes as f64);
-    }
-    let factor = |osd| {
-        Some(digest.osds.get(&osd).filter(|stat| stat.total_bytes > 0)?.used_bytes as f64 / reported[&osd])
+    let mut scratch = Scratch::new();
+    let ids = |osds: Vec<i32>| osds.into_iter().map(OsdId).collect();
+    let group = |SizedPg { id, set, holders, bytes }| Group {
+        pg: id,
+        holders,
+        old: ids(set),
+        new: ids(after.set(id, &mut scratch)),
+        bytes: bytes as u64,
     };
-    for group in groups.iter_mut().filter(|group| group.bytes > 0) {
-        let least = group.holders.iter().copied().filter_map(factor).min_by(f64::total_cmp);
-        group.bytes = (group.bytes as f64 * least.unwrap_or(1.0)) as u64;
-    }
+    of_pgs(map, before, digest).into_iter().map(group).collect()
 }
 
 /// The statistics of the OSDs once each group has reached `place`.

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | the cluster as the planners see it | `model` |
 //! | the share of data that each OSD should get | `capacity` |
+//! | the size that each PG has | [`sizes`] |
 //! | the size that each PG will have when the cluster is full | `projection` |
 //! | one round of the balancer, and its limits | `plan` |
 //! | moves of replicas, and choice of primaries | `replicas`, `primaries` |
@@ -21,6 +22,7 @@ mod primaries;
 mod projection;
 mod replicas;
 mod short_sets;
+pub mod sizes;
 pub mod space;
 
 pub use autoscale::Scaling;

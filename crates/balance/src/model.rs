@@ -1,6 +1,7 @@
 //! The cluster as the planners see it.
 
 use crate::capacity::capacities;
+use crate::sizes::scales;
 use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
 use cairn_crush::legal::RuleCheck;
@@ -129,7 +130,13 @@ impl<'a> Model<'a> {
             }
             model.pools.push(Pool { id, entry, scope, pgs: first..model.pgs.len(), share: 0.0 });
         }
-        model.project(stats);
+        let reported = model.pgs.iter().map(|pg| (&pg.report.acting[..], pg.report.stored_bytes as f64));
+        let scales = scales(map, layout, stats, reported);
+        model
+            .pgs
+            .iter_mut()
+            .for_each(|pg| pg.bytes = pg.report.stored_bytes as f64 * scales[&pg.report.pg.pool]);
+        model.project();
         for (index, pg) in model.pgs.iter().enumerate() {
             for &osd in &pg.set {
                 model.osds[osd as usize].projected += pg.projected;

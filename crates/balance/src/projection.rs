@@ -4,8 +4,7 @@
 //! their hash. So a nearly empty cluster is balanced by hash ranges, and a nearly full one by bytes.
 
 use crate::model::{Model, Scope};
-use cairn_types::{OsdId, OsdStat, PgId};
-use std::collections::BTreeMap;
+use crate::sizes::hash_share;
 
 /// Share of the space that all pools together are assumed to have beyond their data. Without it, the first few
 /// objects would decide which pool counts.
@@ -15,15 +14,9 @@ const GROWTH_MIN: f64 = 0.01;
 /// Steps in which the fill of OSDs that several rules share is approximated.
 const FIT_STEPS: usize = 12;
 
-/// The share of a pool's hashes that belongs to a PG.
-pub(crate) fn hash_share(pg: PgId, pg_num: u32) -> f64 {
-    1.0 / (1_u64 << pg.hash_bits(pg_num)) as f64
-}
-
 impl Model<'_> {
-    /// Sets the sizes of PGs and the shares of pools.
-    pub(crate) fn project(&mut self, stats: &BTreeMap<OsdId, OsdStat>) {
-        self.estimate_allocation(stats);
+    /// Sets the projected sizes of PGs and the shares of pools.
+    pub(crate) fn project(&mut self) {
         let head_start = HEAD_START / self.pools.len() as f64;
         let stored: Vec<f64> = self
             .pools
@@ -74,28 +67,5 @@ impl Model<'_> {
             appeal.iter_mut().zip(fill).for_each(|(appeal, fill)| *appeal /= fill.clamp(1e-6, 1e6));
         }
         fills
-    }
-
-    /// PGs report the lengths of their objects, with holes and without snapshots. This scales them to what the OSDs
-    /// have allocated.
-    fn estimate_allocation(&mut self, stats: &BTreeMap<OsdId, OsdStat>) {
-        let mut reported = vec![0.0; self.osds.len()];
-        for report in self.pgs.iter().map(|pg| pg.report) {
-            for osd in &report.acting {
-                if let Some(sum) = reported.get_mut(osd.0 as usize) {
-                    *sum += report.stored_bytes as f64;
-                }
-            }
-        }
-        let scale = |targets: &[i32]| {
-            let used =
-                targets.iter().filter_map(|osd| stats.get(&OsdId(*osd))).map(|stat| stat.used_bytes as f64);
-            let reported: f64 = targets.iter().map(|osd| reported[*osd as usize]).sum();
-            if reported > 0.0 { used.sum::<f64>() / reported } else { 1.0 }
-        };
-        let scales: Vec<f64> = self.scopes.iter().map(|scope| scale(&scope.targets)).collect();
-        for pg in &mut self.pgs {
-            pg.bytes = pg.report.stored_bytes as f64 * scales[self.pools[pg.pool].scope];
-        }
     }
 }

@@ -1,9 +1,9 @@
 //! What can still be written, and whether a loss can be healed. It needs only the OSD map and the mgr's digest.
 
-use crate::projection::hash_share;
+use crate::sizes::{SizedPg, hash_share, of_pgs};
 use cairn_crush::layout::{Layout, LayoutError};
 use cairn_crush::{CrushMap, Scratch};
-use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PgId, PoolFlag, PoolId, Weight};
+use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PoolFlag, PoolId, Weight};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,17 +71,10 @@ pub fn of_pools(map: &OsdMap, digest: &Digest) -> Result<BTreeMap<PoolId, PoolSp
     Ok(map.pools.keys().filter_map(space).collect())
 }
 
-struct Pg {
-    id: PgId,
-    set: Vec<i32>,
-    /// Estimate of what one replica has allocated.
-    bytes: f64,
-}
-
 struct Survey<'a> {
     map: &'a OsdMap,
     digest: &'a Digest,
-    pgs: Vec<Pg>,
+    pgs: Vec<SizedPg>,
     /// The share of each pool that each OSD has.
     shares: BTreeMap<PoolId, BTreeMap<i32, f64>>,
     /// Bytes that each OSD uses once the running moves have ended.
@@ -90,29 +83,20 @@ struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     fn new(map: &'a OsdMap, digest: &'a Digest, layout: &Layout) -> Self {
-        let up = digest.osds.iter().filter(|(osd, _)| map.is_up(**osd));
-        let allocated: f64 = up.map(|(_, stat)| stat.used_bytes as f64).sum();
-        // Pools report the lengths of their objects, with holes and without snapshots.
-        let scale = allocated / digest.sum_of_pools(|pool| pool.used_bytes).max(1) as f64;
-        let used = digest.osds.iter().map(|(osd, stat)| (osd.0, stat.used_bytes as f64)).collect();
-        let mut survey = Survey { map, digest, pgs: Vec::new(), shares: BTreeMap::new(), used };
-        let mut scratch = Scratch::new();
-        for (&pool, entry) in &map.pools {
-            let stored = digest.pools.get(&pool).map_or(0.0, |stat| stat.stored_bytes as f64 * scale);
-            let sizes = digest.pg_bytes.get(&pool).filter(|sizes| sizes.len() == entry.pg_num as usize);
-            let shares = survey.shares.entry(pool).or_default();
-            for id in (0..entry.pg_num).map(|seed| PgId { pool, seed }) {
-                let (set, share) = (layout.set(id, &mut scratch), hash_share(id, entry.pg_num));
-                let bytes = sizes.map_or(stored * share, |sizes| sizes[id.seed as usize] as f64 * scale);
-                set.iter().for_each(|osd| *shares.entry(*osd).or_default() += share);
-                if let Some(acting) = map.pg_temp.get(&id) {
-                    set.iter().for_each(|osd| *survey.used.entry(*osd).or_default() += bytes);
-                    acting.iter().for_each(|osd| *survey.used.entry(osd.0).or_default() -= bytes);
-                }
-                survey.pgs.push(Pg { id, set, bytes });
+        let mut used: BTreeMap<_, _> =
+            digest.osds.iter().map(|(osd, stat)| (osd.0, stat.used_bytes as f64)).collect();
+        let mut shares: BTreeMap<PoolId, BTreeMap<i32, f64>> = BTreeMap::new();
+        let pgs = of_pgs(map, layout, digest);
+        for pg in &pgs {
+            let (shares, share) =
+                (shares.entry(pg.id.pool).or_default(), hash_share(pg.id, map.pools[&pg.id.pool].pg_num));
+            pg.set.iter().for_each(|osd| *shares.entry(*osd).or_default() += share);
+            if map.pg_temp.contains_key(&pg.id) {
+                pg.set.iter().for_each(|osd| *used.entry(*osd).or_default() += pg.bytes);
+                pg.holders.iter().for_each(|osd| *used.entry(osd.0).or_default() -= pg.bytes);
             }
         }
-        survey
+        Survey { map, digest, pgs, shares, used }
     }
 
     fn stat(&self, osd: i32) -> Option<&OsdStat> {
