@@ -87,7 +87,10 @@ fn the_crush_map_is_edited_by_commands_and_as_text() {
     ok("osd crush rack r2 n2 n3");
     refused("pool set vms --failure-domain rack", "only 2 of the 3 failure domains");
     ok("osd crush rack r3 n3");
+    assert!(ok("pool set vms --failure-domain osd --dry-run").contains("may share a host"));
+    assert!(!ok("pool set vms --failure-domain rack --dry-run").contains("may share"));
     ok("pool set vms --failure-domain rack");
+    assert!(ok("pool set vms rule replicated_rule --dry-run").contains("may share a rack"));
     refused("osd crush rack none n1", "could not place all copies");
     refused("osd crush rack r1 n9", "no host 'n9'");
     refused("pool set vms size 2 --dry-run", "apply only to");

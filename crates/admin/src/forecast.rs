@@ -20,13 +20,15 @@ pub struct Forecast {
     pub moved_pgs: u64,
     /// Bytes that are copied because of it, with snapshots.
     pub moved_bytes: u64,
+    /// Bytes that earlier changes have yet to copy, and that this one does not call off.
+    pub pending_bytes: u64,
     /// Estimate of the bytes that the balancer moves afterwards, if it is on. Unknown while OSDs are down.
     pub balancer_bytes: Option<u64>,
     /// The fullest OSD once the data has moved, before the balancer.
     pub fullest_osd: Option<i32>,
     /// How full that OSD is then, from 0 to 1.
     pub fullest_ratio: Option<f64>,
-    /// What health will warn of.
+    /// Mixed device classes, and weaker failure domains.
     pub warnings: Vec<String>,
 }
 
@@ -51,12 +53,17 @@ impl Forecast {
     /// Compares two maps with the same pools. Fails if the change overfills an OSD, or if statistics to tell that are
     /// missing.
     pub fn checked(before: &OsdMap, after: &OsdMap, digest: &Digest) -> anyhow::Result<Forecast> {
-        let layout = Layout::of(after)?;
-        let groups = groups(before, &Layout::of(before)?, &layout, digest);
+        let (old, layout) = (Layout::of(before)?, Layout::of(after)?);
+        let groups = groups(before, &old, &layout, digest);
         let (otherwise, then) =
             (usage(&groups, digest, |group| &group.old), usage(&groups, digest, |group| &group.new));
         let mut forecast = Forecast { warnings: mixed_classes(after, layout.crush()), ..Forecast::default() };
+        forecast.warnings.extend(weaker_domains(after, &old, &layout));
         for group in &groups {
+            let pending =
+                group.new.iter().filter(|osd| group.old.contains(osd) && !group.holders.contains(osd));
+            forecast.pending_bytes =
+                pending.fold(forecast.pending_bytes, |sum, _| sum.saturating_add(group.bytes));
             forecast.moved_pgs += u64::from(group.receivers().next().is_some());
             for osd in group.receivers() {
                 forecast.moved_bytes = forecast.moved_bytes.saturating_add(group.bytes);
@@ -89,9 +96,13 @@ impl Forecast {
     /// The forecast for people.
     pub fn sentences(&self) -> Vec<String> {
         let mut all = vec![match self.moved_pgs {
+            0 if self.pending_bytes > 0 => "This change moves no data.".to_owned(),
             0 => "No data moves now.".to_owned(),
             pgs => format!("{} will move, in {}.", bytes(self.moved_bytes), counted(pgs, "placement group")),
         }];
+        if self.pending_bytes > 0 {
+            all.push(format!("Earlier changes have yet to move {}.", bytes(self.pending_bytes)));
+        }
         if let Some((osd, ratio)) = self.fullest_osd.zip(self.fullest_ratio) {
             all.push(format!("The fullest OSD is then osd.{osd}, with {:.1} %.", 100.0 * ratio));
         }
@@ -101,6 +112,25 @@ impl Forecast {
         all.extend(self.warnings.iter().map(|warning| format!("Warning: {warning}.")));
         all
     }
+}
+
+/// A sentence for each pool whose replicas may come closer together than before.
+fn weaker_domains(map: &OsdMap, before: &Layout, after: &Layout) -> Vec<String> {
+    let domain_type = |layout: &Layout, pool| {
+        let rule = layout.rule(pool)?;
+        let domains = rule.osds().filter_map(|osd| rule.domain(osd));
+        domains.map(|item| layout.crush().bucket(item).map_or(0, |bucket| i32::from(bucket.kind))).min()
+    };
+    let weaker = map.pools.iter().filter(|(_, pool)| pool.size > 1).filter_map(|(&id, pool)| {
+        let old = domain_type(before, id)?;
+        let name = before.crush().type_names.get(&old)?;
+        (domain_type(after, id)? < old).then(|| shared_domain(&pool.name, name))
+    });
+    weaker.collect()
+}
+
+pub(crate) fn shared_domain(pool: &str, domain: &str) -> String {
+    format!("replicas of pool '{pool}' may share a {domain}, so the loss of one {domain} can lose data")
 }
 
 fn groups(map: &OsdMap, before: &Layout, after: &Layout, digest: &Digest) -> Vec<Group> {
@@ -203,6 +233,8 @@ mod tests {
         let mut moving = map([0, 1, 1]);
         moving.pg_temp.insert(PgId { pool: PoolId(1), seed: 1 }, vec![OsdId(0)]);
         assert_eq!(Forecast::checked(&moving, &map([0, 0, 1]), &digest()).unwrap().moved_pgs, 0);
+        let pending = |places| Forecast::checked(&moving, &map(places), &digest()).unwrap().pending_bytes;
+        assert_eq!([pending([0, 0, 1]), pending([0, 1, 1])], [0, 20]);
     }
 
     #[test]
