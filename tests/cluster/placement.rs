@@ -81,7 +81,15 @@ fn the_crush_map_is_edited_by_commands_and_as_text() {
     std::fs::write(cluster.path("old"), ok("osd crush get")).unwrap();
     refused("pool create fast --class ssd", "no OSD has class 'ssd'");
     ok("osd crush class ssd 1 2");
+    ok("osd crush class ssd 0");
+    ok("osd crush class none 0");
+    assert!(ok("osd crush get").contains("device 0 osd.0\n"));
+    for line in ["osd create --class none", "pool set vms --class none"] {
+        assert_eq!(cluster.run(&words(line)).status.code(), Some(2));
+    }
     ok("osd crush class hdd 0");
+    assert!(ok("pool set vms size 4").contains("only 3 of its 4 replicas"));
+    assert!(!ok("pool set vms size 3").contains("Warning"));
     refused("pool create fast --class ssd", "only 2 of the 3 failure domains");
     ok("osd crush rack r1 n1");
     ok("osd crush rack r2 n2 n3");
@@ -106,6 +114,7 @@ fn the_crush_map_is_edited_by_commands_and_as_text() {
 
     ok("pool create fast --class ssd --size 2 --pg-num 4");
     assert!(up_sets(&cluster)[32..].iter().all(|up| up[0] != 0 && up[1] != 0));
+    refused("pool set fast size 3", "only 2 of the 3 failure domains");
     ok("pool set fast --failure-domain rack");
     assert_eq!(cluster.json(&words("pool show fast"))["rule"], "default_rack_ssd");
     ok("osd create --size 1GiB");

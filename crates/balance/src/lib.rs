@@ -30,4 +30,4 @@ pub use model::{Model, ModelError};
 #[cfg(feature = "canary")]
 pub use plan::Canary;
 pub use plan::{Limits, Plan};
-pub use short_sets::complete_set;
+pub use short_sets::{complete_set, oversized_pools};

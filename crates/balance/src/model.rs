@@ -84,9 +84,10 @@ impl Pg<'_> {
         self.set.iter().copied().filter(|osd| !self.is_stored_on(*osd))
     }
 
-    /// Whether a change would waste a running backfill, or copy damage.
+    /// Whether a change would waste a running backfill, copy damage, or free no space: an undersized PG keeps its
+    /// former OSDs.
     pub fn must_stay(&self) -> bool {
-        self.report.state.has_any(PgState::BACKFILLING | PgState::INCONSISTENT)
+        self.report.state.has_any(PgState::BACKFILLING | PgState::INCONSISTENT | PgState::UNDERSIZED)
     }
 }
 
@@ -112,7 +113,8 @@ impl<'a> Model<'a> {
         let mut model = Model { map, osds, scopes: Vec::new(), pools: Vec::new(), pgs: Vec::new() };
         let (mut scopes, mut scratch) = (BTreeMap::new(), Scratch::new());
         for (&id, entry) in &map.pools {
-            let Some(rule) = layout.rule(id) else { continue };
+            // PGs without any OSD never report.
+            let Some(rule) = layout.rule(id).filter(|rule| rule.osds().next().is_some()) else { continue };
             let scope =
                 *scopes.entry((entry.crush_rule, entry.size)).or_insert_with(|| model.add_scope(rule));
             let first = model.pgs.len();

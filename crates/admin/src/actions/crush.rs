@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 const ATTEMPTS_MAX: usize = 8;
 /// The word for a pool that uses all device classes.
 pub(super) const ANY_CLASS: &str = "any";
+/// The word for an OSD without a class.
+pub(super) const NO_CLASS: &str = "none";
 
 outputs! {
     /// An edit of the CRUSH map. `version` is that of the map afterwards.
@@ -50,12 +52,20 @@ pub(super) struct Manner {
 /// Parses the name of a device class.
 pub(super) fn parse_class(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    match is_plain && text.starts_with(char::is_alphabetic) && text.len() <= 32 && text != ANY_CLASS {
+    match is_plain
+        && text.starts_with(char::is_alphabetic)
+        && text.len() <= 32
+        && ![ANY_CLASS, NO_CLASS].contains(&text)
+    {
         true => Ok(text.to_owned()),
         false => Err(format!(
-            "use a letter and up to 31 letters, digits, '-' and '_', such as ssd, but not '{ANY_CLASS}'"
+            "use a letter and up to 31 letters, digits, '-' and '_', such as ssd, but not '{ANY_CLASS}' or '{NO_CLASS}'"
         )),
     }
+}
+
+fn parse_class_or_none(text: &str) -> Result<String, String> {
+    if text == NO_CLASS { Ok(text.to_owned()) } else { parse_class(text) }
 }
 
 /// An error as if the monitors had sent it.
@@ -121,8 +131,8 @@ fn keeps_changing() -> anyhow::Error {
 /// Set the device class of OSDs
 #[derive(clap::Args)]
 pub struct Class {
-    /// Name of the class, such as ssd, hdd or nvme
-    #[arg(value_parser = parse_class)]
+    /// Name of the class, such as ssd, hdd or nvme; with `none`, a disk soon gets hdd or ssd again
+    #[arg(value_parser = parse_class_or_none)]
     class: String,
     /// Their numbers, as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd, required = true)]
@@ -137,7 +147,8 @@ impl Action for Class {
     type Output = Edited;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let change = |&osd| CrushChange::Class { osd, class: Some(self.class.clone()) };
+        let class = Some(&self.class).filter(|class| *class != NO_CLASS);
+        let change = |&osd| CrushChange::Class { osd, class: class.cloned() };
         let edited = edit(admin, self.manner, |_| Ok(self.osds.iter().map(change).collect())).await?;
         let osds = text::counted(self.osds.len() as u64, "OSD");
         done(edited.text(&format!("Set class {} on {osds}.", self.class)), edited)

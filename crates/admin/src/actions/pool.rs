@@ -1,12 +1,12 @@
 //! Creates, changes and removes pools.
 
 use super::crush::{Manner, edit, refused};
-use super::pool_rule::RuleOptions;
+use super::pool_rule::{RuleOptions, check_size};
 use super::prelude::*;
 use crate::Refused;
 use crate::dependants::{References, refuse};
 use crate::document::pools::{APPLICATION, NewPool};
-use crate::forecast::Forecast;
+use crate::forecast::{Forecast, shared_domain};
 use cairn_client::image::{self, check_unused};
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::DEFAULT_SIZE;
@@ -69,6 +69,11 @@ impl Action for Create {
         if min_size.or(size.map(Pool::default_min_size)) == Some(1) && size != Some(1) {
             text += " It serves also with a single copy: what is written then is lost if that disk fails.";
         }
+        if self.placement.failure_domain.as_deref() == Some("osd") && size != Some(1) {
+            text += &format!("\nWarning: {}.", shared_domain(&self.name, "host"));
+        }
+        // The pool exists, whether or not this can be told.
+        text += &size_warning(admin, &self.name, size.unwrap_or(DEFAULT_SIZE)).await.unwrap_or_default();
         done(text, NewPool { name: self.name.clone(), id: pool, pg_num })
     }
 }
@@ -76,7 +81,7 @@ impl Action for Create {
 /// Change a setting of a pool
 ///
 /// Settings: size and min_size (copies), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
-/// quota_objects (0 for none), autoscale, nodelete, nopgchange and nosizechange (true or false), name,
+/// quota_objects (0 for none), autoscale, nodelete, nopgchange and nosizechange (on or off, true or false), name,
 /// trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
 #[derive(clap::Args)]
 pub struct Set {
@@ -119,10 +124,14 @@ impl Action for Set {
         {
             return self.set_rule(admin).await;
         }
+        let mut warning = String::new();
         let understood = if key == "trash" {
             text::time_in_words(self.set_trash(admin, &value).await?)
         } else {
             let setting = parse(&key, &value)?;
+            if let PoolSetting::Size(size) = setting {
+                warning = size_warning(admin, &name, size).await?;
+            }
             admin
                 .change(Request::Pool(PoolCommand::Set { name: name.clone(), setting: setting.clone() }))
                 .await?;
@@ -132,7 +141,7 @@ impl Action for Set {
             }
         };
         done(
-            format!("Set pool '{name}': {key} = {understood}."),
+            format!("Set pool '{name}': {key} = {understood}.{warning}"),
             Setting { name, key, value, forecast: None },
         )
     }
@@ -171,10 +180,21 @@ impl Set {
     }
 }
 
+/// A line to append if a pool cannot place this many replicas.
+async fn size_warning(admin: &Admin, name: &str, size: u8) -> anyhow::Result<String> {
+    let map = admin.mon().osd_map().await?;
+    let Some((_, pool)) = map.pool_by_name(name) else { return Ok(String::new()) };
+    Ok(check_size(&map, pool, size)?.map(|warning| format!("\nWarning: {warning}.")).unwrap_or_default())
+}
+
 fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {
     let wanted = |what: &str| invalid(format!("invalid {key} '{value}': must be {what}"));
     let copies = || value.parse::<u8>().map_err(|_| wanted("a number of copies, such as 3"));
-    let switch = || value.parse::<bool>().map_err(|_| wanted("true or false"));
+    let switch = || match value {
+        "true" | "on" => Ok(true),
+        "false" | "off" => Ok(false),
+        _ => Err(wanted("true or false, or on or off")),
+    };
     Ok(match key {
         "size" => PoolSetting::Size(copies()?),
         "min_size" => PoolSetting::MinSize(copies()?),
@@ -266,6 +286,8 @@ mod tests {
             ("pg_num", "64", PoolSetting::PgNum(64)),
             ("quota_bytes", "1GiB", PoolSetting::QuotaBytes(1 << 30)),
             ("autoscale", "false", PoolSetting::Autoscale(false)),
+            ("autoscale", "off", PoolSetting::Autoscale(false)),
+            ("autoscale", "on", PoolSetting::Autoscale(true)),
             ("nodelete", "true", PoolSetting::Flag(PoolFlag::NoDelete, true)),
         ] {
             assert_eq!(parse(key, value).unwrap(), setting);

@@ -1,7 +1,8 @@
 //! The options with which a pool chooses its OSDs.
 
-use super::crush::{ANY_CLASS, editable_map, prepare, refused};
+use super::crush::{ANY_CLASS, NO_CLASS, editable_map, prepare, refused};
 use super::prelude::*;
+use cairn_balance::oversized_pools;
 use cairn_crush::layout::Layout;
 use cairn_crush::{Scratch, binary};
 use cairn_mon::service::osd::crush::{DEFAULT_ROOT, HOST};
@@ -15,11 +16,38 @@ const TRIAL_PGS: u32 = 128;
 #[derive(clap::Args)]
 pub(super) struct RuleOptions {
     /// Use only OSDs of this device class, such as ssd; `any` for all
-    #[arg(long)]
+    #[arg(long, value_parser = parse_choice)]
     pub class: Option<String>,
     /// What no two replicas may share: host (that of new pools), rack or osd
     #[arg(long, value_name = "TYPE")]
     pub failure_domain: Option<String>,
+}
+
+fn parse_choice(class: &str) -> Result<String, String> {
+    match class {
+        NO_CLASS => Err(format!("use '{ANY_CLASS}' for a pool on all OSDs")),
+        _ => Ok(class.to_owned()),
+    }
+}
+
+/// Checks that a pool's rule has a failure domain for each of `size` replicas. If not, that is an error for a rule
+/// that [`RuleOptions`] have made. For others it returns a warning, because scripts set the size before they add
+/// machines.
+pub(super) fn check_size(map: &OsdMap, pool: &Pool, size: u8) -> anyhow::Result<Option<String>> {
+    let pools = [(PoolId(1), Pool { size, ..pool.clone() })].into_iter().collect();
+    let Some((_, domains)) = oversized_pools(&OsdMap { pools, ..map.clone() })?.pop_first() else {
+        return Ok(None);
+    };
+    let crush = binary::decode(map.crush.bytes())?;
+    let is_chosen = rules::describe(&crush, pool.crush_rule)
+        .is_some_and(|spec| crush.rule_names.get(&(pool.crush_rule as i32)) == Some(&spec.name()));
+    if is_chosen && size > pool.size {
+        return Err(refused(edit::unplaceable(&pool.name, size.into(), domains)).into());
+    }
+    Ok(Some(format!(
+        "pool '{}' has a place for only {domains} of its {size} replicas, and is degraded until you add machines",
+        pool.name
+    )))
 }
 
 impl RuleOptions {
