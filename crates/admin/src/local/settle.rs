@@ -63,9 +63,9 @@ pub async fn wait_until_well(
 }
 
 /// Whether waiting longer would not change anything: the cluster is healthy, or all warnings are about its
-/// set-up.
+/// set-up or about work that may take hours.
 pub fn is_settled(health: &Health) -> bool {
-    const BY_CHOICE: [HealthCode; 8] = [
+    const LASTING: &[HealthCode] = &[
         HealthCode::OsdMapFlags,
         HealthCode::OsdNearFull,
         HealthCode::PoolNearFull,
@@ -74,11 +74,19 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::PoolAppNotEnabled,
         HealthCode::TooFewOsds,
         HealthCode::TooManyPgs,
+        HealthCode::PoolMixedClasses,
+        HealthCode::NodeNoRack,
+        HealthCode::ObjectMisplaced,
+        HealthCode::PgNotScrubbed,
+        HealthCode::NotifyFailed,
+        HealthCode::ScheduleFailed,
+        HealthCode::ImageMissing,
+        HealthCode::VmEmulated,
     ];
-    let is_by_choice = |(code, check): (&HealthCode, &HealthCheck)| {
-        check.severity == Severity::Warning && BY_CHOICE.contains(code)
+    let is_lasting = |(code, check): (&HealthCode, &HealthCheck)| {
+        check.severity == Severity::Warning && LASTING.contains(code)
     };
-    health.checks.iter().all(is_by_choice)
+    health.checks.iter().all(is_lasting)
 }
 
 fn line(status: &Status) -> String {
@@ -111,7 +119,10 @@ mod tests {
         };
         let mut health = Health::default();
         assert!(is_settled(&health));
-        health.add(HealthCode::PoolNoRedundancy, check(Severity::Warning));
+        for code in [HealthCode::PoolNoRedundancy, HealthCode::PoolMixedClasses, HealthCode::ObjectMisplaced]
+        {
+            health.add(code, check(Severity::Warning));
+        }
         assert!(is_settled(&health));
         health.add(HealthCode::PgDegraded, check(Severity::Warning));
         assert!(!is_settled(&health));
