@@ -1,7 +1,7 @@
 //! Mgr process: sockets and clocks around [`Mgr`]. The only decisions made here concern access control.
 
 use crate::consoles::{Consoles, Sockets};
-use crate::core::{Effect, Event, Mgr, Overview};
+use crate::core::{Effect, Event, Mgr, Overview, Planned};
 use crate::metrics;
 use crate::recorder::{self, Question};
 use crate::{exporter, http, notices};
@@ -128,7 +128,8 @@ pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<
     let recorder = tokio::spawn(recorder::run(monitors.clone(), options.figures, asked));
     let read_report = options.read_report;
     let (osds, consoles) = (BTreeMap::new(), Consoles::new(options.consoles));
-    let driver = Driver { mgr, monitors, newest, osds, read_report, questions, consoles };
+    let driver =
+        Driver { mgr, monitors, newest, osds, read_report, questions, consoles, rounds: JoinSet::new() };
     driver.run(&endpoint, news, page, stop).await;
     notices.abort();
     // It writes its file.
@@ -159,6 +160,8 @@ struct Driver {
     /// To the recorder of figures.
     questions: mpsc::Sender<Question>,
     consoles: Consoles,
+    /// The running round of the balancer.
+    rounds: JoinSet<Planned>,
 }
 
 impl Driver {
@@ -228,6 +231,10 @@ impl Driver {
                     Update::MonMap(_) | Update::Tasks(_) | Update::HasVms(_) | Update::Lease(_)
                     | Update::Schedules => {}
                 },
+                Some(round) = self.rounds.join_next() => match round {
+                    Ok(planned) => self.handle(Event::Planned(Box::new(planned)), &answer),
+                    Err(error) => std::panic::resume_unwind(error.into_panic()),
+                },
                 Some(overview) = answers.recv() => self.handle(Event::Overview(overview), &answer),
                 Some(page) = pages.recv() => {
                     let page: tokio::sync::oneshot::Sender<String> = page;
@@ -293,6 +300,7 @@ impl Driver {
                 }
                 Effect::AskOverview => self.ask_overview(answer),
                 Effect::Request(request) => self.request(request),
+                Effect::Plan(round) => drop(self.rounds.spawn_blocking(|| round.run())),
                 Effect::AskOsdMap => self.subscribe(Epoch(0)),
                 Effect::Rejected(why) => tracing::debug!(%why, "report rejected"),
             }

@@ -1,23 +1,22 @@
-//! When the balancer and the autoscaler run, and what they ask of the monitors. `cairn-balance` makes the plans.
+//! When the balancer and the autoscaler run. `round` decides what they ask of the monitors.
 //!
 //! Nothing waits for an answer. Each round starts from the newest map, so a lost or refused request is planned again.
 
+mod round;
+
 use super::groups::Groups;
-use cairn_balance::{Limits, Model, Scaling, complete_set};
+use cairn_balance::Limits;
 use cairn_core::Steady;
-use cairn_crush::Scratch;
-use cairn_crush::layout::Layout;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
-use cairn_mon_api::{OptionSpec, PgCommand, PoolCommand, Request, ScaleStep, UpmapPlan, timing};
-use cairn_types::{BalancerState, Epoch, Level, OsdFlag, OsdId, OsdMap, OsdStat, PgState, Ratio, Weight};
+use cairn_mon_api::{OptionSpec, Request, timing};
+use cairn_types::{BalancerState, Epoch, Level, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Weight};
+pub use round::{Planned, Round};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Flags under which moves would not end, or are not wanted.
 const STOPPING_FLAGS: [OsdFlag; 4] =
     [OsdFlag::NoRebalance, OsdFlag::NoBackfill, OsdFlag::NoRecover, OsdFlag::Pause];
-/// Most up sets that a round completes. Each looks at all OSDs.
-const COMPLETED_MAX: usize = 256;
 /// A round maps every PG. For each this many, the pause between rounds grows by one interval.
 const PGS_PER_INTERVAL: u64 = 65_536;
 
@@ -85,16 +84,24 @@ impl Balancing {
 #[derive(Debug, Default)]
 pub(super) struct Balancer {
     pub settings: Balancing,
-    pub options: BTreeMap<String, String>,
-    pub state: BalancerState,
-    /// Object replicas that later rounds will move.
-    pub objects_later: u64,
+    options: BTreeMap<String, String>,
+    /// The result of the last round, without its requests.
+    pub planned: Planned,
+    running: Running,
     /// Time and map of the last round.
     last: Option<(Steady, Epoch)>,
     /// Each OSD with its state and incarnation, and the time since which they are the same.
     members: Option<(Vec<Member>, Steady)>,
-    /// The last request of the autoscaler.
-    scaling: Option<Request>,
+}
+
+/// Whether the driver has a round. It never has two.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Running {
+    #[default]
+    No,
+    Yes,
+    /// Its result must not be used.
+    CalledOff,
 }
 
 type Member = (OsdId, bool, Epoch, Weight);
@@ -102,7 +109,9 @@ type Member = (OsdId, bool, Epoch, Weight);
 impl Balancer {
     /// Forgets all but the settings.
     pub(super) fn reset(&mut self) {
+        self.call_off();
         *self = Balancer {
+            running: self.running,
             settings: self.settings,
             options: std::mem::take(&mut self.options),
             ..Balancer::default()
@@ -110,23 +119,23 @@ impl Balancer {
     }
 
     pub(super) fn is_at_rest(&self, map: &OsdMap) -> bool {
-        matches!(self.state, BalancerState::Balanced | BalancerState::Off)
+        self.running == Running::No
+            && matches!(self.planned.state, BalancerState::Balanced | BalancerState::Off)
             && self.last.is_some_and(|(_, epoch)| epoch == map.epoch)
     }
 
-    /// Runs a round if one is due.
+    /// Returns a round if one is due.
     pub(super) fn tick(
         &mut self,
         now: Steady,
         map: &OsdMap,
         groups: &Groups,
         stats: &BTreeMap<OsdId, OsdStat>,
-    ) -> Vec<Request> {
+    ) -> Option<Round> {
         let settings = self.settings.with_options(&self.options);
         let is_steady = self.steady_time(now, map) >= settings.steady_for;
         let pgs: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num)).sum();
         let pause = settings.interval.saturating_mul(1 + (pgs / PGS_PER_INTERVAL) as u32);
-        let mut requests = Vec::new();
         // Waiting costs nothing, so the state follows the cluster at once.
         let waits = match STOPPING_FLAGS.into_iter().find(|flag| map.flags.has(*flag)) {
             _ if !settings.is_enabled => Some(BalancerState::Off),
@@ -135,14 +144,46 @@ impl Balancer {
             None => (!is_steady).then_some(BalancerState::Unsteady),
         };
         if let Some(state) = waits {
-            (self.state, self.objects_later) = (state, 0);
-        } else if self.last.is_none_or(|(at, _)| now.since(at) >= pause) {
-            self.state = self.round(settings, now, map, groups, stats, &mut requests);
-        } else {
-            return requests;
+            self.call_off();
+            (self.planned.state, self.planned.objects_later, self.last) = (state, 0, Some((now, map.epoch)));
+            return None;
         }
-        self.last = Some((now, map.epoch));
-        requests
+        if matches!(self.planned.state, BalancerState::Flag(_) | BalancerState::Unsteady) {
+            self.planned.state = BalancerState::Unknown;
+        }
+        if self.running != Running::No || self.last.is_some_and(|(at, _)| now.since(at) < pause) {
+            return None;
+        }
+        (self.running, self.last) = (Running::Yes, Some((now, map.epoch)));
+        Some(Round {
+            settings,
+            now,
+            map: map.clone(),
+            groups: groups.clone(),
+            stats: stats.clone(),
+            previous: self.planned.clone(),
+        })
+    }
+
+    /// Takes the result of a round, and returns its requests.
+    pub(super) fn conclude(&mut self, planned: Planned) -> Vec<Request> {
+        if std::mem::take(&mut self.running) == Running::Yes {
+            self.planned = planned;
+        }
+        std::mem::take(&mut self.planned.requests)
+    }
+
+    pub(super) fn set_options(&mut self, options: BTreeMap<String, String>) {
+        if self.settings.with_options(&options) != self.settings.with_options(&self.options) {
+            self.call_off();
+        }
+        self.options = options;
+    }
+
+    fn call_off(&mut self) {
+        if self.running == Running::Yes {
+            (self.running, self.last) = (Running::CalledOff, None);
+        }
     }
 
     fn steady_time(&mut self, now: Steady, map: &OsdMap) -> Duration {
@@ -153,99 +194,6 @@ impl Balancer {
         self.members.take_if(|(known, _)| *known != members);
         now.since(self.members.get_or_insert((members, now)).1)
     }
-
-    fn round(
-        &mut self,
-        settings: Balancing,
-        now: Steady,
-        map: &OsdMap,
-        groups: &Groups,
-        stats: &BTreeMap<OsdId, OsdStat>,
-        requests: &mut Vec<Request>,
-    ) -> BalancerState {
-        let count =
-            |test: fn(PgState) -> bool| groups.states(now, map).filter(|state| test(*state)).count() as u64;
-        let degraded = count(|state| {
-            let is_stuck = !state.has_any(PgState::ACTIVE | PgState::PEERING);
-            is_stuck || state.has_any(PgState::DEGRADED | PgState::UNDERSIZED)
-        });
-        let Ok(layout) = Layout::of(map) else { return BalancerState::InvalidCrush };
-        // A PG need not be degraded for this: it keeps a former OSD while CRUSH names no new one.
-        if settings.moves_data {
-            requests.extend(complete_sets(map, &layout, groups));
-        }
-        if degraded > 0 {
-            self.objects_later = 0;
-            return BalancerState::Degraded(degraded);
-        }
-        if !requests.is_empty() {
-            return BalancerState::Moving;
-        }
-        if count(|state| state.has(PgState::STALE) || !state.has(PgState::ACTIVE)) > 0 {
-            return BalancerState::Unreported;
-        }
-        let Ok(model) = Model::new(map, &layout, stats, |pg| groups.report(pg)) else {
-            return BalancerState::Unreported;
-        };
-        self.objects_later = 0;
-        let mut limits = settings.limits();
-        match scaling(&model, settings, map) {
-            // If the monitors keep refusing it, the balancer must still work.
-            Some(request) if self.scaling.as_ref() == Some(&request) => requests.push(request),
-            // A PG that fits nowhere may have to be split first.
-            Some(request)
-                if count(|state| !state.has_any(PgState::CLEAN | PgState::BACKFILL_TOOFULL)) == 0 =>
-            {
-                requests.push(self.scaling.insert(request).clone());
-                return BalancerState::Splitting;
-            }
-            // New moves would delay the split, and be too coarse.
-            Some(_) => limits.misplaced = Ratio(0),
-            None => self.scaling = None,
-        }
-        if !settings.moves_data {
-            return BalancerState::Off;
-        }
-        let plan = model.plan(limits);
-        self.objects_later = plan.objects_later;
-        if !plan.sets.is_empty() {
-            requests.push(Request::Pg(PgCommand::Upmaps(UpmapPlan { epoch: map.epoch, sets: plan.sets })));
-            BalancerState::Moving
-        } else if plan.is_partial {
-            BalancerState::Paced
-        } else if count(|state| !state.has(PgState::CLEAN)) > 0 {
-            BalancerState::Moving
-        } else if requests.is_empty() {
-            BalancerState::Balanced
-        } else {
-            BalancerState::Splitting
-        }
-    }
-}
-
-/// Finds OSDs for the replicas that CRUSH does not place.
-fn complete_sets(map: &OsdMap, layout: &Layout, groups: &Groups) -> Option<Request> {
-    let mut scratch = Scratch::new();
-    let complete = |pg| Some((pg, complete_set(map, layout, pg, &mut scratch)?));
-    let sets: BTreeMap<_, _> =
-        groups.with_short_up_set(map).filter_map(complete).take(COMPLETED_MAX).collect();
-    (!sets.is_empty()).then_some(Request::Pg(PgCommand::Upmaps(UpmapPlan { epoch: map.epoch, sets })))
-}
-
-/// The next request of the autoscaler.
-fn scaling(model: &Model<'_>, settings: Balancing, map: &OsdMap) -> Option<Request> {
-    // New PGs need space for their metadata.
-    let step = match model.next_pg_num(settings.pgs_per_osd).filter(|_| !map.flags.has(OsdFlag::Full)) {
-        Some(Scaling { pool, to }) => (pool, ScaleStep::PgNum(to)),
-        // It pins or moves the PGs, and only the balancer lifts pins.
-        None if settings.moves_data => {
-            let Scaling { pool, to } = model.next_pgp_num(settings.limits())?;
-            let moves = settings.misplaced != Ratio(0) && model.is_cheap_to_move(pool);
-            (pool, if moves { ScaleStep::PgpNumUnpinned(to) } else { ScaleStep::PgpNum(to) })
-        }
-        None => return None,
-    };
-    Some(Request::Pool(PoolCommand::Scale(step)))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use cairn_types::{
     Digest, Epoch, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, saturating_sum,
 };
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Largest number of placement groups listed in a digest. The counts include all of them.
 pub const PROBLEMS_MAX: usize = 100;
@@ -25,7 +26,8 @@ struct Group {
     at: Steady,
     /// Time of the first report with the current state.
     since: Steady,
-    report: PgReport,
+    /// Shared with a running round of the balancer.
+    report: Arc<PgReport>,
 }
 
 impl Group {
@@ -67,7 +69,7 @@ impl Groups {
                 Some(known) if known.report.state == report.state => known.since,
                 _ => at,
             };
-            self.0.insert(report.pg, Group { from, at, since, report });
+            self.0.insert(report.pg, Group { from, at, since, report: Arc::new(report) });
         }
     }
 
@@ -81,11 +83,11 @@ impl Groups {
     }
 
     pub(super) fn report(&self, pg: PgId) -> Option<&PgReport> {
-        self.0.get(&pg).map(|group| &group.report)
+        self.0.get(&pg).map(|group| &*group.report)
     }
 
-    pub(super) fn states(&self, now: Steady, map: &OsdMap) -> impl Iterator<Item = PgState> {
-        self.0.values().map(move |group| group.state(now, map))
+    pub(super) fn states(&self, now: Steady, map: &OsdMap) -> impl Iterator<Item = (&PgReport, PgState)> {
+        self.0.values().map(move |group| (&*group.report, group.state(now, map)))
     }
 
     pub(super) fn with_short_up_set(&self, map: &OsdMap) -> impl Iterator<Item = PgId> {

@@ -12,7 +12,7 @@ mod rates;
 pub mod schedules;
 
 use balancing::Balancer;
-pub use balancing::Balancing;
+pub use balancing::{Balancing, Planned, Round};
 #[cfg(feature = "canary")]
 pub use cairn_balance::Canary;
 use cairn_core::{Core, Now, Steady};
@@ -66,6 +66,8 @@ pub enum Event {
     Overview(Arc<Overview>),
     /// The options that are set for this mgr.
     Config(BTreeMap<String, String>),
+    /// The result of [`Effect::Plan`].
+    Planned(Box<Planned>),
 }
 
 /// An action for the driver.
@@ -83,6 +85,8 @@ pub enum Effect {
     Rejected(ReportRejected),
     /// A request to send to the monitors, once. Its result shows in the maps.
     Request(Request),
+    /// A round to run. The next one waits for its [`Event::Planned`].
+    Plan(Box<Round>),
 }
 
 /// The reason a report was rejected.
@@ -245,14 +249,13 @@ impl Mgr {
     fn balance(&mut self, now: Steady, digest: &mut Digest, effects: &mut Vec<Effect>) {
         let Some(map) = &self.osd_map else { return };
         // Before the round: its moves are in the reports only some seconds later.
-        let left = self.groups.objects_to_copy().saturating_add(self.balancer.objects_later);
+        let left = self.groups.objects_to_copy().saturating_add(self.balancer.planned.objects_later);
         self.progress.add(now, left, digest.io.recovery_objects_per_s);
-        effects.extend(
-            self.balancer.tick(now, map, &self.groups, &digest.osds).into_iter().map(Effect::Request),
-        );
+        effects
+            .extend(self.balancer.tick(now, map, &self.groups, &digest.osds).map(Box::new).map(Effect::Plan));
         // An older monitor would reject the whole digest.
         if map.levels.cluster >= Level(2) {
-            (digest.balancer, digest.movement) = (self.balancer.state, self.progress.movement());
+            (digest.balancer, digest.movement) = (self.balancer.planned.state, self.progress.movement());
             digest.pg_bytes = self.groups.sizes(map);
             digest.state_runs = self.groups.state_runs(now, map);
         }
@@ -387,8 +390,12 @@ impl Core for Mgr {
                 self.take_osd_maps(full, &increments).map_err(|MapGap| Effect::AskOsdMap)
             }
             Event::Report { from, report } => self.take_report(now, from, *report).map_err(Effect::Rejected),
+            Event::Planned(planned) => {
+                effects.extend(self.balancer.conclude(*planned).into_iter().map(Effect::Request));
+                Ok(())
+            }
             Event::Config(options) => {
-                self.balancer.options = options;
+                self.balancer.set_options(options);
                 Ok(())
             }
             Event::Overview(overview) => {

@@ -60,11 +60,18 @@ impl World {
         let events = [Event::MgrMap(state.mgr_map().clone()), maps, Event::Tick];
         let mut effects = Vec::new();
         events.into_iter().for_each(|event| mgr.handle(now, event, &mut effects));
+        // A round takes no virtual time.
+        for effect in std::mem::take(&mut effects) {
+            match effect {
+                Effect::Plan(round) => mgr.handle(now, Event::Planned(Box::new(round.run())), &mut effects),
+                other => effects.push(other),
+            }
+        }
         for effect in effects {
             let news = match effect {
                 Effect::Beacon => DaemonNews::MgrBeacon { name: NAME.to_owned(), addr },
                 Effect::Digest(digest) => DaemonNews::Digest { mgr: NAME.to_owned(), digest },
-                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) => continue,
+                Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) | Effect::Plan(_) => continue,
                 Effect::Request(request) => {
                     self.calm_plans += u32::from(self.calm);
                     if self.calm_plans > CALM_PLANS_MAX {

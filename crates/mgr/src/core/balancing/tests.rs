@@ -2,8 +2,10 @@ use super::*;
 use crate::core::tests::{active, group, handle, mgr_map, osd_map, report, tell};
 use crate::core::{Effect, Event, Mgr};
 use cairn_crush::build::{ReplicaMode, SimpleRule};
+use cairn_crush::layout::Layout;
 use cairn_crush::{Algorithm, CrushMap, Scratch, Tunables, binary};
-use cairn_types::{CrushBlob, Pool, PoolId};
+use cairn_mon_api::{PgCommand, PoolCommand, ScaleStep};
+use cairn_types::{CrushBlob, PgId, PgReport, PgState, Pool, PoolId};
 
 /// A mgr and three OSDs, of which one has all four PGs of a pool without replicas.
 struct Rig {
@@ -11,6 +13,10 @@ struct Rig {
     map: OsdMap,
     pg_state: PgState,
     ms: u64,
+    /// PGs of other pools.
+    others: Vec<PgReport>,
+    /// Rounds that were not run, if the driver is slow.
+    held: Option<Vec<Round>>,
 }
 
 impl Rig {
@@ -35,11 +41,20 @@ impl Rig {
         for seed in 0..4 {
             map.upmap.insert(group(seed, 0, pg_state).pg, vec![OsdId(0)]);
         }
-        Rig { mgr: active(), map, pg_state, ms: 0 }
+        Rig { mgr: active(), map, pg_state, ms: 0, others: Vec::new(), held: None }
     }
 
     fn pool(&mut self) -> &mut Pool {
         self.map.pools.get_mut(&PoolId(1)).unwrap()
+    }
+
+    fn conclude(&mut self, round: Round) -> Vec<Request> {
+        let effects = handle(&mut self.mgr, self.ms, Event::Planned(Box::new(round.run())));
+        let request = |effect| match effect {
+            Effect::Request(request) => request,
+            other => panic!("{other:?}"),
+        };
+        effects.into_iter().map(request).collect()
     }
 
     /// Returns the last state and all requests.
@@ -54,7 +69,9 @@ impl Rig {
         let (mut state, mut requests) = (BalancerState::Unknown, Vec::new());
         for _ in 0..seconds {
             self.ms += 1_000;
-            (0..3).for_each(|osd| tell(&mut self.mgr, self.ms, report(osd, 0, pgs.clone())));
+            (0..3).for_each(|osd| {
+                tell(&mut self.mgr, self.ms, report(osd, 0, [&pgs[..], &self.others].concat()))
+            });
             for effect in handle(&mut self.mgr, self.ms, Event::Tick) {
                 match effect {
                     Effect::Digest(digest) => {
@@ -62,7 +79,10 @@ impl Rig {
                         assert_eq!(digest.pg_bytes.get(&PoolId(1)), sizes.as_ref());
                         state = digest.balancer;
                     }
-                    Effect::Request(request) => requests.push(request),
+                    Effect::Plan(round) => match &mut self.held {
+                        Some(held) => held.push(*round),
+                        None => requests.extend(self.conclude(*round)),
+                    },
                     _ => {}
                 }
             }
@@ -77,6 +97,7 @@ fn it_acts_after_a_steady_minute_repeats_what_is_lost_and_rests() {
     assert_eq!(rig.run(50), (BalancerState::Unsteady, vec![]));
     rig.map.osds.get_mut(&OsdId(2)).unwrap().weight.0 -= 1;
     assert_eq!(rig.run(60), (BalancerState::Unsteady, vec![]));
+    assert_eq!(rig.run(1), (BalancerState::Unknown, vec![]));
     let lost = rig.run(10);
     assert_eq!((lost.0, lost.1.len(), rig.mgr.is_at_rest()), (BalancerState::Moving, 1, false));
     assert_eq!(rig.run(10), lost);
@@ -123,8 +144,46 @@ fn pg_num_comes_before_pgp_num_and_a_refusal_does_not_stop_the_balancer() {
     let mut rig = Rig::new();
     rig.mgr.set_balancing(Balancing { pgs_per_osd: 5, ..Balancing::default() });
     rig.pool().autoscale = true;
-    assert_eq!(rig.run(70), (BalancerState::Splitting, vec![set(ScaleStep::PgNum(16))]));
+    assert_eq!(rig.run(71), (BalancerState::Splitting, vec![set(ScaleStep::PgNum(16))]));
     assert!(matches!(rig.run(10).1[..], [Request::Pool(_), Request::Pg(_)]));
     rig.pool().split_to(16);
     assert_eq!(rig.run(10).1, [set(ScaleStep::PgpNum(16))]);
+}
+
+#[test]
+fn a_slow_round_delays_no_beacon_and_can_be_called_off() {
+    let off = Event::Config([("mgr_balancer".into(), "0".into())].into());
+    for (meanwhile, requests) in
+        [(Event::Config([].into()), 1), (off, 0), (Event::MgrMap(mgr_map(9, "b", 1)), 0)]
+    {
+        let mut rig = Rig { held: Some(Vec::new()), ..Rig::new() };
+        rig.run(120);
+        let [round] = rig.held.take().unwrap().try_into().expect("one round at a time");
+        rig.ms += 1_000;
+        assert!(handle(&mut rig.mgr, rig.ms, Event::Tick).contains(&Effect::Beacon));
+        tell(&mut rig.mgr, rig.ms, meanwhile);
+        assert_eq!(rig.conclude(round).len(), requests);
+    }
+}
+
+#[test]
+fn an_oversized_pool_stops_the_others_only_while_it_can_heal() {
+    let run = |size, osds: usize, more| {
+        let mut rig = Rig::new();
+        rig.map.pools.insert(PoolId(2), Pool::new("wide", size, 1));
+        let mut wide = group(0, 10, PgState::UNDERSIZED | PgState::DEGRADED | more);
+        wide.up.truncate(osds);
+        rig.others.push(PgReport { pg: PgId { pool: PoolId(2), seed: 0 }, acting: wide.up.clone(), ..wide });
+        if let Some(lost) = rig.map.osds.get_mut(&OsdId(osds as i32)) {
+            lost.weight = Weight::ZERO;
+        }
+        let (state, requests) = rig.run(71);
+        (state, requests.len())
+    };
+    assert_eq!(run(4, 3, PgState::ACTIVE), (BalancerState::Moving, 1));
+    assert_eq!(run(9, 3, PgState::PEERED), (BalancerState::Moving, 1));
+    for (size, osds, state) in [(4, 3, PgState::RECOVERING), (4, 2, PgState::ACTIVE), (3, 2, PgState::ACTIVE)]
+    {
+        assert_eq!(run(size, osds, state | PgState::ACTIVE), (BalancerState::Degraded(1), 0));
+    }
 }
