@@ -1,9 +1,10 @@
 //! What the balancer does, and why it waits.
 
 use crate::text::{age, counted};
+use cairn_mon_api::limits::MAX_UPMAPS;
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::{CallError, MonClient};
-use cairn_types::{BalancerState, Digest, Level, Movement, OsdMap};
+use cairn_types::{BalancerState, Digest, Level, Movement, OsdMap, PgState};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -41,13 +42,14 @@ impl Balancer {
     }
 
     fn new(enabled: bool, map: &OsdMap, digest: Option<&Digest>) -> Balancer {
+        let upmaps = map.upmap.len() + map.upmap_items.len();
         let (state, reason) = match digest {
             _ if !enabled => ("off", "`cairn balancer on` starts it".to_owned()),
             _ if map.levels.cluster < Level(2) => {
                 ("waiting", "it starts after `cairn upgrade finish`".to_owned())
             }
             None => ("waiting", "no mgr is active; `cairn health` tells more".to_owned()),
-            Some(digest) => explain(digest.balancer),
+            Some(digest) => explain(digest, upmaps),
         };
         let stats =
             map.osds.iter().filter(|(_, info)| info.is_in()).filter_map(|(osd, _)| digest?.osds.get(osd));
@@ -59,16 +61,35 @@ impl Balancer {
             reason,
             fullest: fills.iter().copied().reduce(f64::max),
             emptiest: fills.iter().copied().reduce(f64::min),
-            upmaps: map.upmap.len() + map.upmap_items.len(),
+            upmaps,
             movement: digest.and_then(|digest| digest.movement),
         }
     }
 }
 
-fn explain(state: BalancerState) -> (&'static str, String) {
+fn explain(digest: &Digest, upmaps: usize) -> (&'static str, String) {
     let waits = |why: &str| ("waiting", why.to_owned());
-    match state {
-        BalancerState::Balanced => ("balanced", "no possible move gains 1 % or more".to_owned()),
+    let blocked = digest.pgs_where(|state| state.has(PgState::BACKFILL_TOOFULL));
+    let running = digest.pgs_where(|state| {
+        state.has_any(PgState::BACKFILLING | PgState::BACKFILL_WAIT) && !state.has(PgState::BACKFILL_TOOFULL)
+    });
+    match digest.balancer {
+        BalancerState::Moving | BalancerState::Paced if blocked > 0 && running == 0 => waits(&format!(
+            "OSDs are too full to receive {}; add OSDs or delete data",
+            counted(blocked, "pg")
+        )),
+        BalancerState::Paced if running > 0 => {
+            ("moving", "more moves follow those that run (mgr_balancer_misplaced_ratio)".to_owned())
+        }
+        // The last round is up to an interval old.
+        BalancerState::Balanced if digest.movement.is_some() => {
+            waits("data has begun to move since its last round")
+        }
+        BalancerState::Balanced if upmaps >= MAX_UPMAPS => waits("the map has no room for more upmaps"),
+        BalancerState::Balanced => (
+            "balanced",
+            "no move that the rules allow gains 1 % or more once the pools have grown".to_owned(),
+        ),
         BalancerState::Moving => {
             ("moving", "placement groups are changing their OSDs or primaries".to_owned())
         }
@@ -100,4 +121,25 @@ pub fn progress(movement: &Movement) -> String {
         format!("about {} left", age(seconds.max(1).saturating_mul(1_000)))
     });
     format!("{percent}% done, {} to copy, {time}", counted(objects_left, "object"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_state_agrees_with_what_the_pgs_do() {
+        use BalancerState::*;
+        for (balancer, pgs, upmaps, state) in [
+            (Paced, PgState::BACKFILLING, 0, "moving"),
+            (Moving, PgState::BACKFILL_TOOFULL, 0, "waiting"),
+            (Balanced, PgState::BACKFILLING, 0, "waiting"),
+            (Balanced, PgState::CLEAN, MAX_UPMAPS, "waiting"),
+            (Balanced, PgState::CLEAN, 0, "balanced"),
+        ] {
+            let movement = (pgs != PgState::CLEAN).then(Movement::default);
+            let digest = Digest { balancer, movement, pg_states: [(pgs, 1)].into(), ..Digest::default() };
+            assert_eq!(explain(&digest, upmaps).0, state, "{balancer:?} {pgs}");
+        }
+    }
 }

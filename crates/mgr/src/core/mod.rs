@@ -250,7 +250,7 @@ impl Mgr {
         let Some(map) = &self.osd_map else { return };
         // Before the round: its moves are in the reports only some seconds later.
         let left = self.groups.objects_to_copy().saturating_add(self.balancer.planned.objects_later);
-        self.progress.add(now, left, digest.io.recovery_objects_per_s);
+        self.progress.add(now, left);
         effects
             .extend(self.balancer.tick(now, map, &self.groups, &digest.osds).map(Box::new).map(Effect::Plan));
         // An older monitor would reject the whole digest.
@@ -326,7 +326,11 @@ impl Mgr {
                 self.osds.insert(osd, seen);
                 return Err(ReportRejected::OldRun { osd, reported: report.up_from, known });
             }
-            Some(seen) if seen.up_from == report.up_from => seen.rates,
+            Some(seen) if seen.up_from == report.up_from => {
+                self.progress
+                    .count(report.counters.recovered_objects.saturating_sub(seen.counters.recovered_objects));
+                seen.rates
+            }
             _ => Rates::default(),
         };
         rates.add(now.steady, &report.counters);
