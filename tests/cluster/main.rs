@@ -3,6 +3,8 @@
 mod addresses;
 mod bad_input;
 mod benchmark;
+mod ceph_access;
+mod ceph_proxmox;
 mod certificates;
 mod conversion;
 mod debian;

@@ -9,7 +9,7 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests promtool schemathesis browser package)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests rbd promtool schemathesis browser package)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
@@ -33,6 +33,7 @@ tests_of() {
     script) echo 'disasters::monitors_that_come_back' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
+    rbd) echo "${CLUSTER}ceph[a-z_]*::" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
@@ -56,6 +57,10 @@ programs_of() {
     script) echo script:bsdutils ;;
     nftables) echo nft:nftables ;;
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static ldd:libc-bin xz:xz-utils ;;
+    rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
+    ceph-daemons) echo ceph-mon:ceph-mon ceph-osd:ceph-osd monmaptool:ceph-base ;;
+    ceph-clients) echo mmdebstrap:mmdebstrap ;;
+    ceph-tests) echo xz:xz-utils ;;
     browser) echo chromium:chromium node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
@@ -69,6 +74,7 @@ missing_packages() {
     type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
   done | sort -u
   [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
+  [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || echo qemu-block-extra
 }
 
 kernel=${CAIRN_GUEST_KERNEL:-$cache/guest-kernel}
@@ -77,6 +83,8 @@ browser=${CAIRN_BROWSER_TOOLS:-$cache/browser}
 schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
+ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
+ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
 
 # Says what a need is, and how to get it.
 advice() {
@@ -99,6 +107,8 @@ advice() {
       schemathesis) echo "schemathesis: install Python 3 with venv and pip (Debian: python3-venv)" ;;
       browser) echo "playwright-core and axe-core: \`npm ci\` of tests/browser/package.json has failed" ;;
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
+      ceph-clients) echo "a Debian 13 with Ceph's clients in $ceph_clients: run this as root on Debian" ;;
+      ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
     esac
   fi
@@ -119,6 +129,7 @@ apt_install() {
   local install=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends) version
   # QEMU's packages depend on each other by exact version. Unless all come together, apt removes one for another.
   [[ " $* " != *" qemu-system-x86 "* ]] || set -- "$@" qemu-utils ipxe-qemu seabios
+  [[ " $* " != *" qemu-block-extra "* ]] || set -- "$@" qemu-utils
   echo "installing $*" >&2
   "${install[@]}" "$@" >/dev/null && return
   # A newer qemu-utils from elsewhere may stand in the way. Only a machine for CI is downgraded.
@@ -156,19 +167,39 @@ make_browser() {
   mkdir result && cp "$OLDPWD"/tests/browser/package*.json result && npm ci --prefix result --no-audit --no-fund --silent
 }
 
-# make_debian [OPTION...]: takes more options for mmdebstrap.
-make_debian() {
+debian_mirror() {
   local mirror
   # shellcheck disable=SC2016 # apt expands these
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Origin: Debian' 'Label: Debian' | head -n 1)
+  mirror=${mirror:-http://deb.debian.org/debian}
+  echo "${mirror%/}"
+}
+
+# make_debian [OPTION...]: takes more options for mmdebstrap.
+make_debian() {
   mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv --dpkgopt=force-unsafe-io "$@" bookworm result \
-    "deb ${mirror:-http://deb.debian.org/debian} bookworm main" &&
+    "deb $(debian_mirror) bookworm main" &&
     rm -f result/etc/hostname # Each machine gets a name of its own.
 }
 
 make_server() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
     --include=fdisk,lvm2,mdadm,procps
+}
+
+make_ceph_clients() {
+  mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io --include=ceph-common,python3-pytest,python3-pytest-timeout \
+    --include=libvirt-daemon,libvirt-daemon-driver-storage-rbd,libvirt-daemon-driver-secret,libvirt-clients \
+    --include=linux-image-cloud-amd64,tiny-initramfs,udev,busybox,e2fsprogs trixie result "deb $(debian_mirror) trixie main"
+}
+
+# Ceph's tests have another licence, so they are not in this repository.
+make_ceph_tests() {
+  /usr/lib/apt/apt-helper -qq -o APT::Sandbox::User="$(id -un)" download-file \
+    "$(debian_mirror)/pool/main/c/ceph/ceph_18.2.7+ds.orig.tar.xz" "$PWD/source.tar.xz" \
+    SHA256:71c0795fa0d6312ec7b57dee4031559b7e62e086a78e6ae1ad8549e0b351e28f &&
+    mkdir result && tar -xf source.tar.xz -C result --strip-components=1 --wildcards \
+    '*/src/test/pybind' '*/src/test/librbd/rbdrw.py' '*/qa/workunits/rbd'
 }
 
 # A virtual environment cannot be moved. The list of its packages comes last, and says that it is complete.
@@ -196,6 +227,8 @@ provide() {
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
+    ceph-tests) [ -e "$ceph_tests" ] || fetch_from_apt "$ceph_tests" make_ceph_tests ;;
   esac
 }
 

@@ -7,6 +7,7 @@
 //! | the same with a fresh Debian and systemd | `debian` |
 //! | the clusters that a release has left | `released` |
 //! | an image served by `cairn nbd serve` | `served` |
+//! | Ceph's clients with a key of the cluster | `ceph` |
 //! | an NBD client that shows each reply to the test | `nbd` |
 //! | a load that checks the content of all blocks and measures outages | `load`, `fio` |
 //! | the mgr's metrics | `metrics` |
@@ -20,6 +21,7 @@
 //! | the daemons' logs, after a failure or a hang | `logs` |
 
 pub mod cd;
+pub mod ceph;
 pub mod cpio;
 pub mod debian;
 mod directory;

@@ -1,0 +1,49 @@
+//! Who gets in over the Ceph protocol, and in which modes.
+
+use crate::harness::ceph::{self, CephClient};
+use crate::harness::soon;
+use std::fs::{read, read_to_string, write};
+
+const DENIED: &str = "Permission denied";
+const NOT_PERMITTED: &str = "Operation not permitted";
+
+#[test]
+fn a_client_needs_a_valid_key_for_the_pool_and_the_protocol_enabled() {
+    let cluster = ceph::cluster();
+    let (client, operator) = (CephClient::hypervisor(&cluster, "hv"), CephClient::operator(&cluster, "op"));
+    cluster.ok(&["pool", "create", "other", "--pg-num", "1"]);
+    operator.ok("rbd create other/secret --size 4");
+    client.ok("rbd create vms/own --size 4");
+    for line in ["rbd info other/secret", "rados -p other ls", "rados -p other rm rbd_id.secret"] {
+        client.refused(line, NOT_PERMITTED);
+    }
+
+    let wrong = read_to_string(operator.keyring()).unwrap().replace("client.op", "client.hv");
+    write(cluster.path("wrong"), wrong).unwrap();
+    client.refused("rbd ls vms --keyring wrong", DENIED);
+    client.refused("rbd ls vms --auth_client_required none", DENIED);
+
+    cluster.ok(&["auth", "revoke", "hv"]);
+    client.refused("rbd ls vms", DENIED);
+    operator.ok("rbd info other/secret");
+
+    cluster.ok(&["ceph", "disable"]);
+    operator.refused("rbd ls vms --client_mount_timeout 0.2", "couldn't connect");
+    cluster.ok(&["ceph", "enable"]);
+    soon("the same key works again", || operator.run("rbd ls vms").stdout == b"own\n");
+}
+
+#[test]
+fn data_passes_in_crc_and_in_secure_mode() {
+    let cluster = ceph::cluster();
+    let client = CephClient::hypervisor(&cluster, "hv");
+    // Its length is no multiple of a block of the cipher.
+    let data: Vec<u8> = (0..5_000_003_u32).map(|at| (at % 251) as u8).collect();
+    write(cluster.path("data"), &data).unwrap();
+    let rbd = |mode, line| client.ok(&format!("rbd --ms_client_mode {mode} --ms_mon_client_mode {mode} {line}"));
+    for (writer, reader) in [("crc", "secure"), ("secure", "crc")] {
+        rbd(writer, format!("import data vms/{writer}"));
+        rbd(reader, format!("export vms/{writer} {writer}"));
+        assert!(read(cluster.path(writer)).unwrap() == data);
+    }
+}
