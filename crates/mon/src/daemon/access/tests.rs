@@ -1,5 +1,4 @@
 use super::*;
-use cairn_mon_api::PoolSetting;
 use cairn_mon_api::{
     AuthCommand, ConfigCommand, ConfigSection, Evidence, FailureReport, LeaderCommand, MonCommand,
     NodeCommand, Once, PoolSetting, Readiness, TaskId, Work,
@@ -132,7 +131,7 @@ fn changes_of_operators() -> Vec<Request> {
 
 #[test]
 fn a_mgr_balances_and_splits() {
-    let scale = PoolCommand::Scale((cairn_types::PoolId(1), cairn_mon_api::ScaleStep::PgNum(64)));
+    let scale = PoolCommand::Scale((PoolId(1), cairn_mon_api::ScaleStep::PgNum(64)));
     let plan = PgCommand::Upmaps(cairn_mon_api::UpmapPlan { epoch: Epoch(1), sets: BTreeMap::new() });
     for request in [Request::Pg(plan), Request::Pool(scale)] {
         let senders = ["mgr.a", "client.admin", "client.hv1", "client.grafana", "osd.1"];
