@@ -40,7 +40,8 @@ fn data_passes_in_crc_and_in_secure_mode() {
     // Its length is no multiple of a block of the cipher.
     let data: Vec<u8> = (0..5_000_003_u32).map(|at| (at % 251) as u8).collect();
     write(cluster.path("data"), &data).unwrap();
-    let rbd = |mode, line| client.ok(&format!("rbd --ms_client_mode {mode} --ms_mon_client_mode {mode} {line}"));
+    let rbd =
+        |mode, line| client.ok(&format!("rbd --ms_client_mode {mode} --ms_mon_client_mode {mode} {line}"));
     for (writer, reader) in [("crc", "secure"), ("secure", "crc")] {
         rbd(writer, format!("import data vms/{writer}"));
         rbd(reader, format!("export vms/{writer} {writer}"));

@@ -66,7 +66,11 @@ impl CephClient {
     pub fn ok(&self, line: &str) -> String {
         let output = self.run(line);
         let [printed, said] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-        assert!(output.status.success() && !said.contains(" -1 "), "{line}: {}\n{printed}{said}", output.status);
+        assert!(
+            output.status.success() && !said.contains(" -1 "),
+            "{line}: {}\n{printed}{said}",
+            output.status
+        );
         printed.into_owned()
     }
 
