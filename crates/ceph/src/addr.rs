@@ -6,13 +6,19 @@ use std::net::{IpAddr, SocketAddr};
 
 const ONE: u8 = 1;
 pub const LIST: u8 = 2;
+/// Prints without a prefix. Ceph gives it to the owners of locks.
+pub const TYPE_LEGACY: u32 = 1;
 const TYPE_MSGR2: u32 = 2;
-const INET: u16 = 2;
-const INET6: u16 = 10;
+pub const INET: u16 = 2;
+pub const INET6: u16 = 10;
 
 pub fn write(out: &mut Writer, socket: SocketAddr, nonce: u32) {
+    write_as(out, TYPE_MSGR2, socket, nonce);
+}
+
+pub fn write_as(out: &mut Writer, kind: u32, socket: SocketAddr, nonce: u32) {
     out.u8(ONE).section(1, 1, |out| {
-        out.u32(TYPE_MSGR2).u32(nonce);
+        out.u32(kind).u32(nonce);
         let port = socket.port().to_be_bytes();
         match socket.ip().to_canonical() {
             IpAddr::V4(ip) => out.u32(16).u16(INET).put(&port).put(&ip.octets()).u64(0),

@@ -9,6 +9,7 @@
 //! | proofs and keys; tickets | [`cephx`]; [`ticket`] |
 //! | the maps of the cluster in Ceph's encoding | [`maps`] |
 //! | messages of monitors and mgrs | [`monitor`] |
+//! | messages of OSDs, and a client at one | [`osd`] |
 
 mod addr;
 pub mod cephx;
@@ -17,6 +18,7 @@ mod frame;
 pub mod handshake;
 pub mod maps;
 pub mod monitor;
+pub mod osd;
 pub mod ticket;
 
 use bytes::Bytes;

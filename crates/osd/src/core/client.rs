@@ -6,7 +6,7 @@ use crate::object::{ObjectState, Sender, WatchChange, kind_of};
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reply};
-use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SnapId};
+use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::sync::Arc;
 const REMEMBERED_VERSION: u8 = 1;
 
 /// Part (1/n) of the OSD's budget that one client may use.
-const CLIENT_PART: usize = 4;
+pub(super) const CLIENT_PART: usize = 4;
 
 #[derive(Clone, Debug)]
 struct Client {
@@ -131,6 +131,8 @@ pub(super) struct Op {
     pub takes: Amount,
     /// Watch changes to apply once the operation has been answered.
     pub watch: Vec<WatchChange>,
+    /// Whether an earlier operation of its Ceph client on the object has to be tried again.
+    pub follows_refused: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -188,6 +190,9 @@ impl Remembered {
 
 impl Osd {
     pub(super) fn client_opened(&mut self, conn: ConnId, sender: Sender) {
+        if sender.is_ceph {
+            self.ceph_opened(conn, SessionId(sender.client));
+        }
         let rights = self.maps.current().and_then(|map| map.rights(&sender.entity, &sender.key)).cloned();
         self.clients
             .connected
@@ -216,8 +221,9 @@ impl Osd {
     }
 
     pub(super) fn client_closed(&mut self, conn: ConnId) {
-        self.clients.connected.remove(&conn);
-        self.watches_disconnected(conn);
+        let client = self.clients.connected.remove(&conn);
+        self.ceph.remove(conn);
+        self.watches_disconnected(conn, client.is_some_and(|client| client.sender.is_ceph));
         self.backoffs.disconnected(conn);
         self.clients.waiting.retain(|(of, ..)| *of != conn);
         // Operations that have not begun are cancelled. The client resends them if it is still alive.
@@ -373,6 +379,7 @@ impl Osd {
             after: None,
             takes: Amount::ZERO,
             watch: Vec::new(),
+            follows_refused: false,
         };
         let client_op = ClientOp {
             id,
@@ -423,17 +430,17 @@ impl Osd {
         let result = match reply {
             Reply::Done(result) => result,
             Reply::NotPrimary(epoch) | Reply::Again(epoch) => {
-                return self.not_done(&op, ErrorCode::STALE, epoch);
+                return self.not_done(id, &op, ErrorCode::STALE, epoch);
             }
-            Reply::Busy => return self.not_done(&op, ErrorCode::BUSY, self.maps.epoch()),
+            Reply::Busy => return self.not_done(id, &op, ErrorCode::BUSY, self.maps.epoch()),
             Reply::Unfound => {
                 if let Some(conn) = op.conn.filter(|conn| self.clients.has(*conn)) {
                     self.begin_backoff(conn, op.pgid, Some(op.object.clone()));
                 }
-                return self.not_done(&op, ErrorCode::AGAIN, self.maps.epoch());
+                return self.not_done(id, &op, ErrorCode::AGAIN, self.maps.epoch());
             }
             Reply::Forgotten => {
-                return self.not_done(&op, ErrorCode::NOTRECOVERABLE, self.maps.epoch());
+                return self.not_done(id, &op, ErrorCode::NOTRECOVERABLE, self.maps.epoch());
             }
         };
         let answer = op
@@ -441,6 +448,7 @@ impl Osd {
             .take()
             .unwrap_or_else(|| Answer { remembered: Remembered::decode(&result), data: Payload::none() });
         self.count(&op, &answer);
+        self.refuse_followers(id, &op, answer.remembered.code, &answer.remembered.results);
         if op.conn.is_none() {
             return self.own_op_done(id, &op);
         }
@@ -453,7 +461,8 @@ impl Osd {
         self.answer(&op, answer);
     }
 
-    fn not_done(&mut self, op: &Op, code: ErrorCode, epoch: Epoch) {
+    fn not_done(&mut self, id: OpId, op: &Op, code: ErrorCode, epoch: Epoch) {
+        self.refuse_followers(id, op, code, &[]);
         // A timer retries this OSD's own operations.
         if let Some(conn) = op.conn.filter(|conn| self.clients.has(*conn)) {
             self.refuse(conn, &op.request, code, epoch);

@@ -185,6 +185,13 @@ pub enum Effect {
         /// Start or end of the backoff.
         backoff: Backoff,
     },
+    /// Act on the connection of a Ceph client. Of the other effects, only [`Effect::CloseClient`] applies to it.
+    Ceph {
+        /// Connection of the client.
+        conn: ConnId,
+        /// What to do.
+        effect: cairn_ceph::osd::Effect,
+    },
     /// Close a client's connection.
     CloseClient {
         /// Connection to close.

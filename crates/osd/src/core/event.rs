@@ -196,6 +196,13 @@ pub enum Event {
         /// Acknowledgement, with the number of the notification.
         ack: NotifyAck,
     },
+    /// Message of a client that [uses the Ceph protocol](Sender::is_ceph). The driver has verified its checksums.
+    CephMessage {
+        /// Connection of the client.
+        conn: ConnId,
+        /// Message received.
+        message: cairn_ceph::Message,
+    },
     /// A client's connection has closed. Nothing more comes from it.
     ClientClosed {
         /// Connection that has closed.

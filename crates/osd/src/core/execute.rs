@@ -104,6 +104,9 @@ impl Osd {
         if op.conn.is_some() && op.sender.is_blocklisted(map) {
             return self.executed_without_change(id, ErrorCode::BLOCKLISTED, Vec::new());
         }
+        if op.follows_refused {
+            return self.executed_without_change(id, ErrorCode::BUSY, Vec::new());
+        }
         // Without its clones, an object would look as if it had not existed at the snapshot.
         let removed = map.pools.get(&op.pgid.pool).map(|pool| &pool.removed_snaps);
         let is_removed = |snap| removed.is_some_and(|removed| removed.contains(snap));

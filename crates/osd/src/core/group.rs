@@ -31,6 +31,10 @@ pub(super) struct Group {
     pub wakes_at: Option<Steady>,
     /// Group's entry in the newest map.
     pub map: Option<PgMap>,
+    /// Epoch from which on this incarnation knows all maps of the group.
+    pub followed_from: Epoch,
+    /// Last of them in which it split or got another primary. Only then do Ceph's clients resend.
+    pub moved_in: Epoch,
     pub stats: Option<PgStats>,
     /// Load of unanswered client operations.
     pub load: Load,
@@ -54,6 +58,8 @@ impl Group {
             pg,
             wakes_at: None,
             map: None,
+            followed_from: Epoch(0),
+            moved_in: Epoch(0),
             stats: None,
             load: Load::default(),
             scrub: ScrubResult::default(),

@@ -10,6 +10,7 @@
 //! | creation, loading and removal of groups; their effects | `groups`, `group` |
 //! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client` |
+//! | clients of the Ceph protocol | `ceph` |
 //! | clients that wait until a group can take more | `backoff` |
 //! | execution of operations, and the data it needs from the store | `execute`, `cache` |
 //! | watches and notifications | `watch` |
@@ -29,6 +30,7 @@ mod backlog;
 mod backoff;
 mod boot;
 mod cache;
+mod ceph;
 mod client;
 mod clones;
 mod config;
@@ -79,6 +81,7 @@ use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::MapBatch;
 use cairn_pg::{Effect as PgEffect, Event as PgEvent, OpId, Pg};
 use cairn_types::{Epoch, Network, OsdCounters, OsdId, OsdMap, PgId, Unheard};
+use ceph::CephClients;
 use client::{Clients, Op};
 use execute::Asked;
 use fullness::Fullness;
@@ -163,6 +166,7 @@ pub struct Osd {
     admission: Admission,
 
     clients: Clients,
+    ceph: CephClients,
     backoffs: Backoffs,
     ops: BTreeMap<OpId, Box<Op>>,
     next_op: u64,
@@ -199,6 +203,7 @@ impl Core for Osd {
         std::mem::swap(&mut self.out, effects);
         self.take(event);
         self.settle();
+        self.serve_ceph();
         self.take_turns();
         self.tell_wishes();
         self.tell_room();
@@ -215,7 +220,8 @@ impl Core for Osd {
             return None;
         }
         let group = self.group_wakeups.first().map(|(at, _)| *at);
-        let work = [self.trims.wake_at(), self.scrubs.wake_at(), self.fullness.wake_at()];
+        let work =
+            [self.trims.wake_at(), self.scrubs.wake_at(), self.fullness.wake_at(), self.ceph.wake_at()];
         let pings = [self.peers.wake_at(), self.public_pings.wake_at()];
         let all = [group, self.watches.wake_at(), self.boot_wake_at(), self.report_at, self.turn_wakes_at()];
         let at = all.into_iter().chain(pings).chain(work).flatten().min()?;
@@ -264,6 +270,7 @@ impl Osd {
             held: VecDeque::new(),
             admission: Admission::default(),
             clients: Clients::default(),
+            ceph: CephClients::default(),
             backoffs: Backoffs::default(),
             ops: BTreeMap::new(),
             next_op: 0,
@@ -295,6 +302,11 @@ impl Osd {
             Event::ClientOpened { conn, sender } => self.client_opened(conn, sender),
             Event::ClientRequest { conn, request, payload } => self.client_request(conn, request, payload),
             Event::NotifyAck { conn, ack } => self.notify_ack(conn, ack),
+            Event::CephMessage { conn, message } => {
+                if let Some(connection) = self.ceph.input(conn) {
+                    connection.receive(&message);
+                }
+            }
             Event::ClientClosed { conn } => self.client_closed(conn),
             Event::PeerAccepted { conn, osd } => self.peers.on_accepted(conn, osd, Network::Cluster),
             Event::PublicPeerAccepted { conn } => self.public_pings.on_accepted(conn, None),
@@ -396,6 +408,7 @@ impl Osd {
             self.report_public_silence();
         }
         self.tick_watches();
+        self.ceph.tick(self.now.steady);
         self.tick_trims();
         self.tick_scrubs();
         self.fullness.tick(self.now.steady, &mut self.out);
@@ -444,6 +457,7 @@ impl Osd {
         self.clients_on_map(map_before);
         self.scrubs_on_map();
         self.retry_waiting_requests();
+        self.ceph.on_map();
         self.tick_boot();
     }
 

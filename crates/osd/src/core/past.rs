@@ -68,7 +68,7 @@ impl Osd {
                 let Some((_, pgid)) = joining.pop_first() else { break };
                 let map = self.placement_in(&view, pgid);
                 if let Some(group) = self.groups.get_mut(&pgid) {
-                    group.map = map;
+                    (group.map, group.followed_from) = (map, view.epoch);
                     here.insert(pgid);
                 }
             }
@@ -111,6 +111,12 @@ impl Osd {
             && new.is_same_interval(old)
         {
             return;
+        }
+        let target = |map: &PgMap| (map.primary, map.split_bits);
+        if group.map.as_ref().map(target) != new.as_ref().map(target)
+            || self.config.pg.canary(Canary::DropInEachInterval)
+        {
+            group.moved_in = view.epoch;
         }
         if let Some(old) = std::mem::replace(&mut group.map, new) {
             let last = Epoch(view.epoch.0 - 1);

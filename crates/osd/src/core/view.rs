@@ -254,6 +254,11 @@ impl View {
         self.pools.get(&pgid.pool).is_some_and(|pool| pgid.seed < pool.placement.pg_num)
     }
 
+    /// See [`PgId::hash_bits`]; `None` if the pool does not exist.
+    pub fn hash_bits(&self, pgid: PgId) -> Option<u8> {
+        Some(pgid.hash_bits(self.pools.get(&pgid.pool)?.placement.pg_num))
+    }
+
     /// Group of an object with this hash; `None` if the pool does not exist.
     pub fn group_of(&self, pool: PoolId, hash: u32) -> Option<PgId> {
         Some(self.pools.get(&pool)?.placement.pg_of_hash(hash))

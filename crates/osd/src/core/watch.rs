@@ -9,7 +9,7 @@ use super::{ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange};
 use cairn_core::Steady;
 use cairn_pg::{ObjectKey, OpId};
-use cairn_types::{EntityAddr, EntityName, Epoch, KeyHash, OsdId, PgId, SessionId};
+use cairn_types::{EntityAddr, EntityName, Epoch, HostName, KeyHash, OsdId, OsdMap, PgId, SessionId};
 use cairn_wire::op::{
     NOTIFY_REPLY_LEN_MAX, NotifyAck, NotifyReply, OpFlags, OpKind, OpOutput, OpRequest, OpResult,
     WatchAction, WatchEvent, WatchNews, Watcher,
@@ -123,9 +123,10 @@ impl Watches {
 
 impl Osd {
     /// Handles a client's closed connection. Its watches stay for a short while, so that the client can
-    /// reconnect.
-    pub(super) fn watches_disconnected(&mut self, conn: ConnId) {
-        self.watches.disconnected(conn, self.now.steady.plus_ms(self.config.watch_reconnect_ms));
+    /// reconnect. Ceph's clients pause for up to 15 s between attempts, so theirs keep their whole time-out.
+    pub(super) fn watches_disconnected(&mut self, conn: ConnId, is_ceph: bool) {
+        let grace_ms = if is_ceph { u64::from(*TIMEOUT_MS.end()) } else { self.config.watch_reconnect_ms };
+        self.watches.disconnected(conn, self.now.steady.plus_ms(grace_ms));
     }
 
     /// Adds the stored watchers of an object that was read. Their connections are still unknown.
@@ -135,7 +136,7 @@ impl Osd {
             if self.watches.get(&place, id).is_none() {
                 self.begin_watch(&place, id, addr, timeout_ms, None);
                 // It was fenced before this OSD led the group, so no new map ends its watch.
-                if self.maps.current().is_some_and(|map| map.is_blocklisted(SessionId(client), None)) {
+                if self.maps.current().is_some_and(|map| is_fenced(map, client, addr, None)) {
                     self.watches.set_timer(&place, id, self.now.steady);
                 }
             }
@@ -234,7 +235,7 @@ impl Osd {
             && op.request.ops.iter().any(is_watch)
             && !self.clients.has(conn)
         {
-            self.watches_disconnected(conn);
+            self.watches_disconnected(conn, op.sender.is_ceph);
         }
     }
 
@@ -251,7 +252,8 @@ impl Osd {
         let mut done = Vec::new();
         for (&number, notification) in notifications {
             if notification.waiting.remove(&id).is_some() {
-                notification.missed.push(id);
+                // For Ceph's clients, a missed watcher makes the notification fail.
+                notification.missed.extend((!notification.op.sender.is_ceph).then_some(id));
                 if notification.waiting.is_empty() {
                     done.push(number);
                 }
@@ -267,7 +269,8 @@ impl Osd {
         let until = self.now.steady.plus_ms(u64::from(*timeout_ms).min(self.config.notify_timeout_max_ms));
         // The client resent a pending notification over another connection: the reply goes there.
         let same = |n: &&mut Notification| n.op.request.request == op.request.request;
-        if let Some(known) = self.watches.notifications.values_mut().find(same) {
+        if let Some(known) = self.watches.notifications.values_mut().find(same).filter(|_| !op.sender.is_ceph)
+        {
             known.op.conn = op.conn;
             return;
         }
@@ -275,8 +278,12 @@ impl Osd {
         let watches = self.watches.objects.get(&place);
         let waiting: BTreeMap<_, _> =
             watches.into_iter().flat_map(BTreeMap::keys).map(|id| (*id, None)).collect();
-        self.watches.next_notification += 1;
-        let number = self.watches.next_notification;
+        // Ceph's clients resend their acknowledgements to the next primary, where they must match nothing.
+        let number = self.watches.next_notification.max(u64::from(self.maps.epoch().0) << 32) + 1;
+        self.watches.next_notification = number;
+        if let Some(connection) = op.conn.and_then(|conn| self.ceph.input(conn)) {
+            connection.notify_began(op.request.request.tid, number);
+        }
         let ids: Vec<WatchId> = waiting.keys().copied().collect();
         let (acknowledged, missed) = Default::default();
         let notification = Notification { op, place: place.clone(), waiting, acknowledged, missed, until };
@@ -333,13 +340,13 @@ impl Osd {
     fn expire_watch(&mut self, place: &Place, id: WatchId) {
         let (pgid, object) = place;
         let Some(group) = self.groups.get(pgid) else { return };
-        let is_serving = group.pg.is_serving();
+        let is_serving = group.pg.is_serving() && !self.ceph.is_paused(SessionId(id.0));
         let Some(watch) = self.watches.get(place, id) else { return };
         let (addr, ending) = (watch.addr, watch.ending);
         if !is_serving {
-            // The client cannot renew its watch while the group does not serve. The time-out starts anew, so
-            // that the client has the full time afterwards.
-            let is_blocked = self.maps.current().is_some_and(|map| map.is_blocklisted(SessionId(id.0), None));
+            // The client cannot renew its watch while the group does not serve, or while it is not read. The
+            // time-out starts anew, so that the client has the full time afterwards.
+            let is_blocked = self.maps.current().is_some_and(|map| is_fenced(map, id.0, addr, None));
             if !is_blocked {
                 self.renew_watch(place, id);
             }
@@ -397,7 +404,7 @@ impl Osd {
             }
             let host = |watch: &Watch| self.clients.sender(watch.conn?)?.host.as_ref();
             let bad = watches.iter().filter(|((session, _), watch)| {
-                watch.until > self.now.steady && map.is_blocklisted(SessionId(*session), host(watch))
+                watch.until > self.now.steady && is_fenced(&map, *session, watch.addr, host(watch))
             });
             blocked.extend(bad.map(|(id, _)| (place.clone(), *id)));
         }
@@ -420,6 +427,10 @@ impl Osd {
             }
         }
     }
+}
+
+fn is_fenced(map: &OsdMap, session: u64, addr: EntityAddr, host: Option<&HostName>) -> bool {
+    map.is_blocklisted(SessionId(session), host) || map.is_network_blocklisted(addr.socket.ip())
 }
 
 /// Watch that an operation of this OSD removes.

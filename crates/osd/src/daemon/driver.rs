@@ -1,6 +1,7 @@
 //! Driver of the core: hands in events and carries out effects, in order. One lock guards everything, and
 //! only the runtime's thread takes it.
 
+use super::ceph::CephOutlets;
 use super::disk::{Disk, Inbox, StoreCompletion};
 use super::door::{PeerHandler, Who, accept};
 use super::link::Outlet;
@@ -65,6 +66,7 @@ struct Inner {
     osd: Osd,
     disk: Disk,
     conns: BTreeMap<ConnId, Outlet>,
+    ceph: CephOutlets,
     /// Incoming connections that the core was told of, including those that it closed and that have not
     /// ended.
     known: BTreeSet<ConnId>,
@@ -97,7 +99,10 @@ impl Driver {
         let inbox = disk.inbox();
         let removing = setup.removing.clone();
         let osd = Osd::new(cairn_clock::now(), setup, config)?;
+        let mut ceph = CephOutlets::default();
+        osd.map().into_iter().for_each(|map| ceph.follow(&[], map));
         let inner = Inner {
+            ceph,
             osd,
             disk,
             conns: BTreeMap::new(),
@@ -171,6 +176,7 @@ impl Driver {
         });
         tasks.spawn(accept(shared.clone(), shared.public.clone(), true));
         tasks.spawn(accept(shared.clone(), shared.cluster.clone(), false));
+        tasks.spawn(super::ceph::accept(shared.clone(), shared.public.clone()));
         tasks.spawn(report(shared.cluster.clone(), shared.mgr.subscribe(), shared.reports.subscribe()));
         tasks
     }
@@ -182,6 +188,7 @@ impl Driver {
 
     /// Closes all connections.
     pub fn shut(&self) {
+        drop(self.shared.with_ceph(std::mem::take));
         let conns = std::mem::take(&mut self.shared.inner.lock().conns);
         conns.values().for_each(|outlet| outlet.connection.close(cairn_wire::GoodbyeReason::Shutdown));
     }
@@ -240,6 +247,10 @@ impl Shared {
     /// The store, and an index of the maps in it.
     pub fn stored_maps(&self) -> (Store, MapsKept) {
         self.inner.lock().disk.stored_maps()
+    }
+
+    pub fn with_ceph<T>(&self, change: impl FnOnce(&mut CephOutlets) -> T) -> T {
+        change(&mut self.inner.lock().ceph)
     }
 
     pub fn is_open(&self, conn: ConnId) -> bool {
@@ -385,6 +396,7 @@ impl Shared {
                 None => inner.events.push_back(Event::GroupRemoved { pgid }),
             },
             Effect::KeepMaps { full, increments, remove_before } => {
+                inner.osd.map().into_iter().for_each(|map| inner.ceph.follow(&increments, map));
                 if Writer::needs_upgrade(full.as_deref(), &increments) {
                     inner.disk.upgrade();
                 }
@@ -403,7 +415,9 @@ impl Shared {
             Effect::Backoff { conn, backoff } => {
                 send(inner, conn, Lane::Client, Frame::new(&backoff, Payload::none()));
             }
+            Effect::Ceph { conn, effect } => inner.ceph.carry_out(conn, effect),
             Effect::CloseClient { conn, reason } => {
+                inner.ceph.close(conn);
                 if let Some(outlet) = inner.conns.get(&conn) {
                     outlet.connection.close(reason);
                 }

@@ -6,6 +6,7 @@
 //! | events for the core, and its effects | `driver` |
 //! | store requests and their results | `disk` |
 //! | connections with clients and OSDs | `door`, `link` |
+//! | connections with Ceph clients | `ceph` |
 //! | reports to the mgr | `reporter` |
 //! | stored maps, to rebuild lost monitors | `maps` |
 //! | measurements of disk and network on request | `probe` |
@@ -13,6 +14,7 @@
 //! Everything except the store runs on the runtime's single thread. The task that reads a frame hands it to
 //! the core, and queues the core's messages at once.
 
+mod ceph;
 mod create;
 mod disk;
 mod door;

@@ -62,8 +62,7 @@ pub const ANSWER_LEN_MAX: usize = 2 * WRITE_OUTPUT_LEN_MAX;
 pub struct Sender {
     /// Session id.
     pub client: u64,
-    /// IP address as this OSD sees it, port 0, and the session id. For display only: another OSD may see
-    /// another address.
+    /// IP address as this OSD sees it, port 0, and the session id. Another OSD may see another address.
     pub addr: EntityAddr,
     /// Name in the certificate.
     pub entity: EntityName,
@@ -79,6 +78,7 @@ impl Sender {
     /// Returns whether the map blocklists the sender.
     pub fn is_blocklisted(&self, map: &OsdMap) -> bool {
         map.is_blocklisted(SessionId(self.client), self.host.as_ref())
+            || map.is_network_blocklisted(self.addr.socket.ip())
     }
 
     /// Returns whether the sender may do what slows other clients down.

@@ -3,6 +3,7 @@
 //! `CAIRN_OSD_SEEDS=n` makes `storms` longer; `CAIRN_OSD_SEED=n CAIRN_OSD_TRACE=1 cargo test -p cairn-osd
 //! --test all one_storm -- --nocapture` shows one seed.
 
+mod ceph;
 mod deltas;
 mod hostile;
 mod networks;

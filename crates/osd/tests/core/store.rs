@@ -185,6 +185,13 @@ impl State {
                 }
             }
             Write::Group(pgid, txn) => {
+                for change in &txn.objects {
+                    if let StoreChange::SplitFrom(parent) = change {
+                        let mut objects = self.groups.entry(*parent).or_default().objects.clone();
+                        objects.retain(|object, _| pgid.contains(txn.info.split_bits, object.hash));
+                        self.groups.entry(*pgid).or_default().objects = objects;
+                    }
+                }
                 let group = self.groups.entry(*pgid).or_default();
                 let mut changes = Transaction::default();
                 for change in &txn.objects {
@@ -201,7 +208,7 @@ impl State {
                         StoreChange::Index(change) => {
                             operate(&mut group.index, clone_index::operation(*pgid, change))
                         }
-                        StoreChange::SplitFrom(_) => unreachable!("no pool splits here"),
+                        StoreChange::SplitFrom(_) => {}
                         StoreChange::Discard(object) => {
                             changes.ops.push(Op::edit(*pgid, partial_object(object), Edit::Remove));
                         }

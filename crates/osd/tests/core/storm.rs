@@ -129,7 +129,7 @@ fn judge(world: &mut World, appended: &BTreeMap<u64, (u64, u32)>) {
     }
 }
 
-fn seed(name: &str) -> Option<u64> {
+pub fn seed(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|text| text.parse().ok())
 }
 

@@ -4,6 +4,7 @@ use crate::core::hostile::{Heard, Liar, garble_message, garble_request};
 use crate::crush::crush;
 use crate::store::{Store, Write, write_of};
 use bytes::Bytes;
+use cairn_ceph::osd::Effect as CephEffect;
 use cairn_core::kit::Rng;
 use cairn_core::{Core, Now, Steady};
 use cairn_crush::placement::object_hash;
@@ -139,6 +140,8 @@ pub struct World {
     pub claims: BTreeMap<u64, u64>,
     pub heard: Vec<(u64, ConnId, WatchEvent)>,
     pub backoffs: Vec<Backoff>,
+    /// Effects for Ceph clients, each with the epoch of its OSD.
+    pub to_ceph: BTreeMap<ConnId, Vec<(Epoch, CephEffect)>>,
     pub config: Config,
     /// Snapshots that clients name with their requests.
     pub snaps: SnapContext,
@@ -256,6 +259,7 @@ impl World {
             claims: BTreeMap::new(),
             heard: Vec::new(),
             backoffs: Vec::new(),
+            to_ceph: BTreeMap::new(),
             config: Config { full_map_interval: 4, ..Config::default() },
             snaps: SnapContext::default(),
             log_entries_max: 1 << 20,
@@ -509,7 +513,7 @@ impl World {
         Now { steady: Steady(5 * SECOND + self.now), wall: Timestamp(1_700_000_000_000 + self.now / 1_000) }
     }
 
-    fn is_alive(&self, osd: OsdId, life: u64) -> bool {
+    pub fn is_alive(&self, osd: OsdId, life: u64) -> bool {
         let node = &self.nodes[&osd];
         node.life == life && node.osd.is_some()
     }
@@ -580,7 +584,15 @@ impl World {
             Effect::Backoff { conn, backoff } => {
                 self.after(50, MS, Ev::ToClient { conn, what: Box::new(Answered::Backoff(backoff)) });
             }
-            Effect::CloseClient { conn, .. } => drop(self.client_conns.remove(&conn)),
+            Effect::CloseClient { conn, .. } => {
+                if self.client_conns.remove(&conn).is_none() {
+                    self.carry_out(osd, life, Effect::Ceph { conn, effect: CephEffect::Close("revoked") });
+                }
+            }
+            Effect::Ceph { conn, effect } => {
+                let map = self.nodes[&osd].osd.as_ref().and_then(Osd::map);
+                self.to_ceph.entry(conn).or_default().push((map.map_or(Epoch(0), |map| map.epoch), effect));
+            }
             Effect::Connect { attempt, peer, addr } | Effect::ConnectPublic { attempt, peer, addr } => {
                 self.after(100, MS, Ev::Connect { from: osd, life, attempt, peer, addr });
             }
@@ -772,6 +784,10 @@ impl World {
         }
     }
 
+    pub fn split(&mut self, pg_num: u32) {
+        self.change(|map| map.pools.get_mut(&POOL).expect("a pool").split_to(pg_num));
+    }
+
     fn send_maps(&mut self, osd: OsdId) {
         let epoch = self.map().epoch;
         let node = &self.nodes[&osd];
@@ -896,6 +912,16 @@ impl World {
         self.client_conns.insert(conn, wanted);
         self.drive(osd, Event::ClientOpened { conn, sender: sender(client, osd) });
         Some(conn)
+    }
+
+    pub fn open_ceph(&mut self, client: u64, osd: OsdId) -> ConnId {
+        self.next_conn += 1;
+        let conn = ConnId(self.next_conn);
+        self.drive(
+            osd,
+            Event::ClientOpened { conn, sender: Sender { is_ceph: true, ..sender(client, osd) } },
+        );
+        conn
     }
 
     /// Breaks all connections of a client.

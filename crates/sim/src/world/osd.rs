@@ -426,6 +426,9 @@ impl World {
             Effect::PeerFault { osd: peer, pgid, why } => {
                 self.fail(Kind::Safety, format!("{pgid} on {osd} does not believe {peer}: {why}"));
             }
+            Effect::Ceph { conn, .. } => {
+                self.fail(Kind::Safety, format!("{osd} takes {conn:?} for a Ceph client"))
+            }
             Effect::Report(report) => self.mgr_report(report),
             Effect::Stopped(reason) => self.osd_stopped(osd, life, &reason),
         }

@@ -198,6 +198,7 @@ impl LoneOsd {
                 self.todo.push_back(Event::Monitors { tag, answer: MonitorAnswer::Done(Reply::Done) });
             }
             Effect::Stopped(reason) => panic!("an OSD was ended by what it was sent: {reason}"),
+            Effect::Ceph { .. } => unreachable!("no Ceph client connects"),
             Effect::Subscribe { .. } | Effect::Tell(_) | Effect::PeerFault { .. } | Effect::Report(_) => {}
             Effect::Persist { .. }
             | Effect::RemoveGroup { .. }

@@ -1,0 +1,71 @@
+//! Requests that cannot be executed now, or not at all.
+
+use super::client::Client;
+use super::started;
+use super::wire::{FULL_TRY, Op, READ, WRITE};
+use crate::core::world::{SECOND, World};
+use cairn_types::{OsdFlag, OsdId};
+
+fn fill(world: &mut World, used_bytes: u64) {
+    (0..3).for_each(|osd| world.fill(OsdId(osd), used_bytes));
+}
+
+#[test]
+fn writes_wait_for_space_while_reads_and_deletions_go_on() {
+    for is_flagged in [false, true] {
+        let (world, client) = &mut started();
+        world.write(9, "b", 0, b"x");
+        fill(world, 1 << 30);
+        world.change(|map| map.flags = map.flags.with(OsdFlag::Full, is_flagged));
+        let writes = [b"1", b"2"].map(|data| client.call(world, "a", WRITE, vec![Op::append(data)]));
+        client.run(world, 8_000);
+        assert_eq!(client.ask(world, "a", READ, Op::read()).data, b"0");
+        assert_eq!(client.ask(world, "b", WRITE | FULL_TRY, Op::append(b"x")).code, -28);
+        assert_eq!(client.ask(world, "b", WRITE | FULL_TRY, Op::delete()).code, 0);
+        assert_eq!(client.in_flight(), 2);
+        fill(world, 0);
+        if is_flagged {
+            world.change(|map| map.flags = map.flags.with(OsdFlag::Full, false));
+        }
+        assert_eq!(writes.map(|tid| client.wait(world, tid).code), [0, 0]);
+        assert_eq!(world.read(9, "a").1, b"012");
+    }
+}
+
+#[test]
+fn a_client_with_too_many_requests_is_not_read_and_its_writes_do_not_outlive_it() {
+    let world = &mut World::new(1, 3);
+    world.config.client_ops_max = 32;
+    world.start_all();
+    world.write(9, "a", 0, b"0");
+    fill(world, 1 << 30);
+    let mut client = Client::new(world, 1);
+    for _ in 0..20 {
+        client.call(world, "a", WRITE, vec![Op::append(b"x")]);
+    }
+    client.run(world, 1_000);
+    assert_eq!(client.pauses, 1);
+    drop(client);
+    world.run(20 * SECOND);
+    fill(world, 0);
+    world.run(5 * SECOND);
+    assert_eq!(world.read(9, "a").1, b"0");
+}
+
+#[test]
+fn the_loss_of_a_replica_needs_no_resend() {
+    let (world, client) = &mut started();
+    world.kill(world.acting(world.pg_of(&world.object("a")))[2], 0);
+    let reply = client.ask(world, "a", WRITE, Op::append(b"1"));
+    assert_eq!((reply.code, reply.attempt, client.closes), (0, 0, 0));
+    assert_eq!(world.read(9, "a").1, b"01");
+}
+
+#[test]
+fn a_revoked_key_ends_the_connection_and_opens_no_pool() {
+    let (world, client) = &mut started();
+    assert_eq!(client.ask(world, "a", READ, Op::read()).code, 0);
+    world.change(|map| map.auth.get_mut(&"client.c1".parse().unwrap()).unwrap().keys.clear());
+    client.run(world, 100);
+    assert_eq!((client.closes, client.ask(world, "a", READ, Op::read()).code), (1, -1));
+}
