@@ -148,7 +148,8 @@ fn a_clone_and_its_parent_know_each_other() {
     assert_eq!(cluster.answer(&header, "rbd.get_features", number(HEAD))[..8], *number(0x13d));
     assert_eq!(cluster.call(&header, "rbd.parent_attach", attach(1, 0)).code, ErrorCode::EXIST);
 
-    // The image no longer needs its parent, but a snapshot does.
+    // The image no longer needs its parent, but a snapshot does: deep-flatten is off.
+    cluster.answer(&header, "rbd.set_features", args(|out| _ = out.u64(0).u64(0x20)));
     cluster.answer(&header, "rbd.snapshot_add", add("while", 4));
     cluster.answer(&header, "rbd.set_size", number(1 << 20));
     cluster.answer(&header, "rbd.parent_detach", "");
@@ -167,7 +168,7 @@ fn a_clone_and_its_parent_know_each_other() {
     cluster.answer(&header, "rbd.snapshot_remove", number(4));
     assert_eq!(value(cluster, &header, "parent"), None);
     assert_eq!(cluster.answer(&header, "rbd.op_features_get", ""), number(0));
-    assert_eq!(cluster.answer(&header, "rbd.get_features", number(HEAD))[..8], *number(0x3d));
+    assert_eq!(cluster.answer(&header, "rbd.get_features", number(HEAD))[..8], *number(0x1d));
 }
 
 #[test]
