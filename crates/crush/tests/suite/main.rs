@@ -2,7 +2,6 @@
 //! takes long to link.
 
 mod binary;
-mod ceph_osd_map;
 mod crushtool;
 mod edit_oracle;
 mod fuzz_smoke;

@@ -2,7 +2,6 @@
 //!
 //! `CAIRN_CRUSH_SEED=N` takes other maps, and `CAIRN_CRUSH_OSD_MAPS=N` sets their number.
 
-use crate::ceph_osd_map;
 use crate::crushtool::first_seed;
 use crate::osdmaptool::OsdMapTool;
 use cairn_core::kit::Rng;
@@ -106,7 +105,7 @@ fn upmaps_and_splits_equal_those_of_osdmaptool() {
     let count = std::env::var("CAIRN_CRUSH_OSD_MAPS").map_or(10, |count| count.parse().unwrap());
     for seed in (0..count).map(|n| first_seed().wrapping_add(n)) {
         let map = random_map(&mut Rng::new(seed));
-        tool.write("map", &ceph_osd_map::encode(&map));
+        tool.write("map", &cairn_ceph::maps::whole(&map));
         let theirs = tool.run(&["map", "--test-map-pgs-dump-all"]);
         let mut theirs = theirs.lines().filter_map(|line| Some(line.split_once(" up ")?.1));
         let (layout, mut scratch, mut ours) =
