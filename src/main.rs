@@ -65,6 +65,9 @@ enum Command {
     /// Show and switch the balancer, which fills all OSDs evenly
     #[command(subcommand)]
     Balancer(cmd::balancer::Command),
+    /// Serve unmodified Ceph clients: Proxmox, libvirt, QEMU and Linux
+    #[command(subcommand)]
+    Ceph(cmd::ceph::Command),
     /// List, show and stop the work that machines do for the cluster
     #[command(subcommand)]
     Task(cmd::task::Command),
@@ -143,6 +146,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Node(command) => cmd::node::run(&context, command),
         Command::Cluster(command) => cmd::cluster::run(&context, command),
         Command::Df => cmd::done(cmd::df::run(&context)),
+        Command::Ceph(command) => cmd::done(cmd::ceph::run(&context, command)),
         Command::Balancer(command) => cmd::done(cmd::balancer::run(&context, command)),
         Command::Config(command) => cmd::done(cmd::config::run(&context, command)),
         Command::Mon(command) => cmd::done(cmd::mon::run(&context, command)),

@@ -121,7 +121,9 @@ const FOREIGN: [&str; 14] = [
 ];
 
 /// Sources that cores use, with the same rules.
-const USED_BY_CORES: [&str; 7] = [
+const USED_BY_CORES: [&str; 9] = [
+    "crates/ceph/src",
+    "crates/mon/src/ceph",
     "crates/balance/src",
     "crates/paxos/src",
     "crates/osd/src/object",

@@ -4,6 +4,7 @@ pub mod auth;
 pub mod balancer;
 pub mod bars;
 pub mod bench;
+pub mod ceph;
 pub mod cluster;
 pub mod config;
 pub mod crush;

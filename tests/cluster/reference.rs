@@ -24,6 +24,9 @@ const COMMANDS: &str = "
     balancer off
     balancer status
     balancer on
+    ceph enable
+    ceph status
+    ceph disable
     config set mon_osd_down_out_interval_ms 30min
     config ls
     config rm mon_osd_down_out_interval_ms

@@ -1,8 +1,8 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, balancer, clone, cluster, config, crush, image, mirror, mon, node, notify, osd, osd_disk, peer, pg,
-    pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
+    auth, balancer, ceph, clone, cluster, config, crush, image, mirror, mon, node, notify, osd, osd_disk,
+    peer, pg, pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -73,6 +73,7 @@ macro_rules! entries {
 pub static ALL: &[Entry] = entries! {
     auth: Create, Rotate, Revoke, Remove;
     balancer: On, Off;
+    ceph: Enable, Disable;
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
     config: Set, Remove, Ratios;

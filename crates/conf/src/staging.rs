@@ -44,6 +44,11 @@ impl Staging {
         &self.path
     }
 
+    /// Adds a file that only its owner can read.
+    pub fn write_secret(&self, name: &str, text: &str) -> io::Result<()> {
+        crate::document::write_new(&self.path.join(name), text.as_bytes(), crate::document::SECRET)
+    }
+
     /// Syncs the directories and renames the result to its final name. The files in it must already be
     /// synced.
     pub fn finish(mut self) -> Result<(), CreateError> {

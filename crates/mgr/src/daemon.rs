@@ -126,12 +126,24 @@ pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<
     let notices = tokio::spawn(notices::run(monitors.clone(), name.id().to_owned(), watched));
     let (questions, asked) = mpsc::channel(QUESTIONS);
     let recorder = tokio::spawn(recorder::run(monitors.clone(), options.figures, asked));
+    let (ceph_since, mut ceph) = (watch::Sender::new(None), JoinSet::new());
+    ceph.spawn(crate::ceph::run(endpoint.clone(), monitors.clone(), ceph_since.subscribe()));
     let read_report = options.read_report;
     let (osds, consoles) = (BTreeMap::new(), Consoles::new(options.consoles));
-    let driver =
-        Driver { mgr, monitors, newest, osds, read_report, questions, consoles, rounds: JoinSet::new() };
+    let driver = Driver {
+        mgr,
+        monitors,
+        newest,
+        ceph_since,
+        osds,
+        read_report,
+        questions,
+        consoles,
+        rounds: JoinSet::new(),
+    };
     driver.run(&endpoint, news, page, stop).await;
     notices.abort();
+    ceph.shutdown().await;
     // It writes its file.
     let _ = timeout(CLOSE_TIMEOUT, recorder).await;
     let _ = timeout(CLOSE_TIMEOUT, endpoint.close()).await;
@@ -154,6 +166,7 @@ struct Driver {
     monitors: MonClient,
     /// The overview of the cluster, for notices.
     newest: watch::Sender<Option<Arc<Overview>>>,
+    ceph_since: watch::Sender<Option<Epoch>>,
     /// One connection per OSD. A new connection replaces the previous one.
     osds: BTreeMap<OsdId, Connection>,
     read_report: ReadReport,
@@ -289,6 +302,7 @@ impl Driver {
         let mut effects = Vec::new();
         self.mgr.handle(cairn_clock::now(), event, &mut effects);
         self.newest.send_replace(self.mgr.overview().cloned());
+        self.ceph_since.send_replace(self.mgr.osd_map().and_then(|map| map.ceph_since));
         for effect in effects {
             match effect {
                 Effect::Beacon => self

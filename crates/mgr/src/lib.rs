@@ -19,6 +19,7 @@
 //! | sockets and clocks | `daemon` |
 //! | metrics over HTTP | `exporter`, `http` |
 
+mod ceph;
 mod consoles;
 pub mod core;
 pub mod daemon;

@@ -8,6 +8,7 @@
 //! Clients and daemons need only `cairn-mon-api`, which defines the requests and maps, and
 //! `cairn-mon-client`, which keeps a session. `docs/monitors.md` describes how the parts work together.
 
+mod ceph;
 pub mod daemon;
 pub mod message;
 pub mod monitor;

@@ -1,12 +1,15 @@
 //! Who may connect, and what each may do.
 
+use super::ceph_client;
 use super::prelude::*;
+use crate::document::ceph::CephStatus;
 use crate::local::DEFAULT_DIR;
 use cairn_conf::{ClientConf, stage_client};
 use cairn_mon_api::AuthCommand;
+use cairn_mon_api::ceph::{CephCommand, Key};
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
-use cairn_types::{AuthKey, EntityKind, EntityName, HostName, OsdMap, PoolAccess, PoolId, Rights};
+use cairn_types::{AuthKey, EntityKind, EntityName, HostName, Level, OsdMap, PoolAccess, PoolId, Rights};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -70,6 +73,9 @@ struct Target {
     /// Directory to make for the client's files [default: the name of the client]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
+    /// Also write ceph.conf and a keyring, for clients of the Ceph protocol
+    #[arg(long)]
+    ceph: bool,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -77,24 +83,44 @@ struct Target {
 
 impl Target {
     /// Makes a directory with a new key, a certificate and a configuration for a client. `command` tells the monitors of
-    /// the key. If anything fails, nothing is left behind.
+    /// the key. If anything fails, no file is left behind. Also returns the instructions for Ceph's clients.
     async fn write(
         &self,
         admin: &Admin,
         name: &EntityName,
         command: impl FnOnce(AuthKey) -> AuthCommand,
-    ) -> anyhow::Result<Keyed> {
+    ) -> anyhow::Result<(Keyed, String)> {
         if name.kind() != EntityKind::Client {
             bail!("{name} is a daemon: its machine makes its certificate");
         }
         let layout = admin.layout()?;
         let conf = ClientConf::load(&layout.client_conf())?;
         let dir = self.out.clone().unwrap_or_else(|| name.id().into());
+        if self.ceph && admin.mon().osd_map().await?.levels.cluster == Level::FIRST {
+            bail!("--ceph needs level 2, but the cluster has level 1: `cairn upgrade finish` raises it");
+        }
+        // Otherwise the client would lose the Ceph protocol with its old key.
+        let ceph = Some(CephStatus::read(admin.mon()).await?);
+        let ceph = ceph.filter(|ceph| self.ceph || ceph.clients.contains(&name.to_string()));
         let credentials = credentials(&layout, name).await?;
         let staging = stage_client(&dir, conf.fsid, conf.monitors, &credentials)?;
-        admin.change(Request::Auth(command(Identity::try_from(&credentials)?.key()))).await?;
+        let (own, key) = (Identity::try_from(&credentials)?.key(), Key(cairn_net::random_bytes()));
+        ceph.iter().try_for_each(|ceph| ceph_client::write(&staging, &dir, ceph, name, &key))?;
+        admin.change(Request::Auth(command(own))).await?;
+        let (dir, mut instructions) = (dir.display().to_string(), String::new());
+        if let Some(ceph) = &ceph {
+            let retry =
+                || format!("{name} has no usable key yet: run `cairn auth rotate {} --ceph`", name.id());
+            let set = CephCommand::SetKey { name: name.clone(), beside: own.hash, key };
+            admin.change(Request::Ceph(set)).await.with_context(retry)?;
+            let map = admin.mon().osd_map().await.with_context(retry)?;
+            let access = |pool| map.rights(name, &own.hash)?.on_pool(pool);
+            if let Some((_, pool)) = map.pools.iter().rev().max_by_key(|(id, _)| access(**id)) {
+                instructions = ceph_client::instructions(&dir, ceph, name, &pool.name);
+            }
+        }
         staging.finish()?;
-        Ok(Keyed { name: name.to_string(), dir: dir.display().to_string() })
+        Ok((Keyed { name: name.to_string(), dir }, instructions))
     }
 }
 
@@ -163,9 +189,12 @@ impl Action for Create {
             Kind::Hypervisor => Rights::Hypervisor { pools: pools(&admin.mon().osd_map().await?, self)? },
         };
         let name = &self.entity.name;
-        let keyed =
+        let (keyed, ceph) =
             self.to.write(admin, name, |key| AuthCommand::Create { name: name.clone(), key, rights }).await?;
-        done(format!("{name} may connect: `cairn --conf {}/cairn.toml` uses its key.", keyed.dir), keyed)
+        done(
+            format!("{name} may connect: `cairn --conf {}/cairn.toml` uses its key.{ceph}", keyed.dir),
+            keyed,
+        )
     }
 }
 
@@ -192,10 +221,11 @@ impl Action for Rotate {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.entity.name;
-        let keyed = self.to.write(admin, name, |key| AuthCommand::AddKey { name: name.clone(), key }).await?;
+        let (keyed, ceph) =
+            self.to.write(admin, name, |key| AuthCommand::AddKey { name: name.clone(), key }).await?;
         let text = format!(
             "The new key of {name} is in {0}, for `cairn --conf {0}/cairn.toml`. Older ones work until \
-             `cairn auth revoke {1} --old-key`.",
+             `cairn auth revoke {1} --old-key`.{ceph}",
             keyed.dir,
             name.id()
         );

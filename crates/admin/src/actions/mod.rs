@@ -2,6 +2,8 @@
 
 pub mod auth;
 pub mod balancer;
+pub mod ceph;
+mod ceph_client;
 pub mod clone;
 pub mod cluster;
 pub mod config;

@@ -18,7 +18,7 @@ outputs! {
     Required { client_level: u8, shut_out: Vec<String> }
 }
 
-fn below(versions: &Versions, level: Level, is_meant: impl Fn(&Process) -> bool) -> Vec<String> {
+pub(super) fn below(versions: &Versions, level: Level, is_meant: impl Fn(&Process) -> bool) -> Vec<String> {
     let old = versions.processes.iter().filter(|process| process.build.level < level && is_meant(process));
     old.map(ToString::to_string).collect()
 }

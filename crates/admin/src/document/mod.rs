@@ -2,6 +2,7 @@
 
 pub mod activity;
 pub mod balancer;
+pub mod ceph;
 pub mod crush;
 pub mod disks;
 pub mod images;

@@ -3,6 +3,7 @@
 mod actions;
 mod activity;
 mod blink;
+mod ceph;
 mod crush;
 mod downloads;
 mod figures;
@@ -48,6 +49,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = Routes(OpenApiRouter::default());
     let routes = status::add(routes);
     let routes = space::add(routes);
+    let routes = ceph::add(routes);
     let routes = me::add(routes);
     let routes = figures::add(routes);
     let routes = nodes::add(routes);

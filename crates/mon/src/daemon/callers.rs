@@ -11,6 +11,7 @@ use cairn_net::Connection;
 use cairn_types::{Level, Rights};
 use cairn_wire::{Frame, GoodbyeReason, Lane, Message};
 use std::collections::{BTreeMap, VecDeque};
+use tokio::sync::oneshot;
 
 /// Connections a monitor accepts, not counting those of other monitors. Each connection has at most one
 /// subscription.
@@ -33,6 +34,8 @@ const RECENT_MAX: usize = 4;
 pub(super) struct Callers {
     connections: BTreeMap<ConnId, Connection>,
     calls: BTreeMap<CallTag, Waiting>,
+    /// Calls of tasks in this process.
+    local: BTreeMap<CallTag, oneshot::Sender<Answer>>,
     next_tag: u64,
     /// The most recent publications and their encoded frames, for subscribers of a level.
     recent: VecDeque<(Level, MonPublication, Option<Frame>)>,
@@ -65,9 +68,19 @@ impl Callers {
         own
     }
 
+    /// Like [`Callers::name_call`], for a call of a task in this process.
+    pub fn name_local_call(&mut self, answer: oneshot::Sender<Answer>) -> CallTag {
+        let own = CallTag(self.next_tag);
+        self.next_tag += 1;
+        self.local.insert(own, answer);
+        own
+    }
+
     /// Answers a call.
     pub fn answer(&mut self, own: CallTag, mut answer: Answer) {
-        if let Some(Waiting { from, tag, rights, .. }) = self.calls.remove(&own) {
+        if let Some(task) = self.local.remove(&own) {
+            let _ = task.send(answer);
+        } else if let Some(Waiting { from, tag, rights, .. }) = self.calls.remove(&own) {
             if let (Answer::Read(reading), Some(connection)) = (&mut answer, self.connections.get(&from)) {
                 access::restrict(&rights, connection.build().level, reading);
             }

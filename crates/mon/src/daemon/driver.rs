@@ -3,6 +3,7 @@
 
 use super::access::{self, Denied};
 use super::callers::{Callers, MAX_CONNECTIONS};
+use super::ceph::{self, Job};
 use super::inbox::{ConnId, Inbound, Inbox, Room, Senders, inbox};
 use super::peers::Peers;
 use super::storage::{Done, Durable, MonIdentity, Storage, Writer};
@@ -46,6 +47,7 @@ enum Next {
     Closed(ConnId),
     Greeted(Option<Greeted>),
     Incoming(Incoming),
+    Ceph(Job),
 }
 
 /// A connection after its handshake. `None` if the handshake failed.
@@ -96,6 +98,7 @@ pub(super) struct Driver {
     next_conn: u64,
     greetings: JoinSet<Greeted>,
     callers: Callers,
+    ceph: ceph::Listener,
     /// Messages to send once their batch is durable.
     after: VecDeque<(u64, Vec<(MonId, PeerMessage)>)>,
     leaderless_since: Option<Steady>,
@@ -125,6 +128,7 @@ impl Driver {
             auth: AuthList::new(),
             levels: Levels::default(),
             auth_at: Epoch(0),
+            ceph: ceph::Listener::start(&endpoint),
             endpoint,
             senders,
             inbox,
@@ -150,7 +154,7 @@ impl Driver {
         self.handle(Event::Connected(Process { name, host, build: cairn_net::own_build() }));
         while self.end.is_none() {
             let wake_at = self.wake_at();
-            let Driver { done, inbox, greetings, endpoint, .. } = &mut self;
+            let Driver { done, inbox, greetings, endpoint, ceph, .. } = &mut self;
             // Events that keep the quorum working take precedence over client requests. Within each group the
             // order is random, so no source can starve another.
             let quorum = async {
@@ -167,6 +171,7 @@ impl Driver {
                     Some(incoming) = endpoint.accept() => Next::Incoming(incoming),
                     Some(inbound) = inbox.daemons.recv() => Next::Frame(inbound),
                     Some(inbound) = inbox.clients.recv() => Next::Frame(inbound),
+                    Some(job) = ceph.jobs.recv() => Next::Ceph(job),
                 }
             };
             let next = tokio::select! {
@@ -187,6 +192,11 @@ impl Driver {
                 Next::Greeted(Some((id, connection))) => self.greeted(id, connection),
                 Next::Greeted(None) => {}
                 Next::Incoming(incoming) => self.welcome(incoming),
+                Next::Ceph(Job::News(news)) => self.handle(Event::News(news)),
+                Next::Ceph(Job::Call(call, answer)) => {
+                    let tag = self.callers.name_local_call(answer);
+                    self.handle(Event::Call { tag, call: *call });
+                }
             }
         }
         match self.end.take() {
@@ -210,6 +220,7 @@ impl Driver {
         self.follow_map();
         self.follow_auth();
         self.watch_leader();
+        self.ceph.follow(self.monitor.state().filter(|_| !self.is_leaderless()));
     }
 
     fn carry_out(&mut self, effect: Effect) {

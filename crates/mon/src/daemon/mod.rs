@@ -8,10 +8,12 @@
 //! | connections to the other monitors | `peers` |
 //! | queues for incoming frames | `inbox` |
 //! | connections of clients and daemons: calls, subscriptions | `callers` |
+//! | connections of Ceph's clients | `ceph` |
 //! | main loop | `driver` |
 
 mod access;
 mod callers;
+mod ceph;
 mod driver;
 mod inbox;
 mod peers;

@@ -1,0 +1,147 @@
+//! Commands that read. Their JSON has the fields of Ceph's that hypervisor stacks use.
+
+use super::commands::{Arguments, Outcome, Output};
+use super::{Facts, pools, refuse};
+use crate::service::osd::DEFAULT_SIZE;
+use cairn_mon_api::{Status, Usage};
+use cairn_types::{Health, HealthStatus};
+use cairn_wire::ErrorCode;
+use serde_json::{Map, Value, json};
+
+pub fn fsid(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let fsid = facts.map().fsid;
+    Ok(Output::Print(format!("{fsid}\n"), json!({ "fsid": fsid })))
+}
+
+pub fn version(_: Facts<'_>, _: &Arguments) -> Outcome {
+    let version = concat!("ceph version 16.2.15 (cairn-", env!("CARGO_PKG_VERSION"), ") pacific (stable)");
+    Ok(Output::Print(format!("{version}\n"), json!({ "version": version })))
+}
+
+pub fn key(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
+    let client = &facts.peer.client;
+    let is_allowed = arguments.text("entity")? == client.name.to_string() && facts.peer.is_secure;
+    let key = facts.services.osd.cephx_keys.get(&client.key).filter(|_| is_allowed);
+    let key = key
+        .ok_or_else(|| refuse(ErrorCode::ACCES, "a client gets only its own key, and only in secure mode"))?;
+    let key = cairn_ceph::cephx::key_text(key);
+    Ok(Output::Print(key.clone(), json!({ "key": key })))
+}
+
+pub fn settings(_: Facts<'_>, _: &Arguments) -> Outcome {
+    Ok(Output::Print(String::new(), json!([])))
+}
+
+pub fn setting(_: Facts<'_>, arguments: &Arguments) -> Outcome {
+    match arguments.text("key")? {
+        "osd_pool_default_size" => Ok(Output::Print(format!("{DEFAULT_SIZE}\n"), DEFAULT_SIZE.into())),
+        _ => Err(refuse(ErrorCode::NOENT, "cairn has no such setting of Ceph: see `cairn config ls`")),
+    }
+}
+
+fn gib(bytes: u64) -> String {
+    format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))
+}
+
+fn usage_text(usage: &Usage) -> String {
+    format!("{} used, {} / {} avail", gib(usage.used_bytes), gib(usage.avail_bytes), gib(usage.total_bytes))
+}
+
+pub fn df(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let figures = facts.figures()?;
+    let (usage, share) = (&figures.status.usage, |part: u64, whole: u64| part as f64 / whole.max(1) as f64);
+    let row = |name: &str, stored: &str, free: &str| format!("{name:<24} {stored:>12} {free:>12}\n");
+    let (mut text, mut pools) =
+        (format!("{}\n\n{}", usage_text(usage), row("POOL", "STORED", "MAX AVAIL")), Vec::new());
+    for (id, pool) in facts.map().pools.iter().filter(|(id, _)| facts.sees(**id)) {
+        let (stat, free) = figures.of_pool(*id);
+        text += &row(&pool.name, &gib(stat.stored_bytes), &gib(free));
+        let stats = json!({
+            "stored": stat.stored_bytes, "objects": stat.objects, "max_avail": free,
+            "bytes_used": stat.used_bytes, "kb_used": stat.used_bytes >> 10,
+            "percent_used": share(stat.stored_bytes, stat.stored_bytes.saturating_add(free)),
+            "quota_bytes": pool.quota_bytes, "quota_objects": pool.quota_objects,
+        });
+        pools.push(json!({ "name": pool.name, "id": id.0, "stats": stats }));
+    }
+    let stats = json!({
+        "total_bytes": usage.total_bytes, "total_avail_bytes": usage.avail_bytes,
+        "total_used_bytes": usage.used_bytes, "total_used_raw_bytes": usage.used_bytes,
+        "total_used_raw_ratio": share(usage.used_bytes, usage.total_bytes), "num_osds": facts.map().osds.len(),
+    });
+    Ok(Output::Print(text, json!({ "stats": stats, "pools": pools })))
+}
+
+fn health_of(health: &Health) -> (String, Value) {
+    let checks = health.checks.iter().map(|(code, check)| {
+        let summary = json!({ "message": check.summary, "count": check.count });
+        (code.to_string(), json!({ "severity": HealthStatus::from(check.severity), "summary": summary }))
+    });
+    let summaries: Vec<_> = health.checks.values().map(|check| format!(" {}", check.summary)).collect();
+    let text = format!("{}{}\n", health.status, summaries.join(";"));
+    (text, json!({ "status": health.status, "checks": Map::from_iter(checks) }))
+}
+
+pub fn health(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let (text, json) = health_of(&facts.figures()?.status.health);
+    Ok(Output::Print(text, json))
+}
+
+pub fn status(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let Status { fsid, health, mon, osd, pg, pool, usage, .. } = &facts.figures()?.status;
+    let (summary, health) = health_of(health);
+    let text = format!(
+        "id:     {fsid}\nhealth: {summary}mon:    {} daemons, quorum {}\nosd:    {} osds: {} up, {} in\nusage:  {}\n",
+        mon.total,
+        mon.quorum.join(","),
+        osd.total,
+        osd.up,
+        osd.r#in,
+        usage_text(usage)
+    );
+    let json = json!({
+        "fsid": fsid, "health": health, "quorum_names": mon.quorum,
+        "monmap": { "epoch": mon.epoch.0, "num_mons": mon.total },
+        "osdmap": { "epoch": osd.epoch.0, "num_osds": osd.total, "num_up_osds": osd.up, "num_in_osds": osd.r#in },
+        "pgmap": {
+            "num_pgs": pg.total, "num_pools": pool.total, "num_objects": pool.objects, "data_bytes": pool.stored_bytes,
+            "bytes_used": usage.used_bytes, "bytes_avail": usage.avail_bytes, "bytes_total": usage.total_bytes,
+        },
+    });
+    Ok(Output::Print(text, json))
+}
+
+pub fn monitors(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let map = &facts.services.mon;
+    let shown = map.mons.iter().enumerate().filter_map(|(rank, (name, mon))| {
+        let socket = mon.addrs.first()?.socket.first;
+        let (addr, addrs) =
+            (format!("{socket}/0"), json!({ "addrvec": [{ "type": "v2", "addr": socket, "nonce": 0 }] }));
+        let json =
+            json!({ "rank": rank, "name": name, "public_addrs": addrs, "addr": addr, "public_addr": addr });
+        Some((format!("{rank}: v2:{addr} mon.{name}\n"), json))
+    });
+    let (lines, mons): (String, Vec<_>) = shown.unzip();
+    let (epoch, fsid) = (map.epoch.0, map.fsid);
+    Ok(Output::Print(
+        format!("epoch {epoch}\nfsid {fsid}\n{lines}"),
+        json!({ "epoch": epoch, "fsid": fsid, "mons": mons }),
+    ))
+}
+
+pub fn osd_map(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let map = facts.map();
+    let mut text = format!("epoch {}\nfsid {}\n", map.epoch.0, map.fsid);
+    for (id, pool) in &map.pools {
+        text += &format!("pool {id} '{}' replicated size {} pg_num {}\n", pool.name, pool.size, pool.pg_num);
+    }
+    let osds = map
+        .osds
+        .iter()
+        .map(|(id, osd)| json!({ "osd": id.0, "up": u8::from(osd.up), "in": u8::from(osd.is_in()) }));
+    let json = json!({
+        "epoch": map.epoch.0, "fsid": map.fsid, "require_min_compat_client": "mimic", "require_osd_release": "pacific",
+        "pools": Vec::from_iter(map.pools.iter().map(pools::document)), "osds": Vec::from_iter(osds),
+    });
+    Ok(Output::Print(text, json))
+}

@@ -1,0 +1,38 @@
+//! `cairn ceph`.
+
+use super::session::block_on;
+use super::{Context, Format, act, print, print_json, table};
+use cairn_admin::Call;
+use cairn_admin::actions::ceph;
+use cairn_admin::document::ceph::CephStatus;
+
+/// Subcommands of `cairn ceph`.
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// Show whether the protocol is on, where clients connect, and which have a key
+    Status,
+    Enable(Call<ceph::Enable>),
+    Disable(Call<ceph::Disable>),
+}
+
+/// Runs a subcommand of `cairn ceph`.
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Status => status(context),
+        Command::Enable(call) => act(context, &call),
+        Command::Disable(call) => act(context, &call),
+    }
+}
+
+fn status(context: &Context) -> anyhow::Result<()> {
+    let ceph = block_on(async { Ok(CephStatus::read(&context.session().await?.mon).await?) })?;
+    if context.format == Format::Json {
+        return print_json(&ceph);
+    }
+    print(&table(&[
+        ("protocol", if ceph.enabled { "on" } else { "off" }.to_owned()),
+        ("fsid", ceph.fsid),
+        ("monitors", ceph.monitors.join(" ")),
+        ("clients", if ceph.clients.is_empty() { "none".to_owned() } else { ceph.clients.join(" ") }),
+    ]))
+}
