@@ -7,7 +7,7 @@ use cairn_osd::object::{
     Changes, LOST_XATTR, OWN_POOL, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared, VERSION_XATTR,
     apply, decode_version, encode_version, note_lost, pack, partial_object, restore, unpack,
 };
-use cairn_osd::persist::{CloneStore, clone_index, find_clones};
+use cairn_osd::persist::{CloneStore, clone_index, find_clones, sizes};
 use cairn_pg::{
     Base, CopyState, ListRange, ObjectKey, PersistedPg, PgTransaction, Piece, Progress, StoreChange, Version,
 };
@@ -387,7 +387,9 @@ impl State {
             Query::Clones { search, removed } => {
                 QueryAnswer::Clones(find_clones(&mut &*group, pgid, search, removed).expect("it never fails"))
             }
-            Query::Sizes { .. } => unreachable!("splits are tested with real stores, in crates/sim"),
+            Query::Sizes { after } => {
+                QueryAnswer::Sizes(sizes(&mut &*group, pgid, after).expect("it never fails"))
+            }
             Query::List { range } => QueryAnswer::Listed(list(group, range)),
             Query::Scrub { object } => QueryAnswer::Scrubbed(scrub(group.objects.get(object))),
         }

@@ -156,6 +156,8 @@ pub struct World {
     /// Queries that stores have answered.
     pub queries: Vec<Query>,
     pub digest: u64,
+    /// Whether the digest covers all events.
+    pub is_recorded: bool,
     pub oldest: Epoch,
     /// Write rate of each disk, bytes per millisecond. Without it the size of a write does not matter.
     pub disk_bytes_per_ms: Option<u64>,
@@ -268,6 +270,7 @@ impl World {
             vague_until: BTreeMap::new(),
             queries: Vec::new(),
             digest: 0xcbf2_9ce4_8422_2325,
+            is_recorded: true,
             oldest: Epoch(1),
             disk_bytes_per_ms: None,
             slow_lane: None,
@@ -321,7 +324,7 @@ impl World {
             let ev = entry.remove();
             // Recording takes longer than everything else. Runs with a liar can be repeated by their seed
             // instead.
-            if self.liar.is_none() || self.trace {
+            if self.is_recorded && self.liar.is_none() || self.trace {
                 self.note(&format!("{ev:?}"));
             }
             self.dispatch(ev);

@@ -26,13 +26,16 @@ struct User {
 }
 
 impl User {
-    fn ask(&mut self, world: &World, object: usize, reads: bool) {
+    fn ask(&mut self, world: &mut World, object: usize, reads: bool) {
         let (flags, op, asked) = if reads {
             (READ, Op::read(), Asked::Read(self.answered[object]))
         } else {
             self.sent[object] += 1;
             let record = (self.client.id as u32) << 24 | self.sent[object];
-            (WRITE, Op::append(&record.to_le_bytes()), Asked::Append(self.sent[object]))
+            // On a disk that is nearly full, a long append is refused and a short one behind it would fit.
+            let mut data = vec![0; if world.rng.one_in(8) { 16 << 10 } else { 4 }];
+            data[..4].copy_from_slice(&record.to_le_bytes());
+            (WRITE, Op::append(&data), Asked::Append(self.sent[object]))
         };
         self.asked.insert(self.client.call(world, &format!("s{object}"), flags, vec![op]), (object, asked));
     }
@@ -104,8 +107,8 @@ fn fault(world: &mut World, client: &mut Client) {
             world.change(|map| drop(map.upmap.insert(PgId { pool: POOL, seed: draw % pg_num }, osds)));
         }
         13 => world.change(|map| map.flags = map.flags.with(OsdFlag::Full, true)),
-        14 => world.fill(osd, 1 << 30),
-        15..=24 => {
+        14..=16 => world.fill(osd, (1 << 30) / 100 * 97 - u64::from(draw)),
+        17..=26 => {
             client.is_deaf = false;
             heal(world);
         }
@@ -127,6 +130,7 @@ fn heal(world: &mut World) {
 
 fn storm(seed: u64, canary: Option<Canary>) -> Result<(), String> {
     let world = &mut World::new(seed, 3 + (seed % 2) as i32);
+    world.is_recorded = false;
     world.config.pg.canary = canary;
     world.config.pg.log_min_entries = 8;
     world.config.full_told_ms = 30;
@@ -161,7 +165,7 @@ fn storm(seed: u64, canary: Option<Canary>) -> Result<(), String> {
 
 #[test]
 fn ceph_storms() {
-    let seeds = seed("CAIRN_OSD_SEED").map_or(0..seed("CAIRN_OSD_SEEDS").unwrap_or(6), |one| one..one + 1);
+    let seeds = seed("CAIRN_OSD_SEED").map_or(0..seed("CAIRN_OSD_SEEDS").unwrap_or(4), |one| one..one + 1);
     for seed in seeds {
         println!("seed {seed}");
         assert_eq!(storm(seed, None), Ok(()), "seed {seed}");

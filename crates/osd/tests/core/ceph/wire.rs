@@ -31,7 +31,7 @@ impl Op {
     }
 
     pub fn read() -> Op {
-        Op::new(0x1201, &[0, 1 << 16], &[])
+        Op::new(0x1201, &[0, 1 << 20], &[])
     }
 
     pub fn write(offset: u64, data: &[u8]) -> Op {
