@@ -15,10 +15,14 @@ mod addr;
 pub mod cephx;
 pub mod connection;
 mod frame;
+#[doc(hidden)]
+pub mod fuzzing;
 pub mod handshake;
 pub mod maps;
 pub mod monitor;
 pub mod osd;
+#[cfg(test)]
+mod tests;
 pub mod ticket;
 
 use bytes::Bytes;
