@@ -17,10 +17,10 @@ pub async fn client(context: &Context) -> anyhow::Result<Client> {
 
 /// Opens a pool. Its operations fail after [`OPERATION_TIMEOUT`].
 pub async fn pool(context: &Context, name: &str) -> anyhow::Result<Pool> {
-    Ok(client(context).await?.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+    Ok(client(context).await?.pool_or_namespace(name).await?.with_timeout(OPERATION_TIMEOUT))
 }
 
 /// Opens a pool. Its operations have no timeout.
 pub async fn patient_pool(context: &Context, name: &str) -> anyhow::Result<Pool> {
-    Ok(client(context).await?.pool(name).await?)
+    Ok(client(context).await?.pool_or_namespace(name).await?)
 }

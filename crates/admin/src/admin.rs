@@ -173,7 +173,7 @@ impl Admin {
             // Another pool may have the name by now.
             client.refresh().await?;
         }
-        Ok(self.client().await?.pool(name).await?.with_timeout(OPERATION_TIMEOUT))
+        Ok(self.client().await?.pool_or_namespace(name).await?.with_timeout(OPERATION_TIMEOUT))
     }
 
     /// Lets Ctrl-C end `work` with an error, so that the action can clean up.

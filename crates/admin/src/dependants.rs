@@ -36,6 +36,8 @@ pub enum Dependant {
     Mirror(String),
     /// The image in another cluster whose mirror this one is.
     Source(String),
+    /// An image of another pool that has its data in this one.
+    Data(String),
 }
 
 impl fmt::Display for Dependant {
@@ -46,6 +48,7 @@ impl fmt::Display for Dependant {
             Dependant::Protected(snap) => write!(f, "protected snapshot {snap}"),
             Dependant::Reader(session, ip) => write!(f, "session {session} at {ip} (reader)"),
             Dependant::Writer(session, ip) => write!(f, "session {session} at {ip}"),
+            Dependant::Data(image) => write!(f, "the data of image {image}"),
             Dependant::Schedule => f.write_str("a schedule"),
             Dependant::Mirror(to) => write!(f, "the mirror in {to}"),
             Dependant::Source(source) => write!(f, "the mirroring of {source}"),
@@ -60,6 +63,7 @@ impl Dependant {
                 format!("detach the image from VM {vm} first (see `cairn vm set --help`)")
             }
             Dependant::Clone(_) => "flatten or remove the clone first".to_owned(),
+            Dependant::Data(_) => "remove that image first".to_owned(),
             Dependant::Protected(_) => "unprotect the snapshot first".to_owned(),
             Dependant::Reader(..) | Dependant::Writer(..) => "stop that client first".to_owned(),
             Dependant::Schedule | Dependant::Mirror(_) => "end the schedule first".to_owned(),
@@ -110,7 +114,9 @@ fn if_allowed<T>(read: Result<T, CallError>) -> Result<Option<T>, CallError> {
 
 /// Whether a reference leads to an image. One from before level 2 has only a name.
 pub(crate) fn leads_to(reference: &ImageId, pool: &Pool, name: &str, id: &str) -> bool {
-    reference.pool == pool.id() && reference.id.as_ref().map_or(reference.name == name, |known| known == id)
+    reference.pool == pool.id()
+        && pool.namespace().is_empty()
+        && reference.id.as_ref().map_or(reference.name == name, |known| known == id)
 }
 
 impl References {
@@ -171,8 +177,17 @@ impl References {
         // By the pool, since a VM's image may be in the trash.
         let vms = self.vms.iter().filter(|(_, image)| image.pool == pool.id());
         let mut all: Vec<Dependant> = vms.map(|(vm, _)| Dependant::Vm(vm.clone())).collect();
+        for namespace in image::namespaces(pool).await? {
+            all.extend(self.of_namespace(&namespace).await?);
+        }
+        all.extend(image::data_users(pool).await?.iter().map(|image| Dependant::Data(image.to_string())));
+        Ok(all)
+    }
+
+    async fn of_namespace(&self, pool: &Pool) -> Result<Vec<Dependant>, ImageError> {
         let clones = image::clones_elsewhere(pool).await?;
-        all.extend(clones.iter().map(|(_, clone)| Dependant::Clone(clone.to_string())));
+        let mut all: Vec<Dependant> =
+            clones.iter().map(|(_, clone)| Dependant::Clone(clone.to_string())).collect();
         for name in image::list(pool).await? {
             let id = or_gone(image::id_of(pool, &name).await)?;
             all.extend(self.of_removal(pool, &name, &id).await?);

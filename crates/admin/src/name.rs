@@ -10,7 +10,7 @@ use std::str::FromStr;
 /// Pool and name of an image, such as `vms/disk1`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ImageName {
-    /// Name of the pool.
+    /// Name of the pool, or `POOL/NAMESPACE`.
     pub pool: String,
     /// Name of the image.
     pub image: String,
@@ -29,11 +29,11 @@ impl FromStr for ImageName {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match text.split_once('/') {
-            Some((pool, image)) if !pool.is_empty() && !image.is_empty() && !image.contains('/') => {
+        match text.rsplit_once('/') {
+            Some((pool, image)) if text.split('/').count() <= 3 && !text.split('/').any(str::is_empty) => {
                 Ok(ImageName { pool: pool.to_owned(), image: image.to_owned() })
             }
-            _ => Err("must be POOL/NAME, such as vms/disk1".to_owned()),
+            _ => Err("must be POOL/NAME, such as vms/disk1, or POOL/NAMESPACE/NAME".to_owned()),
         }
     }
 }
@@ -122,7 +122,8 @@ mod tests {
         let name: ImageName = "vms/disk1".parse().unwrap();
         assert_eq!((name.pool.as_str(), name.image.as_str()), ("vms", "disk1"));
         assert_eq!(name.to_string(), "vms/disk1");
-        for bad in ["", "disk1", "/disk1", "vms/", "vms/a/b"] {
+        assert_eq!("vms/a/b".parse(), Ok(ImageName { pool: "vms/a".into(), image: "b".into() }));
+        for bad in ["", "disk1", "/disk1", "vms/", "vms//b", "vms/a/b/c"] {
             assert!(bad.parse::<ImageName>().is_err(), "{bad:?}");
         }
     }
@@ -131,7 +132,7 @@ mod tests {
     fn a_snapshot_is_named_with_its_image() {
         let snap: SnapName = "vms/disk1@monday".parse().unwrap();
         assert_eq!((snap.image.to_string().as_str(), snap.snap.as_str()), ("vms/disk1", "monday"));
-        for bad in ["vms/disk1", "vms/disk1@", "disk1@monday", "@monday", "vms/a/b@c"] {
+        for bad in ["vms/disk1", "vms/disk1@", "disk1@monday", "@monday", "vms/a/b/c@d"] {
             assert!(bad.parse::<SnapName>().is_err(), "{bad:?}");
         }
         for at in ["vms/disk1", "vms/disk1@monday"] {

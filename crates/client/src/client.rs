@@ -23,6 +23,8 @@ use tokio::sync::mpsc;
 
 /// Maximum number of objects in one page of a listing.
 const LIST_PAGE_MAX: u32 = OMAP_ENTRIES_MAX;
+/// Longest wait for the list of namespaces.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Options for connecting to a cluster.
 #[derive(Clone, Debug)]
@@ -127,6 +129,16 @@ impl Client {
         })
     }
 
+    /// As [`Client::pool`], but also takes `POOL/NAMESPACE` for a namespace of images.
+    pub async fn pool_or_namespace(&self, name: &str) -> Result<Pool, ClientError> {
+        let Some((pool, namespace)) = name.split_once('/') else { return self.pool(name).await };
+        let all = crate::image::namespaces(&self.pool(pool).await?.with_timeout(LOOKUP_TIMEOUT)).await?;
+        match all.into_iter().find(|known| known.pool_name() == name) {
+            Some(found) => Ok(Pool { timeout: None, ..found }),
+            None => Err(ClientError::NoNamespace { pool: pool.into(), namespace: namespace.into() }),
+        }
+    }
+
     /// Returns a pool by its number, which a rename keeps and no other pool gets.
     pub async fn pool_with_id(&self, id: PoolId) -> Result<Pool, ClientError> {
         let find = |map: Arc<OsdMap>| map.pools.get(&id).map(|pool| self.pool_of(id, &pool.name));
@@ -137,7 +149,7 @@ impl Client {
     }
 
     fn pool_of(&self, id: PoolId, name: &str) -> Pool {
-        Pool { client: self.clone(), id, name: name.into(), timeout: None }
+        Pool { client: self.clone(), id, name: name.into(), namespace: "".into(), timeout: None }
     }
 
     /// Newest OSD map received; `None` before the first one.
@@ -197,7 +209,9 @@ impl Client {
 pub struct Pool {
     client: Client,
     id: PoolId,
+    /// `POOL`, or `POOL/NAMESPACE`.
     name: Arc<str>,
+    namespace: Arc<str>,
     timeout: Option<Duration>,
 }
 
@@ -239,12 +253,12 @@ impl Pool {
         self.handle().operate(object, None, ops, data, OpFlags::default(), self.timeout).await
     }
 
-    /// Returns the id of an object in the default namespace.
+    /// Returns the id of an object in this handle's namespace.
     fn object(&self, name: &str) -> ObjectId {
         ObjectId {
             pool: self.id,
-            hash: object_hash("", "", name),
-            namespace: String::new(),
+            hash: object_hash(&self.namespace, "", name),
+            namespace: String::from(&*self.namespace),
             key: String::new(),
             name: name.to_owned(),
             snap: SnapId::HEAD,
@@ -365,7 +379,25 @@ impl ObjectIo for Pool {
     fn in_pool(&self, pool: PoolId) -> Result<Pool, OpError> {
         let map = self.client.map().ok_or(OpError::Closed)?;
         let name = &map.pools.get(&pool).ok_or(OpError::NoPool { pool })?.name;
-        Ok(Pool { id: pool, name: name.as_str().into(), ..self.clone() })
+        Pool { id: pool, name: name.as_str().into(), ..self.clone() }.in_namespace(&self.namespace)
+    }
+
+    fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    fn in_namespace(&self, namespace: &str) -> Result<Pool, OpError> {
+        let pool = self.name.split_once('/').map_or(&*self.name, |(pool, _)| pool);
+        let name = if namespace.is_empty() { pool.into() } else { format!("{pool}/{namespace}").into() };
+        Ok(Pool { name, namespace: namespace.into(), ..self.clone() })
+    }
+
+    fn has_rbd_clients(&self) -> bool {
+        self.client.map().is_some_and(|map| map.ceph_since.is_some())
+    }
+
+    fn pool_ids(&self) -> Vec<PoolId> {
+        self.client.map().iter().flat_map(|map| map.pools.keys().copied()).collect()
     }
 
     async fn list(&self, after: Option<ObjectId>, max: u32) -> Result<Listing, OpError> {

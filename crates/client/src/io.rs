@@ -156,6 +156,36 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
     /// Name of the pool when the handle was created.
     fn pool_name(&self) -> &str;
 
+    /// Namespace of the objects; empty for the default one. [`ObjectIo::in_pool`] keeps it.
+    fn namespace(&self) -> &str {
+        ""
+    }
+
+    /// Returns a handle for a namespace of this pool. Its [`ObjectIo::pool_name`] is `POOL/NAMESPACE`.
+    ///
+    /// # Errors
+    /// If the implementation has no namespaces.
+    fn in_namespace(&self, namespace: &str) -> Result<Self, OpError> {
+        match namespace == self.namespace() {
+            true => Ok(self.clone()),
+            false => Err(OpError::Code {
+                object: format!("{namespace}/"),
+                code: ErrorCode::OPNOTSUPP,
+                results: Vec::new(),
+            }),
+        }
+    }
+
+    /// Numbers of all pools.
+    fn pool_ids(&self) -> Vec<PoolId> {
+        vec![self.pool_id()]
+    }
+
+    /// Returns whether the cluster speaks the Ceph protocol.
+    fn has_rbd_clients(&self) -> bool {
+        false
+    }
+
     /// This client, as [`ObjectIo::blocklist`] takes it. The nonce is its session number.
     #[deprecated(note = "use `client_id`: addresses do not identify clients")]
     fn addr(&self) -> EntityAddr {

@@ -28,6 +28,21 @@ pub const IMPORT: &str = "cairn.import";
 /// Omap key in the header of a copy of an image in another cluster; an extension by cairn. Such an image is not
 /// written by clients.
 pub const MIRROR: &str = "cairn.mirror";
+/// Omap key in the header of an image that an RBD client has ever locked or configured; an extension by cairn. Its
+/// object maps may be flagged as invalid, and do not name deleted objects.
+pub const SHARED: &str = "cairn.shared";
+
+const TRASH_NAME_MIDDLE: &str = "-0000-4000-8000-";
+
+/// Name for a snapshot in the trash. RBD draws a UUID; the number is as unique, and needs no randomness.
+pub fn trash_name(snap: SnapId, now: Timestamp) -> String {
+    format!("{:08x}{TRASH_NAME_MIDDLE}{:012x}", now.0 as u32, snap.0)
+}
+
+/// Returns whether a name has the form of [`trash_name`].
+pub fn is_trash_name(name: &str) -> bool {
+    name.get(8..24) == Some(TRASH_NAME_MIDDLE)
+}
 
 /// Key of a snapshot.
 pub fn snapshot_key(snap: SnapId) -> String {

@@ -74,6 +74,7 @@ impl Action for Add {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        super::target::check_plain_pool(&self.name.pool)?;
         let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
         image::info(&target.pool, &name.image).await?;
         let known = target.schedule().map(|(_, known)| known);

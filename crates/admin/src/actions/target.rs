@@ -3,8 +3,8 @@
 use super::prelude::*;
 use crate::dependants::{Dependant, References, refuse};
 use crate::name::ImageName;
-use cairn_client::Pool;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
+use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{ImagePath, Schedule};
@@ -100,6 +100,10 @@ impl<'a> Target<'a> {
 
     /// Tells the monitors its name, or that it has none. Its references get its id, so a namesake is never taken for it.
     pub async fn tell_name(&self, to: Option<&String>) -> anyhow::Result<()> {
+        // The monitors would take it for its namesake in the default namespace.
+        if !self.pool.namespace().is_empty() {
+            return Ok(());
+        }
         let from = self.name.image.clone();
         if self.has_ids {
             let named = NamedImage { pool: self.pool.id(), id: self.id.clone(), from, to: to.cloned() };
@@ -109,6 +113,16 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
+}
+
+/// Fails for `POOL/NAMESPACE`: the references of VMs and schedules have no namespace.
+pub fn check_plain_pool(pool: &str) -> anyhow::Result<()> {
+    if pool.contains('/') {
+        return Err(invalid(format!(
+            "VMs and schedules cannot use images in the namespace {pool}; copy the image to the pool itself"
+        )));
+    }
+    Ok(())
 }
 
 /// Opens an image for work that the client of a running VM may have to do, and closes it afterwards.

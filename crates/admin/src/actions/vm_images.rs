@@ -25,6 +25,7 @@ pub struct Images<'a> {
 
 impl<'a> Images<'a> {
     pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
+        super::target::check_plain_pool(pool)?;
         let (pool, has_ids) = (admin.pool(pool).await?, admin.has_ids().await?);
         Ok(Images { admin, pool, vm, has_ids, unfinished: Vec::new(), clone: None })
     }

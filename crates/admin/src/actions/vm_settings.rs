@@ -135,6 +135,7 @@ pub(super) async fn existing(
 ) -> anyhow::Result<Disk> {
     // A VM shows its user what is on an image, as a download does.
     admin.require(POOLS, Some(&name.pool))?;
+    super::target::check_plain_pool(&name.pool)?;
     let target = Target::find(admin, name).await?;
     image::info(&target.pool, &name.image).await?;
     let is_written = |disk: &Disk| {

@@ -2,8 +2,8 @@
 
 use crate::dependants::{Dependant, References, clients, or_gone, source};
 use cairn_client::image::{
-    self, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP,
-    FEATURE_OPERATIONS, ImageError, ImageInfo, PROTECTED,
+    self, FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF,
+    FEATURE_LAYERING, FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, ImageError, ImageInfo, PROTECTED,
 };
 use cairn_client::{Client, ClientError, OpError, Pool};
 use cairn_types::Timestamp;
@@ -213,6 +213,8 @@ fn features(mut bits: u64) -> Vec<String> {
         (FEATURE_EXCLUSIVE_LOCK, "exclusive-lock"),
         (FEATURE_OBJECT_MAP, "object-map"),
         (FEATURE_FAST_DIFF, "fast-diff"),
+        (FEATURE_DEEP_FLATTEN, "deep-flatten"),
+        (FEATURE_DATA_POOL, "data-pool"),
         (FEATURE_OPERATIONS, "operations"),
     ] {
         if bits & bit != 0 {

@@ -39,8 +39,15 @@ async fn empty_all(options: &ClientOptions) -> anyhow::Result<()> {
 
 async fn empty_pool(client: &Client, pool: PoolId) -> anyhow::Result<()> {
     let pool = client.pool_with_id(pool).await?.with_timeout(OPERATION_TIMEOUT);
+    for namespace in image::namespaces(&pool).await? {
+        empty_namespace(namespace).await?;
+    }
+    Ok(())
+}
+
+async fn empty_namespace(pool: cairn_client::Pool) -> anyhow::Result<()> {
     let now = cairn_clock::now().wall;
-    for entry in image::trash(&pool).await?.into_iter().filter(|entry| entry.is_due(now)) {
+    for entry in image::trash(&pool).await?.into_iter().filter(|entry| entry.expires() && entry.is_due(now)) {
         let name = format!("{}/{}", pool.pool_name(), entry.image.name);
         let deleted = async {
             check_deletion(&pool, &entry).await?;

@@ -3,13 +3,14 @@
 use super::error::ImageError;
 use super::mirror::Mirror;
 use super::names::{
-    GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, SOURCE, UNFINISHED,
+    DATA_POOL, GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, SHARED, SOURCE,
+    UNFINISHED,
 };
 use super::readers::Generation;
 use super::stream::ImportNote;
 use crate::io::{ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
-use cairn_types::{EntityAddr, SnapId};
+use cairn_types::{EntityAddr, PoolId, SnapId};
 use cairn_wire::Payload;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput, SnapContext};
@@ -55,6 +56,15 @@ pub fn entries(answer: &OpAnswer, at: usize) -> Result<&[(Bytes, Bytes)], Malfor
     }
 }
 
+/// Returns the value of one of these entries.
+pub fn value_of<'a>(entries: &'a [(Bytes, Bytes)], key: &str) -> Option<Reader<'a>> {
+    entries.iter().find(|(found, _)| found == key.as_bytes()).map(|(_, value)| Reader::new(value))
+}
+
+fn data_pool(entries: &[(Bytes, Bytes)]) -> Result<Option<PoolId>, Malformed> {
+    value_of(entries, DATA_POOL).map(|mut from| from.i64().map(PoolId)).transpose()
+}
+
 /// Executes a request without payload.
 pub async fn run(io: &impl ObjectIo, object: &str, ops: Vec<Op>) -> Result<OpAnswer, OpError> {
     io.operate(object, ops, Payload::none(), OpFlags::default()).await
@@ -88,6 +98,8 @@ pub struct Header {
 pub struct Shape {
     /// Size of the image in bytes.
     pub size: u64,
+    /// Feature bits of RBD.
+    pub features: u64,
     /// As in [`Links`].
     pub parent: Option<Parent>,
 }
@@ -113,6 +125,10 @@ pub struct Links {
     pub source: Option<String>,
     /// Last change that replaced the content.
     pub generation: Option<Generation>,
+    /// Pool of the data objects, if it is not that of the header.
+    pub data_pool: Option<PoolId>,
+    /// Whether the header has the key [`SHARED`].
+    pub is_shared: bool,
 }
 
 /// Creates a header.
@@ -169,16 +185,22 @@ pub fn delete_unfinished(header: &Header) -> Vec<Op> {
 
 /// Reads the header of an unfinished image.
 pub fn unfinished_header() -> Op {
-    OpKind::OmapGetValsByKeys { keys: vec![UNFINISHED.into()].into() }.into()
+    OpKind::OmapGetValsByKeys { keys: [SHARED, UNFINISHED, DATA_POOL].map(Bytes::from).to_vec().into() }
+        .into()
 }
 
 /// Decodes the result of [`unfinished_header`]. Returns `None` if the image is not unfinished.
 pub fn read_unfinished_header(answer: &OpAnswer) -> Result<Option<Header>, Malformed> {
-    let Some((_, value)) = entries(answer, 0)?.first() else { return Ok(None) };
-    let (_, mut from) = Reader::new(value).section(1)?;
+    let notes = entries(answer, 0)?;
+    let Some(mut value) = value_of(notes, UNFINISHED) else { return Ok(None) };
+    let (_, mut from) = value.section(1)?;
     let (size, order, features) = (from.u64()?, from.u8()?, from.u64()?);
     let object_prefix = from.string()?.to_owned();
-    let links = Links::default();
+    let links = Links {
+        data_pool: data_pool(notes)?,
+        is_shared: value_of(notes, SHARED).is_some(),
+        ..Links::default()
+    };
     Ok(Some(Header { size, order, features, object_prefix, is_unfinished: true, links }))
 }
 
@@ -192,20 +214,24 @@ pub fn header_ops() -> Vec<Op> {
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
         OpKind::OmapGetValsByKeys {
-            keys: [GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SOURCE].map(Bytes::from).to_vec().into(),
+            keys: [GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SHARED, SOURCE, DATA_POOL]
+                .map(Bytes::from)
+                .to_vec()
+                .into(),
         }
         .into(),
         left_snaps(),
     ]
 }
 
-/// Returns the operations that read only the size and the parent. They take the same time however many snapshots the
+/// Returns the operations that read only size, parent and features. They take the same time however many snapshots the
 /// image has.
 pub fn shape_ops() -> Vec<Op> {
     vec![
         call("rbd", "get_size", |out| _ = out.u64(HEAD)),
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
+        call("rbd", "get_features", |out| _ = out.u64(HEAD).u8(0)),
     ]
 }
 
@@ -213,7 +239,7 @@ pub fn shape_ops() -> Vec<Op> {
 pub fn read_shape(answer: &OpAnswer) -> Result<Shape, Malformed> {
     let mut size = Reader::new(output(answer, 0)?);
     let (_order, size) = (size.u8()?, size.u64()?);
-    Ok(Shape { size, parent: read_parent(answer, 1)? })
+    Ok(Shape { size, features: Reader::new(output(answer, 3)?).u64()?, parent: read_parent(answer, 1)? })
 }
 
 /// Decodes the results of `parent_get` at `at` and of `parent_overlap_get` after it.
@@ -245,9 +271,7 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
     let ids: Result<Vec<SnapId>, Malformed> =
         (0..context.count(8)?).map(|_| Ok(SnapId(context.u64()?))).collect();
     let notes = entries(answer, 6)?;
-    let note = |key: &str| {
-        notes.iter().find(|(found, _)| found == key.as_bytes()).map(|(_, value)| Reader::new(value))
-    };
+    let note = |key: &str| value_of(notes, key);
     let rollback = note(ROLLBACK).map(|mut from| from.u64()).transpose()?;
     let links = Links {
         snaps: SnapContext { seq, ids: ids?.into(), since: 0 },
@@ -258,6 +282,8 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
         mirror: note(MIRROR).map(|mut from| Mirror::decode(&mut from)).transpose()?,
         source: note(SOURCE).map(|from| String::from_utf8_lossy(from.rest()).into_owned()),
         generation: note(GENERATION).map(|mut from| Generation::decode(&mut from)).transpose()?,
+        data_pool: data_pool(notes)?,
+        is_shared: note(SHARED).is_some(),
         line: note(LINE).map(|mut from| from.u32()).transpose()?,
     };
     Ok(Header { size, order, features, object_prefix, is_unfinished: false, links })

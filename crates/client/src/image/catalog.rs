@@ -8,8 +8,8 @@ use super::call::{self, Header, Links, well_formed};
 use super::layout::Layout;
 use super::lock::{LockPolicy, watchers};
 use super::names::{
-    DIRECTORY, FEATURES_DEFAULT, NAME_LEN_MAX, OBJECTS_MAX, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN,
-    header_object, id_object, map_object, object_prefix,
+    DIRECTORY, FEATURE_DEEP_FLATTEN, FEATURES_DEFAULT, NAME_LEN_MAX, OBJECTS_MAX, ORDER_DEFAULT, ORDER_MAX,
+    ORDER_MIN, header_object, id_object, map_object, object_prefix,
 };
 use super::object_map::create_map;
 use super::snapshots::full_name;
@@ -120,7 +120,8 @@ async fn create_as(
     let header = Header {
         size: options.size,
         order: options.order,
-        features: FEATURES_DEFAULT,
+        // librbd's rollback relies on the copies that this feature makes. Clients of level 1 cannot write with it.
+        features: FEATURES_DEFAULT | if io.has_rbd_clients() { FEATURE_DEEP_FLATTEN } else { 0 },
         object_prefix: object_prefix(&id),
         is_unfinished: false,
         links: Links::default(),
@@ -129,7 +130,12 @@ async fn create_as(
         let add = call::call("rbd", "dir_add_image", |out| {
             out.string(name).string(&id);
         });
-        call::run(io, DIRECTORY, vec![OpKind::Create { exclusive: false }.into(), add]).await?;
+        let first = match io.namespace() {
+            "" => OpKind::Create { exclusive: false }.into(),
+            // The namespace may have been removed since it was found.
+            _ => call::call("rbd", "dir_state_assert", |out| _ = out.u8(0)),
+        };
+        call::run(io, DIRECTORY, vec![first, add]).await?;
         let objects = Layout { order: options.order }.object_count(options.size);
         create_map(io, &id, objects).await?;
         call::run(io, &header_object(&id), vec![exclusive(), as_header(&header)]).await
@@ -301,7 +307,7 @@ pub(super) async fn remove_opened<I: ObjectIo>(
         // A clone that is finished during this has no data yet, because writes need the lock.
         image.inner.trim(0, image.size(), &told).await?;
         // Only the header knows these numbers.
-        tasks::give_back_all(io, name, &image.inner.header).await?;
+        tasks::give_back_all(io, &image.inner.data, name, &image.inner.header).await?;
         delete(io, &map_object(id)).await?;
         // The header is removed last, because it is needed to find the other objects. The lock is still held at
         // that point, so a client that has opened the image meanwhile cannot create objects without a header.

@@ -5,21 +5,25 @@
 
 use super::call::{self, Header, call, output, run, run_even_full, well_formed};
 use super::catalog::{CreateOptions, begin_header, directory, forget};
-use super::data::all_ended;
+use super::data::{Nested, all_ended};
 use super::error::ImageError;
-use super::names::{DIRECTORY, data_object, header_object};
+use super::names::{CHILDREN, DIRECTORY, UNFINISHED, data_object, header_object};
 use super::notice::{Part, Task};
 use super::object_map::Mark;
+use super::places::place;
 use super::snapshots::{self, full_name};
 use super::trash::{name_in_trash, trash};
-use super::{Image, Inner, OBJECTS_AT_A_TIME, header_of, id_of, shape_of, unfinished};
+use super::{
+    Image, Inner, LockPolicy, OBJECTS_AT_A_TIME, OpenMode, Purpose, header_of, id_of, shape_of, unfinished,
+};
 use crate::io::{At, ObjectIo, OpError};
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::OpKind;
-use cairn_wire::rbd::{Child, Parent, ParentSpec, Snapshot};
+use cairn_wire::rbd::{Child, Parent, ParentSpec, Snapshot, UNPROTECTED};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::fmt;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -91,7 +95,7 @@ pub async fn ref_of(io: &impl ObjectIo, id: &str) -> Result<ImageRef, ImageError
 /// # Errors
 /// If the parent cannot be read.
 pub async fn parent_name<I: ObjectIo>(io: &I, parent: &ParentSpec) -> Result<(ImageRef, String), ImageError> {
-    let io = io.in_pool(parent.pool)?;
+    let io = place(io, parent.pool, &parent.namespace)?;
     let image = ref_of(&io, &parent.image).await?;
     let snap = snapshots::by_id(&io, &image.image, &parent.image, parent.snap).await?;
     Ok((image, snap.name))
@@ -103,7 +107,7 @@ fn open_parent<'a, I: ObjectIo>(
     parent: &'a ParentSpec,
 ) -> Pin<Box<dyn Future<Output = Result<Image<I>, ImageError>> + Send + 'a>> {
     Box::pin(async move {
-        let io = io.in_pool(parent.pool)?;
+        let io = place(io, parent.pool, &parent.namespace)?;
         let name = name_of(&io, &parent.image).await?;
         let header = header_of(&io, &name, &parent.image).await?;
         let snap = snapshots::by_id(&io, &name, &parent.image, parent.snap).await?;
@@ -123,15 +127,17 @@ pub async fn clone<I: ObjectIo>(
     name: &str,
 ) -> Result<(), ImageError> {
     let id = id_of(from, image).await?;
-    let Header { order, is_unfinished, .. } = header_of(from, image, &id).await?;
+    let Header { order, features, is_unfinished, .. } = header_of(from, image, &id).await?;
+    super::check_features(from, image, features)?;
     if is_unfinished {
         return Err(unfinished(from, image));
     }
     let snap = snapshots::find(from, image, &id, snap).await?;
-    let (namespace, parent) = (String::new(), header_object(&id));
-    let spec = ParentSpec { pool: from.pool_id(), namespace: namespace.clone(), image: id, snap: snap.id };
+    let parent = header_object(&id);
+    let spec =
+        ParentSpec { pool: from.pool_id(), namespace: from.namespace().into(), image: id, snap: snap.id };
     let (id, header) = begin_header(to, name, CreateOptions { size: snap.size, order }).await?;
-    let child = Child { pool: to.pool_id(), image: id.clone(), namespace };
+    let child = Child { pool: to.pool_id(), image: id.clone(), namespace: to.namespace().into() };
     let linked = async {
         let attach = call("rbd", "child_attach", |out| child.encode(out.u64(snap.id.0)));
         match run(from, &parent, vec![attach]).await {
@@ -180,9 +186,74 @@ async fn detach_child(
 }
 
 /// Removes the entry of an image that is no longer a clone.
-pub async fn leave<I: ObjectIo>(io: &I, id: &str, parent: &ParentSpec) -> Result<(), OpError> {
-    let child = Child { pool: io.pool_id(), image: id.to_owned(), namespace: String::new() };
-    detach_child(&io.in_pool(parent.pool)?, &header_object(&parent.image), parent, &child).await
+pub async fn leave<I: ObjectIo>(io: &I, id: &str, parent: &ParentSpec) -> Result<(), ImageError> {
+    if io.has_rbd_clients() {
+        let remove = call("rbd", "remove_child", |out| {
+            out.i64(parent.pool.0).string(&parent.image).u64(parent.snap.0).string(id);
+        });
+        match run_even_full(io, CHILDREN, vec![remove]).await {
+            Err(error) if error.is_not_found() => {}
+            removed => return Ok(removed.map(drop)?),
+        }
+    }
+    let child = Child { pool: io.pool_id(), image: id.to_owned(), namespace: io.namespace().into() };
+    let io = place(io, parent.pool, &parent.namespace)?;
+    detach_child(&io, &header_object(&parent.image), parent, &child).await?;
+    purge(&io, parent).await
+}
+
+/// Removes a snapshot that stayed in the trash only for its clones, if it has none left.
+fn purge<'a, I: ObjectIo>(io: &'a I, parent: &'a ParentSpec) -> Nested<'a, ()> {
+    Box::pin(async move {
+        let id = &parent.image;
+        let snap = snapshots::by_id(io, id, id, parent.snap).await?;
+        if !snap.is_in_trash() || snap.children > 0 {
+            return Ok(());
+        }
+        let mode = OpenMode::ReadWrite(LockPolicy::HandOver);
+        let image = Image::open_id(io, id, id.clone(), mode, Purpose::Removal).await?;
+        let removed = image.remove_snapshot(&snap.name).await;
+        removed.and(image.close().await)
+    })
+}
+
+/// Returns the clones of a snapshot in RBD's format 1. Only their own pools know them, so all are asked that this client
+/// may read.
+pub async fn format_1_clones(
+    io: &impl ObjectIo,
+    name: &str,
+    id: &str,
+    snap: &Snapshot,
+) -> Result<Vec<ImageRef>, ImageError> {
+    let mut found = Vec::new();
+    if snap.protection == UNPROTECTED
+        || !(io.has_rbd_clients() || header_of(io, name, id).await?.links.is_shared)
+    {
+        return Ok(found);
+    }
+    let spec =
+        ParentSpec { pool: io.pool_id(), namespace: io.namespace().into(), image: id.into(), snap: snap.id };
+    for pool in io.pool_ids() {
+        let get = call("rbd", "get_children", |out| _ = out.i64(spec.pool.0).string(id).u64(snap.id.0));
+        let answer = match run(&io.in_pool(pool)?, CHILDREN, vec![get]).await {
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::NOENT | ErrorCode::PERM | ErrorCode::ACCES)) =>
+            {
+                continue;
+            }
+            answer => answer?,
+        };
+        let ids: Result<Vec<String>, _> = output(&answer, 0).and_then(|list| {
+            let mut from = Reader::new(list);
+            (0..from.count(4)?).map(|_| from.string().map(str::to_owned)).collect()
+        });
+        for image in well_formed(ids, name, "list of clones", CHILDREN)? {
+            found.extend(
+                clone_of(io, &Child { pool, image, namespace: spec.namespace.clone() }, &spec).await?,
+            );
+        }
+    }
+    Ok(found)
 }
 
 /// Returns the clones of an image's snapshots, each with the name of its snapshot. With `snap`, only those of
@@ -201,9 +272,12 @@ pub async fn children<I: ObjectIo>(
         None => snapshots::all(io, name, &id).await?,
     };
     let mut found = Vec::new();
-    for snap in snaps.into_iter().filter(|snap| snap.children > 0) {
-        let (clones, _) = clones(io, name, &id, &snap).await?;
-        found.extend(clones.into_iter().map(|(clone, _)| (snap.name.clone(), clone)));
+    for snap in snaps {
+        let mut all = format_1_clones(io, name, &id, &snap).await?;
+        if snap.children > 0 {
+            all.extend(clones(io, name, &id, &snap).await?.0.into_iter().map(|(clone, _)| clone));
+        }
+        found.extend(all.into_iter().map(|clone| (snap.name.clone(), clone)));
     }
     Ok(found)
 }
@@ -236,7 +310,7 @@ pub async fn clones_elsewhere<I: ObjectIo>(io: &I) -> Result<Vec<(String, ImageR
 
 /// Returns the names of a clone's snapshots that need its parent, if the clone itself no longer does.
 pub async fn snaps_with_parent<I: ObjectIo>(io: &I, clone: &Child) -> Result<Vec<String>, ImageError> {
-    let (io, id) = (io.in_pool(clone.pool)?, &clone.image);
+    let (io, id) = (place(io, clone.pool, &clone.namespace)?, &clone.image);
     let parent = shape_of(&io, id, id).await?.parent;
     if parent.is_none_or(|parent| parent.overlap.is_some()) {
         return Ok(Vec::new());
@@ -262,7 +336,8 @@ async fn clones<I: ObjectIo>(
     let children = well_formed(children, name, "list of clones", &header)?;
     // The pool of a clone may be newer than this client's map.
     io.catch_up(answer.epoch).await?;
-    let spec = ParentSpec { pool: io.pool_id(), namespace: String::new(), image: id.into(), snap: snap.id };
+    let spec =
+        ParentSpec { pool: io.pool_id(), namespace: io.namespace().into(), image: id.into(), snap: snap.id };
     let looked_up = stream::iter(children.into_iter().map(|child| {
         let spec = &spec;
         async move {
@@ -291,7 +366,7 @@ async fn clone_of<I: ObjectIo>(
     parent: &ParentSpec,
 ) -> Result<Option<ImageRef>, ImageError> {
     // A pool that the current map does not have was removed.
-    let Ok(io) = io.in_pool(child.pool) else { return Ok(None) };
+    let Ok(io) = place(io, child.pool, &child.namespace) else { return Ok(None) };
     let header = header_object(&child.image);
     let ops = vec![call("rbd", "parent_get", |_| {}), call::unfinished_header()];
     let answer = match run(&io, &header, ops).await {
@@ -300,7 +375,8 @@ async fn clone_of<I: ObjectIo>(
     };
     let spec = output(&answer, 0).and_then(|spec| ParentSpec::decode(&mut Reader::new(spec)));
     // A clone that is being created has an entry before it has a parent.
-    let is_unfinished = !well_formed(call::entries(&answer, 1), &child.image, "header", &header)?.is_empty();
+    let notes = well_formed(call::entries(&answer, 1), &child.image, "header", &header)?;
+    let is_unfinished = call::value_of(notes, UNFINISHED).is_some();
     if !is_unfinished && well_formed(spec, &child.image, "parent", &header)? != *parent {
         return Ok(None);
     }
@@ -358,7 +434,7 @@ impl<I: ObjectIo> Inner<I> {
     /// Returns the clones of a snapshot with their entries, and forgets those that no longer exist.
     pub async fn clones_of(&self, snap: &Snapshot) -> Result<Vec<(ImageRef, Child)>, ImageError> {
         let (clones, gone) = clones(&self.io, &self.name, &self.id, snap).await?;
-        let (pool, namespace) = (self.io.pool_id(), String::new());
+        let (pool, namespace) = (self.io.pool_id(), self.io.namespace().to_owned());
         let spec = ParentSpec { pool, namespace, image: self.id.clone(), snap: snap.id };
         for child in gone {
             detach_child(&self.io, &self.header, &spec, &child).await?;
@@ -383,14 +459,7 @@ impl<I: ObjectIo> Inner<I> {
         let total = self.layout.object_count(parent.overlap);
         let first = self.flattened.load(Ordering::Acquire).min(total);
         let done = (first + FLATTEN_STEP).min(total);
-        let write = self.writes.begin();
-        let copies = stream::iter((first..done).map(|object| {
-            let (at, parent) = (write.at.clone(), &parent);
-            async move { self.copy_if_missing(object, at, parent).await }
-        }));
-        let copied = all_ended(copies.buffer_unordered(OBJECTS_AT_A_TIME)).await;
-        write.end();
-        copied?;
+        self.copy_missing(first..done, &parent).await?;
         self.flattened.store(done, Ordering::Release);
         if done == total {
             // A write that has found no object would create it again after a discard has deleted it.
@@ -408,10 +477,20 @@ impl<I: ObjectIo> Inner<I> {
         Ok(Part { done, total })
     }
 
+    /// Copies objects from the parent, unless they exist. The caller has the lock.
+    pub async fn copy_missing(&self, objects: Range<u64>, parent: &ParentLink<I>) -> Result<(), ImageError> {
+        let write = self.writes.begin();
+        let copies =
+            stream::iter(objects.map(|object| self.copy_if_missing(object, write.at.clone(), parent)));
+        let copied = all_ended(copies.buffer_unordered(OBJECTS_AT_A_TIME)).await;
+        write.end();
+        copied
+    }
+
     async fn copy_if_missing(&self, object: u64, at: At, parent: &ParentLink<I>) -> Result<(), ImageError> {
         let object_len = self.layout.object_len();
         let covered = (parent.overlap - object * object_len).min(object_len);
-        match run(&self.io, &data_object(&self.object_prefix, object), vec![OpKind::Stat.into()]).await {
+        match run(&self.data, &data_object(&self.object_prefix, object), vec![OpKind::Stat.into()]).await {
             Ok(_) => Ok(()),
             Err(error) if error.is_not_found() => {
                 self.mark(Mark { objects: object..object + 1, is_removal: false }).await?;

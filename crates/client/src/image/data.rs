@@ -3,9 +3,9 @@
 use super::clones::ParentLink;
 use super::layout::{Extent, data_ranges, is_zero};
 use super::lost::mark_lost;
-use super::names::data_object;
+use super::names::{FEATURE_DEEP_FLATTEN, data_object};
 use super::object_map::{Mark, ReadMap};
-use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of};
+use super::{ImageError, Inner, OBJECTS_AT_A_TIME, Piece, shape_of, snapshots};
 use crate::io::{At, ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_types::subtract;
@@ -52,7 +52,7 @@ impl<I: ObjectIo> Inner<I> {
         op: OpKind,
     ) -> Result<Option<OpAnswer>, ImageError> {
         let (ops, data) = (vec![op.into()], Payload::none());
-        match self.io.operate_at(object, at, ops, data, OpFlags::default()).await {
+        match self.data.operate_at(object, at, ops, data, OpFlags::default()).await {
             Ok(answer) => Ok(Some(answer)),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) if error.code() == Some(ErrorCode::NODATA) => {
@@ -76,15 +76,27 @@ impl<I: ObjectIo> Inner<I> {
         let removed_pool = match error {
             ImageError::SnapRemoved { .. } => None,
             ImageError::Orphan { pool, .. } => Some(*pool),
-            ImageError::Op(OpError::NoPool { pool }) if *pool != self.io.pool_id() => Some(*pool),
+            ImageError::Op(OpError::NoPool { pool })
+                if ![self.io.pool_id(), self.data.pool_id()].contains(pool) =>
+            {
+                Some(*pool)
+            }
             _ => return Ok(false),
         };
-        if self.snap.is_none() {
-            let parent = shape_of(&self.io, &self.name, &self.id).await?.parent;
-            if parent.is_none_or(|parent| parent.overlap.is_none()) {
-                self.set_parent(None);
-                return Ok(true);
+        let overlap = match self.snap {
+            None => shape_of(&self.io, &self.name, &self.id).await?.parent.and_then(|parent| parent.overlap),
+            Some(snap) if self.has_feature(FEATURE_DEEP_FLATTEN) => {
+                match snapshots::by_id(&self.io, &self.name, &self.id, snap).await {
+                    Err(ImageError::NoSnap { .. }) => return Ok(false),
+                    snap => snap?.parent_overlap,
+                }
             }
+            // It keeps its parent.
+            Some(_) => Some(0),
+        };
+        if overlap.is_none() {
+            self.set_parent(None);
+            return Ok(true);
         }
         removed_pool.map_or(Ok(false), |pool| Err(ImageError::Orphan { image: self.full_name(), pool }))
     }
@@ -255,15 +267,17 @@ impl<I: ObjectIo> Inner<I> {
     ) -> Result<(), ImageError> {
         let object = data_object(&self.object_prefix, extent.object);
         let flags = if matches!(edit, Edit::Discard) { OpFlags::FULL_TRY } else { OpFlags::default() };
+        let mut is_for_snapshots = self.is_deep(&at);
         loop {
             let (op, data) = self.operation(extent, edit);
             // Without `Stat`, the operation would create the object or have no effect.
             let ops = vec![OpKind::Stat.into(), op.into()];
-            match self.io.operate_at(&object, at.clone(), ops, data, flags).await {
+            match self.data.operate_at(&object, at.clone(), ops, data, flags).await {
                 Err(error) if error.is_not_found() => {}
                 changed => return Ok(changed.map(drop)?),
             }
-            if self.copy_up(extent.object, Some((extent, edit)), at.clone(), parent, covered).await? {
+            let edit = (!std::mem::take(&mut is_for_snapshots)).then_some((extent, edit));
+            if self.copy_up(extent.object, edit, at.clone(), parent, covered).await? && edit.is_some() {
                 return Ok(());
             }
         }
@@ -275,7 +289,7 @@ impl<I: ObjectIo> Inner<I> {
         &self,
         object: u64,
         edit: Option<(Extent, &Edit)>,
-        at: At,
+        mut at: At,
         parent: &ParentLink<I>,
         covered: u64,
     ) -> Result<bool, ImageError> {
@@ -303,6 +317,10 @@ impl<I: ObjectIo> Inner<I> {
             // An empty object hides the parent.
             Some((_, Edit::Discard)) => {}
             None if is_zero(&content) && lost.is_empty() => return Ok(true),
+            None if self.is_deep(&at) => {
+                Box::pin(self.mark_in_snapshots(object, &at)).await?;
+                at = At::Head;
+            }
             None => {}
         }
         let content = Bytes::from(content);
@@ -328,7 +346,7 @@ impl<I: ObjectIo> Inner<I> {
         // An empty object takes almost no space.
         let flags = if payload.is_empty() { OpFlags::FULL_TRY } else { OpFlags::default() };
         let name = data_object(&self.object_prefix, object);
-        match self.io.operate_at(&name, at, ops, payload, flags).await {
+        match self.data.operate_at(&name, at, ops, payload, flags).await {
             Ok(_) => Ok(true),
             Err(error) if error.code() == Some(ErrorCode::EXIST) => Ok(false),
             Err(error) => Err(error.into()),
@@ -343,7 +361,7 @@ impl<I: ObjectIo> Inner<I> {
         );
         let flags = if takes_away { OpFlags::FULL_TRY } else { OpFlags::default() };
         let object = data_object(&self.object_prefix, object);
-        match self.io.operate_at(&object, at, ops, data, flags).await {
+        match self.data.operate_at(&object, at, ops, data, flags).await {
             Ok(_) => Ok(()),
             Err(error) if takes_away && error.is_not_found() => Ok(()),
             Err(error) => Err(error.into()),

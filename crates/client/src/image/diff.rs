@@ -76,8 +76,7 @@ impl<I: ObjectIo> Comparison<I> {
             Some(snap) => open(snap).await?,
             None => Image::open_current(io, name, id.clone(), header.clone()).await?,
         };
-        let differing =
-            to.inner.read_once(differing(io, name, &id, from.as_ref(), at.as_ref(), &header)).await?;
+        let differing = to.inner.read_once(differing(&to.inner, from.as_ref(), at.as_ref(), &header)).await?;
         Ok(Comparison { from, at, to, differing })
     }
 
@@ -158,29 +157,35 @@ fn no_object() -> ObjectDiff {
 
 /// Returns which objects may differ between two versions of an image. `None` if any may.
 async fn differing<I: ObjectIo>(
-    io: &I,
-    name: &str,
-    id: &str,
+    image: &Inner<I>,
     from: Option<&(Snapshot, Image<I>)>,
     at: Option<&Snapshot>,
     header: &Header,
 ) -> Result<Option<ObjectMap>, ImageError> {
     let at = at.map(|snap| snap.id);
-    let Some(mut newest) = object_map::existing(io, id, at).await? else { return Ok(None) };
+    let Some(mut newest) = image.map_of(at).await? else { return Ok(None) };
     // The list of snapshots must be that of the map. If one came since, the map lacks its changes; if one went, they
     // may have passed on later.
     let snaps = &header.links.snaps;
     let is_listed = match at {
         Some(at) => at.0 <= snaps.seq,
-        None => from.is_some() && header_of(io, name, id).await?.links.snaps == *snaps,
+        None => {
+            let is_same = |now: Header| now.links.snaps == *snaps && now.links.is_shared == image.is_shared();
+            from.is_some() && is_same(header_of(&image.io, &image.name, &image.id).await?)
+        }
     };
+    // RBD clients leave no mark where they delete an object.
+    if let Some((from, _)) = from.filter(|_| image.is_shared() || !is_listed) {
+        let Some(older) = image.map_of(Some(from.id)).await? else { return Ok(None) };
+        newest.mark_differences(&older);
+    }
     let Some((from, _)) = from.filter(|_| is_listed) else {
         object_map::any_changed(&mut newest);
         return Ok(Some(newest));
     };
     let is_between = |snap: &SnapId| *snap > from.id && at.is_none_or(|at| *snap < at);
     let snaps: Vec<SnapId> = snaps.ids.iter().copied().filter(is_between).collect();
-    let changed = object_map::changed(io, id, snaps.into_iter(), newest.objects()).await?;
+    let changed = image.changed_in(snaps.into_iter(), newest.objects()).await?;
     Ok(changed.map(|mut changed| {
         changed.join(&newest);
         changed
@@ -219,7 +224,14 @@ pub async fn usage<I: ObjectIo>(
         .collect();
     let size_max = all.iter().map(|usage| usage.size).max().unwrap_or(0);
     let objects = inner.layout.object_count(size_max);
-    let existing = object_map::existing(io, &inner.id, None).await?;
+    let mut existing = inner.map_of(None).await?;
+    if inner.is_shared() {
+        existing =
+            existing.zip(inner.changed_in(ids.iter().copied(), objects).await?).map(|(mut all, older)| {
+                all.join(&older);
+                all
+            });
+    }
     let may_exist = |object: &u64| existing.as_ref().is_none_or(|map| map.get(*object) != NONE);
     let used = stream::iter((0..objects).filter(may_exist).map(|object| inner.usage_of(object, &ids)));
     let objects = (0..objects).filter(may_exist).count() as u64;

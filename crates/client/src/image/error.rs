@@ -42,7 +42,7 @@ pub enum ImageError {
     OutOfRange { size: u64 },
     #[error("image '{name}' is open read-only")]
     ReadOnly { name: String },
-    #[error("image '{name}' has features {features:#x}, of which this version can write only {known:#x}; open it read-only", known = super::names::FEATURES_WRITABLE)]
+    #[error("image '{name}' has features {features:#x}, of which this version knows only {known:#x}; use the client that created it", known = super::names::FEATURES_KNOWN)]
     Features { name: String, features: u64 },
     #[error("shrinking image '{name}' to {size} bytes destroys data; allow it explicitly")]
     WouldShrink { name: String, size: u64 },
@@ -196,6 +196,15 @@ pub enum ImageError {
          older release there, migrate the VM or restart that client", .addr.socket.ip()
     )]
     CannotGrow { image: String, client: u64, addr: EntityAddr },
+    #[error(
+        "image '{image}' is being migrated; finish that with `rbd migration execute` and `commit`, or abort it"
+    )]
+    Migrating { image: String },
+    #[error(
+        "image '{image}' has the manual lock '{}'; `rbd lock rm {} {} client.{client}` removes it",
+        .cookie.escape_debug(), ShellWord(.image), ShellWord(.cookie)
+    )]
+    Locked { image: String, cookie: String, client: u64 },
 }
 
 impl ImageError {
@@ -208,7 +217,9 @@ impl ImageError {
                 ErrorCode::BUSY
             }
             ImageError::ReadOnly { .. } | ImageError::IsCopy { .. } => ErrorCode::ROFS,
-            ImageError::BadSnapName { .. } => ErrorCode::INVAL,
+            ImageError::BadSnapName { .. } | ImageError::BadSize { .. } | ImageError::WouldShrink { .. } => {
+                ErrorCode::INVAL
+            }
             ImageError::Refused { code, .. } => *code,
             ImageError::Op(error) => error.code().unwrap_or(ErrorCode::IO),
             _ => ErrorCode::IO,

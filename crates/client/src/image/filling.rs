@@ -92,8 +92,8 @@ impl<I: ObjectIo> Image<I> {
             // Whoever removes the image must find all of its objects.
             let header = Header { size, ..inner.as_header() };
             run(&inner.io, &inner.header, vec![call::begin_header(&header)]).await?;
-            inner.grow_map(size).await?;
         }
+        inner.fit_map(size).await?;
         filling.size_max = size_max.max(size);
         // The header keeps the largest size, which no reading of it must bring back.
         let refreshing = inner.refreshing.lock().await;

@@ -10,11 +10,18 @@ use cairn_wire::op::Watcher;
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use std::sync::Arc;
 
-/// Checks that no client has an image of the pool open for writing.
+/// Checks that no client has an image of the pool open for writing, in any namespace.
 ///
 /// # Errors
 /// [`ImageError::InUse`] with one that is open, or if an operation fails.
 pub async fn check_unused(io: &impl ObjectIo) -> Result<(), ImageError> {
+    for io in super::namespaces(io).await? {
+        check_namespace_unused(&io).await?;
+    }
+    Ok(())
+}
+
+async fn check_namespace_unused(io: &impl ObjectIo) -> Result<(), ImageError> {
     let check = async |name: String| {
         let id = match id_of(io, &name).await {
             // It was removed after it had been listed.

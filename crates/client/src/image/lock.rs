@@ -232,6 +232,11 @@ async fn acquire<I: ObjectIo>(
             Err(error) => return Err(error.into()),
         }
         if let (Some(owner), _) = owner(subject).await? {
+            // `rbd lock add` leaves no watch, and its lock is meant to stay.
+            if !owner.cookie.starts_with(LOCK_COOKIE_PREFIX) {
+                let image = super::snapshots::full_name(subject.io, subject.name);
+                return Err(ImageError::Locked { image, cookie: owner.cookie, client: owner.client });
+            }
             let known = LockOwner { session: SessionId(owner.client), addr: owner.addr.socket.ip() };
             waits_for.send_if_modified(|waits_for| waits_for.replace(known.clone()) != Some(known));
             if is_alive(subject, &owner).await? {

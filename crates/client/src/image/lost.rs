@@ -7,7 +7,7 @@ use super::layout::Layout;
 use super::names::data_object;
 use super::{Image, ImageError, Piece, header_of, snapshots};
 use crate::io::{At, ObjectIo};
-use cairn_types::{ObjectId, SnapId, subtract};
+use cairn_types::{ObjectId, PoolId, SnapId, subtract};
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::{ErrorCode, Payload};
@@ -36,8 +36,10 @@ pub struct LostPart {
 /// If the object or the header of its image cannot be read.
 pub async fn lost_parts(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<LostPart>, ImageError> {
     let Some((id, index)) = image_and_index(object) else { return Ok(Vec::new()) };
-    let image = ref_of(io, id).await?;
-    let header = header_of(io, &image.image, id).await?;
+    let io = &io.in_namespace(&object.namespace)?;
+    let (home, id) = home_of(io, id)?;
+    let image = ref_of(&home, id).await?;
+    let header = header_of(&home, &image.image, id).await?;
     let layout = Layout { order: header.order };
     let snap = Some(object.snap).filter(|snap| *snap != SnapId::HEAD);
     let at = snap.map_or(At::Head, At::Snap);
@@ -68,7 +70,9 @@ pub async fn lost_parts(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<Los
 /// As for [`lost_parts`].
 pub async fn lost_snapshots(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec<String>, ImageError> {
     let Some((id, _)) = image_and_index(object) else { return Ok(Vec::new()) };
-    let mut snaps = snapshots::all(io, id, id).await?;
+    let io = &io.in_namespace(&object.namespace)?;
+    let (home, id) = home_of(io, id)?;
+    let mut snaps = snapshots::all(&home, id, id).await?;
     snaps.retain(|snap| snap.id <= object.snap);
     let mut names = Vec::new();
     while let Some(snap) = snaps.pop() {
@@ -91,6 +95,14 @@ pub async fn lost_snapshots(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec
 fn image_and_index(object: &ObjectId) -> Option<(&str, u64)> {
     let (id, index) = object.name.strip_prefix(DATA_PREFIX)?.rsplit_once('.')?;
     Some((id, u64::from_str_radix(index, 16).ok()?))
+}
+
+/// Pool of the header, and the plain id. In a data pool, the names of objects have `POOL.ID`.
+fn home_of<'a, I: ObjectIo>(io: &I, id: &'a str) -> Result<(I, &'a str), ImageError> {
+    match id.split_once('.').and_then(|(pool, id)| Some((PoolId(pool.parse().ok()?), id))) {
+        Some((pool, id)) => Ok((io.in_pool(pool)?, id)),
+        None => Ok((io.clone(), id)),
+    }
 }
 
 /// Ranges as offset and length, ascending.

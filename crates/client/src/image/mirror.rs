@@ -320,6 +320,7 @@ pub async fn demote<I: ObjectIo>(
         let mirror = Mirror { head: snap.clone(), ..Mirror::default() };
         let ops = vec![set(LINE, line_value(line)), set(MIRROR, mirror.encode())];
         run_even_full(&inner.io, &inner.header, ops).await?;
+        inner.tell_of_change().await;
         Ok::<_, ImageError>(snap)
     };
     let demoted = demoted.await;
@@ -476,6 +477,7 @@ impl<I: ObjectIo> Inner<I> {
         let _held = self.held().await?;
         let forget = OpKind::OmapRemove { keys: vec![MIRROR.into(), SOURCE.into()].into() };
         run_even_full(&self.io, &self.header, vec![set(LINE, line_value(line)), forget.into()]).await?;
+        self.tell_of_change().await;
         Ok(head)
     }
 

@@ -13,6 +13,9 @@
 //! | clones and their parents | `clones` |
 //! | the exclusive lock | `lock` |
 //! | work that the owner of the lock does for others | `tasks` |
+//! | the same between this client and librbd | `rbd_peers` |
+//! | namespaces and data pools | `places` |
+//! | copies from the parent that snapshots see, too | `deep_flatten` |
 //! | snapshots of several images that show the same moment | `together` |
 //! | images that were removed and can be restored | `trash` |
 //! | writes in progress, and the snapshots for which they preserve objects | `writes` |
@@ -32,6 +35,7 @@ mod call;
 mod catalog;
 mod clones;
 mod data;
+mod deep_flatten;
 mod diff;
 mod error;
 mod filling;
@@ -45,6 +49,8 @@ mod notice;
 mod object_map;
 mod obstacles;
 mod pairing;
+mod places;
+mod rbd_peers;
 mod readers;
 mod snapshots;
 mod stream;
@@ -69,10 +75,11 @@ pub use mirror::{
     set_line, standing,
 };
 pub use names::{
-    FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING, FEATURE_OBJECT_MAP, FEATURE_OPERATIONS,
-    ORDER_DEFAULT,
+    FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING,
+    FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, ORDER_DEFAULT,
 };
 pub use obstacles::{Interrupted, interrupted};
+pub use places::{data_users, namespaces};
 pub use snapshots::{protect_snapshot, rename_snapshot, rollback, snapshots};
 pub use stream::{
     DiffHeader, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_image, import_diff,
@@ -96,12 +103,12 @@ use filling::Filling;
 use futures_util::stream::{StreamExt, TryStreamExt, iter};
 use layout::Layout;
 use lock::{ImageLock, Subject};
-use names::{FEATURES_WRITABLE, header_object, id_object};
+use names::{FEATURE_MIGRATING, FEATURES_KNOWN, header_object, id_object};
 use notice::{AskId, Task};
 use object_map::{Marks, ReadMap};
 use parking_lot::RwLock;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use writes::Writes;
 
@@ -184,12 +191,16 @@ pub struct Image<I: ObjectIo> {
 
 struct Inner<I: ObjectIo> {
     io: I,
+    /// Pool of the data objects. The numbers of snapshots are from there.
+    data: I,
     name: String,
     id: String,
     header: String,
     object_prefix: String,
     layout: Layout,
-    features: u64,
+    features: AtomicU64,
+    /// As in [`Links`], when the image was opened or the lock acquired.
+    is_shared: AtomicBool,
     size: AtomicU64,
     /// Size to which the image is being shrunk, or the largest number. The header may still have the old one.
     size_max: AtomicU64,
@@ -217,6 +228,7 @@ struct Inner<I: ObjectIo> {
     alone: tokio::sync::Mutex<()>,
     /// Outcomes of the last tasks that this client did for others. Locked while it does one.
     served: tokio::sync::Mutex<VecDeque<(AskId, Task, Bytes)>>,
+    awaited: rbd_peers::Awaited,
     lock: ImageLock,
     /// Watch on the header; not set if the image is open for reading only.
     watch: OnceLock<Watch>,
@@ -275,8 +287,8 @@ async fn shape_of(io: &impl ObjectIo, name: &str, id: &str) -> Result<Shape, Ima
     match call::run(io, &object, call::shape_ops()).await {
         Ok(answer) => well_formed(call::read_shape(&answer), name, "header", &object),
         Err(error) if error.is_not_found() => {
-            let Header { size, links, .. } = unfinished_header_of(io, name, &object).await?;
-            Ok(Shape { size, parent: links.parent })
+            let Header { size, features, links, .. } = unfinished_header_of(io, name, &object).await?;
+            Ok(Shape { size, features, parent: links.parent })
         }
         Err(error) => Err(error.into()),
     }
@@ -290,6 +302,15 @@ async fn unfinished_header_of(io: &impl ObjectIo, name: &str, object: &str) -> R
         }
         Err(error) if error.is_not_found() => Err(none()),
         Err(error) => Err(error.into()),
+    }
+}
+
+/// Any feature may change where the data is, so an unknown one also refuses reading.
+fn check_features(io: &impl ObjectIo, name: &str, features: u64) -> Result<(), ImageError> {
+    match features & !FEATURES_KNOWN {
+        0 => Ok(()),
+        FEATURE_MIGRATING => Err(ImageError::Migrating { image: snapshots::full_name(io, name) }),
+        _ => Err(ImageError::Features { name: name.into(), features }),
     }
 }
 
@@ -323,7 +344,7 @@ impl<I: ObjectIo> Image<I> {
     ///
     /// # Errors
     /// If the image does not exist, is [`ImageError::Unfinished`], has an unreadable header, or has features
-    /// that this version cannot write.
+    /// that this version does not know.
     pub async fn open(io: &I, name: &str, mode: OpenMode) -> Result<Self, ImageError> {
         Self::open_as(io, name, mode, Purpose::Use).await
     }
@@ -374,9 +395,7 @@ impl<I: ObjectIo> Image<I> {
         purpose: Purpose,
     ) -> Result<Self, ImageError> {
         let Header { size, order, features, object_prefix, links, .. } = header;
-        if mode != OpenMode::ReadOnly && features & !FEATURES_WRITABLE != 0 {
-            return Err(ImageError::Features { name: name.into(), features });
-        }
+        check_features(io, name, features)?;
         let policy = match mode {
             OpenMode::ReadWrite(policy) => policy,
             OpenMode::ReadOnly => LockPolicy::default(),
@@ -384,12 +403,14 @@ impl<I: ObjectIo> Image<I> {
         let image = Image {
             inner: Arc::new(Inner {
                 io: io.clone(),
+                data: links.data_pool.map_or_else(|| Ok(io.clone()), |pool| io.in_pool(pool))?,
                 name: name.into(),
                 header: header_object(&id),
                 id,
                 object_prefix,
                 layout: Layout { order },
-                features,
+                features: AtomicU64::new(features),
+                is_shared: AtomicBool::new(links.is_shared),
                 size: AtomicU64::new(size),
                 size_max: AtomicU64::new(u64::MAX),
                 refreshes: AtomicU64::new(0),
@@ -407,11 +428,12 @@ impl<I: ObjectIo> Image<I> {
                 parent: RwLock::new(None),
                 parent_changes: AtomicU64::new(0),
                 writes: Writes::new(links.snaps.clone()),
-                marks: Marks::new(features),
+                marks: Marks::default(),
                 filling: tokio::sync::Mutex::default(),
                 flattened: AtomicU64::new(0),
                 alone: tokio::sync::Mutex::new(()),
                 served: tokio::sync::Mutex::default(),
+                awaited: rbd_peers::Awaited::default(),
                 lock: ImageLock::new(policy),
                 watch: OnceLock::new(),
                 announcement: parking_lot::Mutex::default(),
@@ -441,7 +463,7 @@ impl<I: ObjectIo> Image<I> {
             id: inner.id.clone(),
             size: self.size(),
             order: inner.layout.order,
-            features: inner.features,
+            features: inner.features.load(Ordering::Acquire),
             object_prefix: inner.object_prefix.clone(),
             snapshots: inner.writes.snaps().ids.len(),
             parent: inner.parent.read().as_ref().map(|parent| parent.as_parent()),
@@ -609,6 +631,7 @@ impl<I: ObjectIo> Image<I> {
         }
         let mut shrinking = None;
         if size < old {
+            inner.copy_for_snapshots_from(size).await?;
             call::run_even_full(&inner.io, &inner.header, vec![inner.fail_readers(true)]).await?;
             // New requests cannot reach beyond the new size. If this is interrupted, the removed part reads
             // as zeros. For that, a clone must first stop to show its parent there.
@@ -634,7 +657,7 @@ impl<I: ObjectIo> Image<I> {
             }
             inner.trim(size, old, |_, _| {}).await?;
         }
-        inner.grow_map(size).await?;
+        inner.fit_map(size).await?;
         let mut end = vec![call::set_size(size)];
         end.extend((size < old).then(|| inner.fail_readers(false)));
         call::run_even_full(&inner.io, &inner.header, end).await?;
@@ -666,6 +689,14 @@ impl<I: ObjectIo> Inner<I> {
         Ok(Subject { io: &self.io, name: &self.name, header: &self.header, watch: watch.cookie })
     }
 
+    fn has_feature(&self, feature: u64) -> bool {
+        self.features.load(Ordering::Acquire) & feature != 0
+    }
+
+    fn is_shared(&self) -> bool {
+        self.is_shared.load(Ordering::Acquire)
+    }
+
     fn writable(&self) -> Result<(), ImageError> {
         if self.mode == OpenMode::ReadOnly {
             return Err(ImageError::ReadOnly { name: self.name.clone() });
@@ -680,7 +711,7 @@ impl<I: ObjectIo> Inner<I> {
         Header {
             size: self.size.load(Ordering::Acquire),
             order: self.layout.order,
-            features: self.features,
+            features: self.features.load(Ordering::Acquire),
             object_prefix: self.object_prefix.clone(),
             is_unfinished: false,
             links: Links::default(),
@@ -718,7 +749,10 @@ impl<I: ObjectIo> Inner<I> {
     /// Reads what other owners of the lock have changed, before anything is written under it.
     async fn acquired(&self) -> Result<(), ImageError> {
         let refreshing = self.refreshing.lock().await;
-        let Header { size, links, .. } = header_of(&self.io, &self.name, &self.id).await?;
+        let Header { size, features, links, .. } = header_of(&self.io, &self.name, &self.id).await?;
+        check_features(&self.io, &self.name, features)?;
+        self.features.store(features, Ordering::Release);
+        self.is_shared.store(links.is_shared, Ordering::Release);
         self.check_links(&links).await?;
         self.size.store(size, Ordering::Release);
         self.use_parent(links.parent.as_ref()).await?;
@@ -726,15 +760,15 @@ impl<I: ObjectIo> Inner<I> {
         self.flattened.store(0, Ordering::Release);
         // There is no write to wait for, because all need the lock.
         drop(self.writes.switch(links.snaps));
-        self.load_map().await?;
+        self.load_map(links.parent.is_some()).await?;
         if !links.left.is_empty() {
-            let (io, header) = (self.io.clone(), self.header.clone());
-            self.io.spawn(async move { tasks::give_back(&io, &header, &links.left).await });
+            let (io, data, header) = (self.io.clone(), self.data.clone(), self.header.clone());
+            self.io.spawn(async move { tasks::give_back(&io, &data, &header, &links.left).await });
         }
         Ok(())
     }
 
-    /// Reads size and parent from the header again. All who wait for a reading in progress share the next one.
+    /// Reads size, features and parent again. All who wait for a reading in progress share the next one.
     async fn refresh(&self) -> Result<(), ImageError> {
         let number = self.refreshes.fetch_add(1, Ordering::AcqRel) + 1;
         let mut done = self.refreshing.lock().await;
@@ -742,7 +776,14 @@ impl<I: ObjectIo> Inner<I> {
             return Ok(());
         }
         let wanted = self.refreshes.load(Ordering::Acquire);
-        let Shape { size, parent } = shape_of(&self.io, &self.name, &self.id).await?;
+        let Shape { size, features, parent } = shape_of(&self.io, &self.name, &self.id).await?;
+        // Without this feature, RBD clients make snapshots whoever has the lock.
+        if features & self.features.load(Ordering::Acquire) & FEATURE_EXCLUSIVE_LOCK == 0 {
+            let links = header_of(&self.io, &self.name, &self.id).await?.links;
+            self.is_shared.store(links.is_shared, Ordering::Release);
+            self.writes.adopt(links.snaps).await;
+        }
+        self.features.store(features, Ordering::Release);
         self.size.store(size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
         self.use_parent(parent.as_ref()).await?;
         *done = wanted;
@@ -792,6 +833,8 @@ impl<I: ObjectIo> WatchHandler for HeaderWatcher<I> {
                     return ack.reply(notice::encode_response(ErrorCode::ROFS.0));
                 }
                 ack.reply(notice::encode_response(0));
+                // The next owner would not hold back the ends of its writes.
+                image.writes.may_end().await;
                 if let Err(error) = image.release_lock().await {
                     tracing::warn!(image = image.name, %error, "cannot release the lock");
                 }
@@ -804,6 +847,20 @@ impl<I: ObjectIo> WatchHandler for HeaderWatcher<I> {
                 }
                 drop(ack);
             }),
+            notice::Notice::Ask(task, id) if rbd_peers::is_from_librbd(&task, id) => {
+                self.spawn(|image| async move { image.serve_librbd(task, id, ack).await });
+            }
+            notice::Notice::Unsupported => self.spawn(|image| async move {
+                if image.lock.is_held() {
+                    ack.reply(notice::encode_response(ErrorCode::OPNOTSUPP.0));
+                }
+            }),
+            notice::Notice::Progress(id, _) => {
+                self.spawn(|image| async move { image.awaited.report(id, None) })
+            }
+            notice::Notice::Complete(id, code) => {
+                self.spawn(|image| async move { image.awaited.report(id, Some(code)) });
+            }
             notice::Notice::Ask(task, id) => self.spawn(|image| async move {
                 if let Some(outcome) = image.serve(task, id).await {
                     ack.reply(outcome);

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use cairn_types::SnapId;
+pub use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
 
 /// Object with the list of the pool's images: omap `name_NAME` → id, `id_ID` → name.
 pub const DIRECTORY: &str = "rbd_directory";
@@ -10,6 +11,12 @@ pub const DIRECTORY: &str = "rbd_directory";
 pub const TRASH: &str = "rbd_trash";
 /// Object with the settings of the pool: omap `metadata_KEY`.
 pub const POOL_INFO: &str = "rbd_info";
+/// Object in the default namespace with the other ones: omap `name_NAME`.
+pub const NAMESPACES: &str = "rbd_namespace";
+/// Object with the pool's clones of RBD's format 1.
+pub const CHILDREN: &str = "rbd_children";
+/// Omap key in a header with the pool of the data objects (`i64`), if that is another one.
+pub const DATA_POOL: &str = "data_pool_id";
 /// Name of the exclusive lock. It is stored in the attribute `lock.rbd_lock` of the header.
 pub const LOCK: &str = "rbd_lock";
 /// Tag of locks that clients acquire automatically.
@@ -17,24 +24,12 @@ pub const LOCK_TAG: &str = "internal";
 /// Start of the cookie of such a lock. The cookie of the owner's watch follows.
 pub const LOCK_COOKIE_PREFIX: &str = "auto ";
 
-/// Omap key in the header of an unfinished image; an extension by cairn. Its value is the header that the
-/// image will have or had. The key `size` is missing meanwhile, so that RBD clients do not open the image.
-pub const UNFINISHED: &str = "cairn.unfinished";
-
 /// Start of the omap keys for numbers of snapshots that the image does not have, or not yet; an extension by
 /// cairn. The number follows, with 16 hexadecimal digits. Whoever gets the lock gives them back to the pool.
 pub const LEFT_SNAP_PREFIX: &str = "cairn.snap.";
-/// Omap key in the header of an image that is being rolled back; an extension by cairn. Its value is the number
-/// of the snapshot (`u64`). The image can be opened again when a rollback has ended.
-pub const ROLLBACK: &str = "cairn.rollback";
-/// Omap key in the header of an image that has a part of a diff; an extension by cairn. Its value says which diff.
-pub const IMPORT: &str = "cairn.import";
 /// Omap key in a header that changes before content is replaced; an extension by cairn. See `readers`.
 pub const GENERATION: &str = "cairn.generation";
 
-/// Omap key in the header of a copy of an image in another cluster; an extension by cairn. Such an image is not
-/// written by clients. `mirror` has the encoding.
-pub const MIRROR: &str = "cairn.mirror";
 /// Omap key in the header of a mirror with the identity of its source; an extension by cairn. See `pairing`.
 pub const SOURCE: &str = "cairn.source";
 /// Omap key in the header of an image with copies in other clusters; an extension by cairn. Its value (`u32`) is
@@ -49,13 +44,20 @@ pub const FEATURE_EXCLUSIVE_LOCK: u64 = 4;
 pub const FEATURE_OBJECT_MAP: u64 = 8;
 /// Feature bit of images whose object map also tells what has changed since a snapshot.
 pub const FEATURE_FAST_DIFF: u64 = 16;
+/// Feature bit of clones whose snapshots, too, lose the parent when they are flattened.
+pub const FEATURE_DEEP_FLATTEN: u64 = 1 << 5;
+/// Feature bit of images whose data is in another pool.
+pub const FEATURE_DATA_POOL: u64 = 1 << 7;
+/// Feature bit of both images of an `rbd migration`.
+pub const FEATURE_MIGRATING: u64 = 1 << 9;
 /// Feature bit of images that have clones or are one.
 pub const FEATURE_OPERATIONS: u64 = 1 << 8;
 /// Features of images that this code creates.
 pub const FEATURES_DEFAULT: u64 =
     FEATURE_LAYERING | FEATURE_EXCLUSIVE_LOCK | FEATURE_OBJECT_MAP | FEATURE_FAST_DIFF;
-/// Features of images to which this code can write.
-pub const FEATURES_WRITABLE: u64 = FEATURES_DEFAULT | FEATURE_OPERATIONS;
+/// Features of images that this code can read and write.
+pub const FEATURES_KNOWN: u64 =
+    FEATURES_DEFAULT | FEATURE_DEEP_FLATTEN | FEATURE_DATA_POOL | FEATURE_OPERATIONS;
 
 /// Base-2 logarithm of the minimum object size: 4 KiB.
 pub const ORDER_MIN: u8 = 12;

@@ -5,7 +5,7 @@ use super::error::ImageError;
 use bytes::Bytes;
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
-use cairn_wire::rbd::USER_NAMESPACE;
+use cairn_wire::rbd::{TRASH_NAMESPACE, USER_NAMESPACE, is_trash_name};
 
 /// A notification between the clients of an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,6 +20,12 @@ pub enum Notice {
     HeaderUpdate,
     /// The sender asks the owner of the lock to do something.
     Ask(Task, AskId),
+    /// The owner still works on a request.
+    Progress(AskId, Part),
+    /// The owner has ended a request.
+    Complete(AskId, ErrorCode),
+    /// A request to the owner that only librbd carries out.
+    Unsupported,
     /// Any notification that this version does not use.
     Other,
 }
@@ -71,7 +77,13 @@ impl Notice {
             out.u64(*client).u64(*handle).u64(*number);
         };
         let snap = |out: &mut Writer, name: &str, id: &AskId| {
-            out.string(name).section(1, 1, |out| _ = out.put(&USER_NAMESPACE));
+            out.string(name).section(1, 1, |out| {
+                match is_trash_name(name) && !matches!(self, Notice::Ask(Task::CreateSnap { .. }, _)) {
+                    // librbd does not compare the former name and type.
+                    true => _ = out.put(&TRASH_NAMESPACE).string("").put(&USER_NAMESPACE),
+                    false => _ = out.put(&USER_NAMESPACE),
+                }
+            });
             request(out, id);
         };
         let mut out = Writer::default();
@@ -79,7 +91,15 @@ impl Notice {
             Notice::AcquiredLock => _ = out.u32(0).u64(client).u64(0),
             Notice::ReleasedLock => _ = out.u32(1).u64(client).u64(0),
             Notice::RequestLock => _ = out.u32(2).u64(client).u64(0).u8(0),
-            Notice::HeaderUpdate | Notice::Other => _ = out.u32(3),
+            Notice::HeaderUpdate | Notice::Unsupported | Notice::Other => _ = out.u32(3),
+            Notice::Progress(id, part) => {
+                request(out.u32(4), id);
+                out.u64(part.done).u64(part.total);
+            }
+            Notice::Complete(id, code) => {
+                request(out.u32(5), id);
+                out.u32(code.0 as u32);
+            }
             Notice::Ask(Task::Flatten, id) => request(out.u32(6), id),
             Notice::Ask(Task::Grow { size }, id) => {
                 request(out.u32(7).u64(*size), id);
@@ -97,19 +117,20 @@ impl Notice {
         out.finish()
     }
 
-    /// Decodes a notification. Unknown and malformed ones become [`Notice::Other`].
+    /// Decodes a notification. Unknown and malformed requests become [`Notice::Unsupported`].
     pub fn decode(bytes: &[u8]) -> Notice {
-        Self::read(bytes).unwrap_or(Notice::Other)
+        let Ok((_, mut from)) = Reader::new(bytes).section(7) else { return Notice::Other };
+        let Ok(kind) = from.u32() else { return Notice::Other };
+        Self::read(kind, from).unwrap_or(if kind > 5 { Notice::Unsupported } else { Notice::Other })
     }
 
-    fn read(bytes: &[u8]) -> Result<Notice, Malformed> {
-        let (_, mut from) = Reader::new(bytes).section(7)?;
-        let kind = from.u32()?;
+    fn read(kind: u32, mut from: Reader<'_>) -> Result<Notice, Malformed> {
         // Only snapshots of users are made on request, not those of groups.
         let name = |from: &mut Reader<'_>| {
             let name = from.string()?.to_owned();
             let (_, namespace) = from.section(1)?;
-            if namespace.rest() == USER_NAMESPACE { Ok(name) } else { Err(Malformed) }
+            let is_purge = kind == 9 && namespace.rest().starts_with(&TRASH_NAMESPACE);
+            if namespace.rest() == USER_NAMESPACE || is_purge { Ok(name) } else { Err(Malformed) }
         };
         let id = |from: &mut Reader<'_>| -> Result<AskId, Malformed> {
             Ok([from.u64()?, from.u64()?, from.u64()?])
@@ -119,13 +140,15 @@ impl Notice {
             1 => Notice::ReleasedLock,
             2 => Notice::RequestLock,
             3 => Notice::HeaderUpdate,
+            4 => Notice::Progress(id(&mut from)?, Part { done: from.u64()?, total: from.u64()? }),
+            5 => Notice::Complete(id(&mut from)?, ErrorCode(from.u32()? as i32)),
             6 => Notice::Ask(Task::Flatten, id(&mut from)?),
             7 => Notice::Ask(Task::Grow { size: from.u64()? }, id(&mut from)?),
             8 => Notice::Ask(Task::CreateSnap { name: name(&mut from)? }, id(&mut from)?),
             9 => Notice::Ask(Task::RemoveSnap { name: name(&mut from)? }, id(&mut from)?),
             18 => Notice::Ask(Task::Quiesce, id(&mut from)?),
             19 => Notice::Ask(Task::Unquiesce, id(&mut from)?),
-            _ => Notice::Other,
+            _ => Notice::Unsupported,
         })
     }
 }
@@ -197,6 +220,8 @@ mod tests {
             Notice::Ask(Task::Quiesce, [7, 0, 5]),
             Notice::Ask(Task::Unquiesce, [7, 0, 5]),
             Notice::Ask(Task::RemoveSnap { name }, [7, 0, 4]),
+            Notice::Progress([7, 1, 2], Part { done: 1, total: 2 }),
+            Notice::Complete([7, 1, 2], ErrorCode::EXIST),
             create,
         ] {
             assert_eq!(Notice::decode(&notice.encode(7)), notice);

@@ -5,10 +5,10 @@
 //! owner of the lock returns it.
 
 use super::call::{self, Header, call, entries, run, run_even_full, well_formed};
-use super::clones::snaps_with_parent;
+use super::clones::{format_1_clones, snaps_with_parent};
 use super::error::ImageError;
 use super::lock::{self, LockPolicy};
-use super::names::{IMPORT, NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
+use super::names::{FEATURE_DEEP_FLATTEN, IMPORT, NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
 use super::notice::{Notice, Task};
 use super::writes::{with, without};
 use super::{Image, Inner, OpenMode, header_of, id_of, shape_of};
@@ -20,8 +20,8 @@ use cairn_wire::ceph::{Reader, Writer};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::EXISTS;
 use cairn_wire::rbd::{
-    PROTECTED, SNAP_NAMES, SNAPSHOT_PREFIX, Snapshot, UNPROTECTED, USER_NAMESPACE, snap_name_key,
-    snapshot_key,
+    PROTECTED, SNAP_NAMES, SNAPSHOT_PREFIX, Snapshot, UNPROTECTED, USER_NAMESPACE, is_trash_name,
+    snap_name_key, snapshot_key,
 };
 
 /// Attempts to remove a snapshot that is cloned or protected between the check and the removal.
@@ -64,7 +64,7 @@ pub async fn all(io: &impl ObjectIo, name: &str, id: &str) -> Result<Vec<Snapsho
 
 /// Returns the snapshot with a name.
 pub async fn find(io: &impl ObjectIo, name: &str, id: &str, snap: &str) -> Result<Snapshot, ImageError> {
-    let is_it = |found: &Snapshot| found.name == snap && found.is_users();
+    let is_it = |found: &Snapshot| found.name == snap && (found.is_users() || found.is_in_trash());
     let missing = || ImageError::NoSnap { image: full_name(io, name), snap: snap.into() };
     // An image may have thousands.
     let object = header_object(id);
@@ -77,7 +77,7 @@ pub async fn find(io: &impl ObjectIo, name: &str, id: &str, snap: &str) -> Resul
         Reader::new(value).u64().ok()
     };
     let [by_name, names, seq] = keys.each_ref().map(number);
-    if names.unwrap_or(0) == seq.unwrap_or(0) {
+    if names.unwrap_or(0) == seq.unwrap_or(0) && !is_trash_name(snap) {
         let Some(by_name) = by_name else { return Err(missing()) };
         match by_id(io, name, id, SnapId(by_name)).await {
             Ok(found) if is_it(&found) => return Ok(found),
@@ -164,9 +164,26 @@ pub async fn protect_snapshot(
     snap: &str,
     is_protected: bool,
 ) -> Result<(), ImageError> {
+    if !is_protected {
+        let id = id_of(io, name).await?;
+        check_format_1_clones(io, name, &id, &find(io, name, &id, snap).await?).await?;
+    }
     let status = if is_protected { PROTECTED } else { UNPROTECTED };
     change(io, name, snap, |id| call("rbd", "set_protection_status", |out| _ = out.u64(id.0).u8(status)))
         .await
+}
+
+/// Fails if a snapshot has clones of RBD's format 1. Only its protection keeps it for them.
+pub async fn check_format_1_clones(
+    io: &impl ObjectIo,
+    name: &str,
+    id: &str,
+    snap: &Snapshot,
+) -> Result<(), ImageError> {
+    let clones = format_1_clones(io, name, id, snap).await?;
+    let Some(clone) = clones.first().cloned().map(Box::new) else { return Ok(()) };
+    let (image, snap) = (full_name(io, name), snap.name.clone());
+    Err(ImageError::SnapCloned { image, snap, count: clones.len(), clone, needed_by: Vec::new() })
 }
 
 /// Checks the name of a new snapshot.
@@ -275,7 +292,7 @@ impl<I: ObjectIo> Inner<I> {
 
     /// Returns the number of a new snapshot. The header remembers it.
     pub async fn next_snap(&self) -> Result<SnapId, ImageError> {
-        let snap = self.io.next_snap().await?;
+        let snap = self.data.next_snap().await?;
         let note = OpKind::OmapSet { entries: vec![(left_snap_key(snap), Bytes::from_static(b"1"))].into() };
         run(&self.io, &self.header, vec![note.into()]).await?;
         Ok(snap)
@@ -285,9 +302,8 @@ impl<I: ObjectIo> Inner<I> {
     pub async fn create_snap(&self, name: &str) -> Result<(), ImageError> {
         check_name(name)?;
         let snap = self.next_snap().await?;
-        let before = self.writes.snaps();
         self.marks.begin_snapshot();
-        let added = match self.writes.switch(with(&before, snap)).await {
+        let added = match self.writes.switch(with(&self.writes.snaps(), snap)).await {
             true => self.add_snap(name, snap).await,
             false => Err(ImageError::WriteLost { image: self.full_name() }),
         };
@@ -303,7 +319,7 @@ impl<I: ObjectIo> Inner<I> {
         {
             return Err(error.clone().into());
         }
-        self.writes.switch(before).await;
+        self.writes.switch(without(&self.writes.snaps(), snap)).await;
         self.give_back(&[snap]).await;
         Err(match error {
             ImageError::Op(error) if error.code() == Some(ErrorCode::EXIST) => {
@@ -335,7 +351,7 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Finds a snapshot that may be removed: it is not protected and has no clones.
-    async fn removable(&self, name: &str) -> Result<Snapshot, ImageError> {
+    pub async fn removable(&self, name: &str) -> Result<Snapshot, ImageError> {
         let snap = find(&self.io, &self.name, &self.id, name).await?;
         if snap.protection != UNPROTECTED {
             return Err(ImageError::SnapProtected { image: self.full_name(), snap: snap.name });
@@ -387,9 +403,11 @@ impl<I: ObjectIo> Inner<I> {
         let begin = OpKind::OmapSet { entries: vec![(ROLLBACK.into(), number.finish())].into() };
         // If this is interrupted, a rollback to a smaller snapshot must find all objects that came back.
         let size = header.size.max(snap.size);
-        self.grow_map(size).await?;
+        self.fit_map(size).await?;
         let begin = vec![begin.into(), call::set_size(size), self.fail_readers(false)];
         run_even_full(&self.io, &self.header, begin).await?;
+        // librbd reads the header only when it is told to, even if it gets the lock.
+        self.tell_of_change().await;
         let objects = self.layout.object_count(size);
         let changed = self.mark_changed_since(snap.id, &header.links.snaps.ids, objects).await?;
         let changed = || (0..objects).filter(|object| changed.get(*object) == EXISTS);
@@ -398,8 +416,11 @@ impl<I: ObjectIo> Inner<I> {
         let rolled_back = self.change_all(changed(), total, rollback, write.at.clone(), told).await;
         write.end();
         rolled_back?;
+        self.fit_map(snap.size).await?;
         let mut end = vec![call::set_size(snap.size)];
         match (header.links.parent, snap.parent_overlap) {
+            // The snapshot has its own copy of what the image no longer shows of the parent.
+            _ if self.has_feature(FEATURE_DEEP_FLATTEN) => {}
             (Some(parent), Some(overlap)) => end.push(call("rbd", "parent_attach", |out| {
                 parent.spec.encode(out);
                 out.u8(1).u64(overlap).u8(1);

@@ -4,12 +4,13 @@
 use super::call;
 use super::catalog::{check_size, delete};
 use super::lock::{self, Subject};
-use super::names::{HEADER_PREFIX, left_snap_key, origin_key, snap_map_object};
-use super::notice::{AskId, Notice, Part, Task, decode_outcome, encode_outcome};
+use super::names::{FEATURE_EXCLUSIVE_LOCK, HEADER_PREFIX, left_snap_key, origin_key, snap_map_object};
+use super::notice::{AskId, Notice, Part, Task, decode_outcome, decode_response, encode_outcome};
 use super::{Image, ImageError, Inner, Purpose, shape_of, snapshots};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
+use cairn_wire::ErrorCode;
 use cairn_wire::op::OpKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -117,7 +118,7 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Returns whether the image already is as a task would leave it.
-    async fn is_done(&self, task: &Task) -> Result<bool, ImageError> {
+    pub async fn is_done(&self, task: &Task) -> Result<bool, ImageError> {
         let (snap, is_wanted) = match task {
             Task::CreateSnap { name } => (name, true),
             Task::RemoveSnap { name } => (name, false),
@@ -175,7 +176,7 @@ impl<I: ObjectIo> Inner<I> {
         if size < shape_of(&self.io, &self.name, &self.id).await?.size {
             return Err(ImageError::WouldShrink { name: self.name.clone(), size });
         }
-        self.grow_map(size).await?;
+        self.fit_map(size).await?;
         call::run_even_full(&self.io, &self.header, vec![call::set_size(size)]).await?;
         self.refresh().await
     }
@@ -191,11 +192,30 @@ impl<I: ObjectIo> Inner<I> {
             return Ok(Asked::Nobody);
         }
         let was_done = self.is_done(task).await?;
+        // librbd would move it to the trash.
+        if let Task::RemoveSnap { name } = task
+            && self.is_shared()
+            && !was_done
+        {
+            self.removable(name).await?;
+        }
+        let reports = self.awaited.expect(id);
         let request = Notice::Ask(task.clone(), id).encode(self.io.client_id());
         let notified = self.io.notify(&self.header, request, TASK_TIMEOUT).await?;
         let mut answers = notified.acknowledged.iter().filter(|answer| answer.client == owner.client);
-        if let Some(outcome) = answers.find_map(|answer| decode_outcome(&answer.reply)) {
+        if let Some(outcome) = answers.clone().find_map(|answer| decode_outcome(&answer.reply)) {
             return Ok(Asked::Answered(outcome));
+        }
+        if let Some(mut code) = answers.find_map(|answer| decode_response(&answer.reply)).map(ErrorCode) {
+            if matches!(task, Task::Quiesce | Task::Unquiesce) {
+                // librbd only tells its application, and goes on writing. So this client takes the lock.
+                lock::tell(&subject, Notice::Ask(Task::Unquiesce, id), lock::REQUEST_TIMEOUT).await;
+                return Ok(Asked::Nobody);
+            }
+            if code == ErrorCode::OK {
+                code = self.await_librbd(task, &owner, was_done, reports).await?;
+            }
+            return Ok(self.outcome_of(task, code).map_or(Asked::InVain { was_done }, Asked::Answered));
         }
         let is_owners = |(client, _): &(u64, u64)| *client == owner.client;
         if notified.missed.iter().any(is_owners) && lock::is_alive(&subject, &owner).await? {
@@ -204,31 +224,33 @@ impl<I: ObjectIo> Inner<I> {
         Ok(Asked::InVain { was_done })
     }
 
-    /// Tells other clients that the header has changed. Does not wait for them.
+    /// Tells other clients that the header has changed. Waits for them only if they may write without the lock.
     pub async fn tell_of_change(&self) {
         if let Ok(subject) = self.subject() {
-            lock::tell(&subject, Notice::HeaderUpdate, Duration::ZERO).await;
+            let timeout =
+                if self.has_feature(FEATURE_EXCLUSIVE_LOCK) { Duration::ZERO } else { lock::REQUEST_TIMEOUT };
+            lock::tell(&subject, Notice::HeaderUpdate, timeout).await;
         }
     }
 
     /// As [`give_back`], for this image.
     pub async fn give_back(&self, snaps: &[SnapId]) {
-        give_back(&self.io, &self.header, snaps).await;
+        give_back(&self.io, &self.data, &self.header, snaps).await;
     }
 }
 
-/// Gives numbers of snapshots back to the pool, which then deletes what objects were preserved only for them.
+/// Gives numbers of snapshots back to the pool of the data, which then deletes what objects were preserved only for them.
 /// What fails is repeated by the next owner of the lock.
-pub async fn give_back(io: &impl ObjectIo, header: &str, snaps: &[SnapId]) {
+pub async fn give_back<I: ObjectIo>(io: &I, data: &I, header: &str, snaps: &[SnapId]) {
     for snap in snaps {
-        if let Err(error) = give_back_one(io, header, *snap).await {
+        if let Err(error) = give_back_one(io, data, header, *snap).await {
             tracing::warn!(header, snap = snap.0, %error, "cannot free the space of a snapshot yet");
         }
     }
 }
 
-async fn give_back_one(io: &impl ObjectIo, header: &str, snap: SnapId) -> Result<(), OpError> {
-    io.remove_snap(snap).await?;
+async fn give_back_one<I: ObjectIo>(io: &I, data: &I, header: &str, snap: SnapId) -> Result<(), OpError> {
+    data.remove_snap(snap).await?;
     if let Some(id) = header.strip_prefix(HEADER_PREFIX) {
         delete(io, &snap_map_object(id, snap)).await?;
     }
@@ -237,7 +259,12 @@ async fn give_back_one(io: &impl ObjectIo, header: &str, snap: SnapId) -> Result
 }
 
 /// Gives all numbers that a header still has back to the pool, before the header is deleted.
-pub async fn give_back_all(io: &impl ObjectIo, name: &str, header: &str) -> Result<(), ImageError> {
+pub async fn give_back_all<I: ObjectIo>(
+    io: &I,
+    data: &I,
+    name: &str,
+    header: &str,
+) -> Result<(), ImageError> {
     loop {
         let answer = call::run(io, header, vec![call::left_snaps()]).await?;
         let left = call::well_formed(call::read_left_snaps(&answer, 0), name, "list of snapshots", header)?;
@@ -245,7 +272,7 @@ pub async fn give_back_all(io: &impl ObjectIo, name: &str, header: &str) -> Resu
             return Ok(());
         }
         for snap in left {
-            give_back_one(io, header, snap).await?;
+            give_back_one(io, data, header, snap).await?;
         }
     }
 }

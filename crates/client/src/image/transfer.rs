@@ -1,7 +1,7 @@
 //! Import and export of whole images from and to files and pipes.
 
 use super::layout::data_ranges;
-use super::{Image, ImageError, Piece, object_map};
+use super::{Image, ImageError, Piece};
 use crate::compat::{Input, Output};
 use crate::io::ObjectIo;
 use bytes::{Bytes, BytesMut};
@@ -168,7 +168,7 @@ pub async fn export<I: ObjectIo>(
 ) -> Result<(), ImageError> {
     let size = image.size();
     let inner = &*image.inner;
-    let known = inner.read_once(object_map::existing(&inner.io, &inner.id, inner.snap)).await?;
+    let known = inner.read_once(inner.map_of(inner.snap)).await?;
     let mut offset = 0;
     let failed = |offset, error: io::Error| ImageError::Destination { offset, why: error.to_string() };
     while offset < size {

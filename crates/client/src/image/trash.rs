@@ -165,7 +165,8 @@ async fn move_found<I: ObjectIo>(
     }
     let mode = OpenMode::ReadWrite(LockPolicy::Keep);
     let image = Image::open_header(io, name, id.clone(), header, mode, Purpose::Removal).await?;
-    let kept_until = now.plus_ms(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX)).min(TIME_MAX);
+    // An entry without any time would not expire.
+    let kept_until = now.plus_ms(u64::try_from(keep.as_millis()).unwrap_or(u64::MAX).max(1)).min(TIME_MAX);
     let moved = async {
         image.inner.held().await.map(drop)?;
         let state = Trashed::MOVES;
@@ -246,6 +247,12 @@ impl InTrash {
     pub fn is_due(&self, now: Timestamp) -> bool {
         self.image.state == Trashed::IS_DELETED
             || (self.image.state == Trashed::KEPT && self.image.kept_until <= now)
+    }
+
+    /// Returns whether the cluster deletes the image by itself when it is due. `rbd trash mv` without a time promises
+    /// to keep it until somebody purges the trash.
+    pub fn expires(&self) -> bool {
+        self.image.state == Trashed::IS_DELETED || self.image.kept_until > self.image.removed
     }
 
     /// Returns its snapshots.
@@ -465,6 +472,9 @@ impl InTrash {
                 image: image.inner.full_name(),
                 snap: snap.name.clone(),
             });
+        }
+        for snap in &snaps {
+            snapshots::check_format_1_clones(io, &self.image.name, &self.id, snap).await?;
         }
         let entry = self.condemn(io).await?;
         for snap in snaps {

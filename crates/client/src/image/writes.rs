@@ -115,6 +115,18 @@ impl Writes {
         }
     }
 
+    /// Uses the snapshots of a header, and keeps a newer one that this client is making.
+    pub async fn adopt(&self, stored: SnapContext) {
+        let own = self.snaps();
+        let snaps = match own.ids.first() {
+            Some(newest) if newest.0 > stored.seq => with(&stored, *newest),
+            _ => stored,
+        };
+        if snaps.ids != own.ids {
+            self.switch(snaps).await;
+        }
+    }
+
     /// Sets the snapshots for which later writes preserve objects. The result waits for the end of all earlier
     /// writes, and is false if nobody knows when one of them ends.
     pub fn switch(&self, snaps: SnapContext) -> impl Future<Output = bool> + Send + '_ {
@@ -128,10 +140,11 @@ impl Writes {
     }
 }
 
-/// Adds a snapshot, which is newer than all others.
+/// Adds a snapshot.
 pub fn with(snaps: &SnapContext, snap: SnapId) -> SnapContext {
-    let ids: Vec<SnapId> = [snap].into_iter().chain(snaps.ids.iter().copied()).collect();
-    SnapContext { seq: snap.0, ids: ids.into(), since: 0 }
+    let mut ids = snaps.ids.to_vec();
+    ids.insert(ids.partition_point(|id| *id > snap), snap);
+    SnapContext { seq: snap.0.max(snaps.seq), ids: ids.into(), since: 0 }
 }
 
 /// Removes a snapshot.

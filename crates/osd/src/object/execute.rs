@@ -73,7 +73,7 @@ pub fn execute(
         watch: Vec::new(),
     };
     let mut results = Vec::with_capacity(request.ops.len());
-    let restored = class::restored_map(request, payload);
+    let restored = class::restored_map(request, payload, state);
     let mut segments = restored.as_ref().unwrap_or(payload).segments().iter();
     let mut lacks_data = false;
     let mut code = ErrorCode::OK;

@@ -21,7 +21,7 @@ pub const OBJECTS_MAX: u64 = 256_000_000;
 
 /// Start of the names of maps.
 pub const MAP_PREFIX: &str = "rbd_object_map.";
-/// Attribute with the lock that RBD clients take on the map of the current version. It stays when they release it.
+/// Attribute with the lock that RBD clients take on the map of the current version.
 pub const LOCK_XATTR: &str = "lock.rbd_lock";
 /// Attribute that each native owner of the image draws anew, and that is emptied when an RBD client locks the map.
 /// Requests that an earlier owner has given up can then no longer change the map. An extension by cairn.
@@ -32,12 +32,14 @@ pub const SINCE: &str = "cairn.since";
 /// Attribute with the image's number of objects, `u64`. Native clients never shorten a map, and Linux refuses one that
 /// is too long. An extension by cairn.
 pub const OBJECTS: &str = "cairn.objects";
+/// Attribute that says whether the image has a parent, `u8`. An extension by cairn.
+pub const HAS_PARENT: &str = "cairn.parent";
 
 /// The object does not exist in this version of the image. Only RBD clients return an object to this state.
 pub const NONE: u8 = 0;
 /// The object may exist, and may have changed since the newest snapshot.
 pub const EXISTS: u8 = 1;
-/// An RBD client has begun to delete the object.
+/// The object may exist or not, and may have changed.
 pub const PENDING: u8 = 2;
 /// The object may exist. It has not changed since the newest snapshot.
 pub const EXISTS_CLEAN: u8 = 3;

@@ -6,13 +6,14 @@
 //! When a snapshot is removed, its changes count for the next one. Without a valid map, any object may have changed.
 //!
 //! A snapshot does not wait for its map, which grows with the image. Until that is stored, the map of the current
-//! version keeps the earlier marks and stands in for it ([`existing`]).
+//! version keeps the earlier marks and stands in for it ([`Inner::map_of`]).
 //!
 //! [`cairn_wire::rbd::object_map`] has the format and the states.
 
 mod stored;
+mod versions;
 
-pub use stored::{any_changed, changed, create_map, existing};
+pub use stored::{any_changed, create_map};
 
 use super::call::{call, run, run_even_full, well_formed};
 use super::catalog::delete;
@@ -23,28 +24,29 @@ use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind};
-use cairn_wire::rbd::object_map::{EXISTS, EXISTS_CLEAN, NONE, ObjectMap};
+use cairn_wire::rbd::object_map::{EXISTS, EXISTS_CLEAN, HAS_PARENT, KEEPER, LOCK_XATTR, NONE, ObjectMap};
 use cairn_wire::{ErrorCode, Payload};
 use parking_lot::{Mutex, RwLock, RwLockUpgradableReadGuard};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use stored::{
-    PIECE_OBJECTS, Stored, get_since, read_map, replacement, resize_map, set_since, since_in,
+    PIECE_OBJECTS, Stored, get_since, read_map, replacement, resize_map, set_objects, set_since, since_in,
     store_in_pieces, unmark,
 };
 
-/// Attribute of the map, drawn anew by each owner of the lock. Requests that an earlier owner has given up can then no
-/// longer change the map. An extension by cairn.
-const KEEPER: &str = "cairn.keeper";
 /// Attempts to change a map that another request of this client has taken over.
 const ATTEMPTS: usize = 4;
 
 /// What the owner of the lock knows of the map.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Marks {
-    /// Whether the image has maps.
-    is_supported: bool,
+    /// Number of the image's objects. The map may have more.
+    objects: AtomicU64,
+    /// Whether any version of the image has a parent.
+    has_parent: AtomicBool,
+    /// Locked for writing while the map of a snapshot is stored, and for reading while such maps get marks.
+    pub settling: tokio::sync::RwLock<()>,
     /// Whether this owner keeps the map of the current version. Not if there is no space for it.
     is_kept: AtomicBool,
     known: RwLock<Option<Known>>,
@@ -61,8 +63,8 @@ struct Known {
     now: ObjectMap,
     /// Earlier changes, until the stored map is without them.
     before: Option<Arc<ObjectMap>>,
-    /// A new snapshot of the image, whose map is to get the earlier changes.
-    due: Option<SnapId>,
+    /// A new snapshot of the image, whose map is to get the earlier changes, and its number of objects.
+    due: Option<(SnapId, u64)>,
 }
 
 impl Known {
@@ -113,17 +115,6 @@ impl Mark {
 }
 
 impl Marks {
-    pub fn new(features: u64) -> Self {
-        let is_supported = features & FEATURE_OBJECT_MAP != 0;
-        Marks {
-            is_supported,
-            is_kept: AtomicBool::new(is_supported),
-            known: RwLock::new(None),
-            keeper: tokio::sync::Mutex::new(None),
-            wanted: Mutex::default(),
-        }
-    }
-
     fn is_kept(&self) -> bool {
         self.is_kept.load(Ordering::Acquire)
     }
@@ -153,7 +144,7 @@ impl Marks {
         }
     }
 
-    /// Returns whether an object may exist, or may have existed in any version of the image. The caller has the lock.
+    /// Returns whether an object may exist. The caller has the lock.
     pub fn may_exist(&self, object: u64) -> bool {
         self.known.read().as_ref().is_none_or(|known| known.now.get(object) != NONE)
     }
@@ -172,7 +163,7 @@ impl Marks {
     /// Leaves the map of a new snapshot to [`Inner::settle_map`]. All writes from before the snapshot have ended.
     pub fn end_snapshot(&self, snap: SnapId) {
         if let Some(known) = &mut *self.known.write() {
-            known.due = Some(snap);
+            known.due = Some((snap, self.objects.load(Ordering::Acquire)));
         }
     }
 }
@@ -203,12 +194,16 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Reads the map for a new owner of the lock.
-    pub async fn load_map(&self) -> Result<(), ImageError> {
+    pub async fn load_map(&self, has_parent: bool) -> Result<(), ImageError> {
         let mut keeper = self.marks.keeper.lock().await;
         *self.marks.known.write() = None;
         *keeper = None;
-        self.marks.is_kept.store(self.marks.is_supported, Ordering::Release);
-        if !self.marks.is_supported {
+        self.marks
+            .objects
+            .store(self.layout.object_count(self.size.load(Ordering::Acquire)), Ordering::Release);
+        self.marks.has_parent.store(has_parent, Ordering::Release);
+        self.marks.is_kept.store(self.has_feature(FEATURE_OBJECT_MAP), Ordering::Release);
+        if !self.marks.is_kept() {
             return Ok(());
         }
         let loaded = self.keep_map(&mut keeper).await.map(drop);
@@ -238,12 +233,21 @@ impl<I: ObjectIo> Inner<I> {
         let object = map_object(&self.id);
         let value = Bytes::from(format!("{:x}.{:x}", self.io.client_id(), self.io.next_number()));
         let take = OpKind::SetXattr { name: name(), value: value.clone() };
-        let stored =
-            match run_even_full(&self.io, &object, vec![OpKind::Stat.into(), take.clone().into()]).await {
-                Ok(_) => read_map(&self.io, &object).await?,
-                Err(error) if error.is_not_found() => None,
-                Err(error) => return Err(error.into()),
-            };
+        let has_parent = vec![u8::from(self.marks.has_parent.load(Ordering::Acquire))];
+        let mut ops = vec![
+            OpKind::Stat.into(),
+            take.clone().into(),
+            set_objects(self.marks.objects.load(Ordering::Acquire)),
+            OpKind::SetXattr { name: HAS_PARENT.into(), value: has_parent.into() }.into(),
+        ];
+        // Late requests of an RBD client then fail, too.
+        let unlock = || Op { kind: OpKind::RemoveXattr { name: LOCK_XATTR.into() }, fail_ok: true };
+        ops.extend(self.is_shared().then(unlock));
+        let stored = match run_even_full(&self.io, &object, ops).await {
+            Ok(_) => self.valid_map(None).await?,
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error.into()),
+        };
         let objects = self.layout.object_count(self.size.load(Ordering::Acquire));
         let map = match stored {
             Some(Stored { map, .. }) if map.objects() >= objects => map,
@@ -340,18 +344,22 @@ impl<I: ObjectIo> Inner<I> {
         Ok(())
     }
 
-    /// Adds objects to the map if the image becomes larger than it ever was.
-    pub async fn grow_map(&self, size: u64) -> Result<(), ImageError> {
+    /// Notes a new size of the image, and adds objects to the map if it has too few.
+    pub async fn fit_map(&self, size: u64) -> Result<(), ImageError> {
         let objects = self.layout.object_count(size);
-        if self.marks.known.read().as_ref().is_none_or(|known| known.now.objects() >= objects) {
+        let known = || self.marks.known.read().as_ref().map_or(objects, |known| known.now.objects());
+        let is_new = self.marks.objects.swap(objects, Ordering::AcqRel) != objects;
+        if !is_new && known() >= objects {
             return Ok(());
         }
         let mut keeper = self.marks.keeper.lock().await;
-        // Another request may have been uncertain until now.
-        let most =
-            || self.marks.known.read().as_ref().map_or(objects, |known| known.now.objects().max(objects));
-        let resize = |condition: OpKind| (vec![condition.into(), resize_map(most())], Payload::none());
-        self.update_map(&mut keeper, resize).await?;
+        let fit = |condition: OpKind| {
+            let mut ops = vec![condition.into(), set_objects(objects)];
+            // Another request may have been uncertain until now.
+            ops.extend((known() < objects).then(|| resize_map(objects)));
+            (ops, Payload::none())
+        };
+        self.update_map(&mut keeper, fit).await?;
         self.marks.change(|now| now.resize(now.objects().max(objects), NONE));
         Ok(())
     }
@@ -361,11 +369,12 @@ impl<I: ObjectIo> Inner<I> {
     ///
     /// There is one attempt. A late request of the first one could undo what was added to the map after a second one.
     pub async fn settle_map(&self) {
+        let _settling = self.marks.settling.write().await;
         let due =
             self.marks.known.write().as_mut().and_then(|known| Some((known.due.take()?, known.share_all())));
-        let Some((snap, map)) = due else { return };
+        let Some(((snap, objects), map)) = due else { return };
         let moved = async {
-            store_in_pieces(&self.io, &snap_map_object(&self.id, snap), map).await?;
+            store_in_pieces(&self.io, &snap_map_object(&self.id, snap), map, objects).await?;
             self.remove_earlier_marks(snap).await
         };
         match moved.await {
@@ -435,10 +444,19 @@ impl<I: ObjectIo> Inner<I> {
         objects: u64,
     ) -> Result<ObjectMap, ImageError> {
         let newer = &snaps[..snaps.partition_point(|id| *id > snap)];
-        let changed = changed(&self.io, &self.id, newer.iter().copied(), objects).await?;
-        let join = |map: &mut ObjectMap| match &changed {
-            Some(changed) => map.join(changed),
-            None => any_changed(map),
+        let changed = self.changed_in(newer.iter().copied(), objects).await?;
+        // RBD clients leave no mark where they delete an object.
+        let target = if self.is_shared() { Some(self.map_of(Some(snap)).await?) } else { None };
+        let join = |map: &mut ObjectMap| {
+            match &target {
+                Some(Some(target)) => map.mark_differences(target),
+                Some(None) => map.replace(0..objects, |_| EXISTS),
+                None => {}
+            }
+            match &changed {
+                Some(changed) => map.inherit(changed),
+                None => any_changed(map),
+            }
         };
         self.add_changes(join).await?;
         // Without the map of the current version, any object may have changed.
@@ -468,14 +486,14 @@ impl<I: ObjectIo> Inner<I> {
     /// Lets the changes of a snapshot that is to be removed count for the next one.
     pub async fn pass_changes_on(&self, snap: SnapId) -> Result<(), ImageError> {
         // Nobody can ask what has changed before the oldest one.
-        if !self.marks.is_supported || self.writes.snaps().ids.last() == Some(&snap) {
+        if !self.has_feature(FEATURE_OBJECT_MAP) || self.writes.snaps().ids.last() == Some(&snap) {
             return Ok(());
         }
         // Writes may preserve objects for more snapshots than the image has.
         let next = snapshots::next_newer(&self.io, &self.name, &self.id, snap).await?;
-        let changes = existing(&self.io, &self.id, Some(snap)).await?;
+        let changes = self.map_of(Some(snap)).await?;
         let join = |map: &mut ObjectMap| match &changes {
-            Some(changes) => map.join(changes),
+            Some(changes) => map.inherit(changes),
             None => any_changed(map),
         };
         let Some(next) = next else { return self.add_changes(join).await };

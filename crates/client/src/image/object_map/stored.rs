@@ -1,26 +1,23 @@
 //! Object maps as OSDs have them: how they are read, and the requests that write them.
 
+use crate::image::ImageError;
 use crate::image::call::{call, output, run, run_even_full};
 use crate::image::layout::data_ranges;
-use crate::image::names::{map_object, snap_map_object};
-use crate::image::{ImageError, OBJECTS_AT_A_TIME};
+use crate::image::names::map_object;
 use crate::io::{ObjectIo, OpAnswer, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::ceph::{Malformed, Reader};
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::{
-    BITS_AT, EXISTS, EXISTS_CLEAN, NONE, ObjectMap, bits_len, decode_header, encode_empty, map_len,
+    BITS_AT, EXISTS, EXISTS_CLEAN, NONE, OBJECTS, ObjectMap, SINCE, bits_len, decode_header, encode_empty,
+    map_len,
 };
 use cairn_wire::{ErrorCode, Payload, Segment};
-use futures_util::stream::{self, StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Attribute of the map of the current version: a snapshot id, `u64`. The map has the changes of all newer snapshots
-/// besides its own. An extension by cairn.
-const SINCE: &str = "cairn.since";
 /// Bytes of a map that one request of a snapshot writes or changes: those of 4 TiB in objects of 4 MiB. The image's
 /// writes may have to wait for one such request.
 const PIECE_LEN: usize = 256 << 10;
@@ -34,7 +31,7 @@ pub struct Stored {
     /// Version of its object.
     pub version: u64,
     /// Value of [`SINCE`].
-    since: Option<SnapId>,
+    pub since: Option<SnapId>,
 }
 
 /// Reads a map. `None` if there is none, or it is damaged.
@@ -138,9 +135,16 @@ fn pieces(map: Arc<ObjectMap>) -> Vec<Vec<Part>> {
 }
 
 /// Stores the map of a snapshot, one piece after the other. Until all are there, it counts as damaged.
-pub async fn store_in_pieces(io: &impl ObjectIo, object: &str, map: Arc<ObjectMap>) -> Result<(), OpError> {
+pub async fn store_in_pieces(
+    io: &impl ObjectIo,
+    object: &str,
+    map: Arc<ObjectMap>,
+    objects: u64,
+) -> Result<(), OpError> {
     // No request with content may create the object. A late one could bring back a map that was deleted.
-    run_even_full(io, object, vec![OpKind::Create { exclusive: false }.into()]).await?;
+    let mut create = vec![OpKind::Create { exclusive: false }.into()];
+    create.extend((objects < map.objects()).then(|| set_objects(objects)));
+    run_even_full(io, object, create).await?;
     let mut size = Some(OpKind::Truncate { size: map_len(map.objects()) }.into());
     for (writes, payload) in pieces(map).into_iter().map(writes) {
         let is_long = payload.len() > PIECE_LEN / 2;
@@ -174,53 +178,13 @@ pub fn unmark(objects: Range<u64>, now: &ObjectMap) -> impl Iterator<Item = Op> 
     })
 }
 
-/// Returns the operation that gives a map more objects. These have never existed.
+/// Returns the operation that gives a map more objects. These do not exist.
 pub fn resize_map(objects: u64) -> Op {
     call("rbd", "object_map_resize", |out| _ = out.u64(objects).u8(NONE))
 }
 
-/// Returns which objects may have data in a version of an image, or in an older one. `None` if any may.
-pub async fn existing(
-    io: &impl ObjectIo,
-    id: &str,
-    snap: Option<SnapId>,
-) -> Result<Option<ObjectMap>, ImageError> {
-    let Some(snap) = snap else { return Ok(read_map(io, &map_object(id)).await?.map(|head| head.map)) };
-    let object = snap_map_object(id, snap);
-    if let Some(own) = read_map(io, &object).await? {
-        return Ok(Some(own.map));
-    }
-    let Some(mut head) = read_map(io, &map_object(id)).await? else { return Ok(None) };
-    if head.since.is_some_and(|since| since < snap) {
-        return Ok(Some(head.map));
-    }
-    // It may have been stored between the two requests.
-    if let Some(own) = read_map(io, &object).await? {
-        return Ok(Some(own.map));
-    }
-    any_changed(&mut head.map);
-    Ok(Some(head.map))
-}
-
-/// Returns which objects may have changed between the versions with these maps, the first one excluded. `None` if any
-/// may.
-pub async fn changed(
-    io: &impl ObjectIo,
-    id: &str,
-    snaps: impl ExactSizeIterator<Item = SnapId>,
-    objects: u64,
-) -> Result<Option<ObjectMap>, ImageError> {
-    // It would take longer than asking for each object.
-    if snaps.len() as u64 > objects {
-        return Ok(None);
-    }
-    let mut maps = stream::iter(snaps.map(|snap| existing(io, id, Some(snap)))).buffered(OBJECTS_AT_A_TIME);
-    let mut changed = ObjectMap::default();
-    while let Some(map) = maps.try_next().await? {
-        let Some(map) = map else { return Ok(None) };
-        changed.join(&map);
-    }
-    Ok(Some(changed))
+pub fn set_objects(objects: u64) -> Op {
+    OpKind::SetXattr { name: OBJECTS.into(), value: Bytes::copy_from_slice(&objects.to_le_bytes()) }.into()
 }
 
 /// Marks all objects that may exist.

@@ -110,6 +110,7 @@ async fn begin<I: ObjectIo>(
     run_even_full(&inner.io, &inner.header, vec![note.into(), inner.fail_readers(false)])
         .await
         .map_err(ImageError::from)?;
+    inner.tell_of_change().await;
     *inner.obstacle.write() = None;
     Ok(())
 }

@@ -202,6 +202,7 @@ fn lock(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     lock.lockers.insert(id, Locker { expiration, addr, description });
     (lock.kind, lock.tag) = (kind, tag.to_owned());
     if LOCK_XATTR.strip_prefix(PREFIX) == Some(name) {
+        call.note_rbd_client()?;
         call.take_map_over()?;
     }
     call.write_lock(name, &lock)

@@ -5,7 +5,9 @@ use super::harness::{Cluster, hex, object};
 use bytes::Bytes;
 use cairn_types::{PoolId, SnapId};
 use cairn_wire::op::{OpKind, SnapContext};
-use cairn_wire::rbd::object_map::{EXISTS, EXISTS_CLEAN, KEEPER, NONE, OBJECTS, ObjectMap, SINCE};
+use cairn_wire::rbd::object_map::{
+    EXISTS, EXISTS_CLEAN, HAS_PARENT, KEEPER, NONE, OBJECTS, ObjectMap, SINCE,
+};
 use cairn_wire::rbd::{MIRROR, ParentSpec, ROLLBACK};
 use cairn_wire::{ErrorCode, Payload};
 
@@ -138,6 +140,7 @@ fn a_locked_map_is_cut_to_the_image_and_its_rollback_marks_all_objects() {
     for name in [KEEPER, SINCE, OBJECTS] {
         cluster.ok(&map, OpKind::SetXattr { name: name.into(), value: number(5) });
     }
+    cluster.ok(&map, OpKind::SetXattr { name: HAS_PARENT.into(), value: hex("00") });
     let lock = args(|out| _ = out.section(1, 1, |out| _ = out.string("rbd_lock").u8(1).put(&[0; 21])));
     cluster.answer(&map, "lock.lock", lock.clone());
     let state = cluster.state(&map);

@@ -5,7 +5,7 @@ use super::{Answer, Bytes, Call, ErrorCode, Stop, answer, fail, nothing};
 use cairn_types::{SnapId, Timestamp};
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::OBJECT_LEN_MAX;
-use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, UNFINISHED};
+use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
 
 /// Feature bits, from Ceph's `include/rbd/features.h`.
 pub mod feature {
@@ -68,6 +68,14 @@ impl Call<'_, '_> {
             let (_size, order, _features) = (from.u64()?, from.u8()?, from.u64()?);
             Ok((order, from.string()?.to_owned()))
         })
+    }
+
+    /// Sets [`SHARED`] if an RBD client calls and the object is a header.
+    pub fn note_rbd_client(&mut self) -> Result<(), Stop> {
+        if self.sender.is_ceph && self.work.omap_get(b"object_prefix")?.is_some() {
+            self.set(SHARED, |out| _ = out.u8(1))?;
+        }
+        Ok(())
     }
 
     /// Incompatible features that keep RBD clients from writing in states that only native clients know.
@@ -187,6 +195,7 @@ pub fn set_features(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     if enabled & !feature::MUTABLE != 0 || disabled & !(feature::MUTABLE | feature::DISABLE_ONLY) != 0 {
         return fail(ErrorCode::INVAL);
     }
+    call.note_rbd_client()?;
     call.set("features", |out| _ = out.u64(before & !mask | enabled))?;
     nothing()
 }

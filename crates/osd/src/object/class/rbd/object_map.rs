@@ -1,17 +1,28 @@
 //! Object map of an image: which of its data objects exist. [`cairn_wire::rbd::object_map`] has the format.
 
 use super::{Answer, Bytes, Call, ErrorCode, Stop, fail, nothing, segment};
+use crate::object::ObjectState;
 use crate::object::work::FBIG;
 use cairn_wire::Payload;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpRequest};
 use cairn_wire::rbd::object_map::{
-    BITS_AT, BLOCK_LEN, EXISTS, EXISTS_CLEAN, KEEPER, LOCK_XATTR, MAP_PREFIX, NONE, OBJECTS, OBJECTS_MAX,
-    ObjectMap, SINCE, bits_len, crc, decode_header, map_len, replace,
+    BITS_AT, BLOCK_LEN, EXISTS, EXISTS_CLEAN, HAS_PARENT, KEEPER, LOCK_XATTR, MAP_PREFIX, NONE, OBJECTS,
+    OBJECTS_MAX, ObjectMap, PENDING, SINCE, bits_len, crc, decode_header, map_len, replace,
 };
 
 /// Maps up to this length are read whole, in one request.
 const WHOLE_LEN_MAX: u64 = 128 << 10;
+
+/// Returns whether the map may be that of a clone, with marks by native clients. These also mark objects that do not
+/// exist, and librbd 16 does not flatten a marked object unless it is [`PENDING`].
+fn is_unsure(map: &ObjectState) -> bool {
+    map.xattr(KEEPER).is_some() && map.xattr(HAS_PARENT).is_none_or(|has| has[..] != [0])
+}
+
+fn mark_existing(map: &mut ObjectMap, mark: u8) {
+    map.replace(0..map.objects(), |state| if matches!(state, NONE | PENDING) { state } else { mark });
+}
 
 impl Call<'_, '_> {
     fn read_map(&mut self) -> Result<ObjectMap, Stop> {
@@ -26,31 +37,31 @@ impl Call<'_, '_> {
         ObjectMap::decode(&mut Reader::new(&bytes)).map_err(|Malformed| Stop::Fail(code))
     }
 
-    /// The map without the objects that a native client has left behind the end of the image.
-    fn read_visible_map(&mut self) -> Result<ObjectMap, Stop> {
-        let mut map = self.read_map()?;
-        if let Some(Ok(objects)) = self.work.state.xattr(OBJECTS).map(|value| Reader::new(value).u64()) {
-            map.resize(objects.min(map.objects()), NONE);
-        }
-        Ok(map)
+    /// Number of objects without those that a native client has left behind the end of the image.
+    fn visible_objects(&self) -> u64 {
+        self.work.state.xattr(OBJECTS).and_then(|value| Reader::new(value).u64().ok()).unwrap_or(u64::MAX)
     }
 
     /// Ends what native clients rely on, when an RBD client locks a map. Other objects lack these attributes.
     pub fn take_map_over(&mut self) -> Result<(), Stop> {
-        if self.work.state.xattr(OBJECTS).is_some() {
-            match self.read_visible_map() {
-                Ok(map) => _ = self.write_map(&map)?,
-                Err(Stop::ReadNeeded) => return Err(Stop::ReadNeeded),
-                // The client finds the damage when it loads the map.
-                Err(_) => {}
+        if self.work.state.xattr(KEEPER).is_some_and(|keeper| !keeper.is_empty()) {
+            let (objects, is_unsure) = (self.visible_objects(), is_unsure(&self.work.state));
+            let changed = self.change_map(|map| {
+                map.resize(objects.min(map.objects()), NONE);
+                if is_unsure {
+                    mark_existing(map, PENDING);
+                }
+            });
+            // The client finds a damage when it loads the map.
+            if changed == Err(Stop::ReadNeeded) {
+                return Err(Stop::ReadNeeded);
             }
-            self.work.remove_xattr(OBJECTS);
-        }
-        if self.work.state.xattr(SINCE).is_some() {
-            self.work.remove_xattr(SINCE);
-        }
-        if self.work.state.xattr(KEEPER).is_some() {
             self.work.set_xattr(KEEPER, Bytes::new())?;
+        }
+        for name in [OBJECTS, SINCE] {
+            if self.work.state.xattr(name).is_some() {
+                self.work.remove_xattr(name);
+            }
         }
         Ok(())
     }
@@ -73,7 +84,9 @@ impl Call<'_, '_> {
 }
 
 pub fn load(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
-    Ok(call.read_visible_map()?.encode(false))
+    let mut map = call.read_map()?;
+    map.resize(call.visible_objects().min(map.objects()), NONE);
+    Ok(map.encode(false))
 }
 
 pub fn snap_add(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
@@ -88,13 +101,13 @@ pub fn snap_remove(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
 
 /// Returns the data to store if a request is librbd's rollback of a map. librbd copies the snapshot's map as it is, but
 /// what was unchanged then may differ from the newest snapshot. Incremental backups would miss these objects.
-pub fn restored_map(request: &OpRequest, payload: &Payload) -> Option<Payload> {
+pub fn restored_map(request: &OpRequest, payload: &Payload, state: &ObjectState) -> Option<Payload> {
     let ([guard, write], [data]) = (&request.ops[..], payload.segments()) else { return None };
     let is_rollback = matches!(&guard.kind, OpKind::Call { method, .. } if method == "assert_locked")
         && matches!(write.kind, OpKind::WriteFull { .. })
         && request.object.name.starts_with(MAP_PREFIX);
     let mut map = is_rollback.then(|| ObjectMap::decode(&mut Reader::new(data.data())))?.ok()?;
-    map.replace(0..map.objects(), |state| if state == EXISTS_CLEAN { EXISTS } else { state });
+    mark_existing(&mut map, if is_unsure(state) { PENDING } else { EXISTS });
     Some(Payload::of(0, map.encode(true)))
 }
 

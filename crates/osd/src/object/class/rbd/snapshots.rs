@@ -8,7 +8,7 @@ use cairn_wire::ceph::{Reader, Writer};
 use cairn_wire::op::OMAP_ENTRIES_MAX;
 use cairn_wire::rbd::{
     PROTECTED, SNAP_NAMES, SNAPSHOT_PREFIX, Snapshot, TRASH_NAMESPACE, UNPROTECTED, USER_NAMESPACE,
-    snap_name_key, snapshot_key,
+    snap_name_key, snapshot_key, trash_name,
 };
 
 /// Maximum number of snapshots that get keys for their names with one change.
@@ -119,6 +119,7 @@ pub fn set_protection(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     }
     let mut found = call.need_snap(snap)?;
     found.protection = status;
+    call.note_rbd_client()?;
     call.set_snap(&found)?;
     nothing()
 }
@@ -224,8 +225,7 @@ pub fn trash_add(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     }
     let kind = stored(&snap.namespace, |from| from.u32())?;
     let namespace = answer(|out| _ = out.put(&TRASH_NAMESPACE).string(&snap.name).u32(kind))?.to_vec();
-    // RBD draws a UUID. The number is as unique, and needs no randomness.
-    let name = format!("{:08x}-0000-4000-8000-{:012x}", call.now.0 as u32, snap.id.0);
+    let name = trash_name(snap.id, call.now);
     call.set_snap(&Snapshot { name, namespace, ..snap })?;
     nothing()
 }
