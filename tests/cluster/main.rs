@@ -4,6 +4,7 @@ mod addresses;
 mod bad_input;
 mod benchmark;
 mod ceph_access;
+mod ceph_failures;
 mod ceph_proxmox;
 mod certificates;
 mod conversion;

@@ -1,5 +1,7 @@
 //! Short run of the fuzz targets' bodies as part of the tests. `fuzz/` has the long runs.
 
+#[path = "../../../fuzz/bodies/ceph_osd.rs"]
+mod ceph_osd;
 #[path = "../../../fuzz/bodies/object_clones.rs"]
 mod object_clones;
 #[path = "../../../fuzz/bodies/object_request.rs"]
@@ -34,6 +36,21 @@ fn changed_keys_and_bases_are_valid_or_refused() {
             object_clones::decode(&seed[..at]);
             for byte in [0, 1, 0x10, 0x20, 0x30, 0x40, 0xff] {
                 object_clones::decode(&[&seed[..at], &[byte], &seed[at + 1..]].concat());
+            }
+        }
+    }
+}
+
+#[test]
+fn changed_requests_of_ceph_clients_are_answered() {
+    let data = &include_bytes!("../../../fuzz/seeds/ceph_osd/data")[..];
+    let keys = &include_bytes!("../../../fuzz/seeds/ceph_osd/keys")[..];
+    let locks = &include_bytes!("../../../fuzz/seeds/ceph_osd/locks")[..];
+    assert_eq!([data, keys, locks].map(ceph_osd::talk), [1, 2, 1], "the seeds reach the OSD");
+    for seed in [data, keys, locks] {
+        for at in 0..seed.len() {
+            for byte in [0, 1, 0x12, 0xff] {
+                ceph_osd::talk(&[&seed[..at], &[byte], &seed[at + 1..]].concat());
             }
         }
     }
