@@ -1,7 +1,7 @@
 """Makes client.test the default of Ceph's Python module, which takes no name from the environment."""
 
 import rados
-import rbd  # It must see the original class.
+import rbd  # noqa: F401 (it must see the original class)
 
 
 class Rados(rados.Rados):

@@ -3,6 +3,7 @@
 import pytest
 
 UNSUPPORTED = {
+    "test_create_defaults": "image format 1",
     "TestGroups": "groups",
     "TestMirroring": "RBD mirroring",
 }

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 #[test]
 fn a_disk_becomes_a_template_is_cloned_and_is_removed() {
     let cluster = ceph::cluster();
+    // librbd looks for clones in every pool, even without a right on it.
+    cluster.ok(&["pool", "create", "foreign", "--pg-num", "1"]);
     let client = CephClient::hypervisor(&cluster, "pve");
     let rbd = |line: &str| client.ok(&format!("rbd -p vms {line}"));
     let json = |line: &str| serde_json::from_str::<Value>(&rbd(&format!("{line} --format json"))).unwrap();

@@ -64,7 +64,7 @@ programs_of() {
     browser) echo chromium:chromium node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
-    shellcheck) echo shellcheck:shellcheck ;;
+    linters) echo shellcheck:shellcheck flake8:flake8 ;;
   esac
 }
 
