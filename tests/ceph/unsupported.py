@@ -4,6 +4,12 @@ import pytest
 
 UNSUPPORTED = {
     "test_create_defaults": "image format 1",
+    "TestClone::test_flatten_larger_order": "objects of 16 MiB",
+    "test_create_group": "groups",
+    "test_rename_group": "groups",
+    "test_list_groups": "groups",
+    "test_list_groups_empty": "groups",
+    "test_list_groups_after_removed": "groups",
     "TestGroups": "groups",
     "TestMirroring": "RBD mirroring",
 }
