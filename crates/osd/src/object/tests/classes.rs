@@ -83,7 +83,7 @@ fn a_new_image_has_its_keys() {
     assert_eq!(group, hex("0101 0c000000 ffffffffffffffff 00000000"));
     assert_eq!(cluster.answer(&header, "rbd.snapshot_get_limit", ""), number(u64::MAX));
     assert_eq!(cluster.answer(&header, "rbd.op_features_get", ""), number(0));
-    assert_eq!(cluster.answer(&header, "rbd.get_all_features", ""), number(0x1bd));
+    assert_eq!(cluster.answer(&header, "rbd.get_all_features", ""), number(0x1bf));
     for (method, input, code) in [
         ("rbd.get_protection_status", number(HEAD), ErrorCode::INVAL),
         ("rbd.get_protection_status", number(3), ErrorCode::NOENT),

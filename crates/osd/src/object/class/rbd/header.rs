@@ -26,7 +26,7 @@ pub mod feature {
 
     /// Features that this class supports.
     pub const ALL: u64 =
-        LAYERING | EXCLUSIVE_LOCK | OBJECT_MAP | FAST_DIFF | DEEP_FLATTEN | DATA_POOL | OPERATIONS;
+        LAYERING | STRIPING | EXCLUSIVE_LOCK | OBJECT_MAP | FAST_DIFF | DEEP_FLATTEN | DATA_POOL | OPERATIONS;
     /// Features that clients cannot set.
     pub const INTERNAL: u64 = DATA_POOL | OPERATIONS | MIGRATING;
     /// Features that can be enabled and disabled on an existing image.
@@ -243,6 +243,32 @@ pub fn get_data_pool(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     answer(|out| {
         out.i64(pool);
     })
+}
+
+/// Length of a stripe unit in bytes, and the number of objects in a stripe. Only RBD clients use such images.
+pub fn get_striping(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
+    call.work.omap_want(&[b"features", b"order", b"stripe_unit", b"stripe_count"])?;
+    call.need_feature(feature::STRIPING)?;
+    let unit = call.get("stripe_unit", u64_of)?.unwrap_or(object_len(call)?);
+    let count = call.get("stripe_count", u64_of)?.unwrap_or(1);
+    answer(|out| _ = out.u64(unit).u64(count))
+}
+
+pub fn set_striping(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
+    let mut from = Reader::new(input);
+    let (unit, count) = (from.u64()?, from.u64()?);
+    call.work.need()?;
+    call.need_feature(feature::STRIPING)?;
+    if count == 0 || !object_len(call)?.is_multiple_of(unit) {
+        return fail(ErrorCode::INVAL);
+    }
+    call.set("stripe_unit", |out| _ = out.u64(unit))?;
+    call.set("stripe_count", |out| _ = out.u64(count))?;
+    nothing()
+}
+
+fn object_len(call: &mut Call<'_, '_>) -> Result<u64, Stop> {
+    call.need("order", |from| 1_u64.checked_shl(from.u8()?.into()).ok_or(Malformed))
 }
 
 fn get_time(call: &mut Call<'_, '_>, key: &str) -> Answer {

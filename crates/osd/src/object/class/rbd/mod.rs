@@ -30,6 +30,8 @@ pub const METHODS: &[Method] = &[
     writes("set_flags", header::set_flags),
     reads("get_object_prefix", header::get_object_prefix),
     reads("get_data_pool", header::get_data_pool),
+    reads("get_stripe_unit_count", header::get_striping),
+    writes("set_stripe_unit_count", header::set_striping),
     reads("get_create_timestamp", header::get_create_timestamp),
     reads("get_access_timestamp", header::get_access_timestamp),
     reads("get_modify_timestamp", header::get_modify_timestamp),
@@ -97,8 +99,9 @@ pub const METHODS: &[Method] = &[
     writes("trash_remove", trash::remove),
     writes("trash_state_set", trash::state_set),
     reads("mirror_mode_get", mirror_mode_get),
-    reads("mirror_image_get", mirror_image_get),
-    writes("mirror_image_remove", mirror_image_remove),
+    reads("mirror_peer_list", not_mirrored),
+    reads("mirror_image_get", not_mirrored),
+    writes("mirror_image_remove", not_mirrored),
 ];
 
 fn segment(offset: u64, bytes: Bytes) -> Result<Segment, Stop> {
@@ -145,11 +148,6 @@ fn mirror_mode_get(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
 }
 
 /// Always ENOENT, since mirroring is not supported.
-fn mirror_image_get(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
-    fail(ErrorCode::NOENT)
-}
-
-/// Always ENOENT, since mirroring is not supported.
-fn mirror_image_remove(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
+fn not_mirrored(_: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     fail(ErrorCode::NOENT)
 }
