@@ -111,6 +111,21 @@ const CALLS: &[(&str, &str, &str)] = &[
     ("rbd", "trash_list", "sq"),
     ("rbd", "trash_remove", "s"),
     ("rbd", "trash_state_set", "sbb"),
+    ("rbd", "snapshot_add", "sq"),
+    ("rbd", "snapshot_trash_add", "q"),
+    ("rbd", "object_map_snap_add", ""),
+    ("rbd", "object_map_snap_remove", "m"),
+    ("rbd", "copyup", "s"),
+    ("rbd", "sparse_copyup", "1qqs"),
+    ("rbd", "sparsify", "qb"),
+    ("rbd", "assert_snapc_seq", "qb"),
+    ("rbd", "add_child", "qsqs"),
+    ("rbd", "remove_child", "qsqs"),
+    ("rbd", "namespace_add", "s"),
+    ("rbd", "namespace_list", "sq"),
+    ("rbd", "dir_state_set", "b"),
+    ("rbd", "migration_set", "[bqsss1qqqbbbs"),
+    ("rbd", "migration_set_state", "bs"),
 ];
 
 /// The input, followed by endless zeros.

@@ -164,3 +164,32 @@ fn a_write_succeeds_although_the_parent_is_removed_meanwhile() {
         });
     }
 }
+
+#[test]
+fn with_deep_flatten_a_snapshot_keeps_what_was_overwritten_or_cut_off() {
+    for seed in 0..20 {
+        run(async {
+            let pools = Pools::new(seed);
+            pools.admit_rbd_clients();
+            let (io, expected) = (pools.client(), vec![1; SMALL.size as usize]);
+            create(&io, "base", SMALL).await.unwrap();
+            let base = Image::open(&io, "base", ALONE).await.unwrap();
+            base.write(0, expected.clone().into()).await.unwrap();
+            base.create_snapshot("s").await.unwrap();
+            clone(&io, "base", "s", &io, "disk").await.unwrap();
+            let disk = Image::open(&io, "disk", ALONE).await.unwrap();
+            disk.create_snapshot("a").await.unwrap();
+            // The map of the snapshot is being stored meanwhile.
+            disk.write(0, block(2)).await.unwrap();
+            let reader = Image::open_snapshot(&io, "disk", "a").await.unwrap();
+            disk.discard(2 * BLOCK, 2 * BLOCK).await.unwrap();
+            disk.resize(9 * BLOCK, true).await.unwrap();
+            disk.flatten(|_, _| {}).await.unwrap();
+            base.remove_snapshot("s").await.unwrap();
+            assert!(content(&reader).await == expected, "seed {seed}");
+            let by_map = Comparison::open(&io, "disk", None, Some("a")).await.unwrap();
+            let changes: Vec<Change> = by_map.changes().try_collect().await.unwrap();
+            assert_eq!(changes.iter().map(|change| change.len).sum::<u64>(), SMALL.size, "seed {seed}");
+        });
+    }
+}

@@ -83,12 +83,15 @@ impl model::Clients for Pools {
 fn images_snapshots_and_clones_are_as_a_model_says() {
     let number = |name| std::env::var(name).ok().map(|number: String| number.parse::<u64>().unwrap());
     let steps = number("CAIRN_IMAGE_STEPS").unwrap_or(400);
-    let all = 0..number("CAIRN_IMAGE_SEEDS").unwrap_or(6);
+    let all = 0..number("CAIRN_IMAGE_SEEDS").unwrap_or(8);
     let seeds = number("CAIRN_IMAGE_SEED").map_or(all, |seed| seed..seed + 1);
     for seed in seeds {
         println!("seed {seed}");
         run(async {
             let pools = Pools::new(seed);
+            if seed % 8 >= 6 {
+                pools.admit_rbd_clients();
+            }
             let prefix = "n".to_owned();
             let (steps_between_checks, images_max, snaps_max, steps_of_client) = (50, 6, 6, 1);
             let scale = model::Scale {

@@ -45,6 +45,7 @@ struct State {
     read_only: BTreeSet<(u64, PoolId)>,
     last_number: u64,
     is_full: bool,
+    has_rbd_clients: bool,
     refuses_next_mark: bool,
     fails_next_attribute: bool,
     /// Executed calls to methods of classes.
@@ -82,6 +83,7 @@ impl Pools {
             read_only: BTreeSet::new(),
             last_number: 0,
             is_full: false,
+            has_rbd_clients: false,
             refuses_next_mark: false,
             fails_next_attribute: false,
             calls: BTreeMap::new(),
@@ -126,6 +128,11 @@ impl Pools {
         let all = state.pools.values_mut().flat_map(|pool| &mut pool.objects);
         let mut it = all.filter(|(key, _)| key.name == name && key.snap == SnapId::HEAD);
         it.next().expect("the object").1.xattrs.insert(LOST_XATTR.into(), lost.into());
+    }
+
+    /// New images get deep-flatten from now on.
+    pub fn admit_rbd_clients(&self) {
+        self.state().has_rbd_clients = true;
     }
 
     /// Refuses all data from now on, as OSDs do whose disks are full. What needs almost no space still works.
@@ -498,6 +505,10 @@ impl ObjectIo for MemPool {
 
     fn client_id(&self) -> u64 {
         self.client
+    }
+
+    fn has_rbd_clients(&self) -> bool {
+        self.pools.state().has_rbd_clients
     }
 
     fn pool_id(&self) -> PoolId {
