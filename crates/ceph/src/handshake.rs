@@ -71,7 +71,8 @@ enum State {
     Hello,
     Request,
     Proof(EntityName, SessionId),
-    Grant(Key),
+    /// With the set of services that the client wants tickets for.
+    Grant(Key, u32),
     Authorizer,
     Signature(Box<Peer>, Vec<u8>),
     Ident(Box<Peer>),
@@ -205,8 +206,11 @@ impl Handshake {
             (State::Hello, HELLO) => State::Request,
             (State::Request, AUTH_REQUEST) => self.take_request(frame)?,
             (State::Proof(name, session), AUTH_REQUEST_MORE) => {
-                let (hash, key) = self.check_proof(&name, frame.bytes()?)?;
-                self.state = State::Grant(key);
+                let mut payload = Reader::new(frame.bytes()?);
+                let (hash, key) = self.check_proof(&name, &mut payload)?;
+                let (_version, used, _ticket, lacking) =
+                    (payload.u8()?, payload.u64()?, payload.bytes()?, payload.u32()?);
+                self.state = State::Grant(key, used as u32 | lacking);
                 let session = session.belongs_to(&name).then_some(session);
                 return Ok(Need::Grant { name, key: hash, session });
             }
@@ -274,8 +278,7 @@ impl Handshake {
         Ok(State::Proof(name, SessionId(session)))
     }
 
-    fn check_proof(&self, name: &EntityName, payload: &[u8]) -> Result<(KeyHash, Key), Fault> {
-        let mut payload = Reader::new(payload);
+    fn check_proof(&self, name: &EntityName, payload: &mut Reader<'_>) -> Result<(KeyHash, Key), Fault> {
         let (Role::Monitor(keys_of), GET_AUTH_SESSION_KEY) = (&self.role, payload.u16()?) else {
             return Err(Fault::Malformed);
         };
@@ -310,12 +313,12 @@ impl Handshake {
 
     /// Gives the client of [`Need::Grant`] its tickets. At any other time it does nothing.
     pub fn grant(&mut self, grant: &Grant<'_>) {
-        let State::Grant(key) = self.state else { return };
+        let State::Grant(key, services) = self.state else { return };
         let mut out = Writer::default();
-        let session_key = grant.write_auth(out.u16(GET_AUTH_SESSION_KEY).u32(0), &key);
+        let session_key = grant.write_auth(out.u16(GET_AUTH_SESSION_KEY).u32(0), services, &key);
         let secret = cephx::encrypt(&session_key, |out| _ = out.bytes(&self.connection_secret()));
         out.bytes(&encode(|out| _ = out.bytes(&secret)));
-        out.bytes(&encode(|out| grant.write_services(out, &session_key)));
+        out.bytes(&encode(|out| grant.write_services(out, services, &session_key)));
         self.state = self.accept(grant.client.clone(), session_key, &out.finish());
     }
 

@@ -29,6 +29,8 @@ use bytes::Bytes;
 use cairn_types::{EntityName, HostName, KeyHash, SessionId};
 use cairn_wire::ceph::{Malformed, Writer};
 
+/// The port at which clients look for a monitor if they are given none.
+pub const USUAL_PORT: u16 = 3300;
 /// The feature bits of Ceph 16. Newer clients then use its encodings.
 const FEATURES: u64 = 0x3f01_cfbd_fffd_ffff;
 /// The number of that release.

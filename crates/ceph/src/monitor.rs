@@ -37,8 +37,8 @@ pub enum Ask {
     MonMap,
     /// Maps or settings by their names, each from a version on.
     Subscribe(Vec<(String, u64)>),
-    /// New tickets for the services.
-    Tickets,
+    /// New tickets for a set of services.
+    Tickets(u32),
     /// A new ticket for the monitors. It gets one on a new connection.
     Authenticate,
     /// The newest epoch of the map with this name; the number is for the reply.
@@ -92,8 +92,9 @@ impl Ask {
             }
             AUTH => {
                 from.take(PAXOS.len() + 4)?;
-                if Reader::new(from.bytes()?).u16()? == GET_SERVICE_TICKETS {
-                    Ask::Tickets
+                let request = from.bytes()?;
+                if Reader::new(request).u16()? == GET_SERVICE_TICKETS {
+                    Ask::Tickets(u32::from_le_bytes(*request.last_chunk().ok_or(Malformed)?))
                 } else {
                     Ask::Authenticate
                 }
@@ -138,8 +139,9 @@ pub fn config(settings: &[(&str, &str)]) -> Message {
 }
 
 /// Replies to [`Ask::Tickets`]. Only the owner of the connection's session key can use them.
-pub fn tickets(grant: &Grant<'_>, session_key: &Key) -> Message {
-    let tickets = encode(|out| grant.write_services(out.u16(GET_SERVICE_TICKETS).u32(0), session_key));
+pub fn tickets(grant: &Grant<'_>, services: u32, session_key: &Key) -> Message {
+    let tickets =
+        encode(|out| grant.write_services(out.u16(GET_SERVICE_TICKETS).u32(0), services, session_key));
     Message::new(AUTH_REPLY, 1, 0, |out| {
         out.u32(cephx::METHOD).u32(0).u64(grant.client.session.0).bytes(&tickets).string("");
     })

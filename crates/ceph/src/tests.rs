@@ -77,14 +77,15 @@ impl Dialogue {
         let challenge =
             self.request(&encode(|out| _ = out.u8(10).u32(ENTITY_CLIENT).string(id).u64(session)))?;
         let proof = cephx::proof(&key, Reader::new(&challenge[1..]).u64()?, 9);
-        let payload = encode(|out| _ = out.u16(GET_AUTH_SESSION_KEY).u8(3).u64(9).u64(proof));
+        let payload = encode(|out| _ = out.u16(GET_AUTH_SESSION_KEY).u8(3).u64(9).u64(proof).put(&[0; 17]));
         self.say(AUTH_REQUEST_MORE, |out| _ = out.bytes(&payload))
     }
 
     /// Shows a ticket for the OSDs, and returns its session key.
     fn show_ticket(&mut self) -> Result<Key, Fault> {
         let grant = Grant { secret: SECRET, client: &client(), now: NOW, entropy: [4; 32] };
-        let tickets = encode(|out| grant.write_services(out, &KEY));
+        let tickets = encode(|out| grant.write_services(out, 0b10_0111, &KEY));
+        assert_eq!(tickets[1], 3, "only those that Linux asks for");
         let mut from = Reader::new(&tickets[5..]);
         let (key, ticket) = loop {
             let (service, _, key, _, ticket) =

@@ -16,7 +16,7 @@ const PERIOD_S: u32 = 12 * 3_600;
 /// The same time for the ticket of the monitors, which nobody checks: on each connection a client proves its own key.
 const AUTH_VALIDITY_S: u32 = 366 * 86_400;
 
-// Ceph's numbers for services. Clients want tickets for all of them, also for a file system that does not exist.
+// Ceph's numbers for services. They are bits of a set. Linux wants a ticket also for a file system that does not exist.
 pub(crate) const MON: u32 = 1;
 const MDS: u32 = 2;
 const OSD: u32 = 4;
@@ -75,26 +75,28 @@ impl Grant<'_> {
         [&nonce[..], &text].concat()
     }
 
-    fn write(&self, out: &mut Writer, services: &[u32], validity_s: u32, under: &Key) {
-        list(out.u8(1), services, |out, &service| {
+    fn write(&self, out: &mut Writer, services: u32, id: u64, validity_s: u32, under: &Key) {
+        let services = [MON, MDS, OSD, MGR, AUTH].into_iter().filter(|service| services & service != 0);
+        list(out.u8(1), services, |out, service| {
             let for_client = encrypt(under, |out| {
                 write_key(out.u8(1), &self.session_key(service));
                 out.u32(validity_s).u32(0);
             });
-            let ticket = encode(|out| _ = out.u8(1).u64(period(self.now)).bytes(&self.seal(service)));
+            let ticket = encode(|out| _ = out.u8(1).u64(id).bytes(&self.seal(service)));
             out.u32(service).u8(1).bytes(&for_client).u8(0).bytes(&ticket);
         });
     }
 
-    /// Writes the ticket of the monitors for the owner of `key`, and returns its session key.
-    pub(crate) fn write_auth(&self, out: &mut Writer, key: &Key) -> Key {
-        self.write(out, &[AUTH], AUTH_VALIDITY_S, key);
+    /// Writes the ticket of the monitors for the owner of `key`, and returns its session key. Its id is the set of
+    /// `services` that the client uses. It shows that on its next connection, and so gets all those tickets anew.
+    pub(crate) fn write_auth(&self, out: &mut Writer, services: u32, key: &Key) -> Key {
+        self.write(out, AUTH, services.into(), AUTH_VALIDITY_S, key);
         self.session_key(AUTH)
     }
 
-    /// Writes all other tickets for the owner of that session key.
-    pub(crate) fn write_services(&self, out: &mut Writer, session_key: &Key) {
-        self.write(out, &[MON, MDS, OSD, MGR], PERIOD_S, session_key);
+    /// Writes other tickets for the owner of that session key. Linux fails if it gets one that it has no use for.
+    pub(crate) fn write_services(&self, out: &mut Writer, services: u32, session_key: &Key) {
+        self.write(out, services & !AUTH, period(self.now), PERIOD_S, session_key);
     }
 }
 

@@ -76,7 +76,9 @@ impl Connection {
                 wants.iter().for_each(|(what, start)| self.subscription.add(what, *start));
                 None
             }
-            Ask::Tickets => Some(reply::tickets(&view.grant(&self.peer.client)?, &self.peer.session_key)),
+            Ask::Tickets(services) => {
+                Some(reply::tickets(&view.grant(&self.peer.client)?, services, &self.peer.session_key))
+            }
             Ask::Authenticate => return None,
             Ask::Other => reply::refuse_command(message),
             ask => Some(self.answer(message, &ask).await?),
