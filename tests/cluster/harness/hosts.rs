@@ -209,17 +209,7 @@ impl Host {
 
     /// Moves the wall clock of all processes of this machine that were started after the first call.
     pub fn set_clock_ahead(&self, seconds: u64) {
-        let (path, library) = (self.path("clock-ahead"), self.path(CLOCK));
-        let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(&path).unwrap();
-        std::io::Write::write_all(&mut file, &seconds.to_ne_bytes()).unwrap();
-        if !library.exists() {
-            let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clock_ahead.c");
-            let file = format!("-DAHEAD_FILE={path:?}");
-            super::tools::succeed(
-                "cc",
-                &["-shared", "-fPIC", &file, "-o", library.to_str().unwrap(), source],
-            );
-        }
+        super::tools::move_clock(&self.path(CLOCK), seconds);
     }
 
     /// Runs a shell command in the machine's directory, with `cairn` in the path.

@@ -57,3 +57,15 @@ pub fn succeed(tool: &str, arguments: &[&str]) -> String {
     );
     String::from_utf8(output.stdout).unwrap()
 }
+
+/// Sets how far the wall clock is ahead in processes that preload `library`. The first call builds it.
+pub fn move_clock(library: &std::path::Path, seconds: u64) {
+    let path = library.with_file_name("clock-ahead");
+    let mut file = std::fs::File::options().write(true).create(true).truncate(false).open(&path).unwrap();
+    std::io::Write::write_all(&mut file, &seconds.to_ne_bytes()).unwrap();
+    if !library.exists() {
+        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clock_ahead.c");
+        let file = format!("-DAHEAD_FILE={path:?}");
+        succeed("cc", &["-shared", "-fPIC", &file, "-o", library.to_str().unwrap(), source]);
+    }
+}

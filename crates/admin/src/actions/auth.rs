@@ -103,7 +103,7 @@ impl Target {
         let ceph = Some(CephStatus::read(admin.mon()).await?);
         let ceph = ceph.filter(|ceph| self.ceph || ceph.clients.contains(&name.to_string()));
         let credentials = credentials(&layout, name).await?;
-        let staging = stage_client(&dir, conf.fsid, conf.monitors, &credentials)?;
+        let staging = stage_client(&dir, conf.fsid, conf.monitors.clone(), &credentials)?;
         let (own, key) = (Identity::try_from(&credentials)?.key(), Key(cairn_net::random_bytes()));
         ceph.iter().try_for_each(|ceph| ceph_client::write(&staging, &dir, ceph, name, &key))?;
         admin.change(Request::Auth(command(own))).await?;
@@ -116,7 +116,9 @@ impl Target {
             let map = admin.mon().osd_map().await.with_context(retry)?;
             let access = |pool| map.rights(name, &own.hash)?.on_pool(pool);
             if let Some((_, pool)) = map.pools.iter().rev().max_by_key(|(id, _)| access(**id)) {
-                instructions = ceph_client::instructions(&dir, ceph, name, &pool.name);
+                let usual = ceph_client::at_usual_port(&conf, ceph).await;
+                instructions =
+                    ceph_client::instructions(&dir, usual.as_ref().unwrap_or(ceph), name, &pool.name);
             }
         }
         staging.finish()?;

@@ -2,9 +2,12 @@
 
 use crate::document::ceph::CephStatus;
 use anyhow::Context as _;
-use cairn_conf::Staging;
+use cairn_conf::{ClientConf, Staging};
 use cairn_mon_api::ceph::Key;
-use cairn_types::{EntityName, Fsid, ShellWord};
+use cairn_net::{ConnectError, Expect, Receive};
+use cairn_types::{EntityKind, EntityName, Fsid, ShellWord};
+use cairn_wire::LaneSet;
+use std::net::SocketAddr;
 use std::path::Path;
 
 fn keyring_file(name: &EntityName) -> String {
@@ -37,6 +40,22 @@ pub fn write(
             .with_context(|| format!("cannot write {}", dir.join(file).display()))?;
     }
     Ok(())
+}
+
+/// Returns the monitors' addresses with Ceph's usual port, if each listens there. Proxmox and libvirt cannot name the
+/// version of the protocol. At any other port their clients also try msgr1, and now and then lose 3 s by that.
+pub async fn at_usual_port(conf: &ClientConf, ceph: &CephStatus) -> Option<CephStatus> {
+    let ((endpoint, _), mut monitors) = (crate::session::endpoint(conf).await.ok()?, Vec::new());
+    for own in &ceph.monitors {
+        let addr = SocketAddr::new(own.parse::<SocketAddr>().ok()?.ip(), cairn_ceph::USUAL_PORT);
+        let receive = Receive::Channel(tokio::sync::mpsc::channel(1).0);
+        let answer = endpoint.connect(addr, &Expect::Kind(EntityKind::Mon), LaneSet::CONTROL, receive).await;
+        if !matches!(answer, Err(ConnectError::Denied { .. })) || monitors.contains(&addr.to_string()) {
+            return None;
+        }
+        monitors.push(addr.to_string());
+    }
+    Some(CephStatus { monitors, ..ceph.clone() })
 }
 
 /// Tells how `rbd`, Proxmox and libvirt use these files for a pool.

@@ -6,14 +6,15 @@ mod client;
 use super::MAX_CONNECTIONS;
 use crate::ceph::{Figures, host_at};
 use crate::service::{ClusterState, Services};
-use cairn_ceph::Client;
 use cairn_ceph::handshake::{Need, Role};
 use cairn_ceph::maps::History;
 use cairn_ceph::ticket::Grant;
+use cairn_ceph::{Client, USUAL_PORT};
 use cairn_mon_api::{Answer, Call, DaemonNews, Query, Reading, Reply, Request};
 use cairn_msgr::Greeting;
 use cairn_net::{Carrier, Config, Endpoint, random_bytes};
 use cairn_types::{EntityName, SessionId};
+use cairn_wire::handshake::RefusalCode;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,9 +24,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The port that clients try if they are given none.
-const USUAL_PORT: u16 = 3300;
-/// Interval between attempts to get that port.
+/// Interval between attempts to get the usual port.
 const BIND_RETRY: Duration = Duration::from_secs(5);
 const MESSAGE_LEN_MAX: usize = 64 << 10;
 const JOBS_MAX: usize = 64;
@@ -125,7 +124,16 @@ impl Shared {
             match Endpoint::bind(config.clone()).await {
                 Ok(endpoint) => {
                     self.clone().attach(&endpoint);
-                    let _ = state.wait_for(|state| matches!(state, State::Off)).await;
+                    // By this answer `cairn auth create` knows that the port is this monitor's.
+                    let refuse = async {
+                        while let Some(incoming) = endpoint.accept().await {
+                            incoming.refuse(RefusalCode::LANES, "this port is for Ceph's clients").await;
+                        }
+                    };
+                    tokio::select! {
+                        () = refuse => {}
+                        _ = state.wait_for(|state| matches!(state, State::Off)) => {}
+                    }
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_told, true) {
