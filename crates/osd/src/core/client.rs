@@ -1,5 +1,6 @@
 //! Clients: admission of their requests, and replies.
 
+use super::ceph_rights::is_link_of_own_clone;
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
@@ -74,6 +75,7 @@ impl Client {
         let notifies = request.ops.iter().any(|op| matches!(op.kind, OpKind::Notify { .. }));
         let wanted = if kind == Kind::Read && !notifies { PoolAccess::Read } else { PoolAccess::Write };
         rights.on_pool(request.pg.pool).is_some_and(|access| access >= wanted)
+            || self.sender.is_ceph && is_link_of_own_clone(rights, request)
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::client::Client;
 use super::started;
-use super::wire::{FULL_TRY, Op, READ, WRITE};
-use crate::core::world::{SECOND, World};
-use cairn_types::{OsdFlag, OsdId};
+use super::wire::{FULL_TRY, Op, READ, WRITE, encoded};
+use crate::core::world::{POOL, SECOND, World};
+use cairn_types::{OsdFlag, OsdId, PoolAccess, PoolId, Rights};
 
 fn fill(world: &mut World, used_bytes: u64) {
     (0..3).for_each(|osd| world.fill(OsdId(osd), used_bytes));
@@ -68,4 +68,35 @@ fn a_revoked_key_ends_the_connection_and_opens_no_pool() {
     world.change(|map| map.auth.get_mut(&"client.c1".parse().unwrap()).unwrap().keys.clear());
     client.run(world, 100);
     assert_eq!((client.closes, client.ask(world, "a", READ, Op::read()).code), (1, -1));
+}
+
+#[test]
+fn only_the_links_of_its_own_clones_lead_a_hypervisor_beyond_its_pools() {
+    const OWN: i64 = 7;
+    let (world, client) = &mut started();
+    let children = |pool| Op::call("rbd", "get_children", &encoded(|out| out.i64(pool).string("p").u64(1)));
+    let link = |method, pool| {
+        let child = encoded(|out| out.i64(pool).string("c").string(""));
+        Op::call("rbd", method, &encoded(|out| out.u64(1).u8(2).u8(1).bytes(&child)))
+    };
+    for reads in [false, true] {
+        let pools =
+            reads.then_some((POOL, PoolAccess::Read)).into_iter().chain([(PoolId(OWN), PoolAccess::Write)]);
+        let rights = Rights::Hypervisor { pools: pools.collect() };
+        world.change(|map| map.auth.get_mut(&"client.c1".parse().unwrap()).unwrap().rights = rights);
+        world.run(SECOND);
+        for (object, ops, is_allowed) in [
+            ("rbd_children", vec![children(OWN)], true),
+            ("rbd_children", vec![children(OWN + 1)], reads),
+            ("rbd_children", vec![children(OWN), Op::read()], reads),
+            ("other", vec![children(OWN)], reads),
+            ("rbd_header.p", vec![link("child_attach", OWN)], reads),
+            ("rbd_header.p", vec![link("child_detach", OWN)], reads),
+            ("rbd_header.p", vec![link("child_detach", POOL.0)], false),
+            ("rbd_header.p", vec![link("child_attach", OWN), Op::delete()], false),
+        ] {
+            let tid = client.call(world, object, READ, ops);
+            assert_eq!(client.wait(world, tid).code, if is_allowed { -2 } else { -1 }, "request {tid}");
+        }
+    }
 }
