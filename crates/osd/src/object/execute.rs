@@ -86,9 +86,7 @@ pub fn execute(
             Ok(None)
         };
         let (before, operated) = match before {
-            Ok(before) if request.request.is_of_ceph() && run.truncates_nothing(&op.kind) => {
-                (before, Ok(OpOutput::None))
-            }
+            Ok(before) if sender.is_ceph => (before, run.operate_as_rados(&op.kind, segment)),
             Ok(before) => (before, run.operate(&op.kind, segment)),
             Err(stop) => (None, Err(stop)),
         };
@@ -263,8 +261,16 @@ impl Run<'_> {
         }
     }
 
-    fn truncates_nothing(&self, op: &OpKind) -> bool {
-        matches!(op, OpKind::Truncate { .. }) && !self.work.state.exists
+    fn operate_as_rados(&mut self, op: &OpKind, segment: Option<&Segment>) -> Result<OpOutput, Stop> {
+        let ObjectState { exists, size, .. } = self.work.state;
+        match *op {
+            OpKind::Truncate { .. } if !exists => Ok(OpOutput::None),
+            // librbd takes everything below the size for data.
+            OpKind::Zero { offset, len } if offset < size && len >= size - offset => {
+                self.operate(&OpKind::Truncate { size: offset }, None)
+            }
+            _ => self.operate(op, segment),
+        }
     }
 
     /// Executes an operation without output: a change or a condition.

@@ -4,6 +4,7 @@
 
 use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use cairn_types::{SnapId, subtract};
+use cairn_wire::BLOCK_LEN;
 use cairn_wire::op::{ObjectVersion, SnapSet};
 use smallvec::{SmallVec, smallvec};
 
@@ -28,14 +29,26 @@ pub fn list_snaps(view: &View, is_removed: impl Fn(SnapId) -> bool) -> SnapListi
     }
     let known = &known[..known.partition_point(|version| version.state.exists())];
     let pairs = known.windows(2).skip(changes.len()).take(COMPARISONS_MAX);
-    let needed: SmallVec<_> =
-        pairs.map(|pair| ReadNeeded::Changes { from: Some(pair[0].at), to: Some(pair[1].at) }).collect();
+    let compare =
+        |pair: &[KnownVersion]| ReadNeeded::Changes { from: Some(pair[0].at), to: Some(pair[1].at) };
+    let mut needed: SmallVec<_> = pairs.map(compare).collect();
+    if needed.is_empty() {
+        let tails = known.windows(2).filter_map(|pair| Some((pair, tail(&pair[0], &pair[1])?)));
+        for (pair, (offset, len)) in tails.skip(view.samples().len() / 2).take(COMPARISONS_MAX) {
+            needed.extend(pair.iter().map(|version| ReadNeeded::Sample { at: version.at, offset, len }));
+        }
+    }
     if !needed.is_empty() {
         return SnapListing::Needs(needed);
     }
     let mut versions: Vec<ObjectVersion> = Vec::new();
+    let mut are_equal =
+        view.samples().as_chunks().0.iter().map(|[older, newer]| older.is_some() && older == newer);
     for (at, version) in known.iter().enumerate() {
-        let mut overlap = known.get(at + 1).map_or(Vec::new(), |next| overlap(version, next, &changes[at]));
+        let mut overlap = known.get(at + 1).map_or(Vec::new(), |next| {
+            let equal_tail = tail(version, next).filter(|_| are_equal.next() == Some(true));
+            overlap(version, next, &changes[at], equal_tail.as_slice())
+        });
         overlap.truncate(RANGES_MAX / known.len());
         let snaps: Vec<_> =
             version.state.snaps().iter().rev().copied().filter(|snap| !is_removed(*snap)).collect();
@@ -51,10 +64,24 @@ pub fn list_snaps(view: &View, is_removed: impl Fn(SnapId) -> bool) -> SnapListi
     SnapListing::Done(SnapSet { seq: known.iter().map(seq).max().unwrap_or(0), versions: versions.into() })
 }
 
-fn overlap(older: &KnownVersion, newer: &KnownVersion, changes: &Changes) -> Vec<(u64, u64)> {
+/// The common part of a block in which only one of two versions ends. They never share that block, although an append or
+/// a truncation leaves this part as it is.
+fn tail(older: &KnownVersion, newer: &KnownVersion) -> Option<(u64, u64)> {
+    let end = older.state.size().min(newer.state.size());
+    let len = end % BLOCK_LEN as u64;
+    (len > 0 && older.state.size() != newer.state.size()).then_some((end - len, len))
+}
+
+fn overlap(
+    older: &KnownVersion,
+    newer: &KnownVersion,
+    changes: &Changes,
+    equal: &[(u64, u64)],
+) -> Vec<(u64, u64)> {
     let len = older.state.size().min(newer.state.size());
     let both = Vec::from_iter((len > 0).then_some((0, len)));
+    let written = subtract(&changes.data, equal);
     // Lost data looks like a hole.
-    let unequal = [&changes.data[..], &changes.zeros, older.state.lost(), newer.state.lost()];
+    let unequal = [&written[..], &changes.zeros, older.state.lost(), newer.state.lost()];
     unequal.into_iter().fold(both, |left, ranges| subtract(&left, ranges))
 }

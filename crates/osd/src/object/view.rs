@@ -54,6 +54,15 @@ pub enum ReadNeeded {
         /// Newer version.
         to: Option<SnapId>,
     },
+    /// Data of any version of the object, for a comparison. The answer is [`ReadResult::Data`].
+    Sample {
+        /// Number of the clone, or [`SnapId::HEAD`].
+        at: SnapId,
+        /// Offset of the first byte.
+        offset: u64,
+        /// Length in bytes.
+        len: u64,
+    },
 }
 
 /// Answer to a [`ReadNeeded`]: the variant of the same name, or [`ReadResult::Unreadable`].
@@ -142,6 +151,7 @@ pub struct View {
     until: Option<SnapId>,
     versions: Vec<KnownVersion>,
     changes: Vec<Changes>,
+    samples: Vec<Option<Bytes>>,
     pub(crate) is_unreadable: bool,
     /// Version whose state is what cannot be read.
     pub(crate) unreadable_at: Option<SnapId>,
@@ -205,6 +215,11 @@ impl View {
         self.changes.last()
     }
 
+    /// The samples that were read, in that order; `None` for an unreadable one.
+    pub(crate) fn samples(&self) -> &[Option<Bytes>] {
+        &self.samples
+    }
+
     /// The versions and the differences that were read, in that order each.
     pub(crate) fn history(&self) -> (&[KnownVersion], &[Changes]) {
         (&self.versions, &self.changes)
@@ -260,6 +275,8 @@ impl View {
                 self.versions.push(KnownVersion { snap, at, state });
             }
             (ReadNeeded::Changes { .. }, ReadResult::Changes(changes)) => self.changes.push(changes),
+            (ReadNeeded::Sample { .. }, ReadResult::Data(read)) => self.samples.push(Some(read.data)),
+            (ReadNeeded::Sample { .. }, _) => self.samples.push(None),
             (_, ReadResult::UnreadableVersion { at }) => {
                 (self.is_unreadable, self.unreadable_at) = (true, Some(at))
             }

@@ -211,6 +211,12 @@ fn answer_reads<D: Device>(
                 answers.push(None);
                 continue;
             }
+            &ReadNeeded::Sample { at, offset, len } => {
+                let object = ObjectKey::new(ObjectId { snap: at, ..ObjectId::clone(object) });
+                reads.push(ReadRequest { pg: pgid, object, offset, len, bypass_cache: false });
+                answers.push(None);
+                continue;
+            }
             ReadNeeded::Attrs => {
                 state_of(engine, pgid, object)?.map_or(ReadResult::Unreadable, ReadResult::Attrs)
             }

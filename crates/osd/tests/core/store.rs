@@ -107,6 +107,10 @@ impl Group {
                 };
                 ReadResult::Changes(changes(from.and_then(version), to.and_then(version)))
             }
+            &ReadNeeded::Sample { at, offset, len } => {
+                let version = ObjectKey::new(ObjectId { snap: at, ..ObjectId::clone(object) });
+                supply(self.objects.get(&version), &ReadNeeded::Data { offset, len })
+            }
             need => supply(self.objects.get(object), need),
         }
     }
@@ -488,7 +492,9 @@ fn version(group: &Group, head: &ObjectKey, snap: SnapId) -> ReadResult {
 
 fn supply(object: Option<&Object>, need: &ReadNeeded) -> ReadResult {
     match need {
-        ReadNeeded::Version { .. } | ReadNeeded::Changes { .. } => ReadResult::Unreadable,
+        ReadNeeded::Version { .. } | ReadNeeded::Changes { .. } | ReadNeeded::Sample { .. } => {
+            ReadResult::Unreadable
+        }
         ReadNeeded::Attrs => {
             // As the real store's answers: a hostile peer may have stored it.
             ObjectState::from_stored(object.map(Object::stat))

@@ -134,6 +134,7 @@ impl Cluster {
                     None => ReadResult::Version { at: SnapId::HEAD, state: ObjectState::absent() },
                 }
             }
+            ReadNeeded::Sample { .. } => unreachable!("only the core lists clones"),
             ReadNeeded::Changes { .. } => {
                 let query = Query::Reads { object: object.clone(), needed: smallvec![need.clone()] };
                 let QueryAnswer::Reads(mut answers) = self.query(query) else { panic!("no answer") };

@@ -96,6 +96,21 @@ fn clones_are_listed_with_their_existing_snapshots_and_overlaps() -> Result<(), 
 }
 
 #[test]
+fn an_overlap_ends_at_the_byte_where_an_object_grew_or_shrank() -> Result<(), Malformed> {
+    let (world, client) = &mut started();
+    let zero = |offset, len| Op::new(0x2204, &[offset, len], &[]);
+    for op in [Op::append(b"1234"), Op::write(4, b"xy"), zero(2, 4), zero(0, 1)] {
+        world.take_snapshot();
+        client.ask(world, "a", WRITE, op);
+    }
+    assert_eq!(
+        list_snaps(world, client)?,
+        "1 [1] [0, 1] 1; 2 [2] [] 5; 3 [3] [0, 2] 6; 4 [4] [] 2; -2 [] [] 2; 4"
+    );
+    Ok(())
+}
+
+#[test]
 fn a_listing_has_each_object_once_although_the_pool_splits() -> Result<(), Malformed> {
     let (world, client) = &mut started();
     let mut names: Vec<_> = (10..60).map(|n| format!("o{n}")).collect();
