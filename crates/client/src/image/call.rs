@@ -3,8 +3,8 @@
 use super::error::ImageError;
 use super::mirror::Mirror;
 use super::names::{
-    DATA_POOL, GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK, SHARED, SOURCE,
-    UNFINISHED,
+    DATA_POOL, DEEP_COPIES, GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK,
+    SHARED, SOURCE, UNFINISHED,
 };
 use super::readers::Generation;
 use super::stream::ImportNote;
@@ -129,6 +129,8 @@ pub struct Links {
     pub data_pool: Option<PoolId>,
     /// Whether the header has the key [`SHARED`].
     pub is_shared: bool,
+    /// Whether it has the key [`DEEP_COPIES`].
+    pub has_deep_copies: bool,
 }
 
 /// Creates a header.
@@ -214,7 +216,7 @@ pub fn header_ops() -> Vec<Op> {
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
         OpKind::OmapGetValsByKeys {
-            keys: [GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SHARED, SOURCE, DATA_POOL]
+            keys: [DEEP_COPIES, GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SHARED, SOURCE, DATA_POOL]
                 .map(Bytes::from)
                 .to_vec()
                 .into(),
@@ -284,6 +286,7 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
         generation: note(GENERATION).map(|mut from| Generation::decode(&mut from)).transpose()?,
         data_pool: data_pool(notes)?,
         is_shared: note(SHARED).is_some(),
+        has_deep_copies: note(DEEP_COPIES).is_some(),
         line: note(LINE).map(|mut from| from.u32()).transpose()?,
     };
     Ok(Header { size, order, features, object_prefix, is_unfinished: false, links })

@@ -1,9 +1,11 @@
 //! Clones with the feature deep-flatten. Their objects are copied from the parent as if that had happened before their
 //! first snapshot, and only then changed. So after flattening, no snapshot needs the parent either.
+//!
+//! RBD copies like this without the feature, too, and its rollback relies on it. So its clones are treated alike.
 
 use super::call::{call, run_even_full};
 use super::data::all_ended;
-use super::names::{FEATURE_DEEP_FLATTEN, FEATURE_OBJECT_MAP, snap_map_object};
+use super::names::{FEATURE_OBJECT_MAP, snap_map_object};
 use super::{ImageError, Inner, OBJECTS_AT_A_TIME};
 use crate::io::{At, ObjectIo};
 use cairn_wire::ErrorCode;
@@ -13,7 +15,7 @@ use futures_util::stream::{self, StreamExt};
 impl<I: ObjectIo> Inner<I> {
     /// Returns whether a write has snapshots that must get the parent's data first.
     pub fn is_deep(&self, at: &At) -> bool {
-        matches!(at, At::Preserving(_)) && self.has_feature(FEATURE_DEEP_FLATTEN)
+        matches!(at, At::Preserving(_)) && self.has_deep_copies
     }
 
     /// Adds an object to the maps of all snapshots. The current version has its mark already, so a map that is stored
@@ -44,7 +46,7 @@ impl<I: ObjectIo> Inner<I> {
         let Some(parent) = self.parent.read().clone().filter(|parent| parent.overlap > offset) else {
             return Ok(());
         };
-        if !self.has_feature(FEATURE_DEEP_FLATTEN) || self.writes.snaps().ids.is_empty() {
+        if !self.has_deep_copies || self.writes.snaps().ids.is_empty() {
             return Ok(());
         }
         self.copy_missing(

@@ -201,6 +201,8 @@ struct Inner<I: ObjectIo> {
     features: AtomicU64,
     /// As in [`Links`], when the image was opened or the lock acquired.
     is_shared: AtomicBool,
+    /// Whether copies from the parent are made as `deep_flatten` describes.
+    has_deep_copies: bool,
     size: AtomicU64,
     /// Size to which the image is being shrunk, or the largest number. The header may still have the old one.
     size_max: AtomicU64,
@@ -410,6 +412,7 @@ impl<I: ObjectIo> Image<I> {
                 object_prefix,
                 layout: Layout { order },
                 features: AtomicU64::new(features),
+                has_deep_copies: links.has_deep_copies || features & FEATURE_DEEP_FLATTEN != 0,
                 is_shared: AtomicBool::new(links.is_shared),
                 size: AtomicU64::new(size),
                 size_max: AtomicU64::new(u64::MAX),

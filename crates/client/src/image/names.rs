@@ -17,6 +17,8 @@ pub const NAMESPACES: &str = "rbd_namespace";
 pub const CHILDREN: &str = "rbd_children";
 /// Omap key in a header with the pool of the data objects (`i64`), if that is another one.
 pub const DATA_POOL: &str = "data_pool_id";
+/// Omap key in the header of an image that RBD clients made without deep-flatten; an extension by cairn.
+pub const DEEP_COPIES: &str = "cairn.deep";
 /// Name of the exclusive lock. It is stored in the attribute `lock.rbd_lock` of the header.
 pub const LOCK: &str = "rbd_lock";
 /// Tag of locks that clients acquire automatically.

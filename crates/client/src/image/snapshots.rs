@@ -8,7 +8,7 @@ use super::call::{self, Header, call, entries, run, run_even_full, well_formed};
 use super::clones::{format_1_clones, snaps_with_parent};
 use super::error::ImageError;
 use super::lock::{self, LockPolicy};
-use super::names::{FEATURE_DEEP_FLATTEN, IMPORT, NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
+use super::names::{IMPORT, NAME_LEN_MAX, ROLLBACK, header_object, left_snap_key};
 use super::notice::{Notice, Task};
 use super::writes::{with, without};
 use super::{Image, Inner, OpenMode, header_of, id_of, shape_of};
@@ -420,7 +420,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut end = vec![call::set_size(snap.size)];
         match (header.links.parent, snap.parent_overlap) {
             // The snapshot has its own copy of what the image no longer shows of the parent.
-            _ if self.has_feature(FEATURE_DEEP_FLATTEN) => {}
+            _ if self.has_deep_copies => {}
             (Some(parent), Some(overlap)) => end.push(call("rbd", "parent_attach", |out| {
                 parent.spec.encode(out);
                 out.u8(1).u64(overlap).u8(1);

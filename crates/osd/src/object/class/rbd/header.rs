@@ -50,6 +50,8 @@ pub mod feature {
 const NOSYS: ErrorCode = ErrorCode(-38);
 /// EDOM: librbd's code for an invalid object size.
 const DOM: ErrorCode = ErrorCode(-33);
+/// Key that makes native clients copy from the parent as RBD does, also without deep-flatten.
+const DEEP_COPIES: &str = "cairn.deep";
 const NO_POOL: i64 = -1;
 
 pub fn u64_of(from: &mut Reader<'_>) -> Result<u64, Malformed> {
@@ -131,6 +133,9 @@ pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         (key_bytes("size"), encode(&|out| _ = out.u64(size))),
         (key_bytes("snap_seq"), encode(&|out| _ = out.u64(0))),
     ];
+    if call.sender.is_ceph && features & feature::DEEP_FLATTEN == 0 {
+        entries.push((key_bytes(DEEP_COPIES), encode(&|out| _ = out.u8(1))));
+    }
     if has_data_pool {
         entries.push((key_bytes("data_pool_id"), encode(&|out| _ = out.i64(data_pool))));
     }
@@ -196,6 +201,9 @@ pub fn set_features(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         return fail(ErrorCode::INVAL);
     }
     call.note_rbd_client()?;
+    if before & disabled & feature::DEEP_FLATTEN != 0 {
+        call.set(DEEP_COPIES, |out| _ = out.u8(1))?;
+    }
     call.set("features", |out| _ = out.u64(before & !mask | enabled))?;
     nothing()
 }
