@@ -5,6 +5,7 @@ mod bad_input;
 mod benchmark;
 mod ceph_access;
 mod ceph_failures;
+mod ceph_mixed;
 mod ceph_monitors;
 mod ceph_proxmox;
 mod certificates;
