@@ -86,9 +86,7 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Problem {
         match error {
             ClientError::Monitors(error) => error.into(),
-            ClientError::NoPool { .. } | ClientError::NoNamespace { .. } => {
-                Problem::new(StatusCode::NOT_FOUND, error.to_string())
-            }
+            ClientError::NoPool { .. } => Problem::new(StatusCode::NOT_FOUND, error.to_string()),
             _ => Problem::new(StatusCode::BAD_GATEWAY, error.to_string()),
         }
     }

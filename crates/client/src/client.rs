@@ -131,11 +131,14 @@ impl Client {
 
     /// As [`Client::pool`], but also takes `POOL/NAMESPACE` for a namespace of images.
     pub async fn pool_or_namespace(&self, name: &str) -> Result<Pool, ClientError> {
-        let Some((pool, namespace)) = name.split_once('/') else { return self.pool(name).await };
+        let Some((pool, _)) = name.split_once('/') else { return self.pool(name).await };
         let all = crate::image::namespaces(&self.pool(pool).await?.with_timeout(LOOKUP_TIMEOUT)).await?;
-        match all.into_iter().find(|known| known.pool_name() == name) {
-            Some(found) => Ok(Pool { timeout: None, ..found }),
-            None => Err(ClientError::NoNamespace { pool: pool.into(), namespace: namespace.into() }),
+        match all.iter().find(|known| known.pool_name() == name) {
+            Some(found) => Ok(Pool { timeout: None, ..found.clone() }),
+            None => {
+                let pools = all.iter().map(|known| known.pool_name().to_owned()).collect();
+                Err(ClientError::NoPool { name: name.to_owned(), pools })
+            }
         }
     }
 

@@ -30,14 +30,6 @@ pub enum ClientError {
     /// An operation on an object failed.
     #[error(transparent)]
     Op(#[from] OpError),
-    /// The namespace does not exist.
-    #[error("pool '{pool}' has no namespace '{namespace}'; `rbd namespace ls {pool}` lists all")]
-    NoNamespace {
-        /// Name of the pool.
-        pool: String,
-        /// Requested namespace.
-        namespace: String,
-    },
 }
 
 fn pools_there(pools: &[String]) -> String {

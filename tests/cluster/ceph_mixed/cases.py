@@ -314,7 +314,7 @@ def namespaces(name):
         refused("pool rm tenants --confirm tenants", f"clone vms/{name}")
         cairn("image clone tenants/a/disk@s tenants/a/second")
         assert images.list(tenant) == ["disk", "second"]
-    refused("image ls tenants/b", "no namespace 'b'")
+    refused("image ls tenants/b", "there are 'tenants', 'tenants/a'")
     refused("schedule add tenants/a/disk --every 1h", "namespace")
 
 
