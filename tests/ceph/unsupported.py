@@ -1,4 +1,4 @@
-"""A pytest plugin with the tests of Ceph's test_rbd.py that need what cairn refuses. They run, and must fail."""
+"""A pytest plugin with the tests of Ceph's test_rbd.py that need what cairn refuses. They must fail."""
 
 import pytest
 
@@ -20,4 +20,6 @@ def pytest_collection_modifyitems(items):
         name = item.nodeid.split("::", 1)[1]
         need = UNSUPPORTED.get(name) or UNSUPPORTED.get(name.split("::")[0])
         if need:
-            item.add_marker(pytest.mark.xfail(reason=need, strict=True))
+            # The failed set-up of this class leaves an image open, and Python then hangs or crashes at its exit.
+            run = not name.startswith("TestGroups")
+            item.add_marker(pytest.mark.xfail(reason=need, strict=True, run=run))
