@@ -165,15 +165,17 @@ class Model:
                 start = self.random.choice(older)
                 diff = cairn(f"image export-diff vms/{name} - --from-snap {start}")
                 same(patched(disk.snaps[start], diff), data, f"diff of {name} since {start}")
-                # In a clone, librbd 16 misses what a shrink has hidden of the parent.
+                # librbd compares only a clone's own objects, not how much it shows of its parent.
                 if disk is self.disks[0]:
-                    self.check_diff_of_librbd(image, start, resized(disk.snaps[start], len(data)), data)
+                    # By object maps, librbd forgets what lies behind a smaller snapshot in between, also on Ceph.
+                    sizes = [len(disk.snaps[between]) for between in older[older.index(start):]]
+                    is_fast = self.random.random() < 0.5 and min(sizes) >= min(sizes[0], len(data))
+                    self.check_diff_of_librbd(image, start, resized(disk.snaps[start], len(data)), data, is_fast)
 
-    def check_diff_of_librbd(self, image, start, copy, data):
+    def check_diff_of_librbd(self, image, start, copy, data, is_fast):
         def changed(offset, length, _):
             copy[offset:offset + length] = data[offset:offset + length]
 
-        is_fast = self.random.random() < 0.5
         image.diff_iterate(0, len(data), start, changed, whole_object=is_fast)
         same(copy, data, f"librbd's diff since {start}, by object maps: {is_fast}")
 
