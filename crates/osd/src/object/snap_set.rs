@@ -42,11 +42,13 @@ pub fn list_snaps(view: &View, is_removed: impl Fn(SnapId) -> bool) -> SnapListi
         return SnapListing::Needs(needed);
     }
     let mut versions: Vec<ObjectVersion> = Vec::new();
-    let mut are_equal =
-        view.samples().as_chunks().0.iter().map(|[older, newer]| older.is_some() && older == newer);
+    let mut equal_lens = view.samples().as_chunks().0.iter().map(|[older, newer]| {
+        older.iter().flatten().zip(newer.iter().flatten()).take_while(|(old, new)| old == new).count() as u64
+    });
     for (at, version) in known.iter().enumerate() {
         let mut overlap = known.get(at + 1).map_or(Vec::new(), |next| {
-            let equal_tail = tail(version, next).filter(|_| are_equal.next() == Some(true));
+            let equal_tail = tail(version, next)
+                .and_then(|(offset, _)| Some((offset, equal_lens.next().filter(|len| *len > 0)?)));
             overlap(version, next, &changes[at], equal_tail.as_slice())
         });
         overlap.truncate(RANGES_MAX / known.len());
@@ -65,7 +67,7 @@ pub fn list_snaps(view: &View, is_removed: impl Fn(SnapId) -> bool) -> SnapListi
 }
 
 /// The common part of a block in which only one of two versions ends. They never share that block, although an append or
-/// a truncation leaves this part as it is.
+/// a truncation leaves its beginning as it is.
 fn tail(older: &KnownVersion, newer: &KnownVersion) -> Option<(u64, u64)> {
     let end = older.state.size().min(newer.state.size());
     let len = end % BLOCK_LEN as u64;

@@ -105,7 +105,7 @@ fn an_overlap_ends_at_the_byte_where_an_object_grew_or_shrank() -> Result<(), Ma
     }
     assert_eq!(
         list_snaps(world, client)?,
-        "1 [1] [0, 1] 1; 2 [2] [] 5; 3 [3] [0, 2] 6; 4 [4] [] 2; -2 [] [] 2; 4"
+        "1 [1] [0, 1] 1; 2 [2] [0, 4] 5; 3 [3] [0, 2] 6; 4 [4] [] 2; -2 [] [] 2; 4"
     );
     Ok(())
 }
