@@ -15,7 +15,7 @@ use futures_util::stream::{self, StreamExt};
 impl<I: ObjectIo> Inner<I> {
     /// Returns whether a write has snapshots that must get the parent's data first.
     pub fn is_deep(&self, at: &At) -> bool {
-        matches!(at, At::Preserving(_)) && self.has_deep_copies
+        matches!(at, At::Preserving(_)) && self.has_deep_copies()
     }
 
     /// Adds an object to the maps of all snapshots. The current version has its mark already, so a map that is stored
@@ -46,7 +46,7 @@ impl<I: ObjectIo> Inner<I> {
         let Some(parent) = self.parent.read().clone().filter(|parent| parent.overlap > offset) else {
             return Ok(());
         };
-        if !self.has_deep_copies || self.writes.snaps().ids.is_empty() {
+        if !self.has_deep_copies() || self.writes.snaps().ids.is_empty() {
             return Ok(());
         }
         self.copy_missing(

@@ -202,7 +202,7 @@ struct Inner<I: ObjectIo> {
     /// As in [`Links`], when the image was opened or the lock acquired.
     is_shared: AtomicBool,
     /// Whether copies from the parent are made as `deep_flatten` describes.
-    has_deep_copies: bool,
+    has_deep_copies: AtomicBool,
     size: AtomicU64,
     /// Size to which the image is being shrunk, or the largest number. The header may still have the old one.
     size_max: AtomicU64,
@@ -412,7 +412,9 @@ impl<I: ObjectIo> Image<I> {
                 object_prefix,
                 layout: Layout { order },
                 features: AtomicU64::new(features),
-                has_deep_copies: links.has_deep_copies || features & FEATURE_DEEP_FLATTEN != 0,
+                has_deep_copies: AtomicBool::new(
+                    links.has_deep_copies || features & FEATURE_DEEP_FLATTEN != 0,
+                ),
                 is_shared: AtomicBool::new(links.is_shared),
                 size: AtomicU64::new(size),
                 size_max: AtomicU64::new(u64::MAX),
@@ -696,6 +698,10 @@ impl<I: ObjectIo> Inner<I> {
         self.features.load(Ordering::Acquire) & feature != 0
     }
 
+    fn has_deep_copies(&self) -> bool {
+        self.has_deep_copies.load(Ordering::Acquire)
+    }
+
     fn is_shared(&self) -> bool {
         self.is_shared.load(Ordering::Acquire)
     }
@@ -756,6 +762,7 @@ impl<I: ObjectIo> Inner<I> {
         check_features(&self.io, &self.name, features)?;
         self.features.store(features, Ordering::Release);
         self.is_shared.store(links.is_shared, Ordering::Release);
+        self.has_deep_copies.fetch_or(links.has_deep_copies, Ordering::AcqRel);
         self.check_links(&links).await?;
         self.size.store(size, Ordering::Release);
         self.use_parent(links.parent.as_ref()).await?;

@@ -420,7 +420,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut end = vec![call::set_size(snap.size)];
         match (header.links.parent, snap.parent_overlap) {
             // The snapshot has its own copy of what the image no longer shows of the parent.
-            _ if self.has_deep_copies => {}
+            _ if self.has_deep_copies() => {}
             (Some(parent), Some(overlap)) => end.push(call("rbd", "parent_attach", |out| {
                 parent.spec.encode(out);
                 out.u8(1).u64(overlap).u8(1);

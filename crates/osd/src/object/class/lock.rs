@@ -203,6 +203,7 @@ fn lock(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     (lock.kind, lock.tag) = (kind, tag.to_owned());
     if LOCK_XATTR.strip_prefix(PREFIX) == Some(name) {
         call.note_rbd_client()?;
+        call.begin_deep_copies()?;
         call.take_map_over()?;
     }
     call.write_lock(name, &lock)

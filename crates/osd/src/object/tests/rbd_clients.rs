@@ -151,3 +151,34 @@ fn a_locked_map_is_cut_to_the_image_and_its_rollback_marks_all_objects() {
     assert_eq!(cluster.run(&map, ops, Payload::of(0, clean)).code, ErrorCode::OK);
     assert_eq!(cluster.content(&map), ObjectMap::new(5, EXISTS).encode(true));
 }
+
+#[test]
+fn a_native_clone_is_not_written_while_a_snapshot_shows_more_of_the_parent() {
+    let (mut cluster, header) = (Cluster::new(), object("rbd_header.1"));
+    let parent =
+        ParentSpec { pool: PoolId(1), namespace: String::new(), image: "1a".into(), snap: SnapId(3) };
+    let attach = args(|out| {
+        parent.encode(out);
+        out.u8(1).u64(8192);
+    });
+    cluster.answer(&header, "rbd.create", args(|out| _ = out.u64(8192).u8(22).u64(0x1d).string("p")));
+    cluster.answer(&header, "rbd.parent_attach", attach);
+    cluster.answer(&header, "rbd.snapshot_add", snap("s", 4));
+    cluster.is_ceph = true;
+    let is_refused = |cluster: &mut Cluster, read_only| {
+        cluster.answer(&header, "rbd.get_features", args(|out| _ = out.u64(HEAD).u8(read_only)))[15] != 0
+    };
+    assert!(!is_refused(&mut cluster, 0));
+    assert_eq!(cluster.call(&header, "rbd.parent_detach", "").code, ErrorCode::BUSY);
+    cluster.answer(&header, "rbd.set_size", number(4096));
+    assert!(is_refused(&mut cluster, 0) && !is_refused(&mut cluster, 1));
+    cluster.answer(&header, "rbd.snapshot_remove", number(4));
+    assert!(!is_refused(&mut cluster, 0));
+
+    // Once it was locked without snapshots, it is like a clone of RBD.
+    let lock = args(|out| _ = out.section(1, 1, |out| _ = out.string("rbd_lock").u8(1).put(&[0; 21])));
+    cluster.answer(&header, "lock.lock", lock);
+    cluster.answer(&header, "rbd.snapshot_add", snap("t", 5));
+    cluster.answer(&header, "rbd.parent_detach", "");
+    assert!(!is_refused(&mut cluster, 0));
+}

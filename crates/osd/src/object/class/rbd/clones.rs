@@ -125,6 +125,10 @@ pub fn parent_detach(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
     let Some(parent) = call.parent()?.filter(|parent| parent.overlap.is_some()) else {
         return fail(ErrorCode::NOENT);
     };
+    // The caller could not write to the image any more.
+    if call.sender.is_ceph && call.shallow_overlaps()?.len() > 1 {
+        return fail(ErrorCode::BUSY);
+    }
     if call.need("features", u64_of)? & feature::DEEP_FLATTEN != 0 {
         for snap in call.snaps()?.into_iter().filter(|snap| snap.parent_overlap.is_some()) {
             call.set_snap(&Snapshot { parent_overlap: None, ..snap })?;

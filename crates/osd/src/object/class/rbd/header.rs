@@ -80,6 +80,28 @@ impl Call<'_, '_> {
         Ok(())
     }
 
+    /// Overlaps of the image and then of its snapshots, if it is a clone whose snapshots may lack their copies of the
+    /// parent's objects. Otherwise none.
+    pub fn shallow_overlaps(&mut self) -> Result<Vec<Option<u64>>, Stop> {
+        self.work.omap_want(&[b"parent", b"features", DEEP_COPIES.as_bytes()])?;
+        let Some(parent) = self.parent()? else { return Ok(Vec::new()) };
+        if self.need("features", u64_of)? & feature::DEEP_FLATTEN != 0
+            || self.work.omap_get(DEEP_COPIES.as_bytes())?.is_some()
+        {
+            return Ok(Vec::new());
+        }
+        Ok([parent.overlap].into_iter().chain(self.snaps()?.iter().map(|snap| snap.parent_overlap)).collect())
+    }
+
+    /// Lets a clone without snapshots change to RBD's copies when an RBD client locks it. The next native owner
+    /// reads the key.
+    pub fn begin_deep_copies(&mut self) -> Result<(), Stop> {
+        if self.sender.is_ceph && self.shallow_overlaps()?.len() == 1 {
+            self.set(DEEP_COPIES, |out| _ = out.u8(1))?;
+        }
+        Ok(())
+    }
+
     /// Incompatible features that keep RBD clients from writing in states that only native clients know.
     fn obstacles(&mut self) -> Result<u64, Stop> {
         self.work.omap_want(&[MIRROR, ROLLBACK, IMPORT, UNFINISHED].map(str::as_bytes))?;
@@ -89,8 +111,10 @@ impl Call<'_, '_> {
             Ok(!from.is_empty())
         };
         let is_imported = self.get(IMPORT, is_closing)? == Some(true);
+        // librbd's rollback keeps the overlap, and its copies from the parent enter all snapshots.
+        let is_uneven = self.shallow_overlaps()?.windows(2).any(|pair| pair[0] != pair[1]);
         let mut has = |key: &str| self.work.omap_get(key.as_bytes()).map(|value| value.is_some());
-        if has(ROLLBACK)? || is_imported || has(UNFINISHED)? {
+        if has(ROLLBACK)? || is_imported || is_uneven || has(UNFINISHED)? {
             return Ok(feature::INCOMPLETE);
         }
         Ok(if has(MIRROR)? { feature::NON_PRIMARY } else { 0 })
