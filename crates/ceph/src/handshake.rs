@@ -97,6 +97,8 @@ pub struct Handshake {
     entropy: Entropy,
     state: State,
     mode: u32,
+    /// Whether the client has had a session with the monitors before.
+    is_returning: bool,
     decoder: Decoder,
     encoder: Encoder,
     received: Vec<u8>,
@@ -117,6 +119,7 @@ impl Handshake {
             entropy,
             state: State::Banner,
             mode: MODE_CRC,
+            is_returning: false,
             decoder: Decoder::new(HANDSHAKE_LEN_MAX),
             encoder: Encoder::default(),
             received: Vec::new(),
@@ -125,13 +128,6 @@ impl Handshake {
         };
         handshake.send(HELLO, |out| addr::write(out.u8(kind as u8), peer, 0));
         handshake
-    }
-
-    /// All that a monitor says while the protocol is off. The client fails at once, and none of its bytes is parsed.
-    pub fn refusal(peer: SocketAddr) -> Bytes {
-        let mut handshake = Handshake::new(Role::Monitor(Box::new(|_| Vec::new())), peer, [0; 32]);
-        handshake.refuse(cephx::METHOD, ErrorCode::OPNOTSUPP);
-        handshake.output()
     }
 
     /// Takes the bytes that are to be sent, also after an error.
@@ -160,7 +156,8 @@ impl Handshake {
     /// Takes from `input` what belongs to the handshake.
     pub fn advance(&mut self, input: &mut BytesMut) -> Result<Need, Fault> {
         let need = self.read(input);
-        if need == Err(Fault::Denied) {
+        // Once all monitors have refused it, librados never tries again. So a running client is only disconnected.
+        if need == Err(Fault::Denied) && !self.is_returning {
             self.refuse(cephx::METHOD, ErrorCode::ACCES);
         }
         need.inspect_err(|_| self.state = State::Failed)
@@ -273,6 +270,7 @@ impl Handshake {
             (payload.u8()?, payload.u32()?, payload.string()?, payload.u64()?);
         let name = EntityName::new(EntityKind::Client, id).ok().filter(|_| kind == ENTITY_CLIENT);
         let name = name.ok_or(Fault::Denied)?;
+        self.is_returning = session != 0;
         // Also for a name without a key, so that nobody learns which ones exist.
         self.send(AUTH_REPLY_MORE, |out| _ = out.bytes(&challenge));
         Ok(State::Proof(name, SessionId(session)))

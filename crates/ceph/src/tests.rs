@@ -132,6 +132,15 @@ fn a_monitor_takes_only_the_key_of_that_name_and_only_its_own_sessions() {
 }
 
 #[test]
+fn only_a_new_client_is_told_that_it_is_refused() {
+    for session in [0, client().session.0] {
+        let mut dialogue = Dialogue::new(monitor());
+        assert_eq!(dialogue.prove("hv", session, SECRET), Err(Fault::Denied));
+        assert_eq!(dialogue.server.output().first(), (session == 0).then_some(&AUTH_BAD_METHOD));
+    }
+}
+
+#[test]
 fn there_is_no_way_without_authentication() {
     for role in [monitor(), daemon(SECRET, Service::Osd, 0)] {
         let mut dialogue = Dialogue::new(role);

@@ -71,13 +71,6 @@ async fn linger(socket: &mut TcpStream) {
     let _ = tokio::io::copy(&mut socket.take(64 << 10), &mut tokio::io::sink()).await;
 }
 
-/// Tells a client that this monitor does not speak its protocol.
-pub async fn refuse(mut socket: TcpStream, addr: SocketAddr) {
-    if socket.write_all(&Handshake::refusal(addr)).await.is_ok() {
-        linger(&mut socket).await;
-    }
-}
-
 /// An authenticated connection that belongs to no thread yet.
 pub struct Accepted {
     /// Its client.

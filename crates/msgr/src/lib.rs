@@ -7,6 +7,6 @@ mod greeting;
 mod service;
 mod socket;
 
-pub use greeting::{Accepted, Greeting, refuse};
+pub use greeting::{Accepted, Greeting};
 pub use service::{Daemon, serve};
 pub use socket::{Inbound, Outbound};

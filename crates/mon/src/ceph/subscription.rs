@@ -12,7 +12,7 @@ const SETTINGS: [(&str, &str); 2] =
 const STEPS_MAX: u32 = 256;
 
 /// The epoch that the client has of each map that it wants. It gets all later ones, also if it has asked for only one:
-/// so it hears of a failed OSD without waiting for a time-out of its own.
+/// so it learns of a failed OSD without waiting for a time-out of its own.
 #[derive(Default)]
 pub struct Subscription {
     mon_map: Option<Epoch>,

@@ -104,6 +104,21 @@ fn an_address_fences_its_session_or_its_network() {
 }
 
 #[test]
+fn no_lock_is_broken_whose_owner_may_wait_for_the_protocol() {
+    let mut state = cluster(Level(2));
+    set_key(&mut state, 1).unwrap();
+    let fence = |count, addr: &str| {
+        let who = cairn_types::Fenced::Session(SessionId::new(count, &name()));
+        Request::Cluster(ClusterCommand::Block { who, addr: addr.parse().ok(), for_ms: 1_000 })
+    };
+    assert_eq!(change(&mut state, fence(1, "192.0.2.1")), Err(ErrorCode::BUSY));
+    let enable = Request::Ceph(CephCommand::Enable(Key([1; 16])));
+    for request in [fence(1, "by an operator"), fence(1, "192.0.2.1"), enable, fence(2, "192.0.2.1")] {
+        assert_eq!(change(&mut state, request), Ok(()));
+    }
+}
+
+#[test]
 fn a_subscriber_gets_a_whole_map_and_then_each_increment() {
     let (mut state, mut history, mut subscription) =
         (cluster(Level(2)), History::default(), Subscription::default());

@@ -47,8 +47,10 @@ struct View {
 
 #[derive(Clone)]
 enum State {
-    /// Clients get an error.
-    Off,
+    /// Clients get an error. While nobody has a key, they are not even read.
+    Off {
+        has_keys: bool,
+    },
     /// There is no leader or no state. Clients are sent away, and try again.
     Unavailable,
     On(Arc<View>),
@@ -91,12 +93,13 @@ impl Listener {
     pub fn follow(&self, state: Option<&ClusterState>) {
         self.state.send_if_modified(|shown| {
             let is_on = state.is_some_and(|state| state.services.osd.ticket_secret().is_some());
+            let has_keys = state.is_some_and(|state| !state.services.osd.cephx_keys.is_empty());
             *shown = match (&*shown, state) {
                 (State::Unavailable, None) => return false,
-                (State::Off, Some(_)) if !is_on => return false,
+                (State::Off { has_keys: had }, Some(_)) if !is_on && *had == has_keys => return false,
                 (State::On(view), Some(state)) if view.version == state.version() => return false,
                 (_, None) => State::Unavailable,
-                (_, Some(_)) if !is_on => State::Off,
+                (_, Some(_)) if !is_on => State::Off { has_keys },
                 (_, Some(state)) => {
                     State::On(Arc::new(View { version: state.version(), services: state.services.clone() }))
                 }
@@ -132,7 +135,7 @@ impl Shared {
                     };
                     tokio::select! {
                         () = refuse => {}
-                        _ = state.wait_for(|state| matches!(state, State::Off)) => {}
+                        _ = state.wait_for(|state| matches!(state, State::Off { .. })) => {}
                     }
                 }
                 Err(error) => {
@@ -197,8 +200,8 @@ impl Shared {
     }
 
     async fn greet(self: Arc<Self>, socket: TcpStream, addr: SocketAddr) -> Option<()> {
-        if matches!(*self.state.borrow(), State::Off) {
-            cairn_msgr::refuse(socket, addr).await;
+        if matches!(*self.state.borrow(), State::Off { has_keys: true }) {
+            Greeting::new(socket, addr, Role::Monitor(Box::new(|_| Vec::new()))).advance().await;
             return None;
         }
         let view = self.view()?;

@@ -3,7 +3,8 @@
 use super::{Command, Draft, OsdState, Refusal, Working};
 use cairn_mon_api::Reply;
 use cairn_mon_api::ceph::{CephCommand, Key};
-use cairn_types::{EntityKind, EntityName, KeyHash, Level, OsdMap};
+use cairn_types::{EntityKind, EntityName, Fenced, KeyHash, Level, OsdMap};
+use cairn_wire::ErrorCode;
 
 impl Command<OsdState> for CephCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
@@ -29,6 +30,24 @@ impl Command<OsdState> for CephCommand {
         }
         Ok(Reply::Done)
     }
+}
+
+/// Refuses to fence the owner of a lock that may be silent only because the protocol is off.
+pub(super) fn spare_waiting(draft: &mut Draft<'_>, who: &Fenced) -> Result<(), Refusal> {
+    let (state, map) = (&draft.base.services.osd, &draft.next.osd_map);
+    let Fenced::Session(session) = who else { return Ok(()) };
+    if map.ceph_since.is_some() || state.cephx_keys.is_empty() || map.blocklist.contains_key(who) {
+        return Ok(());
+    }
+    *draft.work += map.auth.len();
+    let owner =
+        map.auth.keys().find(|name| session.belongs_to(name) && !state.cephx_keys_of(name).is_empty());
+    let Some(owner) = owner else { return Ok(()) };
+    let why = format!(
+        "{owner} has the image, and may be waiting for `cairn ceph enable`; if it has ended, run \
+         `cairn osd blocklist add {who}`"
+    );
+    Err(Refusal::OfService { code: ErrorCode::BUSY, why })
 }
 
 /// Forgets the cephx keys whose certificates a request has revoked. So the limits on those bound these.

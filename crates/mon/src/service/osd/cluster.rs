@@ -1,5 +1,6 @@
 //! Cluster flags, full ratios, levels and the blocklist.
 
+use super::ceph::spare_waiting;
 use super::limits::{MAX_BLOCKLIST, MAX_BLOCKLIST_MS, MAX_FENCED_SESSIONS};
 use super::{Block, Command, Draft, OsdState, Refusal, Working};
 use crate::service::vms::fence::{is_fenced, vm_of};
@@ -40,12 +41,14 @@ impl Command<OsdState> for ClusterCommand {
                 // A client that breaks a lock gives the owner's address. An operator does not.
                 if addr.is_some() {
                     spare_vms(draft, who)?;
+                    spare_waiting(draft, who)?;
                 }
                 fence(draft, who, *addr, *for_ms)?;
             }
             ClusterCommand::BlockSilent(LockOwner { session, addr }) => {
                 let who = Fenced::Session(*session);
                 spare_vms(draft, &who)?;
+                spare_waiting(draft, &who)?;
                 // The sender can name any past session. It must not use up the entries that others need.
                 let blocks = &draft.next.blocks;
                 *draft.work += blocks.len();
