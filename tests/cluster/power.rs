@@ -99,6 +99,20 @@ fn without_min_size_writes_wait_until_an_osd_is_back() {
 }
 
 #[test]
+fn a_cluster_starts_without_its_destroyed_osd() {
+    let cluster = Cluster::new();
+    cluster.ok(&["up", "--detach", "--mons", "1", "--osds", "4", "--osd-size", "1GiB"]);
+    cluster.ok(&["osd", "out", "0"]);
+    cluster.wait_until_clean(SOON);
+    cluster.ok(&["dev", "stop", "osd.0"]);
+    cluster.wait_for("the OSD is down", SOON, |status| status["osd"]["up"] == 3);
+    cluster.ok(&["osd", "destroy", "0", "--yes"]);
+    cluster.ok(&["down"]);
+    cluster.ok(&["up", "--detach"]);
+    assert_eq!(cluster.json(&["status"])["osd"]["up"], 3);
+}
+
+#[test]
 fn a_destroyed_osd_is_replaced_and_filled_again() {
     let cluster = cluster();
     let mut served = Served::start(&cluster, "vms/disk");

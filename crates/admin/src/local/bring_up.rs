@@ -57,21 +57,21 @@ impl Daemons {
 pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::Result<()> {
     daemons.start(EntityKind::Mgr).await?;
     let layout = daemons.layout().clone();
-    let mut map = None;
+    let map = &session.mon.osd_map().await?;
     for name in layout.daemons()? {
         let Some(osd) = name.osd_id() else { continue };
         let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
         if let Err(error) = super::locate::before_start(&conf).await {
             eprintln!("{error:#}");
         }
-        if store::path_of(&conf)?.exists() {
-            continue;
-        }
-        let map = match &map {
-            Some(map) => map,
-            None => map.insert(session.mon.osd_map().await?),
-        };
         match store::look(&conf, osd, map)? {
+            Found::Store if map.osds.get(&osd).is_some_and(|info| info.is_destroyed()) => {
+                let (id, dir) = (osd.0, dir_option(layout.dir()));
+                eprintln!(
+                    "{osd} is not started because it was destroyed. `cairn osd create --id {id}{dir}` replaces it."
+                );
+                daemons.leave_out(name);
+            }
             Found::Store => {}
             Found::Nothing => store::make(&layout, &conf, map, osd, None, None).await?,
             Found::HalfMade => {
