@@ -4,7 +4,7 @@ use super::ceph_client;
 use super::prelude::*;
 use crate::document::ceph::CephStatus;
 use crate::local::DEFAULT_DIR;
-use cairn_conf::{ClientConf, stage_client};
+use cairn_conf::{ClientConf, CreateError, stage_client};
 use cairn_mon_api::AuthCommand;
 use cairn_mon_api::ceph::{CephCommand, Key};
 use cairn_net::Identity;
@@ -103,7 +103,14 @@ impl Target {
         let ceph = Some(CephStatus::read(admin.mon()).await?);
         let ceph = ceph.filter(|ceph| self.ceph || ceph.clients.contains(&name.to_string()));
         let credentials = credentials(&layout, name).await?;
-        let staging = stage_client(&dir, conf.fsid, conf.monitors.clone(), &credentials)?;
+        let staging = stage_client(&dir, conf.fsid, conf.monitors.clone(), &credentials).map_err(
+            |error| match error {
+                CreateError::NotEmpty { path } | CreateError::Exists { path } => {
+                    anyhow::anyhow!("{} already exists: name another directory with --out", path.display())
+                }
+                error => error.into(),
+            },
+        )?;
         let (own, key) = (Identity::try_from(&credentials)?.key(), Key(cairn_net::random_bytes()));
         ceph.iter().try_for_each(|ceph| ceph_client::write(&staging, &dir, ceph, name, &key))?;
         admin.change(Request::Auth(command(own))).await?;
