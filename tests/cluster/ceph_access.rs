@@ -3,6 +3,8 @@
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::soon;
 use std::fs::{read, read_to_string, write};
+use std::io::Write as _;
+use std::process::Stdio;
 
 const DENIED: &str = "Permission denied";
 const NOT_PERMITTED: &str = "Operation not permitted";
@@ -47,4 +49,33 @@ fn data_passes_in_crc_and_in_secure_mode() {
         rbd(reader, format!("export vms/{writer} {writer}"));
         assert!(read(cluster.path(writer)).unwrap() == data);
     }
+}
+
+#[test]
+fn no_command_changes_a_disk_under_a_librbd_that_writes_it() {
+    let cluster = ceph::cluster();
+    let client = CephClient::hypervisor(&cluster, "hv");
+    client.ok("rbd create vms/a --size 8");
+    client.ok("rbd snap create vms/a@s");
+    client.ok("rbd export-diff vms/a diff");
+    let mut command = client.command("qemu-io");
+    let mut qemu = command
+        .args(["-f", "raw", "-t", "none", &client.uri("vms/a")])
+        .stdin(Stdio::piped())
+        .spawn()
+        .unwrap();
+    writeln!(qemu.stdin.as_ref().unwrap(), "write -P 7 4M 4k").unwrap();
+    soon("it has the lock", || client.ok("rbd lock ls vms/a").contains("auto"));
+    std::thread::scope(|scope| {
+        for line in [
+            "image snap rollback vms/a@s --force",
+            "image resize vms/a --size 4MiB --allow-shrink --force",
+            "image import-diff diff vms/a",
+        ] {
+            scope.spawn(|| cluster.refused(&Vec::from_iter(line.split(' ')), "in use by session"));
+        }
+    });
+    assert!(qemu.wait().unwrap().success());
+    client.ok(&format!("qemu-io -f raw -c 'read -P 7 4M 4k' '{}'", client.uri("vms/a")));
+    cluster.ok(&["image", "snap", "rollback", "vms/a@s"]);
 }

@@ -13,9 +13,12 @@ use cairn_wire::ErrorCode;
 use cairn_wire::rbd::Trashed;
 use std::fmt;
 use std::net::IpAddr;
+use std::time::{Duration, Instant};
 
 /// Most dependants that a refusal names.
 const NAMED_MAX: usize = 8;
+/// Time in which a scheduled snapshot ends, and the watch of a crashed gateway.
+const WRITER_PATIENCE: Duration = Duration::from_secs(6);
 
 /// Something that breaks, or is lost, with an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -248,4 +251,24 @@ pub(crate) async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, I
         .into_iter()
         .filter(|client| matches!(client, Dependant::Reader(..)))
         .collect())
+}
+
+/// Fails if a client keeps writing an image. cairn's VMs and gateways would refuse to give up their lock, but Ceph's
+/// clients hand it over and later write on, whatever became of their disk.
+pub(crate) async fn spare_writer(what: &str, pool: &Pool, name: &str) -> anyhow::Result<()> {
+    if pool.client().mon().osd_map().await?.ceph_since.is_none() {
+        return Ok(());
+    }
+    let begun = Instant::now();
+    while let Some(writer) =
+        clients(pool, name).await?.into_iter().find(|one| matches!(one, Dependant::Writer(..)))
+    {
+        if begun.elapsed() > WRITER_PATIENCE {
+            bail!(
+                "cannot {what}: it is in use by {writer}; stop that client first, or wait 30 s if it has crashed"
+            );
+        }
+        tokio::time::sleep(WRITER_PATIENCE / 30).await;
+    }
+    Ok(())
 }

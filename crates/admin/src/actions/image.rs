@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::{Target, shared};
-use crate::dependants::{Dependant, readers, refuse};
+use crate::dependants::{Dependant, readers, refuse, spare_writer};
 use crate::name::ImageName;
 use crate::text::{Size, bytes};
 use cairn_client::image::{self, CreateOptions};
@@ -127,6 +127,9 @@ impl Action for Resize {
             let mut dependants: Vec<Dependant> = target.vms().into_iter().map(Dependant::Vm).collect();
             dependants.extend(readers(&target.pool, &name.image).await?);
             refuse(&format!("shrink image {name}"), &dependants)?;
+        }
+        if size < current {
+            spare_writer(&format!("shrink image {name}"), &target.pool, &name.image).await?;
         }
         shared(&target.pool, &name.image, async |image| {
             target.explain(image.resize(size, size < current).await).await

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, readers, refuse};
+use crate::dependants::{Dependant, readers, refuse, spare_writer};
 use crate::name::{ImageAt, SnapName};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
 use cairn_mon_api::schedules::snapshot_time;
@@ -221,6 +221,7 @@ impl Action for Rollback {
             }
             refuse(&format!("roll back image {image}"), &readers(&target.pool, &image.image).await?)?;
         }
+        spare_writer(&format!("roll back image {image}"), &target.pool, &image.image).await?;
         let progress = progress::bar("rolling back", "objects");
         admin.interruptible(image::rollback(&target.pool, &image.image, name, progress.counter())).await?;
         done(format!("Image {image} is as it was at snapshot {name}."), snap(&self.name))

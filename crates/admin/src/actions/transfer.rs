@@ -2,6 +2,7 @@
 
 use super::image::{SizedImage, sized};
 use super::prelude::*;
+use crate::dependants::spare_writer;
 use crate::name::ImageName;
 use crate::progress::Progress;
 use cairn_client::image::{self, CreateOptions, DiffHeader, Image, LockPolicy, OpenMode, check_diff};
@@ -173,6 +174,7 @@ impl Action for ImportDiff {
         let (name, progress) = (&self.name, progress::bar("importing", "bytes"));
         let input = admin.interruptible(open_diff(&self.file, &progress)).await?;
         let pool = admin.pool(&name.pool).await?;
+        spare_writer(&format!("change image {name}"), &pool, &name.image).await?;
         let image = Image::open(&pool, &name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
         let imported =
             admin.interruptible(image::import_diff(&image, input, &|done| progress.set_position(done))).await;
