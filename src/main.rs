@@ -113,6 +113,9 @@ enum Command {
     /// Serve images as network block devices
     #[command(subcommand)]
     Nbd(cmd::nbd::Command),
+    /// Serve images to QEMU through shared memory
+    #[command(subcommand)]
+    Vhost(cmd::vhost::Command),
     /// Measure the performance of a cluster
     #[command(subcommand)]
     Bench(cmd::bench::Command),
@@ -165,6 +168,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Group(command) => cmd::done(cmd::user::run_group(&context, command)),
         Command::Token(command) => cmd::done(cmd::user::run_token(&context, command)),
         Command::Object(command) => cmd::object::run(&context, command),
+        Command::Vhost(command) => cmd::vhost::run(&context, command),
         Command::Nbd(command) => cmd::nbd::run(&context, command),
         Command::Bench(command) => cmd::bench::run(&context, command),
         Command::Crush(command) => cmd::crush::run(command),

@@ -17,7 +17,7 @@ const EXCEPTIONS: [(&[&str], &str); 7] = [
         "they run while this machine has no monitors to ask",
     ),
     (&["node invite", "auth replace-authority"], "they change only the authority's files"),
-    (&["ui", "nbd", "vm console"], "they serve or connect until they are stopped"),
+    (&["ui", "nbd", "vhost", "vm console"], "they serve or connect until they are stopped"),
     (&["object", "bench"], "they are clients that read and write data"),
     (&["upgrade"], "it restarts the processes that serve the API"),
 ];

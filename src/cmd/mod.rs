@@ -12,6 +12,7 @@ pub mod daemon;
 pub mod dev;
 pub mod df;
 pub mod down;
+mod gateway;
 pub mod generate;
 pub mod ha;
 pub mod health;
@@ -36,6 +37,7 @@ pub mod up;
 pub mod upgrade;
 pub mod user;
 pub mod versions;
+pub mod vhost;
 pub mod vm;
 pub mod watch;
 

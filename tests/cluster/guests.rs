@@ -1,4 +1,4 @@
-//! A guest writes to a disk and is killed. A second guest finds all the data that the first one had synced.
+//! Guests of a plain QEMU on the disk of a gateway.
 
 use crate::harness::guest::Guest;
 use crate::harness::served::Served;
@@ -49,4 +49,51 @@ fn a_second_guest_finds_what_the_first_one_synced_before_it_was_killed() {
     cluster.ok(&["image", "export", "vms/guest", copy]);
     let checked = tools::succeed("e2fsck", &["-f", "-n", copy]);
     assert!(!checked.contains("WARNING"), "{checked}");
+}
+
+/// Writes and checks through both queues until its disk grows. Then discards the second MiB.
+const BUSY: &str = "
+cd /sys/block/vda; say disk $(ls mq) $(cat ro queue/physical_block_size queue/write_cache serial)
+for n in 0 1 2 3; do
+  (while [ $(cat size) = 8192 ]; do
+    dd if=/dev/urandom of=/tmp/$n bs=1M count=1; on=\"taskset $((n % 2 + 1))\"
+    $on dd if=/tmp/$n of=/dev/vda bs=64k seek=$((n * 16)) oflag=direct conv=notrunc || say failed
+    $on dd if=/dev/vda bs=64k skip=$((n * 16)) count=16 iflag=direct | cmp - /tmp/$n || say failed
+    say checked
+  done) 2>/dev/null &
+done; wait
+blkdiscard -o 1048576 -l 1048576 /dev/vda || say failed
+dd if=/dev/zero of=/tmp/1 bs=1M count=1
+say sum $(cat /tmp/0 /tmp/1 /tmp/2 /tmp/3 /tmp/1 | md5sum)
+";
+
+#[test]
+#[ignore = "boots a guest three times"]
+fn a_guest_with_vhost_outlasts_its_gateway() {
+    let cluster = Cluster::up("2GiB");
+    cluster.ok(&["image", "create", "vms/guest", "--size", "4MiB"]);
+    let mut served = Served::by_vhost(&cluster, "vms/guest");
+    let mut guest = Guest::by_vhost(&cluster, &served.socket, BUSY);
+    assert_eq!(guest.says("disk"), "0 1 0 4096 write through seven");
+    for is_killed in [true, false] {
+        // More lines than the guest can say without its disk.
+        (0..12).for_each(|_| drop(guest.says("checked")));
+        if is_killed {
+            served.kill()
+        } else {
+            assert!(served.stop().success())
+        }
+        assert_eq!(served.socket.exists(), is_killed);
+        served = Served::by_vhost(&cluster, "vms/guest");
+    }
+    cluster.ok(&["image", "resize", "vms/guest", "--size", "5MiB"]);
+    let sum = guest.says("sum");
+    guest.wait();
+
+    let reader = "say found $(cat /sys/block/vda/ro) $(md5sum </dev/vda)";
+    assert_eq!(Guest::by_vhost(&cluster, &served.socket, reader).says("found"), format!("0 {sum}"));
+    cluster.ok(&["image", "snap", "create", "vms/guest@one"]);
+    assert!(served.stop().success());
+    let served = Served::by_vhost(&cluster, "vms/guest@one");
+    assert_eq!(Guest::by_vhost(&cluster, &served.socket, reader).says("found"), format!("1 {sum}"));
 }

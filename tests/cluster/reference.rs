@@ -115,6 +115,7 @@ const COMMANDS: &str = "
     image demote vms/third
     image promote --force vms/third
     nbd serve vms/disk --socket disk.sock
+    vhost serve vms/disk --socket disk.sock
     image import disk.raw vms/copy
     image export vms/copy copy.raw
     image rm vms/copy
@@ -297,7 +298,7 @@ fn every_command_of_the_reference_runs_and_prints_what_it_says() {
     for line in COMMANDS.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let line = &line.replace("TOKEN", &token);
         let words: Vec<&str> = line.split(' ').collect();
-        let json = if line.starts_with("nbd serve") || line == "node run" {
+        let json = if words.get(1) == Some(&"serve") || line == "node run" {
             first_document(cluster.command(&[&words[..], &["--format", "json"]].concat()))
         } else if line.starts_with("osd destroy") {
             // The monitors notice only after a while that the process has ended.

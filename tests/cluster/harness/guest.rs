@@ -43,6 +43,19 @@ pub struct Guest {
 impl Guest {
     /// Starts a guest with this disk as `/dev/vda`. The guest runs a shell script and powers off.
     pub fn start(cluster: &Cluster, disk: &str, script: &str) -> Self {
+        Guest::with(cluster, &["-drive", &format!("file={disk},format=raw,if=virtio,cache=none")], script)
+    }
+
+    /// The same with two processors and a disk of `cairn vhost serve`.
+    pub fn by_vhost(cluster: &Cluster, socket: &Path, script: &str) -> Self {
+        let socket = format!("socket,id=disk,path={},reconnect=1", socket.display());
+        let memory =
+            ["-object", "memory-backend-memfd,id=ram,size=256M,share=on", "-machine", "memory-backend=ram"];
+        let disk = ["-chardev", &socket, "-device", "vhost-user-blk-pci,chardev=disk", "-smp", "2"];
+        Guest::with(cluster, &[&memory[..], &disk].concat(), script)
+    }
+
+    fn with(cluster: &Cluster, hardware: &[&str], script: &str) -> Self {
         let initramfs = cluster.path("initramfs");
         let kernel = write_system(&initramfs, script);
         let mut command = Command::new("qemu-system-x86_64");
@@ -53,8 +66,7 @@ impl Guest {
             .arg(&kernel)
             .arg("-initrd")
             .arg(&initramfs)
-            .arg("-drive")
-            .arg(format!("file={disk},format=raw,if=virtio,cache=none"))
+            .args(hardware)
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
         let mut qemu = command.spawn().unwrap_or_else(|error| {

@@ -1,4 +1,4 @@
-//! An image served by `cairn nbd serve`, which runs next to a hypervisor and is no daemon of the cluster.
+//! An image served by a gateway, which runs next to a hypervisor and is no daemon of the cluster.
 
 use super::hosts::Host;
 use super::{Cluster, SOON};
@@ -26,8 +26,16 @@ impl Served {
     #[track_caller]
     pub fn start_as(cluster: &Cluster, conf: &str, image: &str) -> Self {
         let socket = cluster.path(&format!("{}.sock", image.replace('/', ".")));
-        Served::spawn(socket, |arguments| {
+        Served::spawn(socket, "uri", |arguments| {
             cluster.command(&[&["nbd", "serve", image, "--conf", conf], arguments].concat())
+        })
+    }
+
+    /// Serves an image by vhost-user-blk, with the serial number `seven`.
+    #[track_caller]
+    pub fn by_vhost(cluster: &Cluster, image: &str) -> Self {
+        Served::spawn(cluster.path("vhost.sock"), "socket", |arguments| {
+            cluster.command(&[&["vhost", "serve", image, "--serial", "seven"], arguments].concat())
         })
     }
 
@@ -35,17 +43,19 @@ impl Served {
     #[track_caller]
     pub fn on(host: &Host, image: &str) -> Self {
         let socket = host.path(&format!("{}.sock", image.replace('/', ".")));
-        Served::spawn(socket, |arguments| host.command(&[&["nbd", "serve", image], arguments].concat()))
+        Served::spawn(socket, "uri", |arguments| {
+            host.command(&[&["nbd", "serve", image], arguments].concat())
+        })
     }
 
     #[track_caller]
-    fn spawn(socket: PathBuf, command: impl Fn(&[&str]) -> Command) -> Self {
+    fn spawn(socket: PathBuf, key: &str, command: impl Fn(&[&str]) -> Command) -> Self {
         let arguments = ["--format", "json", "--socket", socket.to_str().unwrap()];
         let mut child = command(&arguments).stdout(Stdio::piped()).spawn().unwrap();
         let mut line = String::new();
         let mut printed = BufReader::new(child.stdout.take().unwrap());
         while !line.ends_with("}\n") && printed.read_line(&mut line).unwrap() > 0 {}
-        assert!(line.contains("\"uri\""), "`cairn nbd serve` ended: {:?}", child.wait());
+        assert!(line.contains(&format!("\"{key}\"")), "the gateway ended: {:?}", child.wait());
         Served { child, socket }
     }
 
@@ -69,7 +79,7 @@ impl Served {
             if let Some(status) = self.child.try_wait().unwrap() {
                 return status;
             }
-            assert!(Instant::now() < until, "`cairn nbd serve` does not stop");
+            assert!(Instant::now() < until, "the gateway does not stop");
             sleep(Duration::from_millis(20));
         }
     }

@@ -77,7 +77,7 @@ pub trait Admission: Send + Sync {
 pub struct Listener(pub(crate) Kind);
 
 pub(crate) enum Kind {
-    Unix { listener: UnixListener, file: SocketFile },
+    Unix(UnixSocket),
     Tcp { listener: TcpListener, tls: Tls },
 }
 
@@ -87,10 +87,16 @@ pub(crate) enum Incoming {
     Tcp(TcpStream, SocketAddr),
 }
 
-impl Listener {
+/// A listening unix socket. Dropping it removes its file.
+pub struct UnixSocket {
+    listener: UnixListener,
+    file: SocketFile,
+}
+
+impl UnixSocket {
     /// Listens on a unix socket that only the current user can open. Replaces a socket file if no process
     /// listens on it any more. Must be called within a tokio runtime.
-    pub fn unix(path: &Path) -> Result<Self, BindError> {
+    pub fn bind(path: &Path) -> Result<Self, BindError> {
         let owned = || path.to_path_buf();
         let fail = |source| BindError::Unix { path: path.to_path_buf(), source };
         let len = path.as_os_str().len();
@@ -127,7 +133,19 @@ impl Listener {
         socket.listen(BACKLOG).map_err(fail)?;
         socket.set_nonblocking(true).map_err(fail)?;
         let listener = UnixListener::from_std(socket.into()).map_err(fail)?;
-        Ok(Listener(Kind::Unix { listener, file }))
+        Ok(UnixSocket { listener, file })
+    }
+
+    /// Waits for the next client.
+    pub async fn accept(&self) -> io::Result<UnixStream> {
+        Ok(self.listener.accept().await?.0)
+    }
+}
+
+impl Listener {
+    /// Listens on a unix socket, as [`UnixSocket::bind`] does.
+    pub fn unix(path: &Path) -> Result<Self, BindError> {
+        Ok(Listener(Kind::Unix(UnixSocket::bind(path)?)))
     }
 
     /// Listens on a TCP port. Clients must use TLS 1.3 with a certificate of the cluster that matches
@@ -163,14 +181,14 @@ impl Listener {
     /// TCP address of the listener, including a port chosen by the system. `None` for a unix socket.
     pub fn local_addr(&self) -> Option<SocketAddr> {
         match &self.0 {
-            Kind::Unix { .. } => None,
+            Kind::Unix(_) => None,
             Kind::Tcp { listener, .. } => listener.local_addr().ok(),
         }
     }
 
     pub(crate) async fn accept(&self) -> io::Result<Incoming> {
         match &self.0 {
-            Kind::Unix { listener, .. } => Ok(Incoming::Unix(listener.accept().await?.0)),
+            Kind::Unix(socket) => Ok(Incoming::Unix(socket.accept().await?)),
             Kind::Tcp { listener, .. } => {
                 let (stream, addr) = listener.accept().await?;
                 // Replies are already batched, so no write should wait for an acknowledgement.
@@ -183,15 +201,15 @@ impl Listener {
 
     pub(crate) fn tls(&self) -> Option<Tls> {
         match &self.0 {
-            Kind::Unix { .. } => None,
+            Kind::Unix(_) => None,
             Kind::Tcp { tls, .. } => Some(tls.clone()),
         }
     }
 
     /// Removes the socket file, so that clients do not wait for a server that is stopping.
     pub(crate) fn retire(&self) {
-        if let Kind::Unix { file, .. } = &self.0 {
-            file.remove();
+        if let Kind::Unix(socket) = &self.0 {
+            socket.file.remove();
         }
     }
 }

@@ -13,5 +13,5 @@ pub mod proto;
 pub mod server;
 pub mod transmit;
 
-pub use listen::{Admission, BindError, Listener};
+pub use listen::{Admission, BindError, Listener, UnixSocket};
 pub use server::{Export, Server, ServerError};
