@@ -2,8 +2,9 @@
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Neighbour};
-use crate::harness::vm::{processes, terminal, why};
+use crate::harness::vm::{processes, terminal, transport, why};
 use crate::harness::{SOON, soon};
+use crate::vm_host::{becomes, sh};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::BTreeSet;
@@ -15,16 +16,24 @@ use std::time::{Duration, Instant};
 
 /// Writes numbers all over the last MiB of its disk, and reads each of them back. It never begins anew
 /// without another `boot`.
+///
+/// Meanwhile its page cache has a fresh copy of the first MiB, which it checks afterwards. Only the disk writes these pages,
+/// so they are stale after a migration whose dirty log lacks them.
 const GUEST: &str = "
 ip address add 10.99.0.2/24 dev eth0; ip link set eth0 up
 cat /dev/console >/dev/null &
 boot=$(cat /proc/sys/kernel/random/boot_id); number=0
+head -c 1048576 /dev/urandom >/tmp/noise; dd if=/tmp/noise of=/dev/vda bs=1M conv=fsync 2>/dev/null
+sum=$(md5sum </tmp/noise); exec 3</dev/vda
 while true; do
+  echo 1 > /proc/sys/vm/drop_caches
+  dd if=/dev/vda of=/dev/null bs=64k count=16 2>/dev/null
   number=$((number+1)); at=$(($(cat /sys/block/vda/size) - 1 - number % 2000))
   printf '%-512s' $number | dd of=/dev/vda bs=512 seek=$at count=1 conv=fsync,notrunc 2>/dev/null
-  echo 1 > /proc/sys/vm/drop_caches
-  found=$(dd if=/dev/vda bs=512 skip=$at count=1 2>/dev/null | tr -d ' ')
-  if [ \"$found\" = $number ]; then say synced $boot $number; else say wrong $number $found; fi
+  found=$(dd if=/dev/vda bs=512 skip=$at count=1 iflag=direct 2>/dev/null | tr -d ' ')
+  cached=$(dd if=/dev/vda bs=64k count=16 2>/dev/null | md5sum)
+  until [ \"$found $cached\" = \"$number $sum\" ]; do say wrong $found $cached for $number $sum; sleep 1; done
+  say synced $boot $number
 done
 ";
 const ADDRESS: &str = "10.99.0.2";
@@ -118,28 +127,47 @@ fn is_alone(all: &[Host], by: &Host) {
 
 /// Creates a VM with the guest.
 pub fn create(all: &[Host]) {
+    create_with(all, &[]);
+}
+
+fn create_with(all: &[Host], options: &[&str]) {
     let initramfs = all[0].path("initramfs");
     let kernel = write_system(&initramfs, GUEST);
-    let small = ["vm", "create", "web", "--disk", "1MiB", "--memory", "128MiB", "--cpus", "1"];
+    let small = ["vm", "create", "web", "--disk", "2MiB", "--memory", "128MiB", "--cpus", "1"];
     let files = ["--kernel", kernel.to_str().unwrap(), "--initrd", initramfs.to_str().unwrap()];
-    let rest = ["--net", "bridge=br0", "--append", "console=ttyS0 panic=-1 quiet tsc=unstable"];
-    all[0].ok(&[&small[..], &files, &rest].concat());
+    let rest =
+        ["--net", "bridge=br0", "--append", "console=ttyS0 panic=-1 quiet tsc=unstable init_on_alloc=0"];
+    all[0].ok(&[&small[..], &files, &rest, options].concat());
 }
 
 #[test]
 fn a_running_vm_moves_there_and_back() {
+    moves_there_and_back(&[], "vhost-user");
+}
+
+#[test]
+#[ignore = "takes two minutes"]
+fn a_running_vm_moves_with_nbd() {
+    moves_there_and_back(&["--disk-transport", "nbd"], "nbd");
+}
+
+fn moves_there_and_back(options: &[&str], expected_transport: &str) {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());
-    create(all);
+    create_with(all, options);
     let (first, boot, mut number) = next(all, &all[0]);
 
     soon("the guest answers", || neighbour.reaches(ADDRESS));
     let pings = Pings::start(&neighbour);
     let mut from = first;
-    for (to, mib) in [(None, 2), (Some(first), 3)] {
+    for (to, mib) in [(None, 3), (Some(first), 4)] {
         from.ok(&["image", "resize", "vms/web", "--size", &format!("{mib}MiB")]);
         soon("the guest writes to the new part of its disk", || {
-            from.ok(&["image", "export", "vms/web", "-"]).bytes().skip((mib - 1) << 20).any(|byte| byte != 0)
+            from.run(&["image", "export", "vms/web", "-"])
+                .stdout
+                .into_iter()
+                .skip((mib - 1) << 20)
+                .any(|byte| byte != 0)
         });
         let mut command = vec!["vm", "migrate", "web", "--format", "json"];
         if let Some(to) = to {
@@ -156,6 +184,7 @@ fn a_running_vm_moves_there_and_back() {
         );
         soon("the guest answers", || neighbour.reaches(ADDRESS));
         is_alone(all, first);
+        assert_eq!(transport(host), expected_transport);
         (from, number) = (host, later);
     }
     assert_eq!(from.name, first.name);
@@ -192,6 +221,33 @@ fn a_running_vm_moves_there_and_back() {
             assert!(goes_on && host.name == from.name, "{step}: {:?}", why(first, "web"));
         }
     }
+}
+
+#[test]
+#[ignore = "takes a minute"]
+fn a_guest_with_vhost_migrates_and_stops_while_its_pool_is_full() {
+    let hosts = Hosts::with_cluster(3, "1GiB");
+    let (all, _neighbour) = (hosts.all(), hosts.connect_guests());
+    create(all);
+    let (first, boot, number) = next(all, &all[0]);
+    let fill = || {
+        sh(first, "cairn pool set vms quota_bytes 1MiB");
+        becomes(first, "out-of-space");
+    };
+    fill();
+    for _ in ["there", "back"] {
+        let from = vm(first)["node"].clone();
+        first.ok(&["vm", "migrate", "web"]);
+        is_alone(all, first);
+        assert_ne!(vm(first)["node"], from);
+        becomes(first, "out-of-space");
+    }
+    sh(first, "cairn pool set vms quota_bytes 1GiB");
+    let (_, same, later) = next(all, first);
+    assert!(same == boot && later > number);
+    fill();
+    first.ok(&["vm", "stop", "web"]);
+    soon("QEMU has ended", || with_qemu(all).is_empty());
 }
 
 /// Moves of the benchmark.

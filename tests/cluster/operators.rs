@@ -348,7 +348,7 @@ fn what_was_not_removed_reads_right_and_every_vm_starts() {
 #[test]
 fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
     let (operator, none) = (Operator::new(), || json!({}));
-    let vm = json!({"pool": "p", "disk": "1.5 MB", "iso": "p/web.iso", "memory": "1Gi", "cpu": "host", "panic_device": "off", "machine_type": "pc-q35-7.1", "uefi": true, "no_start": true});
+    let vm = json!({"pool": "p", "disk": "1.5 MB", "iso": "p/web.iso", "memory": "1Gi", "cpu": "host", "panic_device": "off", "disk_transport": "nbd", "physical_block": "512B", "vhost_net": "off", "machine_type": "pc-q35-7.1", "uefi": true, "no_start": true});
     // Each with a part of its refusal.
     let story = [
         (request("pool create", "p", json!({"size": "1", "pg_num": "2"})), ""),

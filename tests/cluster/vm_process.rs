@@ -3,7 +3,7 @@
 
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Hosts, Neighbour};
-use crate::harness::vm::{boot, console, processes, signal, why};
+use crate::harness::vm::{boot, console, processes, signal, transport, why};
 use crate::harness::{cd, is_clean, soon};
 use std::time::{Duration, Instant};
 
@@ -49,6 +49,7 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     soon("the guest runs", || host.json(&["vm", "show", "web"])["state"] == "started");
     let lines = console(host, "web");
     let first = boot(&lines);
+    assert_eq!(transport(host), "vhost-user");
     soon("the guest answers", || neighbour.reaches(ADDRESS));
 
     // The agent is killed, and the next one finds the VM.

@@ -2,7 +2,7 @@
 
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::soon;
-use crate::harness::vm::{boot, console, signal};
+use crate::harness::vm::{boot, console, signal, transport};
 use crate::vm_host::{becomes, create, health_forgets, one_machine, sh, shown};
 
 const BLANK: &str = "cairn vm create web --disk 1MiB --memory 128MiB --cpus 1";
@@ -14,10 +14,20 @@ fn explains(host: &Host, cause: &str) {
 
 #[test]
 fn a_guest_is_shown_as_paused_or_out_of_space() {
+    is_paused_or_out_of_space("vhost-user");
+}
+
+#[test]
+fn a_guest_with_nbd_is_shown_as_paused_or_out_of_space() {
+    is_paused_or_out_of_space("nbd");
+}
+
+fn is_paused_or_out_of_space(chosen: &str) {
     let hosts = one_machine();
     let host = &hosts.all()[0];
     let writer = "while dd if=/dev/urandom of=/dev/vda count=1 conv=fsync 2>/dev/null; do say boot once; sleep 0.2; done";
-    create(host, "--net none", writer);
+    create(host, &format!("--net none --disk-transport {chosen}"), writer);
+    assert_eq!(transport(host), chosen);
     host.ok(&["vm", "pause", "web"]);
     becomes(host, "paused");
     assert_eq!(shown(host)["state"], "started");
@@ -27,6 +37,13 @@ fn a_guest_is_shown_as_paused_or_out_of_space() {
     sh(host, "cairn pool set vms quota_bytes 1MiB");
     becomes(host, "out-of-space");
     host.wait_for_health("VM_HALTED");
+    if transport(host) == "vhost-user" {
+        // QEMU stops the queues for this, with the held write in one of them.
+        host.ok(&["vm", "pause", "web"]);
+        becomes(host, "paused");
+        host.ok(&["vm", "resume", "web"]);
+        becomes(host, "out-of-space");
+    }
     let lines = console(host, "web");
     sh(host, "cairn pool set vms quota_bytes 1GiB");
     becomes(host, "running");
@@ -91,6 +108,29 @@ fn a_paused_guest_migrates_and_loses_its_machine() {
     becomes(others[0], "machine-lost");
     others[0].wait_for_health("VM_HALTED");
     others[0].refused(&["vm", "start", "web"], "does not run");
+}
+
+#[test]
+#[ignore = "boots a guest three times"]
+fn a_guest_sees_the_same_disk_with_vhost_and_nbd() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let guest = "cd /sys/block/vda; while sleep 1; do say boot $(cat queue/*al_block_size serial); done";
+    create(host, "--net user", guest);
+    let sees = || format!("{} {}", boot(&console(host, "web")), transport(host));
+    assert_eq!(sees(), "512 4096 disk0 vhost-user");
+    for (options, seen) in
+        [("nbd", "512 4096 disk0 nbd"), ("vhost-user --physical-block 512B", "512 512 disk0 vhost-user")]
+    {
+        sh(
+            host,
+            &format!(
+                "cairn vm set web --disk-transport {options} && cairn vm stop web && cairn vm start web"
+            ),
+        );
+        assert_eq!(sees(), seen);
+        assert_eq!(shown(host)["disk_transport"], transport(host));
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use crate::harness::guest::write_system;
 use crate::harness::hosts::{Host, Hosts, Network};
 use crate::harness::transcript::{self, words, writes};
-use crate::harness::vm::{console, processes, signal, why};
+use crate::harness::vm::{console, processes, signal, transport, why};
 use crate::harness::{SOON, is_clean, report_time, soon, tools};
 use serde_json::Value;
 use std::sync::mpsc::Receiver;
@@ -114,6 +114,7 @@ impl Failover<'_> {
         let lines = console(host, "web");
         let found = next(&lines, "found");
         assert!(found >= written, "the guest had written {written}, and its disk has {found}");
+        assert_eq!(transport(host), "vhost-user");
         (host, lines, took)
     }
 

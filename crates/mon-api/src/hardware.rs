@@ -71,6 +71,35 @@ pub struct Hardware {
     /// It has a pvpanic device, through which its kernel reports a panic.
     #[serde(default, with = "Since::<2>")]
     pub has_panic_device: bool,
+    /// How its disks are attached. CDs and UEFI variables always use NBD.
+    #[serde(default, with = "Since::<2>")]
+    pub disk_transport: DiskTransport,
+    /// Its disks report physical blocks of 4 KiB instead of 512 bytes. Logical blocks always have 512.
+    #[serde(default, with = "Since::<2>")]
+    pub has_4k_blocks: bool,
+    /// Its bridged network cards use vhost-net on machines that have it.
+    #[serde(default, with = "Since::<2>")]
+    pub has_vhost_net: bool,
+}
+
+/// The way of a guest's disk requests to the process of its VM.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum DiskTransport {
+    /// Through QEMU's block layer and a socket.
+    #[default]
+    Nbd,
+    /// Through shared memory, by vhost-user-blk.
+    VhostUser,
+}
+
+impl DiskTransport {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            DiskTransport::Nbd => "nbd",
+            DiskTransport::VhostUser => "vhost-user",
+        }
+    }
 }
 
 impl Hardware {
@@ -87,6 +116,9 @@ impl Hardware {
             nets: Vec::new(),
             kernel: None,
             has_panic_device: false,
+            disk_transport: DiskTransport::Nbd,
+            has_4k_blocks: false,
+            has_vhost_net: false,
         }
     }
 
@@ -173,6 +205,11 @@ impl Hardware {
         self.nets.iter().filter_map(bridge).collect()
     }
 
+    /// Size of the physical blocks that its disks report.
+    pub fn physical_block_bytes(&self) -> u32 {
+        if self.has_4k_blocks { 4096 } else { 512 }
+    }
+
     /// Memory that the VM takes on its machine, in MiB.
     pub fn total_memory_mib(&self) -> u64 {
         self.memory_mib + PROCESS_MIB
@@ -196,7 +233,10 @@ impl VmPatch {
                 )*
             };
         }
-        merge!(0: Hardware { cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device } except { uuid });
+        merge!(0: Hardware {
+            cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
+            has_4k_blocks, has_vhost_net
+        } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });
         Ok(now)

@@ -3,18 +3,21 @@
 mod patient;
 
 use crate::error::StartError;
-use crate::qemu::command::{DISKS, INITRD, KERNEL, NVRAM, UEFI_VARIABLES, VARIABLES, disk_name};
+use crate::qemu::command::{
+    DISKS, INITRD, KERNEL, NVRAM, QUEUE_LEN, UEFI_VARIABLES, VARIABLES, disk_name, is_vhost,
+};
 use crate::qemu::growth::show_size;
 use crate::qemu::qmp::Qmp;
 use crate::run_dir::RunDir;
 use bytes::Bytes;
 use cairn_client::image::{Image, ImageError, LockPolicy, OpenMode, Piece};
 use cairn_client::{Client, ObjectIo, Pool};
-use cairn_gateway::nbd::{Export, Listener, Server};
+use cairn_gateway::nbd::{Export, Listener, Server, UnixSocket};
 use cairn_gateway::{Gated, ImageDevice, Valve};
 use cairn_ha::Halt;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{DiskKind, Firmware, ImageId};
+use cairn_vhost::Hold;
 use futures_util::future::{FutureExt, join_all, try_join_all};
 use patient::Patient;
 use std::io::Write;
@@ -91,6 +94,8 @@ pub struct Disks {
     /// The right to write to them.
     pub writing: Writing,
     halt: watch::Receiver<Option<Halt>>,
+    /// One for each disk with vhost-user.
+    holds: Vec<watch::Receiver<Option<Hold>>>,
     stop: oneshot::Sender<()>,
     server: JoinHandle<()>,
 }
@@ -104,19 +109,25 @@ impl Disks {
         run: &RunDir,
         is_running: bool,
     ) -> Result<Disks, StartError> {
-        let mut served: Vec<(String, &ImageId, bool)> = Vec::new();
+        let mut served: Vec<(String, &ImageId, bool, bool)> = Vec::new();
         for (index, disk) in hardware.disks.iter().enumerate() {
-            served.push((disk_name(index), &disk.image, disk.kind != DiskKind::Disk));
+            served.push((
+                disk_name(index),
+                &disk.image,
+                disk.kind != DiskKind::Disk,
+                is_vhost(hardware, disk.kind),
+            ));
         }
         if let Firmware::Uefi { variables } = &hardware.firmware {
-            served.push((VARIABLES.to_owned(), variables, false));
+            served.push((VARIABLES.to_owned(), variables, false, false));
         }
         let (mut exports, mut images, mut growable) = (Vec::new(), Vec::new(), Vec::new());
         let valve = Valve::default();
         let (halts, halt) = watch::channel(None);
         let (stop, stopped) = oneshot::channel::<()>();
         let (stopped, mut servers) = (async { drop(stopped.await) }.boxed().shared(), Vec::new());
-        for (name, image, is_read_only) in served {
+        let mut holds = Vec::new();
+        for (name, image, is_read_only, is_vhost) in served {
             let mode = match is_read_only {
                 true => OpenMode::ReadOnly,
                 false => OpenMode::ReadWrite(LockPolicy::Keep),
@@ -131,7 +142,8 @@ impl Disks {
             if name == VARIABLES && !is_running {
                 fill_variables(&opened).await?;
             }
-            if !is_read_only && name != VARIABLES {
+            // The server for vhost-user tells the guest itself.
+            if !is_read_only && name != VARIABLES && !is_vhost {
                 let shown = AtomicU64::new(if is_running { 0 } else { opened.size() });
                 growable.push(Arc::new(GrowableDisk { name: name.clone(), image: opened.clone(), shown }));
             }
@@ -141,6 +153,11 @@ impl Disks {
                 let device = Arc::new(Patient { device, halt: halts.clone() });
                 let server = Server::new(vec![Export { name, description, device }])?;
                 servers.push(server.run(Listener::unix(&run.file(NVRAM))?, stopped.clone()).boxed());
+            } else if is_vhost {
+                let socket = UnixSocket::bind(&run.file(&name))?;
+                let server = cairn_vhost::Server::new(device, vhost_options(name, hardware));
+                holds.push(server.holds());
+                servers.push(server.spawn(socket, stopped.clone().boxed()).map(drop).boxed());
             } else {
                 exports.push(Export { name, description, device: Arc::new(device) });
             }
@@ -160,12 +177,28 @@ impl Disks {
             valve.open();
         }
         let writable = images.iter().filter(|image| !image.is_read_only()).cloned().collect();
-        Ok(Disks { growable, images, writing: Writing { images: writable, valve }, halt, stop, server })
+        Ok(Disks {
+            growable,
+            images,
+            writing: Writing { images: writable, valve },
+            halt,
+            holds,
+            stop,
+            server,
+        })
     }
 
     /// Why a write of UEFI variables waits. QEMU does nothing else meanwhile.
     pub fn halt(&self) -> Option<Halt> {
         *self.halt.borrow()
+    }
+
+    /// Why requests to a disk with vhost-user wait. QEMU knows nothing of it, and can pause or send the guest.
+    pub fn hold(&self) -> Option<Halt> {
+        self.holds.iter().find_map(|hold| *hold.borrow()).map(|hold| match hold {
+            Hold::NoSpace => Halt::OutOfSpace,
+            Hold::Failed => Halt::DiskError,
+        })
     }
 
     /// Starts a task that tells the guest of a disk that has grown, if there is one.
@@ -200,6 +233,17 @@ impl Disks {
         if timeout(CLOSE_TIMEOUT, close).await.is_err() {
             tracing::warn!("the cluster does not answer, so the disks stay locked until it has recovered");
         }
+    }
+}
+
+/// The same behaviour as QEMU's command line gives to a disk with NBD.
+fn vhost_options(serial: String, hardware: &Hardware) -> cairn_vhost::Options {
+    cairn_vhost::Options {
+        serial,
+        physical_block_bytes: hardware.physical_block_bytes(),
+        queue_len: QUEUE_LEN,
+        holds_failures: true,
+        detects_zeroes: true,
     }
 }
 

@@ -23,7 +23,7 @@ use cairn_conf::Held;
 use cairn_core::Core;
 use cairn_ha::guard::{Effect, Event, Guard};
 use cairn_ha::{End, Guest, Halt, Note};
-use cairn_mon_api::hardware::Firmware;
+use cairn_mon_api::hardware::{DiskTransport, Firmware};
 use cairn_types::HostName;
 use moves::{Arrival, Departure};
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};
@@ -92,7 +92,12 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "0") {
         tracing::info!(%error, "the kernel may end storage daemons first when memory runs out");
     }
-    let start = run.start()?;
+    let mut start = run.start()?;
+    if Accelerator::select().is_fallback() {
+        // The emulator does not notice if another process overwrites code that it has translated. A guest that
+        // migrates takes this choice along.
+        start.hardware.disk_transport = DiskTransport::Nbd;
+    }
     let node = options.identity.name().id().parse().map_err(io::Error::other)?;
     let mut host = Host::listen(&run)?;
     let (inputs, mut received) = mpsc::unbounded_channel();

@@ -49,7 +49,8 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     })?;
     let spec = &vm.spec;
     let cpu = hardware.cpu.name();
-    let panic_device = if hardware.has_panic_device { "on" } else { "off" };
+    let [panic_device, vhost_net] =
+        [hardware.has_panic_device, hardware.has_vhost_net].map(|is_on| if is_on { "on" } else { "off" });
     let disks: Vec<(String, &str)> = hardware
         .disks
         .iter()
@@ -64,6 +65,9 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
             "cpus": hardware.cpus,
             "cpu": cpu,
             "panic_device": panic_device,
+            "disk_transport": hardware.disk_transport.name(),
+            "physical_block_bytes": hardware.physical_block_bytes(),
+            "vhost_net": vhost_net,
             "memory_bytes": hardware.memory_mib << 20,
             "machine": hardware.machine.to_string(),
             "disks": disks.iter().map(|(image, kind)| json!({"image": image, "kind": kind})).collect::<Vec<_>>(),
@@ -89,6 +93,9 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("panic device", panic_device.to_owned()),
         ("memory", text::size(hardware.memory_mib << 20)),
         ("disks", lines(disks.iter().map(|(image, kind)| format!("{image} ({kind})")).collect())),
+        ("disk transport", hardware.disk_transport.name().to_owned()),
+        ("physical block", text::size(hardware.physical_block_bytes().into())),
+        ("vhost-net", vhost_net.to_owned()),
         ("network", lines(nets.iter().map(|(mac, link)| format!("{link} as {mac}")).collect())),
         (
             "restart",

@@ -28,6 +28,19 @@ pub fn signal(host: &Host, program: &str, name: &str) {
     assert!(Command::new("kill").args([name, &pid.to_string()]).status().unwrap().success());
 }
 
+/// How the only QEMU on a machine reaches its disks, in the words of `--disk-transport`.
+#[track_caller]
+pub fn transport(host: &Host) -> &'static str {
+    let found = processes(host, "guest=");
+    let [(pid, _)] = found[..] else { panic!("QEMU: {found:?}") };
+    let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
+    match (line.contains("vhost-user-blk-pci"), line.contains("virtio-blk-pci")) {
+        (true, false) => "vhost-user",
+        (false, true) => "nbd",
+        _ => panic!("{line}"),
+    }
+}
+
 /// What `cairn vm why` says.
 pub fn why(host: &Host, vm: &str) -> Vec<String> {
     let steps = host.json(&["vm", "why", vm]);

@@ -10,7 +10,7 @@ use crate::local::device::random_uuid;
 use crate::name::ImageName;
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
-use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, ImageId, MachineType, Net};
+use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net};
 use cairn_mon_api::{Hardware, VmCommand, VmPatch, WholeVm};
 use cairn_mon_client::CallError;
 use cairn_types::Level;
@@ -38,6 +38,15 @@ pub(super) struct Settings {
     /// Whether its kernel can report a panic; a new one can
     #[arg(long, value_name = "SWITCH")]
     panic_device: Option<Switch>,
+    /// How its disks are attached; a new one has vhost-user
+    #[arg(long, value_name = "TRANSPORT")]
+    disk_transport: Option<Transport>,
+    /// Physical block size that its disks report; a new one has 4KiB
+    #[arg(long, value_name = "BLOCK")]
+    physical_block: Option<Block>,
+    /// Whether its network cards use vhost-net where the machine has it; those of a new one do
+    #[arg(long, value_name = "SWITCH")]
+    vhost_net: Option<Switch>,
     /// Whether to start it again after a failure, elsewhere if necessary
     #[arg(long, value_name = "WHEN")]
     restart: Option<RestartWhen>,
@@ -76,12 +85,33 @@ enum Switch {
     Off,
 }
 
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum Transport {
+    /// Through shared memory, which is faster
+    VhostUser,
+    /// Through QEMU's block layer
+    Nbd,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum Block {
+    #[value(name = "512B", alias = "512")]
+    Sector,
+    #[value(name = "4KiB", alias = "4096")]
+    Page,
+}
+
 impl Settings {
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
         let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
-        hardware.has_panic_device = level > Level::FIRST;
+        if level > Level::FIRST {
+            hardware.has_panic_device = true;
+            hardware.disk_transport = DiskTransport::VhostUser;
+            hardware.has_4k_blocks = true;
+            hardware.has_vhost_net = true;
+        }
         let mut spec = Spec::default();
         self.apply(&mut hardware, &mut spec);
         hardware.check().map_err(invalid)?;
@@ -99,6 +129,9 @@ impl Settings {
             cpu,
             ref machine_type,
             panic_device,
+            disk_transport,
+            physical_block,
+            vhost_net,
             restart,
             priority,
             max_restart,
@@ -118,6 +151,13 @@ impl Settings {
             hardware.machine = machine.clone();
         }
         hardware.has_panic_device = panic_device.map_or(hardware.has_panic_device, |it| it == Switch::On);
+        hardware.disk_transport = match disk_transport {
+            None => hardware.disk_transport,
+            Some(Transport::VhostUser) => DiskTransport::VhostUser,
+            Some(Transport::Nbd) => DiskTransport::Nbd,
+        };
+        hardware.has_4k_blocks = physical_block.map_or(hardware.has_4k_blocks, |it| it == Block::Page);
+        hardware.has_vhost_net = vhost_net.map_or(hardware.has_vhost_net, |it| it == Switch::On);
         spec.restart = restart.map_or(spec.restart, Into::into);
         spec.priority = priority.unwrap_or(spec.priority);
         spec.max_restart = max_restart.unwrap_or(spec.max_restart);

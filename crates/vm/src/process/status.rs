@@ -27,6 +27,7 @@ impl Driver {
         let halts = [
             unfenced.as_ref().map(|_| Halt::Unfenced),
             self.disks.as_ref().and_then(Disks::halt),
+            self.disks.as_ref().and_then(Disks::hold),
             *disk,
             has_panicked.then_some(Halt::Panicked),
             self.is_paused.then_some(Halt::Paused),

@@ -5,7 +5,8 @@
 
 use super::network::port;
 use crate::run_dir::Start;
-use cairn_mon_api::hardware::{CpuModel, DiskKind, Firmware, Forward, Link};
+use cairn_mon_api::Hardware;
+use cairn_mon_api::hardware::{CpuModel, DiskKind, DiskTransport, Firmware, Forward, Link};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -37,6 +38,11 @@ pub const UEFI: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
 /// The variables of a new machine, from the same package.
 pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
 
+/// Entries of a disk's queue with vhost-user. A migration needs the same on both machines.
+pub(crate) const QUEUE_LEN: u16 = 256;
+/// Queues of such a disk. One thread serves all, so more would only cost file descriptors.
+const QUEUES_MAX: u16 = 8;
+
 const FIRST_DISK_SLOT: usize = 0x4;
 const FIRST_NET_SLOT: usize = 0x10;
 
@@ -61,14 +67,22 @@ impl Accelerator {
 
     /// The best one of this machine, or that of [`ACCELERATOR_ENV`].
     pub fn select() -> Self {
-        let has_kvm = || std::fs::File::options().read(true).write(true).open("/dev/kvm").is_ok();
         match std::env::var(ACCELERATOR_ENV).as_deref() {
             Ok("tcg") => Accelerator::Tcg,
             Ok("kvm") => Accelerator::Kvm,
-            _ if has_kvm() => Accelerator::Kvm,
+            _ if can_open("/dev/kvm") => Accelerator::Kvm,
             _ => Accelerator::Tcg,
         }
     }
+}
+
+fn can_open(device: &str) -> bool {
+    std::fs::File::options().read(true).write(true).open(device).is_ok()
+}
+
+/// Whether a disk is served by vhost-user-blk, at a socket with the name of the disk.
+pub(crate) fn is_vhost(hardware: &Hardware, kind: DiskKind) -> bool {
+    hardware.disk_transport == DiskTransport::VhostUser && kind != DiskKind::Cdrom
 }
 
 /// Whether this machine has QEMU.
@@ -84,6 +98,17 @@ pub fn disk_name(index: usize) -> String {
 /// Returns the arguments for a VM. Its processors do not run before the command `cont`. `is_incoming` says that the
 /// guest comes from another machine.
 pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> Vec<String> {
+    let has_vhost_net =
+        start.hardware.has_vhost_net && accelerator == Accelerator::Kvm && can_open("/dev/vhost-net");
+    arguments_with(start, accelerator, is_incoming, has_vhost_net)
+}
+
+fn arguments_with(
+    start: &Start,
+    accelerator: Accelerator,
+    is_incoming: bool,
+    has_vhost_net: bool,
+) -> Vec<String> {
     let Start { vm, hardware, .. } = start;
     let mut line = Line::default();
     line.add("-name", format!("guest={vm}"));
@@ -97,6 +122,10 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
         variables["server"]["path"] = NVRAM.into();
         line.add("-blockdev", variables);
         machine += &format!(",pflash0=firmware,pflash1={VARIABLES}");
+    }
+    if hardware.disks.iter().any(|disk| is_vhost(hardware, disk.kind)) {
+        line.add("-object", format!("memory-backend-memfd,id=ram,size={}M,share=on", hardware.memory_mib));
+        machine += ",memory-backend=ram";
     }
     line.add("-machine", machine);
     line.add("-cpu", cpu(hardware.cpu, accelerator));
@@ -128,10 +157,36 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
         // QEMU would end. The guest may want to write a dump or to reboot.
         line.add("-action", "panic=none");
     }
+    add_disks(&mut line, hardware);
+    add_nets(&mut line, start, has_vhost_net);
+    if let Some(kernel) = &hardware.kernel {
+        line.add("-kernel", KERNEL);
+        if kernel.initrd.is_some() {
+            line.add("-initrd", INITRD);
+        }
+        line.add("-append", &kernel.append);
+    }
+    if is_incoming {
+        line.add("-incoming", "defer");
+    }
+    line.0
+}
+
+fn add_disks(line: &mut Line, hardware: &Hardware) {
     line.add("-object", "iothread,id=io");
     let mut cdroms = 0;
     for (index, disk) in hardware.disks.iter().enumerate() {
         let name = disk_name(index);
+        if is_vhost(hardware, disk.kind) {
+            line.add("-chardev", format!("socket,id={name},path={name}"));
+            let device = json!({
+                "driver": "vhost-user-blk-pci", "chardev": name, "id": format!("{name}-device"),
+                "bootindex": index + 1, "addr": slot(FIRST_DISK_SLOT + index),
+                "num-queues": hardware.cpus.min(QUEUES_MAX), "queue-size": QUEUE_LEN,
+            });
+            line.add("-device", device);
+            continue;
+        }
         if disk.kind == DiskKind::Disk {
             let first = connection_name(&name, "first");
             line.add("-blockdev", connection(&name, &first));
@@ -147,7 +202,7 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
             }
             DiskKind::Disk | DiskKind::ReadOnly => json!({
                 "driver": "virtio-blk-pci", "addr": slot(FIRST_DISK_SLOT + index), "serial": name,
-                "iothread": "io", "write-cache": "on",
+                "iothread": "io", "write-cache": "on", "physical_block_size": hardware.physical_block_bytes(),
                 // A guest would give up its file system after an error. It waits until the disk is back.
                 "werror": "stop", "rerror": "stop",
             }),
@@ -155,13 +210,20 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
         merge(&mut device, more);
         line.add("-device", device);
     }
-    for (index, net) in hardware.nets.iter().enumerate() {
+}
+
+fn add_nets(line: &mut Line, start: &Start, has_vhost_net: bool) {
+    let vhost = if has_vhost_net { ",vhost=on" } else { "" };
+    for (index, net) in start.hardware.nets.iter().enumerate() {
         let id = format!("net{index}");
         line.add(
             "-netdev",
             match &net.link {
                 Link::Bridge(_) => {
-                    format!("tap,id={id},ifname={},script=no,downscript=no", port(start.incarnation, index))
+                    format!(
+                        "tap,id={id},ifname={},script=no,downscript=no{vhost}",
+                        port(start.incarnation, index)
+                    )
                 }
                 Link::User { forwards } => {
                     let forward = |it: &Forward| {
@@ -171,25 +233,16 @@ pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> 
                 }
             },
         );
-        line.add(
-            "-device",
-            json!({
-                "driver": "virtio-net-pci", "netdev": id, "mac": net.mac.to_string(),
-                "addr": slot(FIRST_NET_SLOT + index), "romfile": "",
-            }),
-        );
-    }
-    if let Some(kernel) = &hardware.kernel {
-        line.add("-kernel", KERNEL);
-        if kernel.initrd.is_some() {
-            line.add("-initrd", INITRD);
+        let mut device = json!({
+            "driver": "virtio-net-pci", "netdev": id, "mac": net.mac.to_string(),
+            "addr": slot(FIRST_NET_SLOT + index), "romfile": "",
+        });
+        if start.hardware.has_vhost_net {
+            // The vhost-net of older kernels lacks it, and a guest that has it could not migrate there.
+            device["queue_reset"] = false.into();
         }
-        line.add("-append", &kernel.append);
+        line.add("-device", device);
     }
-    if is_incoming {
-        line.add("-incoming", "defer");
-    }
-    line.0
 }
 
 /// The names of processor models differ between KVM and emulation; flags do not.
@@ -263,7 +316,6 @@ pub fn has_uefi() -> bool {
 mod tests {
     use super::*;
     use cairn_ha::Incarnation;
-    use cairn_mon_api::Hardware;
     use cairn_mon_api::hardware::{Disk, ImageId, Kernel, Mac, Net, Protocol};
     use cairn_types::PoolId;
 
@@ -318,5 +370,19 @@ mod tests {
         has("-incoming", "defer");
         assert!(!arguments.contains(&"pvpanic".to_owned()), "an existing VM keeps its hardware");
         assert!(arguments.contains(&"-S".to_owned()));
+        has("-device", r#""physical_block_size":512"#);
+        assert!(!["vhost", "memfd", "queue_reset"].iter().any(|new| arguments.concat().contains(new)));
+    }
+
+    #[test]
+    fn vhost_serves_disks_and_bridged_cards() {
+        let mut start = whole(Firmware::Bios);
+        (start.hardware.disk_transport, start.hardware.has_vhost_net) = (DiskTransport::VhostUser, true);
+        let line = arguments_with(&start, Accelerator::Kvm, false, true).concat();
+        let counts =
+            ["vhost-user-blk-pci", "ide-cd", "share=on", "vhost=on"].map(|it| line.matches(it).count());
+        assert_eq!(counts, [2, 1, 1, 1], "{line}");
+        let without = arguments_with(&start, Accelerator::Kvm, false, false).concat();
+        assert_eq!(line.replace(",vhost=on", ""), without, "the guest has the same devices on each machine");
     }
 }
