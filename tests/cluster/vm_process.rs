@@ -109,6 +109,7 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     host.ok(&[&small[..], &["--iso", "install.iso"]].concat());
     soon("the guest runs", || host.json(&["vm", "show", "new"])["state"] == "started");
     assert_eq!(boot(&console(host, "new")), "from CD");
+    assert_eq!(transport(host), "nbd", "an emulated boot loader would run stale code");
 
     // It has no other machine. Nobody waits for it to leave, also if it is not one that restarts.
     host.ok(&["vm", "set", "new", "--restart", "never"]);

@@ -93,9 +93,8 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         tracing::info!(%error, "the kernel may end storage daemons first when memory runs out");
     }
     let mut start = run.start()?;
-    if Accelerator::select().is_fallback() {
-        // The emulator does not notice if another process overwrites code that it has translated. A guest that
-        // migrates takes this choice along.
+    if !Accelerator::select().suits_vhost(&start.hardware) {
+        // A guest that migrates takes this choice along.
         start.hardware.disk_transport = DiskTransport::Nbd;
     }
     let node = options.identity.name().id().parse().map_err(io::Error::other)?;

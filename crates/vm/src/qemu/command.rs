@@ -65,6 +65,12 @@ impl Accelerator {
         self == Accelerator::Tcg && std::env::var(ACCELERATOR_ENV).as_deref() != Ok("tcg")
     }
 
+    /// The emulator does not notice if another process overwrites code that it has translated, as a read of a boot loader
+    /// does. Linux with `init_on_alloc` clears such pages itself, so it may have vhost-user where emulation was asked for.
+    pub(crate) fn suits_vhost(self, hardware: &Hardware) -> bool {
+        self == Accelerator::Kvm || (!self.is_fallback() && hardware.kernel.is_some())
+    }
+
     /// The best one of this machine, or that of [`ACCELERATOR_ENV`].
     pub fn select() -> Self {
         match std::env::var(ACCELERATOR_ENV).as_deref() {
