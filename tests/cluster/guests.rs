@@ -3,6 +3,9 @@
 use crate::harness::guest::Guest;
 use crate::harness::served::Served;
 use crate::harness::{Cluster, tools};
+use cairn_vm::migration;
+use cairn_vm::qemu::qmp::Qmp;
+use serde_json::json;
 
 /// Creates an ext4 file system, writes the guest's programs and 16 MiB of random data, and syncs. Then writes
 /// more files until the guest is killed.
@@ -76,7 +79,6 @@ fn a_guest_with_vhost_outlasts_its_gateway() {
     let mut guest = Guest::by_vhost(&cluster, &served.socket, BUSY);
     assert_eq!(guest.says("disk"), "0 1 0 4096 write through seven");
     for is_killed in [true, false] {
-        // More lines than the guest can say without its disk.
         (0..12).for_each(|_| drop(guest.says("checked")));
         if is_killed {
             served.kill()
@@ -96,4 +98,36 @@ fn a_guest_with_vhost_outlasts_its_gateway() {
     assert!(served.stop().success());
     let served = Served::by_vhost(&cluster, "vms/guest@one");
     assert_eq!(Guest::by_vhost(&cluster, &served.socket, reader).says("found"), format!("1 {sum}"));
+}
+
+#[tokio::test]
+#[ignore = "boots a guest"]
+async fn a_guest_with_vhost_goes_on_wherever_its_migration_ends() {
+    let cluster = Cluster::up("2GiB");
+    cluster.ok(&["image", "create", "vms/guest", "--size", "4MiB"]);
+    let served = Served::by_vhost(&cluster, "vms/guest");
+    let mut guest = Guest::by_vhost(&cluster, &served.socket, BUSY);
+    guest.says("checked");
+    let (qmp, mut events) = Qmp::connect(&cluster.path("qmp")).await.unwrap();
+    let execute = async |command, arguments| qmp.execute(command, arguments).await.unwrap();
+    for (last, bytes_per_s) in [("active", 100_000), ("pre-switchover", 1 << 30), ("completed", 1 << 30)] {
+        let capabilities = [("events", true), ("pause-before-switchover", last != "completed")]
+            .map(|(name, state)| json!({"capability": name, "state": state}));
+        execute("migrate-set-capabilities", json!({"capabilities": capabilities})).await;
+        execute("migrate-set-parameters", json!({"max-bandwidth": bytes_per_s})).await;
+        execute("migrate", json!({"uri": "exec:cat >/dev/null"})).await;
+        while events.recv().await.unwrap().data["status"] != last {}
+        if last == "active" {
+            // The queues start while the dirty log is on.
+            execute("stop", json!({})).await;
+            execute("cont", json!({})).await;
+            (0..12).for_each(|_| drop(guest.says("checked")));
+        }
+        migration::cancel(&qmp).await.unwrap();
+        migration::resume(&qmp).await.unwrap();
+        (0..12).for_each(|_| drop(guest.says("checked")));
+    }
+    // It waits for all of its writers, so it notices a lost request.
+    cluster.ok(&["image", "resize", "vms/guest", "--size", "5MiB"]);
+    guest.says("sum");
 }

@@ -46,13 +46,14 @@ impl Guest {
         Guest::with(cluster, &["-drive", &format!("file={disk},format=raw,if=virtio,cache=none")], script)
     }
 
-    /// The same with two processors and a disk of `cairn vhost serve`.
+    /// The same with two processors, a disk of `cairn vhost serve`, and the socket `qmp` in the cluster's directory.
     pub fn by_vhost(cluster: &Cluster, socket: &Path, script: &str) -> Self {
         let socket = format!("socket,id=disk,path={},reconnect=1", socket.display());
         let memory =
             ["-object", "memory-backend-memfd,id=ram,size=256M,share=on", "-machine", "memory-backend=ram"];
         let disk = ["-chardev", &socket, "-device", "vhost-user-blk-pci,chardev=disk", "-smp", "2"];
-        Guest::with(cluster, &[&memory[..], &disk].concat(), script)
+        let qmp = format!("unix:{},server=on,wait=off", cluster.path("qmp").display());
+        Guest::with(cluster, &[&memory[..], &disk, &["-qmp", &qmp]].concat(), script)
     }
 
     fn with(cluster: &Cluster, hardware: &[&str], script: &str) -> Self {
