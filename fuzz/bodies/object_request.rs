@@ -365,6 +365,7 @@ impl Replica {
             result,
             answered_below: 0,
             len_change: 0,
+            dirty: None,
         };
         let cloned = Version { version: follows.version + 1, ..version };
         let clone = clone.map(|snap| ObjectKey::new(ObjectId { snap, ..ObjectId::clone(&object()) }));

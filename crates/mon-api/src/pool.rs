@@ -112,4 +112,7 @@ pub enum PoolSetting {
     /// they are, as far as the map has room for them.
     #[serde(with = "VariantSince::<2>")]
     PgpNum(u32),
+    /// Whether clients read from a replica on their own machine.
+    #[serde(with = "VariantSince::<2>")]
+    LocalReads(bool),
 }

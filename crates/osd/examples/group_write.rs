@@ -94,6 +94,7 @@ fn main() {
             request: Some(RequestId { client: 4100, incarnation: 0, tid: n }),
             result: bytes::Bytes::from_static(&[0; 24]),
             answered_below: n,
+            dirty: None,
         };
         kept.push_back(version);
         let trim_to = if kept.len() > LOG_ENTRIES { kept.pop_front() } else { None };

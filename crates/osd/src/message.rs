@@ -348,6 +348,7 @@ impl GroupMessage {
             Body::QueryMissing { after: object }
             | Body::PullFailed { object, .. }
             | Body::ScrubObject { object, .. }
+            | Body::Suspect(object)
             | Body::MarkMissing { object, .. } => can_have(pgid, [&**object]),
             Body::ObjectScrubbed { copy: CopyState::Read { damaged, len, .. }, .. } => {
                 if !are_ranges(damaged, *len) {
@@ -394,6 +395,8 @@ impl GroupMessage {
             | Body::QueryLog { .. }
             | Body::Share { .. }
             | Body::Recounted(_)
+            | Body::Confirm(_)
+            | Body::Confirmed(_)
             | Body::RepOpReply { .. }
             | Body::ReserveSlot { .. }
             | Body::SlotGranted { .. }
@@ -468,6 +471,7 @@ fn sample_group_message() -> GroupMessage {
         request: Some(cairn_pg::RequestId { client: 0x1122_3344, incarnation: 5, tid: 6 }),
         result: bytes::Bytes::from_static(b"ok"),
         answered_below: 4,
+        dirty: None,
     };
     let payload = cairn_pg::Blob { meta: bytes::Bytes::from_static(b"change"), data: Payload::none() };
     let body = Body::RepOp {

@@ -43,6 +43,7 @@ fn entry(version: u64, object: ObjectKey) -> LogEntry {
         request: None,
         result,
         answered_below: 0,
+        dirty: None,
     }
 }
 

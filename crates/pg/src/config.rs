@@ -186,4 +186,12 @@ pub enum Canary {
     /// Requests of a Ceph client are dropped in each new interval, although it resends only to a new primary. The OSD
     /// does it.
     DropInEachInterval,
+    /// A patch has only the last change that its receiver has missed.
+    PatchLastChangeOnly,
+    /// A replica answers reads after its lease has expired.
+    ReplicaOutlivesLease,
+    /// A replica answers reads with changes that are not durable on all copies.
+    ReplicaReadsUncommitted,
+    /// A replica answers a client that has fenced another before the primary knows of the fence.
+    ReplicaReadsBeforeFence,
 }

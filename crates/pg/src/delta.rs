@@ -7,6 +7,7 @@ use crate::config::Canary as Bug;
 use crate::effect::{Effect, StoreChange};
 use crate::event::ReadToken;
 use crate::message::Body;
+use crate::patch::outdated_head;
 use crate::piece::{Piece, Progress};
 use crate::version::Version;
 use crate::{Pg, Then};
@@ -16,16 +17,16 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Level that added deltas.
-const LEVEL: Level = Level(2);
+pub(crate) const LEVEL: Level = Level(2);
 /// Time for which a received clone counts as intact without being read, milliseconds.
 const FRESH_MS: u64 = 600_000;
 /// Limit of received clones that are remembered.
 const FRESH_MAX: usize = 1_024;
 
-/// Older clone from which the receiver of a piece takes blocks.
+/// Older clone from which the receiver of a piece takes blocks, or the receiver's outdated head.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Base {
-    /// Number of the clone.
+    /// Number of the clone, or [`SnapId::HEAD`].
     pub clone: SnapId,
     /// Version of the clone.
     pub version: Version,
@@ -149,15 +150,20 @@ impl Pg {
         let Deltas { checks, fresh, .. } = &self.recovery.deltas;
         let Some(check) = checks.get(&token) else { return };
         let is_fresh = |base| fresh.get(base).is_some_and(|at| self.now < at.plus_ms(FRESH_MS));
-        let reads_data = !check.bases.iter().all(is_fresh);
+        // A patch reads as little of the head as the writes that it replaces.
+        let reads_data = !check.bases.iter().all(|base| base.snap == SnapId::HEAD || is_fresh(base));
         let (object, bases) = (check.object.clone(), check.piece.bases.clone());
         self.out.push(Effect::CheckBases { token, object, bases, reads_data });
     }
 
     pub(crate) fn on_bases_checked(&mut self, token: ReadToken, are_usable: bool) {
         let Some(check) = self.recovery.deltas.checks.remove(&token) else { return };
-        let Check { from, object, version, piece, bases, is_stale } = check;
-        if are_usable && !is_stale && !bases.iter().any(|base| self.missing.contains(base)) {
+        let Check { from, object, version, piece, is_stale, .. } = check;
+        let is_here = |base: &Base| match base.clone {
+            SnapId::HEAD => outdated_head(&self.missing, &object) == base.version,
+            _ => !self.missing.contains(&base.of(&object)),
+        };
+        if are_usable && !is_stale && piece.bases.iter().all(is_here) {
             self.accept_piece(from, object, version, piece);
         } else if !self.is_primary() {
             self.send(from, Body::DeltaRefused(RefusedDelta { object, version, next: piece.next }));

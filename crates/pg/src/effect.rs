@@ -8,6 +8,7 @@ use crate::interval::PastIntervals;
 use crate::log::{LogEntry, PgLog};
 use crate::message::Message;
 use crate::missing::{MissingItem, MissingSet};
+use crate::patch::Patch;
 use crate::piece::{Piece, Progress};
 use crate::requests::{RequestMemory, RequestsChange};
 use crate::stats::PgStats;
@@ -290,6 +291,8 @@ pub enum Effect {
         lost: Vec<(u64, u64)>,
         /// Whether the piece may have bases. Never together with `lost`.
         is_delta: bool,
+        /// Set if the base of a delta should be the receiver's outdated head.
+        patch: Option<Patch>,
     },
     /// Check that the store has the bases of a delta. The delta is stored as soon as the answer says so.
     CheckBases {

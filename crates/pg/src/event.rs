@@ -4,6 +4,7 @@ use crate::blob::Blob;
 use crate::effect::IndexChange;
 use crate::interval::PgMap;
 use crate::message::Message;
+use crate::patch::DirtyRange;
 use crate::piece::Piece;
 use crate::recount::SizePage;
 use crate::scrub::CopyState;
@@ -69,6 +70,8 @@ pub struct ObjectChange {
     /// Version stored with the object, [`Version::ZERO`] if it does not exist. Used when the log no longer
     /// has the object; may lag behind unfinished writes.
     pub stored_version: Version,
+    /// Bytes that change; `None` if recovery has to replace the whole object.
+    pub dirty: Option<DirtyRange>,
 }
 
 /// Outcome of executing an operation.
@@ -123,6 +126,8 @@ pub(crate) enum Timer {
     Monitor,
     /// Repeat requests for slots, and revoke slots that are no longer confirmed.
     Slots,
+    /// A read has waited too long at a replica.
+    ReplicaRead,
 }
 
 /// Purpose of moving objects.
@@ -289,6 +294,8 @@ pub enum Event {
     SetRecoveryLimit(usize),
     /// Answer to [`crate::Pg::next_to_count`].
     Counted(SizePage),
+    /// Read that any member may answer. One that is in doubt replies [`crate::Reply::NotPrimary`].
+    ReplicaRead(ClientOp),
 }
 
 /// Range of objects to list: `(begin, end]`.

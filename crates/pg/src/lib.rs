@@ -16,6 +16,7 @@ mod message;
 mod missing;
 mod ops;
 mod order;
+mod patch;
 mod peering;
 mod piece;
 mod read_lease;
@@ -23,6 +24,7 @@ mod recount;
 mod recovery;
 mod redo;
 mod removal;
+mod replica_reads;
 mod replicate;
 mod requests;
 mod scrub;
@@ -51,8 +53,10 @@ pub use interval::{CurrentInterval, Interval, OsdState, PastIntervals, PgMap};
 pub use log::{EntryKind, LogEntry, LogSegment, PgLog};
 pub use message::{Activation, Body, LeaseBound, Message};
 pub use missing::{MissingItem, MissingSet};
+pub use patch::{DirtyRange, Patch};
 pub use piece::{Piece, Progress};
 pub use recount::{ObjectSize, SizePage};
+pub use replica_reads::Confirmation;
 pub use requests::{
     KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
 };
@@ -73,6 +77,7 @@ use piece::Partial;
 use read_lease::Leases;
 use recount::Recount;
 use recovery::{Recovery, Wanted};
+use replica_reads::ReplicaReads;
 use replicate::Replication;
 use requests::RequestClock;
 use scrub::Scrub;
@@ -112,6 +117,7 @@ pub struct Pg {
     peering: Peering,
     replication: Replication,
     ops: Ops,
+    replica_reads: ReplicaReads,
     recovery: Recovery,
     backfill: Backfill,
     slots: Slots,
@@ -190,6 +196,7 @@ impl Core for Pg {
             Event::ActOnMap => self.on_act_on_map(),
             Event::Message { from, message } => self.on_message(from, message),
             Event::Op(op) => self.on_op(op),
+            Event::ReplicaRead(op) => self.on_replica_read(op),
             Event::Cancel { op, object } => self.on_cancel(op, &object),
             Event::DeleteUnfound { op, objects, result } => self.delete_unfound(&op, objects, result),
             Event::FindCopies(osds) => self.find_copies(osds),
@@ -272,6 +279,7 @@ impl Pg {
             peering: Peering::default(),
             replication: Replication::default(),
             ops: Ops::default(),
+            replica_reads: ReplicaReads::default(),
             backfill: Backfill::default(),
             slots: Slots::default(),
             scrub: Scrub::default(),
@@ -427,6 +435,7 @@ impl Pg {
         };
         self.next_token += 1;
         let token = PersistToken(self.next_token);
+        self.void_replica_reads(token, &objects, !missing.is_empty());
         self.after_persist.push_back((token, After { interval: self.interval(), then }));
         let past_intervals = std::mem::take(&mut self.past_dirty).then(|| self.past.clone());
         let info = self.info.clone();
@@ -480,7 +489,7 @@ impl Pg {
                     self.ask_for_lease();
                 }
             }
-            Timer::PriorLease => self.work(),
+            Timer::PriorLease | Timer::ReplicaRead => self.work(),
             Timer::Monitor => self.ask_monitors_again(),
             Timer::Slots => self.on_slot_timer(),
         }
@@ -512,7 +521,11 @@ impl Pg {
             return self.contradicted(from, "it names an object that has gone to another group in a split");
         }
         let from_primary = self.primary() == Some(from) && !self.is_primary();
-        if self.is_primary() {
+        if let Body::LeaseRequest { seq } = body {
+            self.on_lease_request(from, seq);
+        } else if let Body::LeaseGrant { seq } = body {
+            self.on_lease_grant(from, seq);
+        } else if self.is_primary() {
             match body {
                 Body::Info { info, leases } => self.on_info(from, info, &leases),
                 Body::Log { info, segment } => self.on_log(from, info, &segment),
@@ -535,7 +548,8 @@ impl Pg {
                     self.on_backfill_objects(from, &begin, end, objects);
                 }
                 Body::BackfillAck { through } => self.on_backfill_ack(from, &through),
-                Body::LeaseGrant { seq } => self.on_lease_grant(from, seq),
+                Body::Confirm(wanted) => self.on_confirm(from, wanted),
+                Body::Suspect(object) => self.scrub.suspect(object),
                 Body::ObjectScrubbed { round, copy } => self.on_object_scrubbed(from, round, copy),
                 _ => {}
             }
@@ -561,8 +575,14 @@ impl Pg {
                 {
                     self.on_redo(from, entries, within, trim_to, committed_to);
                 }
-                Body::Pull { object, need, from: at, step_bytes, lost, is_delta } => {
-                    self.read_for_pull(from, object, need, Wanted { from: at, step_bytes, lost, is_delta });
+                Body::Pull { object, need, from: at, step_bytes, lost, is_delta, have } => {
+                    let patch = self.patch(&object, need, have);
+                    self.read_for_pull(
+                        from,
+                        object,
+                        need,
+                        Wanted { from: at, step_bytes, lost, is_delta, patch },
+                    );
                 }
                 Body::Push { object, version, piece } => self.on_piece(from, object, version, piece),
                 Body::ReserveSlot { kind, priority, round } => {
@@ -573,7 +593,7 @@ impl Pg {
                 Body::BackfillProgress { through, remove, missing } => {
                     self.on_backfill_progress(from, through, remove, missing)
                 }
-                Body::LeaseRequest { seq } => self.on_lease_request(from, seq),
+                Body::Confirmed(confirmation) => self.on_confirmed(confirmation),
                 Body::ScrubObject { object, round } => self.scrub_copy(from, object, round),
                 Body::MarkMissing { object, need } => self.pull_failed(from, object, need),
                 Body::Recounted((head, tally)) => self.on_recounted(head, tally),
@@ -587,8 +607,9 @@ impl Pg {
     /// Continues all work that is possible now.
     fn work(&mut self) {
         if self.state != State::Active {
-            return;
+            return self.continue_replica_reads();
         }
+        self.confirm();
         self.give_up_step();
         self.pump_ops();
         self.recover();

@@ -2,10 +2,11 @@
 
 use crate::info::Tally;
 use crate::missing::{MissingItem, MissingSet};
+use crate::patch::DirtyRange;
 use crate::steps::{in_steps, merge_bytes};
 use crate::version::{Position, Version};
 use bytes::Bytes;
-use cairn_types::{ObjectKey, SnapId};
+use cairn_types::{ObjectKey, Since, SnapId};
 use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -53,13 +54,16 @@ pub struct LogEntry {
     /// Confirmation that came with the request: its client had the answers to all requests of the session to
     /// this group below this tid.
     pub answered_below: u64,
+    /// Bytes that changed; `None` if recovery has to replace the whole object.
+    #[serde(default, with = "Since::<2>")]
+    pub dirty: Option<DirtyRange>,
 }
 
 impl LogEntry {
     /// Approximate size in a message and in the store, as an upper bound: 72 bytes for numbers, plus all
     /// parts of variable length.
     pub(crate) fn weight_bytes(&self) -> usize {
-        72 + self.object.names_len() + self.result.len()
+        72 + self.object.names_len() + self.result.len() + self.dirty.map_or(0, |range| size_of_val(&range))
     }
 
     /// Version of the object after the entry, [`Version::ZERO`] if the entry removed it.
@@ -81,6 +85,7 @@ impl LogEntry {
             request: None,
             result: Bytes::new(),
             answered_below: 0,
+            dirty: None,
         }
     }
 
@@ -605,7 +610,17 @@ mod tests {
         let request = Some(RequestId { client: 1, incarnation: 0, tid: version.version });
         let (result, answered_below, len_change) = (Bytes::new(), 0, 0);
         let object = object(name);
-        LogEntry { version, prior_version, object, kind, len_change, request, result, answered_below }
+        LogEntry {
+            version,
+            prior_version,
+            object,
+            kind,
+            len_change,
+            request,
+            result,
+            answered_below,
+            dirty: None,
+        }
     }
 
     fn log(entries: &[LogEntry]) -> PgLog {

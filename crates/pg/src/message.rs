@@ -7,6 +7,7 @@ use crate::info::{History, PgInfo, Tally};
 use crate::log::{LogEntry, LogSegment};
 use crate::missing::MissingItem;
 use crate::piece::{Piece, Progress};
+use crate::replica_reads::Confirmation;
 use crate::requests::SentRequests;
 use crate::scrub::CopyState;
 use crate::version::{Position, Version};
@@ -97,7 +98,7 @@ pub enum Body {
     RepOpReply { version: Version },
     /// From the primary to a copy that should have this version of the object: requests the piece that begins
     /// at `from`, of up to `step_bytes`. No copy has the ranges `lost` (offset, length): they are left out, and
-    /// the object says so. With `is_delta`, the piece may have bases.
+    /// the object says so. With `is_delta`, the piece may have bases. The primary has version `have` of the head.
     Pull {
         object: ObjectKey,
         need: Version,
@@ -106,6 +107,8 @@ pub enum Body {
         lost: Vec<(u64, u64)>,
         #[serde(default, with = "Since::<2>")]
         is_delta: bool,
+        #[serde(default, with = "Since::<2>")]
+        have: Version,
     },
     /// To the primary: the copy does not have that version.
     PullFailed { object: ObjectKey, need: Version },
@@ -132,10 +135,10 @@ pub enum Body {
     BackfillProgress { through: Position, remove: Vec<ObjectKey>, missing: Vec<(ObjectKey, MissingItem)> },
     /// To the primary: the progress is durable.
     BackfillAck { through: Position },
-    /// From the primary to the acting set: requests the promise that no later interval writes before the
-    /// primary's read lease has expired.
+    /// From a member to the rest of the acting set: requests the promise that no later interval writes before the
+    /// sender's read lease has expired.
     LeaseRequest { seq: u64 },
-    /// To the primary: the promise.
+    /// The promise.
     LeaseGrant { seq: u64 },
     /// From the primary to a stray when the group is clean: its copy is no longer needed.
     RemoveCopy,
@@ -152,6 +155,15 @@ pub enum Body {
     /// From the primary to all copies: the size of the group after this version, as counted after a split.
     #[serde(with = "VariantSince::<2>")]
     Recounted((Version, Tally)),
+    /// From a replica to the primary: requests a [`Body::Confirmed`] that is at least this far.
+    #[serde(with = "VariantSince::<2>")]
+    Confirm(Confirmation),
+    /// From the primary to a replica, behind all changes that it has ordered so far.
+    #[serde(with = "VariantSince::<2>")]
+    Confirmed(Confirmation),
+    /// From a replica to the primary: a client's read has found the object damaged.
+    #[serde(with = "VariantSince::<2>")]
+    Suspect(ObjectKey),
 }
 
 impl Body {

@@ -337,7 +337,9 @@ impl Pg {
 
     pub(crate) fn on_executed(&mut self, id: OpId, outcome: Outcome) {
         // An execution that began in an earlier interval is void; its client has a reply.
-        let Some(mut op) = self.ops.executing.remove(&id) else { return };
+        let Some(mut op) = self.ops.executing.remove(&id) else {
+            return self.on_replica_read_executed(id, outcome);
+        };
         let object = op.object.clone();
         let (again, outcome) = match outcome {
             Outcome::Unreadable { object: unreadable, stored_version, otherwise } => {
@@ -469,7 +471,7 @@ impl Pg {
 
     /// Requests a read lease from the acting set, unless the last request may still be answered.
     pub(crate) fn ask_for_lease(&mut self) {
-        if self.state != State::Active {
+        if !matches!(self.state, State::Active | State::ReplicaActive) {
             return;
         }
         if let Some(at) = self.leases.ask_again_at(self.config.lease_ms)
@@ -494,7 +496,7 @@ impl Pg {
     }
 
     pub(crate) fn on_lease_request(&mut self, from: OsdId, seq: u64) {
-        if self.state == State::ReplicaActive {
+        if matches!(self.state, State::Active | State::ReplicaActive) && self.acting().contains(&from) {
             self.leases.promise(Some(from), self.now.plus_ms(self.config.lease_bound_ms()));
             self.send(from, Body::LeaseGrant { seq });
         }

@@ -5,6 +5,8 @@
 //! request, and adds the largest clock drift. So the member's bound never ends earlier, without synchronised
 //! clocks. A new primary receives the bounds of the copies that it peers with, and waits until they have
 //! expired. At least one of these copies was a member of every interval that may have had a lease.
+//!
+//! A replica that answers reads asks the other members in the same way.
 
 use crate::message::LeaseBound;
 use cairn_core::Steady;
@@ -16,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(crate) struct Leases {
     /// Leases that others may still hold, and when they end by this OSD's clock.
     promised: BTreeMap<Option<OsdId>, Steady>,
-    /// End of this OSD's own lease as primary.
+    /// End of this OSD's own lease.
     readable_until: Steady,
     seq: u64,
     asked: Option<Asked>,
@@ -40,6 +42,10 @@ impl Leases {
     pub fn promise(&mut self, holder: Option<OsdId>, until: Steady) {
         let bound = self.promised.entry(holder).or_default();
         *bound = (*bound).max(until);
+    }
+
+    pub fn forget(&mut self, holder: OsdId) {
+        self.promised.remove(&Some(holder));
     }
 
     /// Leases to report to a primary.

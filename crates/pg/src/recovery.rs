@@ -10,6 +10,7 @@ use crate::effect::{Effect, MonitorRequest};
 use crate::event::{ListRange, ReadToken, SlotKind};
 use crate::message::Body;
 use crate::missing::{MissingItem, MissingSet};
+use crate::patch::{Patch, outdated_head};
 use crate::peering::{Peer, unsettled};
 use crate::piece::{Piece, Progress};
 use crate::version::{Position, Version};
@@ -74,12 +75,13 @@ pub(crate) struct Wanted {
     /// Ranges to leave out.
     pub lost: Vec<(u64, u64)>,
     pub is_delta: bool,
+    pub patch: Option<Patch>,
 }
 
 impl Wanted {
     /// Piece with all its data, for this copy.
     pub fn all_from(from: Progress) -> Wanted {
-        Wanted { from, step_bytes: u32::MAX, lost: Vec::new(), is_delta: false }
+        Wanted { from, step_bytes: u32::MAX, lost: Vec::new(), is_delta: false, patch: None }
     }
 }
 
@@ -363,7 +365,8 @@ impl Pg {
     /// Request for the piece that begins at `from`.
     pub(crate) fn pull(&self, object: &ObjectKey, need: Version, from: Progress, is_delta: bool) -> Body {
         let lost = self.lost_parts(object);
-        Body::Pull { object: object.clone(), need, from, step_bytes: self.step_bytes(), lost, is_delta }
+        let have = if is_delta { outdated_head(&self.missing, object) } else { Version::ZERO };
+        Body::Pull { object: object.clone(), need, from, step_bytes: self.step_bytes(), lost, is_delta, have }
     }
 
     fn lost_parts(&self, object: &ObjectKey) -> Vec<(u64, u64)> {
@@ -388,18 +391,23 @@ impl Pg {
         from: Progress,
     ) {
         let peers = targets.iter().filter_map(|osd| self.peering.peers.get(osd));
+        let mut heads = peers.clone().map(|peer| outdated_head(&peer.missing, &object));
+        let have = heads.next().filter(|have| heads.all(|other| other == *have));
+        let patch = have.and_then(|have| self.patch(&object, version, have));
         let step_bytes = peers.map(|peer| peer.step_bytes).min().unwrap_or(u32::MAX);
         self.recovery.moving.insert(object.clone(), Moving::Reading { targets, version });
-        let wanted = Wanted { step_bytes, is_delta: self.wants_delta(&object), ..Wanted::all_from(from) };
+        let wanted =
+            Wanted { step_bytes, is_delta: self.wants_delta(&object), patch, ..Wanted::all_from(from) };
         self.read(Purpose::Push(object.clone()), object, wanted);
     }
 
     pub(crate) fn read(&mut self, purpose: Purpose, object: ObjectKey, wanted: Wanted) {
-        let Wanted { from, step_bytes, lost, is_delta } = wanted;
+        let Wanted { from, step_bytes, lost, is_delta, patch } = wanted;
         let token = self.recovery.token(purpose);
         let step_bytes = self.config.step_bytes.min(step_bytes as usize);
         let is_delta = is_delta && lost.is_empty();
-        self.out.push(Effect::ReadObject { token, object, from, step_bytes, lost, is_delta });
+        let patch = patch.filter(|_| is_delta);
+        self.out.push(Effect::ReadObject { token, object, from, step_bytes, lost, is_delta, patch });
     }
 
     pub(crate) fn read_for_pull(&mut self, to: OsdId, object: ObjectKey, need: Version, wanted: Wanted) {

@@ -115,6 +115,7 @@ impl Pg {
                 request: is_last.then_some(request),
                 result: if is_last { result.clone() } else { Bytes::new() },
                 answered_below,
+                dirty: change.dirty.filter(|_| self.level >= crate::delta::LEVEL),
             });
         }
         if entries.is_empty() {
@@ -127,6 +128,7 @@ impl Pg {
                 request: Some(request),
                 result: result.clone(),
                 answered_below,
+                dirty: None,
             });
         }
         let first = entries.first().map(|entry| entry.version).unwrap_or_default();

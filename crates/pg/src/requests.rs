@@ -348,6 +348,7 @@ mod tests {
             request: Some(request(client, tid)),
             result: Bytes::from(vec![0; tid as usize]),
             answered_below,
+            dirty: None,
         });
         PgLog::from_parts(Version::ZERO, entries)
     }

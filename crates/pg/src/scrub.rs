@@ -31,6 +31,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 const PAGE_LEN: usize = 128;
 /// Most lost ranges of an object. One with more stays damaged.
 const LOST_MAX: usize = 128;
+/// Most objects that wait to be compared because a read found damage. A later read names the others again.
+const SUSPECTS_MAX: usize = 64;
 
 /// State of one copy of an object, as a complete read found it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -106,6 +108,8 @@ pub(crate) struct Scrub {
     to_salvage: VecDeque<ObjectKey>,
     /// Unfound objects whose copies were compared.
     salvaged: BTreeSet<ObjectKey>,
+    /// Objects that a replica could not read.
+    suspects: BTreeSet<ObjectKey>,
 }
 
 /// Comparison of the copies of one object.
@@ -134,6 +138,13 @@ impl Scrub {
     /// Starts anew in a new interval. Rounds continue to count.
     pub fn reset(&mut self) {
         *self = Scrub { round: self.round, ..Scrub::default() };
+    }
+
+    /// Has the copies of an object compared soon.
+    pub fn suspect(&mut self, object: ObjectKey) {
+        if self.suspects.len() < SUSPECTS_MAX {
+            self.suspects.insert(object);
+        }
     }
 
     /// Notes that an object is recovered. It may be damaged again, and then has to be salvaged again.
@@ -342,9 +353,16 @@ impl Pg {
         self.work();
     }
 
-    /// Continues a comparison that waits for writes, or begins one of an unfound object.
+    /// Continues a comparison that waits for writes, or begins one of an unfound or suspect object.
     pub(crate) fn continue_scrub(&mut self) {
         self.salvage_next();
+        while self.scrub.comparison.is_none()
+            && let Some(object) = self.scrub.suspects.pop_first()
+        {
+            if self.is_everywhere(&object) {
+                self.read_copies(object, Stage::Open);
+            }
+        }
         let waits = |comparison: &&Comparison| comparison.stage == Stage::Draining;
         let Some(object) = self.scrub.comparison.as_ref().filter(waits).map(|one| one.object.clone()) else {
             return;

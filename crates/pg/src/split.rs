@@ -181,9 +181,10 @@ impl Pg {
             | Body::Activate(Activation { segment: LogSegment { entries, .. }, .. }) => {
                 entries.iter().any(|entry| entry.kind != EntryKind::Error && is_foreign(&entry.object))
             }
-            Body::Push { object, .. } | Body::Pull { object, .. } | Body::MarkMissing { object, .. } => {
-                is_foreign(object)
-            }
+            Body::Push { object, .. }
+            | Body::Pull { object, .. }
+            | Body::MarkMissing { object, .. }
+            | Body::Suspect(object) => is_foreign(object),
             Body::Activated { missing, .. } | Body::Missing { missing, .. } => misses(missing),
             Body::BackfillProgress { remove, missing, .. } => {
                 remove.iter().any(is_foreign) || misses(missing)

@@ -105,6 +105,7 @@ impl Pg {
                 result: if is_last { result.clone() } else { Bytes::new() },
                 answered_below: op.answered_below,
                 object: object.clone(),
+                dirty: None,
             };
             self.recovery.unfound.remove(&object);
             self.backfill.will_change(&object);

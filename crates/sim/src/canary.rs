@@ -34,7 +34,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 38] = [
+    pub const ALL: [(&'static str, Canary); 40] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -73,6 +73,8 @@ impl Canary {
         ("accepts-stale-crush", Canary::Placement(PlacementCanary::AcceptsStaleCrush)),
         ("upmap-not-inherited", Canary::Placement(PlacementCanary::UpmapNotInherited)),
         ("no-hysteresis", Canary::NoHysteresis),
+        ("replica-outlives-lease", Canary::Pg(Group::ReplicaOutlivesLease)),
+        ("replica-reads-uncommitted", Canary::Pg(Group::ReplicaReadsUncommitted)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -108,7 +110,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first is found by a scenario (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store and the lock.
-    pub const TOO_RARE: [(&'static str, Canary); 11] = [
+    pub const TOO_RARE: [(&'static str, Canary); 13] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
         ("forget-redone-requests", Canary::Pg(Group::ForgetRedoneRequests)),
@@ -118,6 +120,8 @@ impl Canary {
         ("give-up-readable-parts", Canary::Pg(Group::GiveUpReadableParts)),
         ("leave-clones-out", Canary::Pg(Group::LeaveClonesOut)),
         ("trust-bases", Canary::Pg(Group::TrustBases)),
+        ("patch-last-change-only", Canary::Pg(Group::PatchLastChangeOnly)),
+        ("replica-reads-before-fence", Canary::Pg(Group::ReplicaReadsBeforeFence)),
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),
     ];

@@ -92,6 +92,15 @@ pub struct OpRequest {
     pub ops: List<Op>,
 }
 
+impl OpRequest {
+    /// Returns whether the request reads only the data or the size of its object.
+    pub fn is_plain_read(&self) -> bool {
+        self.ops
+            .iter()
+            .all(|op| matches!(op.kind, OpKind::Read { .. } | OpKind::SparseRead { .. } | OpKind::Stat))
+    }
+}
+
 /// Option bits of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OpFlags(pub u32);
@@ -99,6 +108,8 @@ pub struct OpFlags(pub u32);
 impl OpFlags {
     /// Executes the request even if the cluster or the pool is full. For operations that free space.
     pub const FULL_TRY: OpFlags = OpFlags(1);
+    /// Lets a replica answer if [`OpRequest::is_plain_read`]. Its STALE sends the client to the primary. From level 2.
+    pub const REPLICA_READ: OpFlags = OpFlags(2);
 
     /// Returns whether all bits of `other` are set.
     pub fn contains(self, other: OpFlags) -> bool {

@@ -81,8 +81,8 @@ impl Action for Create {
 /// Change a setting of a pool
 ///
 /// Settings: size and min_size (copies), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
-/// quota_objects (0 for none), autoscale, nodelete, nopgchange and nosizechange (on or off, true or false), name,
-/// trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
+/// quota_objects (0 for none), autoscale, local_reads, nodelete, nopgchange and nosizechange (on or off, true or false),
+/// name, trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the pool
@@ -207,6 +207,7 @@ fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {
         ),
         "quota_objects" => PoolSetting::QuotaObjects(value.parse().map_err(|_| wanted("a number, or 0"))?),
         "autoscale" => PoolSetting::Autoscale(switch()?),
+        "local_reads" => PoolSetting::LocalReads(switch()?),
         "name" => PoolSetting::Name(value.to_owned()),
         flag => match flag.parse::<PoolFlag>() {
             Ok(flag) => PoolSetting::Flag(flag, switch()?),
@@ -288,6 +289,7 @@ mod tests {
             ("autoscale", "false", PoolSetting::Autoscale(false)),
             ("autoscale", "off", PoolSetting::Autoscale(false)),
             ("autoscale", "on", PoolSetting::Autoscale(true)),
+            ("local_reads", "off", PoolSetting::LocalReads(false)),
             ("nodelete", "true", PoolSetting::Flag(PoolFlag::NoDelete, true)),
         ] {
             assert_eq!(parse(key, value).unwrap(), setting);

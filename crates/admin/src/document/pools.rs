@@ -37,6 +37,8 @@ pub struct Pool {
     pub quota_objects: u64,
     /// Whether the number of placement groups follows the number of OSDs.
     pub autoscale: bool,
+    /// Whether clients read from a replica on their own machine.
+    pub local_reads: bool,
     /// Time at which it was created, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub created_ms: Timestamp,
@@ -80,6 +82,7 @@ fn one(id: PoolId, pool: &cairn_types::Pool, digest: &Digest, rules: &BTreeMap<i
         quota_bytes: pool.quota_bytes,
         quota_objects: pool.quota_objects,
         autoscale: pool.autoscale,
+        local_reads: !pool.primary_reads,
         created_ms: pool.created,
         last_change: pool.last_change,
         stats: digest.pools.get(&id).copied(),

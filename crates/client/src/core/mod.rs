@@ -10,6 +10,7 @@
 //! |---|---|
 //! | the map, and the OSD that serves an object | `target` |
 //! | requests, from call to reply | `ops` |
+//! | reads from the replica on the same machine | `local` |
 //! | operations held back for an OSD | `backoff` |
 //! | connections to OSDs | `sessions` |
 //! | watches and notifications | `watches` |
@@ -22,6 +23,7 @@ mod check;
 mod compat;
 mod effect;
 pub mod limits;
+mod local;
 mod ops;
 mod sessions;
 mod target;
@@ -44,6 +46,7 @@ use cairn_types::{
 use ops::{Owner, Pending, State};
 use sessions::Session;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use target::Maps;
 use watches::Watching;
@@ -72,6 +75,7 @@ enum Ended {
 pub struct Objecter<C> {
     client: u64,
     host: Option<HostName>,
+    own_addresses: Vec<IpAddr>,
     /// Name and key in the client's certificate.
     certificate: Option<(EntityName, KeyHash)>,
     now: cairn_core::Now,
@@ -141,6 +145,7 @@ impl<C> Objecter<C> {
         Objecter {
             client,
             host,
+            own_addresses: Vec::new(),
             certificate: None,
             now: cairn_core::Now::default(),
             maps: None,

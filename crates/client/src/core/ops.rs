@@ -35,6 +35,17 @@ pub(super) enum State {
     Sent(ConnId),
 }
 
+/// OSDs that may answer a request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Route {
+    /// A plain read: any replica.
+    Any,
+    /// A plain read that a replica has not answered: the primary.
+    Primary,
+    /// Any other request: the primary, in order with the reads of its object.
+    Ordered,
+}
+
 /// An unanswered request.
 #[derive(Debug)]
 pub(super) struct Pending<C> {
@@ -44,6 +55,7 @@ pub(super) struct Pending<C> {
     data: Payload,
     pub(super) target: Option<Arc<Target>>,
     pub(super) state: State,
+    pub(super) route: Route,
     /// Number of consecutive rejections by busy OSDs.
     refusals: u32,
     /// Time at which it was first sent without being rejected. It may have been executed since.
@@ -58,6 +70,11 @@ pub(super) struct Pending<C> {
 impl<C> Pending<C> {
     pub(super) fn stall_key(&self) -> StallKey {
         (self.request.object.pool, self.request.object.hash)
+    }
+
+    /// Returns whether it was last sent to a replica.
+    pub(super) fn is_local(&self) -> bool {
+        self.request.flags.contains(OpFlags::REPLICA_READ)
     }
 
     pub(super) fn describe(&self) -> String {
@@ -108,10 +125,11 @@ impl<C> Objecter<C> {
             object,
             snaps: snaps.as_ref().map(|snaps| snaps.newest(SNAPS_AT_FIRST)).unwrap_or_default(),
             mtime: self.now.wall,
-            flags,
+            flags: OpFlags(flags.0 & !OpFlags::REPLICA_READ.0),
             ops: ops.into(),
         };
         let op = Pending {
+            route: if request.is_plain_read() { Route::Any } else { Route::Ordered },
             all_snaps: snaps.filter(|snaps| snaps.since < request.snaps.since),
             request,
             data,
@@ -125,6 +143,7 @@ impl<C> Objecter<C> {
             owner,
         };
         self.ops.insert(tid, op);
+        self.recall_local_reads(tid);
         self.send(tid);
         tid
     }
@@ -138,16 +157,19 @@ impl<C> Objecter<C> {
         };
         let epoch = maps.epoch();
         op.target = Some(target.clone());
+        op.request.flags.0 &= !OpFlags::REPLICA_READ.0;
         if self.stalls.contains_key(&(pool, hash)) || self.backoffs.holds(target.pg, &op.request.object) {
             op.state = State::Stalled;
             return;
         }
         op.state = State::Unsent;
         let Some((osd, addr)) = target.primary else { return };
-        let Some(conn) = self.session(osd, addr) else { return };
+        let local = self.local_session(tid, &target);
+        let Some(conn) = local.or_else(|| self.session(osd, addr)) else { return };
         let answered_below = self.answered_below(&target, tid);
         let now = self.now.steady;
         let Some(op) = self.ops.get_mut(&tid) else { return };
+        op.request.flags.0 |= local.map_or(0, |_| OpFlags::REPLICA_READ.0);
         op.request.epoch = epoch;
         op.request.pg = target.pg;
         // OSDs forget all answers below this, and would carry out a resend of such a request again.
@@ -224,6 +246,7 @@ impl<C> Objecter<C> {
                 let OpReply { epoch, user_version, results, .. } = reply;
                 self.finish(tid, Ok(OpAnswer { epoch, user_version, results: results.into_vec(), data }));
             }
+            code if op.is_local() && code != ErrorCode::NOENT => self.read_from_primary(tid),
             ErrorCode::OK => {
                 let object = op.object_name();
                 self.finish(tid, Err(OpError::BadAnswer { object }));

@@ -112,6 +112,7 @@ impl<C> Objecter<C> {
             let delay = (2 * delay).min(RECONNECT_DELAY_MAX);
             self.sessions.insert(osd, Session { addr, conn, link, delay });
         }
+        self.reroute_local_reads();
         self.end_backoffs_of(conn);
     }
 
@@ -150,7 +151,10 @@ impl<C> Objecter<C> {
     }
 
     fn is_needed(&self, osd: OsdId) -> bool {
-        self.ops.values().any(|op| is_served_by(&op.target, osd))
+        let is_local = |target: &Target| self.local_replica(target).is_some_and(|(local, _)| local == osd);
+        self.ops
+            .values()
+            .any(|op| is_served_by(&op.target, osd) || op.target.as_deref().is_some_and(is_local))
             || self.watches.values().any(|watch| is_served_by(&watch.target, osd))
     }
 }

@@ -22,6 +22,11 @@ pub(super) struct Target {
 }
 
 impl Target {
+    /// The acting set, if it has all replicas. Otherwise the group cannot be clean.
+    pub(super) fn full_acting_set(&self) -> Option<&[OsdId]> {
+        Some(&self.placement.acting[..]).filter(|acting| acting.len() >= self.placement.size)
+    }
+
     /// Whether a split has given the group the objects with this pool and hash.
     pub(super) fn has_inherited(&self, (pool, hash): (PoolId, u32)) -> bool {
         let bits = self.placement.split_bits;

@@ -29,6 +29,7 @@ pub(crate) fn start(
     let shared = Shared::new();
     let driver = Driver {
         core: Objecter::new(client, host)
+            .with_own_addresses(cairn_net::own_addresses())
             .with_certificate(endpoint.identity().name().clone(), endpoint.identity().key().hash),
         effects: Vec::new(),
         connections: Connections::new(endpoint, shared.clone()),

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reply};
 use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
-use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpOutput, OpReply, OpRequest, OpResult};
+use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -333,9 +333,10 @@ impl Osd {
         sender: Arc<Sender>,
     ) -> OpId {
         let pgid = request.pg;
+        let is_for_replica = request.flags.contains(OpFlags::REPLICA_READ) && request.is_plain_read();
         let op = self.register(conn, request, payload, sender);
         let id = op.id;
-        self.tell(pgid, PgEvent::Op(op));
+        self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
         id
     }
 

@@ -5,7 +5,7 @@ use super::superblock::Superblock;
 use super::{Attempt, CloneSearch, ConnId, MonitorTag, QueryToken};
 use crate::object::ReadNeeded;
 use cairn_mon_api::{DaemonNews, Request};
-use cairn_pg::{Base, ListRange, ObjectKey, PgTransaction, Position, Progress};
+use cairn_pg::{Base, ListRange, ObjectKey, Patch, PgTransaction, Position, Progress};
 use cairn_types::{EntityAddr, Epoch, OsdId, OsdMap, OsdMapIncremental, OsdReport, PgId, SnapRanges};
 use cairn_wire::op::{Backoff, OpReply, WatchEvent};
 use cairn_wire::{GoodbyeReason, Lane, Payload};
@@ -48,6 +48,8 @@ pub enum Query {
         from: Progress,
         /// Limit for the record of a transaction that stores the piece, bytes.
         step_bytes: usize,
+        /// Set if the base should be the receiver's outdated head instead.
+        patch: Option<Patch>,
     },
     /// Whether the store has the bases of a delta from another copy.
     Bases {

@@ -9,7 +9,7 @@ use super::group::Group;
 use super::trim::is_trim;
 use super::{Effect, Osd, QueryToken};
 use crate::object::{
-    Executed, ObjectState, ReadNeeded, ReadResult, SnapListing, Stamp, View, execute, list_snaps,
+    Executed, Footprint, ObjectState, ReadNeeded, ReadResult, SnapListing, Stamp, View, execute, list_snaps,
 };
 use bytes::Bytes;
 use cairn_pg::{
@@ -201,6 +201,8 @@ impl Osd {
                     len_before: before.filter(|before| before.exists()).map(ObjectState::size),
                     len_after: (!deletes).then(|| after.size()),
                     stored_version: before.map_or(Version::ZERO, ObjectState::stored_version),
+                    dirty: before
+                        .and_then(|before| Footprint::of(&change).dirty(before.size(), after.size())),
                 };
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data: Payload::none() });
@@ -217,6 +219,7 @@ impl Osd {
                         len_before,
                         len_after,
                         stored_version: Version::ZERO,
+                        dirty: None,
                     });
                 }
                 changes.push(change_of);
@@ -350,7 +353,9 @@ impl Osd {
         let (pgid, object) = (op.pgid, op.object.clone());
         let is_of_head = op.request.object.snap == SnapId::HEAD;
         if let Some(state) = op.view.state().filter(|_| !had_state && is_of_head).cloned() {
-            self.sync_watches(pgid, &object, &state);
+            if self.leads(pgid) {
+                self.sync_watches(pgid, &object, &state);
+            }
             self.remember(pgid, &object, state);
         }
         self.step(id);

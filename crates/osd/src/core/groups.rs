@@ -52,7 +52,7 @@ impl Osd {
         }
         let Some(group) = self.groups.get_mut(&pgid) else {
             // The group was removed meanwhile.
-            if let PgEvent::Op(op) | PgEvent::DeleteUnfound { op, .. } = event {
+            if let PgEvent::Op(op) | PgEvent::ReplicaRead(op) | PgEvent::DeleteUnfound { op, .. } = event {
                 self.group_replied(op.id, Reply::NotPrimary(self.maps.epoch()));
             }
             return;
@@ -110,9 +110,9 @@ impl Osd {
             PgEffect::Monitor(MonitorRequest::PgTemp(acting)) => {
                 self.wishes.pg_temp.insert(pgid, acting);
             }
-            PgEffect::ReadObject { token, object, from, step_bytes, lost, is_delta } => {
+            PgEffect::ReadObject { token, object, from, step_bytes, lost, is_delta, patch } => {
                 let query = match is_delta {
-                    true => Query::Delta { object: object.clone(), from, step_bytes },
+                    true => Query::Delta { object: object.clone(), from, step_bytes, patch },
                     false => Query::Object { object: object.clone(), from, step_bytes, lost },
                 };
                 if self.is_pushed_from_here(pgid, &object) {

@@ -298,6 +298,7 @@ impl Osd {
             len_before: Some(0),
             len_after: None,
             stored_version: state.stored_version(),
+            dirty: None,
         };
         let result = Remembered::default().encode();
         self.executed(id, Outcome::Change { changes: smallvec![change], payload: removal(), result });

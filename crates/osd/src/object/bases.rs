@@ -4,7 +4,7 @@ use super::change::BadChange;
 use cairn_pg::Base;
 use cairn_store::Edit;
 use cairn_store::limits::BLOCK_BYTES;
-use cairn_types::ObjectId;
+use cairn_types::{ObjectId, SnapId, subtract};
 
 /// Limit of bases in one piece. A version has several only after a rollback.
 pub const BASES_MAX: usize = 8;
@@ -54,6 +54,19 @@ pub(super) fn share(
     Ok(edits)
 }
 
+/// Edits that come before the writes of the piece's `extents` if the object is its own base. They clear all else.
+pub(super) fn keep(
+    base: &Base,
+    object: &ObjectId,
+    size: u64,
+    extents: &[(u64, u64)],
+) -> Result<Vec<Edit>, BadChange> {
+    check(std::slice::from_ref(base), object, size, extents)?;
+    let written: Vec<_> = extents.iter().copied().filter_map(whole_blocks).collect();
+    let holes = subtract(&subtract(&[(0, size / BLOCK_BYTES * BLOCK_BYTES)], &base.ranges), &written);
+    Ok(holes.into_iter().map(|(offset, len)| Edit::Zero { offset, len }).collect())
+}
+
 /// Checks that each block of the object has at most one origin, which also limits the number of ranges.
 fn check(bases: &[Base], object: &ObjectId, size: u64, extents: &[(u64, u64)]) -> Result<(), BadChange> {
     let is_blocks = |&(offset, len): &(u64, u64)| {
@@ -61,7 +74,11 @@ fn check(bases: &[Base], object: &ObjectId, size: u64, extents: &[(u64, u64)]) -
             && whole_blocks((offset, len)) == Some((offset, len))
     };
     let is_valid = |Base { clone, ranges, .. }: &Base| {
-        *clone < object.snap && !ranges.is_empty() && ranges.is_sorted() && ranges.iter().all(is_blocks)
+        let is_patch = *clone == SnapId::HEAD && bases.len() == 1;
+        (*clone < object.snap || is_patch)
+            && !ranges.is_empty()
+            && ranges.is_sorted()
+            && ranges.iter().all(is_blocks)
     };
     if bases.len() > BASES_MAX || !bases.iter().all(is_valid) {
         return Err(BadChange::Malformed);

@@ -2,7 +2,7 @@
 
 use super::change::{HEADER_LEN, step};
 use super::state::{INFO_XATTR, Info};
-use cairn_pg::Blob;
+use cairn_pg::{Blob, DirtyRange};
 use cairn_store::{block_copy_bytes, shard_copy_bytes};
 use cairn_wire::ceph::{Malformed, Reader};
 
@@ -19,6 +19,10 @@ pub(crate) struct Footprint {
     pub changes_data: bool,
     /// Whether it stores anything besides the object's version and time.
     pub adds: bool,
+    /// Bytes that it writes, zeroes or cuts off.
+    touched: DirtyRange,
+    /// Whether it removes an attribute or replaces the object, which a patch cannot do.
+    replaces: bool,
 }
 
 impl Footprint {
@@ -33,8 +37,14 @@ impl Footprint {
         footprint
     }
 
+    /// Bytes in which the object differs afterwards, given its sizes; `None` if a patch cannot make up for the change.
+    pub fn dirty(&self, before: u64, after: u64) -> Option<DirtyRange> {
+        (!self.replaces).then(|| self.touched.with(before.min(after), before.max(after)))
+    }
+
     fn step(&mut self, from: &mut Reader<'_>, may_share: &mut bool) -> Result<(), Malformed> {
         let tag = from.u8()?;
+        self.replaces |= [step::REMOVE, step::REMOVE_XATTR, step::ROLL_BACK].contains(&tag);
         let mut adds = true;
         match tag {
             step::WRITE => self.range(from.u64()?, Some(from.u32()?.into()), false),
@@ -75,6 +85,7 @@ impl Footprint {
 
     fn range(&mut self, offset: u64, len: Option<u64>, is_zeroed: bool) {
         self.changes_data = true;
+        self.touched = self.touched.with(offset, offset.saturating_add(len.unwrap_or(u64::MAX)));
         self.shard_copy_bytes += shard_copy_bytes(offset, len);
         // The blocks of a write are counted with its data.
         self.block_copy_bytes += if is_zeroed { block_copy_bytes(offset, len) } else { 0 };

@@ -5,7 +5,7 @@
 //! the last one has come.
 
 use super::OWN_POOL;
-use super::bases::share;
+use super::bases::{keep, share};
 use super::change::{BadChange, bounded, in_object, whole_block_sums};
 use super::state::{LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, decode_lost, encode_version};
 use bytes::Bytes;
@@ -257,7 +257,16 @@ fn unpack_into(
         decode_lost(&lost)?;
         edits.push(Edit::SetXattrs(vec![(LOST_XATTR.to_owned(), lost)]));
     }
-    if is_whole {
+    // A patch that is one piece changes the head in place, at the cost of the writes that it replaces.
+    let in_place = match &piece.bases[..] {
+        [base] if is_whole && base.clone == object.snap => Some(base),
+        _ => None,
+    };
+    if in_place.is_some() {
+        // The last block is sent if it is not full. Without the old one, the store reads nothing to write it.
+        let cut = Edit::Truncate { size: size / BLOCK_BYTES * BLOCK_BYTES };
+        edits.extend([Edit::Touch, cut, Edit::OmapClear, Edit::RemoveXattr(LOST_XATTR.to_owned())]);
+    } else if is_whole {
         edits.extend(REMOVAL);
     }
     if is_first {
@@ -304,7 +313,10 @@ fn unpack_into(
         extents.push((offset, len.into()));
         writes.push(Edit::Write { offset, data, checksums });
     }
-    edits.extend(share(&piece.bases, object, size, &extents)?);
+    edits.extend(match in_place {
+        Some(base) => keep(base, object, size, &extents)?,
+        None => share(&piece.bases, object, size, &extents)?,
+    });
     edits.extend(writes);
     let clone = SnapId(from.u64()?);
     let count = from.count(12)?;

@@ -10,7 +10,7 @@ use crate::object::{
     VERSION_XATTR, decode_version, note_lost, pack,
 };
 use bytes::Bytes;
-use cairn_pg::{Base, ListRange, ObjectKey, Piece, Position, Progress, Version};
+use cairn_pg::{Base, ListRange, ObjectKey, Patch, Piece, Position, Progress, Version};
 use cairn_store::device::Device;
 use cairn_store::{Edit, Engine, Op, ReadData, ReadError, ReadRequest, Stat, StoreError, Transaction};
 use cairn_types::{ObjectId, PgId, SnapId, SnapRanges, subtract};
@@ -49,6 +49,7 @@ struct Packing {
     /// Ranges that no copy has.
     lost: Vec<(u64, u64)>,
     is_delta: bool,
+    patch: Option<Patch>,
     chosen: Option<Chosen>,
 }
 
@@ -104,12 +105,18 @@ impl Answering {
     pub fn new(pgid: PgId, query: Query) -> Answering {
         let state = match query {
             Query::Reads { object, needed } => State::Reads { object, needed },
-            Query::Object { object, from, step_bytes, lost } => {
-                State::Object(Packing { object, from, step_bytes, lost, is_delta: false, chosen: None })
-            }
-            Query::Delta { object, from, step_bytes } => {
+            Query::Object { object, from, step_bytes, lost } => State::Object(Packing {
+                object,
+                from,
+                step_bytes,
+                lost,
+                is_delta: false,
+                patch: None,
+                chosen: None,
+            }),
+            Query::Delta { object, from, step_bytes, patch } => {
                 let lost = Vec::new();
-                State::Object(Packing { object, from, step_bytes, lost, is_delta: true, chosen: None })
+                State::Object(Packing { object, from, step_bytes, lost, is_delta: true, patch, chosen: None })
             }
             Query::Bases { object, bases, reads_data } => State::Bases { object, bases, reads_data },
             Query::Clones { search, removed } => State::Clones { search, removed },
@@ -357,7 +364,7 @@ fn omap_range<D: Device>(
 
 fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) -> Result<Step, StoreError> {
     let absent = || Ok(Step::Done(QueryAnswer::Object(None)));
-    let Packing { object, from, step_bytes, lost, is_delta, chosen } = packing;
+    let Packing { object, from, step_bytes, lost, is_delta, patch, chosen } = packing;
     let mut chosen = match chosen {
         Some(chosen) => chosen,
         None => {
@@ -376,10 +383,16 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
                 let rest = stat.size.saturating_sub(offset);
                 let all = engine.extents(pgid, &object, offset, rest);
                 let Some(all) = unless_damaged(&object, all)? else { return absent() };
-                let (first, rest) = room.extents(&subtract(&all, &lost));
-                let span = (offset, rest.unwrap_or(stat.size).saturating_sub(offset));
-                search = is_delta.then(|| Box::new(BaseSearch::new(&object, span, first.clone())));
-                (extents, next) = (first, rest.map(Progress::Data));
+                let patched = patch
+                    .as_ref()
+                    .and_then(|patch| BaseSearch::of_patch(&object, (offset, rest), &all, patch));
+                search = patched.map(Box::new);
+                if search.is_none() {
+                    let (first, rest) = room.extents(&subtract(&all, &lost));
+                    let span = (offset, rest.unwrap_or(stat.size).saturating_sub(offset));
+                    search = is_delta.then(|| Box::new(BaseSearch::new(&object, span, first.clone())));
+                    (extents, next) = (first, rest.map(Progress::Data));
+                }
             }
             let sent = if is_delta { &[][..] } else { &extents };
             let Some(shared) = unless_damaged(&object, shared_with_clone(engine, pgid, &object, sent))?
@@ -395,7 +408,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
         };
         if !has_ended {
             chosen.search = Some(search);
-            let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
+            let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
             return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
         }
         chosen.leave_to_bases(*search, PieceLimit::new(&chosen.stat, &from, step_bytes));
@@ -420,7 +433,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
             chosen.omap.push((key, value));
         }
         if chosen.next.is_none() && may_have_more {
-            let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
+            let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
             return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
         }
     }
@@ -435,7 +448,7 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
         bypass_cache: true,
     };
     let reads: Vec<ReadRequest> = chosen.extents.iter().map(read).collect();
-    let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
+    let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
     let reading = Reading { then: Then::Object(pgid, packing) };
     if reads.is_empty() {
         return reading.finish(Vec::new());
@@ -559,7 +572,8 @@ impl Packing {
     /// Packs the piece. It ends before a damaged block, so that another copy can send the rest.
     fn read(self, pgid: PgId, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
         let absent = Step::Done(QueryAnswer::Object(None));
-        let Packing { object, from, step_bytes, lost, is_delta, chosen: Some(mut chosen) } = self else {
+        let Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(mut chosen) } = self
+        else {
             return Ok(absent);
         };
         let mut data = Vec::with_capacity(reads.len());
@@ -576,7 +590,8 @@ impl Packing {
                     let end = damaged_at.filter(|end| from < Progress::Data(*end));
                     let Some(end) = end else { return Ok(absent) };
                     chosen.end_at(end);
-                    let packing = Packing { object, from, step_bytes, lost, is_delta, chosen: Some(chosen) };
+                    let packing =
+                        Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
                     return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
                 }
             }

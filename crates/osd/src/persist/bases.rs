@@ -2,10 +2,10 @@
 
 use super::answer::version_of;
 use crate::object::{BASES_MAX, extend_over, whole_blocks};
-use cairn_pg::{Base, ObjectKey};
+use cairn_pg::{Base, ObjectKey, Patch};
 use cairn_store::device::Device;
 use cairn_store::{Engine, ReadError, ReadRequest, StoreError};
-use cairn_types::{ObjectId, PgId, subtract};
+use cairn_types::{ObjectId, PgId, SnapId, subtract};
 
 /// Limit of older clones that an object is compared with. After a rollback it shares blocks with a distant one.
 const CLONES_MAX: usize = 64;
@@ -29,6 +29,20 @@ pub(super) struct BaseSearch {
 impl BaseSearch {
     pub fn new(object: &ObjectId, span: (u64, u64), extents: Vec<(u64, u64)>) -> BaseSearch {
         BaseSearch { span, last: object.clone(), compared: 0, own: extents, bases: Vec::new() }
+    }
+
+    /// Finished search whose base is the receiver's outdated head; `None` if all blocks of `span` have changed.
+    pub fn of_patch(
+        object: &ObjectId,
+        span: (u64, u64),
+        extents: &[(u64, u64)],
+        patch: &Patch,
+    ) -> Option<BaseSearch> {
+        let ranges: Vec<_> = subtract(&[span], &patch.dirty).into_iter().filter_map(whole_blocks).collect();
+        ranges.first()?;
+        let own = subtract(extents, &ranges);
+        let bases = vec![Base { clone: SnapId::HEAD, version: patch.have, ranges, digest: 0 }];
+        Some(BaseSearch { compared: CLONES_MAX, bases, ..BaseSearch::new(object, span, own) })
     }
 
     /// Compares the object with some more clones. Returns whether the search has ended.

@@ -79,7 +79,10 @@ fn with_missing_head(seed: u64, place: usize) -> (World, OsdId, ObjectId) {
     world.write(1, "a", 0, b"two");
     let osd = world.acting(world.pg_of(&clone))[place];
     stop(&mut world, osd);
-    world.write(1, "a", 0, b"three");
+    // No patch can do this, so the clone is the base.
+    let mut data = vec![1; (BLOCKS * BLOCK) as usize];
+    data[..5].copy_from_slice(b"three");
+    world.write(1, "a", 0, &data);
     (world, osd, clone)
 }
 
@@ -118,4 +121,25 @@ fn a_receiver_whose_clone_is_deleted_meanwhile_gets_all_data() {
         refused += u64::from(written == BLOCKS);
     }
     assert!(refused > 8, "{refused}");
+}
+
+#[test]
+fn an_outdated_replica_gets_only_the_blocks_that_it_missed() {
+    for (level, snapshots, blocks) in
+        [(Level::NEWEST, 0, 2), (Level::NEWEST, 1, 2), (Level::NEWEST, 2, 2), (Level::FIRST, 0, 32)]
+    {
+        let mut world = World::new(snapshots, 3);
+        world.maps[0].levels.cluster = level;
+        world.start_all();
+        let names: Vec<String> = (0..12).map(|n| format!("o{n}")).collect();
+        names.iter().for_each(|name| drop(world.write(1, name, 0, &vec![1; 32 * BLOCK as usize])));
+        stop(&mut world, AWAY);
+        for (block, needs) in [(3, 2), (20, 1)] {
+            if snapshots >= needs {
+                world.take_snapshot();
+            }
+            names.iter().for_each(|name| drop(world.write(1, name, block * BLOCK + 512, b"missed")));
+        }
+        assert_eq!(blocks_to_catch_up(&mut world, AWAY, |_| {}), 12 * blocks, "{snapshots} snapshots");
+    }
 }

@@ -373,10 +373,16 @@ impl State {
                     |object: &Object| Some((object.version(), piece(object, from, *step_bytes, lost, None)?));
                 QueryAnswer::Object(object.and_then(piece))
             }
-            Query::Delta { object, from, step_bytes } => {
+            Query::Delta { object, from, step_bytes, patch: Some(patch) } => {
+                let older = Some(Older::Head(patch));
+                let piece = |own: &Object| Some((own.version(), piece(own, from, *step_bytes, &[], older)?));
+                QueryAnswer::Object(group.objects.get(object).and_then(piece))
+            }
+            Query::Delta { object, from, step_bytes, patch: None } => {
                 let mut older = group.objects.range(..object).rev();
-                let older =
-                    older.find(|(key, _)| key.head() == object.head()).map(|(key, older)| (key.snap, older));
+                let older = older
+                    .find(|(key, _)| key.head() == object.head())
+                    .map(|(key, older)| Older::Clone(key.snap, older));
                 let piece = |own: &Object| Some((own.version(), piece(own, from, *step_bytes, &[], older)?));
                 QueryAnswer::Object(group.objects.get(object).and_then(piece))
             }
@@ -425,13 +431,20 @@ fn changes(from: Option<&Object>, to: Option<&Object>) -> Changes {
     Changes { data, zeros: (cut > 0).then_some((now.len() as u64, cut)).into_iter().collect() }
 }
 
+/// What the receiver of a delta has.
+#[derive(Clone, Copy)]
+enum Older<'a> {
+    Clone(SnapId, &'a Object),
+    Head(&'a cairn_pg::Patch),
+}
+
 /// Piece of an object, which ends before a damaged block. Blocks that are equal in `older` count as shared.
 fn piece(
     object: &Object,
     from: &Progress,
     step_bytes: usize,
     lost: &[(u64, u64)],
-    older: Option<(SnapId, &Object)>,
+    older: Option<Older<'_>>,
 ) -> Option<Piece> {
     let mut stat = object.stat();
     if !lost.is_empty() {
@@ -463,17 +476,19 @@ fn piece(
         omap.push((key.clone(), value.clone()));
     }
     let mut bases = Vec::new();
-    if let Some((clone, older)) = older {
+    if let Some(older) = older {
+        let (clone, version) = match older {
+            Older::Clone(clone, older) => (clone, older.version()),
+            Older::Head(patch) => (SnapId::HEAD, patch.have),
+        };
         let blocks = extents.iter().flat_map(|(at, len)| at.div_ceil(4096)..(at + len) / 4096);
-        let is_equal = |(at, len): &(u64, u64)| object.read(*at, *len).data == older.read(*at, *len).data;
+        let is_equal = |(at, len): &(u64, u64)| match older {
+            Older::Clone(_, older) => object.read(*at, *len).data == older.read(*at, *len).data,
+            Older::Head(patch) => subtract(&[(*at, *len)], &patch.dirty) == [(*at, *len)],
+        };
         let ranges: Vec<_> = blocks.map(|block| (block * 4096, 4096)).filter(is_equal).collect();
         extents = subtract(&extents, &ranges);
-        bases.extend((!ranges.is_empty()).then(|| Base {
-            clone,
-            version: older.version(),
-            ranges,
-            digest: 0,
-        }));
+        bases.extend((!ranges.is_empty()).then_some(Base { clone, version, ranges, digest: 0 }));
     }
     let reads: Vec<ReadData> = extents.iter().map(|(at, len)| object.read(*at, *len)).collect();
     let data = pack(&stat, from, &extents, &reads, &omap, &Shared::default()).expect("it does not change");

@@ -165,6 +165,10 @@ pub struct World {
     pub slow_lane: Option<Lane>,
     /// What a store answers for clients takes up to 3 s to arrive, so recovery overtakes it.
     pub has_late_answers: bool,
+    /// OSD that gets the first attempt of each call, as a read from a replica.
+    pub local: Option<OsdId>,
+    /// Epoch that clients name, if it is not the newest.
+    pub client_epoch: Option<Epoch>,
     /// The public addresses of the OSDs are on another network than their cluster addresses.
     pub has_public_network: bool,
     is_public_network_cut: bool,
@@ -275,6 +279,8 @@ impl World {
             disk_bytes_per_ms: None,
             slow_lane: None,
             has_late_answers: false,
+            local: None,
+            client_epoch: None,
             has_public_network: false,
             is_public_network_cut: false,
             cluster_fault: None,
@@ -973,7 +979,8 @@ impl World {
         let attempt = call.attempt;
         let (client, pg) = (call.client, call.pg);
         self.after(250 * MS, 400 * MS, Ev::Retry { tid, attempt });
-        let Some(osd) = self.acting(pg).first().copied() else { return };
+        let local = self.local.filter(|_| attempt == 1);
+        let Some(osd) = local.or(self.acting(pg).first().copied()) else { return };
         let Some(conn) = self.client_conn(client, osd) else { return };
         let now = self.now;
         let is_open = |call: &Call| call.client == client && call.pg == pg && call.first_sent.is_some();
@@ -994,12 +1001,12 @@ impl World {
             },
             answered_below,
             age_ms,
-            epoch: self.map().epoch,
+            epoch: self.client_epoch.unwrap_or(self.map().epoch),
             pg,
             object: call.object.clone(),
             snaps: self.snaps.clone(),
             mtime: Timestamp(7),
-            flags,
+            flags: local.map_or(flags, |_| OpFlags::REPLICA_READ),
             ops: call.ops.iter().cloned().map(Op::from).collect::<Vec<_>>().into(),
         };
         let event = Event::ClientRequest { conn, request: Box::new(request), payload: call.payload.clone() };

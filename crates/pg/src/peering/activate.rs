@@ -42,6 +42,8 @@ impl Pg {
                 self.leases.promise(holder, until);
             }
         }
+        // An OSD that has answered in this interval has given up its lease.
+        self.peering.infos.keys().for_each(|osd| self.leases.forget(*osd));
         self.peering.serve_after = self.leases.others_until(self.whoami);
         if self.config.canary(Bug::IgnorePriorLease) {
             self.peering.serve_after = self.now;

@@ -121,6 +121,7 @@ impl Pg {
         self.info.history.same_interval_since = first;
         self.set_state(State::Reset);
         self.reset_ops();
+        self.reset_replica_reads();
         self.backfill = Default::default();
         self.reset_slots();
         self.recovery.reset();

@@ -122,7 +122,7 @@ fn the_same_seed_gives_the_same_log() {
 }
 
 /// Deliberate bugs, each with a seed that has found it, and the number of seeds of which one must.
-const CANARIES: [(Canary, u64, u64); 20] = [
+const CANARIES: [(Canary, u64, u64); 23] = [
     (Canary::ForgetUpThru, 12, 2_000),
     (Canary::AckWithOneReplicaNotDurable, 4, 2_000),
     (Canary::ReadWithoutLease, 395, 2_000),
@@ -143,6 +143,9 @@ const CANARIES: [(Canary, u64, u64); 20] = [
     (Canary::LeaveClonesOut, 1, 2_000),
     (Canary::KeepDeletedMissing, 14, 2_000),
     (Canary::TrustBases, 25, 2_000),
+    (Canary::PatchLastChangeOnly, 0, 2_000),
+    (Canary::ReplicaOutlivesLease, 0, 2_000),
+    (Canary::ReplicaReadsUncommitted, 0, 2_000),
 ];
 
 /// Every deliberate bug is found. This shows that the simulation can fail.

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use cairn_pg::{
-    Base, Blob, CopyState, ListRange, LogEntry, ObjectKey, PersistedPg, PgTransaction, Piece, Progress,
-    StoreChange, Version,
+    Base, Blob, CopyState, ListRange, LogEntry, ObjectKey, Patch, PersistedPg, PgTransaction, Piece,
+    Progress, StoreChange, Version,
 };
+use cairn_types::SnapId;
 use std::collections::{BTreeMap, VecDeque};
 
 pub type Objects = BTreeMap<ObjectKey, (Version, Bytes)>;
@@ -166,6 +167,24 @@ impl State {
     pub fn list(&self, range: &ListRange) -> Vec<(ObjectKey, Version)> {
         let within = self.objects.iter().filter(|(key, _)| !range.begin.covers(key) && range.end.covers(key));
         within.take(range.limit).map(|(key, (version, _))| (key.clone(), *version)).collect()
+    }
+}
+
+/// Leaves the values of a piece that precede the first changed one to the receiver's outdated head.
+pub fn make_patch(patch: &Patch, piece: &mut Piece) {
+    let Progress::Data(from) = piece.from else { return };
+    let offset = from.max(SEQ_BYTES as u64);
+    let (seq, values) = piece.data.meta.split_at((offset - from) as usize);
+    let len =
+        patch.dirty.first().map_or(u64::MAX, |(at, _)| at.saturating_sub(offset)).min(values.len() as u64);
+    if len > 0 {
+        piece.bases.push(Base {
+            clone: SnapId::HEAD,
+            version: patch.have,
+            ranges: vec![(offset, len)],
+            digest: 0,
+        });
+        piece.data.meta = [seq, &values[len as usize..]].concat().into();
     }
 }
 

@@ -227,7 +227,11 @@ impl World {
         let (Some(pool), uses_images) = (self.pool, self.uses_images(n)) else { return };
         let Some(client) = self.clients.get_mut(&n) else { return };
         client.id = Some(SessionId(number));
-        client.core = Some(Objecter::new(number, None));
+        // Every other client takes a host for its own. Its faults are those of another host, which is harder.
+        let own = n
+            .is_multiple_of(2)
+            .then(|| [10, 0, 0, (usize::from(n / 2) % self.shape.hosts.len()) as u8].into());
+        client.core = Some(Objecter::new(number, None).with_own_addresses(own.into_iter().collect()));
         client.images = uses_images.then(|| Box::new(ImageUser::new(number, pool)));
         let life = client.life;
         self.client_wants(n, Epoch(0));

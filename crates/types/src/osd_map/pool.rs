@@ -45,6 +45,9 @@ pub struct Pool {
     /// of another group.
     #[serde(default, with = "Since::<2>")]
     pub first_pg_num: Option<u32>,
+    /// Whether clients read only from primaries, although a replica is on their machine.
+    #[serde(default, with = "Since::<2>")]
+    pub primary_reads: bool,
 }
 
 impl Pool {
@@ -68,6 +71,7 @@ impl Pool {
             created: Timestamp(0),
             last_change: Epoch(0),
             first_pg_num: None,
+            primary_reads: false,
         }
     }
 

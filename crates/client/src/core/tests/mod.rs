@@ -1,5 +1,6 @@
 //! Tests of the core: single rules here, random sequences of events in `random`.
 
+mod local;
 mod random;
 mod world;
 

@@ -249,6 +249,7 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         PoolSetting::QuotaBytes(bytes) => pool.quota_bytes = *bytes,
         PoolSetting::QuotaObjects(objects) => pool.quota_objects = *objects,
         PoolSetting::Autoscale(on) => pool.autoscale = *on,
+        PoolSetting::LocalReads(on) => pool.primary_reads = !*on,
         PoolSetting::Name(new) => {
             check_name(new)?;
             if map.pool_by_name(new).is_some_and(|(other, _)| other != id) {

@@ -2,11 +2,11 @@
 
 use crate::core::{Query, QueryAnswer};
 use crate::object::tests::harness::{Cluster, PG, object};
-use crate::object::{BadChange, unpack};
+use crate::object::{BadChange, Footprint, unpack};
 use cairn_core::kit::Rng;
-use cairn_pg::{Base, Piece, Progress, Version};
+use cairn_pg::{Base, Patch, Piece, Progress, Version};
 use cairn_store::{Edit, Op, Transaction};
-use cairn_types::{ObjectKey, SnapId};
+use cairn_types::{ObjectKey, SnapId, subtract};
 use cairn_wire::op::{OpKind, SnapContext};
 use cairn_wire::{Payload, Segment};
 use std::os::unix::fs::FileExt;
@@ -20,7 +20,7 @@ fn snapshot(cluster: &mut Cluster) {
 }
 
 fn delta(cluster: &Cluster, id: &ObjectKey, from: Progress, step_bytes: usize) -> (Version, Piece) {
-    match cluster.query(Query::Delta { object: id.clone(), from, step_bytes }) {
+    match cluster.query(Query::Delta { object: id.clone(), from, step_bytes, patch: None }) {
         QueryAnswer::Object(Some(found)) => found,
         other => panic!("{other:?}"),
     }
@@ -164,10 +164,60 @@ fn bases_are_as_recorded_and_impossible_ones_are_refused() {
     assert_eq!((&base.ranges[..], base.digest), (&[(0, BLOCK), (2 * BLOCK, 30 * BLOCK)][..], 0xaf78_66ee));
     let ranges = [(0, 0), (0, 512), (8704, BLOCK), (BLOCK, BLOCK), (32 * BLOCK, BLOCK), (BLOCK, u64::MAX)];
     let bad = ranges.map(|range| vec![Base { ranges: vec![range], ..base.clone() }]);
-    let more = [vec![Base { clone: SnapId::HEAD, ..base.clone() }], vec![base.clone(), base.clone()]];
+    let more = [vec![Base { clone: SnapId(u64::MAX), ..base.clone() }], vec![base.clone(), base.clone()]];
     for bases in bad.into_iter().chain(more) {
         let result =
             unpack(&Piece { bases, ..piece.clone() }, PG, &id, base.version, &mut Transaction::default());
         assert_eq!(result, Err(BadChange::Malformed));
     }
+}
+
+#[test]
+fn a_patch_makes_an_outdated_head_equal() {
+    let mut patches = 0;
+    for seed in 0..24 {
+        let (mut from, id, mut rng) = (Cluster::new(), object("o"), Rng::new(seed));
+        let (unit, step_bytes) =
+            (if seed % 2 == 0 { BLOCK } else { 512 }, [1, 20_000, 1 << 20][seed as usize % 3]);
+        from.write(&id, 0, vec![1; 201 * unit as usize]);
+        from.ok(&id, OpKind::OmapSet { entries: vec![("old".into(), "1".into())].into() });
+        let (to, _) = backfill(&from, 1 << 20);
+        let all = [(0, u64::from(u32::MAX))];
+        for round in 2..8 {
+            let (have, mut clean) = (to.state(&id).stored_version(), all.to_vec());
+            for _ in 0..rng.between(1, 4) {
+                let (offset, len, before) =
+                    (rng.below(300) * unit, rng.between(1, 20) * unit, from.state(&id).size());
+                let outcome = match rng.below(8) {
+                    0 | 1 => from.ok(&id, OpKind::Zero { offset, len }),
+                    2 => from.ok(&id, OpKind::Truncate { size: offset }),
+                    3 => from.ok(&id, OpKind::OmapClear),
+                    _ => from.write(&id, offset, vec![round; len as usize]),
+                };
+                let Some(change) = outcome.change else { continue };
+                let dirty = Footprint::of(&change).dirty(before, from.state(&id).size()).unwrap();
+                clean = subtract(&clean, &[(dirty.begin.into(), (dirty.end - dirty.begin).into())]);
+            }
+            let (patch, mut next) =
+                (Some(Patch { have, dirty: subtract(&all, &clean) }), Some(Progress::START));
+            while let Some(at) = next {
+                let query = Query::Delta { object: id.clone(), from: at, step_bytes, patch: patch.clone() };
+                let QueryAnswer::Object(Some((version, piece))) = from.query(query) else {
+                    panic!("seed {seed}")
+                };
+                assert!(piece.bases.is_empty() || has(&to, &id, &piece.bases, false), "seed {seed}");
+                let mut transaction = Transaction::default();
+                unpack(&piece, PG, &id, version, &mut transaction).unwrap();
+                to.store.commit(transaction).unwrap();
+                patches += piece.bases.len();
+                next = piece.next;
+            }
+            assert!(to.content(&id) == from.content(&id), "seed {seed}");
+            let rest = |of: &Cluster| {
+                (of.state(&id), of.omap(&id), of.store.extents(PG, &id, 0, u64::MAX).unwrap(), used(of))
+            };
+            assert_eq!(rest(&to), rest(&from), "seed {seed}");
+        }
+    }
+    assert!(patches > 100, "{patches}");
 }

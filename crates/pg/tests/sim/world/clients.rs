@@ -124,6 +124,13 @@ impl World {
         }
         let epoch = self.clients[client].map_epoch;
         let Some(primary) = self.authority.map(epoch).primary else { return };
+        // Every other read tries a replica first.
+        let acting = &self.authority.map(epoch).acting;
+        let is_local = self.spoils
+            && matches!(action, Action::Read | Action::ReadSnap)
+            && attempt == 1
+            && id.is_multiple_of(2);
+        let to = if is_local { acting[id as usize / 2 % acting.len()] } else { primary };
         let now = self.now;
         let is_open = |request: &Request| request.client == client && !request.done;
         let open =
@@ -147,13 +154,13 @@ impl World {
                 Action::Delete => OpKind::Removal,
             },
         };
-        let life = self.nodes[&primary].life;
+        let life = self.nodes[&to].life;
         let twice = if self.rng.one_in(15) { 2 } else { 1 };
         for copy in 0..twice {
             self.next_op += copy;
             let op = ClientOp { id: OpId(id << 32 | self.next_op & 0xffff_ffff), ..op.clone() };
             let delay = self.rng.between(50, 3 * MS);
-            self.after(delay, Ev::OpToOsd { to: primary, life, op });
+            self.after(delay, Ev::OpToOsd { to, life, op });
         }
     }
 

@@ -123,9 +123,12 @@ impl World {
                 let delay = self.rng.between(1, 30) * MS;
                 self.after(delay, Ev::ToMonitor { osd, request });
             }
-            Effect::ReadObject { token, object, from, step_bytes, lost, is_delta } => {
+            Effect::ReadObject { token, object, from, step_bytes, lost, is_delta, patch } => {
                 let delay = self.rng.between(50, 2 * MS);
-                self.after(delay, Ev::Read { osd, life, token, object, from, step_bytes, lost, is_delta });
+                self.after(
+                    delay,
+                    Ev::Read { osd, life, token, object, from, step_bytes, lost, is_delta, patch },
+                );
             }
             Effect::CheckBases { token, object, bases, .. } => {
                 let are_usable = bases.iter().all(|base| self.nodes[&osd].store.has_base(&object, base));
@@ -271,10 +274,14 @@ impl World {
                     len_before: None,
                     len_after: len_before,
                     stored_version: Version::ZERO,
+                    dirty: None,
                 });
             }
             let object = op.object.clone();
-            changes.push(ObjectChange { object, len_before, len_after, stored_version });
+            // The first bytes stand for attributes, which every piece has.
+            let dirty =
+                len_before.filter(|_| tag == b'A').map(|len| DirtyRange::default().with(len, len + 8));
+            changes.push(ObjectChange { object, len_before, len_after, stored_version, dirty });
             let payload = [&[tag][..], &value.to_be_bytes(), &snap.to_be_bytes()].concat();
             Outcome::Change { changes, payload: Bytes::from(payload).into(), result }
         };

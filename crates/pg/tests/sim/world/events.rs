@@ -45,6 +45,7 @@ pub(super) enum Ev {
         step_bytes: usize,
         lost: Vec<(u64, u64)>,
         is_delta: bool,
+        patch: Option<Patch>,
     },
     BasesChecked {
         osd: OsdId,
@@ -152,7 +153,10 @@ impl World {
             }
             Ev::OpToOsd { to, op, .. } => {
                 if self.nodes[&to].pg.is_some() {
-                    self.drive(to, Event::Op(op));
+                    self.drive(
+                        to,
+                        if op.kind == OpKind::Read { Event::ReplicaRead(op) } else { Event::Op(op) },
+                    );
                 } else {
                     let reply = Reply::NotPrimary(Epoch(self.nodes[&to].map_epoch));
                     self.after(MS, Ev::ToClient { request: op.request.tid, reply });
@@ -170,11 +174,14 @@ impl World {
                 }
             }
             Ev::Execute { osd, op, .. } => self.execute(osd, op),
-            Ev::Read { osd, token, object, from, step_bytes, lost, is_delta, .. } => {
+            Ev::Read { osd, token, object, from, step_bytes, lost, is_delta, patch, .. } => {
                 let store = &self.nodes[&osd].store;
                 let mut found = store.piece(&object, &from, step_bytes, &lost);
                 if is_delta && let Some((_, piece)) = &mut found {
-                    store.readable().make_delta(&object, piece);
+                    match patch {
+                        Some(patch) => crate::store::make_patch(&patch, piece),
+                        None => store.readable().make_delta(&object, piece),
+                    }
                 }
                 self.drive(osd, Event::ObjectRead { token, object: found });
             }

@@ -1,0 +1,99 @@
+//! Patches: recovery of only the ranges that a copy has missed.
+//!
+//! Each log entry says which bytes it changed. If the entries of an object lead from the version in the receiver's
+//! store to the one that it needs, all other bytes are there already. The piece is then a [delta](crate::delta) whose
+//! base is the receiver's outdated head.
+
+use crate::Pg;
+use crate::config::Canary as Bug;
+use crate::log::{EntryKind, LogEntry};
+use crate::missing::MissingSet;
+use crate::version::Version;
+use cairn_types::{ObjectKey, SnapId};
+use serde::{Deserialize, Serialize};
+
+/// Bytes outside which a change leaves its object's data as it was. It includes all by which the size changes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct DirtyRange {
+    /// First byte.
+    pub begin: u32,
+    /// Byte after the last one.
+    pub end: u32,
+}
+
+impl DirtyRange {
+    /// Smallest range that also has the bytes `begin..end`.
+    #[must_use]
+    pub fn with(self, begin: u64, end: u64) -> DirtyRange {
+        let [begin, end] = [begin, end].map(|at| u32::try_from(at).unwrap_or(u32::MAX));
+        match (self.begin < self.end, begin < end) {
+            (_, false) => self,
+            (false, true) => DirtyRange { begin, end },
+            (true, true) => DirtyRange { begin: begin.min(self.begin), end: end.max(self.end) },
+        }
+    }
+}
+
+/// Difference between an object and the outdated head that its receiver has.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Patch {
+    /// Version of that head.
+    pub have: Version,
+    /// Ranges (offset, length) that may differ, ascending and without overlap.
+    pub dirty: Vec<(u64, u64)>,
+}
+
+/// Version of the outdated head of an object in a copy's store; [`Version::ZERO`] if it has none.
+pub(crate) fn outdated_head(missing: &MissingSet, object: &ObjectKey) -> Version {
+    missing.get(&object.head()).map_or(Version::ZERO, |item| item.have)
+}
+
+fn union(mut ranges: Vec<DirtyRange>) -> Vec<(u64, u64)> {
+    ranges.retain(|range| range.begin < range.end);
+    ranges.sort_unstable_by_key(|range| range.begin);
+    ranges.dedup_by(|next, last| {
+        let joins = next.begin <= last.end;
+        if joins {
+            last.end = last.end.max(next.end);
+        }
+        joins
+    });
+    ranges.into_iter().map(|range| (range.begin.into(), (range.end - range.begin).into())).collect()
+}
+
+impl Pg {
+    /// Difference between version `need` of an object and version `have` of its head, if the log has all of it.
+    pub(crate) fn patch(&self, object: &ObjectKey, need: Version, have: Version) -> Option<Patch> {
+        if have == Version::ZERO {
+            return None;
+        }
+        let head = object.head();
+        let mut at = need;
+        if object.snap != SnapId::HEAD {
+            // A new clone is the head as it was before the next entry.
+            let next = self.log.get(Version { version: need.version.checked_add(1)?, ..need })?;
+            self.clone_made_with(next).filter(|clone| *clone == object)?;
+            at = next.prior_version;
+        }
+        let mut dirty = Vec::new();
+        while at != have {
+            let entry = self.log.get(at)?;
+            // The object shares blocks with such a clone, which moves first and is the better base.
+            let is_kept = |clone| self.log.object_version(clone) != Some(Version::ZERO);
+            let is_step = entry.kind == EntryKind::Modify && entry.object == head && entry.prior_version < at;
+            if !is_step || self.clone_made_with(entry).is_some_and(is_kept) {
+                return None;
+            }
+            dirty.push(entry.dirty?);
+            at = if self.config.canary(Bug::PatchLastChangeOnly) { have } else { entry.prior_version };
+        }
+        Some(Patch { have, dirty: union(dirty) })
+    }
+
+    /// Clone that preserves the object of an entry, if the same request made one.
+    fn clone_made_with(&self, entry: &LogEntry) -> Option<&ObjectKey> {
+        let before = self.log.get(self.log.before(entry.version))?;
+        let is_new_clone = before.kind == EntryKind::Modify && before.object.snap != SnapId::HEAD;
+        (is_new_clone && before.object.head() == entry.object).then_some(&before.object)
+    }
+}
