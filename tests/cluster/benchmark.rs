@@ -32,8 +32,7 @@ fn a_cluster_is_measured_beside_its_disks_and_network_and_left_as_it_was() {
     assert!(!list("notes").iter().any(|note| note.to_string().contains("other clients")), "{report}");
     // The network is measured from here to each OSD, and from each OSD to the next.
     assert_eq!((list("disks").len(), list("network").len()), (3, 6), "{report}");
-    // Each change of 4 KiB causes the recovery of an object of 4 MiB. The image has 16 objects, and most of
-    // its 64 MiB must be recovered.
+    // The OSD has missed a rewrite of the image, so most of its 64 MiB must be recovered.
     assert!(number(&report["recovery"]["bytes"]) >= f64::from(32 << 20), "{report}");
     let drawn = std::fs::read_to_string(&picture).unwrap();
     assert!(drawn.starts_with("<svg ") && drawn.contains("Recovery of osd."), "{drawn}");

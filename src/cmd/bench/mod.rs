@@ -20,6 +20,9 @@ pub enum Command {
     Read(objects::Args),
     /// Measure reads or writes of an image; writing destroys its data
     Image(image::Args),
+    /// Print the counters of recovery whenever they change, for benches/compare
+    #[command(hide = true)]
+    Recovered,
 }
 
 /// Size, depth and duration of a load.
@@ -56,6 +59,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
             let (text, report) = cluster::run(&options(context)?, &args)?;
             print_line(context.format, text.trim_end(), &report)?;
         }
+        Command::Recovered => cluster::print_recovered(&options(context)?)?,
         Command::Write(args) => objects::write(context, &args)?,
         Command::Read(args) => objects::read(context, &args)?,
         Command::Image(args) => image::run(context, &args)?,

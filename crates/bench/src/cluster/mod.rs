@@ -3,9 +3,12 @@
 
 mod hardware;
 mod machines;
+mod recovered;
 mod recovery;
 mod report;
 mod svg;
+
+pub use recovered::print_recovered;
 
 use anyhow::{Context as _, bail};
 use cairn_admin::progress::{self, bar};

@@ -1,4 +1,4 @@
-//! Measures the speed of recovery. One OSD is marked down for a moment, misses a change to every object of
+//! Measures the speed of recovery. One OSD is marked down for a moment, misses a rewrite of
 //! the image, and comes back. No data is at risk: the OSD keeps its disk, and no data moves to others.
 
 use super::machines::{Machines, Usage};
@@ -16,10 +16,10 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-/// Bytes changed per object. The whole object is then copied.
-const CHANGE_LEN: u64 = 4096;
+/// Length of the writes beside the recovery, in bytes.
+const WRITE_LEN: u64 = 4096;
 /// Number of objects changed at the same time.
-const CHANGES: usize = 32;
+const CHANGES: usize = 4;
 /// Time between two queries for the progress of recovery.
 const LOOK: Duration = Duration::from_millis(50);
 /// Recovery is complete if nothing was recovered for this long and the mgr reports all groups clean. OSDs
@@ -77,7 +77,7 @@ pub async fn measure(target: &Target<'_>, machines: &mut Machines) -> anyhow::Re
     let progress = Arc::new(Progress::default());
     let load = Load {
         work: Work::RandomWrite,
-        block_len: CHANGE_LEN,
+        block_len: WRITE_LEN,
         depth: 1,
         span,
         seed: 7,
@@ -148,13 +148,15 @@ async fn recover(
     Ok(Recovered { usage, elapsed, writes: last.1.saturating_sub(first.1) })
 }
 
-/// Writes a few bytes to every object of the image.
+/// Rewrites the image, because recovery copies only what has changed.
 async fn change_objects(target: &Target<'_>) -> anyhow::Result<()> {
     let &Target { image, span, object_len, .. } = target;
-    let data = bytes::Bytes::from(vec![0x5a; CHANGE_LEN as usize]);
+    let data = bytes::Bytes::from(vec![0x5a; object_len as usize]);
     let offsets: Vec<u64> = (0..span).step_by(object_len as usize).collect();
     for some in offsets.chunks(CHANGES) {
-        let writes = some.iter().map(|offset| image.write(*offset, data.clone()));
+        let writes = some
+            .iter()
+            .map(|offset| image.write(*offset, data.slice(..object_len.min(span - offset) as usize)));
         futures_util::future::try_join_all(writes).await?;
     }
     Ok(())
