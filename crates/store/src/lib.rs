@@ -19,6 +19,7 @@ mod key;
 pub mod limits;
 mod pace;
 mod raw;
+mod reader;
 mod size;
 mod state;
 mod store;
@@ -32,6 +33,7 @@ pub use engine::{
 };
 pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use raw::{RawError, RawSpeed};
+pub use reader::Reader;
 pub use size::RecordSize;
 pub use store::Store;
 pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction, block_copy_bytes, shard_copy_bytes};

@@ -6,6 +6,7 @@
 
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::{Device, Wait, Waker};
+use crate::engine::loan::Loan;
 use crate::engine::runner::Threaded;
 use crate::engine::{Attempts, Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
@@ -19,7 +20,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -34,7 +35,7 @@ const REQUEST_BYTES_MAX: usize = QUEUE_BYTES_MAX;
 const REST_AFTER: Duration = Duration::from_millis(250);
 
 type OnCommit = Box<dyn FnOnce(Result<(), TransactionError>) + Send>;
-type OnRead = Box<dyn FnOnce(Result<ReadData, ReadError>) + Send>;
+pub(crate) type OnRead = Box<dyn FnOnce(Result<ReadData, ReadError>) + Send>;
 /// A function that the engine's thread runs. It delivers its answer itself; if it is dropped instead, the
 /// caller learns that there will be none.
 type Question = Box<dyn FnOnce(&mut Engine<FileDevice>) + Send>;
@@ -103,6 +104,8 @@ struct Queue {
     /// Waker of the thread's device, while the thread runs. It is removed at the end, because it may keep the
     /// device open.
     waker: Option<Arc<dyn Waker>>,
+    /// For the one [`crate::Reader`], with the medium if it may use io_uring.
+    loan: Option<(Arc<Loan>, Weak<FileMedium>)>,
     /// Reason why the thread ended.
     end: Option<StoreError>,
 }
@@ -402,6 +405,21 @@ impl Store {
         self.handle.close()
     }
 
+    pub(crate) fn take_loan(&self) -> Option<(Arc<Loan>, Weak<FileMedium>)> {
+        self.handle.shared.lock().loan.take()
+    }
+
+    /// As [`Self::read`], but `done` also learns that the store has stopped.
+    pub(crate) fn read_or_refuse(&self, request: ReadRequest, done: OnRead) {
+        let mut queue = self.handle.shared.lock();
+        if let Err(error) = queue.check() {
+            drop(queue);
+            return done(Err(error.into()));
+        }
+        queue.requests.push_back(Request::Read(request, done));
+        wake(queue);
+    }
+
     fn is_own_thread(&self) -> bool {
         std::thread::current().id() == self.handle.thread_id
     }
@@ -519,8 +537,10 @@ fn open(
     let device = FileDevice::new(medium, queue).map_err(Arc::new)?;
     let waker = device.waker();
     let runner = Threaded::new(device.waker()).map_err(thread_error)?;
+    let medium = if device.is_uring() { Arc::downgrade(device.medium()) } else { Weak::new() };
     let engine = Engine::open(device, options, Box::new(runner))?;
-    let queue = Mutex::new(Queue { waker: Some(waker), ..Queue::default() });
+    let queue =
+        Mutex::new(Queue { waker: Some(waker), loan: Some((engine.loan(), medium)), ..Queue::default() });
     Ok((Arc::new(Shared { path: path.to_owned(), queue }), engine))
 }
 

@@ -3,10 +3,12 @@
 
 use crate::core::{Query, QueryAnswer, QueryToken, Usage};
 use crate::persist::{Answering, MapsKept, Purpose, Reading, Step, Writer, look, sweep};
-use cairn_store::{ReadData, ReadError, Store, StoreError, Transaction, TransactionError};
+use cairn_store::{ReadData, ReadError, Reader, Store, StoreError, Transaction, TransactionError};
 use cairn_types::PgId;
 use parking_lot::Mutex;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use tokio::io::{Interest, unix::AsyncFd};
 use tokio::sync::Notify;
 
 /// Result from the store.
@@ -48,6 +50,7 @@ impl Inbox {
 /// Driver's access to the store. The core bounds what is in flight, when it admits operations.
 pub struct Disk {
     store: Store,
+    reader: Option<Reader>,
     inbox: Arc<Inbox>,
     pub writer: Writer,
     /// Requests whose results have not been taken. Each has one, also if the store has stopped.
@@ -58,7 +61,24 @@ pub struct Disk {
 
 impl Disk {
     pub fn new(store: Store, writer: Writer) -> Disk {
-        Disk { store, inbox: Arc::default(), writer, unanswered: 0, held_back: false }
+        Disk { store, reader: None, inbox: Arc::default(), writer, unanswered: 0, held_back: false }
+    }
+
+    /// Reads on this thread from now on. Returns a descriptor that becomes readable when there are
+    /// [`Disk::completions`], if one is needed.
+    pub fn start_reader(&mut self) -> std::io::Result<Option<AsyncFd<OwnedFd>>> {
+        let reader = Reader::of(&self.store);
+        let fd = reader.as_ref().and_then(Reader::fd).map(|fd| fd.try_clone_to_owned()).transpose()?;
+        // SAFETY: the descriptor is owned, so it stays open while it is registered.
+        let fd =
+            fd.map(|fd| unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }).transpose()?;
+        self.reader = reader;
+        Ok(fd)
+    }
+
+    /// Closes the reader, which keeps the device open.
+    pub fn stop_reader(&mut self) {
+        self.reader = None;
     }
 
     pub fn inbox(&self) -> Arc<Inbox> {
@@ -101,9 +121,17 @@ impl Disk {
 
     pub fn ask(&mut self, token: QueryToken, pgid: PgId, query: Query) {
         let (inbox, answering) = (self.begin(), Answering::new(pgid, query));
-        match answering.plain_reads() {
-            Some((reads, reading)) => read(&self.store, reads, reading, token, inbox),
-            None => step(&self.store, answering, token, inbox),
+        match (answering.plain_reads(), &mut self.reader) {
+            (Some((mut reads, reading)), Some(reader)) if reads.len() == 1 => {
+                let store = self.store.clone();
+                let done = move |result| proceed(&store, reading.finish(vec![result]), token, inbox);
+                if reader.read(reads.remove(0), done) {
+                    // The reads of all frames that have arrived start together.
+                    self.inbox.wake.notify_one();
+                }
+            }
+            (Some((reads, reading)), _) => read(&self.store, reads, reading, token, inbox),
+            (None, _) => step(&self.store, answering, token, inbox),
         }
     }
 
@@ -135,8 +163,9 @@ impl Disk {
         self.store.wake();
     }
 
-    /// Returns all pending results.
+    /// Starts queued reads, and returns all pending results.
     pub fn completions(&mut self) -> Vec<StoreCompletion> {
+        self.reader.iter_mut().for_each(Reader::poll);
         let completions = std::mem::take(&mut *self.inbox.completions.lock());
         self.unanswered -= completions.len();
         completions

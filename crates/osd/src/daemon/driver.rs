@@ -141,6 +141,19 @@ impl Driver {
             removing.into_iter().for_each(|pgid| inner.disk.sweep(pgid));
         }
         let mut tasks = JoinSet::new();
+        match shared.inner.lock().disk.start_reader() {
+            Ok(Some(ring)) => {
+                let own = shared.clone();
+                tasks.spawn(async move {
+                    while let Ok(mut ready) = ring.readable().await {
+                        ready.clear_ready();
+                        own.on_completions();
+                    }
+                });
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%error, "cannot watch io_uring; reads use the store's thread"),
+        }
         let (own, inbox) = (shared.clone(), self.inbox.clone());
         tasks.spawn(async move {
             loop {
@@ -186,8 +199,9 @@ impl Driver {
         self.shared.handle(Event::Stop);
     }
 
-    /// Closes all connections.
+    /// Closes all connections, and the store's reader.
     pub fn shut(&self) {
+        self.shared.inner.lock().disk.stop_reader();
         drop(self.shared.with_ceph(std::mem::take));
         let conns = std::mem::take(&mut self.shared.inner.lock().conns);
         conns.values().for_each(|outlet| outlet.connection.close(cairn_wire::GoodbyeReason::Shutdown));

@@ -19,6 +19,7 @@ pub(crate) mod fetch;
 pub mod file;
 mod lock;
 pub mod overlay;
+pub(crate) mod read_ring;
 pub mod sim;
 mod threads;
 mod trim;

@@ -350,7 +350,7 @@ impl<D: Device> Engine<D> {
         let durable = !self.has_canary(Canary::RecordNotDurable);
         if alone && durable {
             // Nothing else waits for the device, so waiting here is the fastest way.
-            match self.device.write_durable_now(offset, &buf) {
+            match self.lending(|device| device.write_durable_now(offset, &buf)) {
                 Ok(()) => self.recorded(),
                 Err(source) => {
                     self.fail(StoreError::Device {

@@ -21,6 +21,7 @@ mod defrag;
 mod discard;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub(crate) mod loan;
 pub(crate) mod log;
 pub(crate) mod open;
 mod query;
@@ -37,6 +38,7 @@ mod writeback;
 pub use attempt::Attempts;
 pub use open::{CreateOptions, OpenOptions};
 pub use query::{Capacity, Stat, Usage};
+pub(crate) use read::crc_of_zeros;
 pub use read::{ReadData, ReadRequest};
 pub use scrub::ScrubRange;
 
@@ -63,6 +65,7 @@ use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 
 /// Completion of a request to the engine.
 #[derive(Debug)]
@@ -181,6 +184,7 @@ pub struct Engine<D: Device> {
     /// Whether no transaction has arrived since [`Self::rest`].
     is_resting: bool,
     reads: Reads,
+    loan: Arc<loan::Loan>,
     scrubs: BTreeMap<PgId, scrub::Scrub>,
     /// Unfinished moves, by the number of their read.
     moves: BTreeMap<u64, defrag::Move>,
@@ -283,13 +287,14 @@ impl<D: Device> Engine<D> {
 
     /// Counters since open.
     pub fn counters(&self) -> Counters {
-        self.counters
+        Counters { read_bytes: self.counters.read_bytes + self.loan.read_bytes.load(SeqCst), ..self.counters }
     }
 
     /// Number of device operations since open before the oldest unfinished one. It grows while the device works, however
     /// long the queue is, and stands still if it never completes one of them.
     pub fn device_progress(&self) -> u64 {
-        self.purposes.iter().map(|(_, (_, number))| number - 1).min().unwrap_or(self.queued_ios)
+        let own = self.purposes.iter().map(|(_, (_, number))| number - 1).min().unwrap_or(self.queued_ios);
+        own.min(self.loan.oldest_io.load(SeqCst) - 1)
     }
 
     /// Identity and layout of the store.
@@ -365,7 +370,11 @@ impl<D: Device> Engine<D> {
 
     fn reap(&mut self, wait: Wait) {
         let mut completions = std::mem::take(&mut self.completions);
-        if let Err(source) = self.device.poll(wait, &mut completions) {
+        let polled = match wait {
+            Wait::No => self.device.poll(wait, &mut completions),
+            _ => self.lending(|device| device.poll(wait, &mut completions)),
+        };
+        if let Err(source) = polled {
             self.fail(StoreError::Device {
                 action: "wait for the device",
                 offset: 0,

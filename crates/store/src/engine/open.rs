@@ -246,6 +246,7 @@ impl<D: Device> Engine<D> {
             is_writing_back: false,
             is_resting: false,
             reads: Reads::default(),
+            loan: Arc::default(),
             scrubs: BTreeMap::new(),
             moves: BTreeMap::new(),
             has_fetched: false,

@@ -506,7 +506,7 @@ fn assemble(pieces: Vec<Piece>, skip: usize, len: usize) -> ReadData {
     ReadData { data, checksums }
 }
 
-pub(super) fn crc_of_zeros() -> u32 {
+pub(crate) fn crc_of_zeros() -> u32 {
     // CRC-32 of 4096 zero bytes. A test verifies it.
     0xc71c_0011
 }

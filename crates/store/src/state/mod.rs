@@ -283,6 +283,22 @@ impl State {
         Ok(slots)
     }
 
+    /// An object's head, if it exists and needs no lookup in the index.
+    pub fn cached_head(&mut self, key: &Bytes) -> Option<Arc<Head>> {
+        self.heads.get(key, || Err(())).ok()?
+    }
+
+    /// As [`Self::slots`], if that needs no lookup in the index.
+    pub fn cached_slots(&mut self, nid: u64, blocks: Range<u64>) -> Option<SmallVec<[Slot; 4]>> {
+        for (number, _) in shards_of(blocks.start, blocks.end - blocks.start) {
+            if let Some(Stored::Member(member)) = self.shards.get(&(nid, number), || Err(())).ok()?.as_deref()
+            {
+                self.families.find(&member.family)?;
+            }
+        }
+        self.slots(nid, blocks).ok()
+    }
+
     /// Reference count of a unit that may be shared.
     pub fn refs(&self, unit: u64) -> Result<u32, StoreError> {
         match self.refs.get(&unit) {
