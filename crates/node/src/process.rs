@@ -32,7 +32,7 @@ const LOG_TAIL_BYTES: u64 = 16 << 10;
 /// The first is the time in milliseconds for which unused memory is kept before it is returned to the system.
 /// With the default of 10 ms, or with one second, a daemon under load needs the memory again and pays for
 /// each page. The second disables huge pages, since the kernel would clear 2 MiB when the first byte of each
-/// is used. Figures are in `docs/benchmarks/cluster.md`.
+/// is used.
 const ALLOCATOR: [(&str, &str); 2] = [("MIMALLOC_PURGE_DELAY", "10000"), ("MIMALLOC_ALLOW_THP", "0")];
 
 /// Starts daemons.

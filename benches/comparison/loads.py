@@ -1,0 +1,82 @@
+"""Runs one load on one system."""
+
+import contextlib
+import json
+import os
+
+from machine import WORK, Failure, metered, network_bytes, run
+from options import MIB
+
+
+class RawDisk:
+    """Images are files beside the stores."""
+
+    def create(self, image, mib):
+        run("truncate", "--size", mib * MIB, WORK / image)
+
+    def remove(self, image):
+        (WORK / image).unlink()
+
+    def fio(self, image):
+        return contextlib.nullcontext(["--ioengine=libaio", "--direct=1", "--sync=dsync", f"--filename={WORK / image}"])
+
+
+def fio(target, pattern, block_bytes, depth, *more):
+    job = [f"--rw={pattern}", f"--bs={block_bytes}", f"--iodepth={depth}", "--randrepeat=0", "--norandommap"]
+    return ["fio", "--output-format=json", "--name=load", "--thread", "--disk_util=0", *target, *job, *more]
+
+
+def write_strided(cluster, image, count, block_bytes, stride):
+    with cluster.fio(image) as target:
+        pattern = f"write:{stride - block_bytes}" if stride > block_bytes else "write"
+        written = parse(run(*fio(target, pattern, block_bytes, 8, f"--io_size={count * block_bytes}")))["ops"]
+    if written != count:
+        raise Failure(f"fio made {written} of {count} writes")
+
+
+@contextlib.contextmanager
+def temporary_image(cluster, mib):
+    cluster.create("temporary", mib)
+    try:
+        yield "temporary"
+    finally:
+        cluster.remove("temporary")
+
+
+@contextlib.contextmanager
+def client(system, cluster, image, load, seconds):
+    """Yields the command of a load."""
+    _, pattern, block_bytes, depth = load
+    duration = f"{seconds * 1000:.0f}ms"
+    if system in ("library", "other"):
+        sizes = ["--block-size", f"{block_bytes // 1024}KiB", "--depth", depth, "--duration", duration]
+        yield cluster.command("bench", "image", f"p/{image}", "--workload", pattern, *sizes, "--format", "json")
+    elif system == "vhost":
+        with cluster.serving("vhost", image) as socket:
+            yield [os.environ["VHOST_LOAD"], socket, pattern, block_bytes, depth, seconds]
+    else:
+        with cluster.fio(image) as target:
+            yield fio(target, pattern, block_bytes, depth, "--time_based", f"--runtime={duration}")
+
+
+def parse(output):
+    # The engines of fio print notes before the document.
+    result = json.loads(output[output.index("{"):])
+    if "jobs" not in result:
+        return {"ops": result["ops"], "rate": result["ops_per_s"], "p99_us": result["latency"]["p99_us"]}
+    side = max((result["jobs"][0][side] for side in ("read", "write")), key=lambda side: side["total_ios"])
+    return {"ops": side["total_ios"], "rate": side["iops"], "p99_us": side["clat_ns"]["percentile"]["99.000000"] / 1000}
+
+
+def measure(system, cluster, image, load, seconds):
+    with client(system, cluster, image, load, seconds) as command:
+        before = network_bytes()
+        output, busy, switches = metered(seconds, command)
+        moved = network_bytes() - before
+    result = parse(output)
+    return {
+        **result,
+        "cpu_us": busy * 1e6 / result["rate"],
+        "switches": switches / result["rate"],
+        "network_percent": 100 * moved / (result["ops"] * load.block_bytes),
+    }

@@ -1,0 +1,86 @@
+"""Processes and counters of this machine."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import threading
+import time
+from pathlib import Path
+
+WORK = Path(os.environ["WORK"])
+# Longest wait for a command or a condition, seconds.
+PATIENCE = float(os.environ.get("PATIENCE", 120))
+
+
+class Failure(Exception):
+    pass
+
+
+def run(*command, seconds=0):
+    """Returns the output of a command that should take about `seconds`."""
+    words = [str(word) for word in command]
+    try:
+        done = subprocess.run(words, capture_output=True, text=True, timeout=seconds + PATIENCE)
+    except subprocess.TimeoutExpired:
+        raise Failure(f"`{' '.join(words)}` hangs") from None
+    if done.returncode:
+        raise Failure(f"`{' '.join(words)}` failed: {(done.stderr or done.stdout).strip()[-500:]}")
+    return done.stdout
+
+
+@contextlib.contextmanager
+def background(*command, output):
+    with open(output, "w") as file:
+        process = subprocess.Popen([str(word) for word in command], stdout=file, stderr=file)
+    try:
+        yield process
+    finally:
+        process.send_signal(signal.SIGTERM)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            process.wait(PATIENCE)
+        process.kill()
+
+
+def wait_for(what, holds, every=0.25):
+    deadline = time.monotonic() + PATIENCE
+    while not holds():
+        if time.monotonic() > deadline:
+            raise Failure(f"waited {PATIENCE:.0f} s for {what}")
+        time.sleep(every)
+
+
+def network_bytes():
+    """Bytes on the loopback of the script's namespace, and on the links of hosts."""
+    rows = (line.replace(":", " ").split() for line in Path("/proc/net/dev").read_text().splitlines()[2:])
+    return sum(int(row[1]) for row in rows if not row[0].endswith("-switch"))
+
+
+def processors():
+    """Returns the time, the seconds for which processors were idle, and the number of context switches."""
+    rows = {line.split()[0]: line.split()[1:] for line in Path("/proc/stat").read_text().splitlines()}
+    idle = sum(map(int, rows["cpu"][3:5])) / os.sysconf("SC_CLK_TCK")
+    return time.monotonic(), idle, int(rows["ctxt"][0])
+
+
+def metered(seconds, command):
+    """Runs a load. Returns its output, the busy processors, and the context switches a second.
+
+    Both leave out the start and the end of the program, which would weigh on a short run.
+    """
+    samples, ended = [processors()], threading.Event()
+
+    def sample():
+        while not ended.wait(0.1):
+            samples.append(processors())
+
+    threading.Thread(target=sample, daemon=True).start()
+    try:
+        output = run(*command, seconds=seconds)
+    finally:
+        ended.set()
+    steady = [row for row in samples if 0.3 <= time.monotonic() - row[0] <= seconds]
+    if len(steady) < 2:
+        raise Failure("the load ended early")
+    elapsed, idle, switches = (last - first for first, last in zip(steady[0], steady[-1]))
+    return output, os.cpu_count() - idle / elapsed, switches / elapsed

@@ -1,0 +1,87 @@
+"""Starts the systems, and measures them in turns. `benches/compare` runs this in namespaces of its own."""
+
+import collections
+import os
+import sys
+import time
+
+import loads
+import recovery
+import tables
+from cairn import Cairn, CairnOnHosts
+from ceph import Ceph
+from machine import Failure, run
+from options import LOADS, MIB, RECOVERIES, parse
+
+# Seconds after writes. A store then finishes its work, which would slow the next system.
+SETTLE = 0.4
+
+
+def cluster_of(system):
+    return "cairn" if system in ("library", "vhost", "nbd") else system
+
+
+def start(name, options):
+    if program := {"cairn": os.environ["CAIRN_PROGRAM"], "other": options.other}.get(name):
+        cluster = (CairnOnHosts if options.hosts else Cairn)(name, program, options.osd_mib)
+    else:
+        cluster, program = (Ceph(), "ceph-osd") if name == "ceph" else (loads.RawDisk(), "fio")
+    print(f"- {name}: {run(program, '--version').strip()}")
+    cluster.create("load", options.image_mib)
+    loads.write_strided(cluster, "load", options.image_mib, MIB, MIB)
+    return cluster
+
+
+def turns(options, clusters):
+    """Yields the load, the round and the system of each run. Another system begins each round."""
+    for load in options.loads:
+        systems = [name for name in clusters if name != "raw"] if load in RECOVERIES else options.systems
+        for turn in range(max(options.rounds, options.long_rounds)):
+            for at in range(len(systems)):
+                system = systems[(turn + at) % len(systems)]
+                is_long = load in ("sustained", "missed", "backfill") or (load, system) == ("log", "ceph")
+                if turn < (options.long_rounds if is_long else options.rounds):
+                    yield load, turn, system
+
+
+def measure(load, system, cluster, options):
+    if load in RECOVERIES:
+        return getattr(recovery, load)(cluster, options.image_mib)
+    seconds = options.sustained_seconds if load == "sustained" else options.seconds
+    if load == "first":
+        with loads.temporary_image(cluster, options.image_mib) as image:
+            return loads.measure(system, cluster, image, LOADS[load], seconds)
+    figures = loads.measure(system, cluster, "load", LOADS[load], seconds)
+    time.sleep(SETTLE if "write" in LOADS[load].pattern else 0)
+    return figures
+
+
+def main():
+    options, began = parse(), time.monotonic()
+    print(f"    {' '.join(['benches/compare', *sys.argv[1:]])}\n\n- {os.cpu_count()} processors")
+    clusters = {name: start(name, options) for name in dict.fromkeys(map(cluster_of, options.systems))}
+    results, failed = collections.defaultdict(dict), set()
+    try:
+        for load, turn, system in turns(options, clusters):
+            if (load, system) in failed:
+                continue
+            try:
+                figures = results[load, system][turn] = measure(load, system, clusters[cluster_of(system)], options)
+                note = " ".join(f"{key}={tables.number(value)}" for key, value in figures.items())
+            except Exception as error:  # One failure must not cost the rest of a long series.
+                failed.add((load, system))
+                print(f"- **failed**: {load} on {system}, in round {turn + 1}")
+                note = f"{type(error).__name__}: {error}"
+            print(f"{time.monotonic() - began:4.0f} s  {load} {system}: {note}", file=sys.stderr)
+    finally:
+        tables.show(results, options.hosts)
+    return 1 if failed else 0
+
+
+if __name__ == "__main__":
+    try:
+        sys.exit(main())
+    except Failure as failure:
+        sys.exit(f"error: {failure}")
+    except KeyboardInterrupt:
+        sys.exit(130)

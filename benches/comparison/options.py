@@ -1,0 +1,88 @@
+"""What can be compared. As a program, it checks the arguments and prints what the shell has to prepare."""
+
+import argparse
+import os
+from typing import NamedTuple
+
+KIB, MIB = 1 << 10, 1 << 20
+
+
+class Load(NamedTuple):
+    title: str
+    pattern: str
+    block_bytes: int
+    depth: int
+
+
+SIX_LOADS = {
+    "write1": Load("4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
+    "write32": Load("4 KiB write, depth 32", "randwrite", 4 * KIB, 32),
+    "read1": Load("4 KiB read, depth 1", "randread", 4 * KIB, 1),
+    "read32": Load("4 KiB read, depth 32", "randread", 4 * KIB, 32),
+    "write1m": Load("1 MiB write, depth 16", "write", MIB, 16),
+    "read1m": Load("1 MiB read, depth 16", "read", MIB, 16),
+}
+LOADS = {
+    **SIX_LOADS,
+    "first": Load("first 4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
+    "sustained": Load("sustained 4 KiB write, depth 32", "randwrite", 4 * KIB, 32),
+}
+RECOVERIES = {"log": "by log", "missed": "1,000 missed writes", "backfill": "emptied OSD"}
+SYSTEMS = {
+    "library": "cairn, library",
+    "vhost": "vhost-user-blk",
+    "nbd": "NBD",
+    "other": "other build",
+    "ceph": "Ceph",
+    "raw": "raw disk",
+}
+
+
+def some_of(known):
+    def names(text):
+        if unknown := set(text.split(",")) - set(known):
+            raise argparse.ArgumentTypeError(f"unknown name '{min(unknown)}': use {','.join(known)}")
+        return [name for name in known if name in text.split(",")]
+
+    return {"type": names, "metavar": "A,B", "help": f"some of {', '.join(known)} (all)"}
+
+
+def at_least(least, default, text):
+    def number(given):
+        if not (value := type(least)(given)) >= least:
+            raise argparse.ArgumentTypeError(f"must be at least {least}")
+        return value
+
+    return {"type": number, "default": default, "metavar": "N", "help": f"{text} ({default})"}
+
+
+def program(path):
+    if not os.access(path := os.path.join(os.environ["CALLER_DIR"], path), os.X_OK):
+        raise argparse.ArgumentTypeError(f"cannot run {path}")
+    return path
+
+
+def parse():
+    parser = argparse.ArgumentParser("benches/compare", epilog="Ctrl-C prints what is measured so far.")
+    add = parser.add_argument
+    add("--systems", **some_of(SYSTEMS))
+    add("--loads", default=[*LOADS, *RECOVERIES], **some_of([*LOADS, *RECOVERIES]))
+    add("--rounds", **at_least(1, 5, "runs of each load on each system"))
+    add("--long-rounds", **at_least(1, 1, "the same for sustained, missed, backfill, and log on Ceph"))
+    add("--seconds", **at_least(1.0, 4, "length of a run"))
+    add("--sustained-seconds", **at_least(1.0, 60, "length of a run of sustained writes"))
+    add("--image-mib", **at_least(16, 1024, "size of the image"))
+    add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")
+    add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without Ceph")
+    options = parser.parse_args()
+    absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
+    options.systems = options.systems or [name for name in SYSTEMS if not absent.get(name)]
+    for name in filter(absent.get, options.systems):
+        parser.error(f"the system '{name}' {absent[name]}")
+    options.osd_mib = options.image_mib * 5 // 4 + 1792
+    return options
+
+
+if __name__ == "__main__":
+    chosen = parse()
+    print(chosen.osd_mib, *chosen.systems)
