@@ -128,7 +128,15 @@ mod tests {
     #[test]
     fn an_object_without_snapshots_copies_nothing() {
         let footprint = of(0, |change| change.zero(512, MIB));
-        assert_eq!(footprint, Footprint { changes_data: true, adds: true, ..Footprint::default() });
+        assert_eq!(
+            footprint,
+            Footprint {
+                changes_data: true,
+                adds: true,
+                touched: DirtyRange { begin: 512, end: 512 + (1 << 20) },
+                ..Footprint::default()
+            }
+        );
     }
 
     #[test]

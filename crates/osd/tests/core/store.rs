@@ -373,12 +373,17 @@ impl State {
                     |object: &Object| Some((object.version(), piece(object, from, *step_bytes, lost, None)?));
                 QueryAnswer::Object(object.and_then(piece))
             }
-            Query::Delta { object, from, step_bytes, patch: Some(patch) } => {
+            Query::Delta { object, from, step_bytes, patch: Some(patch) }
+                if group
+                    .objects
+                    .get(object)
+                    .is_some_and(|own| !subtract(&[(0, own.data.len() as u64)], &patch.dirty).is_empty()) =>
+            {
                 let older = Some(Older::Head(patch));
                 let piece = |own: &Object| Some((own.version(), piece(own, from, *step_bytes, &[], older)?));
                 QueryAnswer::Object(group.objects.get(object).and_then(piece))
             }
-            Query::Delta { object, from, step_bytes, patch: None } => {
+            Query::Delta { object, from, step_bytes, .. } => {
                 let mut older = group.objects.range(..object).rev();
                 let older = older
                     .find(|(key, _)| key.head() == object.head())
@@ -414,7 +419,7 @@ fn scrub(object: Option<&Object>) -> CopyState {
     }
     let (version, len, digest) =
         (object.version(), object.data.len() as u64, crc32fast::hash(text.as_bytes()));
-    let damaged = object.damaged_at.map(|at| (at, 4096)).into_iter().collect();
+    let damaged = object.damaged_at.map(|at| (at, len.saturating_sub(at).min(4096))).into_iter().collect();
     let has_lost = object.xattrs.contains_key(LOST_XATTR);
     CopyState::Read { version, len, digest, damaged, has_lost }
 }
