@@ -70,7 +70,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             ),
         ),
         ("autoscale", pool.autoscale.to_string()),
-        ("local_reads", pool.local_reads.to_string()),
+        ("local_reads", shown.local_reads.to_string()),
         ("made", pool.created.to_string()),
         ("last change", pool.last_change.to_string()),
         ("objects", figure(&|stat| stat.objects.to_string())),
