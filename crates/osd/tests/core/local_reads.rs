@@ -51,7 +51,7 @@ fn no_write_of_a_fenced_client_follows_a_read_of_its_successor() {
         read_at(&mut world, replica, SnapId::HEAD).unwrap();
         let old = hold_maps(&mut world, primary);
         let entry = BlocklistEntry { until: Timestamp(u64::MAX), addr: None };
-        world.change(|map| drop(map.blocklist.insert(Fenced::Session(SessionId(2)), entry)));
+        world.change(|map| _ = map.blocklist.insert(Fenced::Session(SessionId(2)), entry));
         let read = read_at(&mut world, replica, SnapId::HEAD);
         world.client_epoch = Some(old);
         assert_eq!(world.write(2, "a", 0, b"late").code, ErrorCode::OK);
