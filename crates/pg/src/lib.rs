@@ -111,6 +111,8 @@ pub struct Pg {
     leases: Leases,
     /// Newest activation in which this process was the primary.
     lease_authority: Option<Epoch>,
+    /// First and last epoch of the newest interval that ended while this process was activating it.
+    unserved: Option<(Epoch, Epoch)>,
     /// Epoch in which the primary activated the copies of this interval.
     activated_by: Epoch,
     /// State of peering in this interval, if this OSD is the primary.
@@ -275,6 +277,7 @@ impl Pg {
             past_dirty: false,
             leases,
             lease_authority: None,
+            unserved: None,
             activated_by: Epoch(0),
             peering: Peering::default(),
             replication: Replication::default(),
@@ -495,10 +498,14 @@ impl Pg {
         }
     }
 
-    fn on_message(&mut self, from: OsdId, message: Message) {
+    fn must_wait(&self, from: OsdId, message: &Message) -> bool {
         // If one message of a sender waits, so do its later ones, to keep them in order.
         let behind = self.waiting_for_map.iter().any(|(sender, _)| *sender == from);
-        if message.epoch > self.epoch() || self.state == State::Reset || behind {
+        message.epoch > self.epoch() || self.state == State::Reset || behind
+    }
+
+    fn on_message(&mut self, from: OsdId, message: Message) {
+        if self.must_wait(from, &message) {
             self.waiting_for_map.push_back((from, message));
             return;
         }
@@ -507,9 +514,15 @@ impl Pg {
 
     /// Delivers the messages that waited for a newer map.
     fn deliver_waiting(&mut self) {
+        // Those that go on waiting are put back first: they keep a copy from being removed.
+        let mut due = Vec::new();
         for (from, message) in std::mem::take(&mut self.waiting_for_map) {
-            self.on_message(from, message);
+            match self.must_wait(from, &message) {
+                true => self.waiting_for_map.push_back((from, message)),
+                false => due.push((from, message)),
+            }
         }
+        due.into_iter().for_each(|(from, message)| self.deliver(from, message));
     }
 
     fn deliver(&mut self, from: OsdId, Message { epoch, body }: Message) {

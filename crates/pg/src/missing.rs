@@ -14,8 +14,8 @@ pub struct MissingItem {
     pub need: Version,
     /// Version in the store, [`Version::ZERO`] for none. It is never served.
     pub have: Version,
-    /// Changes that led from `need` to `have`, oldest first. Only set if this copy has rolled them back and
-    /// the group may still apply them again.
+    /// Changes that led from `need` to `have`, oldest first. Only set if this copy has rolled them back.
+    /// Without their requests they are *abandoned*: only an operator applies them again.
     pub undone: Vec<LogEntry>,
 }
 
@@ -34,6 +34,16 @@ impl MissingItem {
     /// Returns whether the store may have the version `need` with some damage. It may as well have nothing.
     pub(crate) fn may_be_damaged(&self, need: Version) -> bool {
         self.need == need && self.have == Version::ZERO && self.undone.is_empty()
+    }
+
+    /// Returns whether the group may apply the rolled-back changes again by itself.
+    pub(crate) fn may_be_redone(&self) -> bool {
+        self.undone.iter().any(|entry| entry.request.is_some())
+    }
+
+    /// Leaves the rolled-back changes to an operator.
+    pub(crate) fn abandon(&mut self) {
+        self.undone.iter_mut().for_each(|entry| entry.request = None);
     }
 
     /// Approximate size of the rolled-back changes, bytes.
@@ -106,10 +116,10 @@ impl MissingSet {
         }
     }
 
-    /// Forgets the rolled-back changes of an object, since they will not be applied again.
-    pub(crate) fn forget_undone(&mut self, object: &ObjectKey) {
+    /// Abandons the rolled-back changes of an object.
+    pub(crate) fn abandon_undone(&mut self, object: &ObjectKey) {
         if let Some(item) = self.items.get_mut(object) {
-            item.undone.clear();
+            item.abandon();
         }
     }
 

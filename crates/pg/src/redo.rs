@@ -10,7 +10,7 @@
 //! This is correct as long as no client can have seen the object without these changes. The object has not
 //! changed since: a change waits until all copies have the object, and the log would then require the new
 //! version. Reads also wait while a participating copy remembers rolled-back changes. A copy that missed an
-//! interval that may have served clients must forget them.
+//! interval that may have served clients abandons them.
 
 use crate::config::Canary as Bug;
 use crate::log::{EntryKind, LogEntry};
@@ -24,9 +24,8 @@ use cairn_types::{ObjectKey, OsdId};
 impl Pg {
     /// Returns whether another copy remembers rolled-back changes of the object.
     pub(crate) fn may_be_redone(&self, object: &ObjectKey) -> bool {
-        let undone = |item: &MissingItem| !item.undone.is_empty();
         let mut peers = self.peering.peers.values();
-        peers.any(|peer| peer.missing.get(object).is_some_and(undone))
+        peers.any(|peer| peer.missing.get(object).is_some_and(MissingItem::may_be_redone))
             && !self.config.canary(Bug::ReadWhatMayBeRedone)
     }
 

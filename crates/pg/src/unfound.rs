@@ -69,7 +69,17 @@ impl Pg {
         }
     }
 
-    /// Deletes unfound objects.
+    /// Abandoned changes whose result a copy still stores. It includes all that was acknowledged of the unfound
+    /// object, which is therefore kept when it is given up.
+    pub fn abandoned_changes(&self, object: &ObjectKey) -> Option<&[LogEntry]> {
+        let own = self.missing.get(object)?;
+        let items = self.peering.peers.values().filter_map(|peer| peer.missing.get(object)).chain([own]);
+        let stored = items.filter(|item| item.have != Version::ZERO && !item.undone.is_empty());
+        let fitting = stored.filter(|item| item.need == own.need && item.is_right());
+        fitting.max_by_key(|item| item.have).map(|item| &item.undone[..])
+    }
+
+    /// Deletes unfound objects, except those with abandoned changes.
     pub(crate) fn delete_unfound(&mut self, op: &ClientOp, objects: BTreeSet<ObjectKey>, result: Bytes) {
         if let Some(reply) = self.turn_away(op) {
             self.out.push(Effect::Reply { op: op.id, reply });
@@ -109,7 +119,16 @@ impl Pg {
             };
             self.recovery.unfound.remove(&object);
             self.backfill.will_change(&object);
-            self.submit_redo(object, vec![entry]);
+            let mut entries = self.abandoned_changes(&object).unwrap_or_default().to_vec();
+            entries.iter_mut().for_each(|kept| kept.request = None);
+            match entries.last_mut() {
+                Some(kept) => {
+                    (kept.request, kept.result, kept.answered_below) =
+                        (entry.request, entry.result, entry.answered_below);
+                }
+                None => entries.push(entry),
+            }
+            self.submit_redo(object, entries);
         }
         // Every copy must confirm each deletion, so the last one becomes durable after all others.
         self.replication.attach(self.log.head(), op.id);

@@ -120,7 +120,9 @@ impl Osd {
             return self.refuse(conn, &request, ErrorCode::CANCELED, self.maps.epoch());
         }
         let left = (group.pg.unfound_count() - objects.len()) as u64;
-        let results = ok(OpOutput::GivenUp { deleted: objects.len() as u64, left });
+        let deleted =
+            objects.iter().filter(|object| group.pg.abandoned_changes(object).is_none()).count() as u64;
+        let results = ok(OpOutput::GivenUp { deleted, left });
         let result = Remembered { results, ..Remembered::default() }.encode();
         let op = self.register(Some(conn), request, Payload::none(), sender.clone());
         self.tell(pgid, PgEvent::DeleteUnfound { op, objects, result });

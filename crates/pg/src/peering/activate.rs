@@ -22,11 +22,12 @@ impl Pg {
         self.merge_heard_leases();
         self.peering.started = self.has_min_size().then(|| self.epoch());
         if let Some(started) = self.peering.started {
+            self.peering.is_first_activation = self.info.last_epoch_started < self.interval();
             self.info.start(started, self.log.head());
         }
         let mut draft = Draft::default();
         if !self.peering.unbroken.contains(&self.whoami) {
-            self.forget_undone(&mut draft);
+            self.abandon_undone(&mut draft);
         }
         draft.then.push(Then::Activated);
         self.persist(draft);
@@ -107,7 +108,7 @@ impl Pg {
             None => self.merge_log(segment, *keeps_undone),
         };
         if !keeps_undone {
-            self.forget_undone(&mut draft);
+            self.abandon_undone(&mut draft);
         }
         if let Some(started) = *started {
             self.info.start(started, self.log.head());

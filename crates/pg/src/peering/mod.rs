@@ -24,7 +24,7 @@ use cairn_core::Steady;
 use cairn_types::{Epoch, ObjectKey, OsdId};
 pub(crate) use choose::unsettled;
 use choose::{Choice, choose, same_members};
-use prior::{PriorSet, awaits_someone, has_seen_all, without_witness};
+use prior::{PriorSet, awaits_someone, has_seen_all, has_seen_all_but, without_witness};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Primary's knowledge of the other copies in this interval.
@@ -38,6 +38,8 @@ pub(crate) struct Peering {
     /// Copies that took part in every interval that may have served clients since their newest activation. No
     /// client has seen the group without the changes that they roll back or have rolled back.
     unbroken: BTreeSet<OsdId>,
+    /// No earlier activation can have served in this interval.
+    is_first_activation: bool,
     wish: Option<MonitorRequest>,
     /// Leases reported by other copies, with their end by this OSD's clock.
     heard: Vec<(Option<OsdId>, Steady)>,
@@ -109,6 +111,10 @@ impl Pg {
         let first_map = self.map.is_none();
         let new_interval = self.past.advance(self.map.as_ref(), &map, created, forget);
         if new_interval {
+            let follows = map.since.0 == self.epoch().0 + 1;
+            if follows && self.state == State::GetMissing && self.peering.is_first_activation {
+                self.unserved = Some((self.interval(), self.epoch()));
+            }
             self.begin_interval(map.since);
         } else if first_map && let Some(current) = &self.past.current {
             self.info.history.same_interval_since = current.first;
@@ -302,7 +308,12 @@ impl Pg {
             return;
         }
         let max_started = choice.max_started;
-        let unbroken = infos.iter().filter(|(osd, info)| has_seen_all(&self.past, max_started, **osd, info));
+        let unbroken = infos.iter().filter(|(osd, info)| {
+            has_seen_all(&self.past, max_started, **osd, info)
+                || self.unserved.is_some_and(|unserved| {
+                    has_seen_all_but(unserved, &self.past, &self.info.history, **osd, info)
+                })
+        });
         let unbroken = unbroken.map(|(osd, _)| *osd).collect();
         let auth = choice.auth;
         let members = choice.acting.iter().chain(&choice.backfill).chain([&self.whoami]);
@@ -338,7 +349,7 @@ impl Pg {
 
     /// Makes this log equal to the authoritative one and updates the missing set accordingly. It uses as many
     /// transactions as the store's limits require, and returns the last one. Rolled-back changes are
-    /// remembered only with `keeps_undone`.
+    /// abandoned without `keeps_undone`.
     pub(crate) fn merge_log(&mut self, segment: &LogSegment, keeps_undone: bool) -> Draft {
         let merge = self.log.plan_merge(segment);
         let divergent: BTreeSet<_> = merge.divergent.iter().map(|entry| entry.object.clone()).collect();
@@ -371,7 +382,11 @@ impl Pg {
             if let ObjectFate::Missing(item) = &mut fate {
                 match room.checked_sub(item.undone_bytes()) {
                     Some(left) if keeps_undone => room = left,
-                    _ => item.undone.clear(),
+                    Some(left) => {
+                        item.abandon();
+                        room = left;
+                    }
+                    None => item.undone.clear(),
                 }
             }
             let item = match fate {
@@ -400,14 +415,13 @@ impl Pg {
         draft.log.append = merge.added;
     }
 
-    /// Forgets all rolled-back changes. Clients may have seen the group without them, so they must not be
-    /// applied again.
-    pub(crate) fn forget_undone(&mut self, draft: &mut Draft) {
+    /// Abandons all rolled-back changes, since clients may have seen the group without them.
+    pub(crate) fn abandon_undone(&mut self, draft: &mut Draft) {
         let has_undone =
-            |(object, item): (&ObjectKey, &MissingItem)| (!item.undone.is_empty()).then(|| object.clone());
+            |(object, item): (&ObjectKey, &MissingItem)| item.may_be_redone().then(|| object.clone());
         let objects: Vec<ObjectKey> = self.missing.iter().filter_map(has_undone).collect();
         for object in objects {
-            self.missing.forget_undone(&object);
+            self.missing.abandon_undone(&object);
             draft.missing.push((object.clone(), self.missing.get(&object).cloned()));
         }
     }

@@ -1,6 +1,6 @@
 //! OSDs that peering must query before it can decide, and OSDs that block it.
 
-use crate::info::PgInfo;
+use crate::info::{History, PgInfo};
 use crate::interval::{Interval, PastIntervals, PgMap};
 use cairn_types::{Epoch, OsdId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +70,20 @@ pub(crate) fn has_seen_all(past: &PastIntervals, max_started: Epoch, osd: OsdId,
         && relevant(past, max_started).all(|interval| interval.acting.contains(&osd))
 }
 
+/// Like [`has_seen_all`], for a primary that knows that the interval with these epochs has served nobody.
+pub(crate) fn has_seen_all_but(
+    unserved: (Epoch, Epoch),
+    past: &PastIntervals,
+    history: &History,
+    osd: OsdId,
+    info: &PgInfo,
+) -> bool {
+    let started = history.last_epoch_started;
+    info.last_epoch_started >= started
+        && relevant(past, started)
+            .all(|interval| interval.acting.contains(&osd) || (interval.first, interval.last) == unserved)
+}
+
 /// Returns whether a member of a relevant interval is down and its disk is not known to be lost.
 pub(crate) fn awaits_someone(past: &PastIntervals, started: Epoch, map: &PgMap) -> bool {
     relevant(past, started)
@@ -79,7 +93,6 @@ pub(crate) fn awaits_someone(past: &PastIntervals, started: Epoch, map: &PgMap) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::info::History;
     use crate::interval::OsdState;
     use cairn_types::{PgId, PoolId};
     use std::sync::Arc;

@@ -162,6 +162,12 @@ fn a_paused_primary_wakes_up_to_no_lease() {
 
 #[test]
 fn a_copy_is_not_removed_while_a_later_primary_asks_it() {
+    for removal_waits_too in [false, true] {
+        asked_while_told_to_go(removal_waits_too);
+    }
+}
+
+fn asked_while_told_to_go(removal_waits_too: bool) {
     let mut authority = Authority::new((0..4).map(OsdId).collect(), 3, 2);
     authority.mark_down(OsdId(0));
     let mut stray = Pg::new(OsdId(3), PG, Epoch(1), Epoch(0), sim_config());
@@ -182,9 +188,12 @@ fn a_copy_is_not_removed_while_a_later_primary_asks_it() {
     };
     let is_removed = |effects: &[Effect]| effects.iter().any(|effect| matches!(effect, Effect::Remove));
     handle(Event::Map(authority.map(1).clone()));
-    handle(Event::ActOnMap);
-    handle(message(1, 2, Body::QueryInfo));
-    assert!(!is_removed(&handle(message(0, 1, Body::RemoveCopy))));
+    let (removal, query) = (message(0, 1, Body::RemoveCopy), message(1, 2, Body::QueryInfo));
+    let events =
+        if removal_waits_too { [removal, query, Event::ActOnMap] } else { [Event::ActOnMap, query, removal] };
+    for event in events {
+        assert!(!is_removed(&handle(event)), "{removal_waits_too}");
+    }
     handle(Event::Map(authority.map(2).clone()));
     let effects = handle(Event::ActOnMap);
     let is_answer = |effect: &Effect| {
@@ -616,6 +625,39 @@ fn what_was_taken_back_is_made_again_when_nothing_else_is_left() {
             assert!(forgotten.is_err(), "{by_primary} {fate:?} {forgotten:?}");
         }
     }
+}
+
+#[test]
+fn giving_up_keeps_an_object_that_is_stored_with_an_abandoned_change() {
+    let mut world = cluster_of(2, 2, sim_config());
+    world.authority.set_min_size(1);
+    world.publish_maps();
+    done(&mut world, 0, Action::Set(1));
+    world.run_until(world.now + SECOND);
+    let (ahead, behind) = (primary(&world), replicas(&world)[0]);
+    world.nodes.get_mut(&behind).unwrap().store.is_stuck = true;
+    let request = world.request(1, 0, Action::Append(9));
+    world.run_until(world.now + 50 * MS);
+    world.give_up(request);
+    let store = &mut world.nodes.get_mut(&behind).unwrap().store;
+    store.pending.clear();
+    store.is_stuck = false;
+    world.crash(ahead, 50);
+    world.crash(behind, 50);
+    world.restart(behind);
+    assert_eq!(done(&mut world, 0, Action::Read), [1]);
+
+    world.rot(behind, 0);
+    world.restart(ahead);
+    world.run_until(world.now + 3 * SECOND);
+    assert!(world.state().contains("recovery_unfound"), "{}", world.state());
+    world.give_up_unfound();
+    assert!(
+        world.run_while(5 * SECOND, |world| world.has_given_up() && world.is_clean()),
+        "{}",
+        world.state()
+    );
+    assert_eq!(done(&mut world, 0, Action::Read), [1, 9]);
 }
 
 #[test]
