@@ -284,9 +284,19 @@ pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
     if profile == Profile::Growth {
         growth::add_splits(rng, &mut plan);
     }
+    if profile == Profile::Narrow {
+        plan.extend(cut_local_reader(&mut Rng::fork(seed, "local reader"), shape));
+    }
     plan.sort_by_key(|planned| planned.at);
     keep_what_is_survivable(&mut plan, shape);
     plan
+}
+
+/// Sometimes cuts off the first client together with the host from which it reads.
+fn cut_local_reader(rng: &mut Rng, shape: &Shape) -> Option<Planned> {
+    let (from, to) = shape.all_hosts().partition(|host| [HostId(0), shape.client_host(0)].contains(host));
+    let step = Step::Cut { from, to, both_ways: true, for_ms: 8_000 };
+    rng.permille(150).then(|| Planned { at: Instant(rng.between(2_500, 3_500) * 1_000), step })
 }
 
 /// Removes from a plan what no cluster survives. Losing two disks in one run may destroy all copies of an

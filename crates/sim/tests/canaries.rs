@@ -48,7 +48,7 @@ canaries! {
     forget_missing_object: "forget-missing-object", 2;
     trim_log_too_far: "trim-log-too-far", 52;
     forget_blocklist: "forget-blocklist", 4;
-    take_lock_without_blocklist: "take-lock-without-blocklist", 9;
+    take_lock_without_blocklist: "take-lock-without-blocklist", 11;
     store_record_not_durable: "store-record-not-durable", 1;
     skip_checksum: "skip-checksum", 53;
     store_reuses_early: "store-reuses-early", 1;
@@ -77,5 +77,5 @@ canaries! {
     upmap_not_inherited: "upmap-not-inherited", 1;
     no_hysteresis: "no-hysteresis", 1;
     replica_outlives_lease: "replica-outlives-lease", 1;
-    replica_reads_uncommitted: "replica-reads-uncommitted", 1;
+    replica_reads_uncommitted: "replica-reads-uncommitted", 88;
 }

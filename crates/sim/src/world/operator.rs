@@ -89,10 +89,12 @@ impl World {
             ("rack", format!("r{}", host.rack)),
             ("host", format!("h{}", host.id.0)),
         ];
+        // As with `cairn osd replace`, a new disk does not take a class away from a pool.
+        let is_new = self.checks.newest_map().is_none_or(|map| !map.osds.contains_key(&osd));
         self.demand(Request::Osd(OsdCommand::Create {
             uuid: uuid(osd, incarnation),
             id: Some(osd),
-            class: self.shape.grows.then(|| ["ssd", "ssd", "hdd"][osd.0 as usize % 3].to_owned()),
+            class: (self.shape.grows && is_new).then(|| ["ssd", "ssd", "hdd"][osd.0 as usize % 3].to_owned()),
             weight: Weight(Weight::ONE.0 / 8 * if self.shape.grows { 12 - osd.0 as u32 } else { 8 }),
             location: location.map(|(kind, name)| (kind.to_owned(), name)).into(),
         }));
