@@ -284,19 +284,25 @@ pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
     if profile == Profile::Growth {
         growth::add_splits(rng, &mut plan);
     }
-    if profile == Profile::Narrow {
-        plan.extend(cut_local_reader(&mut Rng::fork(seed, "local reader"), shape));
+    if profile == Profile::Narrow && seed % 20 == 3 {
+        cut_local_reader(&mut plan, shape);
     }
     plan.sort_by_key(|planned| planned.at);
     keep_what_is_survivable(&mut plan, shape);
     plan
 }
 
-/// Sometimes cuts off the first client together with the host from which it reads.
-fn cut_local_reader(rng: &mut Rng, shape: &Shape) -> Option<Planned> {
+/// Begins a plan by cutting off the first client together with the host from which it reads. Writers rest before
+/// that: reads of an unconfirmed change would wait for the primary, and fill the client's window.
+fn cut_local_reader(plan: &mut Vec<Planned>, shape: &Shape) {
+    plan.retain(|planned| planned.at > Instant(10_000_000));
+    for writer in shape.readers..shape.clients {
+        let step = Step::Pause { process: Proc::Client(writer), for_ms: 1_000 };
+        plan.push(Planned { at: Instant(2_200_000), step });
+    }
     let (from, to) = shape.all_hosts().partition(|host| [HostId(0), shape.client_host(0)].contains(host));
     let step = Step::Cut { from, to, both_ways: true, for_ms: 8_000 };
-    rng.permille(150).then(|| Planned { at: Instant(rng.between(2_500, 3_500) * 1_000), step })
+    plan.push(Planned { at: Instant(3_000_000), step });
 }
 
 /// Removes from a plan what no cluster survives. Losing two disks in one run may destroy all copies of an

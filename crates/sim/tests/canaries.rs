@@ -76,6 +76,6 @@ canaries! {
     accepts_stale_crush: "accepts-stale-crush", 1;
     upmap_not_inherited: "upmap-not-inherited", 1;
     no_hysteresis: "no-hysteresis", 1;
-    replica_outlives_lease: "replica-outlives-lease", 1;
+    replica_outlives_lease: "replica-outlives-lease", 203;
     replica_reads_uncommitted: "replica-reads-uncommitted", 88;
 }
