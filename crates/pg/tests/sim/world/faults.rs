@@ -285,7 +285,10 @@ impl World {
     pub(super) fn undone_of(&self, osd: OsdId) -> Option<ObjectKey> {
         let pg = self.nodes[&osd].pg.as_ref()?;
         let is_part = matches!(pg.state(), State::Active | State::ReplicaActive);
-        let mut undone = pg.missing().iter().filter(|(_, item)| is_part && !item.undone.is_empty());
+        let mut undone = pg
+            .missing()
+            .iter()
+            .filter(|(_, item)| is_part && item.undone.iter().any(|entry| entry.request.is_some()));
         undone.next().map(|(object, _)| object.clone())
     }
 
@@ -303,7 +306,9 @@ impl World {
         let others: Vec<OsdId> = map.acting.iter().copied().filter(|other| *other != osd).collect();
         // The other store may be the only one with objects that this copy misses and cannot restore.
         let pg = self.nodes[&osd].pg.as_ref();
-        let makes_all = pg.is_some_and(|pg| pg.missing().iter().all(|(_, item)| !item.undone.is_empty()));
+        let makes_all = pg.is_some_and(|pg| {
+            pg.missing().iter().all(|(_, item)| item.undone.iter().any(|entry| entry.request.is_some()))
+        });
         self.log(|| format!("spoil {object} but on {osd}"));
         self.node(osd).store.rotten.remove(&object);
         self.wiped_at = map.epoch;
