@@ -3,6 +3,7 @@
 mod addresses;
 mod bad_input;
 mod benchmark;
+mod bridges;
 mod ceph_access;
 mod ceph_failures;
 mod ceph_mixed;

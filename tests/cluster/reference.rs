@@ -150,6 +150,7 @@ const COMMANDS: &str = "
     node ls --conf one/cairn.toml
     node show two --conf one/cairn.toml
     node disks --conf one/cairn.toml
+    node interfaces --conf one/cairn.toml
     osd create --node two --size 1GiB --conf one/cairn.toml
     task ls --conf one/cairn.toml
     task show 1 --conf one/cairn.toml
@@ -163,7 +164,7 @@ const COMMANDS: &str = "
 ";
 
 /// Commands that need three machines, disks, VMs, a long task, lost monitors, another cluster or a mail server.
-const NEED_MORE: [&str; 40] = [
+const NEED_MORE: &[&str] = &[
     "peer invite",
     "peer add",
     "peer ls",
@@ -180,6 +181,8 @@ const NEED_MORE: [&str; 40] = [
     "ha whatif",
     "mon rebuild",
     "node blink",
+    "node bridge create",
+    "node bridge rm",
     "node restart",
     "node rm",
     "osd replace",

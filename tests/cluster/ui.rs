@@ -9,11 +9,12 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 
 /// Parts of the API, each with the command that prints the same.
-const SAME: [(&str, &[&str]); 6] = [
+const SAME: [(&str, &[&str]); 7] = [
     ("nodes", &["node", "ls"]),
     ("disks", &["node", "disks"]),
     ("pools", &["pool", "ls"]),
     ("vms", &["vm", "ls"]),
+    ("rules", &["rule", "ls"]),
     ("tasks", &["task", "ls"]),
     ("osds", &["osd", "df"]),
 ];

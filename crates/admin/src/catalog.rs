@@ -1,8 +1,9 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, balancer, ceph, clone, cluster, config, crush, image, mirror, mon, node, notify, osd, osd_disk,
-    peer, pg, pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create, vm_settings,
+    auth, balancer, bridge, ceph, clone, cluster, config, crush, image, mirror, mon, node, notify, osd,
+    osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create,
+    vm_settings,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -73,6 +74,7 @@ macro_rules! entries {
 pub static ALL: &[Entry] = entries! {
     auth: Create, Rotate, Revoke, Remove;
     balancer: On, Off;
+    bridge: Create, Remove;
     ceph: Enable, Disable;
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;

@@ -18,6 +18,7 @@ pub mod limits;
 mod maps;
 pub mod message;
 mod mon;
+pub mod network;
 mod node_report;
 mod nodes;
 pub mod notices;

@@ -2,6 +2,7 @@
 //! of each machine in memory.
 
 use crate::NodeId;
+use crate::network::{INTERFACES_MAX, Interface};
 use cairn_types::{HostName, OsdId, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -44,6 +45,9 @@ pub struct NodeReport {
     /// Whether the file of the agent's program was replaced since the agent started.
     #[serde(default, with = "Since::<2>")]
     pub is_program_replaced: bool,
+    /// Network cards and bridges, in the order of their names.
+    #[serde(default, with = "Since::<2>")]
+    pub interfaces: Vec<Interface>,
 }
 
 /// A disk of a machine.
@@ -102,6 +106,8 @@ impl NodeReport {
             && self.unreachable.len() <= UNREACHABLE_MAX
             && self.disks.len() <= DISKS_MAX
             && self.disks.iter().all(disk_fits)
+            && self.interfaces.len() <= INTERFACES_MAX
+            && self.interfaces.iter().all(Interface::is_valid)
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! The machine's node agent claims a task before it begins, so that no task is done twice.
 
+use crate::network::BridgeChange;
 use crate::{LeaseCommand, StopLease};
 use cairn_ha::VmName;
 use cairn_types::{
@@ -61,6 +62,9 @@ pub enum Work {
     },
     /// Makes a light of a disk blink, so that somebody finds it in the machine.
     BlinkDisk(Blink),
+    /// Creates or removes a bridge.
+    #[serde(with = "VariantSince::<2>")]
+    ChangeBridge(BridgeChange),
 }
 
 /// A disk that somebody looks for.
@@ -152,7 +156,10 @@ fn is_disk(path: &str, serial: Option<&str>) -> bool {
 impl Work {
     /// Whether it can be done again from the start after it was interrupted.
     pub fn is_repeatable(&self) -> bool {
-        !matches!(self, Work::CreateOsd { .. } | Work::ActOnVm { action: VmAction::Reset, .. })
+        !matches!(
+            self,
+            Work::CreateOsd { .. } | Work::ActOnVm { action: VmAction::Reset, .. } | Work::ChangeBridge(_)
+        )
     }
 
     /// The daemon that it concerns; `None` for a daemon that is yet to be created.
@@ -163,9 +170,11 @@ impl Work {
                 Some(name.clone())
             }
             Work::RemoveOsd(osd) => Some((*osd).into()),
-            Work::ActOnVm { .. } | Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::BlinkDisk(_) => {
-                None
-            }
+            Work::ActOnVm { .. }
+            | Work::RestartNode(_)
+            | Work::ReplaceOsd { .. }
+            | Work::BlinkDisk(_)
+            | Work::ChangeBridge(_) => None,
         }
     }
 
@@ -198,6 +207,7 @@ impl Work {
             Work::StartDaemon(name) | Work::StopDaemon(name) | Work::RestartDaemon(name) => {
                 name.kind() != EntityKind::Client
             }
+            Work::ChangeBridge(change) => change.is_valid(),
             Work::BlinkDisk(Blink { path, serial, seconds }) => {
                 is_disk(path, serial.as_deref()) && (1..=BLINK_MAX_S).contains(seconds)
             }
@@ -239,6 +249,7 @@ impl fmt::Display for Work {
             Work::RestartNode(node) => write!(f, "restart the daemons of {node}"),
             Work::ReplaceOsd { osd, .. } => write!(f, "replace the disk of {osd}"),
             Work::BlinkDisk(Blink { path, .. }) => write!(f, "blink {path}"),
+            Work::ChangeBridge(change) => change.fmt(f),
         }
     }
 }

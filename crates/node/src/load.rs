@@ -17,6 +17,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         memory_available_bytes: memory_bytes(&memory, "MemAvailable:"),
         disks: Vec::new(),
         unreachable: Vec::new(),
+        interfaces: Vec::new(),
         // As proc_pid_exe(5) describes it.
         is_program_replaced: std::fs::read_link("/proc/self/exe")
             .is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)")),

@@ -1,13 +1,22 @@
 //! The body of the fuzz target `host_tools`.
 
+use crate::host::bridges::{network::Network, plan};
 use crate::host::firewall::{Firewall, Ip};
 
-/// Reads any bytes as the output of nft, iptables and QEMU. That must end without a panic.
+/// Reads any bytes as the output of ip, nft, iptables and QEMU. That must end without a panic.
 pub fn host_tools(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     Firewall::from_nft(&text).drops("br0", Ip::V6, true);
     Firewall::from_iptables(&text, Ip::V4).drops("br0", Ip::V4, true);
     crate::host::probe::features(&text);
+    for network in [&text, "[]"].into_iter().flat_map(|links| Network::parse(links, &text, &text)) {
+        network.interfaces();
+        network.routes("e0", "br0");
+        let _ = (
+            plan::create(&network, "br1", &plan::Bridge::on("e0")),
+            plan::remove(&network, "br0", &plan::Bridge::on("p0")),
+        );
+    }
     let mut log = Vec::new();
     crate::qemu::messages::relay(bytes, &mut log);
     assert_eq!(log, bytes);

@@ -8,6 +8,7 @@
 //! | names and addresses that nobody has named | `guess` |
 //! | a machine whose addresses have changed | `rejoin` |
 //! | what is known of all machines | `ls`, `disks` |
+//! | network cards and bridges | `network` |
 //! | finding a disk in its machine | `blink` |
 //! | switching a machine off for a while, restarting its daemons | `safe_to_stop`, `maintenance`, `restart` |
 //! | removing a machine | `rm` |
@@ -18,6 +19,7 @@ mod init;
 mod invite;
 mod join;
 pub mod ls;
+mod network;
 mod rejoin;
 mod run;
 pub mod safe_to_stop;
@@ -56,6 +58,10 @@ pub enum Command {
         name: HostName,
     },
     Disks(disks::Args),
+    Interfaces(network::Args),
+    /// Create and remove bridges for VMs
+    #[command(subcommand)]
+    Bridge(network::Bridge),
     Blink(Call<node::Blink>),
     Run(run::Args),
     SafeToStop(safe_to_stop::Args),
@@ -74,6 +80,8 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Ls => ls::ls(context)?,
         Command::Show { name } => ls::show(context, &name)?,
         Command::Disks(args) => disks::run(context, &args)?,
+        Command::Interfaces(args) => network::list(context, &args)?,
+        Command::Bridge(command) => network::change(context, command)?,
         Command::Blink(args) => act(context, &args)?,
         Command::Run(args) => run::run(context, &args)?,
         Command::SafeToStop(args) => return safe_to_stop::run(context, &args),

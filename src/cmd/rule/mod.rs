@@ -6,8 +6,8 @@ use super::{Context, Format, print, print_json};
 use crate::cmd::act;
 use cairn_admin::Call;
 use cairn_admin::actions::rule;
-use cairn_ha::{Rule, RuleId};
-use serde_json::{Value, json};
+use cairn_admin::document::rules;
+use cairn_ha::Rule;
 
 /// Subcommands of `cairn rule`.
 #[derive(clap::Subcommand)]
@@ -49,7 +49,7 @@ pub fn add(context: &Context, command: Add) -> anyhow::Result<()> {
 fn ls(context: &Context) -> anyhow::Result<()> {
     let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
     match context.format {
-        Format::Json => print_json(&state.rules.iter().map(document).collect::<Vec<_>>()),
+        Format::Json => print_json(&rules::all(&state)),
         Format::Text => print(&columns(
             [">RULE", "VMS", "RUN"],
             state.rules.iter().map(|(id, rule)| {
@@ -72,15 +72,4 @@ fn describe(rule: &Rule) -> String {
             format!("on {}{strict}{failback}", nodes.join(", "))
         }
     }
-}
-
-fn document((id, rule): (&RuleId, &Rule)) -> Value {
-    let (kind, nodes, strict, failback) = match rule {
-        Rule::Together(_) => ("together", None, None, None),
-        Rule::Apart(_) => ("apart", None, None, None),
-        Rule::Nodes { nodes, is_strict, has_failback, .. } => {
-            ("nodes", Some(nodes), Some(is_strict), Some(has_failback))
-        }
-    };
-    json!({"rule": id, "kind": kind, "vms": rule.vms(), "nodes": nodes, "strict": strict, "failback": failback})
 }

@@ -2,6 +2,7 @@
 
 pub mod auth;
 pub mod balancer;
+pub mod bridge;
 pub mod ceph;
 mod ceph_client;
 pub mod clone;

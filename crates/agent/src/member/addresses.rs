@@ -41,7 +41,7 @@ pub fn unreachable(machines: &[SocketAddrs]) -> Vec<IpAddr> {
     judge(&answers)
 }
 
-fn answers(addr: SocketAddr) -> bool {
+pub fn answers(addr: SocketAddr) -> bool {
     match TcpStream::connect_timeout(&addr, TIMEOUT) {
         Ok(_) => true,
         // The machine has answered, though the mgr does not run.

@@ -1,11 +1,12 @@
 //! This machine's session with the monitors, while its node agent runs: the driver of
 //! `cairn_node::core::member`. `work` does the tasks and duties that the core decides on, `report` looks at
 //! the machine, `addresses` at the addresses of others, `backup` keeps a copy of the monitors' data, `blink`
-//! shows where a disk is, and `vms` runs VMs.
+//! shows where a disk is, `bridges` keeps bridges, and `vms` runs VMs.
 
 mod addresses;
 mod backup;
 mod blink;
+mod bridges;
 mod report;
 mod vms;
 mod work;
@@ -54,6 +55,7 @@ pub fn start(layout: &Layout) -> anyhow::Result<RunningVms> {
 }
 
 async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Result<()> {
+    bridges::keep(&layout).await;
     let mut session = loop {
         let conf = ClientConf::load(&layout.client_conf());
         match async { Session::start(&conf?).await }.await {

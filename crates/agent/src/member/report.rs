@@ -5,12 +5,14 @@ use cairn_admin::local::disks::Disks;
 use cairn_conf::Layout;
 use cairn_mon_api::NodeReport;
 use cairn_types::SocketAddrs;
+use cairn_vm::host::bridges::Bridges;
+use tokio::runtime::Handle;
 
 /// Makes one report after the other.
 #[derive(Debug, Default)]
 pub struct Reporter {
     disks: Disks,
-    /// Why the disks could not be listed the last time. It is logged once.
+    /// Why the disks or interfaces could not be listed the last time. It is logged once.
     failure: Option<String>,
 }
 
@@ -18,13 +20,15 @@ impl Reporter {
     /// `others`: machines with two addresses, which are tried.
     pub fn report(&mut self, layout: &Layout, others: &[SocketAddrs]) -> NodeReport {
         let listed = self.disks.list(layout).map_err(|error| format!("{error:#}"));
-        let failure = listed.as_ref().err().cloned();
+        let interfaces = Handle::current().block_on(Bridges::of(layout).interfaces());
+        let failure = listed.as_ref().err().cloned().or(interfaces.as_ref().err().map(ToString::to_string));
         if let Some(why) = failure.as_ref().filter(|_| failure != self.failure) {
             tracing::warn!("{why}");
         }
         self.failure = failure;
         NodeReport {
             disks: listed.unwrap_or_default(),
+            interfaces: interfaces.unwrap_or_default(),
             unreachable: unreachable(others),
             ..cairn_node::load::report(cairn_clock::now().wall)
         }

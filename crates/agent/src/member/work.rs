@@ -77,6 +77,7 @@ impl Machine {
                 let command = format!("cairn node restart {node}");
                 job::steps(session, &mut RestartNode::new(node), &command, told).await?;
             }
+            Work::ChangeBridge(change) => super::bridges::change(self, &change, told).await?,
             Work::BlinkDisk(disk) => return Ok(Output::Note(blink(&disk, told).await?)),
             Work::ReplaceOsd { osd, disk } => {
                 let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();

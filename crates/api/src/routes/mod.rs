@@ -14,6 +14,7 @@ mod nodes;
 mod osds;
 mod pools;
 mod provider;
+mod rules;
 mod screen;
 mod session;
 mod space;
@@ -63,6 +64,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = vms::add(routes);
     let routes = new_vm::add(routes);
     let routes = screen::add(routes);
+    let routes = rules::add(routes);
     let routes = tasks::add(routes);
     let routes = activity::add(routes);
     let routes = session::add(routes);

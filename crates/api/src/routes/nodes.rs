@@ -1,9 +1,10 @@
-//! Machines and their disks.
+//! Machines with their disks and network interfaces.
 
 use super::Routes;
 use super::osds::{Begun, begun};
 use crate::cluster::Cluster;
 use crate::document::disks::Disk;
+use crate::document::interfaces::{self, Interface};
 use crate::document::machines::{Machine, machines};
 use crate::document::stop::{StopAnswer, node_checks};
 use crate::rights::{Need, visible};
@@ -22,6 +23,7 @@ pub fn add(routes: Routes) -> Routes {
     routes
         .add(Need::list("/nodes"), routes!(nodes))
         .add(Need::list("/nodes"), routes!(disks))
+        .add(Need::list("/nodes"), routes!(network_interfaces))
         .add(Need::list("/nodes"), routes!(safe_to_stop))
         .add(Need::change("/nodes/{name}"), routes!(maintenance))
         .add(Need::change("/nodes/{name}"), routes!(restart))
@@ -43,6 +45,16 @@ async fn disks(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<
         disks.extend(found.map(|disk| Disk::new(node.name.as_str(), disk)));
     }
     Ok(Json(disks))
+}
+
+/// List the network cards and bridges of all machines that you may see
+#[utoipa::path(get, path = "/interfaces", responses((status = 200, body = Vec<Interface>)))]
+async fn network_interfaces(
+    State(cluster): State<Cluster>,
+    caller: Identity,
+) -> Result<Json<Vec<Interface>>, Problem> {
+    let nodes = visible(&caller, "/nodes", cluster.mon.node_reports().await?, |node| node.name.to_string());
+    Ok(Json(nodes.iter().flat_map(interfaces::of).collect()))
 }
 
 /// Tell which machines may be switched off now, of those that you may see

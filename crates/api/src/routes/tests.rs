@@ -118,6 +118,8 @@ async fn a_list_is_open_to_those_who_may_see_some_of_it() {
         ("images", "/pools/fast"),
         ("nodes", "/nodes/n1"),
         ("disks", "/nodes/n1"),
+        ("interfaces", "/nodes/n1"),
+        ("rules", "/vms/web-1"),
         ("safe-to-stop", "/nodes/n1"),
     ];
     join_all(lists.map(async |(path, part)| {

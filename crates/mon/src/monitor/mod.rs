@@ -344,6 +344,7 @@ impl Monitor {
         {
             // An older leader would reject the whole report.
             report.disks.iter_mut().for_each(|disk| disk.osds.clear());
+            report.interfaces.clear();
         }
         if let DaemonNews::Digest { .. } = news {
             for peer in self.peers() {
