@@ -7,7 +7,7 @@ use crate::provider::ProviderMap;
 use crate::users::UserMap;
 use crate::{
     AuthList, Config, FailureReport, NodeId, NodeMap, NodeReport, NodeStatus, NoticeMap, Once, Reply,
-    Request, ScheduleMap, Status, StopCheck, Task, TaskId, TreeNode, Versions, WhatIf, WholeVm,
+    Request, ScheduleMap, Status, StopCheck, Task, TaskId, TreeNode, Versions, VmOutline, WhatIf, WholeVm,
 };
 use cairn_ha::NoPlace;
 use cairn_types::{
@@ -150,6 +150,9 @@ pub enum Query {
     /// The clients that have a cephx key.
     #[serde(with = "UnitSince::<2>")]
     CephClients,
+    /// The size and kind of each VM.
+    #[serde(with = "UnitSince::<2>")]
+    VmOutlines,
 }
 
 /// The result of a query.
@@ -190,6 +193,8 @@ pub enum Reading {
     CephTicketKeys(TicketKeys),
     #[serde(with = "VariantSince::<2>")]
     CephClients(Vec<EntityName>),
+    #[serde(with = "VariantSince::<2>")]
+    VmOutlines(Vec<VmOutline>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

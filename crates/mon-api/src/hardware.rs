@@ -3,9 +3,13 @@
 //! Everything that a VM needs is in the cluster, as images: its disks, its ISO, its kernel. So each machine
 //! can start it.
 
+mod changes;
 mod needs;
+mod slots;
 
+pub use changes::Change;
 pub use needs::Need;
+pub use slots::Bus;
 
 use crate::VmPatch;
 use cairn_ha::Spec;
@@ -24,7 +28,7 @@ pub const MEMORY_MIB_MIN: u64 = 64;
 pub const MEMORY_MIB_MAX: u64 = 1 << 24;
 /// Disks of a VM, ISOs included.
 pub const DISKS_MAX: usize = 12;
-/// CD drives of a VM: its disk controller has no more ports.
+/// CD drives and SATA disks of a VM: its disk controller has no more ports.
 pub const CDROMS_MAX: usize = 6;
 /// Network cards of a VM.
 pub const NETS_MAX: usize = 8;
@@ -44,6 +48,8 @@ pub const PROCESS_MIB: u64 = 256;
 
 /// Size of the image for the variables of a UEFI firmware: that of OVMF's template.
 pub const UEFI_VARIABLES_LEN: u64 = 528 << 10;
+/// Size of the image for the state of a TPM.
+pub const TPM_STATE_LEN: u64 = 1 << 20;
 
 /// The virtual hardware of a VM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -80,6 +86,89 @@ pub struct Hardware {
     /// Its bridged network cards use vhost-net on machines that have it.
     #[serde(default, with = "Since::<2>")]
     pub has_vhost_net: bool,
+    /// It has a channel for QEMU's guest agent.
+    #[serde(default, with = "Since::<2>")]
+    pub has_guest_agent: bool,
+    /// It has a watchdog, which resets it once the guest has armed it and then hangs.
+    #[serde(default, with = "Since::<2>")]
+    pub has_watchdog: bool,
+    /// Why it must not start.
+    #[serde(default, with = "Since::<2>")]
+    pub hold: Option<Hold>,
+    /// Its first disk is the root file system of a container.
+    #[serde(default, with = "Since::<2>")]
+    pub is_container: bool,
+    /// Its virtio disks and its cards are behind a PCI bridge, where they can be added and removed while it runs.
+    #[serde(default, with = "Since::<2>")]
+    pub has_hotplug: bool,
+    /// The kind of its operating system.
+    #[serde(default, with = "Since::<2>")]
+    pub os: Os,
+    /// Its UEFI firmware starts only signed systems.
+    #[serde(default, with = "Since::<2>")]
+    pub has_secure_boot: bool,
+    /// Image of [`TPM_STATE_LEN`] bytes with the state of its TPM 2.0.
+    #[serde(default, with = "Since::<2>")]
+    pub tpm: Option<ImageId>,
+    /// The SATA ports that have a CD drive without a CD.
+    #[serde(default, with = "Since::<2>")]
+    pub empty_drives: BTreeSet<u8>,
+}
+
+/// Why a VM must not start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Hold {
+    /// It is only cloned.
+    Template,
+    /// It is the mirror of a VM in another cluster.
+    Mirror,
+    /// Its images are being rolled back to this snapshot.
+    Rollback(String),
+}
+
+impl Hold {
+    /// Its name in tables and JSON.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Hold::Template => "template",
+            Hold::Mirror => "mirror",
+            Hold::Rollback(_) => "rollback",
+        }
+    }
+
+    /// The reason, with the next step.
+    pub fn explain(&self, vm: &cairn_ha::VmName) -> String {
+        match self {
+            Hold::Template => format!("VM {vm} is a template: `cairn vm clone {vm} NAME` makes a VM from it"),
+            Hold::Mirror => format!("VM {vm} is a mirror: `cairn vm promote {vm}` makes it usable here"),
+            Hold::Rollback(snap) => format!(
+                "a rollback of VM {vm} was interrupted: `cairn vm snap rollback {vm} {snap}` completes it"
+            ),
+        }
+    }
+}
+
+/// The kind of a guest's operating system.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum Os {
+    /// It has drivers for virtio.
+    #[default]
+    Linux,
+    /// It gets Hyper-V enlightenments and a clock in local time.
+    Windows,
+    /// An appliance that may lack drivers for virtio.
+    Other,
+}
+
+impl Os {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            Os::Linux => "linux",
+            Os::Windows => "windows",
+            Os::Other => "other",
+        }
+    }
 }
 
 /// The way of a guest's disk requests to the process of its VM.
@@ -119,6 +208,15 @@ impl Hardware {
             disk_transport: DiskTransport::Nbd,
             has_4k_blocks: false,
             has_vhost_net: false,
+            has_guest_agent: false,
+            has_watchdog: false,
+            hold: None,
+            is_container: false,
+            has_hotplug: false,
+            os: Os::Linux,
+            has_secure_boot: false,
+            tpm: None,
+            empty_drives: BTreeSet::new(),
         }
     }
 
@@ -135,6 +233,21 @@ impl Hardware {
         range("number of CD drives", cdroms as u64, 0, CDROMS_MAX as u64)?;
         range("number of network cards", self.nets.len() as u64, 0, NETS_MAX as u64)?;
         self.images().try_for_each(ImageId::check)?;
+        self.check_slots()?;
+        if let Some(Hold::Rollback(snap)) = &self.hold {
+            range("length of a snapshot's name", snap.len() as u64, 1, IMAGE_NAME_LEN_MAX as u64)?;
+        }
+        if self.has_secure_boot && self.firmware == Firmware::Bios {
+            return Err(HardwareError::Mismatch("Secure Boot needs UEFI"));
+        }
+        for disk in &self.disks {
+            disk.limits.iops.map_or(Ok(()), |iops| {
+                range("limit of operations per second", iops.into(), 10, 10_000_000)
+            })?;
+            disk.limits
+                .bytes_per_s
+                .map_or(Ok(()), |bytes| range("limit of bytes per second", bytes, 1 << 20, 1 << 40))?;
+        }
         if let Some(kernel) = &self.kernel {
             let is_line = !kernel.append.contains(char::is_control);
             if !is_line || kernel.append.len() > APPEND_LEN_MAX {
@@ -147,6 +260,14 @@ impl Hardware {
         }
         let mut ports = BTreeSet::new();
         for net in &self.nets {
+            net.vlan.map_or(Ok(()), |vlan| range("VLAN", vlan.into(), 1, 4094))?;
+            net.mtu.map_or(Ok(()), |mtu| range("MTU", mtu.into(), 576, 65_520))?;
+            if net.mtu.is_some() && net.model != NetModel::Virtio {
+                return Err(HardwareError::Mismatch("only a virtio card tells the guest its MTU"));
+            }
+            if net.vlan.is_some() && net.bridge().is_none() {
+                return Err(HardwareError::Mismatch("a VLAN needs a bridge"));
+            }
             match &net.link {
                 Link::Bridge(name) => check_bridge(name)?,
                 Link::User { forwards } => {
@@ -170,14 +291,40 @@ impl Hardware {
         Level::NEWEST.measure(|| bincode::serde::encode_to_vec(self, bincode::config::standard())).1
     }
 
-    /// All images that the VM uses.
-    pub fn images(&self) -> impl Iterator<Item = &ImageId> {
-        let variables = match &self.firmware {
+    /// What a program of level 1 reads of it; `None` if that cannot read it.
+    pub fn at_first_level(&self) -> Option<Hardware> {
+        Level::FIRST.scope(|| {
+            let bytes = bincode::serde::encode_to_vec(self, bincode::config::standard()).ok()?;
+            Some(bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).ok()?.0)
+        })
+    }
+
+    /// A copy in which no disk is on its way to another pool.
+    pub fn settled(&self) -> Hardware {
+        let mut settled = self.clone();
+        settled.disks.iter_mut().for_each(|disk| disk.moves_to = None);
+        settled
+    }
+
+    /// The image with the variables of its firmware.
+    pub fn variables(&self) -> Option<&ImageId> {
+        match &self.firmware {
             Firmware::Bios => None,
             Firmware::Uefi { variables } => Some(variables),
-        };
+        }
+    }
+
+    /// The images that its guest changes.
+    pub fn written_images(&self) -> impl Iterator<Item = &ImageId> {
+        let disks = self.disks.iter().filter(|disk| disk.kind == DiskKind::Disk);
+        disks.map(|disk| &disk.image).chain(self.variables()).chain(&self.tpm)
+    }
+
+    /// All images that the VM uses.
+    pub fn images(&self) -> impl Iterator<Item = &ImageId> {
         let kernel = self.kernel.iter().flat_map(|kernel| [Some(&kernel.image), kernel.initrd.as_ref()]);
-        self.disks.iter().map(|disk| &disk.image).chain(variables).chain(kernel.flatten())
+        let disks = self.disks.iter().flat_map(|disk| [Some(&disk.image), disk.moves_to.as_ref()]);
+        disks.flatten().chain(self.variables()).chain(kernel.flatten()).chain(&self.tpm)
     }
 
     /// Like [`Hardware::images`], to change them.
@@ -188,7 +335,8 @@ impl Hardware {
         };
         let kernel =
             self.kernel.iter_mut().flat_map(|kernel| [Some(&mut kernel.image), kernel.initrd.as_mut()]);
-        self.disks.iter_mut().map(|disk| &mut disk.image).chain(variables).chain(kernel.flatten())
+        let disks = self.disks.iter_mut().flat_map(|disk| [Some(&mut disk.image), disk.moves_to.as_mut()]);
+        disks.flatten().chain(variables).chain(kernel.flatten()).chain(&mut self.tpm)
     }
 
     /// The pools of its images. It cannot start while one of them does not serve.
@@ -198,11 +346,7 @@ impl Hardware {
 
     /// The network bridges that its machine must have.
     pub fn bridges(&self) -> BTreeSet<String> {
-        let bridge = |net: &Net| match &net.link {
-            Link::Bridge(name) => Some(name.clone()),
-            Link::User { .. } => None,
-        };
-        self.nets.iter().filter_map(bridge).collect()
+        self.nets.iter().filter_map(Net::bridge).cloned().collect()
     }
 
     /// Size of the physical blocks that its disks report.
@@ -235,7 +379,8 @@ impl VmPatch {
         }
         merge!(0: Hardware {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
-            has_4k_blocks, has_vhost_net
+            has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
+            os, has_secure_boot, tpm, empty_drives
         } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });
@@ -359,6 +504,12 @@ pub struct ImageId {
 }
 
 impl ImageId {
+    /// Whether both lead to one image. One of them may have its former name, or lack its id.
+    pub fn is_same(&self, other: &ImageId) -> bool {
+        let ids = self.id.as_ref().zip(other.id.as_ref());
+        self.pool == other.pool && ids.map_or(self.name == other.name, |(one, other)| one == other)
+    }
+
     /// Checks the limits of name and id.
     pub fn check(&self) -> Result<(), HardwareError> {
         let fits = |text: &str, len_max| {
@@ -389,12 +540,40 @@ pub struct Disk {
     pub image: ImageId,
     /// How the guest sees it.
     pub kind: DiskKind,
+    /// The number in its name and serial number, which also gives its PCI address. Without one, its place in the list.
+    #[serde(default, with = "Since::<2>")]
+    pub slot: Option<u8>,
+    /// Its SATA port. Without one, a disk uses virtio, and a CD has its place among the CDs.
+    #[serde(default, with = "Since::<2>")]
+    pub sata_port: Option<u8>,
+    /// How fast the guest may use it.
+    #[serde(default, with = "Since::<2>")]
+    pub limits: IoLimits,
+    /// The image to which it is being copied, and which then replaces [`Disk::image`].
+    #[serde(default, with = "Since::<2>")]
+    pub moves_to: Option<ImageId>,
+}
+
+impl Disk {
+    /// A virtio disk or a CD, without limits.
+    pub fn new(image: ImageId, kind: DiskKind) -> Disk {
+        Disk { image, kind, slot: None, sata_port: None, limits: IoLimits::default(), moves_to: None }
+    }
+}
+
+/// Limits of a disk, for reads and writes together.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct IoLimits {
+    /// Operations per second.
+    pub iops: Option<u32>,
+    /// Bytes per second.
+    pub bytes_per_s: Option<u64>,
 }
 
 /// How a guest sees a disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum DiskKind {
-    /// A virtio disk that only this VM uses.
+    /// A disk that only this VM uses.
     Disk,
     /// A virtio disk that the guest cannot write. Several VMs may have it.
     ReadOnly,
@@ -416,10 +595,73 @@ pub struct Kernel {
 /// A network card of a VM.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Net {
-    /// Its address. It never changes.
+    /// Its address.
     pub mac: Mac,
     /// What it is connected to.
     pub link: Link,
+    /// The number in its name, which also gives its PCI address. Without one, its place in the list.
+    #[serde(default, with = "Since::<2>")]
+    pub slot: Option<u8>,
+    /// The device that the guest sees.
+    #[serde(default, with = "Since::<2>")]
+    pub model: NetModel,
+    /// The VLAN of its port on the bridge. The guest sees no tags.
+    #[serde(default, with = "Since::<2>")]
+    pub vlan: Option<u16>,
+    /// The MTU that the guest is told, in bytes.
+    #[serde(default, with = "Since::<2>")]
+    pub mtu: Option<u16>,
+}
+
+impl Net {
+    /// A virtio card.
+    pub fn new(mac: Mac, link: Link) -> Net {
+        Net { mac, link, slot: None, model: NetModel::Virtio, vlan: None, mtu: None }
+    }
+
+    /// The bridge to which it is connected.
+    pub fn bridge(&self) -> Option<&String> {
+        match &self.link {
+            Link::Bridge(name) => Some(name),
+            Link::User { .. } => None,
+        }
+    }
+}
+
+impl fmt::Display for Net {
+    /// As `--net` takes it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.link {
+            Link::Bridge(bridge) => write!(f, "bridge={bridge}")?,
+            Link::User { forwards } => {
+                f.write_str("user")?;
+                forwards.iter().try_for_each(|forward| write!(f, ",forward={forward}"))?;
+            }
+        }
+        self.vlan.iter().try_for_each(|vlan| write!(f, ",vlan={vlan}"))?;
+        self.mtu.iter().try_for_each(|mtu| write!(f, ",mtu={mtu}"))?;
+        write!(f, ",model={},mac={}", self.model.name(), self.mac)
+    }
+}
+
+/// The device that a guest sees as its network card.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum NetModel {
+    /// The fastest.
+    #[default]
+    Virtio,
+    /// Intel's 82540EM, for which nearly every system has a driver.
+    E1000,
+}
+
+impl NetModel {
+    /// Its name in commands.
+    pub fn name(self) -> &'static str {
+        match self {
+            NetModel::Virtio => "virtio",
+            NetModel::E1000 => "e1000",
+        }
+    }
 }
 
 /// What a network card is connected to.
@@ -443,6 +685,12 @@ pub struct Forward {
     pub host_port: u16,
     /// Port of the guest.
     pub guest_port: u16,
+}
+
+impl fmt::Display for Forward {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.protocol, self.host_port, self.guest_port)
+    }
 }
 
 /// The protocol of a forwarded port.
@@ -517,6 +765,10 @@ pub enum HardwareError {
     Port,
     #[error("port {port} is forwarded twice; choose another one")]
     SamePort { port: u16 },
+    #[error("invalid hardware: {0}")]
+    Mismatch(&'static str),
+    #[error("a VM has at most {max} {what}; take one out first")]
+    Full { what: &'static str, max: usize },
 }
 
 #[cfg(test)]
@@ -533,10 +785,10 @@ mod tests {
             firmware: Firmware::Uefi {
                 variables: ImageId { pool: PoolId(2), name: "web.uefi".into(), id: None },
             },
-            disks: vec![Disk { image: image("web"), kind: DiskKind::Disk }],
+            disks: vec![Disk::new(image("web"), DiskKind::Disk)],
             nets: vec![
-                Net { mac: Mac([2, 0, 0, 0, 0, 1]), link: Link::Bridge("br0".into()) },
-                Net { mac: Mac([2, 0, 0, 0, 0, 2]), link: Link::User { forwards: vec![forward] } },
+                Net::new(Mac([2, 0, 0, 0, 0, 1]), Link::Bridge("br0".into())),
+                Net::new(Mac([2, 0, 0, 0, 0, 2]), Link::User { forwards: vec![forward] }),
             ],
             kernel: Some(Kernel {
                 image: ImageId { pool: PoolId(3), name: "linux".into(), id: None },
@@ -573,7 +825,15 @@ mod tests {
     #[test]
     fn hardware_beyond_the_limits_is_rejected() {
         type Change = fn(&mut Hardware);
-        let changes: [(&str, Change); 14] = [
+        let changes: [(&str, Change); 22] = [
+            ("VLAN 4095", |it| it.nets[0].vlan = Some(4095)),
+            ("needs a bridge", |it| it.nets[1].vlan = Some(7)),
+            ("MTU 100", |it| it.nets[0].mtu = Some(100)),
+            ("per second 0", |it| it.disks[0].limits.iops = Some(0)),
+            ("needs UEFI", |it| (it.firmware, it.has_secure_boot) = (Firmware::Bios, true)),
+            ("slot", |it| it.nets[1].slot = Some(0)),
+            ("slot", |it| it.disks[0].slot = Some(12)),
+            ("port", |it| (it.disks[0].sata_port, it.empty_drives) = (Some(0), [0].into())),
             ("processors 0", |it| it.cpus = 0),
             ("memory in MiB 63", |it| it.memory_mib = 63),
             ("disks 13", |it| it.disks = vec![it.disks[0].clone(); DISKS_MAX + 1]),

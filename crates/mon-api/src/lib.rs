@@ -63,4 +63,6 @@ pub use tasks::{
     TaskMap, TaskState, VmAction, Work,
 };
 pub use versions::{Process, Versions};
-pub use vms::{Dangling, ImageCheck, VmCommand, VmMap, VmPatch, WhatIf, WholeVm};
+pub use vms::{
+    Dangling, ImageCheck, MovedDisk, Running, VmCommand, VmMap, VmOutline, VmPatch, WhatIf, WholeVm,
+};

@@ -1,8 +1,8 @@
 //! VMs: what the monitors keep of them, and requests to change it. `cairn-ha` decides where they run.
 
 use crate::Hardware;
-use crate::hardware::ImageId;
-use cairn_ha::{Command, NoPlace, Spec, State, Vm, VmName};
+use crate::hardware::{Change, Hold, ImageId};
+use cairn_ha::{Command, Incarnation, NoPlace, Note, Spec, State, Vm, VmName};
 use cairn_types::{HostName, PoolId, SharedMap, Since, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -17,6 +17,66 @@ pub struct VmMap {
     /// References to images that do not exist.
     #[serde(default, with = "Since::<2>")]
     pub dangling: Dangling,
+    /// The guests that do not have that hardware yet.
+    #[serde(default, with = "Since::<2>")]
+    pub running: SharedMap<VmName, Running>,
+}
+
+/// What a guest has while changes are pending. Its next start forgets this.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Running {
+    /// The incarnation that runs it.
+    pub incarnation: Incarnation,
+    /// Its hardware.
+    pub hardware: Hardware,
+    /// Why a live change has failed. Its process tries again.
+    pub note: Option<Note>,
+    /// Share of a disk that was copied to another pool.
+    pub moved_percent: Option<u8>,
+}
+
+/// A disk whose copy in another pool is complete.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MovedDisk {
+    /// Its VM.
+    pub vm: VmName,
+    /// The VM's newest incarnation when the copy began. A later one may have written to the disk.
+    pub incarnation: Incarnation,
+    /// The former image.
+    pub from: ImageId,
+    /// The copy.
+    pub to: ImageId,
+}
+
+/// What a list of VMs shows of the hardware that one has now.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields are those of `Hardware`")]
+pub struct VmOutline {
+    pub name: VmName,
+    pub uuid: u128,
+    pub cpus: u16,
+    pub memory_mib: u64,
+    pub hold: Option<Hold>,
+    pub is_container: bool,
+    /// Its guest lacks some change.
+    pub has_pending: bool,
+}
+
+impl VmOutline {
+    /// Describes a VM.
+    pub fn new(name: &VmName, next: &Hardware, running: Option<&Running>) -> VmOutline {
+        let Hardware { uuid, cpus, memory_mib, is_container, .. } =
+            *running.map_or(next, |running| &running.hardware);
+        VmOutline {
+            name: name.clone(),
+            uuid,
+            cpus,
+            memory_mib,
+            hold: next.hold.clone(),
+            is_container,
+            has_pending: running.is_some(),
+        }
+    }
 }
 
 /// A change to VMs.
@@ -31,7 +91,7 @@ pub enum VmCommand {
         /// How it is to be kept running. Its memory, pools and bridges are those of the hardware.
         spec: Spec,
     },
-    /// Changes a VM. New hardware counts from its next start on.
+    /// Changes a VM. Its process applies what it can; the rest counts from its next start on.
     Set {
         /// Name of the VM.
         vm: VmName,
@@ -48,6 +108,12 @@ pub enum VmCommand {
     /// Records which images of a pool are missing.
     #[serde(with = "VariantSince::<2>")]
     Checked(ImageCheck),
+    /// The process of a VM reports the hardware of its guest.
+    #[serde(with = "VariantSince::<2>")]
+    Runs(Box<(VmName, Running)>),
+    /// Replaces a disk by its copy.
+    #[serde(with = "VariantSince::<2>")]
+    Moved(Box<MovedDisk>),
 }
 
 /// A change to those fields of a VM that differ between `before` and `after`.
@@ -92,6 +158,21 @@ pub type WhatIf = Vec<(VmName, Result<HostName, NoPlace>)>;
 pub struct WholeVm {
     /// Where it runs.
     pub vm: Vm,
-    /// What it is made of.
+    /// What its owner wants it to be made of. Each start uses this.
     pub hardware: Hardware,
+    /// What its guest has, if that differs.
+    #[serde(default, with = "Since::<2>")]
+    pub running: Option<Running>,
+}
+
+impl WholeVm {
+    /// The hardware that it has now.
+    pub fn current(&self) -> &Hardware {
+        self.running.as_ref().map_or(&self.hardware, |running| &running.hardware)
+    }
+
+    /// The changes that it does not have yet.
+    pub fn pending(&self) -> Vec<Change> {
+        self.current().changes_to(&self.hardware)
+    }
 }

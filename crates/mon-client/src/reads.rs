@@ -118,6 +118,16 @@ impl MonClient {
         read!(self, Query::Vm(name.clone()), Reading::Vm).map(|vm| *vm)
     }
 
+    /// Reads the size and kind of each VM. Monitors of the first level tell none.
+    pub async fn vm_outlines(&self) -> Result<Vec<cairn_mon_api::VmOutline>, CallError> {
+        match self.read(Query::VmOutlines).await {
+            Ok(Reading::VmOutlines(outlines)) => Ok(outlines),
+            Ok(other) => Err(CallError::unexpected(&other)),
+            Err(error) if error.code() == ErrorCode::OPNOTSUPP => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Reads all images that VMs name. A hypervisor gets those in its own pools, and none from monitors of the first
     /// level.
     pub async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {

@@ -43,7 +43,7 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
 }
 
 pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
-    let (WholeVm { vm, hardware }, map) = block_on(async {
+    let (WholeVm { vm, hardware, .. }, map) = block_on(async {
         let session = context.session().await?;
         Ok((session.mon.vm(name).await?, session.mon.osd_map().await?))
     })?;
@@ -131,7 +131,7 @@ fn link(link: &Link) -> String {
 }
 
 pub fn why(context: &Context, One { name }: &One) -> anyhow::Result<()> {
-    let WholeVm { vm, hardware } = block_on(async { Ok(context.session().await?.mon.vm(name).await?) })?;
+    let WholeVm { vm, hardware, .. } = block_on(async { Ok(context.session().await?.mon.vm(name).await?) })?;
     let mut timeline = vm.placement.describe_timeline();
     if let Some(cause) = vm.placement.cause() {
         // If it runs again, the failure is the first step.

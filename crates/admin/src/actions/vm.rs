@@ -222,7 +222,7 @@ impl Action for Migrate {
         if self.cancel {
             ask(admin, Command::Stay { vm: name.clone() }).await?;
         }
-        let WholeVm { vm, hardware } = admin.mon().vm(name).await?;
+        let WholeVm { vm, hardware, .. } = admin.mon().vm(name).await?;
         let from = node_of(name, &vm)?;
         let moved = |vm: &Vm, took| {
             let Placed { name, state, node, .. } = placed(name, vm);
@@ -315,7 +315,7 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        let (WholeVm { vm, hardware }, map) = (admin.mon().vm(name).await?, admin.mon().osd_map().await?);
+        let (WholeVm { vm, hardware, .. }, map) = (admin.mon().vm(name).await?, admin.mon().osd_map().await?);
         if vm.placement.occupies().is_some() {
             bail!(
                 "VM {name} is {}; stop it first: `cairn vm shutdown {name}`",

@@ -93,7 +93,7 @@ fn is_refused(error: &CallError) -> bool {
 }
 
 fn net(link: Link) -> Net {
-    Net { mac: Mac::from_random(cairn_net::random_u64()), link }
+    Net::new(Mac::from_random(cairn_net::random_u64()), link)
 }
 
 impl Create {
@@ -127,7 +127,7 @@ impl Create {
             };
             let content =
                 cairn_vm::cloud_init::disk(&self.name, hardware.uuid, &user_data).map_err(invalid)?;
-            seed = Some(Disk { image: images.bytes(".seed", content).await?, kind: DiskKind::ReadOnly });
+            seed = Some(Disk::new(images.bytes(".seed", content).await?, DiskKind::ReadOnly));
         }
         if let Some(file) = &self.kernel {
             let image = images.file(".kernel", &Origin::of(file), None, true).await?;
@@ -148,7 +148,7 @@ impl Create {
         let cd = match iso {
             None => None,
             Some(Source::File(file)) => {
-                Some(Disk { image: images.file(".iso", &file, None, false).await?, kind: DiskKind::Cdrom })
+                Some(Disk::new(images.file(".iso", &file, None, false).await?, DiskKind::Cdrom))
             }
             Some(Source::Image(ImageAt { snap: Some(snap), .. })) => {
                 return Err(invalid(format!("a CD is an image, not its snapshot {snap}")));
@@ -161,7 +161,7 @@ impl Create {
             Some(Source::File(file)) => images.file("", &file, size, false).await?,
             Some(Source::Image(image)) => images.copy(&image, size).await?,
         };
-        hardware.disks = [Disk { image, kind: DiskKind::Disk }].into_iter().chain(cd).chain(seed).collect();
+        hardware.disks = [Disk::new(image, DiskKind::Disk)].into_iter().chain(cd).chain(seed).collect();
         images.finish(hardware.uuid).await
     }
 }

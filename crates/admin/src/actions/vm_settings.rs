@@ -193,7 +193,7 @@ pub(super) async fn existing(
     }
     // Older references to it then equal this one.
     target.tell_name(Some(&name.image)).await?;
-    Ok(Disk { image: target.reference(), kind })
+    Ok(Disk::new(target.reference(), kind))
 }
 
 /// Change a VM
@@ -275,7 +275,7 @@ impl Action for Set {
             }
         }
         for _ in 0..ATTEMPTS {
-            let WholeVm { vm, hardware: old } = admin.mon().vm(name).await?;
+            let WholeVm { vm, hardware: old, .. } = admin.mon().vm(name).await?;
             let (mut hardware, mut spec) = (old.clone(), vm.spec.clone());
             self.settings.apply(&mut hardware, &mut spec);
             self.change_disks(admin, &mut hardware.disks, &new).await?;

@@ -117,6 +117,9 @@ pub enum Command {
     /// Ends [`Command::ShutDownAll`] without a restart of the machines.
     #[serde(with = "UnitSince::<2>")]
     CancelShutdown,
+    /// Gives a VM that is stopped the second name, also in its rules.
+    #[serde(with = "VariantSince::<2>")]
+    Rename((VmName, VmName)),
 }
 
 fn check_timeout(found_s: u32) -> Result<u32, Refusal> {
@@ -184,6 +187,7 @@ impl State {
                 self.vms.remove(vm);
                 self.remove_from_rules(vm);
             }
+            Command::Rename((from, to)) => self.rename(from, to)?,
             Command::Start { vm } => self.vm_mut(vm)?.start(now),
             Command::Stop { vm, at_once } => self.vm_mut(vm)?.stop(*at_once, now),
             Command::ShutDownWithin((vm, timeout_s)) => {
@@ -220,6 +224,31 @@ impl State {
             Command::Return { vm, node, incarnation } => self.come_back(vm, node, *incarnation, now)?,
         }
         Ok(Done::Ok)
+    }
+
+    /// Machines know a VM by its name only while it has a process. Its next start still fences its last session.
+    fn rename(&mut self, from: &VmName, to: &VmName) -> Result<(), Refusal> {
+        let vm = self.known(from)?.clone();
+        if !matches!(vm.placement.phase, Phase::Stopped | Phase::Error) {
+            return Err(Refusal::NotStopped { vm: from.clone(), phase: vm.placement.phase });
+        }
+        if self.vms.contains_key(to) {
+            return Err(Refusal::VmExists { vm: to.clone() });
+        }
+        self.vms.remove(from);
+        self.vms.insert(to.clone(), vm);
+        for (id, _) in self.rules.clone().iter().filter(|(_, rule)| rule.vms().contains(from)) {
+            if let Some(Rule::Nodes { vms, .. } | Rule::Together(vms) | Rule::Apart(vms)) =
+                self.rules.get_mut(id)
+            {
+                vms.remove(from);
+                vms.insert(to.clone());
+            }
+        }
+        for (session, fence) in self.fenced.clone().iter().filter(|(_, fence)| fence.vm == *from) {
+            self.fenced.insert(*session, super::Fence { vm: to.clone(), ..fence.clone() });
+        }
+        Ok(())
     }
 
     pub(super) fn vm_mut(&mut self, vm: &VmName) -> Result<&mut Vm, Refusal> {

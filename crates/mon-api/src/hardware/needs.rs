@@ -21,6 +21,12 @@ pub enum Need {
     Ip,
     /// The kernel's support for taps and their fence, and the right to use it.
     Taps,
+    /// OVMF with Secure Boot, and variables with Microsoft's keys.
+    SecureBoot,
+    /// The program `swtpm`.
+    Tpm,
+    /// A bridge that keeps VLANs apart.
+    Vlans(String),
 }
 
 impl From<Need> for Feature {
@@ -31,6 +37,9 @@ impl From<Need> for Feature {
             Need::Machine(machine) => format!("QEMU machine type {machine}").into(),
             Need::CpuFlag(flag) => format!("CPU flag {flag}").into(),
             Need::Uefi => Feature::new("UEFI firmware (package ovmf)"),
+            Need::SecureBoot => Feature::new("Secure Boot firmware (package ovmf)"),
+            Need::Tpm => Feature::new("swtpm (package swtpm)"),
+            Need::Vlans(bridge) => format!("VLAN filtering on bridge {bridge}").into(),
             Need::Nft => Feature::new("nft (package nftables)"),
             Need::Ip => Feature::new("ip (package iproute2)"),
             Need::Taps => Feature::new("access to nftables and /dev/net/tun"),
@@ -44,6 +53,9 @@ impl Hardware {
         let mut needs = vec![Need::Qemu, Need::Machine(self.machine.clone())];
         needs.extend(self.cpu.flags().map(Need::CpuFlag));
         needs.extend((self.firmware != Firmware::Bios).then_some(Need::Uefi));
+        needs.extend(self.has_secure_boot.then_some(Need::SecureBoot));
+        needs.extend(self.tpm.as_ref().map(|_| Need::Tpm));
+        needs.extend(self.nets.iter().filter_map(|net| net.vlan.and(net.bridge()).cloned()).map(Need::Vlans));
         if !self.bridges().is_empty() {
             needs.extend([Need::Nft, Need::Ip, Need::Taps]);
         }

@@ -46,6 +46,9 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         Request::Vm(VmCommand::Ha(HaCommand::Remove { vm })) => {
             users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
         }
+        Request::Vm(VmCommand::Ha(HaCommand::Rename((from, to)))) => {
+            users::move_roles(&mut next.users, "vms", &from.to_string(), Some(&to.to_string()));
+        }
         Request::Node(NodeCommand::Remove { name }) => {
             users::move_roles(&mut next.users, "nodes", name.as_str(), None);
             next.vms.ha.forget_node(name);

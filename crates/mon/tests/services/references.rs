@@ -46,7 +46,7 @@ fn vm(name: &str) -> VmName {
 }
 
 fn hardware(image: ImageId) -> Box<Hardware> {
-    Box::new(Hardware { disks: vec![Disk { image, kind: DiskKind::Cdrom }], ..Hardware::new(1) })
+    Box::new(Hardware { disks: vec![Disk::new(image, DiskKind::Cdrom)], ..Hardware::new(1) })
 }
 
 fn create_vm(name: &str, image: ImageId) -> Request {

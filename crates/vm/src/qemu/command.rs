@@ -327,7 +327,7 @@ mod tests {
 
     fn whole(firmware: Firmware) -> Start {
         let image = |name: &str| ImageId { pool: PoolId(1), name: name.to_owned(), id: None };
-        let disk = |kind| Disk { image: image("any"), kind };
+        let disk = |kind| Disk::new(image("any"), kind);
         let forward = Forward { protocol: Protocol::Tcp, host_port: 2222, guest_port: 22 };
         Start {
             vm: "web".parse().unwrap(),
@@ -338,8 +338,8 @@ mod tests {
                 firmware,
                 disks: [DiskKind::Disk, DiskKind::Cdrom, DiskKind::ReadOnly].map(disk).into(),
                 nets: vec![
-                    Net { mac: Mac([2, 0, 0, 0, 0, 1]), link: Link::Bridge("br0".into()) },
-                    Net { mac: Mac([2, 0, 0, 0, 0, 2]), link: Link::User { forwards: vec![forward] } },
+                    Net::new(Mac([2, 0, 0, 0, 0, 1]), Link::Bridge("br0".into())),
+                    Net::new(Mac([2, 0, 0, 0, 0, 2]), Link::User { forwards: vec![forward] }),
                 ],
                 kernel: Some(Kernel {
                     image: image("kernel"),

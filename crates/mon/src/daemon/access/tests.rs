@@ -426,8 +426,11 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
     let placement = &mut vms.vms.get_mut(&web).unwrap().placement;
     placement.waits_for = Some(NoPlace::Shutdown);
     placement.timeline.push((now, cairn_ha::Moment::Waits(lack.clone())));
-    let whole =
-        cairn_mon_api::WholeVm { vm: vms.vms[&web].clone(), hardware: cairn_mon_api::Hardware::new(1) };
+    let whole = cairn_mon_api::WholeVm {
+        vm: vms.vms[&web].clone(),
+        hardware: cairn_mon_api::Hardware::new(1),
+        running: None,
+    };
     let check = cairn_mon_api::StopCheck { is_down: false, risks: vec![StopRisk::Vm("no place".into())] };
     let checks = Reading::NodeStopChecks([("n1".to_owned(), check)].into());
     let fits = |it: &Reading| {

@@ -9,7 +9,12 @@ use cairn_mon_api::{Dangling, Hardware, ImageCheck, NamedImage, VmMap, WhatIf};
 use cairn_types::{Health, HealthCode, HostName, Level, Severity};
 
 pub(super) fn all(map: &VmMap) -> impl Iterator<Item = (&VmName, &ImageId)> {
-    map.hardware.iter().flat_map(|(vm, hardware)| hardware.images().map(move |image| (vm, image)))
+    map.hardware.iter().flat_map(|(vm, next)| {
+        // A disk that waits to be unplugged is still in use.
+        let running = map.running.get(vm).into_iter().flat_map(|running| running.hardware.images());
+        let leaving = running.filter(|image| !next.images().any(|it| it.is_same(image)));
+        next.images().chain(leaving).map(move |image| (vm, image))
+    })
 }
 
 /// Returns `new` with the ids that `known` has. An older command writes hardware back without them.
@@ -39,7 +44,8 @@ pub(in crate::service) fn name(map: &mut VmMap, named: &NamedImage) {
     let new = reference(named);
     let users: Vec<VmName> = all(map).filter(|(_, image)| is_it(image)).map(|(vm, _)| vm.clone()).collect();
     for vm in &users {
-        let images = map.hardware.get_mut(vm).into_iter().flat_map(Hardware::images_mut);
+        let running = map.running.get_mut(vm).map(|running| &mut running.hardware);
+        let images = map.hardware.get_mut(vm).into_iter().chain(running).flat_map(Hardware::images_mut);
         images.filter(|image| is_it(image)).for_each(|image| image.clone_from(&new));
     }
     let Dangling { images, orphans } = &mut map.dangling;

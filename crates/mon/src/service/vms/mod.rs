@@ -6,11 +6,13 @@
 //! | the manager of the leader, which gives machines their leases | `watch` |
 //! | fenced processes in the blocklist | `fence` |
 //! | references to images, and those that dangle | `images` |
+//! | changes of hardware, and guests that lack them | `pending` |
 //! | health checks | `health` |
 
 pub(super) mod fence;
 pub(super) mod health;
 pub mod images;
+mod pending;
 mod watch;
 
 use super::health::View;
@@ -20,8 +22,8 @@ use super::{ApplyError, ClusterState, Genesis, Refusal};
 use cairn_ha::{Command as HaCommand, Done, Fence, Rule, RuleId, Spec, State, Vm, VmName};
 use cairn_mon_api::message::MonSubscribe;
 use cairn_mon_api::{
-    Dangling, Hardware, HardwareError, LeaderCommand, Publication, Query, Reading, Reply, VmCommand, VmMap,
-    VmPatch, WholeVm,
+    Dangling, Hardware, HardwareError, LeaderCommand, Publication, Query, Reading, Reply, Running, VmCommand,
+    VmMap, VmOutline, VmPatch, WholeVm,
 };
 use cairn_types::{EntityName, Health, HostName, SessionId, SharedMap, Since, Timestamp};
 use cairn_wire::ErrorCode;
@@ -60,6 +62,8 @@ pub struct VmsChange {
     hardware: BTreeMap<VmName, Option<Hardware>>,
     #[serde(default, with = "Since::<2>")]
     dangling: Option<Dangling>,
+    #[serde(default, with = "Since::<2>")]
+    running: BTreeMap<VmName, Option<Running>>,
 }
 
 impl ClusterState {
@@ -95,6 +99,7 @@ impl Service for VmMap {
     fn lead(draft: &mut ServiceDraft<'_, Self>, command: &LeaderCommand) -> Option<Result<Reply, Refusal>> {
         let LeaderCommand::Vms(batch) = command else { return None };
         draft.next.ha.decide(batch, draft.now);
+        pending::prune(draft.next);
         Some(Ok(Reply::Done))
     }
 
@@ -106,6 +111,7 @@ impl Service for VmMap {
             rules: changes(&before.rules, &after.rules),
             fenced: changes(&before.fenced, &after.fenced),
             hardware: changes(&self.hardware, &next.hardware),
+            running: changes(&self.running, &next.running),
             dangling: (self.dangling != next.dangling).then(|| next.dangling.clone()),
         })
     }
@@ -117,6 +123,7 @@ impl Service for VmMap {
         set(&mut self.ha.rules, &change.rules);
         set(&mut self.ha.fenced, &change.fenced);
         set(&mut self.hardware, &change.hardware);
+        set(&mut self.running, &change.running);
         if let Some(dangling) = &change.dangling {
             self.dangling = dangling.clone();
         }
@@ -126,6 +133,11 @@ impl Service for VmMap {
     fn read(&self, query: Query) -> Option<Result<Reading, Refusal>> {
         match query {
             Query::Vms => Some(Ok(Reading::Vms(self.ha.clone()))),
+            Query::VmOutlines => {
+                let all =
+                    self.hardware.iter().map(|(vm, next)| VmOutline::new(vm, next, self.running.get(vm)));
+                Some(Ok(Reading::VmOutlines(all.collect())))
+            }
             Query::VmImages => {
                 let all = images::all(self).map(|(vm, image)| (vm.clone(), image.clone()));
                 Some(Ok(Reading::VmImages(all.collect())))
@@ -133,7 +145,11 @@ impl Service for VmMap {
             Query::Vm(name) => Some(match (self.ha.vms.get(&name), self.hardware.get(&name)) {
                 (Some(vm), Some(hardware)) => {
                     let (vm, hardware) = (vm.clone(), hardware.clone());
-                    Ok(Reading::Vm(Box::new(WholeVm { vm, hardware })))
+                    Ok(Reading::Vm(Box::new(WholeVm {
+                        vm,
+                        hardware,
+                        running: self.running.get(&name).cloned(),
+                    })))
                 }
                 _ => Err(refused(cairn_ha::Refusal::NoVm { vm: name })),
             }),
@@ -166,16 +182,18 @@ impl Command<VmMap> for VmCommand {
                 draft.next.hardware.insert(vm.clone(), (**hardware).clone());
             }
             VmCommand::Set { vm, hardware, spec } => {
-                run(&HaCommand::Set { vm: vm.clone(), spec: spec_of(hardware, spec)? })?;
-                if let Some(known) = draft.next.hardware.get_mut(vm) {
-                    *known = images::with_ids_of(known, hardware);
-                }
+                let hardware = match draft.next.hardware.get(vm) {
+                    Some(known) => pending::with_newer_fields(vm, known, hardware)?,
+                    None => (**hardware).clone(),
+                };
+                pending::set(draft, vm, &hardware, spec)?;
             }
             VmCommand::Patch(patch) => {
                 let (hardware, spec) = patched(draft.next, patch)?;
-                return VmCommand::Set { vm: patch.vm.clone(), hardware: Box::new(hardware), spec }
-                    .run(draft);
+                pending::set(draft, &patch.vm, &hardware, &spec)?;
             }
+            VmCommand::Runs(report) => pending::report(draft.next, &report.0, report.1.clone())?,
+            VmCommand::Moved(moved) => pending::finish_move(draft, moved)?,
             VmCommand::Checked(check) => {
                 // The pool may have been removed since.
                 if draft.base.osd_map().pools.contains_key(&check.pool) {
@@ -184,14 +202,19 @@ impl Command<VmMap> for VmCommand {
             }
             VmCommand::Ha(HaCommand::Create { .. } | HaCommand::Set { .. }) => return Err(Refusal::NotYours),
             VmCommand::Ha(command) => {
+                if let HaCommand::Start { vm } = command
+                    && let Some(hold) = draft.next.hardware.get(vm).and_then(|it| it.hold.as_ref())
+                {
+                    let why = hold.explain(vm);
+                    return Err(Refusal::OfService { code: ErrorCode::INVAL, why });
+                }
                 if let Done::Rule(rule) = run(command)? {
                     return Ok(Reply::Rule { rule });
                 }
-                if let HaCommand::Remove { vm } = command {
-                    draft.next.hardware.remove(vm);
-                }
+                pending::follow(draft.next, command);
             }
         }
+        pending::prune(draft.next);
         images::prune(draft.next);
         Ok(Reply::Done)
     }

@@ -5,7 +5,7 @@ use crate::service::watch::{Due, Observe};
 use crate::service::{ClusterState, Draft, Refusal};
 use cairn_core::Steady;
 use cairn_ha::{Batch, Command, Incarnation, NoPlace, Phase, Spec, Step, VmName};
-use cairn_mon_api::hardware::{Disk, DiskKind, ImageId};
+use cairn_mon_api::hardware::{Disk, DiskKind, Hold, ImageId};
 use cairn_mon_api::{ClusterCommand, Hardware, LeaderCommand, Query, Reading, Reply, Request, VmCommand};
 use cairn_types::{Digest, Fenced, PgId, PgProblem, PgState, PoolId, SessionId, Timestamp};
 use cairn_wire::ErrorCode;
@@ -25,7 +25,7 @@ fn vm() -> VmName {
 
 fn hardware() -> Box<Hardware> {
     let image = ImageId { pool: PoolId(3), name: "web".to_owned(), id: None };
-    Box::new(Hardware { disks: vec![Disk { image, kind: DiskKind::Disk }], ..Hardware::new(1) })
+    Box::new(Hardware { disks: vec![Disk::new(image, DiskKind::Disk)], ..Hardware::new(1) })
 }
 
 fn create() -> Request {
@@ -196,4 +196,98 @@ fn rebuilt_monitors_start_all_vms_anew() {
     let placement = &rebuilt.vms[&vm()].placement;
     assert_eq!((placement.phase, placement.occupies()), (Phase::Recovery, None));
     assert!(rebuilt.last_incarnation > incarnation && rebuilt.version >= above);
+}
+
+fn whole(state: &ClusterState) -> cairn_mon_api::WholeVm {
+    let Ok(Reading::Vm(whole)) = state.services.read(Query::Vm(vm())) else { panic!("it is there") };
+    *whole
+}
+
+fn patch(state: &mut ClusterState, change: impl FnOnce(&mut Hardware)) -> Result<Reply, Refusal> {
+    let before = (whole(state).hardware, whole(state).vm.spec);
+    let mut after = before.clone();
+    change(&mut after.0);
+    run(state, Request::Vm(VmCommand::Patch(Box::new(cairn_mon_api::VmPatch { vm: vm(), before, after }))))
+}
+
+fn image(name: &str) -> ImageId {
+    ImageId { pool: PoolId(4), name: name.to_owned(), id: None }
+}
+
+#[test]
+fn a_failover_completes_a_change_however_far_the_guest_had_it() {
+    for steps in 0..3 {
+        let mut state = with_vm();
+        let incarnation = place(&mut state, "n1");
+        patch(&mut state, |it| (it.cpus, it.disks[0].image) = (4, image("other"))).expect("accepted");
+        let changed = whole(&state);
+        assert_eq!((changed.current(), changed.pending().len()), (&*hardware(), 3));
+        assert_eq!(decode_state(&encode_state(&state)).expect("it reads"), state);
+        let mut running = changed.running.clone().expect("it differs");
+        changed.pending()[..steps].iter().for_each(|change| running.hardware.apply(change));
+        let report = Request::Vm(VmCommand::Runs(Box::new((vm(), running))));
+        run(&mut state, report.clone()).expect("accepted");
+        assert_eq!(whole(&state).pending().len(), 3 - steps);
+        let is_in_use = super::images::all(&state.services.vms).any(|(_, image)| image.name == "web");
+        assert_eq!(is_in_use, steps == 0);
+
+        assert!(place(&mut state, "n2") > incarnation);
+        assert_eq!(run(&mut state, report).expect_err("it comes late").code(), ErrorCode::STALE);
+        assert_eq!(whole(&state).current(), &changed.hardware);
+    }
+}
+
+#[test]
+fn a_copy_replaces_its_disk_only_if_no_later_guest_may_have_written() {
+    let mut state = with_vm();
+    let moved = |incarnation| {
+        let (from, to) = (hardware().disks[0].image.clone(), image("copy"));
+        Request::Vm(VmCommand::Moved(Box::new(cairn_mon_api::MovedDisk { vm: vm(), incarnation, from, to })))
+    };
+    let first = place(&mut state, "n1");
+    run(&mut state, moved(first)).expect_err("nobody wants that");
+    patch(&mut state, |it| it.disks[0].moves_to = Some(image("copy"))).expect("accepted");
+    let second = place(&mut state, "n2");
+    run(&mut state, moved(first)).expect_err("the copy is outdated");
+    for _ in ["first", "repeated"] {
+        run(&mut state, moved(second)).expect("accepted");
+        let after = whole(&state);
+        assert_eq!(after.hardware.disks, [Disk::new(image("copy"), DiskKind::Disk)]);
+        assert_eq!((after.running, after.vm.spec.pools), (None, [PoolId(4)].into()));
+    }
+}
+
+#[test]
+fn an_older_command_keeps_the_hardware_that_it_cannot_read() {
+    let mut state = with_vm();
+    patch(&mut state, |it| (it.tpm, it.disks[0].sata_port) = (Some(image("tpm")), Some(0)))
+        .expect("accepted");
+    let before = whole(&state).hardware;
+    let hardware = Box::new(Hardware { cpus: 4, ..*hardware() });
+    run(&mut state, Request::Vm(VmCommand::Set { vm: vm(), hardware, spec: Spec::default() }))
+        .expect("accepted");
+    assert_eq!(whole(&state).hardware, Hardware { cpus: 4, ..before });
+}
+
+#[test]
+fn only_a_stopped_vm_is_renamed_or_becomes_a_template() {
+    let (mut state, new): (_, VmName) = (with_vm(), "shop".parse().unwrap());
+    let rule = cairn_ha::Rule::Nodes {
+        vms: [vm()].into(),
+        nodes: [(name("n1"), 1)].into(),
+        is_strict: true,
+        has_failback: false,
+    };
+    run(&mut state, ha(Command::AddRule { rule, accepts_moves: true })).expect("accepted");
+    let rename = |to: &VmName| ha(Command::Rename((vm(), to.clone())));
+    run(&mut state, rename(&new)).expect_err("it is to run");
+    patch(&mut state, |it| it.hold = Some(Hold::Template)).expect_err("it is to run");
+    run(&mut state, ha(Command::Stop { vm: vm(), at_once: true })).expect("accepted");
+    patch(&mut state, |it| it.hold = Some(Hold::Template)).expect("accepted");
+    run(&mut state, ha(Command::Start { vm: vm() })).expect_err("it is a template");
+    assert_eq!(run(&mut state, rename(&vm())).expect_err("the name is taken").code(), ErrorCode::EXIST);
+    run(&mut state, rename(&new)).expect("accepted");
+    let map = &state.services.vms;
+    assert!(map.hardware.keys().eq([&new]) && map.ha.vms.keys().eq([&new]));
+    assert!(map.ha.rules.values().flat_map(|rule| rule.vms()).eq([&new]));
 }

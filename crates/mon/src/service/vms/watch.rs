@@ -95,10 +95,14 @@ impl Watch {
     fn with_needs(&self, map: &VmMap) -> State {
         let (before, mut vms) = (&self.known.0, self.known.1.vms.clone());
         let rebuilt = before.hardware.changes(&map.hardware).map(|(name, ..)| name);
-        for name in before.ha.vms.changes(&map.ha.vms).map(|(name, ..)| name).chain(rebuilt) {
+        let replugged = before.running.changes(&map.running).map(|(name, ..)| name);
+        for name in before.ha.vms.changes(&map.ha.vms).map(|(name, ..)| name).chain(rebuilt).chain(replugged)
+        {
             match map.ha.vms.get(name).cloned() {
                 Some(mut vm) => {
-                    vm.spec.needs = map.hardware.get(name).map(|it| it.needs()).unwrap_or_default();
+                    if let Some(next) = map.hardware.get(name) {
+                        super::pending::set_needs(&mut vm, next, map.running.get(name));
+                    }
                     vms.insert(name.clone(), vm)
                 }
                 None => vms.remove(name),
