@@ -316,7 +316,7 @@ impl fmt::Debug for Ack {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum OpError {
     /// An operation of the request failed. Nothing was changed.
-    #[error("object '{object}': {code}")]
+    #[error("{}", describe(.object, *.code))]
     Code {
         /// Name of the object.
         object: String,
@@ -373,6 +373,18 @@ pub enum OpError {
     /// The client was stopped.
     #[error("this client was stopped")]
     Closed,
+}
+
+/// Which object was refused for lack of space is of no use to anybody.
+fn describe(object: &str, code: ErrorCode) -> String {
+    match code {
+        ErrorCode::NOSPC => {
+            "the pool has no space left: remove images or snapshots, add OSDs, or raise its quota; \
+                             `cairn health` says what is full"
+                .to_owned()
+        }
+        _ => format!("object '{object}': {code}"),
+    }
 }
 
 /// Limit of the protocol that a request violates.
