@@ -35,6 +35,7 @@ mod tasks;
 pub mod timing;
 pub mod users;
 mod versions;
+pub mod vm_schedules;
 mod vms;
 
 pub use auth::{AuthCommand, AuthList};

@@ -4,6 +4,7 @@
 use crate::hardware::ImageId;
 pub use crate::keep::{Keep, ParseKeepError};
 use crate::notices::Secret;
+use crate::vm_schedules::{BackupTarget, VmJob, VmSchedule, VmScheduleCommand};
 use cairn_types::{Fsid, PoolId, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -166,6 +167,12 @@ pub struct ScheduleMap {
     pub schedules: SharedMap<ImagePath, Schedule>,
     /// Other clusters by the names that they have here.
     pub peers: SharedMap<String, Peer>,
+    /// The schedules of whole VMs.
+    #[serde(default, with = "Since::<2>")]
+    pub vms: SharedMap<VmJob, VmSchedule>,
+    /// Directories for backups, by name.
+    #[serde(default, with = "Since::<2>")]
+    pub targets: SharedMap<String, BackupTarget>,
 }
 
 impl ScheduleMap {
@@ -176,7 +183,15 @@ impl ScheduleMap {
             let copy = schedule.copy.clone().map(|copy| ImageCopy { failure: None, ..copy });
             (image.clone(), Schedule { last: None, newest: None, failure: None, copy, ..schedule.clone() })
         };
-        ScheduleMap { schedules: self.schedules.iter().map(reset).collect(), ..self.clone() }
+        let vms = self
+            .vms
+            .iter()
+            .map(|(job, it)| (job.clone(), VmSchedule { last: None, failure: None, ..it.clone() }));
+        ScheduleMap {
+            schedules: self.schedules.iter().map(reset).collect(),
+            vms: vms.collect(),
+            ..self.clone()
+        }
     }
 
     /// Returns a copy without secrets.
@@ -278,6 +293,9 @@ pub enum ScheduleCommand {
     /// Updates the references to a pool of another cluster.
     #[serde(with = "VariantSince::<2>")]
     NamePool(NamedPool),
+    /// Changes the schedules of whole VMs, or backup targets.
+    #[serde(with = "VariantSince::<2>")]
+    Vm(Box<VmScheduleCommand>),
 }
 
 #[cfg(test)]

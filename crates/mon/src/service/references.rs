@@ -11,6 +11,9 @@ use std::borrow::Cow;
 
 /// Gives a request that has the number of a pool the name that this pool has by now.
 pub(super) fn resolve<'a>(next: &Drafts, request: &'a Request) -> Result<Cow<'a, Request>, Refusal> {
+    if let Request::Schedule(ScheduleCommand::Vm(command)) = request {
+        schedules::vms::check_vm(&next.vms, command)?;
+    }
     let Request::Schedule(ScheduleCommand::Patch(patch)) = request else { return Ok(Cow::Borrowed(request)) };
     let mut patch = patch.clone();
     patch.image.pool = next.osd.pool_name(patch.id.pool)?;
@@ -44,6 +47,7 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
             }
         }
         Request::Vm(VmCommand::Ha(HaCommand::Remove { vm })) => {
+            schedules::vms::move_vm(&mut next.schedules, vm, None);
             users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
         }
         Request::Vm(VmCommand::Ha(HaCommand::Rename((from, to)))) => {

@@ -7,6 +7,7 @@
 
 mod copying;
 mod thinning;
+pub mod vms;
 
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::hardware::ImageId;

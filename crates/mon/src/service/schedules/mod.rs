@@ -1,6 +1,7 @@
 //! The service for schedules of snapshots. The active mgr carries them out.
 
 pub(super) mod names;
+pub(super) mod vms;
 
 use super::draft::clip_to;
 use super::health::{View, add, count_of};
@@ -15,8 +16,9 @@ use cairn_mon_api::schedules::{
     PEER_MONITORS_MAX, PEERS_MAX, PEM_LEN_MAX, Peer, SCHEDULES_MAX, Schedule, ScheduleFailure, SchedulePatch,
     WHY_LEN_MAX,
 };
+use cairn_mon_api::vm_schedules::{BackupTarget, VmJob, VmSchedule};
 use cairn_mon_api::{Publication, Query, Reading, Reply, ScheduleCommand, ScheduleMap};
-use cairn_types::{EntityName, Health, HealthCode, PoolId, Severity, ShellWord, Timestamp};
+use cairn_types::{EntityName, Health, HealthCode, PoolId, Severity, ShellWord, Since, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -90,6 +92,10 @@ pub struct SchedulesChange {
     schedules: BTreeMap<ImagePath, Option<Schedule>>,
     /// The same for other clusters.
     peers: BTreeMap<String, Option<Peer>>,
+    #[serde(default, with = "Since::<2>")]
+    vms: BTreeMap<VmJob, Option<VmSchedule>>,
+    #[serde(default, with = "Since::<2>")]
+    targets: BTreeMap<String, Option<BackupTarget>>,
 }
 
 impl Service for ScheduleMap {
@@ -110,17 +116,20 @@ impl Service for ScheduleMap {
     }
 
     fn changes(&self, next: ScheduleMap, _: Timestamp) -> Option<SchedulesChange> {
-        // Each change to the other clusters also changes the version.
+        // Each change to the other clusters or the targets also changes the version.
         let schedules = changes(&self.schedules, &next.schedules);
-        let is_same = next.version == self.version && schedules.is_empty();
+        let (vms, targets) = (changes(&self.vms, &next.vms), changes(&self.targets, &next.targets));
+        let is_same = next.version == self.version && schedules.is_empty() && vms.is_empty();
         let peers = changes(&self.peers, &next.peers);
-        (!is_same).then_some(SchedulesChange { version: next.version, schedules, peers })
+        (!is_same).then_some(SchedulesChange { version: next.version, schedules, peers, vms, targets })
     }
 
     fn apply(&mut self, change: &SchedulesChange) -> Result<(), ApplyError> {
         self.version = change.version;
         set(&mut self.schedules, &change.schedules);
         set(&mut self.peers, &change.peers);
+        set(&mut self.vms, &change.vms);
+        set(&mut self.targets, &change.targets);
         Ok(())
     }
 
@@ -143,17 +152,27 @@ impl Service for ScheduleMap {
         let failed: Vec<(&ImagePath, String)> = schedules
             .filter_map(|(image, schedule)| Some((image, problem(image, schedule, view.now)?)))
             .collect();
-        let Some((image, first)) = failed.first() else { return };
-        let summary = match failed.len() {
-            1 => first.clone(),
-            count => format!("the schedules of {} fail", count_of(count as u64, "image")),
+        let of_vms = view.state.services.schedules.vms.iter();
+        let mut detail: Vec<String> =
+            of_vms.filter_map(|(job, it)| vms::problem(job, it, view.now)).collect();
+        let step = match failed.first().filter(|_| detail.is_empty()) {
+            Some((image, _)) => format!(
+                "`cairn schedule ls` shows what fails; if an image is gone for good, end its schedule: \
+                 `cairn schedule rm {}`",
+                ShellWord(&image.to_string())
+            ),
+            None => "`cairn vm schedule ls` shows what fails; the active mgr's machine must reach each backup target \
+                     and each other cluster".to_owned(),
         };
-        let step = format!(
-            "`cairn schedule ls` shows what fails; if an image is gone for good, end its schedule: \
-             `cairn schedule rm {}`",
-            ShellWord(&image.to_string())
-        );
-        let detail = failed.into_iter().map(|(_, problem)| problem).collect();
+        let images = failed.len();
+        detail.extend(failed.into_iter().map(|(_, problem)| problem));
+        let summary = match &detail[..] {
+            [one] => one.clone(),
+            all if all.len() == images => {
+                format!("the schedules of {} fail", count_of(images as u64, "image"))
+            }
+            all => format!("{} scheduled snapshots or backups fail or are late", all.len()),
+        };
         add(health, HealthCode::ScheduleFailed, Severity::Warning, summary, detail, &step);
     }
 }
@@ -218,6 +237,10 @@ impl Command<ScheduleMap> for ScheduleCommand {
                 *draft.work += map.schedules.len();
                 patch(map, changed, now)?;
             }
+            ScheduleCommand::Vm(command) => {
+                *draft.work += map.vms.len();
+                vms::run(map, command, now)?;
+            }
             ScheduleCommand::NamePool(named) => {
                 *draft.work += map.schedules.len();
                 check_name(&named.to)?;
@@ -271,6 +294,7 @@ impl Command<ScheduleMap> for ScheduleCommand {
                 map.version += 1;
             }
             ScheduleCommand::RemovePeer { name } => {
+                vms::check_peer_unused(map, name)?;
                 *draft.work += map.schedules.len();
                 let uses =
                     |schedule: &Schedule| schedule.copy.as_ref().is_some_and(|copy| copy.to.peer == *name);
@@ -321,11 +345,8 @@ fn put(
 ) -> Result<(), Refusal> {
     let Settings { id, every_ms, keep, to } = settings;
     check(image, every_ms, &keep)?;
-    if let Some((Destination { peer, pool }, _)) = &to {
-        if !map.peers.contains_key(peer) {
-            return Err(Rejected::NoPeer { name: clip_to(peer, NAME_LEN_MAX) }.into());
-        }
-        check_name(pool)?;
+    if let Some((to, _)) = &to {
+        check_destination(map, to)?;
     }
     if !map.schedules.contains_key(image) && map.schedules.len() >= SCHEDULES_MAX {
         return Err(Refusal::TooMany { what: "schedules", limit: SCHEDULES_MAX });
@@ -361,6 +382,13 @@ fn check_name(name: &str) -> Result<(), Rejected> {
     if fits { Ok(()) } else { Err(Rejected::BadName) }
 }
 
+fn check_destination(map: &ScheduleMap, Destination { peer, pool }: &Destination) -> Result<(), Rejected> {
+    if !map.peers.contains_key(peer) {
+        return Err(Rejected::NoPeer { name: clip_to(peer, NAME_LEN_MAX) });
+    }
+    check_name(pool)
+}
+
 fn check_peer(name: &str, peer: &Peer) -> Result<(), Rejected> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if !(1..=64).contains(&name.len()) || !name.chars().all(is_plain) {
@@ -374,6 +402,10 @@ fn check_peer(name: &str, peer: &Peer) -> Result<(), Rejected> {
 fn check(image: &ImagePath, every_ms: u64, keep: &Keep) -> Result<(), Rejected> {
     check_name(&image.pool)?;
     check_name(&image.image)?;
+    check_times(every_ms, keep)
+}
+
+fn check_times(every_ms: u64, keep: &Keep) -> Result<(), Rejected> {
     if !(EVERY_MIN_MS..=EVERY_MAX_MS).contains(&every_ms) || !every_ms.is_multiple_of(1_000) {
         return Err(Rejected::BadInterval);
     }

@@ -1,0 +1,103 @@
+//! Schedules of whole VMs, and the directories that take their backups.
+
+use crate::schedules::{Destination, Keep, ScheduleFailure};
+use cairn_ha::VmName;
+use cairn_types::{PoolId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// Most schedules of VMs in a cluster.
+pub const VM_SCHEDULES_MAX: usize = 1 << 11;
+/// Most backup targets in a cluster.
+pub const TARGETS_MAX: usize = 16;
+/// Length of the path of a backup target in bytes.
+pub const PATH_LEN_MAX: usize = 1024;
+
+/// A directory for backups, at the same path on all machines.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupTarget {
+    /// Its absolute path.
+    pub path: String,
+    /// The number in its marker file. An empty mount point lacks it.
+    pub id: u64,
+}
+
+/// Checks the name of a backup target, which may become part of a path.
+pub fn parse_target_name(name: &str) -> Result<String, String> {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    match (1..=64).contains(&name.len()) && name.chars().all(is_plain) && !name.starts_with('-') {
+        true => Ok(name.to_owned()),
+        false => {
+            Err("a backup target's name has 1 to 64 letters, digits, '-' and '_', and no '-' first"
+                .to_owned())
+        }
+    }
+}
+
+/// Identifies a schedule. A VM has at most one for snapshots, and one for each backup target.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct VmJob {
+    /// Name of the VM.
+    pub vm: VmName,
+    /// Name of the backup target; `None` for snapshots.
+    pub backup: Option<String>,
+}
+
+/// What an operator decides about a schedule.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Plan {
+    /// Time between two runs, milliseconds.
+    pub every_ms: u64,
+    /// Time after midnight UTC at which an interval begins, milliseconds.
+    pub at_ms: u64,
+    /// Which snapshots or backups stay.
+    pub keep: Keep,
+    /// The pool of another cluster that gets the snapshots, with its number there.
+    pub to: Option<(Destination, PoolId)>,
+}
+
+/// A run that has made its snapshot or backup, or had nothing to do.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LastRun {
+    /// Time at which it began.
+    pub at: Timestamp,
+    /// The value of [`VmSchedule::requests`] then.
+    pub requests: u32,
+}
+
+/// A schedule with its results.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct VmSchedule {
+    /// Its settings.
+    pub plan: Plan,
+    /// Time at which it was added.
+    pub since: Timestamp,
+    /// Counts the requests for a run out of turn.
+    pub requests: u32,
+    /// The last run that succeeded.
+    pub last: Option<LastRun>,
+    /// What fails.
+    pub failure: Option<ScheduleFailure>,
+}
+
+/// A change to the schedules of VMs, or to backup targets.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum VmScheduleCommand {
+    /// Adds a schedule, or replaces its settings.
+    Set(VmJob, Plan),
+    /// Ends a schedule. What it has made stays.
+    Remove(VmJob),
+    /// Asks for a run now.
+    Run(VmJob),
+    /// Records a run. It has both a result and a failure if only the pruning failed.
+    Record(VmJob, Option<LastRun>, Option<String>),
+    /// Adds a backup target, or replaces its directory.
+    SetTarget(String, BackupTarget),
+    /// Forgets a backup target. No schedule may use it.
+    RemoveTarget(String),
+}
+
+impl From<VmScheduleCommand> for crate::Request {
+    fn from(command: VmScheduleCommand) -> Self {
+        crate::Request::Schedule(crate::ScheduleCommand::Vm(Box::new(command)))
+    }
+}
