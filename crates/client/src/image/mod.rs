@@ -24,6 +24,7 @@
 //! | parts that no copy has any more | `lost` |
 //! | import, export and copies of whole images | `transfer` |
 //! | differences between snapshots, and the space that they take | `diff` |
+//! | whether an image without snapshots has changed | `revision` |
 //! | streams in the formats of RBD | `stream` |
 //! | copies in other clusters | `mirror` |
 //! | which of them belongs to an image | `pairing` |
@@ -52,6 +53,7 @@ mod pairing;
 mod places;
 mod rbd_peers;
 mod readers;
+mod revision;
 mod snapshots;
 mod stream;
 mod tasks;
@@ -80,10 +82,12 @@ pub use names::{
 };
 pub use obstacles::{Interrupted, interrupted};
 pub use places::{data_users, namespaces};
-pub use snapshots::{protect_snapshot, rename_snapshot, rollback, snapshots};
+pub use snapshots::{
+    check_name as check_snapshot_name, protect_snapshot, rename_snapshot, rollback, snapshots,
+};
 pub use stream::{
-    DiffHeader, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_image, import_diff,
-    merge_diffs,
+    DiffHeader, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
+    export_image, fill_from_diff, import_diff, merge_diffs,
 };
 pub use together::create_snapshots;
 pub use transfer::{CHUNK_LEN, Chunk, Destination, Pipe, Progress, Source, copy, export, import};

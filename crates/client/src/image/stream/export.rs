@@ -68,6 +68,23 @@ pub async fn export_diff<I: ObjectIo>(
     out.flush().await
 }
 
+/// As [`export_diff`], with other names for the two snapshots. Returns the bytes of data that were read.
+///
+/// # Errors
+/// As there.
+pub async fn export_diff_as<I: ObjectIo>(
+    comparison: &Comparison<I>,
+    [from, to]: [Option<String>; 2],
+    out: impl AsyncWrite + Unpin + Send,
+    progress: &impl Progress,
+) -> Result<u64, StreamError> {
+    let mut out = DiffWriter::new(out, Version::One);
+    out.begin(&DiffHeader { from, to, is_protected: false, size: comparison.size() }, &Origins::default())
+        .await?;
+    let read = write_ranges(comparison, &mut out, progress).await?;
+    out.flush().await.map(|()| read)
+}
+
 async fn write_diff<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
     comparison: &Comparison<I>,
     out: &mut DiffWriter<W>,
@@ -87,6 +104,16 @@ async fn write_diff<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
         size: to.size(),
     };
     out.begin(&header, &origins).await?;
+    write_ranges(comparison, out, progress).await.map(drop)
+}
+
+/// Writes all that follows the header. Returns the bytes of data that were read.
+async fn write_ranges<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
+    comparison: &Comparison<I>,
+    out: &mut DiffWriter<W>,
+    progress: &impl Progress,
+) -> Result<u64, StreamError> {
+    let (Comparison { from, to, .. }, mut bytes) = (comparison, 0);
     let read = |part: Change| async move {
         let pieces = match part.has_data {
             true => to.read_to_copy(part.offset, part.len).await?,
@@ -98,6 +125,7 @@ async fn write_diff<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
     while let Some((mut offset, pieces)) = reads.try_next().await? {
         for piece in pieces {
             let len = piece.len();
+            bytes += if matches!(piece, Piece::Data(_)) { len } else { 0 };
             let data =
                 if let Piece::Data(data) = piece { Some(data).filter(|data| !is_zero(data)) } else { None };
             // Without an older version, everything is zero that is not named.
@@ -111,7 +139,7 @@ async fn write_diff<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
         }
         progress.done(offset);
     }
-    out.end().await
+    out.end().await.map(|()| bytes)
 }
 
 /// Writes an image with its snapshots, as `rbd export --export-format 2` does. Progress is that of the snapshot

@@ -83,6 +83,25 @@ pub async fn import_diff<I: ObjectIo>(
     Err(StreamError::InPart { image: inner.full_name(), why: Box::new(why) })
 }
 
+/// Applies the next of a chain of diffs to an image that was created by [`begin`](crate::image::begin). It creates no
+/// snapshot. The caller checks by the returned header that this was the right diff.
+///
+/// # Errors
+/// If the stream is damaged or cannot be read, or the image cannot be written.
+pub async fn fill_from_diff<I: ObjectIo>(
+    image: &Image<I>,
+    source: impl AsyncRead + Unpin + Send,
+    progress: &impl Progress,
+) -> Result<DiffHeader, StreamError> {
+    let mut diff = DiffReader::begin(Stream::new(source), Version::One).await?;
+    if diff.header.size != image.size() {
+        image.resize_unfinished(diff.header.size).await?;
+    }
+    let is_empty = diff.header.from.is_none();
+    apply(image, &mut diff, is_empty, progress).await?;
+    Ok(diff.header)
+}
+
 /// Makes sure that the image is as it was at the snapshot from which a diff starts: the diff would leave other changes
 /// in it. Closes the image for all others.
 async fn begin<I: ObjectIo>(

@@ -17,9 +17,9 @@ mod note;
 mod origin;
 mod read;
 
-pub use export::{export_diff, export_image};
+pub use export::{export_diff, export_diff_as, export_image};
 pub(super) use import::write;
-pub use import::{ImageReader, import_diff};
+pub use import::{ImageReader, fill_from_diff, import_diff};
 pub use merge::merge_diffs;
 pub(super) use note::ImportNote;
 pub use read::check_diff;

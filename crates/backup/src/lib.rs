@@ -1,0 +1,32 @@
+//! A directory with backups of VMs. `docs/format/backup.md` describes its files. Nothing here needs a cluster.
+//!
+//! | what | module |
+//! |---|---|
+//! | the directory and its marker | `target` |
+//! | the backups of one VM: listing, reading, verifying | `folder` |
+//! | adding and removing them | `writer` |
+//! | which layers a backup needs, and which are merged | `chains` |
+//! | compressed diffs | `layer` |
+//! | the description of a backup | `manifest` |
+//! | names of files, and their atomic creation | `names`, `file` |
+
+mod chains;
+mod file;
+mod folder;
+#[doc(hidden)]
+pub mod fuzzing;
+mod layer;
+mod manifest;
+mod names;
+mod target;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+pub use chains::Chains;
+pub use folder::{Backup, Contents, Folder, Reader};
+pub use layer::Layer;
+pub use manifest::{Definition, FORMAT, Manifest, SavedImage};
+pub use names::{BackupId, State};
+pub use target::Target;
+pub use writer::Writer;

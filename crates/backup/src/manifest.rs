@@ -1,0 +1,95 @@
+//! The description of a backup. Every later release must read it: only add fields, each with a default.
+
+use crate::State;
+use anyhow::ensure;
+use cairn_ha::{Spec, VmName};
+use cairn_mon_api::Hardware;
+use cairn_mon_api::hardware::ImageId;
+use cairn_types::Level;
+use serde::{Deserialize, Serialize};
+
+/// The newest version of the format that this program reads, and the one that it writes.
+pub const FORMAT: u32 = 1;
+
+/// A VM without the content of its images.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Definition {
+    /// The name that it had.
+    pub name: VmName,
+    /// The level that a program needs to know all of its fields.
+    pub level: Level,
+    /// What it is made of.
+    pub hardware: Hardware,
+    /// How it is kept running.
+    pub spec: Spec,
+}
+
+impl Definition {
+    /// Fails unless a cluster of this level can have the VM. JSON would drop newer fields without a word.
+    pub fn check(&self, cluster: Level) -> anyhow::Result<()> {
+        let Definition { name, level, .. } = self;
+        ensure!(
+            *level <= cluster.min(Level::NEWEST),
+            "VM {name} needs level {level}: upgrade this cluster first"
+        );
+        Ok(self.hardware.check()?)
+    }
+}
+
+/// An image in a backup.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SavedImage {
+    /// The image, as the hardware refers to it.
+    pub image: ImageId,
+    /// The name that its pool had.
+    pub pool: String,
+    /// Size in bytes.
+    pub size: u64,
+    /// Base-2 logarithm of the size of its objects in bytes.
+    pub order: u8,
+    /// Its content.
+    pub state: State,
+}
+
+/// What a backup consists of.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Manifest {
+    /// See [`FORMAT`].
+    pub format: u32,
+    /// Id of the cluster that made it.
+    pub cluster: String,
+    /// Whether a schedule made it, and may prune it.
+    pub scheduled: bool,
+    /// Whether the guest's file systems were frozen.
+    pub frozen: bool,
+    /// The operator's remark.
+    pub note: String,
+    /// Bytes of the layers that it has added.
+    pub stored: u64,
+    /// The VM.
+    pub vm: Definition,
+    /// Each image of its hardware.
+    pub images: Vec<SavedImage>,
+}
+
+impl Manifest {
+    pub(crate) const LEN_MAX: u64 = 1 << 20;
+
+    pub(crate) fn decode(bytes: &[u8]) -> anyhow::Result<Manifest> {
+        #[derive(Deserialize)]
+        struct Version {
+            format: u32,
+        }
+        let Version { format } = serde_json::from_slice(bytes)?;
+        ensure!(format <= FORMAT, "it has format {format}, and needs a newer release");
+        let manifest: Manifest = serde_json::from_slice(bytes)?;
+        // A reference that a restore does not replace would lead to somebody else's image.
+        for image in manifest.vm.hardware.images() {
+            ensure!(
+                manifest.images.iter().any(|saved| saved.image == *image),
+                "it lacks one of the VM's images"
+            );
+        }
+        Ok(manifest)
+    }
+}

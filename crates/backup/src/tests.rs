@@ -1,0 +1,236 @@
+//! A folder against a model of its disk. The diffs are written and read here by the documented format.
+
+use crate::*;
+use cairn_core::kit::Rng;
+use cairn_mon_api::Hardware;
+use cairn_mon_api::hardware::ImageId;
+use cairn_types::{Level, PoolId, Timestamp};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+struct Model {
+    dir: tempfile::TempDir,
+    folder: Folder,
+    rng: Rng,
+    disk: Vec<u8>,
+    state: State,
+    saved: BTreeMap<BackupId, Vec<u8>>,
+}
+
+impl Model {
+    async fn with_backups(seed: u64, count: usize) -> Model {
+        let dir = tempfile::tempdir().unwrap();
+        let folder = Target::open(dir.path()).unwrap().folder_for(&"web".parse().unwrap(), 7).unwrap();
+        let (rng, saved) = (Rng::new(seed), BTreeMap::new());
+        let mut model = Model { dir, folder, rng, disk: Vec::new(), state: State::EMPTY, saved };
+        for _ in 0..count {
+            model.back_up().await;
+        }
+        model
+    }
+
+    /// Resizes the disk, writes and discards. Returns the diff.
+    fn change(&mut self, from: State) -> Vec<u8> {
+        let mut diff = b"rbd diff v1\n".to_vec();
+        for (tag, state) in [('f', from), ('t', self.state)] {
+            diff.extend(
+                state.snapshot().map(|name| format!("{tag}\x10\0\0\0{name}")).unwrap_or_default().bytes(),
+            );
+        }
+        let size = self.rng.between(100, 200);
+        self.disk.resize(size as usize, 0);
+        if from == State::EMPTY {
+            self.disk.fill(0);
+        }
+        diff.extend([&b"s"[..], &size.to_le_bytes()].concat());
+        let mut at = self.rng.below(40);
+        while at < size {
+            let (len, has_data) = (self.rng.between(1, 30).min(size - at), !self.rng.one_in(4));
+            let range = &mut self.disk[at as usize..][..len as usize];
+            range.fill_with(|| if has_data { self.rng.next() as u8 } else { 0 });
+            let (tag, data) = if has_data { (b"w", &*range) } else { (b"z", &[][..]) };
+            diff.extend([&tag[..], &at.to_le_bytes(), &len.to_le_bytes(), data].concat());
+            at += len + self.rng.below(60);
+        }
+        diff.push(b'e');
+        diff
+    }
+
+    async fn back_up(&mut self) {
+        let writer = self.folder.writer().unwrap();
+        let from =
+            if writer.contents().unwrap().chains.is_sound(self.state) { self.state } else { State::EMPTY };
+        self.state = State::of(&self.rng.next().to_le_bytes());
+        let diff = self.change(from);
+        let (layer, ()) =
+            writer.add_layer(from, self.state, async |out| Ok(out.write_all(&diff).await?)).await.unwrap();
+        let (name, hardware) = ("web".parse().unwrap(), Hardware::new(7));
+        let image = ImageId { pool: PoolId(1), name: "web".into(), id: None };
+        let size = self.disk.len() as u64;
+        let manifest = Manifest {
+            format: FORMAT,
+            cluster: String::new(),
+            scheduled: false,
+            frozen: false,
+            note: String::new(),
+            stored: layer.len,
+            vm: Definition { name, level: Level::FIRST, hardware, spec: Default::default() },
+            images: vec![SavedImage { image, pool: "vms".into(), size, order: 22, state: self.state }],
+        };
+        let time = self.saved.keys().last().map_or(Timestamp(0), |id| id.time());
+        assert_eq!(self.saved.insert(writer.commit(time, &manifest).unwrap(), self.disk.clone()), None);
+    }
+
+    async fn remove(&mut self, index: usize) -> anyhow::Result<()> {
+        let writer = self.folder.writer()?;
+        let backup = &writer.contents()?.backups[index];
+        self.saved.remove(&backup.id);
+        writer.remove(backup)?;
+        writer.compact().await
+    }
+
+    async fn check(&self) {
+        let (reader, mut found) = (self.folder.reader().unwrap(), BTreeMap::new());
+        for backup in &reader.contents.backups {
+            found.insert(backup.id, content(&reader, &backup.described().unwrap().images[0]).await);
+        }
+        assert_eq!(found, self.saved);
+    }
+
+    async fn damaged(&self) -> usize {
+        let reader = self.folder.reader().unwrap();
+        reader
+            .verify(&reader.contents.backups.iter().collect::<Vec<_>>(), Timestamp(1), |_, _| {})
+            .await
+            .len()
+    }
+
+    fn files(&self, part: &str) -> Vec<PathBuf> {
+        let all = file::list(&self.folder.path).unwrap().into_iter();
+        all.filter(|(name, _)| name.contains(part)).map(|(_, entry)| entry.path()).collect()
+    }
+
+    fn layer(&self, index: usize) -> PathBuf {
+        self.folder.path.join(self.folder.contents().unwrap().chains.to(self.state).unwrap()[index].name())
+    }
+}
+
+async fn content(reader: &Reader, saved: &SavedImage) -> Vec<u8> {
+    let mut disk = Vec::new();
+    for layer in reader.contents.chain(saved).unwrap() {
+        let applied = reader.read(layer, async |diff| {
+            diff.read_exact(&mut [0; 12]).await?;
+            loop {
+                match diff.read_u8().await? {
+                    b'f' | b't' => _ = diff.read_exact(&mut [0; 20]).await?,
+                    b's' => disk.resize(diff.read_u64_le().await? as usize, 0),
+                    b'e' => return Ok(()),
+                    tag => {
+                        let (at, len) =
+                            (diff.read_u64_le().await? as usize, diff.read_u64_le().await? as usize);
+                        disk[at..][..len].fill(0);
+                        diff.read_exact(&mut disk[at..][..if tag == b'w' { len } else { 0 }]).await?;
+                    }
+                }
+            }
+        });
+        applied.await.unwrap();
+    }
+    disk
+}
+
+#[tokio::test]
+async fn backups_survive_the_removal_of_any_others() {
+    for seed in 0..4 {
+        let mut model = Model::with_backups(seed, 4).await;
+        for round in 0..14 {
+            if round < 10 {
+                model.back_up().await;
+            }
+            let index = model.rng.below(model.saved.len() as u64);
+            model.remove(index as usize).await.unwrap();
+            model.check().await;
+            assert_eq!(model.files(".zst").len(), model.saved.len(), "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn verify_finds_a_flipped_bit_in_any_byte() {
+    let model = Model::with_backups(1, 1).await;
+    for path in [model.files(".zst"), model.files(".json")].concat() {
+        let good = std::fs::read(&path).unwrap();
+        let flipped =
+            (0..good.len()).map(|at| [&good[..at], &[good[at] ^ 1 << (at % 8)], &good[at + 1..]].concat());
+        for bad in flipped.chain([Vec::new(), good[..good.len() - 1].to_vec(), [&good[..], &[0]].concat()]) {
+            fuzzing::backup_files(&bad);
+            std::fs::write(&path, &bad).unwrap();
+            assert_eq!(model.damaged().await, 1, "{bad:?}");
+        }
+        std::fs::write(&path, good).unwrap();
+        assert_eq!((model.damaged().await, model.files(".damaged")), (0, vec![]));
+    }
+}
+
+#[tokio::test]
+async fn damage_is_neither_merged_nor_built_on() {
+    let mut model = Model::with_backups(2, 3).await;
+    std::fs::copy(model.layer(2), model.layer(1)).unwrap();
+    let error = model.remove(1).await.unwrap_err();
+    assert!(format!("{error:#}").contains("is damaged"), "{error:#}");
+    model.back_up().await;
+    assert_eq!(model.damaged().await, 1);
+    model.remove(1).await.unwrap();
+    model.check().await;
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_a_file_is_missing_or_read() {
+    let mut model = Model::with_backups(3, 3).await;
+    let (middle, away) = (model.layer(1), model.dir.path().join("away"));
+    std::fs::rename(&middle, &away).unwrap();
+    assert!(model.remove(0).await.unwrap_err().to_string().contains("no space is freed"));
+    assert_eq!(model.damaged().await, 2);
+    std::fs::rename(&away, &middle).unwrap();
+    let reader = model.folder.reader().unwrap();
+    model.remove(1).await.unwrap();
+    assert_eq!(
+        content(&reader, &reader.contents.backups[1].described().unwrap().images[0]).await,
+        model.disk
+    );
+}
+
+#[tokio::test]
+async fn what_a_killed_writer_leaves_is_ignored_and_then_deleted() {
+    let mut model = Model::with_backups(4, 2).await;
+    let parts = [0, 1].map(|index| (model.layer(index), std::fs::read(model.layer(index)).unwrap()));
+    model.remove(0).await.unwrap();
+    for (path, bytes) in parts.into_iter().chain([(model.folder.path.join("partial-x"), vec![1])]) {
+        std::fs::write(path, bytes).unwrap();
+        model.check().await;
+    }
+    let writer = model.folder.writer().unwrap();
+    assert!(model.folder.writer().unwrap_err().to_string().contains("another backup"));
+    let failed =
+        writer.add_layer::<()>(model.state, State::of(b"x"), async |_| anyhow::bail!("no OSD")).await;
+    assert_eq!(failed.unwrap_err().to_string(), "no OSD");
+    assert!(writer.collect().unwrap());
+    assert_eq!((model.files(".zst").len(), model.files("partial")), (1, vec![]));
+    model.check().await;
+}
+
+#[tokio::test]
+async fn links_do_not_lead_out_of_a_target() {
+    let (model, outside) = (Model::with_backups(5, 0).await, tempfile::tempdir().unwrap());
+    std::os::unix::fs::symlink(outside.path(), model.dir.path().join(format!("db-{:032x}", 8))).unwrap();
+    assert!(Target::open(model.dir.path()).unwrap().folder_for(&"db".parse().unwrap(), 8).is_err());
+    std::os::unix::fs::symlink(outside.path().join("new"), model.folder.path.join("write.lock")).unwrap();
+    assert!(model.folder.writer().is_err());
+    assert!(file::list(outside.path()).unwrap().is_empty());
+}
+
+#[test]
+fn a_newer_format_is_refused_by_name() {
+    assert!(Manifest::decode(br#"{"format":2,"vm":3}"#).unwrap_err().to_string().contains("newer release"));
+}

@@ -1,0 +1,147 @@
+//! Adds and removes backups. No file ever changes, and after each step all backups can be restored.
+
+use crate::folder::{MANIFEST_EXTENSION, READ_LOCK, verified_name};
+use crate::names::checksum;
+use crate::{Backup, BackupId, Contents, Folder, Layer, Manifest, State, file, layer};
+use anyhow::{Context as _, bail, ensure};
+use aws_lc_rs::digest::{SHA256, digest};
+use cairn_client::image::merge_diffs;
+use cairn_types::Timestamp;
+use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
+use tokio::io::DuplexStream;
+
+const WRITE_LOCK: &str = "write.lock";
+
+/// The right to change a folder. It ends with its process at the latest.
+#[derive(Debug)]
+pub struct Writer {
+    folder: Folder,
+    _lock: File,
+}
+
+impl Folder {
+    /// Takes an exclusive lock; `None` if somebody else has it.
+    fn lock(&self, name: &str) -> anyhow::Result<Option<File>> {
+        let path = self.path.join(name);
+        let opened = file::open(File::options().read(true).write(true).create(true), &path);
+        let lock = opened.map_err(|error| file::cannot_write(&self.path, error))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Some(lock)),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(error) => bail!("cannot lock {}: {error}; mount it with support for locks", path.display()),
+        }
+    }
+
+    /// Locks it for changes, and deletes the partial files of killed processes.
+    pub fn writer(&self) -> anyhow::Result<Writer> {
+        let busy = || {
+            format!("another backup or removal is changing {}; retry when it has ended", self.path.display())
+        };
+        let lock = self.lock(WRITE_LOCK)?.with_context(busy)?;
+        // Readers do not create their lock.
+        self.lock(READ_LOCK)?;
+        for (_, entry) in file::list(&self.path)?.iter().filter(|(name, _)| name.starts_with(file::PARTIAL)) {
+            file::remove(&entry.path())?;
+        }
+        Ok(Writer { folder: self.clone(), _lock: lock })
+    }
+}
+
+/// The states that backups have. Fails if it is not certain which layers these need.
+fn kept(contents: &Contents) -> anyhow::Result<BTreeSet<State>> {
+    let mut states = BTreeSet::new();
+    for backup @ Backup { id, vm, .. } in &contents.backups {
+        let blocked = || format!("no space is freed until backup {id} of VM {vm} is repaired or removed");
+        contents.layers_of(backup).with_context(blocked)?;
+        states.extend(backup.described()?.images.iter().map(|saved| saved.state));
+    }
+    Ok(states)
+}
+
+impl Writer {
+    /// What the folder has now.
+    pub fn contents(&self) -> anyhow::Result<Contents> {
+        self.folder.contents()
+    }
+
+    /// Stores the diff that `produce` writes.
+    pub async fn add_layer<T>(
+        &self,
+        from: State,
+        to: State,
+        produce: impl AsyncFnOnce(&mut DuplexStream) -> anyhow::Result<T>,
+    ) -> anyhow::Result<(Layer, T)> {
+        layer::write(&self.folder.path, from, to, produce).await
+    }
+
+    /// Makes a backup of layers that were added. It gets the first free second from `time` on.
+    pub fn commit(&self, time: Timestamp, manifest: &Manifest) -> anyhow::Result<BackupId> {
+        let contents = self.contents()?;
+        manifest.images.iter().try_for_each(|saved| contents.chain(saved).map(drop))?;
+        let mut id = BackupId::at(time);
+        while contents.backups.iter().any(|backup| backup.id == id) {
+            id = BackupId::at(id.time().plus_ms(1_000));
+        }
+        let bytes = serde_json::to_vec(manifest)?;
+        let name = format!("{id}-{}{MANIFEST_EXTENSION}", checksum(digest(&SHA256, &bytes)));
+        file::write(&self.folder.path, &name, &bytes).map(|()| id)
+    }
+
+    /// Removes a backup. [`Writer::compact`] frees its space.
+    pub fn remove(&self, backup: &Backup) -> anyhow::Result<()> {
+        let dir = &self.folder.path;
+        file::remove(&dir.join(verified_name(backup.id)))?;
+        file::remove(&dir.join(&backup.file))?;
+        file::sync(dir).map_err(|error| file::cannot_write(dir, error))
+    }
+
+    /// Deletes the layers that no backup needs. Returns false if a reader prevents that.
+    pub fn collect(&self) -> anyhow::Result<bool> {
+        let contents = self.contents()?;
+        self.collect_in(&contents, &kept(&contents)?)
+    }
+
+    fn collect_in(&self, contents: &Contents, kept: &BTreeSet<State>) -> anyhow::Result<bool> {
+        let Some(_alone) = self.folder.lock(READ_LOCK)? else { return Ok(false) };
+        let needed = contents.chains.needed(kept);
+        for layer in contents.layers.iter().filter(|layer| !needed.contains(layer)) {
+            file::remove(&self.folder.path.join(layer.name()))?;
+            file::remove(&self.folder.path.join(layer.mark()))?;
+        }
+        Ok(true)
+    }
+
+    /// Frees the space of removed backups, as far as that is worth the work.
+    pub async fn compact(&self) -> anyhow::Result<()> {
+        loop {
+            let contents = self.contents()?;
+            let kept = kept(&contents)?;
+            let is_alone = self.collect_in(&contents, &kept)?;
+            match contents.chains.next_merge(&kept) {
+                Some((first, second)) if is_alone => self.merge(first, second).await?,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    async fn merge(&self, first: &Layer, second: &Layer) -> anyhow::Result<()> {
+        let (dir, len) = (&self.folder.path, first.len + second.len);
+        // Filling it up would fail the backups of other VMs.
+        ensure!(
+            file::free(dir).is_none_or(|free| free > len),
+            "{} needs {} MiB of free space to merge the files of removed backups",
+            dir.display(),
+            len.div_ceil(1 << 20)
+        );
+        let merge = async |out: &mut DuplexStream| {
+            layer::read(dir, first, async |older| {
+                layer::read(dir, second, async |newer| Ok(merge_diffs(older, newer, out).await?)).await
+            })
+            .await
+        };
+        let (merged, _) = self.add_layer(first.from, second.to, merge).await?;
+        // It replaces files that were just found to be intact.
+        layer::read(dir, &merged, async |_| Ok(())).await
+    }
+}
