@@ -28,8 +28,12 @@ impl Cluster {
     }
 
     fn run(&mut self, command: ScheduleCommand) -> Result<Reply, ErrorCode> {
+        self.ask(Request::Schedule(command))
+    }
+
+    fn ask(&mut self, request: impl Into<Request>) -> Result<Reply, ErrorCode> {
         let mut draft = Draft::new(&self.state, self.now);
-        let reply = draft.run(&Request::Schedule(command)).map_err(|refusal| refusal.code());
+        let reply = draft.run(&request.into()).map_err(|refusal| refusal.code());
         if let Some(transaction) = draft.finish() {
             self.state.apply(&transaction).expect("a draft applies to its base");
         }
@@ -212,4 +216,35 @@ fn a_copy_that_fails_or_is_late_is_reported() {
     assert_eq!(cluster.schedule().copy.and_then(|copy| copy.newest), Some(begun));
     cluster.run(ScheduleCommand::Remove { image: disk() }).expect("it has a schedule");
     assert_eq!(cluster.run(rm), Ok(Reply::Done));
+}
+
+#[test]
+fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
+    use cairn_ha::Command::{Remove, Rename};
+    use cairn_mon_api::vm_schedules::{LastRun, Plan, VmScheduleCommand as Of};
+    use cairn_mon_api::{Hardware, VmCommand};
+    const HOUR_MS: u64 = 60 * MINUTE_MS;
+    let name = |name: &str| name.parse().unwrap();
+    let job = |vm| VmJob { vm: name(vm), backup: Some("nas".into()) };
+    let plan = Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, to: None };
+    let target = |path: &str| BackupTarget { path: path.into(), id: 1 };
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.ask(Of::SetTarget("nas".into(), target("nas"))), Err(ErrorCode::INVAL));
+    cluster.ask(Of::SetTarget("nas".into(), target("/nas"))).unwrap();
+    assert_eq!(cluster.ask(Of::SetTarget("same".into(), target("/nas/."))), Err(ErrorCode::EXIST));
+    assert_eq!(cluster.ask(Of::Set(job("web"), plan.clone())), Err(ErrorCode::NOENT));
+    let create = VmCommand::Create { vm: name("web"), hardware: Box::new(Hardware::new(1)), spec: Default::default() };
+    cluster.ask(Request::Vm(create)).unwrap();
+    cluster.ask(Of::Set(job("web"), plan)).unwrap();
+    cluster.ask(Of::Record(job("web"), Some(LastRun { at: cluster.now, requests: 0 }), None)).unwrap();
+    cluster.now = cluster.now.plus_ms(35 * HOUR_MS);
+    assert_eq!(cluster.problem(), None);
+
+    cluster.now = cluster.now.plus_ms(2 * HOUR_MS);
+    cluster.ask(Request::Vm(VmCommand::Ha(Rename((name("web"), name("shop")))))).unwrap();
+    cluster.ask(Of::Run(job("shop"))).unwrap();
+    assert!(cluster.problem().unwrap().starts_with("the backup of VM shop to nas is late"));
+    assert_eq!(cluster.ask(Of::RemoveTarget("nas".into())), Err(ErrorCode::BUSY));
+    cluster.ask(Request::Vm(VmCommand::Ha(Remove { vm: name("shop") }))).unwrap();
+    assert_eq!((cluster.problem(), cluster.ask(Of::RemoveTarget("nas".into()))), (None, Ok(Reply::Done)));
 }
