@@ -51,6 +51,7 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
             users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
         }
         Request::Vm(VmCommand::Ha(HaCommand::Rename((from, to)))) => {
+            schedules::vms::move_vm(&mut next.schedules, from, Some(to));
             users::move_roles(&mut next.users, "vms", &from.to_string(), Some(&to.to_string()));
         }
         Request::Node(NodeCommand::Remove { name }) => {

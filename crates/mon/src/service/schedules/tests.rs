@@ -233,7 +233,8 @@ fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
     cluster.ask(Of::SetTarget("nas".into(), target("/nas"))).unwrap();
     assert_eq!(cluster.ask(Of::SetTarget("same".into(), target("/nas/."))), Err(ErrorCode::EXIST));
     assert_eq!(cluster.ask(Of::Set(job("web"), plan.clone())), Err(ErrorCode::NOENT));
-    let create = VmCommand::Create { vm: name("web"), hardware: Box::new(Hardware::new(1)), spec: Default::default() };
+    let create =
+        VmCommand::Create { vm: name("web"), hardware: Box::new(Hardware::new(1)), spec: Default::default() };
     cluster.ask(Request::Vm(create)).unwrap();
     cluster.ask(Of::Set(job("web"), plan)).unwrap();
     cluster.ask(Of::Record(job("web"), Some(LastRun { at: cluster.now, requests: 0 }), None)).unwrap();
