@@ -1,12 +1,14 @@
 //! `cairn dev`: controls single daemons of a cluster on this machine, to try out failures.
 
+mod node;
+
 use super::session::block_on;
 use super::{Context, print_line};
 use crate::local::{self, DEFAULT_DIR};
 use anyhow::{anyhow, bail};
-use cairn_conf::{Layout, running};
+use cairn_conf::{LOCAL_NODES, Layout, running};
 use cairn_node::Ended;
-use cairn_types::EntityName;
+use cairn_types::{EntityName, ParseEntityNameError};
 use rustix::process::Signal;
 use serde_json::json;
 use std::path::PathBuf;
@@ -30,11 +32,25 @@ pub enum Command {
 /// A daemon of a cluster on this machine.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Name of the daemon, such as mon.a, mgr.a or osd.0
-    name: EntityName,
+    /// Name of the daemon, such as mon.a, mgr.a or osd.0; or a node with its VMs and OSDs: n1, n2 or n3
+    #[arg(value_parser = parse_target)]
+    name: Target,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
+}
+
+#[derive(Clone)]
+enum Target {
+    Daemon(EntityName),
+    Node(&'static str),
+}
+
+fn parse_target(text: &str) -> Result<Target, ParseEntityNameError> {
+    match LOCAL_NODES.into_iter().find(|name| *name == text) {
+        Some(name) => Ok(Target::Node(name)),
+        None => text.parse().map(Target::Daemon),
+    }
 }
 
 /// An action on a daemon. Returns the daemon's new state and its process id.
@@ -42,7 +58,7 @@ type Act = fn(&Layout, &EntityName) -> anyhow::Result<(&'static str, i32)>;
 
 /// Runs a subcommand of `cairn dev`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
-    let (args, act): (Args, Act) = match command {
+    let (args, act): (&Args, Act) = match &command {
         Command::Start(args) => (args, start_one),
         Command::Stop(args) => (args, stop_one),
         Command::Kill(args) => (args, kill_one),
@@ -50,10 +66,15 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Resume(args) => (args, |layout, name| signal(layout, name, Signal::CONT, "resumed")),
     };
     let layout = local::open(&context.dir(&args.dir)?)?;
-    local::check_known(&layout, &args.name)?;
-    let (state, pid) = act(&layout, &args.name)?;
-    let line = format!("{} is {state} (process {pid}).", args.name);
-    print_line(context.format, &line, &json!({"name": args.name, "state": state, "pid": pid}))?;
+    let (name, (state, pid)) = match &args.name {
+        Target::Daemon(name) => {
+            local::check_known(&layout, name)?;
+            (name.to_string(), act(&layout, name)?)
+        }
+        Target::Node(name) => (name.to_string(), node::act(&layout, name, &command, act)?),
+    };
+    let line = format!("{name} is {state} (process {pid}).");
+    print_line(context.format, &line, &json!({"name": name, "state": state, "pid": pid}))?;
     Ok(ExitCode::SUCCESS)
 }
 

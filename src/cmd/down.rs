@@ -6,6 +6,7 @@ use crate::local::{self, DEFAULT_DIR};
 use anyhow::{Context as _, ensure};
 use cairn_conf::{Layout, running};
 use cairn_node::{Ended, stop_all, up_pid_file};
+use cairn_types::EntityName;
 use rustix::process::Signal;
 use serde_json::json;
 use std::path::PathBuf;
@@ -27,7 +28,7 @@ pub struct Args {
 /// Stops all daemons of the cluster.
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let layout = local::open_any_release(&context.dir(&args.dir)?)?;
-    let ended = block_on(async { Ok(stop_all(&layout).await?) })?;
+    let ended = block_on(stop(&layout))?;
     end_up(&layout).context("cannot stop `cairn up` of this directory; press Ctrl-C in its terminal")?;
     let killed: Vec<String> =
         ended.iter().filter(|(_, how)| *how == Ended::Killed).map(|(name, _)| name.to_string()).collect();
@@ -45,6 +46,15 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         print(&format!("Killed {}, because they did not stop in time.\n", killed.join(", ")))?;
     }
     Ok(())
+}
+
+/// Stops the local nodes, and then the daemons that their guests need until then.
+pub async fn stop(layout: &Layout) -> anyhow::Result<Vec<(EntityName, Ended)>> {
+    let nodes = layout.local_nodes();
+    if !nodes.is_empty() {
+        local::nodes::stop(&nodes, super::daemon::stopping::asked_to()?).await?;
+    }
+    Ok(stop_all(layout).await?)
 }
 
 /// Ends a `cairn up` in the foreground. Its lock would keep the next one from starting.

@@ -28,6 +28,7 @@ mod incarnations;
 mod interfaces;
 mod joining;
 mod lifecycle;
+mod local_nodes;
 mod locks;
 mod machines;
 mod many_snapshots;

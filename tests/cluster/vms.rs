@@ -12,7 +12,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Reads the number that is on its disk, and writes the next ones. It says each when the disk has it. Its network card
 /// is connected to a bridge, if it has one.
-const GUEST: &str = "
+pub const GUEST: &str = "
 ip address add 10.99.0.2/24 dev eth0 2>/dev/null && ip link set eth0 up
 for button in /dev/input/event*; do (dd if=$button of=/dev/null bs=24 count=1 2>/dev/null; poweroff -f) & done
 say copied $(dd if=/dev/vda bs=4096 skip=1 count=1 2>/dev/null | tr -d ' \\0')

@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nft
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(migration|operators|shutdown|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
+VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.

@@ -43,7 +43,12 @@ pub fn own_version() -> &'static str {
 }
 
 fn agent_versions(nodes: &NodeMap) -> BTreeMap<HostName, String> {
-    nodes.nodes.iter().map(|(name, node)| (name.clone(), node.version.clone())).collect()
+    nodes
+        .nodes
+        .iter()
+        .filter(|(_, node)| !node.is_local())
+        .map(|(name, node)| (name.clone(), node.version.clone()))
+        .collect()
 }
 
 /// Adds `MIXED_VERSIONS` for monitors of the first level, which do not have this check.

@@ -6,6 +6,7 @@
 //! DIR/ca/{ca.pem,ca.key}      certificate and private key of the cluster's CA
 //! DIR/client.admin/           certificate and key of the client
 //! DIR/mon.a/daemon.toml …     one directory for each daemon: configuration, certificate, key, data
+//! DIR/n1/ …                   local nodes of `cairn up`: each like DIR, with a file `local` and no daemons
 //! DIR/mon.backup            copy of what only the monitors have, for `cairn mon rebuild`
 //! DIR/run/NAME.pid            process id of a daemon
 //! DIR/log/NAME.log            log of a daemon
@@ -20,6 +21,9 @@ use std::path::{Path, PathBuf};
 
 /// Name of a daemon's configuration file in its directory.
 pub(crate) const DAEMON_CONF: &str = "daemon.toml";
+
+/// The hosts of `cairn up` that become nodes.
+pub const LOCAL_NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Directory of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -51,6 +55,22 @@ impl Layout {
     /// Path of the machine's configuration. A cluster of `cairn up` has none.
     pub fn node_conf(&self) -> PathBuf {
         self.dir.join("node.toml")
+    }
+
+    /// Path of the empty file that marks a local node of `cairn up`.
+    pub fn local_mark(&self) -> PathBuf {
+        self.dir.join("local")
+    }
+
+    /// For a local node, the cluster's directory, which has its OSDs.
+    pub fn local_cluster(&self) -> Option<Layout> {
+        Some(Layout::new(self.dir.parent().filter(|_| self.local_mark().is_file())?))
+    }
+
+    /// The local nodes in this directory.
+    pub fn local_nodes(&self) -> Vec<Layout> {
+        let all = LOCAL_NODES.into_iter().map(|name| Layout::new(self.dir.join(name)));
+        all.filter(|node| node.local_mark().is_file()).collect()
     }
 
     /// Path of the CA certificate.

@@ -36,7 +36,7 @@ pub use daemon::{DaemonConf, MgrConf, MonConf, OsdConf, Role};
 pub use document::replace as replace_file;
 pub use error::{ConfError, CreateError, PidFileError};
 pub use identity::IdentityFiles;
-pub use layout::Layout;
+pub use layout::{LOCAL_NODES, Layout};
 pub use lifetime::lifetime;
 pub use node::NodeConf;
 pub use pid_file::{Held, PidFile, running};

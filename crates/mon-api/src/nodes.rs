@@ -37,6 +37,16 @@ pub struct NodeInfo {
     pub maintenance_since: Option<Timestamp>,
 }
 
+impl NodeInfo {
+    /// The label of local nodes.
+    pub const LOCAL_LABEL: &str = "cairn/local";
+
+    /// Whether it is a node of `cairn up`. It shares its machine with the others, and has no monitor or mgr of its own.
+    pub fn is_local(&self) -> bool {
+        self.labels.contains_key(Self::LOCAL_LABEL)
+    }
+}
+
 /// All machines of the cluster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct NodeMap {

@@ -63,9 +63,15 @@ impl MonClient {
             return Err(ConsoleError::NotRunning { vm: vm.clone(), phase: placement.phase });
         };
         let request = ConsoleRequest { incarnation: placement.incarnation.0, kind };
-        let mgr = address(&self.mgr_map().await?, node.as_str());
-        let opened = match mgr {
-            Some(addr) => timeout(CONNECT_TIMEOUT, self.open(node, addr, &request)).await,
+        let (mgrs, mut mgr) = (self.mgr_map().await?, node.as_str());
+        if address(&mgrs, mgr).is_none()
+            && let Some((active, _)) = &mgrs.active
+            && self.nodes().await?.nodes.get(node).is_some_and(|node| node.is_local())
+        {
+            mgr = active;
+        }
+        let opened = match address(&mgrs, mgr) {
+            Some(addr) => timeout(CONNECT_TIMEOUT, self.open(mgr, addr, &request)).await,
             None => Ok(Err("its mgr does not run".to_owned())),
         };
         let opened = opened.unwrap_or_else(|_| Err("its mgr does not answer".to_owned()));
@@ -74,11 +80,11 @@ impl MonClient {
 
     async fn open(
         &self,
-        node: &HostName,
+        mgr: &str,
         addr: SocketAddrs,
         request: &ConsoleRequest,
     ) -> Result<UnixStream, String> {
-        let name = EntityName::new(EntityKind::Mgr, node.as_str()).map_err(|error| error.to_string())?;
+        let name = EntityName::new(EntityKind::Mgr, mgr).map_err(|error| error.to_string())?;
         let (inbox, mut frames) = mpsc::channel(1);
         let (expect, receive) = (Expect::Entity(name), Receive::Channel(inbox));
         let connected = self.endpoint().connect(addr, &expect, LaneSet::CLIENT, receive).await;

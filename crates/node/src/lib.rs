@@ -38,5 +38,5 @@ pub use agent::{Agent, Ended, stop_all, stop_one};
 pub use directory::{all_running, node_pid_file, release, up_pid_file};
 pub use error::NodeError;
 pub use follow::follow;
-pub use process::{kill_one, restart_one, signal_one, start_agent, start_one};
+pub use process::{kill_one, restart_one, signal_one, start_agent, start_agent_following, start_one};
 pub use service::{End, Service};

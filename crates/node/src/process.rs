@@ -244,6 +244,11 @@ pub fn restart_one(layout: &Layout, name: &EntityName) -> Result<i32, NodeError>
 
 /// Starts the node agent of a directory in the background, and returns when it runs.
 pub fn start_agent(layout: &Layout) -> Result<(), NodeError> {
+    start_agent_following(layout, None)
+}
+
+/// Like [`start_agent`]. If `follow` is given, the agent ends with that process.
+pub fn start_agent_following(layout: &Layout, follow: Option<u32>) -> Result<(), NodeError> {
     let failed = NodeError::StartAgent;
     let path = layout.log_dir().join("node.log");
     let open = File::options().append(true).create(true).open(&path);
@@ -251,6 +256,7 @@ pub fn start_agent(layout: &Layout) -> Result<(), NodeError> {
     let log_from = log.metadata().map_or(0, |metadata| metadata.len());
     let mut command = Command::new(std::env::current_exe().map_err(NodeError::Program)?);
     command.args(["node", "run", "--dir"]).arg(std::path::absolute(layout.dir()).map_err(failed)?);
+    command.args(follow.map(|pid| format!("--follow={pid}")));
     command.stdin(Stdio::null()).stdout(log.try_clone().map_err(failed)?).stderr(log).process_group(0);
     let mut child = command.spawn().map_err(failed)?;
     let until = Instant::now() + START_TIMEOUT;

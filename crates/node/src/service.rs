@@ -46,7 +46,8 @@ impl Service {
         }
         raise_limits();
         let wake_keeper = Arc::new(Notify::new());
-        let keeper = match NodeConf::load(layout)? {
+        // `cairn up` renews the certificates of its local nodes.
+        let keeper = match NodeConf::load(layout)?.filter(|_| layout.local_cluster().is_none()) {
             Some(_) => Some(Keeper::start(System, layout, wake_keeper.clone()).await?),
             None => None,
         };

@@ -25,9 +25,13 @@ pub async fn run(
         read_report: |frame| frame.message::<Report>().map(|report| report.0),
         figures: Some(conf.path.with_file_name("figures")),
         consoles: conf.path.ancestors().nth(2).map(|dir| Sockets {
-            dir: RunDir::parent(&Layout::new(dir)),
+            dir: dir.to_owned(),
             find: |dir, request| {
-                let run = RunDir::new(dir, Incarnation(request.incarnation));
+                let layout = Layout::new(dir);
+                let within =
+                    |node: &Layout| RunDir::new(&RunDir::parent(node), Incarnation(request.incarnation));
+                let local = layout.local_nodes().iter().map(within).find(|run| run.path().exists());
+                let run = local.unwrap_or_else(|| within(&layout));
                 console::socket(&run, request.kind)
             },
         }),

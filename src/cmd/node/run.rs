@@ -26,13 +26,22 @@ pub struct Args {
     /// Directory of this machine's daemons
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
+    /// End with this process
+    #[arg(long, hide = true)]
+    follow: Option<i32>,
 }
 
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let layout = local::open(&context.dir(&args.dir)?)?;
     let line = format!("Keeping the daemons of {} running. Ctrl-C stops them.", layout.dir().display());
     let document = json!({"dir": layout.dir(), "pid": std::process::id()});
-    block_on(serve(&layout, || print_line(context.format, &line, &document)))
+    args.follow.map(cairn_node::follow).transpose()?;
+    let served = block_on(serve(&layout, || print_line(context.format, &line, &document)));
+    if served.is_ok() && layout.local_cluster().is_some() {
+        // No machine is switched off that would end them.
+        local::nodes::signal_vms(&layout, rustix::process::Signal::KILL);
+    }
+    served
 }
 
 /// Runs the node agent until this process is asked to end. Calls `begun` when it has taken its place.
@@ -41,7 +50,9 @@ pub async fn serve(layout: &Layout, begun: impl FnOnce() -> anyhow::Result<()>) 
     crate::version::act_as(cairn_types::Build::AGENT);
     let signals = Signals::listen()?;
     let reload = Reload::prepare(layout.dir());
-    tokio::task::spawn_blocking(systemd::update_unit);
+    if layout.local_cluster().is_none() {
+        tokio::task::spawn_blocking(systemd::update_unit);
+    }
     let service = Service::start(layout).await?;
     begun()?;
     let vms = member::start(layout)?;

@@ -17,7 +17,7 @@ use anyhow::bail;
 use bring_up::Daemons;
 use cairn_conf::{ClientConf, Layout, PidFile, running};
 use cairn_node::authority::renew_here;
-use cairn_node::{all_running, node_pid_file, stop_all, up_pid_file};
+use cairn_node::{all_running, node_pid_file, up_pid_file};
 use cairn_types::{EntityKind, ShellWord};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -48,6 +48,9 @@ pub struct Args {
     /// Run the daemons in the background
     #[arg(long)]
     detach: bool,
+    /// With --detach, start the nodes that run VMs now, and not with the first `cairn vm create`
+    #[arg(long)]
+    nodes: bool,
     /// Time to wait for HEALTH_OK
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "60s")]
     timeout: Duration,
@@ -112,7 +115,7 @@ async fn up(context: &Context, args: &Args, layout: &Layout) -> anyhow::Result<E
     }
     attend::attend(daemons, asked_to_stop).await;
     eprintln!("Stopping.");
-    stop_all(layout).await?;
+    super::down::stop(layout).await?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -134,6 +137,12 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     let session = Session::start(&conf).await?;
     settle::wait_for_quorum(&session, daemons, &progress, args.timeout).await?;
     bring_up::osds_and_mgrs(&session, daemons).await?;
+    if local::nodes::is_of_up(layout) && (args.nodes || !args.detach || !layout.local_nodes().is_empty()) {
+        let started = local::nodes::start_all(&session, layout, (!args.detach).then(std::process::id)).await;
+        if let Err(error) = started {
+            super::progress::note(&format!("the storage starts, but VMs may not run: {error:#}"));
+        }
+    }
     let until = begun + args.timeout;
     let status = settle::wait_until_well(&session, daemons, &progress, until).await?;
     progress.finish_and_clear();
@@ -191,7 +200,7 @@ fn say(context: &Context, args: &Args, layout: &Layout, up: &Up) -> anyhow::Resu
     };
     out += &format!(
         "Next:\n{conf}  cairn status\n  cairn ui\n  cairn image create vms/disk1 --size 10GiB\n  \
-         cairn nbd serve vms/disk1 --socket disk1.sock\n{stop}\n"
+         cairn nbd serve vms/disk1 --socket disk1.sock\n  cairn vm create web --from debian.qcow2\n{stop}\n"
     );
     print(&out)
 }

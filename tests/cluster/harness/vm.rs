@@ -54,7 +54,11 @@ pub fn console(host: &Host, vm: &str) -> Receiver<String> {
 
 /// The keyboard and the lines of a guest's console.
 pub fn terminal(host: &Host, vm: &str) -> (ChildStdin, Receiver<String>) {
-    let mut command = host.command(&["vm", "console", vm]);
+    attach(host.command(&["vm", "console", vm]))
+}
+
+/// The same for a given `vm console`.
+pub fn attach(mut command: Command) -> (ChildStdin, Receiver<String>) {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let keys = child.stdin.take().unwrap();
     let output = BufReader::new(child.stdout.take().unwrap());

@@ -180,9 +180,7 @@ impl Action for Create {
             Err(error) if error.code() == ErrorCode::NOENT => {}
             Err(error) => return Err(error.into()),
         }
-        if admin.mon().nodes().await?.nodes.is_empty() {
-            bail!("VMs need a cluster of several machines: `cairn node init` creates one");
-        }
+        crate::local::nodes::require(admin).await?;
         let nets = self.net.iter().filter_map(CreateNet::link).map(net).collect();
         let (mut hardware, spec) = self.settings.new_vm(admin, nets).await?;
         let mut images = Images::new(admin, &self.pool, name).await?;

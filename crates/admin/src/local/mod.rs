@@ -10,6 +10,7 @@ pub mod legacy;
 pub mod locate;
 pub mod machine;
 pub mod mon;
+pub mod nodes;
 pub mod osd;
 pub mod rebuild;
 pub mod settle;

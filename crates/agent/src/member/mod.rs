@@ -38,8 +38,8 @@ const STEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Actions on VMs that may wait.
 const ACTS_MAX: usize = 16;
 
-/// Starts a thread that takes part in the cluster until the process ends, and returns a handle for its VMs. A cluster
-/// of `cairn up` keeps to one machine, whose agent has no part in it.
+/// Starts a thread that takes part in the cluster until the process ends, and returns a handle for its VMs. In a
+/// cluster of `cairn up` only the agents of its local nodes have a part.
 pub fn start(layout: &Layout) -> anyhow::Result<RunningVms> {
     let (running, stops) = RunningVms::new();
     let Some(node) = NodeConf::load(layout)? else { return Ok(running) };

@@ -36,7 +36,8 @@ impl Machine {
 
     /// Does a task. It may be dropped while it waits. `told` gets the step that it has reached.
     pub async fn work(&self, work: Work, told: &watch::Sender<String>) -> anyhow::Result<Output> {
-        let Machine { session, layout, .. } = self;
+        let (session, cluster) = (&self.session, self.layout.local_cluster());
+        let layout = cluster.as_ref().unwrap_or(&self.layout);
         match work {
             Work::CreateOsd { id, disk, class } => {
                 let new = match disk {
@@ -47,7 +48,10 @@ impl Machine {
                         NewOsd { device: Some(path.into()), serial, wipe, ..NewOsd::default() }
                     }
                 };
-                return Ok(Output::Osd(osd::create(session, layout, &NewOsd { id, class, ..new }).await?));
+                let host = cluster.is_some().then(|| self.node.name.clone());
+                return Ok(Output::Osd(
+                    osd::create(session, layout, &NewOsd { id, class, host, ..new }).await?,
+                ));
             }
             Work::StartDaemon(name) => {
                 check_known(layout, &name)?;

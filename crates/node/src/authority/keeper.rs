@@ -32,7 +32,9 @@ pub fn registration(layout: &Layout) -> Result<NodeCommand, NodeError> {
         cluster: between.into_iter().flat_map(IpAddrs::all).collect(),
         authority: key::address(layout, &node),
         version: cairn_net::own_build().version,
-        labels: None,
+        labels: layout
+            .local_cluster()
+            .map(|_| [(cairn_mon_api::NodeInfo::LOCAL_LABEL.to_owned(), String::new())].into()),
     })
 }
 

@@ -77,7 +77,7 @@ impl Upgrade {
     }
 
     fn check_installed(&mut self, seen: &Seen) -> Then {
-        if seen.nodes.nodes.is_empty() && self.old().next().is_some() {
+        if seen.nodes.nodes.values().all(NodeInfo::is_local) && self.old().next().is_some() {
             let why =
                 "a cluster of `cairn up` is upgraded by a restart: run `cairn down`, and `cairn up` again";
             return Err(Step::Blocked(why.to_owned()));

@@ -12,6 +12,8 @@ const WITH_OSDS_PERCENT: u64 = 90;
 
 pub fn read(layout: &Layout, findings: &Findings) -> Capacity {
     let memory_bytes = cairn_node::load::report(cairn_clock::now().wall).memory_bytes;
+    // Local nodes share the memory, and two of them take over the VMs of the third.
+    let memory_bytes = if layout.local_cluster().is_some() { memory_bytes / 2 } else { memory_bytes };
     // Machines without QEMU only store data.
     let memory_mib = if is_installed() { for_vms(memory_bytes >> 20, osds_mib(layout)) } else { 0 };
     let bridges = if findings.host.is_some() { findings.bridges.clone() } else { bridges() };

@@ -63,7 +63,7 @@ fn check_ends(view: View<'_>, health: &mut Health) {
 fn check_signers(view: View<'_>, health: &mut Health) {
     let (nodes, mons) = (&view.state.services.nodes.nodes, view.state.mon_map());
     let has_machines = view.state.osd_map().auth.values().any(|entity| entity.rights == Rights::Machine);
-    if !has_machines || nodes.iter().next().is_none() {
+    if !has_machines || nodes.iter().all(|(_, node)| node.is_local()) {
         return;
     }
     let signers: Vec<_> = nodes.iter().filter(|(_, node)| node.authority.is_some()).collect();

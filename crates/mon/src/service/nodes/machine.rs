@@ -52,7 +52,9 @@ pub(in crate::service) fn mgrs(map: &MgrMap) -> impl Iterator<Item = &String> {
 pub fn machines(state: &ClusterState, quorum: &Quorum) -> BTreeMap<String, Machine> {
     let mut machines: BTreeMap<String, Machine> = BTreeMap::new();
     for (name, node) in &state.services.nodes.nodes {
-        machines.entry(name.to_string()).or_default().node = Some(node.maintenance_since);
+        // A local node has no mgr that would tell a stopped OSD from a stopped machine.
+        let is_judged = !node.is_local() || node.maintenance_since.is_some();
+        machines.entry(name.to_string()).or_default().node = is_judged.then_some(node.maintenance_since);
     }
     for name in state.mon_map().mons.keys() {
         let machine = machines.entry(name.clone()).or_default();

@@ -1,0 +1,50 @@
+//! VMs in a cluster of `cairn up`.
+
+use crate::harness::guest::write_system;
+use crate::harness::vm::attach;
+use crate::harness::{Cluster, SOON, soon};
+use crate::vms::{GUEST, next};
+
+/// The command lines of all processes that work in the cluster's directory.
+fn processes(cluster: &Cluster) -> Vec<String> {
+    let all = std::fs::read_dir("/proc").unwrap().flatten();
+    let lines = all.filter_map(|entry| std::fs::read_to_string(entry.path().join("cmdline")).ok());
+    lines.filter(|line| line.contains(cluster.path(".cairn/").to_str().unwrap())).collect()
+}
+
+#[test]
+fn a_vm_fails_over_moves_and_returns_on_one_machine() {
+    let cluster = Cluster::up("1GiB");
+    let kernel = write_system(&cluster.path("initramfs"), GUEST);
+    let mut create: Vec<&str> =
+        "vm create web --disk 1MiB --memory 128MiB --initrd initramfs".split(' ').collect();
+    create.extend(["--kernel", kernel.to_str().unwrap(), "--append", "console=ttyS0 panic=-1 quiet"]);
+    cluster.ok(&create);
+    let node = || {
+        let vm = &cluster.json(&["vm", "ls"])[0];
+        (vm["state"] == "started").then(|| vm["node"].as_str().unwrap().to_owned())
+    };
+    let console = || attach(cluster.command(&["vm", "console", "web"])).1;
+    let (first, written) = (node().unwrap(), next(&console(), "synced"));
+
+    cluster.ok(&["dev", "kill", &first]);
+    cluster.refused(&["dev", "kill", &first], &format!("cairn dev start {first}"));
+    soon("the VM runs elsewhere", || node().is_some_and(|node| node != first));
+    assert!(next(&console(), "found") >= written);
+    assert_eq!(cluster.status().unwrap()["osd"]["up"], 2);
+
+    cluster.ok(&["dev", "start", &first]);
+    cluster.wait_for("all is well", SOON, |status| status["health"]["status"] == "HEALTH_OK");
+    let second = node().unwrap();
+    cluster.ok(&["vm", "migrate", "web"]);
+    assert_ne!(node().unwrap(), second);
+    let written = next(&console(), "synced");
+
+    assert!(processes(&cluster).iter().any(|line| line.contains("vm\0run")));
+    cluster.ok(&["down"]);
+    assert_eq!(processes(&cluster), [""; 0]);
+    cluster.ok(&["up", "--detach"]);
+    soon("the VM returns", || node().is_some());
+    assert!(next(&console(), "found") >= written);
+    cluster.ok(&["down"]);
+}
