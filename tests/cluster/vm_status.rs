@@ -37,6 +37,7 @@ fn is_paused_or_out_of_space(chosen: &str) {
     sh(host, "cairn pool set vms quota_bytes 1MiB");
     becomes(host, "out-of-space");
     host.wait_for_health("VM_HALTED");
+    host.wait_for_health("VM web on n1 cannot write: a pool");
     if transport(host) == "vhost-user" {
         // QEMU stops the queues for this, with the held write in one of them.
         host.ok(&["vm", "pause", "web"]);

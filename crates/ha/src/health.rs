@@ -72,7 +72,11 @@ fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthC
     // A pause is wanted, and a silent machine is back or lost within a lease.
     let halt = status.halt.filter(|halt| !matches!(halt, Halt::Paused | Halt::MachineSilent));
     if let Some(halt) = halt.filter(|_| !canary_on!(HaltIgnored)) {
-        add(HealthCode::VmHalted, format!("VM {name} on {node} does not run: {halt}"), halt.next_step(name));
+        add(
+            HealthCode::VmHalted,
+            format!("VM {name} on {node} {}: {halt}", halt.effect()),
+            halt.next_step(name),
+        );
     }
     if let Some(fault) = &status.network {
         let step = format!("{NETWORK_STEP}; `cairn vm migrate {name}` moves the VM away");

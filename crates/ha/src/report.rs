@@ -110,6 +110,15 @@ impl Halt {
         }
     }
 
+    /// What it means for the VM. With vhost-user, the processors go on while a disk holds requests.
+    pub fn effect(self) -> &'static str {
+        match self {
+            Halt::OutOfSpace => "cannot write",
+            Halt::DiskError => "waits for a disk",
+            _ => "does not run",
+        }
+    }
+
     /// What an operator can do about it.
     pub fn next_step(self, vm: &crate::VmName) -> String {
         match self {

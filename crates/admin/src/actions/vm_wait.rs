@@ -56,7 +56,9 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
             // The cluster settles these by itself.
             Some(Halt::MachineSilent | Halt::Frozen) => {}
             Some(Halt::MachineLost) if vm.spec.restart == cairn_ha::Restart::Always => {}
-            Some(halt) if is_started => bail!("VM {name} does not run: {halt}; {}", halt.next_step(name)),
+            Some(halt) if is_started => {
+                bail!("VM {name} {}: {halt}; {}", halt.effect(), halt.next_step(name))
+            }
             _ => {}
         }
         let phase = phase.in_words();

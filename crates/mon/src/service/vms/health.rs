@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 /// Each check with its summary for several problems.
 const CHECKS: [(HealthCode, Severity, &str); 5] = [
     (HealthCode::VmDown, Severity::Error, "VMs do not run"),
-    (HealthCode::VmHalted, Severity::Error, "VMs are halted"),
+    (HealthCode::VmHalted, Severity::Error, "VMs are halted or wait for their disks"),
     (HealthCode::VmUnprotected, Severity::Warning, "VMs would not survive the loss of their machine"),
     (HealthCode::VmNetwork, Severity::Warning, "VMs or bridges are cut off from the network"),
     (HealthCode::VmEmulated, Severity::Warning, "VMs are emulated, because KVM is missing"),
