@@ -14,7 +14,7 @@ use std::path::{Component, Path, PathBuf};
 /// Most entries of an archive, and most files of a disk.
 pub const FILES_MAX: usize = 1000;
 /// Most bytes for the headers of a tar entry or the directory of a zip archive, which are kept in memory.
-const HEADERS_LEN_MAX: u64 = 16 << 20;
+pub const HEADERS_LEN_MAX: u64 = 16 << 20;
 const NAME_LEN_MAX: usize = 4096;
 
 /// The files of an archive, by their paths in it.
@@ -143,7 +143,7 @@ fn check_count(count: usize) -> anyhow::Result<()> {
 }
 
 /// A reader with a limit that can change while a library owns it.
-struct Limited<'a, R>(R, &'a Cell<u64>);
+pub struct Limited<'a, R>(pub R, pub &'a Cell<u64>);
 
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {

@@ -1,4 +1,4 @@
-//! The body of the fuzz target `disk_file`.
+//! The bodies of the fuzz targets `disk_file` and `template`.
 
 use crate::data::{Data, Meter};
 use crate::spool::Spool;
@@ -29,6 +29,19 @@ pub fn disk_file(bytes: &[u8]) {
         assert!(disk.len().is_some_and(|len| len <= ALLOWED));
     }
     assert!(!crate::text::decode(bytes).is_ok_and(|text| text.contains(['\r', '\0'])));
+}
+
+/// Reads any bytes as the archive of a container. Each line for debugfs must be a known command that it reads whole.
+pub fn template(mut bytes: &[u8]) {
+    const VERBS: [&str; 9] = ["cd", "mkdir", "write", "mknod", "symlink", "rm", "ln", "sif", "ea_set"];
+    let wanted = Arc::new(());
+    let _ = crate::rootfs::translate(&mut bytes, 4 << 20, &mut Spool::new(&wanted), |commands| {
+        for line in commands.split_inclusive(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
+            assert!(VERBS.iter().any(|verb| line.starts_with(format!("{verb} \"").as_bytes())));
+            assert!(line.len() < 8000 && line.iter().filter(|byte| **byte == b'"').count() % 2 == 0);
+        }
+        Ok(())
+    });
 }
 
 #[test]

@@ -46,21 +46,7 @@ impl Import {
         told: Told<'_>,
     ) -> anyhow::Result<Import> {
         let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
-        let data = match origin.clone() {
-            Origin::Path(path) => {
-                // Opening a named pipe waits for its writer.
-                let meter = meter.clone();
-                let opened = spawn_blocking(move || Data::open(&path, size.is_some(), &meter)).await?;
-                opened.with_context(|| format!("cannot read {origin}"))?
-            }
-            Origin::Url(url) => {
-                told("downloading", 0, 0);
-                let download = Download::begin(&url).await.map_err(anyhow::Error::msg);
-                let download = download.with_context(|| format!("cannot download {origin}"))?;
-                let len = download.remaining();
-                Data::Stream(metered(Chunks::of_download(download), "downloading", len, &meter), len)
-            }
-        };
+        let data = open(origin, size.is_some(), &meter, told).await?;
         let unpacker =
             Unpacker { spool: Spool::new(&wanted), meter, image: name.into(), size, raw, must_save: false };
         let found = Import::find(unpacker, data, Place::of(origin), told).await;
@@ -89,20 +75,45 @@ impl Import {
         Ok(found.context("cannot import the file")?.sized(None))
     }
 
+    /// Makes an ext4 disk of `size` bytes from the archive of a root file system.
+    pub async fn of_template(origin: &Origin, size: u64, told: Told<'_>) -> anyhow::Result<Import> {
+        let meter = Meter::new(("reading", 0, 0));
+        let data = open(origin, false, &meter, told).await?;
+        Import::build(data, size, &meter, told)
+            .await
+            .with_context(|| format!("cannot use {origin} as a template"))
+    }
+
+    /// Like [`Import::of_template`], for an archive that was copied into an image as it is.
+    pub async fn of_stored_template(
+        image: &Image<Pool>,
+        size: u64,
+        told: Told<'_>,
+    ) -> anyhow::Result<Import> {
+        let (meter, len) = (Meter::default(), Some(image.size()));
+        let data = Data::Stream(metered(Chunks::of_image(image.clone()), "unpacking", len, &meter), len);
+        Import::build(data, size, &meter, told)
+            .await
+            .with_context(|| format!("cannot use image {} as a template", image.info().name))
+    }
+
+    async fn build(data: Data, size: u64, meter: &Meter, told: Told<'_>) -> anyhow::Result<Import> {
+        let wanted = Arc::new(());
+        let (spool, own) = (Spool::new(&wanted), meter.clone());
+        Import::of_disk(on_thread(move || crate::rootfs::build(data, size, spool, &own), meter, told).await?)
+    }
+
+    pub(crate) fn of_disk(file: std::fs::File) -> anyhow::Result<Import> {
+        let len = file.metadata()?.len();
+        Ok(Import {
+            options: CreateOptions::of_size(len),
+            content: Content::File(SparseFile::new(file, 0, len)),
+        })
+    }
+
     async fn find(unpacker: Unpacker, data: Data, place: Place, told: Told<'_>) -> anyhow::Result<Import> {
         let (size, meter) = (unpacker.size, unpacker.meter.clone());
-        let (sender, mut outcome) = oneshot::channel();
-        // A runtime would wait for a thread of its own that reads from a silent pipe.
-        std::thread::Builder::new()
-            .name("unpack".into())
-            .spawn(move || drop(sender.send(unpacker.unpack(data, place))))?;
-        let found = loop {
-            if let Ok(found) = timeout(PROGRESS_INTERVAL, &mut outcome).await {
-                break found.context("unpacking has failed")??;
-            }
-            let (step, done, all) = *meter.borrow();
-            told(step, done, all);
-        };
+        let found = on_thread(move || unpacker.unpack(data, place), &meter, told).await?;
         let (len, content) = match found {
             Found::Raw(Data::File(file, part)) => {
                 (part.end - part.start, Content::File(SparseFile::new(file, part.start, part.end)))
@@ -148,6 +159,41 @@ impl Import {
             Content::Foreign(disk) => disk.copy_to(image, told).await,
             Content::WithSnaps(reader) => Ok(reader.fill(image, &done).await?),
         }
+    }
+}
+
+async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) -> anyhow::Result<Data> {
+    Ok(match origin.clone() {
+        Origin::Path(path) => {
+            // Opening a named pipe waits for its writer.
+            let meter = meter.clone();
+            let opened = spawn_blocking(move || Data::open(&path, has_size, &meter)).await?;
+            opened.with_context(|| format!("cannot read {origin}"))?
+        }
+        Origin::Url(url) => {
+            told("downloading", 0, 0);
+            let download = Download::begin(&url).await.map_err(anyhow::Error::msg);
+            let download = download.with_context(|| format!("cannot download {origin}"))?;
+            let len = download.remaining();
+            Data::Stream(metered(Chunks::of_download(download), "downloading", len, meter), len)
+        }
+    })
+}
+
+async fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
+    meter: &Meter,
+    told: Told<'_>,
+) -> anyhow::Result<T> {
+    let (sender, mut outcome) = oneshot::channel();
+    // A runtime would wait for a thread of its own that reads from a silent pipe.
+    std::thread::Builder::new().name("unpack".into()).spawn(move || drop(sender.send(work())))?;
+    loop {
+        if let Ok(done) = timeout(PROGRESS_INTERVAL, &mut outcome).await {
+            return done.context("unpacking has failed")?;
+        }
+        let (step, done, all) = *meter.borrow();
+        told(step, done, all);
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod archive;
 mod channel;
+pub mod cpio;
 mod data;
 mod decompress;
 mod file;
@@ -10,11 +11,13 @@ mod format;
 #[doc(hidden)]
 pub mod fuzzing;
 mod import;
+pub mod kernel;
 pub mod new_file;
 mod origin;
 mod output;
 mod qcow2;
 mod qemu_img;
+mod rootfs;
 mod spool;
 pub mod text;
 mod unpack;
