@@ -16,6 +16,7 @@ mod gateway;
 pub mod generate;
 pub mod ha;
 pub mod health;
+mod history;
 pub mod image;
 pub mod metrics;
 pub mod mon;

@@ -21,6 +21,7 @@ pub mod dependants;
 pub mod document;
 mod error;
 pub mod forecast;
+pub mod freeze;
 pub mod job;
 pub mod local;
 pub mod name;

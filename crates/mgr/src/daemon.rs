@@ -378,6 +378,8 @@ async fn overview(monitors: &MonClient) -> Result<Overview, CallError> {
         stop_checks: read!(monitors, Query::NodeStopChecks, NodeStopChecks),
         vms: read!(monitors, Query::Vms, Vms),
         tasks: read!(monitors, Query::Tasks(None), Tasks),
+        // Older monitors have none.
+        history: monitors.history(None).await.unwrap_or_default(),
     })
 }
 

@@ -3,7 +3,8 @@
 //! Every mgr records, so that a standby has all of them when it takes over. It asks the monitors, as the statistics
 //! of the active mgr are there.
 
-use crate::core::figures::{Figures, STEP_S, Sample, samples};
+use crate::core::figures::{Figures, STEP_S, Sample, load_samples, samples};
+use cairn_mon_api::NodeStatus;
 use cairn_mon_client::{CallError, MonClient};
 use cairn_net::{Connection, Delivery};
 use cairn_types::{Digest, PoolId, Timestamp};
@@ -28,30 +29,43 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two writes of the file. So much is lost if the machine loses its power.
 const SAVE_INTERVAL: Duration = Duration::from_secs(600);
+/// The same for the larger file with the loads.
+const LOADS_SAVE_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// A question, and where its answer goes.
 pub(crate) type Question = (FiguresRequest, oneshot::Sender<FiguresReply>);
 
 /// Records until `questions` closes.
 pub(crate) async fn run(monitors: MonClient, file: Option<PathBuf>, mut questions: mpsc::Receiver<Question>) {
-    let mut figures = file.as_deref().map(load).unwrap_or_default();
+    let loads_file = file.as_ref().map(|file| file.with_file_name("loads"));
+    let mut figures = load(file.as_deref(), Figures::default);
+    let mut loads = load(loads_file.as_deref(), Figures::for_loads);
     let (sender, mut news) = mpsc::channel(1);
     let sampler = tokio::spawn(sample(monitors.with_timeout(QUERY_TIMEOUT), sender));
     let mut saving = every(SAVE_INTERVAL);
     saving.tick().await;
+    let mut saving_loads = every(LOADS_SAVE_INTERVAL);
+    saving_loads.tick().await;
     loop {
         tokio::select! {
-            Some(samples) = news.recv() => figures.record(cairn_clock::now().wall, samples),
+            Some([samples, load_samples]) = news.recv() => {
+                figures.record(cairn_clock::now().wall, samples);
+                loads.record(cairn_clock::now().wall, load_samples);
+            }
             question = questions.recv() => match question {
                 // Whoever asked may have gone.
-                Some((request, answer)) => drop(answer.send(reply(&figures, &request, cairn_clock::now().wall))),
+                Some((request, answer)) => {
+                    drop(answer.send(reply(&figures, &loads, &request, cairn_clock::now().wall)));
+                }
                 None => break,
             },
             _ = saving.tick() => save(&figures, file.as_deref()).await,
+            _ = saving_loads.tick() => save(&loads, loads_file.as_deref()).await,
         }
     }
     sampler.abort();
     save(&figures, file.as_deref()).await;
+    save(&loads, loads_file.as_deref()).await;
 }
 
 /// Answers one question.
@@ -78,12 +92,13 @@ fn every(period: Duration) -> Interval {
     ticks
 }
 
-async fn sample(monitors: MonClient, sender: mpsc::Sender<Vec<Sample>>) {
+async fn sample(monitors: MonClient, sender: mpsc::Sender<[Vec<Sample>; 2]>) {
+    let mut nodes = Vec::new();
     let (mut ticks, mut step, mut pools) = (every(STEP), 0, BTreeMap::new());
     loop {
         ticks.tick().await;
         let is_report = step % STEPS_PER_REPORT == 0;
-        match look(&monitors, is_report, &mut pools).await {
+        match look(&monitors, is_report, &mut pools, &mut nodes).await {
             Ok(samples) => {
                 step += 1;
                 if sender.send(samples).await.is_err() {
@@ -99,24 +114,31 @@ async fn look(
     monitors: &MonClient,
     is_report: bool,
     pools: &mut BTreeMap<PoolId, String>,
-) -> Result<Vec<Sample>, CallError> {
+    nodes: &mut Vec<NodeStatus>,
+) -> Result<[Vec<Sample>; 2], CallError> {
     let is_new = |digest: &Digest| cairn_clock::now().wall.since_ms(digest.made) < DIGEST_AGE_MS_MAX;
     let digest = monitors.digest().await?.filter(is_new);
-    let mut nodes = Vec::new();
     if is_report {
-        nodes = monitors.node_reports().await?;
+        *nodes = monitors.node_reports().await?;
         let map = monitors.osd_map().await?;
         *pools = map.pools.iter().map(|(id, pool)| (*id, pool.name.clone())).collect();
     }
-    Ok(samples(digest.as_ref(), pools, &nodes))
+    // Reports count in each step, so that no interval is left without a sample.
+    Ok([samples(digest.as_ref(), pools, nodes), load_samples(nodes)])
 }
 
-fn reply(figures: &Figures, FiguresRequest { of, last }: &FiguresRequest, now: Timestamp) -> FiguresReply {
+fn reply(
+    figures: &Figures,
+    loads: &Figures,
+    FiguresRequest { of, last }: &FiguresRequest,
+    now: Timestamp,
+) -> FiguresReply {
     let parts = figures.parts().into();
     let Some(period) = figures.of(of, last, now) else {
         return FiguresReply { parts, step_s: 0, end: now, series: Vec::new().into() };
     };
-    let series = period.series.into_iter().map(|(what, points)| {
+    let loads = loads.of(of, last, now).into_iter().flat_map(|period| period.series);
+    let series = period.series.into_iter().chain(loads).map(|(what, points)| {
         let points: Vec<_> =
             points.iter().map(|point| FigurePoint { mean: point.mean, max: point.max }).collect();
         FigureSeries { what, points: points.into() }
@@ -125,17 +147,18 @@ fn reply(figures: &Figures, FiguresRequest { of, last }: &FiguresRequest, now: T
 }
 
 /// Reads the figures of the time before a restart.
-fn load(file: &Path) -> Figures {
+fn load(file: Option<&Path>, empty: fn() -> Figures) -> Figures {
+    let Some(file) = file else { return empty() };
     match std::fs::read(file) {
-        Ok(bytes) => Figures::from_bytes(&bytes).unwrap_or_else(|error| {
+        Ok(bytes) => empty().with_bytes(&bytes).unwrap_or_else(|error| {
             tracing::warn!(file = %file.display(), %error, "the figures before the restart are lost");
-            Figures::default()
+            empty()
         }),
         Err(error) => {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(file = %file.display(), %error, "cannot read the figures before the restart");
             }
-            Figures::default()
+            empty()
         }
     }
 }

@@ -153,6 +153,9 @@ pub enum Query {
     /// The size and kind of each VM.
     #[serde(with = "UnitSince::<2>")]
     VmOutlines,
+    /// The availability and the events of one VM or machine, or of all with only the newest events.
+    #[serde(with = "VariantSince::<2>")]
+    History(Option<crate::history::Subject>),
 }
 
 /// The result of a query.
@@ -195,6 +198,8 @@ pub enum Reading {
     CephClients(Vec<EntityName>),
     #[serde(with = "VariantSince::<2>")]
     VmOutlines(Vec<VmOutline>),
+    #[serde(with = "VariantSince::<2>")]
+    History(Vec<crate::history::Record>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

@@ -113,6 +113,9 @@ pub struct Hardware {
     /// The SATA ports that have a CD drive without a CD.
     #[serde(default, with = "Since::<2>")]
     pub empty_drives: BTreeSet<u8>,
+    /// How its operating system is set up.
+    #[serde(default, with = "Since::<2>")]
+    pub guest: crate::guest::Setup,
 }
 
 /// Why a VM must not start.
@@ -217,6 +220,7 @@ impl Hardware {
             has_secure_boot: false,
             tpm: None,
             empty_drives: BTreeSet::new(),
+            guest: crate::guest::Setup::default(),
         }
     }
 
@@ -234,6 +238,7 @@ impl Hardware {
         range("number of network cards", self.nets.len() as u64, 0, NETS_MAX as u64)?;
         self.images().try_for_each(ImageId::check)?;
         self.check_slots()?;
+        self.guest.init.iter().try_for_each(crate::guest::Init::check)?;
         if let Some(Hold::Rollback(snap)) = &self.hold {
             range("length of a snapshot's name", snap.len() as u64, 1, IMAGE_NAME_LEN_MAX as u64)?;
         }
@@ -324,7 +329,12 @@ impl Hardware {
     pub fn images(&self) -> impl Iterator<Item = &ImageId> {
         let kernel = self.kernel.iter().flat_map(|kernel| [Some(&kernel.image), kernel.initrd.as_ref()]);
         let disks = self.disks.iter().flat_map(|disk| [Some(&disk.image), disk.moves_to.as_ref()]);
-        disks.flatten().chain(self.variables()).chain(kernel.flatten()).chain(&self.tpm)
+        disks
+            .flatten()
+            .chain(self.variables())
+            .chain(kernel.flatten())
+            .chain(&self.tpm)
+            .chain(self.guest.init.iter().flat_map(|init| &init.user_data))
     }
 
     /// Like [`Hardware::images`], to change them.
@@ -336,7 +346,12 @@ impl Hardware {
         let kernel =
             self.kernel.iter_mut().flat_map(|kernel| [Some(&mut kernel.image), kernel.initrd.as_mut()]);
         let disks = self.disks.iter_mut().flat_map(|disk| [Some(&mut disk.image), disk.moves_to.as_mut()]);
-        disks.flatten().chain(variables).chain(kernel.flatten()).chain(&mut self.tpm)
+        disks
+            .flatten()
+            .chain(variables)
+            .chain(kernel.flatten())
+            .chain(&mut self.tpm)
+            .chain(self.guest.init.iter_mut().flat_map(|init| &mut init.user_data))
     }
 
     /// The pools of its images. It cannot start while one of them does not serve.
@@ -380,7 +395,7 @@ impl VmPatch {
         merge!(0: Hardware {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
             has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
-            os, has_secure_boot, tpm, empty_drives
+            os, has_secure_boot, tpm, empty_drives, guest
         } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });

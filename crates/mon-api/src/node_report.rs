@@ -48,6 +48,9 @@ pub struct NodeReport {
     /// Network cards and bridges, in the order of their names.
     #[serde(default, with = "Since::<2>")]
     pub interfaces: Vec<Interface>,
+    /// The load of the machine and of its guests.
+    #[serde(default, with = "Since::<2>")]
+    pub load: Option<crate::load::Load>,
 }
 
 /// A disk of a machine.
@@ -101,6 +104,7 @@ impl NodeReport {
         };
         let devices = || self.disks.iter().flat_map(|disk| &disk.osds).map(|(_, device)| device);
         fits(&self.kernel)
+            && self.load.as_ref().is_none_or(crate::load::Load::is_valid)
             && devices().count() <= DISK_OSDS_MAX
             && devices().all(fits)
             && self.unreachable.len() <= UNREACHABLE_MAX

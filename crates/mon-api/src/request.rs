@@ -209,6 +209,9 @@ pub enum LeaderCommand {
     /// Gives an OSD without a device class that of its disk.
     #[serde(with = "VariantSince::<2>")]
     OsdClass((OsdId, String)),
+    /// Records when VMs and machines were up and down.
+    #[serde(with = "VariantSince::<2>")]
+    History(crate::history::Update),
 }
 
 /// The result of an accepted request.

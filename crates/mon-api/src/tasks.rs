@@ -99,6 +99,12 @@ pub enum VmAction {
     Pause,
     /// Let the processors go on.
     Resume,
+    /// Have the guest agent freeze the file systems. The number identifies this freeze.
+    #[serde(with = "VariantSince::<2>")]
+    Freeze(u64),
+    /// End that freeze. Fails if it has ended before.
+    #[serde(with = "VariantSince::<2>")]
+    Thaw(u64),
 }
 
 /// The disk of a new OSD.
@@ -242,6 +248,8 @@ impl fmt::Display for Work {
                 let verb = match action {
                     VmAction::Reset => "reset",
                     VmAction::Pause => "pause",
+                    VmAction::Freeze(_) => "freeze the file systems of",
+                    VmAction::Thaw(_) => "thaw the file systems of",
                     VmAction::Resume => "resume",
                 };
                 write!(f, "{verb} VM {vm}")

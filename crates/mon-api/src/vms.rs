@@ -20,6 +20,9 @@ pub struct VmMap {
     /// The guests that do not have that hardware yet.
     #[serde(default, with = "Since::<2>")]
     pub running: SharedMap<VmName, Running>,
+    /// When they and the machines were up and down.
+    #[serde(default, with = "Since::<2>")]
+    pub history: crate::history::History,
 }
 
 /// What a guest has while changes are pending. Its next start forgets this.

@@ -4,6 +4,7 @@ use crate::{CallError, MonClient};
 use cairn_ha::{NoPlace, VmName};
 use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::history::{Record, Subject};
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
@@ -161,6 +162,11 @@ impl MonClient {
     /// Reads them with the hashes of passwords and tokens. `None` if the version `known` is still the newest.
     pub async fn users_to_check(&self, known: u64) -> Result<Option<UserMap>, CallError> {
         read!(self, Query::UsersToCheck(known), Reading::Users)
+    }
+
+    /// Reads the availability and the events of one VM or machine, or of all with only the newest events.
+    pub async fn history(&self, only: Option<Subject>) -> Result<Vec<Record>, CallError> {
+        read!(self, Query::History(only), Reading::History)
     }
 
     /// Reads the newest changes that were made by the API.

@@ -22,6 +22,7 @@
 mod agent;
 pub mod authority;
 pub mod core;
+pub mod counters;
 mod directory;
 pub mod disks;
 mod error;

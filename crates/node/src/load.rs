@@ -16,6 +16,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         memory_bytes: memory_bytes(&memory, "MemTotal:"),
         memory_available_bytes: memory_bytes(&memory, "MemAvailable:"),
         disks: Vec::new(),
+        load: None,
         unreachable: Vec::new(),
         interfaces: Vec::new(),
         // As proc_pid_exe(5) describes it.

@@ -11,6 +11,7 @@
 //! | its disks | `disks` |
 //! | a running guest's way to another machine | [`migration`] |
 //! | QEMU's command line, control socket and network | [`qemu`] |
+//! | the guest agent, the guest's load, the start of a container | [`guest`] |
 //! | the serial console | [`console`] |
 //! | the files of one run of a VM | [`run_dir`] |
 //! | the disk for cloud-init | [`cloud_init`] |
@@ -22,6 +23,7 @@ mod disks;
 mod error;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod guest;
 pub mod host;
 mod lines;
 pub mod migration;

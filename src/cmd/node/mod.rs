@@ -36,6 +36,7 @@ use anyhow::{Context as _, bail};
 use cairn_admin::Call;
 use cairn_admin::actions::node;
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
+use cairn_mon_api::history::Subject;
 use cairn_node::systemd;
 use cairn_types::{Fsid, HostName, IpAddrs};
 use serde_json::json;
@@ -52,6 +53,11 @@ pub enum Command {
     Rejoin(rejoin::Args),
     /// List the machines of the cluster
     Ls,
+    /// Show the availability and the outages of a machine
+    History {
+        /// Name of the machine
+        name: HostName,
+    },
     /// Show all that is known of a machine
     Show {
         /// Name of the machine
@@ -77,6 +83,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Invite(args) => invite::run(context, &args)?,
         Command::Join(args) => join::run(context, &args)?,
         Command::Rejoin(args) => rejoin::run(context, &args)?,
+        Command::History { name } => super::history::run(context, Subject::Node(name))?,
         Command::Ls => ls::ls(context)?,
         Command::Show { name } => ls::show(context, &name)?,
         Command::Disks(args) => disks::run(context, &args)?,

@@ -3,11 +3,13 @@
 mod console;
 mod run;
 pub mod show;
+mod top;
 
 use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
 use cairn_admin::actions::{vm, vm_create, vm_settings};
+use cairn_mon_api::history::Subject;
 
 /// Subcommands of `cairn vm`.
 #[derive(clap::Subcommand)]
@@ -15,6 +17,13 @@ pub enum Command {
     Create(Call<vm_create::Create>),
     /// List the VMs
     Ls,
+    /// List the load of the running VMs, the busiest first
+    Top,
+    /// Show the availability and the outages of a VM
+    History {
+        /// Name of the VM
+        name: cairn_ha::VmName,
+    },
     /// Show all that is known of a VM
     Show(show::One),
     /// Show what happened when a VM was last started or interrupted
@@ -37,6 +46,8 @@ pub enum Command {
 pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create(call) => act(context, &call),
+        Command::History { name } => super::history::run(context, Subject::Vm(name)),
+        Command::Top => top::run(context),
         Command::Ls => show::ls(context),
         Command::Show(args) => show::show(context, &args),
         Command::Why(args) => show::why(context, &args),

@@ -5,6 +5,8 @@ pub mod balancer;
 pub mod ceph;
 pub mod crush;
 pub mod disks;
+pub mod guests;
+pub mod history;
 pub mod images;
 pub mod interfaces;
 pub mod machines;

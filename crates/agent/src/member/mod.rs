@@ -7,6 +7,7 @@ mod addresses;
 mod backup;
 mod blink;
 mod bridges;
+mod guests;
 mod report;
 mod vms;
 mod work;

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 #[derive(Debug, Default)]
 pub struct Reporter {
     disks: Disks,
+    meter: super::guests::Meter,
     /// Why the disks or interfaces could not be listed the last time. It is logged once.
     failure: Option<String>,
 }
@@ -30,6 +31,7 @@ impl Reporter {
             disks: listed.unwrap_or_default(),
             interfaces: interfaces.unwrap_or_default(),
             unreachable: unreachable(others),
+            load: Some(self.meter.load(layout)),
             ..cairn_node::load::report(cairn_clock::now().wall)
         }
     }

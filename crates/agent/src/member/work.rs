@@ -1,6 +1,7 @@
 //! The tasks and duties of this machine.
 
 use super::blink::blink;
+use super::guests;
 use super::vms::Act;
 use anyhow::Context;
 use cairn_admin::job;
@@ -15,6 +16,7 @@ use cairn_node::core::member::Duty;
 use cairn_node::plan::{ReplaceOsd, RestartNode};
 use cairn_types::EntityKind;
 use cairn_vm::control::Action;
+use cairn_vm::guest::remote::Request::{Freeze, Thaw};
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// This machine, and its session with the monitors.
@@ -70,6 +72,8 @@ impl Machine {
                 let action = match action {
                     VmAction::Reset => Action::Reset,
                     VmAction::Pause => Action::Pause,
+                    VmAction::Freeze(id) => return guests::ask(&session.mon, layout, &vm, Freeze(id)).await,
+                    VmAction::Thaw(id) => return guests::ask(&session.mon, layout, &vm, Thaw(id)).await,
                     VmAction::Resume => Action::Resume,
                 };
                 let (done, acted) = oneshot::channel();

@@ -7,6 +7,7 @@ mod ceph;
 mod crush;
 mod downloads;
 mod figures;
+mod guests;
 mod images;
 mod me;
 mod new_vm;
@@ -53,6 +54,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = ceph::add(routes);
     let routes = me::add(routes);
     let routes = figures::add(routes);
+    let routes = guests::add(routes);
     let routes = nodes::add(routes);
     let routes = blink::add(routes);
     let routes = crush::add(routes);

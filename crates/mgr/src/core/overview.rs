@@ -22,6 +22,8 @@ pub struct Overview {
     pub vms: cairn_ha::State,
     /// Work of machines.
     pub tasks: Vec<(TaskId, Task)>,
+    /// The availability of VMs and machines.
+    pub history: Vec<cairn_mon_api::history::Record>,
 }
 
 /// The end of a VM's interruption that nobody had asked for: it was started again by itself.

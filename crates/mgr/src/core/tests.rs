@@ -3,6 +3,8 @@
 use super::*;
 use cairn_core::kit::Rng;
 use cairn_ha::{Batch, Command, Incarnation, Spec, Step};
+use cairn_mon_api::history::{Availability, Record, Subject};
+use cairn_mon_api::load::{Counters, GuestReport, Load};
 use cairn_mon_api::{
     MgrStatus, MonStatus, NodeId, NodeInfo, NodeMap, NodeReport, NodeStatus, OsdStatus, PgStatus, PoolStatus,
     Status, StopCheck, Usage,
@@ -135,6 +137,18 @@ pub(crate) fn overview(health: Health) -> Overview {
         labels: BTreeMap::new(),
         maintenance_since: None,
     };
+    let per_second = Counters { busy_us: 250_000, write_bytes: 4096, ..Counters::default() };
+    let guest = GuestReport {
+        vm: "web0".parse().unwrap(),
+        uuid: 1,
+        incarnation: cairn_ha::Incarnation(2),
+        per_second,
+        memory_bytes: 1 << 30,
+        memory_used_bytes: 1 << 20,
+        agent: None,
+    };
+    let availability = Availability { up_ms: 99, down_ms: 1, outages: 1 };
+    let record = |subject| Record { subject, availability: vec![availability], events: Vec::new() };
     let status = |id, name, silent_ms| NodeStatus {
         id: NodeId(id),
         name: host(name),
@@ -143,6 +157,7 @@ pub(crate) fn overview(health: Health) -> Overview {
         report: Some(NodeReport {
             processors: 8,
             load_percent: 150,
+            load: Some(Load { per_second, guests: vec![guest.clone()] }),
             memory_bytes: 64 << 30,
             memory_available_bytes: 16 << 30,
             disks: vec![cairn_mon_api::Disk {
@@ -201,6 +216,7 @@ pub(crate) fn overview(health: Health) -> Overview {
         reports: vec![status(1, "n1", 60_000), status(2, "n2", 2_000)],
         stop_checks: [("n2".to_owned(), StopCheck { is_down: false, risks: Vec::new() })].into(),
         vms: failed_over(1),
+        history: vec![record(Subject::Vm(guest.vm.clone())), record(Subject::Node(host("n1")))],
         tasks: Vec::new(),
     }
 }

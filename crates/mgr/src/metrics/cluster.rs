@@ -4,11 +4,11 @@ use super::list::*;
 use super::page::Page;
 use crate::core::{Failover, Overview};
 use cairn_ha::Phase;
-use cairn_mon_api::{Content, NodeMap, NodeStatus, Outcome, SILENT_MAX, TaskState};
+use cairn_mon_api::{Content, NodeMap, NodeStatus, Outcome, TaskState};
 use cairn_types::{HealthStatus, Timestamp};
 
 pub(super) fn add(page: &mut Page, overview: &Overview) {
-    let Overview { status, mons, nodes, reports, stop_checks, vms, tasks } = overview;
+    let Overview { status, mons, nodes, reports, stop_checks, vms, tasks, history } = overview;
     page.add(&HEALTH_STATUS, [], status.health.status as u64);
     for (code, check) in &status.health.checks {
         let severity = HealthStatus::from(check.severity).to_string();
@@ -27,6 +27,7 @@ pub(super) fn add(page: &mut Page, overview: &Overview) {
         add_node(page, nodes, report);
     }
     add_vms(page, vms);
+    super::load::add(page, reports, history);
     let states = ["waiting", "running", "done", "failed", "stopped", "expired"];
     for state in states {
         let count = tasks.iter().filter(|(_, task)| word(&task.state) == state).count();
@@ -37,7 +38,7 @@ pub(super) fn add(page: &mut Page, overview: &Overview) {
 fn add_node(page: &mut Page, nodes: &NodeMap, status: &NodeStatus) {
     let Some(info) = nodes.nodes.get(&status.name) else { return };
     let node = status.name.as_str();
-    let is_silent = u128::from(status.silent_ms) > SILENT_MAX.as_millis();
+    let is_silent = status.is_silent();
     page.add(&NODE_MAINTENANCE, [node], info.maintenance_since.is_some());
     // Without a report and before the time is over, the monitors' leader is new: nobody knows.
     if is_silent || status.report.is_some() {

@@ -126,6 +126,9 @@ pub fn panels() -> Vec<Panel> {
             vec![(format!("1 - {NODE_MEMORY_AVAILABLE_BYTES} / {NODE_MEMORY_BYTES}"), "{{node}}")],
         ),
         lines("Clocks", "s", vec![(NODE_CLOCK_AHEAD.to_string(), "{{node}}")]),
+        lines("VMs: CPU", "percentunit", vec![(format!("topk(10, {VM_CPU})"), "{{vm}}")]),
+        lines("VMs: disks", "Bps", vec![(format!("topk(10, {VM_DISK_RATE})"), "{{vm}} {{direction}}")]),
+        lines("VMs: network", "Bps", vec![(format!("topk(10, {VM_NETWORK_RATE})"), "{{vm}} {{direction}}")]),
         lines("VMs by state", "none", vec![(format!("count by (state) ({VM_STATUS})"), "{{state}}")]),
         lines(
             "Failovers: time until the VM ran again",

@@ -116,6 +116,10 @@ metrics! {
     NODE_MEMORY_AVAILABLE_BYTES = Gauge "node_memory_available_bytes" ["node"] "Memory that programs can still get";
     NODE_CLOCK_AHEAD = Gauge "node_clock_ahead_seconds" ["node"] "By how much a machine's clock is ahead of the leading monitor's";
     NODE_DISK_BYTES = Gauge "node_disk_bytes" ["node" "device" "state"] "Size of a disk that is empty, has data, or is in use";
+    NODE_CPU = Gauge "node_cpu_usage_ratio" ["node"] "Use of all processors of a machine, 0 to 1";
+    NODE_DISK_RATE = Gauge "node_disk_bytes_per_second" ["node" "direction"] "Throughput of a machine's disks: read or write";
+    NODE_NETWORK_RATE = Gauge "node_network_bytes_per_second" ["node" "direction"] "Throughput of a machine's network cards: in or out";
+    NODE_AVAILABILITY = Gauge "node_availability_ratio" ["node" "last"] "Share of the last day, week, month or year that a machine was up, without planned stops";
 
     VM_STATUS = Gauge "vm_status" ["vm" "node" "state"] "1 for each VM, with its machine and state";
     VM_WANTED = Gauge "vm_wanted" ["vm"] "1 for a VM that is to run";
@@ -123,6 +127,13 @@ metrics! {
     VM_STATE_TIME = Gauge "vm_state_time_seconds" ["vm"] "Time since which a VM is in its state, as seconds since 1970";
     VM_FAILOVER_TIME = Gauge "vm_failover_time_seconds" ["vm" "node"] "Time at which a VM ran again after its last failure, as seconds since 1970";
     VM_FAILOVER_DURATION = Gauge "vm_failover_duration_seconds" ["vm" "node"] "Time from the last failure of a VM until it ran again";
+    VM_CPU = Gauge "vm_cpu_usage_ratio" ["vm"] "Use of all processors of a VM, 0 to 1";
+    VM_DISK_RATE = Gauge "vm_disk_bytes_per_second" ["vm" "direction"] "Throughput of a VM's disks: read or write";
+    VM_NETWORK_RATE = Gauge "vm_network_bytes_per_second" ["vm" "direction"] "Throughput of a VM's network cards: in or out";
+    VM_AVAILABILITY = Gauge "vm_availability_ratio" ["vm" "last"] "Share of the last day, week, month or year that a VM was up, without planned stops";
+    VM_MEMORY_BYTES = Gauge "vm_memory_bytes" ["vm"] "Memory of a running VM";
+    VM_MEMORY_USED_BYTES = Gauge "vm_memory_used_bytes" ["vm"] "Memory that a VM uses";
+    VM_AGENT_UP = Gauge "vm_agent_up" ["vm"] "1 for a running VM whose guest agent answers";
 
     TASKS = Gauge "tasks" ["state"] "Tasks of machines that the cluster keeps";
     CERTIFICATE_EXPIRY_TIME = Gauge "certificate_expiry_time_seconds" ["name"] "Time at which the certificate of a client or daemon expires, as seconds since 1970";

@@ -3,7 +3,7 @@
 //! | part | module |
 //! |---|---|
 //! | names, labels and help texts | `list` |
-//! | the values, by what they are about | `storage`, `cluster` |
+//! | the values, by what they are about | `storage`, `cluster`, `load` |
 //! | the text format | `page` |
 //! | alert rules, a dashboard for Grafana | [`alerts`], [`grafana`] |
 
@@ -11,6 +11,7 @@ pub mod alerts;
 mod cluster;
 pub mod grafana;
 mod list;
+mod load;
 mod page;
 mod storage;
 

@@ -82,6 +82,9 @@ fn names_and_labels_are_those_that_operators_know() {
         "cairn_vm_failover_time_seconds{vm=\"web0\",node=\"n2\"} 14.5",
         "cairn_vm_failover_duration_seconds{vm=\"web0\",node=\"n2\"} 4.5",
         "cairn_certificate_expiry_time_seconds{name=\"client.hv1\"} 1800000000.0",
+        "cairn_node_cpu_usage_ratio{node=\"n2\"} 0.25",
+        "cairn_vm_disk_bytes_per_second{vm=\"web0\",direction=\"write\"} 4096.0",
+        "cairn_vm_availability_ratio{vm=\"web0\",last=\"day\"} 0.99",
         "# EOF",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\nis not in\n{text}");

@@ -71,6 +71,7 @@ impl Hardware {
         changes.iter().for_each(|change| after.apply(change));
         let others = [
             (now.firmware != next.firmware, "other firmware"),
+            (now.guest.init != next.guest.init, "other SSH keys or addresses"),
             (now.kernel != next.kernel, "another kernel or command line"),
             (now.tpm.is_some() && next.tpm.is_some() && now.tpm != next.tpm, "another TPM"),
             (after.empty_drives != next.empty_drives, "other CD drives"),
@@ -98,6 +99,7 @@ impl Hardware {
             os,
             has_secure_boot,
             tpm,
+            guest,
             uuid: _,
             firmware: _,
             disks: _,
@@ -119,6 +121,7 @@ impl Hardware {
             ("vhost-net", switch(has_vhost_net)),
             ("guest agent", switch(has_guest_agent)),
             ("watchdog", switch(has_watchdog)),
+            ("restart after a panic", switch(&guest.restarts_on_panic)),
             ("hotplug", switch(has_hotplug)),
             ("operating system", os.name().into()),
             ("Secure Boot", switch(has_secure_boot)),
@@ -128,7 +131,9 @@ impl Hardware {
 
     /// Whether a guest that runs with this hardware can get a change now.
     pub fn allows_live(&self, change: &Change) -> bool {
-        let is_pluggable = |disk: &Disk| self.has_hotplug && disk.bus() == Bus::Virtio;
+        // A read-only disk has the modules of the running kernel, or data for cloud-init.
+        let is_pluggable =
+            |disk: &Disk| self.has_hotplug && disk.kind == DiskKind::Disk && disk.bus() == Bus::Virtio;
         let is_possible = match change {
             Change::AddDisk(_, cd) if cd.kind == DiskKind::Cdrom => {
                 cd.sata_port.is_some_and(|port| self.empty_drives.contains(&port))

@@ -12,6 +12,7 @@ use crate::service::nodes::Unreachable;
 use crate::service::sessions::Sessions;
 use crate::service::timing::REPORT_LIFETIME_MS;
 use crate::service::versions::may_raise;
+use crate::service::vms::history;
 use crate::service::watch::{Due, Watch, ms};
 use crate::service::{ApplyError, ClusterState, Draft, Refusal};
 use cairn_ha::Renewal;
@@ -46,6 +47,9 @@ const LEARNER_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Delay before the leader proposes again after the log rejected a proposal.
 const RETRY: Duration = Duration::from_millis(100);
+
+/// Least time between two updates of the availability history.
+const HISTORY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A change that is queued or in progress. Changes of the leader itself have no origin.
 #[derive(Clone, Debug)]
@@ -98,6 +102,8 @@ pub(super) struct Lead {
     retry_at: Option<Steady>,
     /// The monitor at which each machine last renewed its lease. It passes the answer on.
     renewed_at: BTreeMap<HostName, MonId>,
+    /// The history is not compared with the present before this time.
+    history_at: Steady,
 }
 
 impl Lead {
@@ -120,6 +126,7 @@ impl Lead {
             learner: None,
             retry_at: None,
             renewed_at: BTreeMap::new(),
+            history_at: now.steady,
         }
     }
 
@@ -157,6 +164,22 @@ impl Lead {
         self.watch.observe(state, now.steady);
         self.sessions.observe(state, now.steady);
         self.needs_tick = true;
+    }
+
+    /// The history begins with the first report of a load. It needs no timer: reports and beacons keep arriving.
+    fn record_history(&mut self, state: &ClusterState, now: Now) {
+        if now.steady < self.history_at || state.level() == Level::FIRST {
+            return;
+        }
+        self.history_at = now.steady + HISTORY_INTERVAL;
+        let (map, nodes) = (&state.services.vms, &self.watch.nodes);
+        if map.history.version == 0 && !nodes.has_loads() {
+            return;
+        }
+        let vms = self.watch.vms.observed(map, now.steady).unwrap_or_else(|| map.ha.clone());
+        if let Some(update) = history::update(state, &vms, |node| nodes.silence(node, now.steady), now.wall) {
+            self.want(Request::Leader(LeaderCommand::History(update)));
+        }
     }
 
     pub fn backlog(&self) -> usize {
@@ -472,7 +495,8 @@ impl Monitor {
             }
             self.send_leases(out);
         }
-        let Some(lead) = &mut self.lead else { return };
+        let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
+        lead.record_history(state, now);
         let reads = std::mem::take(&mut lead.reads);
         for (origin, _) in &reads {
             lead.known.remove(origin);

@@ -2,8 +2,8 @@
 
 use super::{Effect, Monitor, Origin, encode_state};
 use crate::service::health::{self, Quorum, View};
-use crate::service::nodes::clocks;
-use crate::service::vms::images;
+use crate::service::nodes::{clocks, drop_former_guests};
+use crate::service::vms::{history, images};
 use crate::service::{ClusterState, Refusal};
 use crate::service::{status, stop, versions};
 use cairn_mon_api::{Answer, Query, Reading};
@@ -96,8 +96,11 @@ impl Monitor {
             Query::OsdStopCheck(osds) => Reading::OsdStopCheck(stop::check_osds(view, osds)?),
             Query::NodeStatus(after) => {
                 let lead = self.lead.as_ref();
-                Reading::NodeStatus(lead.map(|lead| lead.node_status(*after, self.now)).unwrap_or_default())
+                let mut nodes = lead.map(|lead| lead.node_status(*after, self.now)).unwrap_or_default();
+                nodes.iter_mut().for_each(|node| drop_former_guests(state, node));
+                Reading::NodeStatus(nodes)
             }
+            Query::History(only) => Reading::History(history::read(state, only.as_ref(), now)?),
             Query::VmWhatIf(node) => {
                 let ha = &state.services.vms.ha;
                 let machines = match machines {

@@ -88,6 +88,7 @@ impl ClusterState {
         services.tasks = TaskMap { last_id: services.tasks.last_id, ..TaskMap::default() };
         services.vms.ha = services.vms.ha.without_placements();
         services.vms.running = Default::default();
+        services.vms.history = Default::default();
         services.notices = services.notices.without_notices(0);
         services.schedules = services.schedules.without_results();
         // Another key ends all sessions, because the copy may be older than a password.

@@ -1,6 +1,6 @@
 //! The file that keeps figures while the mgr is restarted (`docs/format/figures.md`).
 
-use super::{Figures, Point, RESOLUTIONS, Ring, SERIES_MAX};
+use super::{Figures, Point, Ring};
 
 /// How the file begins. The last byte is the version.
 const MAGIC: [u8; 8] = *b"cairnfg\x01";
@@ -45,22 +45,26 @@ impl Figures {
     /// # Errors
     /// If [`Figures::to_bytes`] of this version has not written it.
     pub fn from_bytes(bytes: &[u8]) -> Result<Figures, FileError> {
+        Figures::default().with_bytes(bytes)
+    }
+
+    /// Like [`Figures::from_bytes`], with the limits of these figures.
+    pub fn with_bytes(self, bytes: &[u8]) -> Result<Figures, FileError> {
         let rest = bytes.strip_prefix(&MAGIC).ok_or(FileError::Unknown)?;
         let (content, sum) = bytes.split_last_chunk::<4>().ok_or(FileError::Damaged)?;
         if rest.len() < 4 || crc32fast::hash(content) != u32::from_le_bytes(*sum) {
             return Err(FileError::Damaged);
         }
-        read(&mut &rest[..rest.len() - 4]).ok_or(FileError::Damaged)
+        read(self, &mut &rest[..rest.len() - 4]).ok_or(FileError::Damaged)
     }
 }
 
 /// Reads all series. `None` if a length does not fit.
-fn read(input: &mut &[u8]) -> Option<Figures> {
-    let mut figures = Figures::default();
+fn read(mut figures: Figures, input: &mut &[u8]) -> Option<Figures> {
     let count = number(input)?;
-    for _ in 0..(count <= SERIES_MAX).then_some(count)? {
+    for _ in 0..(count <= figures.series_max).then_some(count)? {
         let name = (text(input)?, text(input)?);
-        let mut rings = RESOLUTIONS.map(Ring::new);
+        let mut rings = figures.resolutions.map(Ring::new);
         for ring in &mut rings {
             ring.last = u64::from_le_bytes(take(input)?);
             ring.samples = u32::from_le_bytes(take(input)?);

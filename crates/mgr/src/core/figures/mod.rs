@@ -12,7 +12,7 @@ mod samples;
 
 pub use file::FileError;
 pub use ring::{Point, Resolution, Ring};
-pub use samples::{Sample, samples};
+pub use samples::{Sample, load_samples, samples};
 
 use cairn_types::Timestamp;
 use std::collections::BTreeMap;
@@ -31,6 +31,17 @@ pub const RESOLUTIONS: [Resolution; 4] = [
 /// Maximum number of series: 39 MB. Three machines with four OSDs each and five pools have about 50.
 pub const SERIES_MAX: usize = 800;
 
+/// The resolutions for the load of VMs and machines: only the points that are shown. A series takes 11 KB.
+const LOAD_RESOLUTIONS: [Resolution; 4] = [
+    Resolution { name: "hour", step_s: 10, points: 360 },
+    Resolution { name: "day", step_s: 240, points: 360 },
+    Resolution { name: "month", step_s: 7200, points: 360 },
+    Resolution { name: "year", step_s: 108_000, points: 292 },
+];
+
+/// Maximum number of such series: 66 MB, for 1,000 VMs and machines.
+const LOAD_SERIES_MAX: usize = 6000;
+
 /// A series that has no news for this time makes room for a new one, in seconds.
 const SILENT_S: u64 = 3600;
 
@@ -41,8 +52,9 @@ const POINTS_MAX: usize = 360;
 pub type Name = (String, String);
 
 /// All series.
-#[derive(Default)]
 pub struct Figures {
+    resolutions: [Resolution; 4],
+    series_max: usize,
     series: BTreeMap<Name, [Ring; RESOLUTIONS.len()]>,
 }
 
@@ -57,27 +69,42 @@ pub struct Period {
     pub series: BTreeMap<String, Vec<Point>>,
 }
 
+impl Default for Figures {
+    fn default() -> Self {
+        Figures { resolutions: RESOLUTIONS, series_max: SERIES_MAX, series: BTreeMap::new() }
+    }
+}
+
 impl Figures {
+    /// For the load of VMs and machines: more series, with fewer points.
+    pub fn for_loads() -> Self {
+        Figures { resolutions: LOAD_RESOLUTIONS, series_max: LOAD_SERIES_MAX, series: BTreeMap::new() }
+    }
+
     /// Adds samples of this moment.
     pub fn record(&mut self, now: Timestamp, samples: Vec<Sample>) {
         let time_s = now.0 / 1000;
+        // The search for room reads all series, so it fails only once.
+        let mut is_full = false;
         for Sample { of, what, value } in samples {
             let name = (of, what.to_owned());
-            if !self.series.contains_key(&name) && !self.has_room(time_s) {
+            if !self.series.contains_key(&name) && (is_full || !self.has_room(time_s)) {
+                is_full = true;
                 continue;
             }
-            let rings = self.series.entry(name).or_insert_with(|| RESOLUTIONS.map(Ring::new));
+            let rings = self.series.entry(name).or_insert_with(|| self.resolutions.map(Ring::new));
             rings.iter_mut().for_each(|ring| ring.add(time_s, value));
         }
     }
 
     /// Whether there is room for one more series. Drops the one that was silent for the longest time, if that is long.
     fn has_room(&mut self, time_s: u64) -> bool {
-        if self.series.len() < SERIES_MAX {
+        if self.series.len() < self.series_max {
             return true;
         }
         let oldest = self.series.iter().min_by_key(|(_, rings)| rings[0].last);
-        let silent = oldest.filter(|(_, rings)| rings[0].last * STEP_S + SILENT_S < time_s);
+        let silent =
+            oldest.filter(|(_, rings)| rings[0].last * self.resolutions[0].step_s + SILENT_S < time_s);
         silent.map(|(name, _)| name.clone()).is_some_and(|name| self.series.remove(&name).is_some())
     }
 
@@ -91,7 +118,7 @@ impl Figures {
     /// All figures of a part of the cluster until now. `None` for a resolution that does not exist.
     pub fn of(&self, part: &str, resolution: &str, now: Timestamp) -> Option<Period> {
         let at = RESOLUTIONS.iter().position(|known| known.name == resolution)?;
-        let Resolution { step_s, points, .. } = RESOLUTIONS[at];
+        let Resolution { step_s, points, .. } = self.resolutions[at];
         let step_s = step_s * (points as u64).div_ceil(POINTS_MAX as u64);
         let time_s = now.0 / 1000;
         let own = self.series.range((part.to_owned(), String::new())..).take_while(|((of, _), _)| of == part);
@@ -128,6 +155,19 @@ mod tests {
         assert_eq!(figures.of("n1", "decade", now), None);
         assert!(figures.of("n", "day", now).unwrap().series.is_empty());
         assert_eq!(figures.parts(), ["n1"]);
+    }
+
+    #[test]
+    fn loads_survive_a_restart_and_have_the_intervals_of_the_others() {
+        let (now, mut all, mut loads) =
+            (Timestamp(1_800_000_000_000), Figures::default(), Figures::for_loads());
+        all.record(now, vec![sample("0", 4.0)]);
+        loads.record(now, (0..2 * LOAD_SERIES_MAX).map(|n| sample(&n.to_string(), 4.0)).collect());
+        let loads = Figures::for_loads().with_bytes(&loads.to_bytes()).unwrap();
+        assert_eq!(loads.series.len(), LOAD_SERIES_MAX);
+        for Resolution { name, .. } in RESOLUTIONS {
+            assert_eq!(format!("{:?}", loads.of("0", name, now)), format!("{:?}", all.of("0", name, now)));
+        }
     }
 
     #[test]

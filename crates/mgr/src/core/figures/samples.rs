@@ -1,6 +1,7 @@
 //! Which figures are recorded.
 
 use cairn_mon_api::NodeStatus;
+use cairn_mon_api::load::{Counters, series_of};
 use cairn_types::{Digest, PoolId};
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ pub fn samples(
     let mut samples = Vec::new();
     let mut add =
         |of: &str, what, value: f64| samples.push(Sample { of: of.to_owned(), what, value: value as f32 });
-    for node in nodes {
+    for node in nodes.iter().filter(|node| !node.is_silent()) {
         let Some(report) = &node.report else { continue };
         add(node.name.as_str(), "load", f64::from(report.load_percent) / 100.0);
         let used = report.memory_bytes.saturating_sub(report.memory_available_bytes);
@@ -53,6 +54,30 @@ pub fn samples(
     for (pool, stat) in &digest.pools {
         if let Some(name) = pools.get(pool) {
             add(&format!("pool {name}"), "stored_bytes", stat.stored_bytes as f64);
+        }
+    }
+    samples
+}
+
+/// The load of all machines and VMs at this moment.
+pub fn load_samples(nodes: &[NodeStatus]) -> Vec<Sample> {
+    let rates = |of: &str, rates: &Counters| {
+        let values = [
+            ("cpu_percent", rates.cpu_percent() as f32),
+            ("read_bytes_per_s", rates.read_bytes as f32),
+            ("write_bytes_per_s", rates.write_bytes as f32),
+            ("net_in_bytes_per_s", rates.net_in_bytes as f32),
+            ("net_out_bytes_per_s", rates.net_out_bytes as f32),
+        ];
+        values.map(|(what, value)| Sample { of: of.to_owned(), what, value })
+    };
+    let mut samples = Vec::new();
+    for (node, load) in nodes.iter().filter_map(|node| Some((node.name.as_str(), node.load()?))) {
+        samples.extend(rates(node, &load.per_second));
+        for guest in &load.guests {
+            let of = series_of(guest.uuid);
+            samples.extend(rates(&of, &guest.per_second));
+            samples.push(Sample { of, what: "memory_used_bytes", value: guest.memory_used_bytes as f32 });
         }
     }
     samples

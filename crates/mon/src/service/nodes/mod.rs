@@ -6,6 +6,7 @@ pub mod machine;
 mod reports;
 
 pub use reports::Unreachable;
+pub(crate) use reports::drop_former_guests;
 
 use super::health::View;
 use super::services::{Command, Service, ServiceDraft};

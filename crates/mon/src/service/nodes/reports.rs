@@ -46,6 +46,17 @@ impl Watch {
         }
     }
 
+    /// Returns for how many milliseconds a machine has not reported, and whether it has to this leader at all.
+    pub fn silence(&self, node: NodeId, now: Steady) -> Option<(u64, bool)> {
+        let reported_ms = self.reports.get(&node).map(|received| received.at_ms);
+        Some((ms(now).saturating_sub(reported_ms.unwrap_or(self.nodes.get(&node)?.1)), reported_ms.is_some()))
+    }
+
+    /// Whether any machine reports its load.
+    pub fn has_loads(&self) -> bool {
+        self.reports.values().any(|received| received.report.load.is_some())
+    }
+
     /// Returns the machines whose program was replaced, by reports that are not too old.
     pub fn replaced(&self, now: Steady) -> BTreeSet<HostName> {
         let is_replaced = |(_, Received { at_ms, report, .. }): &(&NodeId, &Received)| {
@@ -92,6 +103,15 @@ impl Watch {
         };
         above.take(REPORTS_PER_ANSWER).map(status).collect()
     }
+}
+
+/// Drops the guests that have stopped or left since their machine's report.
+pub fn drop_former_guests(state: &ClusterState, node: &mut NodeStatus) {
+    let Some(load) = node.report.as_mut().and_then(|report| report.load.as_mut()) else { return };
+    load.guests.retain(|guest| {
+        let placement = state.services.vms.ha.vms.get(&guest.vm).map(|vm| &vm.placement);
+        placement.is_some_and(|it| it.incarnation == guest.incarnation && it.occupies() == Some(&node.name))
+    });
 }
 
 #[cfg(test)]

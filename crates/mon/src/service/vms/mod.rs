@@ -8,9 +8,11 @@
 //! | references to images, and those that dangle | `images` |
 //! | changes of hardware, and guests that lack them | `pending` |
 //! | health checks | `health` |
+//! | when VMs and machines were up and down | `history` |
 
 pub(super) mod fence;
 pub(super) mod health;
+pub mod history;
 pub mod images;
 mod pending;
 mod watch;
@@ -64,6 +66,8 @@ pub struct VmsChange {
     dangling: Option<Dangling>,
     #[serde(default, with = "Since::<2>")]
     running: BTreeMap<VmName, Option<Running>>,
+    #[serde(default, with = "Since::<2>")]
+    history: Option<Box<history::HistoryChange>>,
 }
 
 impl ClusterState {
@@ -97,6 +101,10 @@ impl Service for VmMap {
     }
 
     fn lead(draft: &mut ServiceDraft<'_, Self>, command: &LeaderCommand) -> Option<Result<Reply, Refusal>> {
+        if let LeaderCommand::History(update) = command {
+            history::record(&mut draft.next.history, update);
+            return Some(Ok(Reply::Done));
+        }
         let LeaderCommand::Vms(batch) = command else { return None };
         draft.next.ha.decide(batch, draft.now);
         pending::prune(draft.next);
@@ -107,6 +115,7 @@ impl Service for VmMap {
         let (before, after) = (&self.ha, &next.ha);
         (*self != next).then(|| VmsChange {
             rest: without_maps(after),
+            history: history::HistoryChange::between(&self.history, &next.history).map(Box::new),
             vms: changes(&before.vms, &after.vms),
             rules: changes(&before.rules, &after.rules),
             fenced: changes(&before.fenced, &after.fenced),
@@ -124,6 +133,9 @@ impl Service for VmMap {
         set(&mut self.ha.fenced, &change.fenced);
         set(&mut self.hardware, &change.hardware);
         set(&mut self.running, &change.running);
+        if let Some(history) = &change.history {
+            history.apply(&mut self.history);
+        }
         if let Some(dangling) = &change.dangling {
             self.dangling = dangling.clone();
         }

@@ -1,0 +1,69 @@
+//! Freezes the file systems of a guest for a snapshot. The VM's process thaws them by itself after about 20 s.
+
+use crate::session::Session;
+use crate::{progress, task};
+use anyhow::Context;
+use cairn_ha::{Phase, VmName};
+use cairn_mon_api::load::guests;
+use cairn_mon_api::{Request, TaskCommand, VmAction, Work};
+use cairn_types::HostName;
+use std::time::Duration;
+
+/// Longer than the VM's process waits for the guest.
+const TIMEOUT: Duration = Duration::from_secs(75);
+
+/// The result of [`freeze`].
+#[must_use = "the guest cannot write until it is thawed"]
+pub struct Frozen(Option<Hold>);
+
+struct Hold {
+    vm: VmName,
+    node: HostName,
+    id: u64,
+}
+
+impl Hold {
+    async fn ask(&self, session: &Session, action: VmAction) -> anyhow::Result<()> {
+        let work = Work::ActOnVm { vm: self.vm.clone(), action };
+        let task =
+            task::create(session, &self.node, work, format!("cairn vm snap create {}", self.vm)).await?;
+        let outcome = tokio::time::timeout(TIMEOUT, task::outcome(session, task)).await;
+        if outcome.is_err() {
+            session.mon.change(Request::Task(TaskCommand::Stop { task })).await?;
+        }
+        outcome.with_context(|| format!("{} does not answer", self.node))?.map(drop)
+    }
+}
+
+/// Freezes a guest if it runs and has an agent. A failure is only noted: a crash-consistent snapshot is better than none.
+pub async fn freeze(session: &Session, vm: &VmName) -> Frozen {
+    Frozen(try_freeze(session, vm).await.inspect_err(|error| note(vm, error)).unwrap_or_default())
+}
+
+async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hold>> {
+    let whole = session.mon.vm(vm).await?;
+    let placement = &whole.vm.placement;
+    let runs = placement.phase == Phase::Started && placement.status.halt.is_none();
+    let Some(node) = placement.occupies().filter(|_| runs && whole.current().has_guest_agent) else {
+        return Ok(None);
+    };
+    // Otherwise each scheduled snapshot of a guest without an agent would leave a failed task.
+    if guests(&session.mon.node_reports().await?).get(vm).is_some_and(|(_, guest)| guest.agent.is_none()) {
+        return Ok(None);
+    }
+    let hold = Hold { vm: vm.clone(), node: node.clone(), id: cairn_net::random_u64() };
+    hold.ask(session, VmAction::Freeze(hold.id)).await?;
+    Ok(Some(hold))
+}
+
+fn note(vm: &VmName, error: &anyhow::Error) {
+    progress::note(&format!("the snapshot of VM {vm} is only crash-consistent: {error:#}"));
+}
+
+impl Frozen {
+    /// Returns whether the file systems were frozen all the time.
+    pub async fn thaw(self, session: &Session) -> bool {
+        let Some(hold) = self.0 else { return false };
+        hold.ask(session, VmAction::Thaw(hold.id)).await.inspect_err(|error| note(&hold.vm, error)).is_ok()
+    }
+}

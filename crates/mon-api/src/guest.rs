@@ -1,0 +1,129 @@
+//! How a guest is set up: its login, its addresses, and what follows a panic.
+
+use crate::hardware::{HardwareError, ImageId, Mac, NETS_MAX};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+/// Length of all SSH keys of a VM in bytes.
+pub const SSH_KEYS_LEN_MAX: usize = 8 << 10;
+/// Static addresses of a VM.
+pub const ADDRESSES_MAX: usize = 2 * NETS_MAX;
+/// Name servers of a VM: the C library reads no more.
+pub const DNS_MAX: usize = 3;
+
+/// The settings of a VM that concern its operating system.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Setup {
+    /// A panic of its kernel counts as a failure of the VM.
+    pub restarts_on_panic: bool,
+    /// What cloud-init or a container is told at each start.
+    pub init: Option<Init>,
+}
+
+/// What cloud-init or a container is told.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Init {
+    /// Counts the changes. cloud-init sets a guest up once for each value.
+    pub generation: u32,
+    /// Lines of `authorized_keys`.
+    pub ssh_keys: Vec<String>,
+    /// Static addresses by card. Other cards use DHCP.
+    pub addresses: Vec<(Mac, Address)>,
+    /// Default routers, at most one for each IP version.
+    pub gateways: Vec<IpAddr>,
+    /// Name servers.
+    pub dns: Vec<IpAddr>,
+    /// A disk for cloud-init whose user data are passed on.
+    pub user_data: Option<ImageId>,
+}
+
+impl Init {
+    /// Checks the limits.
+    pub fn check(&self) -> Result<(), HardwareError> {
+        let keys_len = self.ssh_keys.iter().map(|key| key.len() + 1).sum();
+        let gateways = |is_v4| self.gateways.iter().filter(|ip| ip.is_ipv4() == is_v4).count();
+        let counts = [
+            ("length of the SSH keys in bytes", keys_len, SSH_KEYS_LEN_MAX),
+            ("number of static addresses", self.addresses.len(), ADDRESSES_MAX),
+            ("number of gateways of one IP version", gateways(true).max(gateways(false)), 1),
+            ("number of name servers", self.dns.len(), DNS_MAX),
+        ];
+        let prefixes =
+            self.addresses.iter().map(|(_, it)| ("prefix length", it.prefix.into(), it.bits().into()));
+        match counts.into_iter().chain(prefixes).find(|(_, found, max)| found > max) {
+            Some((what, found, max)) => {
+                Err(HardwareError::Range { what, found: found as u64, min: 0, max: max as u64 })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// The static addresses of a card.
+    pub fn addresses_of(&self, card: Mac) -> impl Iterator<Item = Address> {
+        self.addresses.iter().filter(move |(mac, _)| *mac == card).map(|(_, address)| *address)
+    }
+
+    /// The first card that reaches a gateway.
+    pub fn card_to(&self, gateway: IpAddr) -> Option<Mac> {
+        self.addresses.iter().find(|(_, own)| own.reaches(gateway)).map(|(mac, _)| *mac)
+    }
+
+    /// The gateways that a card reaches.
+    pub fn gateways_of(&self, card: Mac) -> impl Iterator<Item = IpAddr> {
+        self.gateways.iter().copied().filter(move |gateway| self.card_to(*gateway) == Some(card))
+    }
+}
+
+/// An address in a network, such as `192.0.2.10/24`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Address {
+    /// The address.
+    pub ip: IpAddr,
+    /// Leading bits that all addresses of the network share.
+    pub prefix: u8,
+}
+
+impl Address {
+    fn bits(self) -> u8 {
+        if self.ip.is_ipv4() { 32 } else { 128 }
+    }
+
+    /// Whether another address is in its network, or link-local.
+    pub fn reaches(self, other: IpAddr) -> bool {
+        let shared = match (self.ip, other) {
+            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            (IpAddr::V6(_), IpAddr::V6(other)) if other.is_unicast_link_local() => return true,
+            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
+            _ => return false,
+        };
+        shared >= self.prefix.into()
+    }
+}
+
+impl FromStr for Address {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let parse =
+            |(ip, prefix): (&str, &str)| Some(Address { ip: ip.parse().ok()?, prefix: prefix.parse().ok()? });
+        let address = text.split_once('/').and_then(parse).filter(|it| (1..=it.bits()).contains(&it.prefix));
+        let address = address.ok_or("must be an address with its prefix length, such as 192.0.2.10/24")?;
+        let names_network = matches!(address.ip, IpAddr::V4(ip) if address.prefix < 31 && ip.to_bits() << address.prefix == 0);
+        match names_network
+            || address.ip.is_unspecified()
+            || address.ip.is_loopback()
+            || address.ip.is_multicast()
+        {
+            true => Err("must be the address of one host, such as 192.0.2.10/24"),
+            false => Ok(address),
+        }
+    }
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.ip, self.prefix)
+    }
+}
