@@ -46,6 +46,13 @@ impl Server<PoolDisk> {
     }
 }
 
+impl Server<crate::GuestDisk<PoolDisk>> {
+    /// The same for the disk of a VM.
+    pub fn serve_guest<'a>(self, listener: Listener, stop: BoxFuture<'a, ()>) -> BoxFuture<'a, ()> {
+        Box::pin(self.run(listener, stop))
+    }
+}
+
 fn failed(error: ImageError) -> IoError {
     match error {
         ImageError::ReadOnly { .. } => IoError::ReadOnly,

@@ -5,12 +5,15 @@
 //! - [`nbd`]: the NBD server, over a unix socket or over TCP with TLS.
 //! - [`ImageDevice`]: a disk image of a cluster as such a device.
 //! - [`Gated`]: a device whose writes can be held back.
+//! - [`GuestDisk`]: the disk of a VM, which has limits and can move to another device.
 
 pub mod block;
 mod gated;
+mod guest;
 mod image;
 pub mod nbd;
 
 pub use block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
 pub use gated::{Gated, Valve};
+pub use guest::{GuestDisk, Limits, Meter, Mirror, Switch, Traffic};
 pub use image::{ImageDevice, PoolDisk};
