@@ -65,7 +65,10 @@ async fn serve(context: &Context, args: &Serve) -> anyhow::Result<()> {
         // QEMU does not learn why a request waits or fails.
         log::start();
         let serial = args.serial.clone().unwrap_or_else(|| image.info().id);
-        let server = Server::new(PoolDisk::of(image.clone()), Options { serial, ..Options::default() });
+        let server = Server::new(
+            PoolDisk::of(image.clone()),
+            Options { image: image.info().name, serial, ..Options::default() },
+        );
         Ok(server.spawn(socket, stop).await?)
     })
     .await

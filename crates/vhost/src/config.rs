@@ -4,6 +4,8 @@
 
 use cairn_gateway::BlockInfo;
 use std::mem::offset_of;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use virtio_bindings::virtio_blk::*;
 use virtio_bindings::virtio_config::VIRTIO_F_VERSION_1;
 use virtio_bindings::virtio_ring::{VIRTIO_RING_F_EVENT_IDX, VIRTIO_RING_F_INDIRECT_DESC};
@@ -21,6 +23,8 @@ const SPACE_LEN: usize = 256;
 /// Settings of a served disk.
 #[derive(Clone, Debug)]
 pub struct Options {
+    /// Name of the image, for the log.
+    pub image: String,
     /// Serial number. The guest gets its first 20 bytes.
     pub serial: String,
     /// Size of a physical block: a power of two from 512.
@@ -31,12 +35,17 @@ pub struct Options {
     pub holds_failures: bool,
     /// Whether a write of only zeros frees the space.
     pub detects_zeroes: bool,
+    /// Gets the size that the frontend has read, in bytes. For a guest that arrives, it begins as the size that this guest
+    /// knows; otherwise as 0.
+    pub shown_bytes: Option<Arc<AtomicU64>>,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Options {
+            image: String::new(),
             serial: String::new(),
+            shown_bytes: None,
             physical_block_bytes: 4096,
             queue_len: 128,
             holds_failures: false,

@@ -5,7 +5,7 @@ use crate::engine::Hold;
 use crate::session::{Session, TICK};
 use cairn_gateway::nbd::UnixSocket;
 use cairn_gateway::nbd::server::STOP_GRACE;
-use cairn_gateway::{BlockDevice, PoolDisk};
+use cairn_gateway::{BlockDevice, GuestDisk, PoolDisk};
 use futures_util::future::BoxFuture;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -80,7 +80,7 @@ impl<D: BlockDevice> Server<D> {
             session.poll(cx)
         });
         if let Err(error) = ended.await {
-            tracing::warn!(disk = self.options.serial, "closed the connection to the hypervisor: {error}");
+            tracing::warn!(image = self.options.image, "closed the connection to the hypervisor: {error}");
         }
         drop(ticks);
         session.into_engine().abandon().await;
@@ -92,7 +92,7 @@ impl<D: BlockDevice> Server<D> {
             *next = Some(accept(socket).await);
             sleep(TICK).await;
             *next = None;
-            tracing::warn!(disk = self.options.serial, "refused a hypervisor: another one is connected");
+            tracing::warn!(image = self.options.image, "refused a hypervisor: another one is connected");
         }
     }
 }
@@ -101,6 +101,13 @@ impl Server<PoolDisk> {
     /// Starts [`Server::run`] as a task. So the way of reads and writes is compiled once, here, whether or not the caller's
     /// crate is optimised.
     pub fn spawn(self, socket: UnixSocket, stop: BoxFuture<'static, ()>) -> JoinHandle<()> {
+        tokio::spawn(self.run(socket, stop))
+    }
+}
+
+impl Server<GuestDisk<PoolDisk>> {
+    /// The same for the disk of a VM.
+    pub fn spawn_guest(self, socket: UnixSocket, stop: BoxFuture<'static, ()>) -> JoinHandle<()> {
         tokio::spawn(self.run(socket, stop))
     }
 }

@@ -208,7 +208,7 @@ impl<'a, D: BlockDevice> Session<'a, D> {
         }
         self.quiet_ticks = self.quiet_ticks.saturating_sub(1);
         if let Some(problem) = self.engine.problem.take_if(|_| self.quiet_ticks == 0) {
-            tracing::warn!(disk = self.options.serial, "{problem}");
+            tracing::warn!(image = self.options.image, "{problem}");
             self.quiet_ticks = QUIET_TICKS;
         }
     }

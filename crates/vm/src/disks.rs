@@ -1,31 +1,31 @@
 //! The images of a VM: its disks, served to QEMU, and the files that QEMU reads when it starts.
 
+mod drive;
 mod patient;
 
+pub use drive::Drive;
+
 use crate::error::StartError;
-use crate::qemu::command::{
-    DISKS, INITRD, KERNEL, NVRAM, QUEUE_LEN, UEFI_VARIABLES, VARIABLES, disk_name, is_vhost,
-};
-use crate::qemu::growth::show_size;
+use crate::qemu::command::{INITRD, KERNEL, VARIABLES, has_uefi_files, uefi_files};
 use crate::qemu::qmp::Qmp;
 use crate::run_dir::RunDir;
+use crate::tpm::{self, Tpm};
 use bytes::Bytes;
 use cairn_client::image::{Image, ImageError, LockPolicy, OpenMode, Piece};
 use cairn_client::{Client, ObjectIo, Pool};
-use cairn_gateway::nbd::{Export, Listener, Server, UnixSocket};
-use cairn_gateway::{Gated, ImageDevice, Valve};
+use cairn_gateway::nbd::{Export, Listener, Server};
+use cairn_gateway::{Gated, ImageDevice, Meter, PoolDisk, Traffic, Valve};
 use cairn_ha::Halt;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::{DiskKind, Firmware, ImageId};
-use cairn_vhost::Hold;
-use futures_util::future::{FutureExt, join_all, try_join_all};
+use cairn_mon_api::hardware::{Disk, DiskKind, ImageId, IoLimits, TPM_STATE_LEN};
+use futures_util::future::{join_all, try_join_all};
 use patient::Patient;
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -37,36 +37,222 @@ const FILE_LEN_MAX: u64 = 1 << 30;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause before the next attempt to acquire the locks of a guest that is already there.
 const RETRY: Duration = Duration::from_secs(1);
-/// Pause before the next attempt to show a size that QEMU has refused.
-const GROWTH_RETRY: Duration = Duration::from_secs(60);
 
-/// The right to write to the disks of a VM.
-#[derive(Clone)]
-pub struct Writing {
-    images: Vec<Image<Pool>>,
-    valve: Valve,
+/// The sizes that a guest knows, by slot, in bytes.
+pub type Sizes = BTreeMap<u8, u64>;
+
+fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
+    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Writing {
+/// The disks of a running VM.
+pub struct Disks {
+    pub drives: Arc<Drives>,
+    halt: watch::Receiver<Option<Halt>>,
+}
+
+/// Its open images, and the right to write to them.
+pub struct Drives {
+    client: Client,
+    run: RunDir,
+    slots: Mutex<BTreeMap<u8, Arc<Drive>>>,
+    /// Those of the firmware and the TPM.
+    fixed: Vec<Image<Pool>>,
+    tpm: Option<Arc<Tpm>>,
+    valve: Valve,
+    meter: Meter,
+}
+
+impl Disks {
+    /// Serves the disks in the VM's directory, and copies the kernel there. `arriving` says that the guest runs on
+    /// another machine: the disks can only be read until their locks are acquired.
+    pub async fn open(
+        client: &Client,
+        hardware: &Hardware,
+        run: &RunDir,
+        arriving: Option<Sizes>,
+    ) -> Result<Disks, StartError> {
+        let (halts, halt) = watch::channel(None);
+        let mut drives = Drives {
+            client: client.clone(),
+            run: run.clone(),
+            slots: Mutex::default(),
+            fixed: Vec::new(),
+            tpm: None,
+            valve: Valve::default(),
+            meter: Meter::default(),
+        };
+        if arriving.is_none() {
+            drives.valve.open();
+        }
+        if hardware.variables().is_some() && !has_uefi_files(hardware.has_secure_boot) {
+            return Err(StartError::NoUefi);
+        }
+        for (slot, disk) in hardware.disk_slots().collect::<Vec<_>>() {
+            let image = drives.open(&disk.image, disk.kind).await?;
+            let shown =
+                arriving.as_ref().map_or(image.size(), |sizes| sizes.get(&slot).copied().unwrap_or(0));
+            drives.serve(hardware, slot, disk, image, shown)?;
+        }
+        if let Some(variables) = hardware.variables() {
+            let image = drives.open(variables, DiskKind::Disk).await?;
+            if arriving.is_none() {
+                fill_variables(&image, uefi_files(hardware.has_secure_boot)[1].as_ref()).await?;
+            }
+            let device = Arc::new(Patient { device: drives.device(&image), halt: halts.clone() });
+            let server = Server::new(vec![Export {
+                name: VARIABLES.into(),
+                description: variables.name.clone(),
+                device,
+            }])?;
+            tokio::spawn(server.run(Listener::unix(&run.file(VARIABLES))?, std::future::pending()));
+            drives.fixed.push(image);
+        }
+        if let Some(reference) = &hardware.tpm {
+            let image = drives.open(reference, DiskKind::Disk).await?;
+            let bytes = Piece::concat(image.read(0, TPM_STATE_LEN).await.map_err(failure_of(&image))?);
+            let state =
+                tpm::state::decode(&bytes).ok_or(StartError::TpmState { name: reference.name.clone() })?;
+            drives.tpm =
+                Some(Tpm::start(run, state, Patient { device: PoolDisk::of(image.clone()), halt: halts })?);
+            drives.fixed.push(image);
+        }
+        if let Some(kernel) = &hardware.kernel {
+            copy(client, &kernel.image, &run.file(KERNEL)).await?;
+            if let Some(initrd) = &kernel.initrd {
+                copy(client, initrd, &run.file(INITRD)).await?;
+            }
+        }
+        Ok(Disks { drives: Arc::new(drives), halt })
+    }
+
+    /// Why a write of UEFI variables or of the TPM waits. QEMU cannot send the guest meanwhile.
+    pub fn halt(&self) -> Option<Halt> {
+        *self.halt.borrow()
+    }
+
+    /// Why requests to a disk with vhost-user wait. QEMU knows nothing of it, and can pause or send the guest.
+    pub fn hold(&self) -> Option<Halt> {
+        self.drives.all().iter().find_map(|drive| drive.hold())
+    }
+
+    /// Why the TPM does not work any more.
+    pub fn tpm_failure(&self) -> Option<String> {
+        self.drives.tpm.as_ref()?.failure().cloned()
+    }
+
+    /// What the guest has read and written on this machine.
+    pub fn traffic(&self) -> Traffic {
+        self.drives.meter.read()
+    }
+
+    /// Starts a task that tells the guest of a disk that has grown, if there is one.
+    pub fn show_growth(&self, qmp: Arc<Qmp>) -> Option<JoinHandle<()>> {
+        // QEMU waits for the writes in progress, and does nothing else meanwhile.
+        let drive =
+            self.drives.all().into_iter().find(|drive| drive.has_grown() && self.drives.may_write())?;
+        Some(tokio::spawn(async move { drive.show_size(&qmp).await }))
+    }
+
+    /// Finishes the requests in progress and releases the locks.
+    pub async fn close(self) {
+        tracing::info!(traffic = ?self.traffic(), "closing the disks");
+        drop(self.halt);
+        let drives = self.drives.all();
+        tokio::join!(
+            join_all(drives.iter().map(|drive| drive.close())),
+            join_all(self.drives.fixed.iter().map(close))
+        );
+    }
+}
+
+impl Drives {
+    fn all(&self) -> Vec<Arc<Drive>> {
+        lock(&self.slots).values().cloned().collect()
+    }
+
+    pub fn get(&self, slot: u8) -> Option<Arc<Drive>> {
+        lock(&self.slots).get(&slot).cloned()
+    }
+
+    /// Opens an image, with its lock if the guest is here.
+    pub async fn open(&self, image: &ImageId, kind: DiskKind) -> Result<Image<Pool>, StartError> {
+        let mode =
+            if kind == DiskKind::Disk { OpenMode::ReadWrite(LockPolicy::Keep) } else { OpenMode::ReadOnly };
+        let opened = open(&self.client, image, mode).await?;
+        if kind == DiskKind::Disk
+            && self.may_write()
+            && let Err(error) = opened.acquire_lock().await
+        {
+            close(&opened).await;
+            return Err(failure_of(&opened)(error));
+        }
+        // At level 1, the monitors do not know of a CD that waits to be ejected.
+        opened.announce().await;
+        Ok(opened)
+    }
+
+    pub fn device(&self, image: &Image<Pool>) -> PoolDisk {
+        Gated::new(ImageDevice::new(image.clone()), &self.valve)
+    }
+
+    /// Serves an image to a guest that takes it to have `shown` bytes.
+    pub fn serve(
+        &self,
+        hardware: &Hardware,
+        slot: u8,
+        disk: &Disk,
+        image: Image<Pool>,
+        shown: u64,
+    ) -> Result<(), StartError> {
+        let drive = Drive::serve(self, hardware, slot, disk, image, shown)?;
+        lock(&self.slots).insert(slot, Arc::new(drive));
+        Ok(())
+    }
+
+    pub async fn remove(&self, slot: u8) {
+        let Some(drive) = lock(&self.slots).remove(&slot) else { return };
+        drive.close().await;
+    }
+
+    pub fn sizes(&self) -> Sizes {
+        lock(&self.slots).iter().map(|(slot, drive)| (*slot, drive.shown_bytes())).collect()
+    }
+
+    /// Applies the limits of this hardware, or lifts all.
+    pub fn set_limits(&self, hardware: Option<&Hardware>) {
+        for (slot, drive) in lock(&self.slots).iter() {
+            drive.set_limits(
+                hardware.and_then(|it| it.disk(*slot)).map_or(IoLimits::default(), |disk| disk.limits),
+            );
+        }
+    }
+
+    pub fn may_write(&self) -> bool {
+        self.valve.is_open()
+    }
+
+    fn written(&self) -> Vec<Image<Pool>> {
+        self.all()
+            .iter()
+            .map(|drive| drive.image())
+            .chain(self.fixed.clone())
+            .filter(|image| !image.is_read_only())
+            .collect()
+    }
+
     /// Acquires the locks, however long it takes, and lets writes pass. Locks of an owner in the blocklist are broken.
     pub async fn acquire(&self) {
-        while let Err(error) = self.try_acquire().await {
+        if let Some(tpm) = &self.tpm {
+            tpm.set_released(false).await;
+        }
+        let acquire =
+            |image: Image<Pool>| async move { image.acquire_lock().await.map_err(failure_of(&image)) };
+        while let Err(error) = try_join_all(self.written().into_iter().map(acquire)).await {
             tracing::warn!("the guest waits for its disks: {error}");
             sleep(RETRY).await;
         }
         self.valve.open();
-    }
-
-    async fn try_acquire(&self) -> Result<(), StartError> {
-        let acquire = |image: &Image<Pool>| {
-            let image = image.clone();
-            async move {
-                let name = image.info().name;
-                let failed = |source| StartError::Image { name, source: Box::new(source) };
-                image.acquire_lock().await.map_err(failed)
-            }
-        };
-        try_join_all(self.images.iter().map(acquire)).await.map(drop)
     }
 
     /// Holds all writes back from now on.
@@ -76,174 +262,33 @@ impl Writing {
 
     /// Releases the locks.
     pub async fn release(&self) -> Result<(), ImageError> {
-        try_join_all(self.images.iter().map(Image::release_lock)).await.map(drop)
+        if let Some(tpm) = &self.tpm {
+            tpm.set_released(true).await;
+        }
+        try_join_all(self.written().iter().map(Image::release_lock)).await.map(drop)
     }
 }
 
-struct GrowableDisk {
-    name: String,
-    image: Image<Pool>,
-    /// Size that the guest knows, bytes; 0 if it comes from another machine.
-    shown: AtomicU64,
+pub fn failure_of(image: &Image<Pool>) -> impl Fn(ImageError) -> StartError + Copy {
+    |source| StartError::Image { name: image.info().name, source: Box::new(source) }
 }
 
-/// The disks of a running VM.
-pub struct Disks {
-    growable: Vec<Arc<GrowableDisk>>,
-    images: Vec<Image<Pool>>,
-    /// The right to write to them.
-    pub writing: Writing,
-    halt: watch::Receiver<Option<Halt>>,
-    /// One for each disk with vhost-user.
-    holds: Vec<watch::Receiver<Option<Hold>>>,
-    stop: oneshot::Sender<()>,
-    server: JoinHandle<()>,
+/// Closes an image, unless the cluster does not answer.
+pub async fn close(image: &Image<Pool>) {
+    close_after(async {}, image).await;
 }
 
-impl Disks {
-    /// Serves the disks in the VM's directory, and copies the kernel there. `is_running` says that the guest runs on
-    /// another machine: the disks can only be read until their locks are acquired.
-    pub async fn open(
-        client: &Client,
-        hardware: &Hardware,
-        run: &RunDir,
-        is_running: bool,
-    ) -> Result<Disks, StartError> {
-        let mut served: Vec<(String, &ImageId, bool, bool)> = Vec::new();
-        for (index, disk) in hardware.disks.iter().enumerate() {
-            served.push((
-                disk_name(index),
-                &disk.image,
-                disk.kind != DiskKind::Disk,
-                is_vhost(hardware, disk.kind),
-            ));
+async fn close_after(requests: impl Future<Output = ()>, image: &Image<Pool>) {
+    let close = async {
+        requests.await;
+        image.close().await
+    };
+    match timeout(CLOSE_TIMEOUT, close).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => tracing::info!(%error, "cannot close a disk"),
+        Err(_) => {
+            tracing::warn!("the cluster does not answer, so a disk stays locked until it has recovered")
         }
-        if let Firmware::Uefi { variables } = &hardware.firmware {
-            served.push((VARIABLES.to_owned(), variables, false, false));
-        }
-        let (mut exports, mut images, mut growable) = (Vec::new(), Vec::new(), Vec::new());
-        let valve = Valve::default();
-        let (halts, halt) = watch::channel(None);
-        let (stop, stopped) = oneshot::channel::<()>();
-        let (stopped, mut servers) = (async { drop(stopped.await) }.boxed().shared(), Vec::new());
-        let mut holds = Vec::new();
-        for (name, image, is_read_only, is_vhost) in served {
-            let mode = match is_read_only {
-                true => OpenMode::ReadOnly,
-                false => OpenMode::ReadWrite(LockPolicy::Keep),
-            };
-            let opened = open(client, image, mode).await?;
-            let failed = |source| StartError::Image { name: image.name.clone(), source: Box::new(source) };
-            if !is_read_only && !is_running {
-                opened.acquire_lock().await.map_err(failed)?;
-            }
-            // A CD that was ejected is still read until the VM stops.
-            opened.announce().await;
-            if name == VARIABLES && !is_running {
-                fill_variables(&opened).await?;
-            }
-            // The server for vhost-user tells the guest itself.
-            if !is_read_only && name != VARIABLES && !is_vhost {
-                let shown = AtomicU64::new(if is_running { 0 } else { opened.size() });
-                growable.push(Arc::new(GrowableDisk { name: name.clone(), image: opened.clone(), shown }));
-            }
-            let device = Gated::new(ImageDevice::new(opened.clone()), &valve);
-            let description = image.name.clone();
-            if name == VARIABLES {
-                let device = Arc::new(Patient { device, halt: halts.clone() });
-                let server = Server::new(vec![Export { name, description, device }])?;
-                servers.push(server.run(Listener::unix(&run.file(NVRAM))?, stopped.clone()).boxed());
-            } else if is_vhost {
-                let socket = UnixSocket::bind(&run.file(&name))?;
-                let server = cairn_vhost::Server::new(device, vhost_options(name, hardware));
-                holds.push(server.holds());
-                servers.push(server.spawn(socket, stopped.clone().boxed()).map(drop).boxed());
-            } else {
-                exports.push(Export { name, description, device: Arc::new(device) });
-            }
-            images.push(opened);
-        }
-        if let Some(kernel) = &hardware.kernel {
-            copy(client, &kernel.image, &run.file(KERNEL)).await?;
-            if let Some(initrd) = &kernel.initrd {
-                copy(client, initrd, &run.file(INITRD)).await?;
-            }
-        }
-        if !exports.is_empty() {
-            servers.push(Server::new(exports)?.serve(Listener::unix(&run.file(DISKS))?, stopped.boxed()));
-        }
-        let server = tokio::spawn(join_all(servers).map(drop));
-        if !is_running {
-            valve.open();
-        }
-        let writable = images.iter().filter(|image| !image.is_read_only()).cloned().collect();
-        Ok(Disks {
-            growable,
-            images,
-            writing: Writing { images: writable, valve },
-            halt,
-            holds,
-            stop,
-            server,
-        })
-    }
-
-    /// Why a write of UEFI variables waits. QEMU does nothing else meanwhile.
-    pub fn halt(&self) -> Option<Halt> {
-        *self.halt.borrow()
-    }
-
-    /// Why requests to a disk with vhost-user wait. QEMU knows nothing of it, and can pause or send the guest.
-    pub fn hold(&self) -> Option<Halt> {
-        self.holds.iter().find_map(|hold| *hold.borrow()).map(|hold| match hold {
-            Hold::NoSpace => Halt::OutOfSpace,
-            Hold::Failed => Halt::DiskError,
-        })
-    }
-
-    /// Starts a task that tells the guest of a disk that has grown, if there is one.
-    pub fn show_growth(&self, qmp: Arc<Qmp>) -> Option<JoinHandle<()>> {
-        let grown = self.growable.iter().find(|disk| disk.image.size() > disk.shown.load(Ordering::Relaxed));
-        // QEMU waits for the writes in progress, and does nothing else meanwhile.
-        let disk = grown.filter(|_| self.writing.valve.is_open())?.clone();
-        Some(tokio::spawn(async move {
-            let size = disk.image.size();
-            match show_size(&qmp, &disk.name, size).await {
-                Ok(true) => disk.shown.store(size, Ordering::Relaxed),
-                Ok(false) => {}
-                Err(error) => {
-                    tracing::warn!(disk = disk.name, size, "the guest does not see the new size: {error}");
-                    sleep(GROWTH_RETRY).await;
-                }
-            }
-        }))
-    }
-
-    /// Finishes the requests in progress and releases the locks.
-    pub async fn close(self) {
-        let close = async {
-            drop((self.stop, self.halt));
-            let _ = self.server.await;
-            for image in self.images {
-                if let Err(error) = image.close().await {
-                    tracing::info!(%error, "cannot close a disk");
-                }
-            }
-        };
-        if timeout(CLOSE_TIMEOUT, close).await.is_err() {
-            tracing::warn!("the cluster does not answer, so the disks stay locked until it has recovered");
-        }
-    }
-}
-
-/// The same behaviour as QEMU's command line gives to a disk with NBD.
-fn vhost_options(serial: String, hardware: &Hardware) -> cairn_vhost::Options {
-    cairn_vhost::Options {
-        serial,
-        physical_block_bytes: hardware.physical_block_bytes(),
-        queue_len: QUEUE_LEN,
-        holds_failures: true,
-        detects_zeroes: true,
     }
 }
 
@@ -311,11 +356,10 @@ async fn copy(client: &Client, image: &ImageId, path: &Path) -> Result<(), Start
 }
 
 /// Gives a new firmware its first variables.
-async fn fill_variables(image: &Image<Pool>) -> Result<(), StartError> {
-    let failed = |source| StartError::Image { name: image.info().name, source: Box::new(source) };
+async fn fill_variables(image: &Image<Pool>, path: &Path) -> Result<(), StartError> {
+    let failed = failure_of(image);
     let begin = image.read(0, COPY_LEN.min(image.size())).await.map_err(failed)?;
     if begin.iter().all(|piece| matches!(piece, Piece::Zero(_))) {
-        let path = Path::new(UEFI_VARIABLES);
         let template = std::fs::read(path);
         let template = template.map_err(|source| StartError::File { path: path.to_owned(), source })?;
         image.write(0, Bytes::from(template)).await.map_err(failed)?;

@@ -38,6 +38,14 @@ pub enum StartError {
         /// Name of the image.
         name: String,
     },
+    /// The image of the TPM has something else.
+    #[error(
+        "image {name} does not have the state of a TPM; restore it, or take the TPM out with `cairn vm set NAME --tpm off`"
+    )]
+    TpmState {
+        /// Name of the image.
+        name: String,
+    },
     /// A file cannot be read or written.
     #[error("cannot use {}: {source}", path.display())]
     File {

@@ -9,6 +9,7 @@
 //! | the node agent finds what the machine offers, and repairs its network | [`host`] |
 //! | the process itself | [`process`] |
 //! | its disks | `disks` |
+//! | its TPM | `tpm` |
 //! | a running guest's way to another machine | [`migration`] |
 //! | QEMU's command line, control socket and network | [`qemu`] |
 //! | the guest agent, the guest's load, the start of a container | [`guest`] |
@@ -32,7 +33,9 @@ mod program;
 pub mod qemu;
 mod register;
 pub mod run_dir;
+mod tpm;
 
 pub use disks::unusable_images;
 pub use error::StartError;
+pub use host::probe::best_cpu;
 pub use program::ProgramError;

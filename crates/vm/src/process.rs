@@ -4,15 +4,16 @@
 //! stays. The same thread serves the disks, so that a guest whose guard hangs does not go on either.
 
 mod attend;
+mod changes;
 mod moves;
 mod status;
 
 use crate::control::{Action, Host, Request};
-use crate::disks::Disks;
+use crate::disks::{Disks, Sizes};
 use crate::error::StartError;
 use crate::migration::{News, Receiver, Sent};
-use crate::program::ProgramError;
-use crate::qemu::command::{Accelerator, PROGRAM, arguments, has_uefi};
+use crate::program::{ProgramError, end_with_parent};
+use crate::qemu::command::{Accelerator, PROGRAM, arguments};
 use crate::qemu::network::{Gate, Port, ports};
 use crate::qemu::qmp::Qmp;
 use crate::register::register;
@@ -23,14 +24,15 @@ use cairn_conf::Held;
 use cairn_core::Core;
 use cairn_ha::guard::{Effect, Event, Guard};
 use cairn_ha::{End, Guest, Halt, Note};
-use cairn_mon_api::hardware::{DiskTransport, Firmware};
+use cairn_mon_api::Hardware;
+use cairn_mon_api::hardware::DiskTransport;
 use cairn_types::HostName;
+use changes::Changes;
 use moves::{Arrival, Departure};
-use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use rustix::process::Signal;
 use serde_json::Value;
 use status::Observed;
 use std::io;
-use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -81,6 +83,8 @@ enum Input {
     Error(String),
     /// Why the guest cannot be sent.
     NotSent(String),
+    /// A device was added, removed or changed.
+    Hardware(Box<Hardware>),
     /// Something for the guard.
     Guard(Event),
 }
@@ -93,6 +97,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         tracing::info!(%error, "the kernel may end storage daemons first when memory runs out");
     }
     let mut start = run.start()?;
+    start.hardware = start.hardware.settled();
     if !Accelerator::select().suits_vhost(&start.hardware) {
         // A guest that migrates takes this choice along.
         start.hardware.disk_transport = DiskTransport::Nbd;
@@ -114,6 +119,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         opening: None,
         disks: None,
         growing: None,
+        changes: Changes::default(),
         qemu: None,
         qmp: None,
         arrival: Arrival::default(),
@@ -128,23 +134,24 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
     loop {
         let mut answer = None;
         let event = tokio::select! {
-            asked = host.next() => match asked.request {
-                Request::Order { order, until } => {
-                    answer = Some(asked.answer);
-                    Some(Event::Order { order, until })
-                }
-                Request::Act(action) => {
-                    driver.act(action, asked.answer);
-                    None
-                }
-            },
-            Some(input) = received.recv() => driver.take(input),
-            _ = growth.tick() => {
-                driver.show_growth();
-                None
-            }
-            () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
-        };
+                    asked = host.next() => match asked.request {
+                        Request::Order { order, until } => {
+                            answer = Some(asked.answer);
+                            Some(Event::Order { order, until })
+                        }
+                        Request::Act(action) => {
+                            driver.act(action, asked.answer);
+                            None
+                        }
+                    },
+                    Some(input) = received.recv() => driver.take(input),
+                    _ = growth.tick() => {
+                        driver.show_growth();
+        driver.follow_changes();
+                        None
+                    }
+                    () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
+                };
         host.report_status(driver.status());
         if let Some(event) = event {
             driver.handle(event, &host);
@@ -183,8 +190,9 @@ struct Driver {
     disks: Option<Disks>,
     /// The task that tells the guest of a larger disk.
     growing: Option<JoinHandle<()>>,
+    changes: Changes,
     /// QEMU's process.
-    qemu: Option<Held>,
+    qemu: Option<Arc<Held>>,
     /// Connection to QEMU when the guest runs.
     qmp: Option<Arc<Qmp>>,
     arrival: Arrival,
@@ -219,9 +227,8 @@ impl Driver {
             Input::Started(qmp) => {
                 tracing::info!("the guest runs");
                 self.qmp = Some(qmp);
-                if !self.arrival.is_expected {
-                    self.watch_fence();
-                }
+                self.watch_ports();
+                self.allow_changes();
                 Some(Event::Started)
             }
             Input::Rejected(why) => {
@@ -233,14 +240,21 @@ impl Driver {
                 self.fail(&format!("the guest lost its disks: {why}"));
                 None
             }
-            Input::Ended(how) => Some(Event::Ended(how)),
+            Input::Ended(how) => {
+                self.changes = Changes::default();
+                Some(Event::Ended(how))
+            }
+            Input::Hardware(hardware) => {
+                self.set_hardware(*hardware);
+                None
+            }
             Input::Receiving(client, receiver) => {
                 self.client = Some(client);
                 self.receiving(receiver);
                 None
             }
             Input::Ready(qmp) => {
-                self.watch_fence();
+                self.watch_ports();
                 self.ready(qmp);
                 None
             }
@@ -256,6 +270,7 @@ impl Driver {
                 None
             }
             Input::Resumed => {
+                self.changes.is_asked = true;
                 self.query_state();
                 None
             }
@@ -295,7 +310,7 @@ impl Driver {
             match effect {
                 Effect::Register => self.register(),
                 Effect::Start if self.arrival.is_expected => self.take_over(),
-                Effect::Start => self.open_disks(),
+                Effect::Start => self.open_disks(None),
                 Effect::Receive => self.receive(),
                 Effect::Send => self.send(),
                 Effect::Cancel => self.cancel(),
@@ -345,7 +360,7 @@ impl Driver {
         });
     }
 
-    fn open_disks(&mut self) {
+    fn open_disks(&mut self, arriving: Option<Sizes>) {
         let Some(client) = self.client.clone() else { return };
         let (watched, rejected) = (client.clone(), self.inputs.clone());
         tokio::spawn(async move {
@@ -353,15 +368,7 @@ impl Driver {
             let _ = rejected.send(Input::Rejected(why));
         });
         let (run, hardware, inputs) = (self.run.clone(), self.start.hardware.clone(), self.inputs.clone());
-        let is_running = self.arrival.is_expected;
-        let open = async move {
-            if let Firmware::Uefi { .. } = hardware.firmware
-                && !has_uefi()
-            {
-                return Err(StartError::NoUefi);
-            }
-            Disks::open(&client, &hardware, &run, is_running).await
-        };
+        let open = async move { Disks::open(&client, &hardware, &run, arriving).await };
         let open = tokio::spawn(async move { drop(inputs.send(Input::Opened(open.await))) });
         self.opening = Some(open.abort_handle());
     }
@@ -384,19 +391,10 @@ impl Driver {
         command.args(arguments(&self.start, accelerator, is_incoming)).current_dir(self.run.path());
         // QEMU inherits the lock of this run as its standard input.
         command.stdin(Stdio::inherit()).stderr(Stdio::piped());
-        let parent = Some(rustix::process::getpid());
-        let follow = move || {
-            set_parent_process_death_signal(Some(Signal::KILL))?;
-            // The parent may have ended before the call.
-            if getppid() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
-        };
-        // SAFETY: the function only makes two system calls. It allocates nothing and takes no locks.
-        unsafe { command.pre_exec(follow) };
+        end_with_parent(&mut command);
         let failed = |source| ProgramError::from_start(PROGRAM, "qemu-system-x86", source);
         let child = command.spawn().map_err(failed)?;
-        let held = || Held::of_child(&child).map_err(failed);
-        let (qemu, attended) = (held()?, held()?);
-        self.qemu = Some(qemu);
+        let attended = self.qemu.insert(Arc::new(Held::of_child(&child).map_err(failed)?)).clone();
         let (run, ports, inputs) = (self.run.clone(), self.ports.clone(), self.inputs.clone());
         tokio::spawn(async move {
             let how = attend(child, &attended, &run, &ports, &inputs, is_incoming).await;
@@ -423,8 +421,13 @@ impl Driver {
     }
 
     /// Does something that a user wants.
-    fn act(&self, action: Action, answer: oneshot::Sender<Result<(), String>>) {
+    fn act(&mut self, action: Action, answer: oneshot::Sender<Result<(), String>>) {
         let command = match action {
+            Action::Reconfigure => {
+                self.changes.is_asked = true;
+                self.follow_changes();
+                return drop(answer.send(Ok(())));
+            }
             Action::Reset => "system_reset",
             // The move stops the guest, and lets it go on.
             _ if self.departure.is_some() => {

@@ -1,10 +1,10 @@
 //! Short runs of other programs.
 
 use cairn_conf::Held;
-use rustix::process::Signal;
+use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -62,6 +62,18 @@ pub fn describe_end(status: io::Result<ExitStatus>) -> String {
         Ok(status) => format!("ended with {status}"),
         Err(error) => format!("cannot be watched: {error}"),
     }
+}
+
+/// Has the kernel kill the program when the thread that starts it ends.
+pub fn end_with_parent(command: &mut Command) {
+    let parent = Some(getpid());
+    let follow = move || {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The parent may have ended before the call.
+        if getppid() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    };
+    // SAFETY: the function only makes two system calls. It allocates nothing and takes no locks.
+    unsafe { command.pre_exec(follow) };
 }
 
 /// Returns the path of a program if it is installed.

@@ -73,8 +73,13 @@ impl RunDir {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
         let alive = File::options().read(true).write(true).create(true).truncate(false).open(self.alive())?;
         flock(&alive, FlockOperation::NonBlockingLockExclusive)?;
-        write_json(&self.file("start.json"), start)?;
+        self.set_start(start)?;
         Ok(alive)
+    }
+
+    /// Records the hardware that the guest has now. The agent repairs its ports by this.
+    pub fn set_start(&self, start: &Start) -> io::Result<()> {
+        write_json(&self.file("start.json"), start)
     }
 
     /// Reads what the process has to know.

@@ -10,6 +10,7 @@ use cairn_gateway::BlockDevice;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use vm_memory::MmapRegion;
@@ -34,8 +35,7 @@ impl<D: BlockDevice> Session<'_, D> {
             GET_MAX_MEM_SLOTS => number(REGIONS_MAX as u64),
             GET_CONFIG => {
                 let (offset, len, flags) = (message.u32()?, message.u32()?, message.u32()?);
-                let space =
-                    config::space(*self.shown_bytes.insert(self.disk.info().size_bytes), self.options);
+                let space = config::space(self.show_size(), self.options);
                 let part =
                     space.get(offset as usize..offset as usize + len as usize).ok_or(message.malformed())?;
                 [[offset, len, flags].map(u32::to_ne_bytes).as_flattened(), part].concat()
@@ -66,6 +66,20 @@ impl<D: BlockDevice> Session<'_, D> {
             }
         };
         Ok(send(&self.socket, message.code(), REPLY, &reply, file.as_ref().map(AsFd::as_fd))?)
+    }
+
+    /// QEMU tells the guest only of a size that differs from the one that it read first. So that must be the guest's.
+    fn show_size(&mut self) -> u64 {
+        let mut size = self.disk.info().size_bytes;
+        if let Some(shown) = &self.options.shown_bytes {
+            if !self.has_run
+                && let known @ 1.. = shown.load(Ordering::Relaxed)
+            {
+                size = known;
+            }
+            shown.store(size, Ordering::Relaxed);
+        }
+        *self.shown_bytes.insert(size)
     }
 
     fn set(&mut self, message: &mut Message) -> Result<(), FrontendError> {

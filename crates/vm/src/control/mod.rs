@@ -15,7 +15,7 @@ pub use processes::Processes;
 use crate::lines::Lines;
 use cairn_core::Steady;
 use cairn_ha::{Guest, Order, Status};
-use cairn_types::VariantSince;
+use cairn_types::{UnitSince, VariantSince};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -51,6 +51,9 @@ pub enum Action {
     Pause,
     /// Let the processors go on after [`Action::Pause`].
     Resume,
+    /// Read its hardware from the monitors now, and give the guest what is new.
+    #[serde(with = "UnitSince::<2>")]
+    Reconfigure,
 }
 
 /// A message from the process of a VM.

@@ -1,5 +1,5 @@
 //! A disk whose writes wait instead of failing. QEMU pauses a guest after an error of a disk, but it drops a failed write of
-//! UEFI variables.
+//! UEFI variables, and a TPM cannot take a command back.
 
 use bytes::Bytes;
 use cairn_gateway::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
@@ -31,7 +31,7 @@ impl<D> Patient<D> {
             if self.halt.send_replace(halt) != halt
                 && let Err(error) = &outcome
             {
-                tracing::warn!("the guest waits to write its UEFI variables: {error}");
+                tracing::warn!("the guest waits to write its UEFI variables or its TPM: {error}");
             }
             if halt.is_none() || timeout(RETRY, self.halt.closed()).await.is_ok() {
                 return outcome;

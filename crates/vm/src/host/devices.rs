@@ -58,8 +58,14 @@ impl Devices {
         Some(self.number(bridge, "mtu")?.max(of_uplinks.unwrap_or(0)).min(TAP_MTU_MAX))
     }
 
-    pub fn is_attached(&self, Port { name, bridge, .. }: &Port) -> bool {
-        self.has(bridge, &format!("brif/{name}")) && self.is_up(name)
+    pub fn filters_vlans(&self, bridge: &str) -> bool {
+        self.number(bridge, "bridge/vlan_filtering") == Some(1)
+    }
+
+    pub fn is_attached(&self, Port { name, bridge, vlan, .. }: &Port) -> bool {
+        self.has(bridge, &format!("brif/{name}"))
+            && self.is_up(name)
+            && (vlan.is_none() || self.filters_vlans(bridge))
     }
 
     /// Whether frames can leave a bridge. One without any uplink is routed by its machine.

@@ -1,7 +1,8 @@
 //! Finds what this machine has of the things that VMs need.
 
+use super::devices::Devices;
 use crate::program::{find, output};
-use crate::qemu::command::{Accelerator, PROGRAM, has_uefi};
+use crate::qemu::command::{Accelerator, PROGRAM, has_uefi, has_uefi_files};
 use crate::qemu::fence::Fence;
 use cairn_ha::Feature;
 use cairn_mon_api::hardware::{CpuModel, Need};
@@ -54,12 +55,43 @@ impl Probe {
         }
         let others = [
             has_uefi().then_some(Need::Uefi),
+            has_uefi_files(true).then_some(Need::SecureBoot),
+            find(crate::tpm::PROGRAM).map(|_| Need::Tpm),
             find("nft").map(|_| Need::Nft),
             find("ip").map(|_| Need::Ip),
             (self.fence.count_rules().is_ok() && Path::new("/dev/net/tun").exists()).then_some(Need::Taps),
         ];
-        others.into_iter().flatten().map(Feature::from).chain(self.of_qemu.iter().cloned()).collect()
+        let devices = Devices::default();
+        let vlans =
+            devices.bridges().into_iter().filter(|bridge| devices.filters_vlans(bridge)).map(Need::Vlans);
+        others
+            .into_iter()
+            .flatten()
+            .chain(vlans)
+            .map(Feature::from)
+            .chain(self.of_qemu.iter().cloned())
+            .collect()
     }
+}
+
+/// The highest level of processors that this machine gives guests; `None` if it can run none. Blocks while QEMU is asked.
+pub fn best_cpu() -> Option<CpuModel> {
+    let ask = || {
+        Some(
+            tokio::runtime::Builder::new_current_thread()
+                .enable_time()
+                .build()
+                .ok()?
+                .block_on(Probe::default().features()),
+        )
+    };
+    best_of(&std::thread::spawn(ask).join().ok()??)
+}
+
+fn best_of(features: &BTreeSet<Feature>) -> Option<CpuModel> {
+    let is_offered =
+        |model: &CpuModel| model.flags().all(|flag| features.contains(&Need::CpuFlag(flag).into()));
+    [CpuModel::V4, CpuModel::V3, CpuModel::Common].into_iter().find(is_offered)
 }
 
 /// Reads the answers to [`QUESTIONS`].
@@ -101,5 +133,6 @@ mod tests {
             ["bw", "cd", "dq", "f", "vl"].map(|it| format!("CPU flag avx512{it}"))
         );
         assert!(features("").is_empty());
+        assert_eq!((best_of(&offered), best_of(&features(""))), (Some(CpuModel::V3), None));
     }
 }

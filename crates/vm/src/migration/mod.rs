@@ -15,14 +15,16 @@ mod send;
 pub(crate) use converge::{PATIENCE, converge};
 pub use link::{Link, News};
 pub use receive::{Receiver, receive};
+pub(crate) use send::prepare_with;
 pub use send::{Sent, begin, cancel, finish, prepare, progress, resume, settle, wait};
 
 use crate::qemu::command::Accelerator;
 use cairn_client::{Client, ClientError};
 use cairn_mon_api::{Hardware, Query, Reading};
 use cairn_mon_client::CallError;
-use cairn_types::{HostName, UnitSince};
+use cairn_types::{HostName, Since, UnitSince};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 
@@ -36,12 +38,15 @@ pub const OUTGOING: &str = "outgoing";
 pub enum Message {
     /// The guest that is to come.
     Guest {
-        /// What it consists of since it was started. Its owner may have changed that for the next start.
+        /// What it consists of now. Its owner may have changed that for the next start.
         hardware: Box<Hardware>,
         /// How its instructions are executed. It must be the same on both machines.
         accelerator: Accelerator,
         /// Its owner has stopped its processors.
         is_paused: bool,
+        /// The size that it knows of the disk in each slot, in bytes. A paused guest has not learnt of a new one.
+        #[serde(default, with = "Since::<2>")]
+        sizes: BTreeMap<u8, u64>,
     },
     /// QEMU waits for the guest.
     Ready,

@@ -3,6 +3,7 @@
 use super::converge::DOWNTIME_MIN_MS;
 use super::link::uri;
 use super::{INCOMING, Link, Message, MoveError, News, OUTGOING, addresses};
+use crate::disks::Sizes;
 use crate::qemu::command::Accelerator;
 use crate::qemu::qmp::{Qmp, QmpError, is_paused};
 use crate::run_dir::{RunDir, Start};
@@ -42,6 +43,17 @@ pub async fn prepare(
     run: &RunDir,
     qmp: &Qmp,
 ) -> Result<Sent, MoveError> {
+    prepare_with(client, options, start, run, qmp, Sizes::new()).await
+}
+
+pub(crate) async fn prepare_with(
+    client: &Client,
+    options: &ClientOptions,
+    start: &Start,
+    run: &RunDir,
+    qmp: &Qmp,
+    sizes: Sizes,
+) -> Result<Sent, MoveError> {
     if start.hardware.cpu == CpuModel::Host {
         return Err(MoveError::HostCpu);
     }
@@ -59,6 +71,7 @@ pub async fn prepare(
         hardware: Box::new(start.hardware.clone()),
         accelerator: Accelerator::select(),
         is_paused,
+        sizes,
     });
     match timeout(READY_TIMEOUT, news.recv()).await {
         Ok(Some(News::Message(Message::Ready))) => {}

@@ -6,7 +6,6 @@ use crate::qemu::command::{INITRD, KERNEL, QMP};
 use crate::qemu::messages::relay;
 use crate::qemu::network::{Port, connect, expect};
 use crate::qemu::qmp::{self, Qmp};
-use crate::qemu::taps;
 use crate::run_dir::RunDir;
 use crate::{console, migration, program};
 use cairn_conf::Held;
@@ -64,10 +63,7 @@ pub(super) async fn attend(
         Ok((qmp, events)) => {
             let up = if is_incoming { Input::Ready } else { Input::Started };
             let _ = inputs.send(up(qmp.clone()));
-            let how = tokio::select! {
-                how = follow(&qmp, events, inputs) => how,
-                never = taps::keep(qemu) => match never {},
-            };
+            let how = follow(&qmp, events, inputs).await;
             // After its last event it closes its disks.
             (Ok(how), CLOSE_TIMEOUT)
         }

@@ -4,7 +4,7 @@ use super::{Driver, Input, cannot_start, connect_client};
 use crate::error::StartError;
 use crate::migration::{self, Link, Message, MoveError, News, PATIENCE, Receiver};
 use crate::qemu::command::Accelerator;
-use crate::qemu::network::{Gate, attract, ports};
+use crate::qemu::network::attract;
 use crate::qemu::qmp::Qmp;
 use cairn_ha::guard::Event;
 use cairn_ha::{Command, End};
@@ -86,17 +86,15 @@ impl Driver {
     /// Handles what the process on the other machine says.
     pub(super) fn follow_link(&mut self, news: News) -> Option<Event> {
         match news {
-            News::Message(Message::Guest { hardware, accelerator, is_paused }) => {
-                self.start.hardware = *hardware;
-                self.ports = ports(&self.start);
-                self.gate = Gate::new(self.ports.iter().map(|port| port.name.clone()).collect());
+            News::Message(Message::Guest { hardware, accelerator, is_paused, sizes }) => {
+                self.set_hardware(*hardware);
                 self.is_paused = is_paused;
                 let own = Accelerator::select();
                 if own != accelerator {
                     let why = format!("its processors are {accelerator:?}, and here they would be {own:?}");
                     return Some(self.cannot_receive(&StartError::Move(MoveError::Refused(why))));
                 }
-                self.open_disks();
+                self.open_disks(Some(sizes));
             }
             News::Message(Message::Stopped) => {
                 let ports = self.ports.clone();
@@ -146,7 +144,7 @@ impl Driver {
     /// writes wait for the locks.
     pub(super) fn take_over(&mut self) {
         let (Some(disks), Some(qmp)) = (&self.disks, self.arrival.qmp.take()) else { return };
-        let (writing, inputs, is_paused) = (disks.writing.clone(), self.inputs.clone(), self.is_paused);
+        let (drives, inputs, is_paused) = (disks.drives.clone(), self.inputs.clone(), self.is_paused);
         let admitted = self.gate.settled();
         let go_on = async move {
             admitted.await;
@@ -160,7 +158,7 @@ impl Driver {
             };
             let _ = inputs.send(input);
         };
-        let task = tokio::spawn(async move { tokio::join!(go_on, writing.acquire()) });
+        let task = tokio::spawn(async move { tokio::join!(go_on, drives.acquire()) });
         self.opening = Some(task.abort_handle());
     }
 
@@ -171,10 +169,14 @@ impl Driver {
         if let Some(growing) = self.growing.take() {
             growing.abort();
         }
-        let (Some(client), Some(qmp)) = (self.client.clone(), self.qmp.clone()) else {
+        let (Some(client), Some(qmp), Some(live)) =
+            (self.client.clone(), self.qmp.clone(), self.changes.live.clone())
+        else {
             return drop(self.inputs.send(Input::Guard(Event::NotSent)));
         };
-        let (options, start, run) = (self.options.clone(), self.start.clone(), self.run.clone());
+        // If the guest stays, it gets its limits back.
+        self.changes.is_asked = true;
+        let (options, run) = (self.options.clone(), self.run.clone());
         let inputs = self.inputs.clone();
         let send = async move {
             if let Some(halt) = halt {
@@ -182,7 +184,8 @@ impl Driver {
             }
             let accelerator = Accelerator::select();
             let begin = async {
-                let sent = migration::prepare(&client, &options, &start, &run, &qmp).await?;
+                let (start, sizes) = live.lock().await.settle().await?;
+                let sent = migration::prepare_with(&client, &options, &start, &run, &qmp, sizes).await?;
                 // The link has to be known before QEMU reports anything.
                 let _ = inputs.send(Input::Sending(sent));
                 Ok(migration::begin(&qmp, accelerator).await?)
@@ -295,15 +298,15 @@ impl Driver {
             link.tell(Message::Panicked);
         }
         let (Some(disks), Some(qmp)) = (&self.disks, self.qmp.clone()) else { return };
-        disks.writing.hold();
+        disks.drives.hold();
         if let Some(acquiring) = self.opening.take() {
             acquiring.abort();
         }
-        let (writing, silenced, inputs) = (disks.writing.clone(), self.gate.settled(), self.inputs.clone());
+        let (drives, silenced, inputs) = (disks.drives.clone(), self.gate.settled(), self.inputs.clone());
         tokio::spawn(async move {
             silenced.await;
             // Whoever runs the guest next may need its locks, but not before all of it has arrived.
-            let (finished, released) = tokio::join!(migration::finish(&qmp), writing.release());
+            let (finished, released) = tokio::join!(migration::finish(&qmp), drives.release());
             if let Err(error) = released {
                 tracing::warn!("cannot release the disks: {error}");
             }
@@ -345,9 +348,9 @@ impl Driver {
             return;
         }
         let (Some(disks), Some(qmp)) = (&self.disks, self.qmp.clone()) else { return };
-        let (writing, is_paused) = (disks.writing.clone(), self.is_paused);
+        let (drives, is_paused) = (disks.drives.clone(), self.is_paused);
         let task = tokio::spawn(async move {
-            writing.acquire().await;
+            drives.acquire().await;
             if !is_paused && let Err(error) = migration::resume(&qmp).await {
                 tracing::error!("the guest does not go on: {error}");
             }

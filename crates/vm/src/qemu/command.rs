@@ -3,12 +3,12 @@
 //! QEMU runs in the directory of the VM, so all paths there are relative. PCI addresses are fixed: guests name
 //! their network cards after them, and another disk must not change these names.
 
-use super::network::port;
+use super::devices;
 use crate::run_dir::Start;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::{CpuModel, DiskKind, DiskTransport, Firmware, Forward, Link};
+use cairn_mon_api::hardware::{Bus, CpuModel, Disk, DiskTransport, Firmware, Os};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 
 /// The program.
@@ -22,10 +22,12 @@ pub const QMP: &str = "qmp";
 pub const SERIAL: &str = "serial";
 /// Socket of the screen, by the VNC protocol.
 pub const VNC: &str = "vnc";
-/// Socket at which this process serves the disks.
+/// Socket at which a process of cairn 0.1.0 serves all disks. Now each has one, with its [`disk_name`].
 pub const DISKS: &str = "disks";
-/// Socket at which it serves the firmware's variables.
-pub(crate) const NVRAM: &str = "nvram";
+/// Socket of the channel to the guest agent.
+pub const GUEST_AGENT: &str = "agent";
+/// Socket at which this process passes commands on to the TPM.
+pub(crate) const TPM: &str = "tpm";
 /// Name under which the firmware's variables are served.
 pub const VARIABLES: &str = "variables";
 /// Copy of the kernel.
@@ -37,14 +39,16 @@ pub const INITRD: &str = "initrd";
 pub const UEFI: &str = "/usr/share/OVMF/OVMF_CODE_4M.fd";
 /// The variables of a new machine, from the same package.
 pub const UEFI_VARIABLES: &str = "/usr/share/OVMF/OVMF_VARS_4M.fd";
+/// The same two for Secure Boot. The variables have Microsoft's keys.
+const SECURE_UEFI: [&str; 2] =
+    ["/usr/share/OVMF/OVMF_CODE_4M.secboot.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"];
 
 /// Entries of a disk's queue with vhost-user. A migration needs the same on both machines.
 pub(crate) const QUEUE_LEN: u16 = 256;
-/// Queues of such a disk. One thread serves all, so more would only cost file descriptors.
-const QUEUES_MAX: u16 = 8;
 
-const FIRST_DISK_SLOT: usize = 0x4;
-const FIRST_NET_SLOT: usize = 0x10;
+/// The enlightenments of Hyper-V that KVM has on Intel and AMD alike, and that allow migration.
+const HYPER_V: &str = ",hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,hv-time=on,\
+                       hv-synic=on,hv-stimer=on,hv-reset=on,hv-ipi=on";
 
 /// The way in which QEMU executes the guest's instructions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -87,8 +91,8 @@ fn can_open(device: &str) -> bool {
 }
 
 /// Whether a disk is served by vhost-user-blk, at a socket with the name of the disk.
-pub(crate) fn is_vhost(hardware: &Hardware, kind: DiskKind) -> bool {
-    hardware.disk_transport == DiskTransport::VhostUser && kind != DiskKind::Cdrom
+pub(crate) fn is_vhost(hardware: &Hardware, disk: &Disk) -> bool {
+    hardware.disk_transport == DiskTransport::VhostUser && disk.bus() == Bus::Virtio
 }
 
 /// Whether this machine has QEMU.
@@ -104,9 +108,11 @@ pub fn disk_name(index: usize) -> String {
 /// Returns the arguments for a VM. Its processors do not run before the command `cont`. `is_incoming` says that the
 /// guest comes from another machine.
 pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> Vec<String> {
-    let has_vhost_net =
-        start.hardware.has_vhost_net && accelerator == Accelerator::Kvm && can_open("/dev/vhost-net");
-    arguments_with(start, accelerator, is_incoming, has_vhost_net)
+    arguments_with(start, accelerator, is_incoming, has_vhost_net(&start.hardware, accelerator))
+}
+
+pub(crate) fn has_vhost_net(hardware: &Hardware, accelerator: Accelerator) -> bool {
+    hardware.has_vhost_net && accelerator == Accelerator::Kvm && can_open("/dev/vhost-net")
 }
 
 fn arguments_with(
@@ -122,19 +128,29 @@ fn arguments_with(
     let accel = accelerator.name();
     let mut machine = format!("{},accel={accel}", hardware.machine);
     if let Firmware::Uefi { .. } = hardware.firmware {
-        let code = json!({"driver": "file", "node-name": "firmware", "filename": UEFI, "read-only": true});
+        let [code, _] = uefi_files(hardware.has_secure_boot);
+        let code = json!({"driver": "file", "node-name": "firmware", "filename": code, "read-only": true});
         line.add("-blockdev", code);
-        let mut variables = nbd(VARIABLES, false);
-        variables["server"]["path"] = NVRAM.into();
-        line.add("-blockdev", variables);
+        line.add("-blockdev", devices::nbd(VARIABLES, false));
         machine += &format!(",pflash0=firmware,pflash1={VARIABLES}");
     }
-    if hardware.disks.iter().any(|disk| is_vhost(hardware, disk.kind)) {
+    if hardware.has_secure_boot {
+        // Only the firmware may then write its variables, and not the guest's kernel.
+        machine += ",smm=on";
+        line.add("-global", "driver=cfi.pflash01,property=secure,value=on");
+    }
+    let may_get_vhost = hardware.has_hotplug && hardware.disk_transport == DiskTransport::VhostUser;
+    if may_get_vhost || hardware.disks.iter().any(|disk| is_vhost(hardware, disk)) {
         line.add("-object", format!("memory-backend-memfd,id=ram,size={}M,share=on", hardware.memory_mib));
         machine += ",memory-backend=ram";
     }
     line.add("-machine", machine);
-    line.add("-cpu", cpu(hardware.cpu, accelerator));
+    let mut cpu = cpu(hardware.cpu, accelerator);
+    if hardware.os == Os::Windows {
+        cpu += HYPER_V;
+        line.add("-rtc", "base=localtime,driftfix=slew");
+    }
+    line.add("-cpu", cpu);
     line.add("-smp", format!("cpus={0},sockets=1,cores={0},threads=1", hardware.cpus));
     line.add("-m", format!("size={}M", hardware.memory_mib));
     for flag in ["-S", "-nodefaults", "-no-user-config"] {
@@ -163,8 +179,12 @@ fn arguments_with(
         // QEMU would end. The guest may want to write a dump or to reboot.
         line.add("-action", "panic=none");
     }
-    add_disks(&mut line, hardware);
-    add_nets(&mut line, start, has_vhost_net);
+    add_optional_devices(&mut line, hardware);
+    add_disks(&mut line, &hardware.pinned());
+    for (slot, net) in hardware.net_slots() {
+        line.add("-netdev", devices::netdev(start.incarnation, slot, net, has_vhost_net));
+        line.add("-device", devices::card(hardware, slot, net));
+    }
     if let Some(kernel) = &hardware.kernel {
         line.add("-kernel", KERNEL);
         if kernel.initrd.is_some() {
@@ -178,76 +198,42 @@ fn arguments_with(
     line.0
 }
 
-fn add_disks(line: &mut Line, hardware: &Hardware) {
-    line.add("-object", "iothread,id=io");
-    let mut cdroms = 0;
-    for (index, disk) in hardware.disks.iter().enumerate() {
-        let name = disk_name(index);
-        if is_vhost(hardware, disk.kind) {
-            line.add("-chardev", format!("socket,id={name},path={name}"));
-            let device = json!({
-                "driver": "vhost-user-blk-pci", "chardev": name, "id": format!("{name}-device"),
-                "bootindex": index + 1, "addr": slot(FIRST_DISK_SLOT + index),
-                "num-queues": hardware.cpus.min(QUEUES_MAX), "queue-size": QUEUE_LEN,
-            });
-            line.add("-device", device);
-            continue;
-        }
-        if disk.kind == DiskKind::Disk {
-            let first = connection_name(&name, "first");
-            line.add("-blockdev", connection(&name, &first));
-            line.add("-blockdev", growable(&name, &first));
-        } else {
-            line.add("-blockdev", nbd(&name, true));
-        }
-        let mut device = json!({"drive": name, "id": format!("{name}-device"), "bootindex": index + 1});
-        let more = match disk.kind {
-            DiskKind::Cdrom => {
-                cdroms += 1;
-                json!({"driver": "ide-cd", "bus": format!("ide.{}", cdroms - 1)})
-            }
-            DiskKind::Disk | DiskKind::ReadOnly => json!({
-                "driver": "virtio-blk-pci", "addr": slot(FIRST_DISK_SLOT + index), "serial": name,
-                "iothread": "io", "write-cache": "on", "physical_block_size": hardware.physical_block_bytes(),
-                // A guest would give up its file system after an error. It waits until the disk is back.
-                "werror": "stop", "rerror": "stop",
-            }),
-        };
-        merge(&mut device, more);
-        line.add("-device", device);
+fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
+    if hardware.has_hotplug {
+        // The root bus of Q35 takes no device while the guest runs. Behind a bridge, ACPI announces them.
+        line.add("-device", format!("pci-bridge,id={},addr=0x18,chassis_nr=1,shpc=off", devices::BRIDGE));
+    }
+    if hardware.has_guest_agent {
+        line.add("-chardev", format!("socket,id=agent,path={GUEST_AGENT},server=on,wait=off"));
+        line.add("-device", "virtio-serial-pci,addr=0x19,max_ports=2");
+        line.add("-device", "virtserialport,id=agent-port,chardev=agent,name=org.qemu.guest_agent.0");
+    }
+    if hardware.has_watchdog {
+        line.add("-device", "i6300esb,addr=0x1a");
+        // This process ends the guest, so that it counts as a failure.
+        line.add("-action", "watchdog=none");
+    }
+    if hardware.tpm.is_some() {
+        line.add("-chardev", format!("socket,id=swtpm,path={TPM}"));
+        line.add("-tpmdev", "emulator,id=tpm,chardev=swtpm");
+        line.add("-device", "tpm-tis,tpmdev=tpm");
     }
 }
 
-fn add_nets(line: &mut Line, start: &Start, has_vhost_net: bool) {
-    let vhost = if has_vhost_net { ",vhost=on" } else { "" };
-    for (index, net) in start.hardware.nets.iter().enumerate() {
-        let id = format!("net{index}");
-        line.add(
-            "-netdev",
-            match &net.link {
-                Link::Bridge(_) => {
-                    format!(
-                        "tap,id={id},ifname={},script=no,downscript=no{vhost}",
-                        port(start.incarnation, index)
-                    )
-                }
-                Link::User { forwards } => {
-                    let forward = |it: &Forward| {
-                        format!(",hostfwd={}::{}-:{}", it.protocol, it.host_port, it.guest_port)
-                    };
-                    format!("user,id={id}{}", forwards.iter().map(forward).collect::<String>())
-                }
-            },
-        );
-        let mut device = json!({
-            "driver": "virtio-net-pci", "netdev": id, "mac": net.mac.to_string(),
-            "addr": slot(FIRST_NET_SLOT + index), "romfile": "",
-        });
-        if start.hardware.has_vhost_net {
-            // The vhost-net of older kernels lacks it, and a guest that has it could not migrate there.
-            device["queue_reset"] = false.into();
+fn add_disks(line: &mut Line, pinned: &Hardware) {
+    line.add("-object", "iothread,id=io");
+    for (index, (slot, disk)) in pinned.disk_slots().enumerate() {
+        let name = disk_name(slot.into());
+        match is_vhost(pinned, disk) {
+            true => line.add("-chardev", format!("socket,id={name},path={name}")),
+            false => devices::nodes(&name, disk.kind).iter().for_each(|node| line.add("-blockdev", node)),
         }
+        let mut device = devices::disk(pinned, slot, disk);
+        device["bootindex"] = (index + 1).into();
         line.add("-device", device);
+    }
+    for &port in &pinned.empty_drives {
+        line.add("-device", devices::cd_drive(port));
     }
 }
 
@@ -271,43 +257,6 @@ impl Line {
     }
 }
 
-/// A disk that this process serves. It waits as long as the process exists: the lease decides, not QEMU.
-fn nbd(name: &str, is_read_only: bool) -> Value {
-    json!({
-        "driver": "nbd", "node-name": name, "read-only": is_read_only, "export": name,
-        "server": {"type": "unix", "path": DISKS}, "reconnect-delay": 86_400, "open-timeout": 30,
-        "cache": {"direct": true, "no-flush": false}, "discard": "unmap", "detect-zeroes": "unmap",
-    })
-}
-
-pub(super) fn connection_name(disk: &str, which: impl std::fmt::Display) -> String {
-    format!("{disk}-{which}")
-}
-
-pub(super) fn connection(disk: &str, name: &str) -> Value {
-    let mut node = nbd(disk, false);
-    node["node-name"] = name.into();
-    node
-}
-
-/// A disk whose connection can be replaced while the guest runs.
-pub(super) fn growable(disk: &str, connection: &str) -> Value {
-    json!({
-        "driver": "raw", "node-name": disk, "file": connection,
-        "cache": {"direct": true, "no-flush": false}, "discard": "unmap",
-    })
-}
-
-fn slot(number: usize) -> String {
-    format!("{number:#x}")
-}
-
-fn merge(device: &mut Value, more: Value) {
-    if let (Value::Object(device), Value::Object(more)) = (device, more) {
-        device.extend(more);
-    }
-}
-
 fn uuid(number: u128) -> String {
     let hex = format!("{number:032x}");
     [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
@@ -315,14 +264,23 @@ fn uuid(number: u128) -> String {
 
 /// Whether the files of the firmware are installed.
 pub fn has_uefi() -> bool {
-    [UEFI, UEFI_VARIABLES].iter().all(|path| Path::new(path).exists())
+    has_uefi_files(false)
+}
+
+pub(crate) fn has_uefi_files(has_secure_boot: bool) -> bool {
+    uefi_files(has_secure_boot).iter().all(|path| Path::new(path).exists())
+}
+
+/// The firmware, and the variables of a new machine.
+pub(crate) fn uefi_files(has_secure_boot: bool) -> [&'static str; 2] {
+    if has_secure_boot { SECURE_UEFI } else { [UEFI, UEFI_VARIABLES] }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use cairn_ha::Incarnation;
-    use cairn_mon_api::hardware::{Disk, ImageId, Kernel, Mac, Net, Protocol};
+    use cairn_mon_api::hardware::{DiskKind, Forward, ImageId, Kernel, Link, Mac, Net, Protocol};
     use cairn_types::PoolId;
 
     fn whole(firmware: Firmware) -> Start {
@@ -378,6 +336,23 @@ mod tests {
         assert!(arguments.contains(&"-S".to_owned()));
         has("-device", r#""physical_block_size":512"#);
         assert!(!["vhost", "memfd", "queue_reset"].iter().any(|new| arguments.concat().contains(new)));
+    }
+
+    #[test]
+    fn a_device_keeps_its_address_when_others_go() {
+        let mut start = whole(Firmware::Bios);
+        start.hardware.remove_disk(0);
+        start.hardware.remove_disk(1);
+        start.hardware.set_net(0, None);
+        let line = arguments(&start, Accelerator::Tcg, false);
+        let device = |id: &str| {
+            line.iter()
+                .filter_map(|it| it.parse::<serde_json::Value>().ok())
+                .find(|it| it["id"] == id)
+                .unwrap()
+        };
+        assert_eq!([&device("disk2-device")["addr"], &device("net1-device")["addr"]], ["0x6", "0x11"]);
+        assert_eq!(device("sata0"), json!({"driver": "ide-cd", "bus": "ide.0", "id": "sata0"}));
     }
 
     #[test]

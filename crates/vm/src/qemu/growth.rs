@@ -2,7 +2,7 @@
 //!
 //! An NBD connection keeps the size that it began with. So the disk gets a new connection.
 
-use super::command::{connection, connection_name, growable};
+use super::devices::{connection, connection_name, growable};
 use super::qmp::{Qmp, QmpError};
 use serde_json::json;
 

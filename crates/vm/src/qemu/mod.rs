@@ -2,8 +2,10 @@
 
 mod announce;
 pub mod command;
+pub(crate) mod devices;
 pub(crate) mod fence;
 pub(crate) mod growth;
+pub(crate) mod hotplug;
 pub(crate) mod messages;
 mod netlink;
 pub mod network;

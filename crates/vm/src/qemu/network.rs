@@ -13,7 +13,7 @@ use crate::program::{ProgramError, run};
 use crate::run_dir::Start;
 use cairn_core::Steady;
 use cairn_ha::Incarnation;
-use cairn_mon_api::hardware::{Link, Mac, Net};
+use cairn_mon_api::hardware::{Mac, Net};
 use serde_json::json;
 use std::io;
 use std::sync::Arc;
@@ -52,17 +52,24 @@ pub struct Port {
     pub bridge: String,
     /// Address of the guest's card.
     pub mac: Mac,
+    /// The only VLAN that it reaches.
+    pub vlan: Option<u16>,
+}
+
+impl Port {
+    pub(crate) fn of(incarnation: Incarnation, slot: u8, net: &Net) -> Option<Port> {
+        Some(Port {
+            name: port(incarnation, slot.into()),
+            bridge: net.bridge()?.clone(),
+            mac: net.mac,
+            vlan: net.vlan,
+        })
+    }
 }
 
 /// The ports of a VM.
 pub fn ports(start: &Start) -> Vec<Port> {
-    let on_bridge = |(index, net): (usize, &Net)| match &net.link {
-        Link::Bridge(bridge) => {
-            Some(Port { name: port(start.incarnation, index), bridge: bridge.clone(), mac: net.mac })
-        }
-        Link::User { .. } => None,
-    };
-    start.hardware.nets.iter().enumerate().filter_map(on_bridge).collect()
+    start.hardware.net_slots().filter_map(|(slot, net)| Port::of(start.incarnation, slot, net)).collect()
 }
 
 /// Connects ports to bridges. The guest is silent until [`Gate::admit`]. QEMU has created the ports, and they
@@ -78,12 +85,44 @@ pub async fn connect(ports: &[Port]) -> Result<(), ProgramError> {
 /// Puts ports into their bridges, with the right MTU. Each comes with its number among those of its VM. The fence must be
 /// in place.
 pub(crate) async fn attach(ports: impl Iterator<Item = (usize, &Port)>) -> Result<(), ProgramError> {
+    let ports: Vec<(usize, &Port)> = ports.collect();
     // A bridge takes the lowest address and the lowest MTU of its ports as its own. They must not change with the guests.
-    let link = |(at, Port { name, bridge, .. }): (usize, &Port)| {
+    let mut links = String::new();
+    for (at, Port { name, bridge, vlan, .. }) in &ports {
         let mtu = Devices::default().port_mtu(bridge).map(|mtu| format!("mtu {mtu}")).unwrap_or_default();
-        format!("link set dev {name} address fe:00:00:00:00:{at:02x} {mtu} master {bridge} up\n")
-    };
-    run("ip", "iproute2", &["-force", "-batch", "-"], ports.map(link).collect()).await
+        // A new port is in the bridge's default VLAN.
+        let state = if vlan.is_some() { "down" } else { "up" };
+        links.extend(vlan.map(|_| leave(name)));
+        links +=
+            &format!("link set dev {name} address fe:00:00:00:00:{at:02x} {mtu} master {bridge} {state}\n");
+    }
+    ip(links).await?;
+    for (_, Port { name, bridge, vlan, .. }) in ports {
+        let Some(vlan) = vlan else { continue };
+        if !Devices::default().filters_vlans(bridge) {
+            let why = format!("VLAN {vlan} needs `ip link set {bridge} type bridge vlan_filtering 1`");
+            return Err(ProgramError::Failed { program: "bridge", why });
+        }
+        let default = Devices::default().number(bridge, "bridge/default_pvid").filter(|vlan| *vlan != 0);
+        let mut vlans = default.map(|vlan| format!("vlan del dev {name} vid {vlan}\n")).unwrap_or_default();
+        vlans += &format!("vlan add dev {name} vid {vlan} pvid untagged\n");
+        run("bridge", "iproute2", &["-batch", "-"], vlans).await?;
+        ip(format!("link set dev {name} up\n")).await?;
+    }
+    Ok(())
+}
+
+/// Takes a port out of its bridge and its VLAN.
+pub(crate) async fn detach(port: &Port) -> Result<(), ProgramError> {
+    ip(leave(&port.name)).await
+}
+
+fn leave(port: &str) -> String {
+    format!("link set dev {port} nomaster down\n")
+}
+
+async fn ip(commands: String) -> Result<(), ProgramError> {
+    run("ip", "iproute2", &["-force", "-batch", "-"], commands).await
 }
 
 /// Keeps the fence in place, and reports when that fails, with the reason, and when it works again.
@@ -129,7 +168,8 @@ pub async fn attract(ports: &[Port]) {
         }
     }
     for pause in ANNOUNCEMENTS {
-        for port in ports {
+        // The bridge would send it in its own VLAN. QEMU's announcement follows when the guest runs.
+        for port in ports.iter().filter(|port| port.vlan.is_none()) {
             if let Err(error) = announce_from(&port.bridge, port.mac) {
                 tracing::warn!(%error, bridge = port.bridge, "cannot announce the guest");
             }
@@ -139,6 +179,7 @@ pub async fn attract(ports: &[Port]) {
 }
 
 enum Change {
+    Ports(Vec<String>),
     Admit(Steady),
     Silence,
     /// Answers when all earlier changes have taken effect.
@@ -161,6 +202,11 @@ impl Gate {
     fn tell(&self, change: Change) {
         // The task lives as long as this handle.
         let _ = self.0.send(change);
+    }
+
+    /// Takes charge of other ports instead.
+    pub fn set_ports(&self, ports: &[Port]) {
+        self.tell(Change::Ports(ports.iter().map(|port| port.name.clone()).collect()));
     }
 
     /// Lets frames pass until then.
@@ -210,6 +256,7 @@ async fn keep(names: Vec<String>, mut changes: mpsc::UnboundedReceiver<Change>) 
             }
         };
         match change {
+            Some(Change::Ports(names)) => (ports.names, entered) = (names, Steady(0)),
             Some(Change::Admit(until)) => wanted = until,
             Some(Change::Silence) => {
                 (wanted, entered) = (Steady(0), Steady(0));

@@ -1,0 +1,110 @@
+//! The TPM of a guest: swtpm, with its state in an image.
+//!
+//! swtpm keeps its state in a file. This process stands between it and QEMU, and copies a changed state to the image
+//! before the guest gets its answer. So a failover loses nothing that the guest was told. In a migration, QEMU carries
+//! the state along, with the part that a power cut would lose.
+
+mod relay;
+pub mod state;
+
+use crate::error::StartError;
+use crate::program::{ProgramError, describe_end, end_with_parent};
+use crate::qemu::command::TPM;
+use crate::run_dir::RunDir;
+use cairn_gateway::BlockDevice;
+use cairn_gateway::nbd::UnixSocket;
+use std::io;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::net::UnixStream;
+use tokio::sync::Mutex;
+
+pub const PROGRAM: &str = "swtpm";
+/// swtpm's name for the permanent state.
+const STATE: &str = "tpm2-00.permall";
+
+#[derive(Default)]
+pub struct Tpm {
+    /// Whether the image was given up for another machine. It is locked during each command.
+    is_released: Mutex<bool>,
+    failure: OnceLock<String>,
+}
+
+impl Tpm {
+    /// Starts swtpm with the state that `image` has. It ends with this thread.
+    pub fn start(run: &RunDir, state: &[u8], image: impl BlockDevice) -> Result<Arc<Tpm>, StartError> {
+        let path = run.file(STATE);
+        if !state.is_empty() {
+            std::fs::write(&path, state).map_err(|source| StartError::File { path: path.clone(), source })?;
+        }
+        let failed = |source| ProgramError::from_start(PROGRAM, "swtpm", source);
+        let (socket, (control, other)) = (UnixSocket::bind(&run.file(TPM))?, relay::pair().map_err(failed)?);
+        let mut command = Command::new(PROGRAM);
+        command.args([
+            "socket",
+            "--tpm2",
+            "--tpmstate",
+            "dir=.,mode=0600",
+            "--ctrl",
+            "type=unixio,clientfd=0",
+        ]);
+        end_with_parent(command.current_dir(run.path()).stdin(other));
+        let mut child = command.spawn().map_err(failed)?;
+        let tpm = Arc::new(Tpm::default());
+        let (watched, served) = (tpm.clone(), tpm.clone());
+        let watch = move || match child.wait() {
+            // QEMU ends it.
+            Ok(status) if status.success() => {}
+            status => drop(watched.failure.set(format!("swtpm {}", describe_end(status)))),
+        };
+        std::thread::Builder::new().name(PROGRAM.to_owned()).spawn(watch).map_err(failed)?;
+        tokio::spawn(async move {
+            if let Err(error) = served.serve(socket, control, path, image).await {
+                tracing::info!("the connection to the TPM has ended: {error}");
+            }
+        });
+        Ok(tpm)
+    }
+
+    async fn serve(
+        &self,
+        socket: UnixSocket,
+        mut swtpm: UnixStream,
+        path: PathBuf,
+        image: impl BlockDevice,
+    ) -> io::Result<()> {
+        let mut qemu = socket.accept().await?;
+        let (mut guest, mut chip) = relay::intercept(&mut qemu, &mut swtpm).await?;
+        tokio::spawn(async move { copy_bidirectional(&mut qemu, &mut swtpm).await });
+        let mut saved = Vec::new();
+        loop {
+            let command = relay::read_some(&mut guest).await?;
+            let is_released = self.is_released.lock().await;
+            chip.write_all(&command).await?;
+            let answer = relay::read_answer(&mut chip).await?;
+            let save = async {
+                let now = tokio::fs::read(&path).await?;
+                // QEMU sends the guest only after this answer. The other machine then saves the state.
+                if now != saved && !*is_released {
+                    image.write(0, state::encode(&now).into(), true).await.map_err(io::Error::other)?;
+                    saved = now;
+                }
+                io::Result::Ok(())
+            };
+            save.await.inspect_err(|error| _ = self.failure.set(format!("cannot save the TPM: {error}")))?;
+            guest.write_all(&answer).await?;
+        }
+    }
+
+    /// Waits for the command in progress. A released TPM does not write to its image.
+    pub async fn set_released(&self, is_released: bool) {
+        *self.is_released.lock().await = is_released;
+    }
+
+    /// Why it does not work any more.
+    pub fn failure(&self) -> Option<&String> {
+        self.failure.get()
+    }
+}
