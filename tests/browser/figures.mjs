@@ -9,7 +9,7 @@ test('figures are recorded and drawn', () => visit('/figures', async (page) => {
   const line = await space.locator('.mean').getAttribute('d');
   assert.match(line ?? '', /^M[\d.]+ [\d.]+/);
   await page.getByRole('link', { name: 'osd.0' }).click();
-  await page.getByRole('heading', { name: 'Figures of osd.0' }).waitFor();
-  await page.getByRole('link', { name: 'last year' }).click();
-  await page.getByRole('img', { name: /^Time of a commit: now .* ms/ }).waitFor();
+  await page.getByRole('heading', { name: 'Metrics of osd.0' }).waitFor();
+  await page.getByRole('link', { name: 'Year' }).click();
+  await page.getByRole('img', { name: /^Commit latency: now .* ms/ }).waitFor();
 }));

@@ -71,19 +71,20 @@ export async function visit(path, check, { expected, baseURL = origin, ...option
 }
 
 /** Enters values into the open dialog, by their labels, and confirms them. The dialog closes if the change succeeds.
- * @param {import('playwright-core').Page} page @param {Record<string, string>} values */
+ * @param {import('playwright-core').Page} page @param {Record<string, string | boolean>} values */
 export async function answer(page, values) {
   const dialog = page.getByRole('dialog');
   for (const [label, value] of Object.entries(values)) {
     const field = dialog.getByLabel(label, { exact: true });
-    if (await field.evaluate((element) => element.localName === 'select')) await field.selectOption(value);
+    if (typeof value === 'boolean') await field.setChecked(value);
+    else if (await field.evaluate((element) => element.localName === 'select')) await field.selectOption(value);
     else await field.fill(value);
   }
   await dialog.locator('button[type=submit]').click();
 }
 
 /** Presses a button, answers its question, and waits until the page says that it is done.
- * @param {import('playwright-core').Page} page @param {string} button @param {Record<string, string>} [values] */
+ * @param {import('playwright-core').Page} page @param {string} button @param {Record<string, string | boolean>} [values] */
 export async function change(page, button, values = {}) {
   await page.getByRole('button', { name: button, exact: true }).click();
   await answer(page, values);

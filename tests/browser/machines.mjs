@@ -72,7 +72,7 @@ test('a machine goes into maintenance and comes back', () => visit('/machines', 
 }));
 
 test('the daemons of a machine are restarted without a terminal', () => visit('/machines', async (page) => {
-  await change(page, 'Restart the daemons of n3');
+  await change(page, 'Restart daemons of n3');
   await page.getByRole('link', { name: 'Activity' }).click();
   await page.getByRole('row', { name: 'n3 restart the daemons of n3' }).filter({ hasText: 'done' }).waitFor();
 }));

@@ -96,8 +96,8 @@ describe('the screen of a VM', () => {
     /** @type {number[][]} */
     const sent = [];
     page.on('websocket', (socket) => socket.on('framesent', ({ payload }) => sent.push([...Buffer.from(payload)])));
-    await page.getByRole('link', { name: 'Screen of echo' }).click();
-    const screen = page.getByRole('application', { name: 'Screen of echo' });
+    await page.getByRole('link', { name: 'Console of echo' }).click();
+    const screen = page.getByRole('application', { name: 'Console of echo' });
     let line = serial();
     await line.says('type: ');
     await isSame(page);
@@ -147,7 +147,7 @@ describe('the screen of a VM', () => {
   }));
 
   test('can be used by everybody, also on a phone', () => visit('/vms', async (page) => {
-    await page.getByRole('link', { name: 'Screen of echo' }).click();
+    await page.getByRole('link', { name: 'Console of echo' }).click();
     await page.getByRole('application').waitFor();
     await page.evaluate(readFileSync(require.resolve('axe-core'), 'utf8'));
     const { violations } = await page.evaluate(() => /** @type {any} */ (window).axe.run());
@@ -173,7 +173,7 @@ describe('the screen of a VM', () => {
     await page.getByLabel('Password').fill(password);
     await page.getByRole('button', { name: 'Sign in' }).click();
     await page.getByRole('link', { name: 'VMs' }).click();
-    await page.getByRole('link', { name: 'Screen of echo' }).click();
+    await page.getByRole('link', { name: 'Console of echo' }).click();
     await page.getByRole('application').waitFor();
     await isSame(page);
     cairn('user', 'rm', 'anna');

@@ -12,7 +12,7 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
   await keyboard.type('1');
   // Past the CD to the memory and the processors, so that there is little to move.
   await keyboard.press('Tab');
-  for (const label of ['Memory in GiB', 'Processors']) {
+  for (const label of ['Memory in GiB', 'CPUs']) {
     await keyboard.press('Tab');
     await keyboard.type('1');
     assert.equal(await page.getByLabel(label).inputValue(), '1');
@@ -30,12 +30,12 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
   // On a machine that is too busy, a guest goes on where it was.
   for (let tries = 1; json('vm', 'show', 'web').node === node; tries += 1) {
     assert.ok(tries <= 4, 'it does not move');
-    await change(page, 'Move web', { To: other });
+    await change(page, 'Migrate web', { To: other });
     for (const end = Date.now() + SOON_MS; json('vm', 'show', 'web').state !== 'started'; await page.waitForTimeout(300)) assert.ok(Date.now() < end);
   }
   await web.getByRole('cell', { name: other, exact: true }).waitFor();
   await web.getByRole('cell', { name: 'started', exact: true }).waitFor();
-  await change(page, 'Settings web', { 'If it fails': 'never' });
+  await change(page, 'HA settings web', { 'If it fails': 'never' });
   assert.equal(json('vm', 'show', 'web').restart, 'never');
   await change(page, 'Stop web');
   await web.getByRole('cell', { name: 'stopped', exact: true }).waitFor();

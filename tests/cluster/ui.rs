@@ -1,12 +1,12 @@
 //! The page of `cairn ui`: its API, and how it works in a browser (`tests/browser`).
 
 use crate::harness::hosts::Hosts;
-use crate::harness::{Cluster, tools};
+use crate::harness::{Cluster, guest, tools};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 /// Parts of the API, each with the command that prints the same.
 const SAME: [(&str, &[&str]); 7] = [
@@ -186,19 +186,51 @@ fn the_page_shows_what_the_commands_print_to_who_has_the_link() {
     assert_eq!(ask(&page.port, "POST /api/v1/vms/none/start", &elsewhere, "").0, 403);
 }
 
+/// Has `node` run a file of `tests/browser`.
+fn checks(mut node: Command, file: &str) -> Command {
+    node.arg("--test-reporter=spec")
+        .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser").join(file))
+        .env("CAIRN", env!("CARGO_BIN_EXE_cairn"))
+        .env("CAIRN_BROWSER_TOOLS", tools::cached("CAIRN_BROWSER_TOOLS", "browser"));
+    node
+}
+
 #[test]
 fn the_page_works_in_a_browser() {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let [first, second, third] = hosts.all() else { panic!() };
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser/all.mjs");
-    let result = first
-        .program("node")
-        .args(["--test-reporter=spec".as_ref(), tests.as_os_str()])
-        .env("CAIRN", env!("CARGO_BIN_EXE_cairn"))
-        .env("CAIRN_BROWSER_TOOLS", tools::cached("CAIRN_BROWSER_TOOLS", "browser"))
+    let result = checks(first.program("node"), "all.mjs")
         .env("NEW_DISK", first.attach_disk("", 1 << 30))
         .env("EMPTY_DISK", second.attach_disk("", 1 << 30))
         .env("USED_DISK", third.attach_disk("photos", 1 << 30))
         .status();
     assert!(result.unwrap().success());
+}
+
+#[test]
+#[ignore = "takes minutes: ./test --long browser"]
+fn the_page_works_with_3_and_with_300_vms() {
+    assert!(checks(Command::new("node"), "gallery.mjs").status().unwrap().success());
+}
+
+#[test]
+#[ignore = "takes minutes: ./test --long browser"]
+fn the_page_manages_a_cluster_from_empty_disks_to_a_failover() {
+    let hosts = Hosts::new(3);
+    let [first, others @ ..] = hosts.all() else { panic!() };
+    first.init();
+    others.iter().for_each(|host| host.join(&first.invite()));
+    let disks: Vec<String> = hosts.all().iter().map(|host| host.attach_disk("", 1 << 30)).collect();
+    // `installer.mjs` adds the script.
+    let kernel = guest::write_system(&first.path("initramfs"), ". /script");
+    let mut browser = checks(first.program("node"), "tour.mjs");
+    let mut browser = browser.env("DISKS", disks.join(" ")).env("KERNEL", kernel).spawn().unwrap();
+    while browser.try_wait().unwrap().is_none() {
+        // The one thing that no browser can do.
+        for host in others.iter().filter(|host| std::fs::remove_file(host.path("cut-power")).is_ok()) {
+            host.cut_power();
+        }
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    assert!(browser.wait().unwrap().success());
 }

@@ -9,7 +9,7 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests rbd promtool schemathesis browser package)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests rbd promtool schemathesis browser installer package)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
@@ -37,6 +37,7 @@ tests_of() {
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
+    installer) echo "${CLUSTER}ui::the_page_manages" ;;
     package) echo "${CLUSTER}debian::" ;;
   esac
 }
@@ -62,6 +63,8 @@ programs_of() {
     ceph-clients) echo mmdebstrap:mmdebstrap ;;
     ceph-tests) echo xz:xz-utils ;;
     browser) echo chromium:chromium node:nodejs npm:npm ;;
+    installer) echo xorriso:xorriso ;;
+    javascript) echo node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
     linters) echo shellcheck:shellcheck flake8:flake8 ;;
@@ -74,6 +77,8 @@ missing_packages() {
     type -P "${pair%%:*}" >/dev/null || echo "${pair##*:}"
   done | sort -u
   [ "$1" != guests ] || [ -e /usr/share/OVMF/OVMF_CODE_4M.fd ] || echo ovmf
+  [ "$1" != installer ] || [ -e /usr/lib/ISOLINUX/isolinux.bin ] || echo isolinux
+  [ "$1" != installer ] || [ -e /usr/lib/syslinux/modules/bios/ldlinux.c32 ] || echo syslinux-common
   [ "$1" != rbd ] || compgen -G '/usr/lib*/*/qemu/block-rbd.so' >/dev/null || echo qemu-block-extra
 }
 

@@ -3,21 +3,25 @@
 import { draw, h } from './draw.js';
 import { words } from './parts.js';
 
-/** What somebody enters. `options` make it a choice, `only` the one text that is accepted.
+/** What somebody enters. `options` make it a choice, `only` the one text that is accepted. `group` is a heading before it.
  * @typedef {{ name: string, label: string, type?: string, value?: any, options?: [string, string][], only?: string, hint?: string, optional?: boolean,
- *   min?: number, max?: number }} Field */
+ *   min?: number, max?: number, step?: string, placeholder?: string, group?: string }} Field */
 
 /** @typedef {Record<string, any>} Values */
 
 /** `text` says what will happen, `verb` is on the button, and `done` is shown after `act` has succeeded. `progress` tells whether the dialog is still open.
- * `shows` makes another dialog of its answer. Without `act`, the dialog only shows something.
- * @typedef {{ title: string, verb: string, text?: (values: Values) => any, fields?: Field[], command?: (values: Values) => string, isDangerous?: boolean,
+ * `shows` makes another dialog of its answer. Without `act`, the dialog only shows something. `fields` may depend on the values.
+ * @typedef {{ title: string, verb: string, text?: (values: Values) => any, isWide?: boolean,
+ *   fields?: Field[] | ((values: Values) => (Field | false | undefined)[]), command?: (values: Values) => string, isDangerous?: boolean,
  *   act?: (values: Values, progress: (text: string) => boolean) => Promise<any>, shows?: (answer: any) => Question,
- *   done?: (values: Values) => string }} Question */
+ *   done?: (values: Values, answer: any) => string }} Question */
 
 const box = /** @type {HTMLDialogElement} */ (document.getElementById('dialog'));
 const news = /** @type {HTMLElement} */ (document.getElementById('news'));
 let opened = 0;
+/** Draws the open dialog again: its choices may have arrived. */
+let repaint = () => {};
+addEventListener('paint', () => box.open && repaint());
 
 /** Time for which the result of a change is shown. */
 const NEWS_MS = 10_000;
@@ -27,8 +31,10 @@ export const quote = (text) => (/^[\p{L}\p{N}_./:=@%+,-]+$/u.test(`${text}`) ? `
 
 /** Opens a dialog. @param {Question} question */
 export function open(question) {
-  const { title, verb, text, fields = [], command, isDangerous, act, shows, done } = question;
-  const values = Object.fromEntries(fields.map(({ name, value }) => [name, value ?? '']));
+  const { title, verb, text, fields = [], command, isDangerous, isWide, act, shows, done } = question;
+  /** @type {Values} */
+  const entered = {};
+  let { shown, values } = settle(fields, entered);
   const key = `dialog ${(opened += 1)}`;
   const isOpen = () => key === `dialog ${opened}` && box.open;
   let failure = '';
@@ -49,7 +55,7 @@ export function open(question) {
         return isOpen();
       });
       if (isOpen()) box.close();
-      tell(done?.(values) ?? '');
+      tell(done?.(values, answer) ?? '');
       if (shows) open(shows(answer));
     } catch (error) {
       failure = error instanceof TypeError ? 'The server does not answer. It may have done it: look before you try again.' : String(/** @type {Error} */ (error).message);
@@ -62,35 +68,59 @@ export function open(question) {
 
   const paint = () => {
     if (key !== `dialog ${opened}`) return;
+    if (!isBusy) ({ shown, values } = settle(fields, entered));
     draw(box, h('form', { key, onsubmit: submit },
       h('h2', { id: 'dialog-title' }, title),
       text && h('div', null, text(values)),
-      fields.map((field) => input(field, values, paint)),
-      command && h('p', { class: 'dim' }, 'The same command: ', h('code', null, command(values))),
+      h('div', { class: isWide ? 'fields columns' : 'fields' }, shown.map((field) => [
+        field.group && h('h3', { key: `before ${field.name}` }, field.group),
+        input(field, values[field.name], (value) => {
+          entered[field.name] = value;
+          paint();
+        }),
+      ])),
+      command && h('p', { class: 'dim command' }, 'The same command: ',
+        // Lines break only between options.
+        h('code', null, command(values).split(/ (?=--|cairn )/).map((part, at) => [at > 0 && ' ', h('span', null, part)]))),
       h('p', { class: 'bad', role: 'alert' }, words(failure)),
       h('p', { class: 'buttons' },
-        act && h('button', { type: 'button', onclick: () => box.close() }, 'Cancel'),
+        act && h('button', { type: 'button', onclick: () => box.close() }, isBusy && label === 'Wait…' ? 'Close' : 'Cancel'),
         h('button', { type: 'submit', class: isDangerous ? 'danger' : 'main', 'aria-busy': String(isBusy) }, label))));
   };
+  repaint = paint;
   paint();
   box.showModal();
 }
 
-/** @param {Field} field @param {Values} values @param {() => void} paint */
-function input({ name, label, type = 'text', options, only, hint, optional, min, max }, values, paint) {
-  const take = (/** @type {any} */ { target }) => {
-    values[name] = { checkbox: target.checked, file: target.files?.[0] }[type] ?? target.value;
-    paint();
+/** The fields to show, and their values. A default can bring up further fields, so it takes some rounds.
+ * @param {NonNullable<Question['fields']>} fields @param {Values} entered */
+function settle(fields, entered) {
+  const valueOf = (/** @type {Field} */ { name, value, options }) => {
+    const isOffered = !options || options.some(([option]) => option === entered[name]);
+    return (isOffered ? entered[name] : undefined) ?? value ?? options?.[0]?.[0] ?? '';
   };
+  let [shown, values] = [/** @type {Field[]} */ ([]), entered];
+  for (let round = 0; round < 3; round += 1) {
+    shown = (typeof fields === 'function' ? fields(values) : fields).flatMap((field) => field || []);
+    values = Object.fromEntries(shown.map((field) => [field.name, valueOf(field)]));
+  }
+  return { shown, values };
+}
+
+/** @param {Field} field @param {any} value @param {(value: any) => void} enter */
+function input({ name, label, type = 'text', options, only, hint, optional, min, max, step, placeholder }, value, enter) {
+  const take = (/** @type {any} */ { target }) => enter({ checkbox: target.checked, file: target.files?.[0] }[type] ?? target.value);
   const id = `dialog-${name}`;
   const common = { id, 'aria-describedby': hint && `${id}-hint` };
   const explained = hint && h('span', { id: `${id}-hint`, class: 'dim' }, hint);
   if (type === 'checkbox') {
-    return h('p', { key: name }, h('label', null, h('input', { ...common, type, checked: values[name], onchange: take }), ' ', label), explained);
+    return h('p', { key: name, class: 'whole' }, h('label', null, h('input', { ...common, type, checked: value, onchange: take }), ' ', label), explained);
   }
-  return h('p', { key: name }, h('label', { for: id }, label), options
-    ? h('select', { ...common, onchange: take }, options.map(([value, text]) => h('option', { value, selected: value === values[name] }, text)))
-    : h('input', { ...common, type, min, max, value: type === 'file' ? undefined : values[name], oninput: take, required: !optional, autocomplete: 'off', spellcheck: 'false',
+  const isArea = type === 'textarea';
+  return h('p', { key: name, class: isArea && 'whole' }, h('label', { for: id }, label), options
+    ? h('select', { ...common, onchange: take, required: !options.length }, options.map(([key, text]) => h('option', { key, value: key, selected: key === value }, text)))
+    : h(isArea ? type : 'input', { ...common, type: !isArea && type, min, max, step, placeholder, value: type === 'file' ? undefined : value, oninput: take,
+      required: !optional, autocomplete: 'off', spellcheck: 'false',
       // The pattern has to match all of the text.
       pattern: only && only.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&'), title: only && `Type ${only}` }), explained);
 }

@@ -3,7 +3,7 @@
 
 const SVG = 'http://www.w3.org/2000/svg';
 const NONE = Object.freeze({});
-const PROPERTIES = new Set(['value', 'checked', 'disabled', 'hidden']);
+const PROPERTIES = new Set(['value', 'checked', 'selected', 'disabled', 'hidden']);
 
 /** @typedef {{ tag: string, attributes: Record<string, any>, children: (View | string)[] }} View */
 
@@ -41,7 +41,8 @@ function drawChildren(parent, views) {
     else parent.insertBefore(node, at);
     if (typeof view === 'string') {
       if (node.data !== view) node.data = view;
-    } else {
+    } else if (node.viewDrawn !== view) {
+      node.viewDrawn = view;
       update(node, view.attributes);
       drawChildren(node, view.children);
     }
@@ -85,7 +86,9 @@ function update(node, attributes) {
 function set(node, name, value) {
   if (name === 'key') return;
   if (name.startsWith('on')) node[name] = value ? (/** @type {Event} */ event) => node.attributesDrawn[name](event) : null;
-  else if (PROPERTIES.has(name)) node[name] = value ?? '';
-  else if (value === null || value === undefined || value === false) node.removeAttribute(name);
+  else if (PROPERTIES.has(name)) {
+    // A number that is being typed, such as `0.`, would lose its point.
+    if (node[name] !== value) node[name] = value ?? '';
+  } else if (value === null || value === undefined || value === false) node.removeAttribute(name);
   else node.setAttribute(name, value === true ? '' : value);
 }

@@ -5,6 +5,7 @@ import { draw, h } from './draw.js';
 import { own } from './own.js';
 import { words } from './parts.js';
 import { SCREENS } from './screens.js';
+import { reveal, tree } from './tree.js';
 
 const INTERVAL_MS = 2000;
 /** Answers that take much work of the cluster are asked for less often, and after each change. */
@@ -33,13 +34,16 @@ let isAsking = false;
 /** Changes so far. What was asked for before one of them is old. */
 let changes = 0;
 
+/** The lists of the tree that somebody may see. */
+const inTree = () => ['nodes', 'vms'].filter((name) => data.me?.sees.includes(`/${name}`));
+
 /** What the screen shows: all of it, and what is asked for now. */
 function needs() {
   const query = new URLSearchParams(location.search);
   const [all, slow] = [screen.needs, screen.slow ?? []].map((names) => (typeof names === 'function' ? names(query) : names));
   const now = performance.now();
   const isDue = (/** @type {string} */ name) => !(now - asked[name] < SLOW_INTERVAL_MS);
-  return { all: ['me', ...all, ...slow], due: [...all, ...['me', ...slow].filter(isDue)] };
+  return { all: ['me', ...all, ...slow], due: [...new Set([...all, ...inTree()]), ...['me', ...slow].filter(isDue)] };
 }
 
 async function refresh() {
@@ -65,7 +69,7 @@ async function refresh() {
   }
   isAsking = false;
   paint();
-  if (location.href !== address || changes !== known) refresh();
+  if (location.href !== address || changes !== known || (!failure && inTree().some((name) => !(name in data)))) refresh();
 }
 
 /** Says so when what is shown is old. */
@@ -80,9 +84,12 @@ function warn() {
 const isOpen = ({ sees }) => !data.me || data.me.sees.includes(sees);
 
 function menu() {
-  const shown = SCREENS.filter((screen) => !screen.isPart && isOpen(screen));
-  draw(nav, ...shown.map(({ path, name }) => h('a', { href: path, 'aria-current': path === screen.path ? 'page' : null }, name)));
+  const shown = SCREENS.filter((screen) => !screen.partOf && isOpen(screen));
+  draw(nav, ...shown.map(({ path, name }) => h('a', { href: path, 'aria-current': path === (screen.partOf ?? screen.path) ? 'page' : null }, name)));
   draw(header, ...own(data.me));
+  element('tree').parentElement?.toggleAttribute('hidden', !inTree().length);
+  if (inTree().every((name) => name in data)) draw(element('tree'), ...tree(data.nodes ?? [], data.vms ?? []));
+  reveal(element('tree'));
 }
 
 function paint() {
@@ -98,9 +105,11 @@ function paint() {
 }
 
 function show() {
+  // The former address of a console.
+  if (location.pathname === '/screen') history.replaceState(null, '', `/vm${location.search.replace('vm=', 'name=') || '?'}&tab=console`);
   screen = SCREENS.find(({ path }) => path === location.pathname) ?? SCREENS[0];
-  document.title = `${screen.name} · cairn`;
-  draw(main, h('p', null, 'Asking the cluster…'));
+  document.title = `${new URLSearchParams(location.search).get('name') ?? screen.name} · cairn`;
+  draw(main, h('p', { class: 'dim loading' }, 'Loading…'));
   paint();
   refresh();
 }
@@ -111,7 +120,8 @@ document.addEventListener('click', (event) => {
   event.preventDefault();
   history.pushState(null, '', link.getAttribute('href'));
   show();
-  main.focus();
+  main.focus({ preventScroll: true });
+  if (!link.closest('.choices')) scrollTo(0, 0);
 });
 addEventListener('popstate', show);
 addEventListener('paint', paint);

@@ -37,30 +37,45 @@ const plain = (cell) => (cell === null || typeof cell !== 'object' ? String(cell
 /** Rows from which on a table can be filtered. */
 const FILTERED_ROWS_MIN = 10;
 /** Rows from which on the layout of a table takes too long if its columns fit their content. */
-const LONG_ROWS_MIN = 200;
+const LONG_ROWS_MIN = 500;
+/** Most rows that are drawn. A year of backups has many more. */
+const ROWS_MAX = 2000;
 /** What was typed, by table. @type {Record<string, string>} */
 const filters = {};
 
-/** A table. Names of columns with numbers begin with `>`. The first cell of a row identifies it.
- * @param {string} caption @param {string[]} columns @param {any[][]} rows @param {string} empty */
-export function table(caption, columns, rows, empty) {
-  const kinds = columns.map((name) => (name.startsWith('>') ? { class: 'number' } : null));
-  if (!rows.length) return h('section', { key: caption }, h('h2', null, caption), h('p', { class: 'dim' }, words(empty)));
-  const wanted = filters[caption] ?? '';
-  const shown = wanted ? rows.filter((row) => row.some((cell) => plain(cell).includes(wanted))) : rows;
-  // On a narrow screen it scrolls, also by keyboard.
-  return h('section', { key: caption }, h('h2', null, caption),
-    (rows.length >= FILTERED_ROWS_MIN || wanted) && h('p', { key: 'filter' }, h('label', null, 'Filter ', h('input', {
-      type: 'search',
-      value: wanted,
-      oninput: (/** @type {any} */ { target }) => {
-        filters[caption] = target.value;
-        window.dispatchEvent(new Event('paint'));
-      },
-    })), ` ${shown.length} of ${rows.length}`),
-    h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption }, h('table', { 'aria-label': caption, class: rows.length >= LONG_ROWS_MIN && 'long' },
-      h('thead', null, h('tr', null, columns.map((name, at) => h('th', { scope: 'col', ...kinds[at] }, name.replace('>', ''))))),
-      h('tbody', null, shown.map((row) => h('tr', { key: plain(row[0]) }, row.map((cell, at) => h('td', kinds[at], cell ?? '–'))))))));
+/** A table. Names of columns with numbers begin with `>`, and the one with buttons has none. The first cell of a row identifies it.
+ * @param {string} caption @param {string[]} columns @param {any[][]} rows @param {string} empty @param {Content} [tools] */
+export function table(caption, columns, rows, empty, tools) {
+  const kinds = columns.map((name) => ({ class: name ? name.startsWith('>') && 'number' : 'actions' }));
+  const id = `${location.href} ${caption}`;
+  const wanted = filters[id] ?? '';
+  const found = wanted ? rows.filter((row) => row.some((cell) => plain(cell).toLowerCase().includes(wanted.toLowerCase()))) : rows;
+  const shown = found.slice(0, ROWS_MAX);
+  const hasFilter = rows.length >= FILTERED_ROWS_MIN || wanted !== '';
+  // Events of the same second have the same first cell.
+  const seen = new Map();
+  const key = (/** @type {string} */ text) => `${text} ${seen.set(text, (seen.get(text) ?? 0) + 1).get(text)}`;
+  return h('section', { key: caption, class: 'card' },
+    h('div', { class: 'heading' }, h('h2', null, caption),
+      h('span', { class: 'dim' }, hasFilter && [shown.length < rows.length && `${shown.length} of `, rows.length]),
+      h('span', { class: 'tools' }, hasFilter && h('input', {
+        key: 'filter',
+        type: 'search',
+        placeholder: 'Filter',
+        'aria-label': `Filter ${caption}`,
+        value: wanted,
+        oninput: (/** @type {any} */ { target }) => {
+          filters[id] = target.value;
+          window.dispatchEvent(new Event('paint'));
+        },
+      }), tools)),
+    !rows.length && h('p', { class: 'dim' }, words(empty)),
+    // On a narrow screen it scrolls, also by keyboard.
+    rows.length > 0 && h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption },
+      h('table', { 'aria-label': caption, class: rows.length >= LONG_ROWS_MIN && 'long' },
+        h('thead', null, h('tr', null, columns.map((name, at) => h('th', { scope: 'col', ...kinds[at] }, name.replace('>', '') || h('span', { class: 'skip' }, 'Actions'))))),
+        h('tbody', null, shown.map((row) => h('tr', { key: key(plain(row[0])) }, row.map((cell, at) => h('td', kinds[at], cell ?? '–'))))))),
+    found.length > shown.length && h('p', { class: 'dim' }, 'Use the filter to find the others.'));
 }
 
 /** A word with a colour, for those who see it. @param {string | null} word @param {boolean} isGood */

@@ -9,11 +9,11 @@ import { age, button, may, state, table } from '../parts.js';
 export function activity({ me, status, tasks, activity: changes }) {
   return [
     h('h1', null, 'Activity'),
-    table('Work that the cluster has given to its machines', ['>Task', 'Machine', 'Work', 'State', '>Age', 'Asked by', 'The same command', ''],
+    table('Tasks', ['>Task', 'Machine', 'Description', 'State', '>Age', 'User', 'Command', ''],
       tasks.toReversed().map((/** @type {any} */ task) => [task.task, task.node, task.work, outcome(task), age(task.asked_ms, status.time),
         task.asked_by, h('code', null, task.command), may(me, '/tasks') && ['waiting', 'running'].includes(task.state) ? stop(task) : '']),
-      'There is none.'),
-    table('Changes by this page and by programs', ['>Change', '>Age', 'Asked by', 'Result', 'The same command'],
+      'There are none.'),
+    table('Audit log', ['>Change', '>Age', 'User', 'Result', 'Command'],
       changes.toReversed().map((/** @type {any} */ { id, at_ms, who, command, failure }) => [id, age(at_ms, status.time), who,
         failure ? state(`failed: ${failure}`, false) : state('done', true), h('code', null, command)]),
       'There are none.'),

@@ -4,21 +4,20 @@ import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, bytes, button, download, may, table } from '../parts.js';
-import { create as createVm } from './vms.js';
+import { create as createVm } from '../vm/create.js';
 
 /** @param {any} data @param {URLSearchParams} query */
 export function image(data, query) {
   const full = query.get('name') ?? '';
   const [pool, name] = full.split('/');
-  const { me, status, pools, images, [`images/${full}/snapshots`]: snapshots } = data;
+  const { me, status, [`images/${full}/snapshots`]: snapshots } = data;
   const isMine = may(me, `/pools/${pool}`);
   return [
-    h('p', null, h('a', { href: '/storage' }, 'Pools and images')),
     h('div', { class: 'heading' }, h('h1', null, full), isMine && button('Create a snapshot', () => create(pool, name, status.time)), isMine && download(at`images/${pool}/${name}`)),
     isMine && h('p', { class: 'dim' }, 'Download a snapshot while a VM uses the image: the file shows one moment then.'),
     table('Snapshots', ['Name', '>Age', '>Size', '>Clones', ''],
       snapshots.map((/** @type {any} */ snapshot) => [snapshot.snapshot, age(snapshot.created_ms, status.time), bytes(snapshot.size), snapshot.clones,
-        isMine ? [may(me, '/vms') && button('Create a VM', () => createVm(pools, images, `${full}@${snapshot.snapshot}`), `from ${snapshot.snapshot}`),
+        isMine ? [may(me, '/vms') && button('Create a VM', () => createVm(me, `${full}@${snapshot.snapshot}`), `from ${snapshot.snapshot}`),
           button('Roll back', () => rollBack(pool, name, snapshot, status.time), `to ${snapshot.snapshot}`),
           button('Remove', () => remove(pool, name, snapshot.snapshot), snapshot.snapshot),
           download(at`images/${pool}/${name}/snapshots/${snapshot.snapshot}`, snapshot.snapshot)] : '']),

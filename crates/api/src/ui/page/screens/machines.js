@@ -3,43 +3,58 @@
 import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
-import { bytes, button, may, state, table, words } from '../parts.js';
+import { gauge, linkTo } from '../layout.js';
+import { bytes, button, may, table, words } from '../parts.js';
+import { badge, isMachine, machineStatus, usage } from '../status.js';
 import { outcome, stop } from './activity.js';
 import { health } from './overview.js';
 
 /** @param {any} data */
-export function machines({ me, status, nodes, disks, osds, tasks, balancer }) {
-  const [title, colour] = health(status);
-  const unfinished = tasks.filter((/** @type {any} */ task) => ['waiting', 'running'].includes(task.state));
-  const [hasNodes, hasOsds] = [may(me, '/nodes'), may(me, '/osds')];
-  const load = (/** @type {any} */ node) => (node.load === undefined ? null : `${node.load.toFixed(2)} on ${node.processors}`);
-  const memory = (/** @type {any} */ node) => (node.memory_bytes === undefined ? null : `${bytes(node.memory_available_bytes)} of ${bytes(node.memory_bytes)}`);
-  const full = (/** @type {any} */ osd) => (osd.total_bytes ? `${((osd.used_bytes * 100) / osd.total_bytes).toFixed(1)} %` : null);
+export function machines(data) {
+  const { me, status, nodes, vms } = data;
+  const [title, colour] = status.health ? health(status) : [];
   return [
-    h('div', { class: 'heading' }, h('h1', null, 'Machines and disks'), h('a', { href: '/', class: colour }, title)),
-    unfinished.length > 0 && table('Work in progress', ['>Task', 'Machine', 'Work', 'State', ''],
-      unfinished.map((/** @type {any} */ task) => [task.task, task.node, task.work, outcome(task), may(me, '/tasks') ? stop(task) : '']), ''),
-    table('Machines', ['Name', 'State', 'Address', 'Monitor', 'Mgr', '>OSDs up', '>Load', '>Memory free', 'Version', ''],
-      nodes.map((/** @type {any} */ node) => [node.name, state(node.state, node.state === 'up'), node.address, node.mon, node.mgr,
-        `${node.osds_up} of ${node.osds.length}`, load(node), memory(node), node.version,
-        // Machines of `cairn up` are names only.
-        hasNodes && node.state !== null ? [maintenance(node), restart(node)] : '']),
+    h('div', { class: 'heading' }, h('h1', null, 'Machines and disks'), title && h('a', { href: '/', class: colour }, title)),
+    work(data),
+    table('Machines', ['Name', 'State', 'Address', 'Monitor', 'Manager', '>VMs', '>OSDs up', 'Memory', 'Version', ''],
+      nodes.map((/** @type {Machine} */ node) => [isMachine(node) ? linkTo('machine', node.name) : node.name, node.state && badge(machineStatus(node)),
+        node.address, node.mon, node.mgr, vms.filter((/** @type {Vm} */ vm) => vm.node === node.name).length,
+        `${node.osds_up} of ${node.osds.length}`, usage(node)[1], node.version,
+        // Without an agent, a machine is only a name.
+        may(me, `/nodes/${node.name}`) && node.state !== null ? [maintenance(node), restart(node)] : '']),
       'There are none.'),
-    table('OSDs', ['OSD', 'State', '>Size', '>Full', '>Groups', '>Commit', 'Place', ''],
-      osds.osds.map((/** @type {any} */ osd) => [`osd.${osd.id}`, state(osd.state, osd.state === 'up'), bytes(osd.total_bytes), full(osd), osd.pgs,
-        osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`,
-        osd.machine && `${osd.device ?? ''} on ${osd.machine}`, hasOsds ? replace(osd.id, nodes, disks) : '']),
-      'There are none: `cairn osd create` makes one.'),
-    'state' in balancer && h('p', { key: 'balancer' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`)),
+    diskTables(data),
+  ];
+}
+
+/** The open tasks of all machines, or of one. @param {any} data @param {string} [only] */
+export function work({ me, tasks }, only) {
+  const unfinished = tasks.filter((/** @type {any} */ task) => ['waiting', 'running'].includes(task.state) && (!only || task.node === only));
+  return unfinished.length > 0 && table('Running tasks', ['>Task', 'Machine', 'Description', 'State', ''],
+    unfinished.map((/** @type {any} */ task) => [task.task, task.node, task.work, outcome(task), may(me, '/tasks') ? stop(task) : '']), '');
+}
+
+/** The OSDs and disks of all machines, or of one. @param {any} data @param {Machine} [only] */
+export function diskTables({ me, nodes, disks, osds, balancer }, only) {
+  const [hasNodes, hasOsds] = [may(me, '/nodes'), may(me, '/osds')];
+  return [
+    table('OSDs', ['OSD', 'State', 'Device', '>Size', 'Used', '>PGs', '>Commit latency', ''],
+      osds.osds.filter((/** @type {any} */ osd) => !only || only.osds.includes(osd.id)).map((/** @type {any} */ osd) => [
+        `osd.${osd.id}`, badge([osd.state, osd.state === 'up' ? 'good' : 'bad']), osd.machine && `${osd.device ?? ''} on ${osd.machine}`,
+        bytes(osd.total_bytes), osd.total_bytes ? gauge('Used', osd.used_bytes / osd.total_bytes) : null, osd.pgs,
+        osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`, hasOsds ? replace(osd.id, nodes, disks) : '']),
+      'There are none. Create one on an empty disk below.',
+      'state' in balancer && h('span', { class: 'dim' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`))),
     table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', ''],
-      disks.map((/** @type {any} */ disk) => [`${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
+      disks.filter((/** @type {any} */ disk) => !only || disk.node === only.name).map((/** @type {any} */ disk) => [
+        `${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
         disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),
-      'No machine has reported its disks.'),
+      'No disks are reported.'),
   ];
 }
 
 /** @param {any} node */
-function maintenance({ name, state: now }) {
+export function maintenance({ name, state: now }) {
   const on = now !== 'maintenance';
   return button(on ? 'Maintenance' : 'End maintenance', () => open({
     title: on ? `Begin maintenance of ${name}` : `End maintenance of ${name}`,
@@ -54,15 +69,15 @@ function maintenance({ name, state: now }) {
 }
 
 /** @param {any} node */
-function restart({ name }) {
-  return button('Restart', () => open({
+export function restart({ name }) {
+  return button('Restart daemons', () => open({
     title: `Restart the daemons of ${name}`,
     verb: 'Restart',
     text: () => h('p', null, 'One by one, each when the cluster can do without it for a moment. Neither the machine nor its VMs are restarted. Use it after an update of cairn.'),
     command: () => `cairn node restart ${quote(name)}`,
     act: () => change('POST', at`nodes/${name}/restart`),
     done: () => `${name} restarts its daemons: see Activity`,
-  }), `the daemons of ${name}`);
+  }), `of ${name}`);
 }
 
 /** @param {any} disk */
@@ -72,7 +87,7 @@ function blink({ node, path, model, serial }) {
     verb: 'Blink',
     text: () => [
       h('p', null, serial ? `Serial number ${serial}${model ? `, ${model}` : ''}.` : 'This disk has no serial number.'),
-      h('p', null, 'The locate light of its slot goes on for two minutes. If it has none, its activity light blinks. Work in progress says which.'),
+      h('p', null, 'The locate light of its slot goes on for two minutes. If it has none, its activity light blinks. Its task says which.'),
     ],
     command: () => `cairn node blink ${quote(node)} ${quote(path)}${serial ? ` --serial ${quote(serial)}` : ''}`,
     act: () => change('POST', at`nodes/${node}/blink`, { device: path, serial }),
@@ -104,7 +119,7 @@ function replace(osd, nodes, disks) {
 function create({ node, path, size_bytes, model, serial, state: now, content }) {
   const wipe = now !== 'empty';
   const known = serial ?? path;
-  return button(wipe ? 'Erase and use' : 'Use', () => open({
+  return button(wipe ? 'Erase and use' : 'Use as OSD', () => open({
     title: `Create an OSD on ${path} of ${node}`,
     verb: wipe ? 'Erase and create' : 'Create',
     isDangerous: wipe,

@@ -1,10 +1,17 @@
 // @ts-check
 /** What needs attention, and what may be done now. */
+import { charts, metricsPath } from '../chart.js';
 import { h } from '../draw.js';
-import { age, bytes, state, words } from '../parts.js';
+import { events } from '../events.js';
+import { card, count, gauge, linkTo, tile } from '../layout.js';
+import { age, bytes, state, table, words } from '../parts.js';
+import { badge, isMachine, machineStatus, usage, vmStatus } from '../status.js';
+import { CALM_MS, watch, watched } from '../watch.js';
 
 /** Lines of a problem's details that are shown at once. */
 const SHOWN = 3;
+/** VMs that the overview has room for. */
+const VMS_MAX = 8;
 
 /** @type {Record<string, string>} */
 const CLASSES = { HEALTH_OK: 'good', HEALTH_WARN: 'warning' };
@@ -16,37 +23,61 @@ export function health({ health: { status, checks } }) {
 }
 
 /** @param {any} data */
-export function overview({ status, nodes, df, 'safe-to-stop': machines }) {
+export function overview({ status, nodes, vms, df, 'safe-to-stop': stops }) {
   const checks = Object.entries(status.health.checks);
-  const { usage, io, pg } = status;
   const [title, colour] = health(status);
-  const missing = pg.degraded + pg.misplaced;
+  /** @type {Machine[]} */
+  const machines = nodes.filter(isMachine);
   return [
     h('h1', { class: colour }, title),
-    h('div', { class: 'cards' },
-      checks.map(([code, check]) => h('section', { key: code, class: 'card' },
-        h('h2', null, check.summary),
-        !(check.detail.length === 1 && check.summary.includes(check.detail[0])) && list(check.detail.slice(0, SHOWN)),
-        check.detail.length > SHOWN && h('details', null, h('summary', null, `${check.detail.length - SHOWN} more`), list(check.detail.slice(SHOWN))),
-        h('p', null, words(check.next_step)))),
-      h('section', { key: 'stop', class: 'card' },
-        h('h2', null, 'May I switch a machine off now?'),
-        machines.map(mayStop),
-        // A cluster of `cairn up` has no list of machines.
-        nodes.every((/** @type {any} */ node) => node.state === null)
-          && h('p', { class: 'dim' }, 'All of them are on one machine, and stand for several.')),
-      h('section', { key: 'space', class: 'card' },
-        h('h2', null, 'Space'),
-        h('meter', { min: 0, max: usage.total_bytes || 1, high: usage.total_bytes * 0.85, value: usage.used_bytes, 'aria-label': 'Space in use' }),
-        h('p', null, `${bytes(usage.used_bytes)} of ${bytes(usage.total_bytes)} in use, with all copies`),
-        df.pools.map(poolSpace)),
-      status.movement && movement(status.movement),
-      h('section', { key: 'load', class: 'card' },
-        h('h2', null, 'Load'),
-        h('p', null, `${io.write_ops_per_s} writes and ${io.read_ops_per_s} reads a second`),
-        h('p', null, `${bytes(io.write_bytes_per_s)}/s written, ${bytes(io.read_bytes_per_s)}/s read`),
-        missing > 0 && h('p', null, `${((missing * 100) / Math.max(pg.copies, 1)).toFixed(1)} % of the copies are missing or misplaced. ${bytes(io.recovery_bytes_per_s)}/s are copied`))),
+    checks.length > 0 && h('div', { key: 'checks', class: 'cards attention' }, checks.map(([code, check]) => h('section', { key: code, class: 'card' },
+      h('h2', null, check.summary),
+      !(check.detail.length === 1 && check.summary.includes(check.detail[0])) && list(check.detail.slice(0, SHOWN)),
+      check.detail.length > SHOWN && h('details', null, h('summary', null, `${check.detail.length - SHOWN} more`), list(check.detail.slice(SHOWN))),
+      h('p', null, words(check.next_step))))),
+    h('div', { key: 'tiles', class: 'tiles' }, totals(status, machines, vms), recovery(status)),
+    h('div', { key: 'lists', class: 'cards two' },
+      busiest(vms),
+      table('Machines', ['Name', 'State', '>VMs', 'Load', 'Memory'], machines.map((machine) => [linkTo('machine', machine.name), badge(machineStatus(machine)),
+        vms.filter((/** @type {Vm} */ { node }) => node === machine.name).length, ...usage(machine, true)]), 'There are none.')),
+    h('div', { key: 'charts' }, watched(metricsPath('cluster', 60), CALM_MS, (answer) => charts(answer, ['IOPS', 'Disk throughput', 'Space in use'], { used_bytes: status.usage.total_bytes }))),
+    h('div', { key: 'rest', class: 'cards two' },
+      events(status.time),
+      h('div', { class: 'stack' },
+        card('Capacity', df.pools.length ? df.pools.map(poolSpace) : h('p', { class: 'dim' }, 'There is no pool yet.')),
+        card('Safe to switch off', h('div', { class: 'names' }, stops.map(mayStop))))),
   ];
+}
+
+/** The cluster in four figures. @param {any} status @param {Machine[]} machines @param {Vm[]} vms */
+function totals({ usage: { used_bytes, total_bytes }, osd, mon }, machines, vms) {
+  const having = (/** @type {string} */ colour) => vms.filter((vm) => !vm.template && vmStatus(vm)[1] === colour).length;
+  const up = machines.filter((machine) => machineStatus(machine)[0] !== 'down');
+  // The machines of `cairn up` share one computer.
+  const computers = [...new Map(up.map((machine) => [machine.address, machine])).values()];
+  const memory = computers.reduce((sum, machine) => sum + (machine.memory_bytes ?? 0), 0);
+  const used = computers.reduce((rest, machine) => rest - (machine.memory_available_bytes ?? 0), memory);
+  const share = (/** @type {string} */ title, /** @type {number} */ part, /** @type {number} */ all) => tile(title,
+    all ? `${Math.round((part * 100) / all)} % used` : '–', all > 0 && gauge(title, part / all, `${bytes(part)} of ${bytes(all)}`));
+  return [
+    tile('Virtual machines', `${vms.filter(({ condition }) => condition === 'running').length} running`,
+      [`${having('off')} stopped`, having('bad') > 0 && h('div', { class: 'bad' }, `${having('bad')} with a problem`)]),
+    tile('Machines', h('span', { class: up.length < machines.length && 'bad' }, `${up.length} of ${machines.length} up`),
+      [`${osd.up} of ${count(osd.total, 'OSD')}`, h('div', null, `${mon.quorum.length} of ${count(mon.total, 'monitor')}`)]),
+    share('Memory', used, memory),
+    share('Raw storage', used_bytes, total_bytes),
+  ];
+}
+
+/** The VMs with a problem, and then the busiest ones. @param {Vm[]} vms */
+function busiest(vms) {
+  const cpu = new Map(/** @type {Guest[]} */ (watch('guests') ?? []).map(({ name, cpu_percent }) => [name, cpu_percent]));
+  const rank = (/** @type {Vm} */ vm) => (vmStatus(vm)[1] === 'bad' ? 1000 : cpu.get(vm.name) ?? -1);
+  const isCut = vms.length > VMS_MAX;
+  const shown = isCut ? vms.toSorted((a, b) => rank(b) - rank(a)).slice(0, VMS_MAX) : vms;
+  return table(isCut ? 'Problems and highest load' : 'Virtual machines', ['Name', 'Status', 'Machine', 'CPU'], shown.map((vm) => [
+    linkTo('vm', vm.name), badge(vmStatus(vm)), vm.node, vm.condition === 'running' && cpu.has(vm.name) ? gauge('CPU usage', Number(cpu.get(vm.name)) / 100) : null,
+  ]), 'There are none yet.', h('a', { href: '/vms' }, vms.length ? `Show all ${vms.length}` : 'Open the list'));
 }
 
 /** What a pool can still take, and whether it heals after a loss. @param {any} pool */
@@ -57,14 +88,17 @@ function poolSpace({ name, writable_bytes, machine_loss, disk_loss }) {
     list([...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
 }
 
-/** Progress of recovery and balancing. @param {any} progress */
-function movement({ objects_total, objects_left, seconds_left }) {
-  const done = objects_total - objects_left;
-  const time = seconds_left === null ? 'nothing is being copied now' : `about ${age(0, Math.max(seconds_left, 1) * 1000)} left`;
-  return h('section', { key: 'movement', class: 'card' },
-    h('h2', null, 'Data movement'),
-    h('progress', { max: objects_total, value: done, 'aria-label': 'Data moved' }),
-    h('p', null, `${Math.floor((done * 100) / objects_total)} % done, ${time}`));
+/** Progress of recovery and balancing. @param {any} status */
+function recovery({ movement, pg, io }) {
+  const missing = pg.degraded + pg.misplaced;
+  const share = `${((missing * 100) / Math.max(pg.copies, 1)).toFixed(1)} % degraded or misplaced`;
+  const clean = Object.entries(pg.states).reduce((sum, [name, number]) => sum + (name.includes('clean') ? number : 0), 0);
+  if (!movement) return tile('Recovery', missing || clean < pg.total ? 'Waiting' : 'Not needed', missing ? share : `${clean} of ${pg.total} PGs clean`);
+  const { objects_total, objects_left, seconds_left } = movement;
+  const done = 1 - objects_left / objects_total;
+  const time = seconds_left === null ? 'nothing is being copied' : `${age(0, Math.max(seconds_left, 1) * 1000)} left, ${bytes(io.recovery_bytes_per_s)}/s`;
+  return tile('Recovery', `${Math.floor(done * 100)} % done`,
+    h('span', { class: 'gauge', title: share }, h('meter', { value: done || 0, 'aria-label': 'Data moved' }), time));
 }
 
 /** @param {string[]} lines */

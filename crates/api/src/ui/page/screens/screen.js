@@ -1,12 +1,11 @@
 // @ts-check
 /** The screen of one VM, with its keyboard and pointer. It connects again by itself: after a restart, or when the VM has moved. */
-import { at, change } from '../api.js';
-import { open, quote } from '../dialog.js';
+import { at } from '../api.js';
+import { open } from '../dialog.js';
 import { h } from '../draw.js';
 import { PLACES, placeOf } from '../keys.js';
-import { button, may, state, words } from '../parts.js';
+import { button, may, words } from '../parts.js';
 import { Screen } from '../rfb.js';
-import { actions } from './vms.js';
 
 /** Pause before the next attempt to connect. */
 const RETRY_MS = 1000;
@@ -125,38 +124,21 @@ customElements.define('vm-screen', VmScreen);
 
 const shown = () => /** @type {VmScreen} */ (document.querySelector('vm-screen'));
 
-/** @param {any} data @param {URLSearchParams} query */
-export function screen({ me, vms, nodes }, query) {
-  const name = query.get('vm') ?? '';
-  const vm = vms.find((/** @type {any} */ one) => one.name === name);
-  const title = (/** @type {any[]} */ ...more) => h('div', { class: 'heading' }, h('h1', null, name), more, h('a', { href: '/vms' }, 'All VMs'));
-  if (!vm) return [title(), h('p', null, 'There is no such VM.')];
-  const head = title(state(vm.state, !['error', 'recovery'].includes(vm.state)), vm.node && ` on ${vm.node}`);
-  if (!may(me, `/vms/${name}`)) return [head, h('p', null, `Who sees a screen can type: ask an admin for the role vm-operator on /vms/${name}.`)];
+/** The tab of a VM. @param {Vm} vm @param {Cluster} cluster */
+export function screen({ name, node, state, container }, { me }) {
+  const instead = (/** @type {string} */ text) => h('p', { class: 'card dim' }, words(text));
+  if (!may(me, `/vms/${name}`)) return instead(`The console needs the role vm-operator on /vms/${name}: ask an admin for it.`);
+  if (container) return instead(`A container has no screen. Use SSH, or \`cairn vm console ${name}\`.`);
+  if (!node) return instead(`No picture: ${name} does not run (${state}).`);
   return [
-    head,
-    h('p', { key: 'power', class: 'heading' }, vm.node && button('Reset', () => reset(name), name), actions(vm, nodes)),
-    !vm.node && h('p', { key: 'off' }, `No picture: ${name} is ${vm.state}.`),
-    vm.node && h('p', { key: 'says', role: 'status' }, words(said)),
-    vm.node && h('vm-screen', { key: name, vm: name, tabindex: 0, role: 'application', 'aria-label': `Screen of ${name}`, 'aria-describedby': 'leave' }),
-    vm.node && h('p', { key: 'keys', id: 'keys', class: 'heading' },
+    h('vm-screen', { key: name, vm: name, tabindex: 0, role: 'application', 'aria-label': `Console of ${name}`, 'aria-describedby': 'leave' }),
+    h('p', { key: 'keys', id: 'keys', class: 'heading' },
       button('Ctrl+Alt+Del', () => shown().press('ControlLeft', 'AltLeft', 'Delete')),
       button('Type a text', () => type(name)),
-      h('span', { id: 'leave', class: 'dim' }, 'Keys go to the VM while its screen has the focus. Ctrl+Alt+G leaves it.')),
+      button('Full screen', () => shown().requestFullscreen().then(() => shown().focus())),
+      h('span', { id: 'leave', class: 'dim' }, 'Click the console to type. Ctrl+Alt+G releases the keyboard.')),
+    h('p', { key: 'says', role: 'status' }, words(said)),
   ];
-}
-
-/** @param {string} name */
-function reset(name) {
-  open({
-    title: `Reset ${name}`,
-    verb: 'Reset',
-    isDangerous: true,
-    text: () => h('p', null, 'Its reset button is pressed. What it has not written to its disk yet is lost.'),
-    command: () => `cairn vm reset ${quote(name)}`,
-    act: () => change('POST', at`vms/${name}/reset`),
-    done: () => `${name} starts again`,
-  });
 }
 
 /** @param {string} name */

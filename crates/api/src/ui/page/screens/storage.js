@@ -3,6 +3,7 @@
 import { at, change, upload } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
+import { linkTo } from '../layout.js';
 import { bytes, button, may, state, table } from '../parts.js';
 
 const GIB = 2 ** 30;
@@ -15,22 +16,25 @@ export function storage({ me, status, pools, images, df }) {
   const changes = (/** @type {string} */ pool) => may(me, `/pools/${pool}`);
   const own = pools.filter((/** @type {any} */ { name }) => changes(name));
   return [
-    h('div', { class: 'heading' }, h('h1', null, 'Pools and images'),
+    h('div', { class: 'heading' }, h('h1', null, 'Pools and images'), h('span', { class: 'tools' },
       may(me, '/pools') && button('Create a pool', () => createPool(status)),
       own.length > 0 && button('Create an image', () => createImage(own, status)),
-      own.length > 0 && button('Upload a file', () => uploadFile(own))),
-    table('Pools', ['Name', '>Copies', '>At least', '>Groups', '>Objects', '>Stored', '>With copies', '>Writable', 'For', ''],
+      own.length > 0 && button('Upload a file', () => uploadFile(own)))),
+    table('Pools', ['Name', '>Replicas', '>Min. replicas', '>PGs', '>Objects', '>Stored', '>Raw used', '>Available', 'Application', ''],
       pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }) => [name, size, min_size, pg_num, stats?.objects,
         bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application, changes(name) ? button('Remove', () => removePool(name, images), name) : '']),
       'There are none.'),
-    table('Images', ['Name', '>Size', '>Snapshots', 'Made from', ''],
+    table('Images', ['Name', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
-        if (image.failure) return [`${image.pool}/*`, null, null, state(image.failure, false), ''];
+        if (image.failure) return [`${image.pool}/*`, null, null, state(image.failure, false), null, ''];
         const name = `${image.pool}/${image.name}`;
-        if (image.unfinished) return [name, null, null, 'unfinished', changes(image.pool) ? button('Remove', () => removeImage(image), name) : ''];
+        if (image.unfinished) return [name, null, null, 'unfinished', null, changes(image.pool) ? button('Remove', () => removeImage(image), name) : ''];
+        const vms = image.used_by.flatMap((/** @type {string} */ user) => user.match(/^VM (\S+)$/)?.[1] ?? []);
         return [h('a', { href: `/image?name=${encodeURIComponent(name)}` }, name), bytes(image.size), image.snapshots,
           image.parent && `${image.parent.pool}/${image.parent.name}@${image.parent.snapshot}`,
-          changes(image.pool) ? [button('Resize', () => resize(image), name), button('Remove', () => removeImage(image), name)] : ''];
+          vms.length ? h('span', { class: 'names' }, vms.map((/** @type {string} */ vm) => linkTo('vm', vm))) : image.used_by.join(', ') || null,
+          // The disks of a VM are changed on its page.
+          changes(image.pool) && !vms.length ? [button('Resize', () => resize(image), name), button('Remove', () => removeImage(image), name)] : ''];
       }),
       'There are none.'),
   ];
@@ -92,11 +96,11 @@ function uploadFile(pools) {
   open({
     title: 'Upload a file',
     verb: 'Upload',
-    fields: [
+    fields: ({ file }) => [
       { name: 'file', label: 'File', type: 'file' },
       { name: 'name', label: 'Name', optional: true, hint: 'that of the file, if you give none' },
       { name: 'pool', label: 'Pool', value: pools[0].name, options: pools.map(({ name }) => [name, name]) },
-      { name: 'raw', label: 'Keep the bytes as they are', type: 'checkbox', value: false },
+      { name: 'raw', label: 'Keep the bytes as they are', type: 'checkbox', value: /\.(tar(\.\w+)?|tgz)$/i.test(file?.name), hint: 'A container template needs this.' },
     ],
     text: () => h('p', null, 'An ISO file or a disk (raw, qcow2, VMDK, OVA and others, also compressed) becomes an image. Keep this page open meanwhile.'),
     command: ({ file, pool, ...values }) => `cairn image import ${quote(file.name ?? 'FILE')} ${quote(`${pool}/${named({ file, ...values })}`)}${values.raw ? ' --raw' : ''}`,

@@ -1,0 +1,126 @@
+/** @file Backups: those of one VM, and all of them with their targets. */
+import { confirm, plainOptions, retype } from '../action.js';
+import { at } from '../api.js';
+import { h } from '../draw.js';
+import { count, linkTo, moment, tile } from '../layout.js';
+import { bytes, button, may, state, table, words } from '../parts.js';
+import { badge } from '../status.js';
+import { ownPools } from '../vm/fields.js';
+import { schedules } from '../vm/schedules.js';
+import { RARE_MS, watched } from '../watch.js';
+
+const GOES_ON = 'It continues if you close this dialog. Activity shows the result.';
+/** Most names of VMs without a backup that are shown. */
+const NAMES_MAX = 3;
+
+/**
+ * The screen. It also has the backups of VMs that no longer exist.
+ * @param {Cluster} cluster
+ */
+export function backups(cluster) {
+  const isAdmin = may(cluster.me, '/settings');
+  return [h('h1', null, 'Backups'), watched('backups', RARE_MS, (/** @type {Backups} */ { targets, backups: all }) => {
+    const saved = new Set(all.filter(({ problem }) => !problem).map(({ vm }) => vm));
+    const lacking = cluster.vms.filter(({ name }) => !saved.has(name));
+    return [
+      h('div', { class: 'tiles' },
+        tile('Stored', count(all.length, 'backup'), `of ${count(saved.size, 'VM')}`),
+        tile('Without a backup', count(lacking.length, 'VM'),
+          [lacking.slice(0, NAMES_MAX).map(({ name }, index) => [index > 0 && ', ', name]), lacking.length > NAMES_MAX && ', …'])),
+      table('Targets', ['Name', 'Directory', '>Free', 'State', ''], targets.map(({ name, path, free, problem }) => [
+        name, path, bytes(free), problem ? state(problem, false) : badge(['available', 'good']),
+        isAdmin && button('Remove', () => confirm({
+          title: `Remove target ${name}`, verb: 'Remove', isDangerous: true, note: 'The backups stay in its directory.',
+          call: () => ['backup target rm', { name }], done: 'The target is removed',
+        }), `target ${name}`),
+      ]), 'There is no target. A target is a directory that every machine has, such as a mounted NAS.', isAdmin && button('Add a target', addTarget)),
+      list('All backups', all, cluster),
+    ];
+  })];
+}
+
+/**
+ * The tab of a VM.
+ * @param {Vm} vm
+ * @param {Cluster} cluster
+ */
+export function vmBackups({ name }, cluster) {
+  return watched(at`vms/${name}/backups`, RARE_MS, (/** @type {Backups} */ { targets, backups: all }) => [
+    !targets.length && h('p', { class: 'notice' }, 'There is no place for backups yet: ', h('a', { href: '/backups' }, 'add a target'), '.'),
+    targets.map((target) => target.problem && h('p', { class: 'notice' }, words(`${target.name}: ${target.problem}`))),
+    list('Backups', all, cluster, targets.length > 0 && may(cluster.me, `/vms/${name}`) && button('Back up now', () => confirm({
+      title: `Back up ${name}`,
+      verb: 'Back up',
+      note: `Only changes since the last backup are read. ${GOES_ON}`,
+      fields: [{ name: 'target', label: 'Target', options: plainOptions(targets.map((target) => target.name)) }, { name: 'note', label: 'Note', optional: true }],
+      call: (options) => ['backup create', { name }, options],
+      done: `${name} is backed up`,
+    }))),
+    schedules(name, cluster.me, targets),
+  ]);
+}
+
+/**
+ * A table of backups, the newest first.
+ * @param {string} title
+ * @param {Backup[]} all
+ * @param {Cluster} cluster
+ * @param {Content} [tools]
+ */
+function list(title, all, { me, vms }, tools) {
+  const existing = new Set(vms.map(({ name }) => name));
+  const rows = all.toSorted((a, b) => b.created_ms - a.created_ms).map((it) => {
+    const { vm: name, id: backup, target } = it;
+    const what = `backup ${backup} of ${name}`;
+    return [
+      moment(it.created_ms), existing.has(name) ? linkTo('vm', name) : name, target, bytes(it.size), bytes(it.stored),
+      it.problem ? state(it.problem, false) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']), it.note || (it.scheduled ? 'scheduled' : null),
+      may(me, `/vms/${name}`) && [
+        button('Restore', () => restore(it, existing, me), what),
+        button('Verify', () => confirm({
+          title: `Verify ${what}`, verb: 'Verify', note: `All of its data is read and compared with its checksums. ${GOES_ON}`,
+          call: () => ['backup verify', { name }, { backup, target }], done: 'The backup is intact',
+        }), what),
+        button('Remove', () => confirm({
+          title: `Remove ${what}`, verb: 'Remove', isDangerous: true, note: 'It cannot be restored afterwards. Other backups stay whole.',
+          call: () => ['backup rm', { name, backup }, { target }], done: 'The backup is removed',
+        }), what),
+      ],
+    ];
+  });
+  return table(title, ['Taken', 'VM', 'Target', '>Size', '>Stored', 'State', 'Note', ''], rows, 'There is no backup.', tools);
+}
+
+/**
+ * Restores a backup. Replacing a VM takes its name twice.
+ * @param {Backup} backup
+ * @param {Set<string>} existing names of VMs
+ * @param {Me} me
+ */
+function restore({ vm: name, id: backup, target }, existing, me) {
+  confirm({
+    title: `Restore backup ${backup} of ${name}`,
+    verb: 'Restore',
+    note: GOES_ON,
+    fields: ({ as }) => [
+      { name: 'as', label: 'Name', value: existing.has(name) ? `${name}-restored` : name },
+      as === name && existing.has(name) && { ...retype(as), hint: `This replaces ${as} and its disks. It must be stopped.` },
+      { name: 'pool', label: 'Pool', optional: true, options: [['', 'As in the backup'], ...plainOptions(ownPools(me))] },
+      { name: 'start', label: 'Start it afterwards', type: 'checkbox', value: false },
+    ],
+    call: ({ as, pool, start }) => ['backup restore', { name }, { backup, target, as: as !== name && as, replace: as === name && existing.has(name), pool, start }],
+    done: 'The VM is restored',
+  });
+}
+
+/** Adds a directory for backups. */
+function addTarget() {
+  confirm({
+    title: 'Add a backup target',
+    verb: 'Add',
+    note: 'Mount the storage at `/mnt/cairn/NAME` on every machine first. For another directory, use the command with `--path`.',
+    fields: [{ name: 'name', label: 'Name' }],
+    call: ({ name }) => ['backup target add', { name }],
+    done: 'The target is added',
+  });
+}

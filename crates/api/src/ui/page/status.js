@@ -1,0 +1,66 @@
+/** @file How VMs and machines are, in a word and a colour. */
+import { h } from './draw.js';
+import { gauge } from './layout.js';
+import { bytes } from './parts.js';
+
+const COLLATOR = new Intl.Collator([], { numeric: true });
+
+/**
+ * Orders `web-2` before `web-10`.
+ * @param {{ name: string }} a
+ * @param {{ name: string }} b
+ */
+export const byName = (a, b) => COLLATOR.compare(a.name, b.name);
+
+/**
+ * What a VM does, and the class of its colour.
+ * @param {Vm} vm
+ * @returns {[string, string]}
+ */
+export function vmStatus({ state, condition = state, network_fault, migration, template, hold }) {
+  if (template) return ['template', 'off'];
+  if (hold) return [hold, hold === 'rollback' ? 'bad' : 'off'];
+  if (state === 'error') return ['failed', 'bad'];
+  if (state === 'recovery') return ['recovering', 'bad'];
+  if (migration) return [`migrating ${migration.percent} %`, 'busy'];
+  if (condition === 'running' && state === 'stopping') return ['shutting down', 'busy'];
+  if (condition === 'running') return network_fault ? ['no network', 'bad'] : ['running', 'good'];
+  if (condition === 'off') return state === 'stopped' ? ['off', 'off'] : ['waiting', 'warning'];
+  return [condition.replaceAll('-', ' '), { starting: 'busy', paused: 'warning' }[condition] ?? 'bad'];
+}
+
+/**
+ * The state of a machine, and the class of its colour. One without an agent is known only by its OSDs.
+ * @param {Machine} machine
+ * @returns {[string, string]}
+ */
+export function machineStatus({ state, osds_up }) {
+  const word = state ?? (osds_up ? 'up' : 'down');
+  return [word, { up: 'good', down: 'bad' }[word] ?? 'warning'];
+}
+
+/**
+ * A word with a coloured dot.
+ * @param {[string, string]} status
+ */
+export const badge = ([word, colour]) => h('span', { class: `badge ${colour}` }, word);
+
+/**
+ * Whether it is more than the name of a monitor, as those of `cairn up` are.
+ * @param {Machine} machine
+ */
+export const isMachine = ({ state, osds }) => state !== null || osds.length > 0;
+
+/**
+ * Gauges for the load and the memory of a machine. The last report of one that is down says nothing about now.
+ * @param {Machine} machine
+ * @param {boolean} [isShort]
+ */
+export function usage({ state, load, processors = 1, memory_bytes = 0, memory_available_bytes = 0 }, isShort) {
+  if (load === undefined || state === 'down') return [null, null];
+  const used = memory_bytes - memory_available_bytes;
+  return [
+    gauge('Load', load / processors, isShort ? load.toFixed(1) : `${load.toFixed(1)} on ${processors} CPUs`),
+    gauge('Memory', used / memory_bytes, isShort ? undefined : `${bytes(used)} of ${bytes(memory_bytes)}`),
+  ];
+}

@@ -1,0 +1,62 @@
+// The API's answers, as far as the page uses them. Only `tsc` reads this file; /api/openapi.json explains the fields.
+
+type View = import('./draw.js').View;
+type Field = import('./dialog.js').Field;
+type Values = import('./dialog.js').Values;
+/** Anything that `h` takes as a child. */
+type Content = View | string | number | null | undefined | false | Content[];
+
+/** What every screen gets. */
+interface Cluster { me: Me; vms: Vm[]; nodes: Machine[]; status: { time: number } }
+interface Me { sees: string[]; changes: string[] }
+
+interface Machine {
+  name: string; state: string | null; address: string | null; cluster_address: string | null; version: string | null;
+  mon: string | null; mgr: string | null; osds: number[]; osds_up: number;
+  kernel?: string; processors?: number; load?: number; memory_bytes?: number; memory_available_bytes?: number;
+}
+interface Interface {
+  node: string; name: string; kind: string; state: string; mac: string | null; mtu: number; speed_mbit: number | null;
+  master: string | null; ports: string[]; addresses: string[]; managed: boolean;
+}
+interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[] }
+
+interface Vm {
+  name: string; state: string; condition: string; node: string | null; since_ms: number; reason: string;
+  error: string | null; network_fault: string | null; emulated: boolean; migration: { to: string; percent: number } | null;
+  restart: string; maintenance: string; memory: number; cpus: number; template: boolean; container: boolean; has_pending: boolean;
+  hold: string | null;
+}
+interface VmDetail extends Vm {
+  priority: number; max_restart: number; max_relocate: number; timeline: { at_ms: number; what: string }[];
+  pending: string[]; pending_reason: string | null; current: Hardware; next: Hardware | null;
+}
+interface Hardware {
+  cpus: number; cpu: string; memory: number; machine_type: string; os: string; firmware: string; secure_boot: boolean;
+  tpm: string | null; guest_agent: boolean; watchdog: boolean; hotplug: boolean; kernel: string | null; empty_drives: number;
+  disks: Disk[]; nets: Card[];
+  guest: { on_panic: string; ssh_keys: string[]; ip: string[]; gateway: string[]; dns: string[] };
+}
+interface Disk {
+  id: string; image: string; kind: string; bus: string; size: number | null; iops: number | null; bandwidth: number | null;
+  moves_to: string | null;
+}
+interface Card { id: string; mac: string; model: string; bridge: string | null; vlan: number | null; mtu: number | null; forwards: string[]; spec: string }
+interface Guest { name: string; agent: boolean; os: string | null; addresses: string[]; cpu_percent: number; memory_used_bytes: number }
+interface Rule { rule: number; kind: string; vms: string[]; nodes: Record<string, number> | null; strict: boolean | null; failback: boolean | null }
+
+interface Snapshot { name: string; created_ms: number; kind: string; note: string | null; frozen: boolean; complete: boolean }
+interface Schedule {
+  backup: string | null; to: string | null; every_ms: number; at: string | null; keep: string; newest_ms: number | null; failure: string | null;
+}
+interface Target { name: string; path: string; free: number | null; problem: string | null }
+interface Backup {
+  vm: string; id: string; target: string; created_ms: number; size: number; stored: number; scheduled: boolean;
+  note: string | null; verified_ms: number | null; problem: string | null;
+}
+interface Backups { targets: Target[]; backups: Backup[] }
+
+interface StateChange { kind: string; name: string; time_ms: number; state: string; node: string | null; reason: string; duration_ms: number | null }
+interface Availability { availability: { last: string; percent: number | null; down_ms: number; outages: number }[]; events: StateChange[] }
+interface AuditEntry { id: number; at_ms: number; who: string; command: string; failure: string | null }
+interface Metrics { step_s: number; end_ms: number; series: Record<string, { mean: (number | null)[]; max: (number | null)[] }> }

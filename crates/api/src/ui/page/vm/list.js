@@ -1,0 +1,59 @@
+/** @file A table of VMs. */
+import { h } from '../draw.js';
+import { linkTo } from '../layout.js';
+import { age, bytes, table } from '../parts.js';
+import { badge, byName, vmStatus } from '../status.js';
+import { repaint, watch } from '../watch.js';
+import { actions } from './power.js';
+
+/**
+ * What the table can be sorted by. The lowest number comes first.
+ * @type {Record<string, (vm: Vm, guest?: Guest) => number>}
+ */
+const ORDERS = {
+  Name: () => 0,
+  Status: (vm) => ['bad', 'warning', 'busy', 'good', 'off'].indexOf(vmStatus(vm)[1]),
+  'CPU usage': (_, guest) => -(guest?.cpu_percent ?? -1),
+  Memory: (vm) => -vm.memory,
+  'Last change': (vm) => -vm.since_ms,
+};
+let order = 'Name';
+/**
+ * The buttons of the last picture. They are most of its nodes, and `draw` skips a view that it has drawn before.
+ * @type {Map<string, View>}
+ */
+let drawn = new Map();
+
+/**
+ * Takes the choice of the order.
+ * @param {{ target: HTMLSelectElement }} event
+ */
+function sort({ target }) {
+  order = target.value;
+  repaint();
+}
+
+/**
+ * The table.
+ * @param {Vm[]} vms
+ * @param {Cluster} cluster
+ * @param {string} empty what to say without VMs
+ */
+export function list(vms, cluster, empty) {
+  const guests = new Map(/** @type {Guest[]} */ (watch('guests') ?? []).map((guest) => [guest.name, guest]));
+  const rank = (/** @type {Vm} */ vm) => ORDERS[order](vm, guests.get(vm.name));
+  const before = drawn;
+  drawn = new Map();
+  const rows = vms.toSorted((a, b) => rank(a) - rank(b) || byName(a, b)).map((vm) => {
+    const guest = vm.condition === 'running' ? guests.get(vm.name) : undefined;
+    const key = [vm.name, vm.state, vm.node, vm.template, vm.hold, vm.restart, vm.maintenance, cluster.me.changes].join();
+    drawn.set(key, before.get(key) ?? h('span', null, actions(vm, cluster, true)));
+    return [
+      linkTo('vm', vm.name), badge(vmStatus(vm)), h('span', { title: vm.reason }, vm.state), vm.node, guest?.addresses[0],
+      guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), age(vm.since_ms, cluster.status.time), drawn.get(key),
+    ];
+  });
+  const tools = vms.length > 1 && h('label', { key: 'order' }, 'Sort by ',
+    h('select', { onchange: sort }, Object.keys(ORDERS).map((name) => h('option', { selected: name === order }, name))));
+  return table('Virtual machines', ['Name', 'Status', 'HA state', 'Machine', 'IP address', '>CPUs', '>Memory', '>Since', ''], rows, empty, tools);
+}

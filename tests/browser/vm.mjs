@@ -1,0 +1,86 @@
+/** @file The page of a VM. What its dialogs do is read back by commands. The VM stays stopped, so this is quick. */
+import assert from 'node:assert/strict';
+import { mkdirSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { test } from 'node:test';
+import { inspect } from './inspect.mjs';
+import { cairn, change, json, row, visit } from './kit.mjs';
+
+const KEY = 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f anna@laptop';
+const NOTE = '<u>before</u> the `upgrade`';
+
+test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone and a backup', () => visit('/vms', async (page) => {
+  const main = page.getByRole('main');
+  const tab = (/** @type {string} */ name) => main.getByRole('navigation').getByRole('link', { name }).click();
+  const cell = (/** @type {string} */ first, /** @type {string} */ name) => row(page, first).getByRole('cell', { name, exact: true }).waitFor();
+  const label = async (/** @type {RegExp} */ name) => await main.getByRole('button', { name }).getAttribute('aria-label') ?? '';
+  for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'create', image, '--size', '1MiB');
+  mkdirSync('nas');
+  cairn('backup', 'target', 'add', 'nas', '--path', resolve('nas'));
+
+  await change(page, 'Create a VM', {
+    Name: 'shop', 'ISO or image': 'vms/cloud', 'Disk in GiB': '', 'SSH public keys': KEY, 'IP address': '10.0.2.15/24', 'Port forwards': 'tcp:2222:22', 'Start it now': false,
+  });
+  await page.getByRole('complementary').getByRole('link', { name: 'shop' }).click();
+  await tab('Hardware');
+  await main.getByText('1 key').waitFor();
+  await change(page, 'Edit keys and addresses', { Gateway: '10.0.2.2' });
+  for (const address of ['10.0.2.2', '10.0.2.15/24']) await main.getByText(address).waitFor();
+  await change(page, 'Edit the system', { 'Memory in GiB': '0.5' });
+  await main.getByText('512 MiB').waitFor();
+  await change(page, 'Edit the options', { Watchdog: false });
+  await main.locator('dl', { hasText: 'Guest agentonWatchdogoff' }).waitFor();
+  await change(page, 'Resize vms/shop', { 'New size in GiB': '0.125' });
+  await change(page, 'Edit vms/shop', { 'IOPS limit': '500', 'Bandwidth limit in MiB/s': '10' });
+  await cell('vms/shop', '128 MiB');
+  await cell('vms/shop', '500 IOPS, 10 MiB/s');
+  await change(page, 'Add a disk', { Image: 'vms/cloud' });
+  await cell('vms/cloud', 'disk1');
+  await change(page, 'Boot order', { First: 'disk1' });
+  assert.equal(json('vm', 'show', 'shop').disks[0].image, 'vms/cloud');
+  await change(page, 'Detach vms/cloud');
+  await change(page, 'Insert a CD', { Image: 'vms/rescue.iso' });
+  await change(page, 'Eject vms/rescue.iso');
+  await change(page, 'Edit net0', { Model: 'e1000' });
+  await row(page, 'Intel E1000').getByText('2222').waitFor();
+  await change(page, 'Add a network device', { 'MAC address': '02:00:00:00:00:07' });
+  await cell('net1', '02:00:00:00:00:07');
+  await inspect(page, 'hardware');
+  await change(page, 'Remove net1');
+
+  await tab('HA rules');
+  await change(page, 'Add a rule', { n1: '5', n3: '15' });
+  const [{ rule, nodes }] = json('rule', 'ls');
+  assert.deepEqual(nodes, { n1: 5, n3: 15 });
+  await change(page, `Remove rule ${rule}`);
+
+  await tab('Snapshots');
+  await change(page, 'Take a snapshot', { Name: 'monday', Note: NOTE });
+  await cell('monday', NOTE);
+  cairn('vm', 'set', 'shop', '--cpus', '3');
+  await change(page, 'Roll back to monday', { 'Type shop': 'shop' });
+  assert.equal(json('vm', 'show', 'shop').cpus, 2);
+  await change(page, 'Clone from monday', { Name: 'twin', Mode: 'full' });
+  await change(page, 'Remove snapshot monday');
+
+  await tab('Backups');
+  await change(page, 'Back up now', { Note: NOTE });
+  await change(page, await label(/^Verify/));
+  await cell(NOTE, 'verified');
+  await change(page, await label(/^Restore/));
+  await inspect(page, 'backups');
+  await change(page, await label(/^Remove backup/));
+  await change(page, 'Add a schedule');
+  await change(page, 'Remove the schedule for nas');
+
+  await page.getByRole('complementary').getByRole('link', { name: 'twin' }).click();
+  await change(page, 'Rename twin', { 'New name': 'base' });
+  await main.getByRole('heading', { name: 'base' }).waitFor();
+  await change(page, 'Convert to template');
+  await change(page, 'Convert to VM');
+  for (const name of ['base', 'shop-restored', 'shop']) await change(page, `Remove ${name}`, { [`Type ${name}`]: name, 'Delete its disks and snapshots': true });
+  assert.deepEqual(json('vm', 'ls'), []);
+  for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'rm', image);
+  cairn('backup', 'target', 'rm', 'nas');
+  // A request for a VM may be under way while it is renamed or removed.
+}, { expected: /status of 404/ }));
