@@ -36,6 +36,11 @@ struct Which {
 impl Which {
     async fn change(&self, admin: &Admin, change: BridgeChange, result: &str) -> Outcome<Create> {
         let Which { node, name } = self;
+        if admin.mon().nodes().await?.nodes.get(node).is_some_and(cairn_mon_api::NodeInfo::is_local) {
+            bail!(
+                "{node} is a node of `cairn up`, which leaves the network alone: use a bridge of the system"
+            );
+        }
         let task = job_on(admin, node, Work::ChangeBridge(change)).await?;
         let text = match task {
             Some(task) => format!("Task {task} changes bridge {name} of {node}."),
