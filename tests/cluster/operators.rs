@@ -389,7 +389,10 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
             );
             let vm = operator.by_command(&self::request("vm show", "db", none()));
             let mut seen = json!([outcome, entry, operator.list(&["image", "ls"]), vm]);
-            forget(&mut seen, &["id", "object_prefix", "who", "at_ms", "since_ms", "mac", "incarnation"]);
+            forget(
+                &mut seen,
+                &["id", "object_prefix", "who", "at_ms", "since_ms", "mac", "spec", "uuid", "incarnation"],
+            );
             seen
         };
         story.iter().map(step).collect::<Vec<_>>()

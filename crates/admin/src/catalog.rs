@@ -5,6 +5,7 @@ use crate::actions::{
     osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create,
     vm_settings,
 };
+use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
 use futures_util::future::LocalBoxFuture;
@@ -98,6 +99,11 @@ pub static ALL: &[Entry] = entries! {
     upgrade: Finish, RequireClients;
     user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
+    vm_cd: Insert, Eject;
     vm_create: Create;
+    vm_disk: Add, Resize, Set, Detach;
+    vm_disk_move: Move;
+    vm_net: Add, Set, Remove;
+    vm_rename: Rename;
     vm_settings: Set;
 };

@@ -1,5 +1,6 @@
 //! `cairn vm`: manages virtual machines.
 
+mod change;
 mod console;
 mod run;
 pub mod show;
@@ -37,6 +38,8 @@ pub enum Command {
     Migrate(Call<vm::Migrate>),
     Console(console::Args),
     Set(Call<vm_settings::Set>),
+    #[command(flatten)]
+    Change(change::Command),
     Rm(Call<vm::Remove>),
     #[command(hide = true)]
     Run(run::Args),
@@ -60,6 +63,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Migrate(call) => act(context, &call),
         Command::Console(args) => console::run(context, &args),
         Command::Set(call) => act(context, &call),
+        Command::Change(command) => change::run(context, command),
         Command::Rm(call) => act(context, &call),
         Command::Run(args) => run::run(context, &args),
     }

@@ -5,12 +5,11 @@ use crate::cmd::pool_client::client;
 use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use cairn_admin::actions::vm::IMAGE_TIMEOUT;
-use cairn_admin::name::ImageName;
 use cairn_admin::sentence;
-use cairn_api::document::vms;
+use cairn_api::document::vm_detail::{self, ListedVm, VmDetail, VmDisk};
 use cairn_ha::{Phase, Reason, VmName};
 use cairn_mon_api::WholeVm;
-use cairn_mon_api::hardware::{DiskKind, Link};
+use cairn_mon_api::hardware::Link;
 use cairn_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -22,101 +21,106 @@ pub struct One {
 }
 
 pub fn ls(context: &Context) -> anyhow::Result<()> {
-    let state = block_on(async { Ok(context.session().await?.mon.vms().await?) })?;
+    let all = block_on(async { Ok(vm_detail::list(&context.session().await?.mon).await?) })?;
     if context.format == Format::Json {
-        return print_json(&vms::all(&state));
+        return print_json(&all);
     }
     let now = Timestamp(now_ms());
     print(&columns(
         ["NAME", "STATE", "NODE", ">SINCE", "CONDITION", "REASON"],
-        state.vms.iter().map(|(name, vm)| {
+        all.into_iter().map(|ListedVm { vm, hold, .. }| {
             [
-                name.to_string(),
-                vm.placement.phase.to_string(),
-                vm.placement.occupies().map_or("-".to_owned(), ToString::to_string),
-                text::age(now.since_ms(vm.placement.since)),
-                vm.condition().to_owned(),
-                vm.describe(),
+                vm.name.to_string(),
+                vm.state.to_string(),
+                vm.node.map_or("-".to_owned(), |node| node.to_string()),
+                text::age(now.since_ms(vm.since_ms)),
+                hold.map_or(vm.condition, str::to_owned),
+                vm.reason,
             ]
         }),
     ))
 }
 
+fn switch(is_on: bool) -> String {
+    if is_on { "on" } else { "off" }.to_owned()
+}
+
 pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
-    let (WholeVm { vm, hardware, .. }, map) = block_on(async {
+    let (whole, detail) = block_on(async {
         let session = context.session().await?;
-        Ok((session.mon.vm(name).await?, session.mon.osd_map().await?))
+        let whole = session.mon.vm(name).await?;
+        let mut detail = VmDetail::new(name, &whole, &session.mon.osd_map().await?);
+        if let Ok(client) = client(context).await {
+            detail.add_sizes(&client).await;
+        }
+        Ok((whole, detail))
     })?;
-    let spec = &vm.spec;
-    let cpu = hardware.cpu.name();
-    let [panic_device, vhost_net] =
-        [hardware.has_panic_device, hardware.has_vhost_net].map(|is_on| if is_on { "on" } else { "off" });
-    let disks: Vec<(String, &str)> = hardware
-        .disks
-        .iter()
-        .map(|disk| (ImageName::of(&disk.image, &map).to_string(), kind(disk.kind)))
-        .collect();
-    let nets: Vec<(String, String)> =
-        hardware.nets.iter().map(|net| (net.mac.to_string(), link(&net.link))).collect();
-    let shown = vms::Vm::new(name, &vm);
+    let (hardware, now, listed) = (whole.current(), &detail.current, &detail.listed);
     if context.format == Format::Json {
-        let mut shown = serde_json::to_value(shown)?;
+        let mut shown = serde_json::to_value(&detail)?;
+        let disks = now.disks.iter().map(|disk| json!({"image": disk.image, "kind": disk.kind}));
+        let nets =
+            hardware.nets.iter().map(|net| json!({"mac": net.mac.to_string(), "link": link(&net.link)}));
         let more = json!({
-            "cpus": hardware.cpus,
-            "cpu": cpu,
-            "panic_device": panic_device,
-            "disk_transport": hardware.disk_transport.name(),
+            "cpu": now.cpu,
+            "panic_device": switch(now.panic_device),
+            "disk_transport": now.disk_transport,
             "physical_block_bytes": hardware.physical_block_bytes(),
-            "vhost_net": vhost_net,
-            "memory_bytes": hardware.memory_mib << 20,
-            "machine": hardware.machine.to_string(),
-            "disks": disks.iter().map(|(image, kind)| json!({"image": image, "kind": kind})).collect::<Vec<_>>(),
-            "nets": nets.iter().map(|(mac, link)| json!({"mac": mac, "link": link})).collect::<Vec<_>>(),
-            "priority": spec.priority,
-            "max_restart": spec.max_restart,
-            "max_relocate": spec.max_relocate,
+            "vhost_net": switch(hardware.has_vhost_net),
+            "memory_bytes": now.memory,
+            "machine": now.machine_type,
+            "disks": disks.collect::<Value>(),
+            "nets": nets.collect::<Value>(),
         });
         if let (Some(shown), Value::Object(more)) = (shown.as_object_mut(), more) {
             shown.extend(more);
         }
         return print_json(&shown);
     }
-    let lines = |pairs: Vec<String>| if pairs.is_empty() { "-".to_owned() } else { pairs.join(", ") };
-    print(&table(&[
+    let ListedVm { vm, max_restart, max_relocate, .. } = listed;
+    let mut rows = vec![
         ("name", name.to_string()),
-        ("state", format!("{}: {}", vm.placement.phase, vm.describe())),
-        ("condition", vm.condition().to_owned()),
-        ("machine", vm.placement.occupies().map_or("-".to_owned(), ToString::to_string)),
-        ("processors", hardware.cpus.to_string()),
-        ("processor model", cpu.to_owned()),
-        ("machine type", hardware.machine.to_string()),
-        ("panic device", panic_device.to_owned()),
-        ("memory", text::size(hardware.memory_mib << 20)),
-        ("disks", lines(disks.iter().map(|(image, kind)| format!("{image} ({kind})")).collect())),
-        ("disk transport", hardware.disk_transport.name().to_owned()),
+        ("state", format!("{}: {}", vm.state, vm.reason)),
+        ("condition", listed.hold.unwrap_or(&vm.condition).to_owned()),
+        ("machine", vm.node.as_ref().map_or("-".to_owned(), ToString::to_string)),
+        ("system", now.os.to_owned()),
+        ("processors", now.cpus.to_string()),
+        ("processor model", now.cpu.to_owned()),
+        ("memory", text::size(now.memory)),
+        ("machine type", now.machine_type.clone()),
+        ("firmware", now.firmware.to_uppercase() + if now.secure_boot { " with Secure Boot" } else { "" }),
+        ("TPM", now.tpm.clone().unwrap_or(switch(false))),
+    ];
+    rows.extend(now.disks.iter().map(|it| (it.id.as_str(), disk(it))));
+    rows.extend((0..now.empty_drives).map(|_| ("CD drive", "empty".to_owned())));
+    rows.extend(now.nets.iter().map(|card| (card.id.as_str(), card.spec.clone())));
+    rows.extend([
+        ("disk transport", now.disk_transport.to_owned()),
         ("physical block", text::size(hardware.physical_block_bytes().into())),
-        ("vhost-net", vhost_net.to_owned()),
-        ("network", lines(nets.iter().map(|(mac, link)| format!("{link} as {mac}")).collect())),
+        ("vhost-net", switch(hardware.has_vhost_net)),
+        ("hotplug", switch(now.hotplug)),
+        ("guest agent", switch(now.guest_agent)),
+        ("watchdog", switch(now.watchdog)),
+        ("panic device", switch(now.panic_device)),
         (
             "restart",
-            format!(
-                "{}, {} in place, then on {} others",
-                shown.restart.as_str(),
-                spec.max_restart,
-                spec.max_relocate
-            ),
+            format!("{}, {max_restart} in place, then on {max_relocate} others", vm.restart.as_str()),
         ),
-        ("priority", spec.priority.to_string()),
-        ("maintenance", shown.maintenance.as_str().to_owned()),
-    ]))
+        ("priority", listed.priority.to_string()),
+        ("maintenance", vm.maintenance.as_str().to_owned()),
+    ]);
+    rows.extend(detail.pending.iter().map(|change| ("pending", change.clone())));
+    rows.extend(detail.moved_percent.map(|percent| ("moved", format!("{percent} %"))));
+    rows.extend(detail.pending_reason.clone().map(|why| ("cause", why)));
+    print(&table(&rows))
 }
 
-fn kind(kind: DiskKind) -> &'static str {
-    match kind {
-        DiskKind::Disk => "disk",
-        DiskKind::ReadOnly => "read-only",
-        DiskKind::Cdrom => "cdrom",
-    }
+fn disk(disk: &VmDisk) -> String {
+    let mut parts = vec![format!("{} ({})", disk.image, disk.kind), disk.bus.to_owned()];
+    parts.extend(disk.size.map(text::bytes));
+    parts.extend(disk.iops.map(|iops| format!("at most {iops} IOPS")));
+    parts.extend(disk.bandwidth.map(|bytes| format!("at most {}/s", text::bytes(bytes))));
+    parts.join(", ")
 }
 
 fn link(link: &Link) -> String {

@@ -29,10 +29,15 @@ pub mod trash;
 pub mod upgrade;
 pub mod user;
 pub mod vm;
+pub mod vm_cd;
+pub mod vm_change;
 pub mod vm_create;
+pub mod vm_disk;
+pub mod vm_disk_move;
 mod vm_images;
-mod vm_net;
+pub mod vm_net;
 mod vm_owner;
+pub mod vm_rename;
 pub mod vm_settings;
 mod vm_wait;
 

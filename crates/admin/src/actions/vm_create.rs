@@ -3,16 +3,17 @@
 use super::prelude::*;
 use super::transfer::check_free;
 use super::vm::{Placed, placed, start};
+use super::vm_disk::BusName;
 use super::vm_images::Images;
 use super::vm_net::{CreateNet, parse_net};
-use super::vm_settings::{Settings, existing};
+use super::vm_settings::{Settings, Switch, existing};
 use crate::call::Content;
 use crate::name::{ImageAt, ImageName};
 use cairn_client::image;
 use cairn_files::Origin;
 use cairn_files::text::{TEXT_LEN_MAX, bytes};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::{Disk, DiskKind, Firmware, Kernel, Link, Mac, Net, UEFI_VARIABLES_LEN};
+use cairn_mon_api::hardware::{Bus, Disk, DiskKind, Firmware, Kernel, Os, TPM_STATE_LEN, UEFI_VARIABLES_LEN};
 use cairn_mon_api::{Hardware, VmCommand};
 use cairn_mon_client::CallError;
 use cairn_wire::ErrorCode;
@@ -20,6 +21,8 @@ use std::path::PathBuf;
 
 /// Size of a disk that nothing is copied to.
 const DISK_LEN: u64 = 20 << 30;
+/// The least with which Windows 11 installs.
+const WINDOWS_DISK_LEN: u64 = 64 << 30;
 
 /// Create a VM and start it
 ///
@@ -30,7 +33,7 @@ pub struct Create {
     name: VmName,
     #[command(flatten)]
     settings: Settings,
-    /// Size of its disk [default: 20GiB, or that of --from]
+    /// Size of its disk [default: 20GiB, 64GiB for Windows, or that of --from]
     #[arg(long, value_name = "SIZE", value_parser = text::parse_large_size)]
     disk: Option<u64>,
     /// Pool for its images
@@ -43,12 +46,22 @@ pub struct Create {
     /// CD to install from: an ISO file or URL, or an image with one
     #[arg(long, value_name = "FILE|IMAGE")]
     iso: Option<String>,
-    /// Network card: bridge=BRIDGE, or user[,forward=tcp:PORT:GUESTPORT]…, which needs no bridge; none for no network
+    /// A second CD, with the virtio drivers for Windows; the disk then uses virtio
+    #[arg(long, value_name = "FILE|IMAGE")]
+    drivers: Option<String>,
+    /// Controller of its disk [default: virtio for Linux, otherwise sata]
+    #[arg(long)]
+    bus: Option<BusName>,
+    /// Network card: bridge=BRIDGE[,vlan=N], or user[,forward=tcp:PORT:GUESTPORT]…, which needs no bridge; then
+    /// [,mac=MAC][,mtu=N][,model=virtio|e1000]; none for no network
     #[arg(long, value_name = "NET", value_parser = parse_net, default_value = "user")]
     net: Vec<CreateNet>,
     /// Use UEFI instead of a BIOS
     #[arg(long)]
     uefi: bool,
+    /// UEFI that starts only systems which Microsoft has signed [default: on for Windows]
+    #[arg(long, value_name = "SWITCH", conflicts_with = "kernel")]
+    secure_boot: Option<Switch>,
     /// Start this Linux kernel directly
     #[arg(long, value_name = "FILE", conflicts_with = "uefi")]
     kernel: Option<PathBuf>,
@@ -92,10 +105,6 @@ fn is_refused(error: &CallError) -> bool {
     matches!(error, CallError::Refused { .. })
 }
 
-fn net(link: Link) -> Net {
-    Net::new(Mac::from_random(cairn_net::random_u64()), link)
-}
-
 impl Create {
     /// Makes the images. What fails quickly comes first, and a clone, which is finished at once, last.
     async fn add_images(
@@ -104,7 +113,7 @@ impl Create {
         images: &mut Images<'_>,
         hardware: &mut Hardware,
         from: Option<Source>,
-        iso: Option<Source>,
+        cds: [Option<Source>; 2],
     ) -> anyhow::Result<()> {
         let own =
             |suffix: &str| ImageName { pool: self.pool.clone(), image: format!("{}{suffix}", self.name) };
@@ -137,31 +146,45 @@ impl Create {
             };
             hardware.kernel = Some(Kernel { image, initrd, append: self.append.clone() });
         }
-        if self.uefi {
-            let variables = match is_adopted && image::info(&images.pool, &images.name(".uefi")).await.is_ok()
-            {
-                true => images.adopt(".uefi", hardware.uuid).await?,
-                false => images.empty(".uefi", UEFI_VARIABLES_LEN).await?,
-            };
-            hardware.firmware = Firmware::Uefi { variables };
+        let (is_windows, heir) = (hardware.os == Os::Windows, is_adopted.then_some(hardware.uuid));
+        let boots_windows = is_windows && hardware.kernel.is_none();
+        hardware.has_secure_boot = self.secure_boot.map_or(boots_windows, |it| it == Switch::On);
+        if self.uefi || boots_windows || hardware.has_secure_boot {
+            hardware.firmware =
+                Firmware::Uefi { variables: images.state(".uefi", UEFI_VARIABLES_LEN, heir).await? };
         }
-        let cd = match iso {
-            None => None,
-            Some(Source::File(file)) => {
-                Some(Disk::new(images.file(".iso", &file, None, false).await?, DiskKind::Cdrom))
-            }
-            Some(Source::Image(ImageAt { snap: Some(snap), .. })) => {
-                return Err(invalid(format!("a CD is an image, not its snapshot {snap}")));
-            }
-            Some(Source::Image(iso)) => Some(existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?),
-        };
+        if self.settings.has_tpm().unwrap_or(is_windows) {
+            hardware.tpm = Some(images.state(".tpm", TPM_STATE_LEN, heir).await?);
+        }
+        let mut others = Vec::new();
+        for (suffix, cd) in [".iso", ".drivers"].into_iter().zip(cds) {
+            others.push(match cd {
+                None => continue,
+                Some(Source::File(file)) => {
+                    Disk::new(images.file(suffix, &file, None, false).await?, DiskKind::Cdrom)
+                }
+                Some(Source::Image(ImageAt { snap: Some(snap), .. })) => {
+                    return Err(invalid(format!("a CD is an image, not its snapshot {snap}")));
+                }
+                Some(Source::Image(iso)) => existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?,
+            });
+        }
         let image = match from {
             _ if is_adopted => images.adopt("", hardware.uuid).await?,
-            None => images.empty("", size.unwrap_or(DISK_LEN)).await?,
+            None => {
+                images.empty("", size.unwrap_or(if is_windows { WINDOWS_DISK_LEN } else { DISK_LEN })).await?
+            }
             Some(Source::File(file)) => images.file("", &file, size, false).await?,
             Some(Source::Image(image)) => images.copy(&image, size).await?,
         };
-        hardware.disks = [Disk::new(image, DiskKind::Disk)].into_iter().chain(cd).chain(seed).collect();
+        let usual = if hardware.os == Os::Linux || self.drivers.is_some() { Bus::Virtio } else { Bus::Sata };
+        for disk in [Disk::new(image, DiskKind::Disk)].into_iter().chain(others).chain(seed) {
+            hardware.add_disk(disk, self.bus.map_or(usual, Into::into))?;
+        }
+        // A drive cannot be added while the guest runs.
+        if hardware.has_hotplug && hardware.kernel.is_none() && self.iso.is_none() {
+            hardware.empty_drives.insert(hardware.free_port()?);
+        }
         images.finish(hardware.uuid).await
     }
 }
@@ -175,16 +198,18 @@ impl Action for Create {
         let name = &self.name;
         admin.require(POOLS, Some(&self.pool))?;
         let (from, iso) = (source(admin, self.from.as_deref())?, source(admin, self.iso.as_deref())?);
+        let drivers = source(admin, self.drivers.as_deref())?;
         match admin.mon().vm(name).await {
             Ok(_) => bail!("VM {name} exists: choose another name"),
             Err(error) if error.code() == ErrorCode::NOENT => {}
             Err(error) => return Err(error.into()),
         }
         crate::local::nodes::require(admin).await?;
-        let nets = self.net.iter().filter_map(CreateNet::link).map(net).collect();
+        let os = self.settings.os().unwrap_or_default();
+        let nets = self.net.iter().filter_map(|net| Some(net.0.as_ref()?.new_for(os))).collect();
         let (mut hardware, spec) = self.settings.new_vm(admin, nets).await?;
         let mut images = Images::new(admin, &self.pool, name).await?;
-        if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, iso).await {
+        if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, [iso, drivers]).await {
             images.discard().await;
             return Err(error);
         }

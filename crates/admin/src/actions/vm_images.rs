@@ -1,4 +1,4 @@
-//! The images of a new VM.
+//! The images that are made for a VM.
 
 use super::prelude::*;
 use super::target::shared;
@@ -25,6 +25,7 @@ pub struct Images<'a> {
 
 impl<'a> Images<'a> {
     pub async fn new(admin: &'a Admin, pool: &str, vm: &'a VmName) -> anyhow::Result<Images<'a>> {
+        admin.require(POOLS, Some(pool))?;
         super::target::check_plain_pool(pool)?;
         let (pool, has_ids) = (admin.pool(pool).await?, admin.has_ids().await?);
         Ok(Images { admin, pool, vm, has_ids, unfinished: Vec::new(), clone: None })
@@ -62,6 +63,35 @@ impl<'a> Images<'a> {
 
     pub async fn empty(&mut self, suffix: &str, size: u64) -> anyhow::Result<ImageId> {
         self.fill(suffix, CreateOptions::of_size(size), async |_| Ok(())).await
+    }
+
+    /// Makes an empty image for a VM that exists. An image that was detached may still have the name, so a number may follow.
+    pub async fn further(&mut self, suffix: &str, size: u64, owner: u128) -> anyhow::Result<ImageId> {
+        let (mut free, mut number) = (suffix.to_owned(), 1);
+        while check_free(&self.pool, &self.name(&free)).await.is_err() {
+            number += 1;
+            free = format!("{suffix}.{number}");
+        }
+        let image = self.empty(&free, size).await?;
+        self.finish(owner).await.map(|()| image)
+    }
+
+    /// Removes all if it is certain that the VM has not got them.
+    pub async fn keep_if<T>(self, edited: anyhow::Result<T>) -> anyhow::Result<T> {
+        if edited.as_ref().is_err_and(super::vm_change::has_no_effect) {
+            self.discard().await;
+        }
+        edited
+    }
+
+    /// The image for the state of firmware or TPM. A VM that is made from its former disk gets its former state.
+    pub async fn state(&mut self, suffix: &str, size: u64, heir: Option<u128>) -> anyhow::Result<ImageId> {
+        match heir {
+            Some(uuid) if image::info(&self.pool, &self.name(suffix)).await.is_ok() => {
+                self.adopt(suffix, uuid).await
+            }
+            _ => self.empty(suffix, size).await,
+        }
     }
 
     pub async fn bytes(&mut self, suffix: &str, content: Vec<u8>) -> anyhow::Result<ImageId> {

@@ -1,37 +1,183 @@
-//! The network cards of a new VM on the command line.
+//! The network cards of a VM.
 
-use cairn_mon_api::hardware::{Forward, Link, Protocol};
+use super::prelude::*;
+use super::vm_change::{ChangedVm, edit, outcome};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::{Forward, Link, Mac, Net, NetModel, Os, Protocol};
+use cairn_mon_api::{Hardware, HardwareError};
 
-/// One `--net`.
+/// One `--net` of a new VM; `None` for `none`.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum CreateNet {
-    None,
-    Card(Link),
+pub(super) struct CreateNet(pub Option<Card>);
+
+/// A card as it was typed.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Card {
+    link: Link,
+    mac: Option<Mac>,
+    model: Option<NetModel>,
+    vlan: Option<u16>,
+    mtu: Option<u16>,
 }
 
-impl CreateNet {
-    pub fn link(&self) -> Option<Link> {
-        match self {
-            CreateNet::None => None,
-            CreateNet::Card(link) => Some(link.clone()),
+impl Card {
+    /// A new card for a guest with this system.
+    pub(super) fn new_for(&self, os: Os) -> Net {
+        let model = if os == Os::Linux { NetModel::Virtio } else { NetModel::E1000 };
+        self.or(Mac::from_random(cairn_net::random_u64()), model)
+    }
+
+    fn or(&self, mac: Mac, model: NetModel) -> Net {
+        Net {
+            model: self.model.unwrap_or(model),
+            vlan: self.vlan,
+            mtu: self.mtu,
+            ..Net::new(self.mac.unwrap_or(mac), self.link.clone())
         }
     }
 }
 
-/// Parses `bridge=br0`, `user`, `user,forward=tcp:2222:22` or `none`.
-pub fn parse_net(text: &str) -> Result<CreateNet, String> {
-    if text == "none" {
-        return Ok(CreateNet::None);
+fn find<'a>(vm: &VmName, hardware: &'a Hardware, slot: u8) -> anyhow::Result<&'a Net> {
+    hardware
+        .net(slot)
+        .ok_or_else(|| missing(format!("VM {vm} has no card net{slot}: `cairn vm show {vm}` lists them")))
+}
+
+/// Add a network card to a VM
+#[derive(clap::Args)]
+pub struct Add {
+    /// Name of the VM
+    name: VmName,
+    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then [,mac=MAC][,mtu=N][,model=virtio|e1000]
+    #[arg(long, value_name = "NET", value_parser = parse_card)]
+    net: Card,
+}
+
+impl Action for Add {
+    const COMMAND: &str = "vm net add";
+    const RIGHT: &str = VMS;
+    type Output = ChangedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
     }
-    if let Some(bridge) = text.strip_prefix("bridge=") {
-        return Ok(CreateNet::Card(Link::Bridge(bridge.to_owned())));
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let text = edit(admin, name, async |_, hardware, _| {
+            let net = self.net.new_for(hardware.os);
+            Ok(format!("net{} of VM {name} is {net}.", hardware.add_net(net.clone()).map_err(invalid)?))
+        })
+        .await?;
+        outcome(admin, name, text).await
     }
+}
+
+/// Change a network card
+///
+/// It keeps its MAC address and its model unless they are given. A running guest keeps the card if only the bridge or the
+/// VLAN changes; otherwise it is unplugged and plugged in again.
+#[derive(clap::Args)]
+pub struct Set {
+    /// Name of the VM
+    name: VmName,
+    /// The card, such as net0
+    #[arg(value_parser = parse_slot)]
+    card: u8,
+    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then [,mac=MAC][,mtu=N][,model=virtio|e1000]
+    #[arg(long, value_name = "NET", value_parser = parse_card)]
+    net: Card,
+}
+
+impl Action for Set {
+    const COMMAND: &str = "vm net set";
+    const RIGHT: &str = VMS;
+    type Output = ChangedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let net = edit(admin, name, async |_, hardware, _| {
+            let net = find(name, hardware, self.card).map(|old| self.net.or(old.mac, old.model))?;
+            hardware.set_net(self.card, Some(net.clone()));
+            Ok(net)
+        })
+        .await?;
+        outcome(admin, name, format!("net{} of VM {name} is {net}.", self.card)).await
+    }
+}
+
+/// Remove a network card
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Name of the VM
+    name: VmName,
+    /// The card, such as net0
+    #[arg(value_parser = parse_slot)]
+    card: u8,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "vm net rm";
+    const RIGHT: &str = VMS;
+    type Output = ChangedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        edit(admin, name, async |_, hardware, _| {
+            find(name, hardware, self.card)?;
+            hardware.set_net(self.card, None);
+            Ok(())
+        })
+        .await?;
+        outcome(admin, name, format!("VM {name} is changed.")).await
+    }
+}
+
+fn parse_slot(text: &str) -> Result<u8, &'static str> {
+    text.strip_prefix("net").and_then(|slot| slot.parse().ok()).ok_or("must be such as net0")
+}
+
+pub(super) fn parse_net(text: &str) -> Result<CreateNet, String> {
+    (text != "none").then(|| parse_card(text)).transpose().map(CreateNet)
+}
+
+fn parse_card(text: &str) -> Result<Card, String> {
     let mut parts = text.split(',');
-    if parts.next() != Some("user") {
-        return Err("must be bridge=BRIDGE, user, user,forward=tcp:PORT:GUESTPORT or none".to_owned());
+    let first = parts.next().unwrap_or_default();
+    let link = match first.strip_prefix("bridge=") {
+        Some(bridge) => Link::Bridge(bridge.to_owned()),
+        None if first == "user" => Link::User { forwards: Vec::new() },
+        None => return Err("must be bridge=BRIDGE, user or user,forward=tcp:PORT:GUESTPORT".to_owned()),
+    };
+    let mut card = Card { link, mac: None, model: None, vlan: None, mtu: None };
+    for part in parts {
+        let number = |value: &str| value.parse().map_err(|_| format!("'{part}' needs a number up to 65535"));
+        match (part.split_once('='), &mut card.link) {
+            (Some(("forward", _)), Link::User { forwards }) => forwards.push(parse_forward(part)?),
+            // Proxmox calls it a tag.
+            (Some(("vlan" | "tag", vlan)), _) => card.vlan = Some(number(vlan)?),
+            (Some(("mtu", mtu)), _) => card.mtu = Some(number(mtu)?),
+            (Some(("mac", mac)), _) => {
+                card.mac = Some(mac.parse().map_err(|error: HardwareError| error.to_string())?)
+            }
+            (Some(("model", "virtio")), _) => card.model = Some(NetModel::Virtio),
+            (Some(("model", "e1000")), _) => card.model = Some(NetModel::E1000),
+            _ => {
+                return Err(format!(
+                    "'{part}' must be vlan=N, mac=MAC, mtu=N, model=virtio|e1000, or forward= after user"
+                ));
+            }
+        }
     }
-    let forwards: Result<Vec<Forward>, String> = parts.map(parse_forward).collect();
-    Ok(CreateNet::Card(Link::User { forwards: forwards? }))
+    Ok(card)
 }
 
 fn parse_forward(text: &str) -> Result<Forward, String> {
@@ -53,13 +199,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_card_prints_as_it_parses() {
+        for start in ["bridge=br0,vlan=7,mtu=9000,model=virtio", "user,forward=udp:53:53,model=e1000"] {
+            let text = format!("{start},mac=52:54:00:12:34:56");
+            assert_eq!(parse_card(&text).unwrap().new_for(Os::Windows).to_string(), text);
+        }
+        for bad in ["vlan=x", "mtu=70000", "mac=1", "model=ne2k", "forward=tcp:1:2", ""] {
+            assert!(parse_card(&format!("bridge=br0,{bad}")).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
     fn a_card_is_a_bridge_or_forwards_ports() {
-        let card = |link| Ok(CreateNet::Card(link));
+        let card = |link| Ok(CreateNet(Some(Card { link, mac: None, model: None, vlan: None, mtu: None })));
         assert_eq!(parse_net("bridge=br0"), card(Link::Bridge("br0".to_owned())));
         let forward = Forward { protocol: Protocol::Tcp, host_port: 2222, guest_port: 22 };
         assert_eq!(parse_net("user,forward=tcp:2222:22"), card(Link::User { forwards: vec![forward] }));
         assert_eq!(parse_net("user"), card(Link::User { forwards: vec![] }));
-        assert_eq!(parse_net("none"), Ok(CreateNet::None));
+        assert_eq!(parse_net("none"), Ok(CreateNet(None)));
         for bad in ["", "br0", "user,tcp:1:2", "user,forward=tcp:1", "user,forward=icmp:1:2"] {
             assert!(parse_net(bad).is_err(), "{bad}");
         }

@@ -39,7 +39,7 @@ pub async fn set_owner(pool: &Pool, id: &str, uuid: u128) -> Result<(), OpError>
 
 /// Whether an image has a name that a new VM would give it. Only that is known of the VMs of 80fdb4b4.
 pub fn is_named_after(image: &str, vm: &VmName) -> bool {
-    image
-        .strip_prefix(&vm.to_string())
-        .is_some_and(|rest| ["", ".iso", ".seed", ".uefi", ".kernel", ".initrd"].contains(&rest))
+    image.strip_prefix(&vm.to_string()).is_some_and(|rest| {
+        ["", ".iso", ".seed", ".uefi", ".tpm", ".drivers", ".kernel", ".initrd"].contains(&rest)
+    })
 }

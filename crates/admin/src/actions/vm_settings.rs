@@ -2,7 +2,10 @@
 
 use super::prelude::*;
 use super::target::Target;
-use super::vm::{Placed, placed};
+use super::vm_cd::eject_all;
+use super::vm_change::{ChangedVm, check, edit, outcome};
+use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
+use super::vm_images::Images;
 use super::vm_owner::{NOBODY, owner, set_owner};
 use crate::dependants::leads_to;
 use crate::document::vms::{LeaveHow, RestartWhen};
@@ -10,26 +13,26 @@ use crate::local::device::random_uuid;
 use crate::name::ImageName;
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
-use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net};
-use cairn_mon_api::{Hardware, VmCommand, VmPatch, WholeVm};
-use cairn_mon_client::CallError;
+use cairn_mon_api::hardware::{
+    CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, TPM_STATE_LEN,
+};
+use cairn_mon_api::{Hardware, NodeStatus};
 use cairn_types::Level;
-use cairn_wire::ErrorCode;
 
-/// Attempts to change a VM that others change at the same time.
-const ATTEMPTS: usize = 8;
 const CPUS: u16 = 2;
+/// The least with which Windows 11 installs.
+const WINDOWS_MEMORY_MIB: u64 = 4096;
 
 /// A field here is an option of `vm create` and `vm set`, a field of their routes, and a word in their audit entries.
 #[derive(clap::Args)]
 pub(super) struct Settings {
-    /// Memory of the guest; a new one has 2GiB
+    /// Memory of the guest; a new one has 2GiB, or 4GiB for Windows
     #[arg(long, value_name = "SIZE", value_parser = text::parse_large_size)]
     memory: Option<u64>,
     /// Number of processors; a new one has 2
     #[arg(long, value_name = "NUMBER")]
     cpus: Option<u16>,
-    /// Instructions that its processors have; a new one has x86-64-v2
+    /// Instructions that its processors have; a new one has the highest level that all machines share
     #[arg(long, value_name = "MODEL")]
     cpu: Option<Cpu>,
     /// QEMU's machine type; a new one has pc-q35-7.2
@@ -47,6 +50,21 @@ pub(super) struct Settings {
     /// Whether its network cards use vhost-net where the machine has it; those of a new one do
     #[arg(long, value_name = "SWITCH")]
     vhost_net: Option<Switch>,
+    /// Whether it has a channel for QEMU's guest agent; a new one has
+    #[arg(long, value_name = "SWITCH")]
+    guest_agent: Option<Switch>,
+    /// Whether it has a watchdog; a new one has
+    #[arg(long, value_name = "SWITCH")]
+    watchdog: Option<Switch>,
+    /// Whether it takes disks and cards while it runs; a new one does. A change renames the cards in the guest
+    #[arg(long, value_name = "SWITCH")]
+    hotplug: Option<Switch>,
+    /// Whether it has a TPM 2.0; a new one for Windows has
+    #[arg(long, value_name = "SWITCH")]
+    tpm: Option<Switch>,
+    /// Its operating system, which selects the defaults of a new one
+    #[arg(long)]
+    os: Option<System>,
     /// Whether to start it again after a failure, elsewhere if necessary
     #[arg(long, value_name = "WHEN")]
     restart: Option<RestartWhen>,
@@ -80,9 +98,27 @@ enum Cpu {
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
-enum Switch {
+pub(super) enum Switch {
     On,
     Off,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum System {
+    /// virtio disks and cards
+    Linux,
+    /// SATA, e1000, UEFI with Secure Boot, a TPM, Hyper-V enlightenments and local time
+    Windows,
+    /// SATA and e1000, for appliances
+    Other,
+}
+
+/// The highest level that all machines with QEMU have. One that has not reported may be the oldest.
+fn shared_cpu(machines: &[NodeStatus]) -> CpuModel {
+    let best = machines
+        .iter()
+        .filter_map(|it| it.report.as_ref().map_or(Some(CpuModel::Common), |report| report.best_cpu));
+    best.min_by_key(|model| model.flags().count()).unwrap_or_default()
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -102,6 +138,18 @@ enum Block {
 }
 
 impl Settings {
+    pub(super) fn os(&self) -> Option<Os> {
+        self.os.map(|os| match os {
+            System::Linux => Os::Linux,
+            System::Windows => Os::Windows,
+            System::Other => Os::Other,
+        })
+    }
+
+    pub(super) fn has_tpm(&self) -> Option<bool> {
+        self.tpm.map(|it| it == Switch::On)
+    }
+
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
@@ -111,13 +159,15 @@ impl Settings {
             hardware.disk_transport = DiskTransport::VhostUser;
             hardware.has_4k_blocks = true;
             hardware.has_vhost_net = true;
+            (hardware.has_guest_agent, hardware.has_watchdog, hardware.has_hotplug) = (true, true, true);
+            hardware.cpu = shared_cpu(&admin.mon().node_reports().await?);
+        }
+        if self.os() == Some(Os::Windows) {
+            hardware.memory_mib = WINDOWS_MEMORY_MIB;
         }
         let mut spec = Spec::default();
         self.apply(&mut hardware, &mut spec);
-        hardware.check().map_err(invalid)?;
-        if hardware.level() > level {
-            bail!("this hardware needs cluster level {}: run `cairn upgrade finish` first", hardware.level());
-        }
+        check(&hardware, level)?;
         Ok((hardware, spec))
     }
 
@@ -132,6 +182,11 @@ impl Settings {
             disk_transport,
             physical_block,
             vhost_net,
+            guest_agent,
+            watchdog,
+            hotplug,
+            tpm: _,
+            os: _,
             restart,
             priority,
             max_restart,
@@ -158,6 +213,10 @@ impl Settings {
         };
         hardware.has_4k_blocks = physical_block.map_or(hardware.has_4k_blocks, |it| it == Block::Page);
         hardware.has_vhost_net = vhost_net.map_or(hardware.has_vhost_net, |it| it == Switch::On);
+        hardware.has_guest_agent = guest_agent.map_or(hardware.has_guest_agent, |it| it == Switch::On);
+        hardware.has_watchdog = watchdog.map_or(hardware.has_watchdog, |it| it == Switch::On);
+        hardware.has_hotplug = hotplug.map_or(hardware.has_hotplug, |it| it == Switch::On);
+        hardware.os = self.os().unwrap_or(hardware.os);
         spec.restart = restart.map_or(spec.restart, Into::into);
         spec.priority = priority.unwrap_or(spec.priority);
         spec.max_restart = max_restart.unwrap_or(spec.max_restart);
@@ -182,7 +241,8 @@ pub(super) async fn existing(
         disk.kind == DiskKind::Disk && leads_to(&disk.image, &target.pool, &name.image, &target.id)
     };
     for other in target.vms() {
-        let writes = admin.mon().vm(&other).await?.hardware.disks.iter().any(is_written);
+        let whole = admin.mon().vm(&other).await?;
+        let writes = whole.hardware.disks.iter().chain(&whole.current().disks).any(is_written);
         let is_repeated = other == *vm && writes == (kind == DiskKind::Disk);
         if !is_repeated && (writes || kind == DiskKind::Disk) {
             bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
@@ -198,7 +258,7 @@ pub(super) async fn existing(
 
 /// Change a VM
 ///
-/// Options that are left out keep their value. Its hardware changes with its next start.
+/// Options that are left out keep their value. What a running guest cannot get is pending until its next start.
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the VM
@@ -217,39 +277,54 @@ pub struct Set {
     /// Take out its CDs; the images stay
     #[arg(long, conflicts_with = "iso")]
     eject: bool,
+    /// Boot from these disks and CDs first, such as disk1,disk0
+    #[arg(long, value_name = "DISKS", value_delimiter = ',')]
+    boot: Vec<DiskName>,
+    /// Drop the pending changes
+    #[arg(long)]
+    revert: bool,
 }
 
 impl Set {
-    async fn change_disks(&self, admin: &Admin, disks: &mut Vec<Disk>, new: &[Disk]) -> anyhow::Result<()> {
-        let map = admin.mon().osd_map().await?;
-        for name in &self.detach {
-            // A reference may outlive its image, and may still have a former name.
-            let found = Target::find(admin, name).await.ok();
-            let is_it = |image: &ImageId| {
-                found.as_ref().is_some_and(|found| leads_to(image, &found.pool, &name.image, &found.id))
-            };
-            let at = disks.iter().position(|disk| is_it(&disk.image));
-            let at = at.or_else(|| disks.iter().position(|disk| ImageName::of(&disk.image, &map) == *name));
-            disks.remove(at.ok_or_else(|| {
-                missing(format!("VM {0} has no disk {name}: `cairn vm show {0}` lists them", self.name))
-            })?);
+    async fn change_disks(&self, admin: &Admin, hardware: &mut Hardware, new: &[Disk]) -> anyhow::Result<()> {
+        for image in &self.detach {
+            DiskName::Image(image.clone()).detach(admin, &self.name, hardware).await?;
         }
         if self.eject || self.iso.is_some() {
-            disks.retain(|disk| disk.kind != DiskKind::Cdrom);
+            eject_all(hardware);
         }
         for disk in new {
-            if !disks.contains(disk) {
-                disks.push(disk.clone());
-            }
+            attach(hardware, disk, None)?;
         }
+        let mut first = Vec::new();
+        for disk in &self.boot {
+            first.push(disk.find(admin, &self.name, hardware).await?.0);
+        }
+        hardware.boot_from(&first);
         Ok(())
+    }
+
+    /// Finds or makes the image for `--tpm on`. A TPM that was taken out comes back with its keys.
+    async fn tpm<'a>(&'a self, admin: &'a Admin) -> anyhow::Result<(ImageId, Option<Images<'a>>)> {
+        let whole = admin.mon().vm(&self.name).await?;
+        if let Some(tpm) = whole.hardware.tpm.as_ref().or(whole.current().tpm.as_ref()) {
+            return Ok((tpm.clone(), None));
+        }
+        let (uuid, pool) = (whole.hardware.uuid, home_pool(admin, &whole.hardware).await?);
+        let mut images = Images::new(admin, &pool, &self.name).await?;
+        if let Ok(id) = image::id_of(&images.pool, &images.name(".tpm")).await
+            && owner(&images.pool, &id).await? == Some(uuid)
+        {
+            return Ok((images.adopt(".tpm", uuid).await?, None));
+        }
+        Ok((images.further(".tpm", TPM_STATE_LEN, uuid).await?, Some(images)))
     }
 }
 
 impl Action for Set {
     const COMMAND: &str = "vm set";
     const RIGHT: &str = VMS;
-    type Output = Placed;
+    type Output = ChangedVm;
 
     fn subject(&self) -> Option<String> {
         Some(self.name.to_string())
@@ -262,44 +337,49 @@ impl Action for Set {
             bail!("say what to change, such as `cairn vm set {name} --memory 4GiB`");
         }
         let mut new = Vec::new();
-        let cd = self.iso.iter().map(|image| (image, DiskKind::Cdrom));
-        for (image, kind) in self.attach.iter().map(|image| (image, DiskKind::Disk)).chain(cd) {
-            new.push(existing(admin, name, image, kind).await?);
-            let mirror = image::standing(&admin.pool(&image.pool).await?, &image.image).await?.mirror;
-            if let Some(mirror) = mirror.filter(|_| kind == DiskKind::Disk) {
-                return Err(image::ImageError::IsCopy {
-                    image: image.to_string(),
-                    source_image: mirror.source,
-                }
-                .into());
-            }
+        for image in &self.attach {
+            new.push(writable(admin, name, image).await?);
         }
-        for _ in 0..ATTEMPTS {
-            let WholeVm { vm, hardware: old, .. } = admin.mon().vm(name).await?;
-            let (mut hardware, mut spec) = (old.clone(), vm.spec.clone());
-            self.settings.apply(&mut hardware, &mut spec);
-            self.change_disks(admin, &mut hardware.disks, &new).await?;
-            let mut text = format!("VM {name} is changed.");
-            if self.settings.memory.is_some() {
-                text += &format!(" It has {} of memory.", text::size(hardware.memory_mib << 20));
-            }
-            if hardware != old && vm.placement.occupies().is_some() {
-                text += " Its hardware changes when it is stopped and started again.";
-            }
-            let command = match admin.has_ids().await? {
-                true => VmCommand::Patch(Box::new(VmPatch {
-                    vm: name.clone(),
-                    before: (old, vm.spec.clone()),
-                    after: (hardware, spec),
-                })),
-                false => VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec },
-            };
-            match admin.change(Request::Vm(command)).await {
-                Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
-                Err(error) => return Err(error.into()),
-                Ok(_) => return done(text, placed(name, &vm)),
-            }
+        if let Some(image) = &self.iso {
+            new.push(existing(admin, name, image, DiskKind::Cdrom).await?);
         }
-        bail!("VM {name} is being changed by other requests; retry")
+        let (tpm, images) = match self.settings.has_tpm() {
+            Some(true) => self.tpm(admin).await.map(|(tpm, images)| (Some(tpm), images))?,
+            _ => (None, None),
+        };
+        let edited = edit(admin, name, async |whole, hardware, spec| {
+            if self.revert {
+                hardware.disk_slots().try_for_each(|(slot, disk)| check_settled(name, slot, disk))?;
+                hardware.clone_from(whole.current());
+            }
+            self.settings.apply(hardware, spec);
+            if self.settings.tpm.is_some() {
+                hardware.tpm.clone_from(&tpm);
+            }
+            self.change_disks(admin, hardware, &new).await
+        });
+        match images {
+            Some(images) => images.keep_if(edited.await).await?,
+            None => edited.await?,
+        }
+        let mut text = format!("VM {name} is changed.");
+        text.extend(
+            self.settings.memory.map(|bytes| format!(" It has {} of memory.", text::size(bytes >> 20 << 20))),
+        );
+        outcome(admin, name, text).await
     }
+}
+
+#[test]
+fn a_new_vm_gets_the_processor_of_the_oldest_machine() {
+    use CpuModel::{Common, V3, V4};
+    let machine = |best: Option<Option<CpuModel>>| NodeStatus {
+        id: cairn_mon_api::NodeId(1),
+        name: "n1".parse().unwrap(),
+        silent_ms: 0,
+        clock_ahead_ms: 0,
+        report: best.map(|best_cpu| cairn_mon_api::NodeReport { best_cpu, ..Default::default() }),
+    };
+    assert_eq!(shared_cpu(&[Some(Some(V4)), Some(Some(V3)), Some(None)].map(machine)), V3);
+    assert_eq!(shared_cpu(&[Some(Some(V4)), None].map(machine)), Common);
 }

@@ -17,4 +17,5 @@ pub mod space;
 pub mod stop;
 pub mod tasks;
 pub mod users;
+pub mod vm_detail;
 pub mod vms;

@@ -2,7 +2,8 @@
 
 use super::Routes;
 use crate::cluster::Cluster;
-use crate::document::vms::{self, LeaveHow, RestartWhen, Vm};
+use crate::document::vm_detail::{self, ListedVm, VmDetail};
+use crate::document::vms::{LeaveHow, RestartWhen, Vm};
 use crate::rights::{Need, visible};
 use crate::{Identity, Problem};
 use axum::Json;
@@ -19,6 +20,7 @@ use utoipa_axum::routes;
 pub fn add(routes: Routes) -> Routes {
     routes
         .add(Need::list("/vms"), routes!(list))
+        .add(Need::view("/vms/{name}"), routes!(show))
         .add(Need::change("/vms/{name}"), routes!(start))
         .add(Need::change("/vms/{name}"), routes!(shutdown))
         .add(Need::change("/vms/{name}"), routes!(stop))
@@ -39,10 +41,21 @@ struct One {
 type Accepted = Result<(StatusCode, Json<Vm>), Problem>;
 
 /// List the VMs that you may see
-#[utoipa::path(get, path = "/vms", responses((status = 200, body = Vec<Vm>)))]
-async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Vm>>, Problem> {
-    let all = vms::all(&cluster.mon.vms().await?);
-    Ok(Json(visible(&caller, "/vms", all, |vm| vm.name.to_string())))
+#[utoipa::path(get, path = "/vms", responses((status = 200, body = Vec<ListedVm>)))]
+async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<ListedVm>>, Problem> {
+    let all = vm_detail::list(&cluster.mon).await?;
+    Ok(Json(visible(&caller, "/vms", all, |listed| listed.vm.name.to_string())))
+}
+
+/// Show a VM with its hardware and its pending changes
+#[utoipa::path(get, path = "/vms/{name}", params(One), responses((status = 200, body = VmDetail)))]
+async fn show(
+    State(cluster): State<Cluster>,
+    Path(One { name }): Path<One>,
+) -> Result<Json<VmDetail>, Problem> {
+    let mut detail = VmDetail::new(&name, &cluster.mon.vm(&name).await?, &cluster.mon.osd_map().await?);
+    detail.add_sizes(cluster.client().await?).await;
+    Ok(Json(detail))
 }
 
 /// Start a VM, and keep it running

@@ -1,0 +1,118 @@
+//! What all changes of a VM share: one request to the monitors, and the wait for its guest.
+
+use super::prelude::*;
+use super::vm::{Placed, placed};
+use crate::task;
+use cairn_ha::{Phase, Spec, VmName};
+use cairn_mon_api::hardware::Change;
+use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};
+use cairn_mon_client::CallError;
+use cairn_types::Level;
+use cairn_wire::ErrorCode;
+
+/// Attempts to change a VM that others change at the same time.
+const ATTEMPTS: usize = 8;
+/// Longest wait for a guest to get a change. It stays pending afterwards.
+const LIVE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+outputs! {
+    /// A VM after a change, with the changes that its guest does not have yet.
+    ChangedVm { name: String, state: String, node: Option<String>, pending: Vec<String> }
+}
+
+/// Changes a VM in one transaction. `change` is called again if another request has come between.
+pub(crate) async fn edit<T>(
+    admin: &Admin,
+    name: &VmName,
+    change: impl AsyncFn(&WholeVm, &mut Hardware, &mut Spec) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let level = admin.mon().osd_map().await?.levels.cluster;
+    for _ in 0..ATTEMPTS {
+        let whole = admin.mon().vm(name).await?;
+        let before = (whole.hardware.clone(), whole.vm.spec.clone());
+        let (mut hardware, mut spec) = before.clone();
+        let result = change(&whole, &mut hardware, &mut spec).await?;
+        if level == Level::FIRST {
+            hardware.forget_slots();
+        }
+        check(&hardware, level)?;
+        let command = match level > Level::FIRST {
+            true => VmCommand::Patch(Box::new(VmPatch { vm: name.clone(), before, after: (hardware, spec) })),
+            false => VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec },
+        };
+        match admin.change(Request::Vm(command)).await {
+            Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
+            changed => return Ok(changed.map(|_| result)?),
+        }
+    }
+    bail!("VM {name} is being changed by other requests; retry")
+}
+
+pub(super) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {
+    hardware.check().map_err(invalid)?;
+    if hardware.level() > level {
+        bail!("this hardware needs cluster level {}: run `cairn upgrade finish` first", hardware.level());
+    }
+    Ok(())
+}
+
+/// Whether a failed [`edit`] has certainly changed nothing.
+pub(super) fn has_no_effect(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), None | Some(CallError::Refused { .. }))
+}
+
+/// Has the process of a running VM read its hardware now, and not only with its next round.
+pub(super) async fn notify(admin: &Admin, name: &VmName, whole: &WholeVm) -> anyhow::Result<()> {
+    let placement = &whole.vm.placement;
+    if let (Phase::Started, Some(node)) = (placement.phase, placement.occupies()) {
+        let task = super::node::begin(
+            admin,
+            node,
+            Work::ActOnVm { vm: name.clone(), action: VmAction::Reconfigure },
+        )
+        .await?;
+        if let Ok(outcome) = tokio::time::timeout(LIVE_TIMEOUT, task::outcome(&admin.session, task)).await {
+            outcome?;
+        }
+    }
+    Ok(())
+}
+
+fn is_under_way(whole: &WholeVm) -> bool {
+    let is_quick =
+        |change: &Change| !matches!(change, Change::MoveDisk(..)) && whole.current().allows_live(change);
+    whole.running.as_ref().is_some_and(|running| running.note.is_none())
+        && whole.pending().iter().any(is_quick)
+}
+
+/// Waits until the guest has what it can get while it runs, and adds the rest to `text`.
+pub(crate) async fn outcome(
+    admin: &Admin,
+    name: &VmName,
+    mut text: String,
+) -> anyhow::Result<Done<ChangedVm>> {
+    let (mut whole, until) = (admin.mon().vm(name).await?, Instant::now() + LIVE_TIMEOUT);
+    let mut failure = None;
+    if is_under_way(&whole) {
+        failure = notify(admin, name, &whole).await.err().map(|error| format!("{error:#}"));
+    }
+    while admin.waits() && failure.is_none() && is_under_way(&whole) && Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
+        whole = admin.mon().vm(name).await?;
+    }
+    let changes = whole.pending();
+    let pending: Vec<String> = changes.iter().map(ToString::to_string).collect();
+    let is_running = whole.vm.placement.occupies().is_some();
+    if !pending.is_empty() {
+        let needs_start = is_running && !changes.iter().any(|change| whole.current().allows_live(change));
+        let until = if needs_start { " until it is stopped and started again" } else { "" };
+        text += &format!(" Pending{until}: {}.", pending.join("; "));
+        let why = failure.or_else(|| Some(whole.running.as_ref()?.note.as_ref()?.to_string()));
+        text.extend(why.map(|why| format!(" Cause: {why}.")));
+    } else if is_running && !admin.has_ids().await? {
+        text += " Its hardware changes when it is stopped and started again.";
+    }
+    let Placed { name, state, node, .. } = placed(name, &whole.vm);
+    done(text, ChangedVm { name, state, node, pending })
+}

@@ -1,0 +1,204 @@
+//! Moves a disk of a VM to another pool. The VM's process copies it, or this action if the VM is stopped.
+
+use super::prelude::*;
+use super::target::{Target, shared};
+use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome};
+use super::vm_disk::{DiskName, check_settled, check_written, name_of};
+use super::vm_images::Images;
+use super::vm_owner::{NOBODY, is_named_after, owner};
+use crate::dependants::clients;
+use crate::progress::Progress;
+use cairn_client::image::{self, Image, LockPolicy, OpenMode};
+use cairn_client::{ObjectIo, Pool};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::{Change, ImageId};
+use cairn_mon_api::{MovedDisk, VmCommand};
+use cairn_types::ShellWord;
+
+/// Longest wait for the VM's process to close a copy that was cancelled.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Move a disk of a VM to another pool, also while it runs
+///
+/// The old image stays, with its snapshots. After an interruption, the same command goes on.
+#[derive(clap::Args)]
+pub struct Move {
+    /// Name of the VM
+    name: VmName,
+    /// The disk, such as disk1 or vms/data
+    disk: DiskName,
+    /// The other pool
+    #[arg(long, required_unless_present = "cancel")]
+    pool: Option<String>,
+    /// End the move in progress, and remove its copy
+    #[arg(long, conflicts_with = "pool")]
+    cancel: bool,
+}
+
+impl Action for Move {
+    const COMMAND: &str = "vm disk move";
+    const RIGHT: &str = VMS;
+    type Output = ChangedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let Some(pool) = &self.pool else { return self.cancel(admin).await };
+        let mut hardware = admin.mon().vm(name).await?.hardware;
+        let uuid = hardware.uuid;
+        let (slot, disk) = self.disk.find(admin, name, &mut hardware).await?;
+        check_written(name, slot, disk)?;
+        let source = Target::find(admin, &name_of(admin, &disk.image).await?).await?;
+        admin.require(POOLS, Some(&source.name.pool))?;
+        let mut images = Images::new(admin, pool, name).await?;
+        let to = match disk.moves_to.clone().filter(|to| to.pool == images.pool.id()) {
+            Some(to) => to,
+            None => {
+                check_settled(name, slot, disk)?;
+                if disk.image.pool == images.pool.id() {
+                    return outcome(admin, name, format!("disk{slot} of VM {name} is {}.", source.name))
+                        .await;
+                }
+                let size = image::info(&source.pool, &source.name.image).await?.size;
+                let by_name = if is_named_after(&source.name.image, name) { uuid } else { NOBODY };
+                let owner = owner(&source.pool, &source.id).await?.unwrap_or(by_name);
+                let suffix = if slot == 0 { String::new() } else { format!(".disk{slot}") };
+                let to = images.further(&suffix, size, owner).await?;
+                let begun = edit(admin, name, async |_, hardware, _| {
+                    let same = hardware.disk_mut(slot).filter(|now| *now == disk);
+                    same.with_context(|| format!("another request has changed disk{slot}; retry"))?
+                        .moves_to = Some(to.clone());
+                    Ok(())
+                });
+                images.keep_if(begun.await).await.map(|()| to)?
+            }
+        };
+        let has_moved = self.follow(admin, slot, &source, &to).await.with_context(|| {
+format!("disk{slot} has not moved yet (repeat this, or run `cairn vm disk move {name} disk{slot} --cancel`)")
+})?;
+        let (new, old) = (format!("{pool}/{}", to.name), source.name.to_string());
+        let mut text = match has_moved {
+            true => format!(
+                "disk{slot} of VM {name} is {new}. `cairn image rm {}` removes the old image.",
+                ShellWord(&old)
+            ),
+            false => format!("disk{slot} of VM {name} moves to {new}."),
+        };
+        text.extend(source.schedule().map(|_| format!(" The schedule of {old} does not cover {new}.")));
+        outcome(admin, name, text).await
+    }
+}
+
+impl Move {
+    /// Returns false if the VM's process goes on without this action.
+    async fn follow(
+        &self,
+        admin: &Admin,
+        slot: u8,
+        source: &Target<'_>,
+        to: &ImageId,
+    ) -> anyhow::Result<bool> {
+        let (name, progress) = (&self.name, progress::bar("moving", "bytes"));
+        let size = image::info(&source.pool, &source.name.image).await?.size;
+        // This forgets the cause of an earlier failure.
+        edit(admin, name, async |_, _, _| Ok(())).await?;
+        notify(admin, name, &admin.mon().vm(name).await?).await?;
+        loop {
+            let whole = admin.mon().vm(name).await?;
+            if whole.hardware.written_images().any(|image| image.is_same(to)) {
+                return Ok(true);
+            }
+            if !whole.hardware.images().any(|image| image.is_same(to)) {
+                bail!("another request has cancelled the move");
+            }
+            if whole.vm.placement.occupies().is_none() && !whole.vm.is_wanted() {
+                let target = name_of(admin, to).await?;
+                let copy = Image::open(
+                    &admin.pool(&target.pool).await?,
+                    &target.image,
+                    OpenMode::ReadWrite(LockPolicy::Keep),
+                )
+                .await?;
+                let copied = shared(&source.pool, &source.name.image, async |original| {
+                    admin.interruptible(self.copy(admin, original, &copy, to, &progress)).await
+                })
+                .await;
+                copied.and(copy.close().await.map_err(Into::into))?;
+            } else if !admin.waits() {
+                return Ok(false);
+            } else if let Some(running) = &whole.running {
+                if !running.hardware.images().any(|image| image.is_same(&source.reference())) {
+                    return Ok(false);
+                }
+                let note = running.note.as_ref().map(ToString::to_string).unwrap_or_default();
+                if let Some(why) = note.strip_prefix(&format!("{}: ", Change::MoveDisk(slot, to.clone()))) {
+                    bail!("{why}");
+                }
+                progress.counter()(size / 100 * u64::from(running.moved_percent.unwrap_or(0)), size);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The VM may start meanwhile. It then takes the original's lock, and the monitors refuse this copy.
+    async fn copy(
+        &self,
+        admin: &Admin,
+        original: &Image<Pool>,
+        copy: &Image<Pool>,
+        to: &ImageId,
+        progress: &Progress,
+    ) -> anyhow::Result<()> {
+        // Without this lock, another mover could make it the disk before it is cleared.
+        copy.acquire_lock().await?;
+        let whole = admin.mon().vm(&self.name).await?;
+        let disk =
+            whole.hardware.disks.iter().find(|disk| disk.moves_to.as_ref().is_some_and(|it| it.is_same(to)));
+        let Some(disk) = disk.filter(|_| whole.vm.placement.occupies().is_none()) else { return Ok(()) };
+        original.acquire_lock().await?;
+        copy.resize(original.size(), true).await?;
+        copy.discard(0, copy.size()).await?;
+        image::copy(original, copy, &|done| progress.counter()(done, original.size())).await?;
+        original.acquire_lock().await?;
+        if original.size() == copy.size() {
+            let moved = MovedDisk {
+                vm: self.name.clone(),
+                incarnation: whole.vm.placement.incarnation,
+                from: disk.image.clone(),
+                to: to.clone(),
+            };
+            admin.change(Request::Vm(VmCommand::Moved(Box::new(moved)))).await?;
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let (slot, copy) = edit(admin, name, async |_, hardware, _| {
+            let (slot, disk) = self.disk.find(admin, name, hardware).await?;
+            Ok((
+                slot,
+                disk.moves_to.take().with_context(|| format!("disk{slot} of VM {name} is not moving"))?,
+            ))
+        })
+        .await?;
+        let remove = async {
+            // A process that cannot be told does not copy, or finds out by itself.
+            let _ = notify(admin, name, &admin.mon().vm(name).await?).await;
+            let (target, until) =
+                (Target::find(admin, &name_of(admin, &copy).await?).await?, Instant::now() + CLOSE_TIMEOUT);
+            while !clients(&target.pool, &target.name.image).await?.is_empty() && Instant::now() < until {
+                sleep(POLL_INTERVAL).await;
+            }
+            target.check_removal(None).await?;
+            target.remove(None).await
+        };
+        remove
+            .await
+            .with_context(|| format!("the move is cancelled, but its copy {} is not removed", copy.name))?;
+        outcome(admin, name, format!("disk{slot} of VM {name} stays in its pool.")).await
+    }
+}
