@@ -56,6 +56,7 @@ mod transfer;
 mod ui;
 mod upgrades;
 mod users;
+mod vm_changes;
 mod vm_host;
 mod vm_process;
 mod vm_status;

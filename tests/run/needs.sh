@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nft
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_host|vm_process|vm_status|vms)::|$BROWSER"
+VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -57,7 +57,7 @@ programs_of() {
     jq) echo jq:jq ;;
     script) echo script:bsdutils ;;
     nftables) echo nft:nftables ;;
-    guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static ldd:libc-bin xz:xz-utils ;;
+    guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static swtpm:swtpm ldd:libc-bin xz:xz-utils ;;
     rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
     ceph-daemons) echo ceph-mon:ceph-mon ceph-osd:ceph-osd monmaptool:ceph-base ;;
     ceph-clients) echo mmdebstrap:mmdebstrap ;;
