@@ -45,6 +45,9 @@ pub struct NodeReport {
     /// Whether the file of the agent's program was replaced since the agent started.
     #[serde(default, with = "Since::<2>")]
     pub is_program_replaced: bool,
+    /// The highest level of processors that its QEMU gives guests.
+    #[serde(default, with = "Since::<2>")]
+    pub best_cpu: Option<crate::hardware::CpuModel>,
     /// Network cards and bridges, in the order of their names.
     #[serde(default, with = "Since::<2>")]
     pub interfaces: Vec<Interface>,

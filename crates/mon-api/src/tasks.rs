@@ -105,6 +105,9 @@ pub enum VmAction {
     /// End that freeze. Fails if it has ended before.
     #[serde(with = "VariantSince::<2>")]
     Thaw(u64),
+    /// Give the guest its new hardware now.
+    #[serde(with = "cairn_types::UnitSince::<2>")]
+    Reconfigure,
 }
 
 /// The disk of a new OSD.
@@ -251,6 +254,7 @@ impl fmt::Display for Work {
                     VmAction::Freeze(_) => "freeze the file systems of",
                     VmAction::Thaw(_) => "thaw the file systems of",
                     VmAction::Resume => "resume",
+                    VmAction::Reconfigure => "reconfigure",
                 };
                 write!(f, "{verb} VM {vm}")
             }

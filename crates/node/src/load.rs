@@ -18,6 +18,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         disks: Vec::new(),
         load: None,
         unreachable: Vec::new(),
+        best_cpu: None,
         interfaces: Vec::new(),
         // As proc_pid_exe(5) describes it.
         is_program_replaced: std::fs::read_link("/proc/self/exe")

@@ -17,6 +17,9 @@ pub fn host_tools(bytes: &[u8]) {
             plan::remove(&network, "br0", &plan::Bridge::on("p0")),
         );
     }
+    if let Some(state @ [_, ..]) = crate::tpm::state::decode(bytes) {
+        assert!(bytes.starts_with(&crate::tpm::state::encode(state)));
+    }
     let mut log = Vec::new();
     crate::qemu::messages::relay(bytes, &mut log);
     assert_eq!(log, bytes);

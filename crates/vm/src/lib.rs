@@ -37,5 +37,5 @@ mod tpm;
 
 pub use disks::unusable_images;
 pub use error::StartError;
-pub use host::probe::best_cpu;
+pub use host::probe::Probe;
 pub use program::ProgramError;

@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 pub struct Reporter {
     disks: Disks,
     meter: super::guests::Meter,
+    probe: cairn_vm::Probe,
     /// Why the disks or interfaces could not be listed the last time. It is logged once.
     failure: Option<String>,
 }
@@ -32,6 +33,7 @@ impl Reporter {
             interfaces: interfaces.unwrap_or_default(),
             unreachable: unreachable(others),
             load: Some(self.meter.load(layout)),
+            best_cpu: Handle::current().block_on(self.probe.best_cpu()),
             ..cairn_node::load::report(cairn_clock::now().wall)
         }
     }

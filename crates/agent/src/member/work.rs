@@ -75,6 +75,7 @@ impl Machine {
                     VmAction::Freeze(id) => return guests::ask(&session.mon, layout, &vm, Freeze(id)).await,
                     VmAction::Thaw(id) => return guests::ask(&session.mon, layout, &vm, Thaw(id)).await,
                     VmAction::Resume => Action::Resume,
+                    VmAction::Reconfigure => Action::Reconfigure,
                 };
                 let (done, acted) = oneshot::channel();
                 let asked = self.vms.send(Act { vm, action, done }).await.is_ok();

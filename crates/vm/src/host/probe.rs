@@ -26,7 +26,8 @@ const RETRY: Duration = Duration::from_secs(10);
 /// What QEMU's answers depend on: the accelerator, and inode and change time of files.
 type Stamp = (Accelerator, [Option<(u64, i64, i64)>; 2]);
 
-#[derive(Default)]
+/// Asks QEMU what it can do, and remembers the answers.
+#[derive(Debug, Default)]
 pub struct Probe {
     stamp: Option<Stamp>,
     of_qemu: BTreeSet<Feature>,
@@ -35,9 +36,14 @@ pub struct Probe {
 }
 
 impl Probe {
+    /// The highest level of processors that this machine gives guests; `None` if it can run none.
+    pub async fn best_cpu(&mut self) -> Option<CpuModel> {
+        best_of(self.ask_qemu().await?)
+    }
+
     /// Runs QEMU only if it may have changed.
-    pub async fn features(&mut self) -> BTreeSet<Feature> {
-        let Some(qemu) = find(PROGRAM) else { return BTreeSet::new() };
+    async fn ask_qemu(&mut self) -> Option<&BTreeSet<Feature>> {
+        let qemu = find(PROGRAM)?;
         let accelerator = Accelerator::select();
         let stamp = |file: PathBuf| file.metadata().ok().map(|it| (it.ino(), it.ctime(), it.ctime_nsec()));
         let stamp = (accelerator, [qemu, PACKAGES.into()].map(stamp));
@@ -52,6 +58,13 @@ impl Probe {
             }
             self.of_qemu = features(&answers.unwrap_or_default());
             self.failed_at = self.of_qemu.is_empty().then(Instant::now);
+        }
+        Some(&self.of_qemu)
+    }
+
+    pub(crate) async fn features(&mut self) -> BTreeSet<Feature> {
+        if self.ask_qemu().await.is_none() {
+            return BTreeSet::new();
         }
         let others = [
             has_uefi().then_some(Need::Uefi),
@@ -72,20 +85,6 @@ impl Probe {
             .chain(self.of_qemu.iter().cloned())
             .collect()
     }
-}
-
-/// The highest level of processors that this machine gives guests; `None` if it can run none. Blocks while QEMU is asked.
-pub fn best_cpu() -> Option<CpuModel> {
-    let ask = || {
-        Some(
-            tokio::runtime::Builder::new_current_thread()
-                .enable_time()
-                .build()
-                .ok()?
-                .block_on(Probe::default().features()),
-        )
-    };
-    best_of(&std::thread::spawn(ask).join().ok()??)
 }
 
 fn best_of(features: &BTreeSet<Feature>) -> Option<CpuModel> {

@@ -147,7 +147,8 @@ fn arguments_with(
     line.add("-machine", machine);
     let mut cpu = cpu(hardware.cpu, accelerator);
     if hardware.os == Os::Windows {
-        cpu += HYPER_V;
+        // The emulator does not start with them.
+        cpu.extend((accelerator == Accelerator::Kvm).then_some(HYPER_V));
         line.add("-rtc", "base=localtime,driftfix=slew");
     }
     line.add("-cpu", cpu);
@@ -201,7 +202,12 @@ fn arguments_with(
 fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
     if hardware.has_hotplug {
         // The root bus of Q35 takes no device while the guest runs. Behind a bridge, ACPI announces them.
-        line.add("-device", format!("pci-bridge,id={},addr=0x18,chassis_nr=1,shpc=off", devices::BRIDGE));
+        // The firmware would give an empty bridge no addresses for them.
+        let room = "io-reserve=4K,mem-reserve=2M,pref64-reserve=2M";
+        line.add(
+            "-device",
+            format!("pci-bridge,id={},addr=0x18,chassis_nr=1,shpc=off,{room}", devices::BRIDGE),
+        );
     }
     if hardware.has_guest_agent {
         line.add("-chardev", format!("socket,id=agent,path={GUEST_AGENT},server=on,wait=off"));
@@ -353,6 +359,14 @@ mod tests {
         };
         assert_eq!([&device("disk2-device")["addr"], &device("net1-device")["addr"]], ["0x6", "0x11"]);
         assert_eq!(device("sata0"), json!({"driver": "ide-cd", "bus": "ide.0", "id": "sata0"}));
+    }
+
+    #[test]
+    fn windows_is_enlightened_only_by_kvm() {
+        let mut start = whole(Firmware::Bios);
+        start.hardware.os = Os::Windows;
+        let has = |accelerator| arguments(&start, accelerator, false).concat().contains(",hv-time=on");
+        assert_eq!([Accelerator::Kvm, Accelerator::Tcg].map(has), [true, false]);
     }
 
     #[test]

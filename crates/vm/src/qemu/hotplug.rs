@@ -114,8 +114,8 @@ pub async fn add_netdev(qmp: &Qmp, options: &str) -> Result<(), QmpError> {
     let said = qmp
         .execute("human-monitor-command", json!({"command-line": format!("netdev_add {options}")}))
         .await?;
-    match said.as_str().and_then(|said| said.split_once("Error: ")) {
-        Some((_, why)) => Err(QmpError::Rejected { command: "netdev_add".into(), why: why.trim().into() }),
+    match said.as_str().filter(|said| !said.is_empty()) {
+        Some(why) => Err(QmpError::Rejected { command: "netdev_add".into(), why: why.trim().into() }),
         None => Ok(()),
     }
 }
