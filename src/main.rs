@@ -83,6 +83,9 @@ enum Command {
     /// Manage virtual machines
     #[command(subcommand)]
     Vm(cmd::vm::Command),
+    /// Back up VMs to a directory, and restore them
+    #[command(subcommand)]
+    Backup(cmd::backup::Command),
     /// Manage rules about where VMs run
     #[command(subcommand)]
     Rule(cmd::rule::Command),
@@ -159,6 +162,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Pg(command) => cmd::done(cmd::pg::run(&context, command)),
         Command::Pool(command) => cmd::done(cmd::pool::run(&context, command)),
         Command::Vm(command) => cmd::done(cmd::vm::run(&context, command)),
+        Command::Backup(command) => cmd::done(cmd::backup::run(&context, command)),
         Command::Rule(command) => cmd::done(cmd::rule::run(&context, command)),
         Command::Ha(command) => cmd::done(cmd::ha::run(&context, command)),
         Command::Image(command) => cmd::done(cmd::image::run(&context, command)),

@@ -1,6 +1,7 @@
 //! The commands, with one module for each top-level command, and helpers that they share.
 
 pub mod auth;
+pub mod backup;
 pub mod balancer;
 pub mod bars;
 pub mod bench;

@@ -61,3 +61,4 @@ mod vm_host;
 mod vm_process;
 mod vm_status;
 mod vms;
+mod whole_vms;

@@ -14,6 +14,8 @@ pub trait Action: clap::Args + Send + 'static {
     const RIGHT: &str;
     /// Why the API does not offer it.
     const NO_ROUTE: Option<&str> = None;
+    /// Whether it may copy disks or wait for a NAS. The API keeps such actions from taking the places of others.
+    const IS_LONG: bool = false;
 
     /// What `--format json` prints, and the API answers.
     type Output: Serialize + utoipa::ToSchema + Send + 'static;

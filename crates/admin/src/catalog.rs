@@ -1,9 +1,9 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, balancer, bridge, ceph, clone, cluster, config, crush, image, mirror, mon, node, notify, osd,
-    osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash, upgrade, user, vm, vm_create,
-    vm_settings,
+    auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crush,
+    image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash,
+    upgrade, user, vm, vm_clone, vm_create, vm_mirror, vm_schedule, vm_settings, vm_snap,
 };
 use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
 use crate::call::{parser, schema};
@@ -36,6 +36,8 @@ pub struct Entry {
     pub right: &'static str,
     /// See [`Action::NO_ROUTE`].
     pub no_route: Option<&'static str>,
+    /// See [`Action::IS_LONG`].
+    pub is_long: bool,
     /// See [`Call::from_json`].
     pub parse: fn(&Value) -> Parsed,
     /// Describes the JSON of its result.
@@ -50,6 +52,7 @@ impl Entry {
             command: A::COMMAND,
             right: A::RIGHT,
             no_route: A::NO_ROUTE,
+            is_long: A::IS_LONG,
             parse: |fields| Ok(Box::new(Call::<A>::from_json(fields)?)),
             output: A::Output::schema,
             parser: parser::<A>,
@@ -74,6 +77,9 @@ macro_rules! entries {
 /// Every action of this library.
 pub static ALL: &[Entry] = entries! {
     auth: Create, Rotate, Revoke, Remove;
+    backup: Create, Verify, Remove;
+    backup_restore: Restore;
+    backup_target: Add, Remove;
     balancer: On, Off;
     bridge: Create, Remove;
     ceph: Enable, Disable;
@@ -100,10 +106,14 @@ pub static ALL: &[Entry] = entries! {
     user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
     vm_cd: Insert, Eject;
+    vm_clone: CloneVm, Template;
     vm_create: Create;
     vm_disk: Add, Resize, Set, Detach;
     vm_disk_move: Move;
+    vm_mirror: Promote, Demote;
     vm_net: Add, Set, Remove;
     vm_rename: Rename;
+    vm_schedule: Add, Run, Remove;
     vm_settings: Set;
+    vm_snap: Create, Remove, Rollback;
 };

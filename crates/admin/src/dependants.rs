@@ -108,7 +108,7 @@ pub struct References {
     schedules: ScheduleMap,
 }
 
-fn if_allowed<T>(read: Result<T, CallError>) -> Result<Option<T>, CallError> {
+pub(crate) fn if_allowed<T>(read: Result<T, CallError>) -> Result<Option<T>, CallError> {
     match read {
         Err(CallError::Refused { code: ErrorCode::PERM | ErrorCode::ACCES, .. }) => Ok(None),
         read => read.map(Some),

@@ -6,6 +6,7 @@
 //! | what an action is, and who carries it out | `action`, `admin` |
 //! | requests as command lines and as JSON | `call` |
 //! | the actions, by subject | [`actions`], [`catalog`] |
+//! | snapshots, mirrors and backups of whole VMs | [`whole`] |
 //! | what needs an image or a pool | [`dependants`] |
 //! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
 //! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
@@ -35,6 +36,7 @@ pub mod task;
 pub mod text;
 mod units;
 pub mod versions;
+pub mod whole;
 
 pub use action::{Action, Done};
 pub use admin::{Admin, Caller};

@@ -29,7 +29,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(20);
 const OPERATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Work on images that is done at the same time.
 const WORK_MAX: usize = 4;
-/// Actions on pools and images at the same time, and as many others, so that long copies never keep a VM from stopping.
+/// Actions on pools and images at the same time, as many long ones, and as many others, so that copies never keep a VM
+/// from stopping.
 const ACTIONS_MAX: usize = 16;
 /// As much as a command's thread has.
 const STACK_BYTES: usize = 8 << 20;
@@ -49,7 +50,7 @@ pub struct Cluster {
     pub pieces: Arc<Semaphore>,
     client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
-    actions: [Arc<Semaphore>; 2],
+    actions: [Arc<Semaphore>; 3],
 }
 
 impl Cluster {
@@ -70,8 +71,10 @@ impl Cluster {
     /// Carries out an action, without waiting for what it begins. `fields` is its request.
     pub async fn act<A: Action>(&self, caller: &Identity, fields: Value) -> Result<A::Output, Problem> {
         let call = Call::<A>::from_json(&fields)?;
-        self.on_thread(caller, A::RIGHT, false, async move |admin| Ok(admin.carry_out(&call).await?.output))
-            .await
+        self.on_thread(caller, &Entry::of::<A>(), false, async move |admin| {
+            Ok(admin.carry_out(&call).await?.output)
+        })
+        .await
     }
 
     /// Carries out any action.
@@ -83,20 +86,21 @@ impl Cluster {
         waits: bool,
     ) -> Result<Value, Problem> {
         let call = (action.parse)(fields)?;
-        self.on_thread(caller, action.right, waits, async move |admin| call.carry_out(admin).await).await
+        self.on_thread(caller, action, waits, async move |admin| call.carry_out(admin).await).await
     }
 
     /// Runs an action as a command does: on its own thread, with its own session. It goes on if the caller leaves.
     async fn on_thread<T: Send + 'static>(
         &self,
         caller: &Identity,
-        right: &str,
+        action: &Entry,
         waits: bool,
         work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T> + Send + 'static,
     ) -> Result<T, Problem> {
         let busy =
             |why: String| Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why}: try again later"));
-        let place = self.actions[usize::from(right == "/pools")].clone().try_acquire_owned();
+        let kind = if action.is_long { 2 } else { usize::from(action.right == "/pools") };
+        let place = self.actions[kind].clone().try_acquire_owned();
         let place = place.map_err(|_| busy(format!("{ACTIONS_MAX} other actions are in progress")))?;
         let is_user = self.accounts.is_some() && !caller.is_program;
         let caller = Caller { name: caller.name.clone(), grants: caller.grants.clone(), is_user, waits };

@@ -5,6 +5,7 @@ mod console;
 mod run;
 pub mod show;
 mod top;
+mod whole;
 
 use super::Context;
 use crate::cmd::act;
@@ -41,6 +42,8 @@ pub enum Command {
     #[command(flatten)]
     Change(change::Command),
     Rm(Call<vm::Remove>),
+    #[command(flatten)]
+    Whole(whole::Command),
     #[command(hide = true)]
     Run(run::Args),
 }
@@ -65,6 +68,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Set(call) => act(context, &call),
         Command::Change(command) => change::run(context, command),
         Command::Rm(call) => act(context, &call),
+        Command::Whole(command) => whole::run(context, command),
         Command::Run(args) => run::run(context, &args),
     }
 }

@@ -1,6 +1,9 @@
 //! The actions, with one module for each subject.
 
 pub mod auth;
+pub mod backup;
+pub mod backup_restore;
+pub mod backup_target;
 pub mod balancer;
 pub mod bridge;
 pub mod ceph;
@@ -31,14 +34,18 @@ pub mod user;
 pub mod vm;
 pub mod vm_cd;
 pub mod vm_change;
+pub mod vm_clone;
 pub mod vm_create;
 pub mod vm_disk;
 pub mod vm_disk_move;
 mod vm_images;
+pub mod vm_mirror;
 pub mod vm_net;
-mod vm_owner;
+pub(crate) mod vm_owner;
 pub mod vm_rename;
+pub mod vm_schedule;
 pub mod vm_settings;
+pub mod vm_snap;
 mod vm_wait;
 
 /// What every module of actions uses.

@@ -27,7 +27,7 @@ outputs! {
     Added { name: String, fsid: String }
 }
 
-pub(super) async fn reach(peer: &Peer) -> anyhow::Result<Client> {
+pub(crate) async fn reach(peer: &Peer) -> anyhow::Result<Client> {
     let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(peer))
         .await
         .context("the other cluster does not answer")?;

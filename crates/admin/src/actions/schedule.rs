@@ -43,7 +43,7 @@ pub struct Add {
     no_copy: bool,
 }
 
-fn parse_destination(text: &str) -> Result<Destination, String> {
+pub(super) fn parse_destination(text: &str) -> Result<Destination, String> {
     match text.split_once(':') {
         Some((peer, pool)) if !peer.is_empty() && !pool.is_empty() => {
             Ok(Destination { peer: peer.to_owned(), pool: pool.to_owned() })
@@ -53,7 +53,7 @@ fn parse_destination(text: &str) -> Result<Destination, String> {
 }
 
 /// The id that a pool has in another cluster.
-async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Result<PoolId> {
+pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Result<PoolId> {
     let map = schedules(admin.mon(), Query::SchedulesToRun).await?;
     let peer = map.peers.get(&to.peer).ok_or_else(|| {
         missing(format!(
@@ -77,6 +77,11 @@ impl Action for Add {
         super::target::check_plain_pool(&self.name.pool)?;
         let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
         image::info(&target.pool, &name.image).await?;
+        // Each would prune the other's snapshots.
+        let (map, vms) = (schedules(admin.mon(), Query::Schedules).await?, target.vms());
+        if let Some(job) = map.vms.keys().find(|job| job.backup.is_none() && vms.contains(&job.vm)) {
+            bail!("VM {0} has a schedule that covers {name}: `cairn vm schedule add {0}` changes it", job.vm);
+        }
         let known = target.schedule().map(|(_, known)| known);
         let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
         let every_ms = every_ms.ok_or_else(|| {

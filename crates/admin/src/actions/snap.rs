@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, readers, refuse, spare_writer};
+use crate::dependants::{Dependant, if_allowed, readers, refuse, spare_writer};
 use crate::name::{ImageAt, SnapName};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
 use cairn_mon_api::schedules::snapshot_time;
@@ -102,6 +102,25 @@ async fn check_mirror(target: &Target<'_>, verb: &str, snaps: &[String]) -> anyh
     Ok(())
 }
 
+/// Fails if one of these snapshots is a part of a VM's.
+async fn check_vms(admin: &Admin, target: &Target<'_>, verb: &str, snaps: &[String]) -> anyhow::Result<()> {
+    for vm in target.vms() {
+        // A hypervisor's key may not read VMs.
+        let Some(whole) = if_allowed(admin.mon().vm(&vm).await)? else { continue };
+        for snapshot in crate::whole::snapshots::list(admin.client().await?, &whole.hardware).await? {
+            let (image, snap) = (&target.name, &snapshot.record.name);
+            if snaps.contains(snap) && snapshot.part_of(&target.reference()).is_some() {
+                bail!(
+                    "cannot {verb} {image}@{snap}: it is a part of snapshot {snap} of VM {vm}; use \
+                     `cairn vm snap rm {vm} {}`, or add --force",
+                    cairn_types::ShellWord(snap)
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Remove a snapshot, or all that an image has
 ///
 /// Their space is freed in the background.
@@ -113,7 +132,7 @@ pub struct Remove {
     /// Remove all snapshots of the image
     #[arg(long)]
     all: bool,
-    /// Also remove the snapshot from which a mirror goes on
+    /// Also remove the snapshot from which a mirror goes on, or a part of a VM's snapshot
     #[arg(long)]
     force: bool,
 }
@@ -162,6 +181,7 @@ impl Action for Remove {
         };
         if !self.force {
             check_mirror(&target, "remove", &snaps).await?;
+            check_vms(admin, &target, "remove", &snaps).await?;
         }
         let image = Image::open_for_removal(&target.pool, &name.image).await?;
         let removed = async {
@@ -290,7 +310,7 @@ pub struct Rename {
     name: SnapName,
     /// New name of the snapshot, such as friday
     to: String,
-    /// Also rename the snapshot from which a mirror goes on
+    /// Also rename the snapshot from which a mirror goes on, or a part of a VM's snapshot
     #[arg(long)]
     force: bool,
 }
@@ -309,6 +329,7 @@ impl Action for Rename {
         let target = Target::find(admin, &name.image).await?;
         if !force {
             check_mirror(&target, "rename", std::slice::from_ref(&name.snap)).await?;
+            check_vms(admin, &target, "rename", std::slice::from_ref(&name.snap)).await?;
         }
         image::rename_snapshot(&target.pool, &name.image.image, &name.snap, to).await?;
         done(format!("Renamed snapshot {name} to {to}."), Snap { snapshot: to.clone(), ..snap(name) })

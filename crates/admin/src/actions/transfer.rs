@@ -108,7 +108,7 @@ pub(super) async fn fill(
 }
 
 /// Removes an image that a failed action has created, but not a namesake.
-pub(super) async fn discard(admin: &Admin, pool: &Pool, image: &Image<Pool>) {
+pub(crate) async fn discard(admin: &Admin, pool: &Pool, image: &Image<Pool>) {
     let info = image.info();
     let removed = admin.interruptible(async {
         // The removal says what is wrong, if this fails.

@@ -7,6 +7,7 @@ pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
 use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
+use crate::whole::snapshots::{self, Kind, Snapshot};
 use cairn_client::image::{self, ImageError};
 use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
 use cairn_ha::{Command, Phase, Vm, VmName};
@@ -258,7 +259,7 @@ impl Action for Migrate {
 pub struct Remove {
     /// Name of the VM
     name: VmName,
-    /// Remove the images that were made for it, too: all of its data is lost
+    /// Remove the images that were made for it and its snapshots, too: all of its data is lost
     #[arg(long)]
     disks: bool,
     /// With --disks: remove them even if another VM, a mirror or a protected snapshot needs them
@@ -286,11 +287,18 @@ impl Remove {
     }
 
     /// Checks that an image can be removed. Returns its time in the trash.
-    async fn removable(&self, admin: &Admin, target: &Target<'_>) -> anyhow::Result<Option<Duration>> {
+    async fn removable(
+        &self,
+        admin: &Admin,
+        target: &Target<'_>,
+        own: &[Snapshot],
+    ) -> anyhow::Result<Option<Duration>> {
         let name = &target.name;
         admin.require(POOLS, Some(&name.pool))?;
         let keep = image::trash_keeps(&target.pool).await?;
-        let count = or_gone(image::snapshots(&target.pool, &name.image).await)?.len();
+        let parts = or_gone(image::snapshots(&target.pool, &name.image).await)?;
+        let count =
+            parts.iter().filter(|part| !own.iter().any(|it| it.has(&target.reference(), part))).count();
         if count > 0 && keep.is_none() {
             return Err(ImageError::HasSnapshots { image: name.to_string(), count }.into());
         }
@@ -322,6 +330,8 @@ impl Action for Remove {
                 vm.placement.phase.in_words()
             );
         }
+        let mut own =
+            if self.disks { snapshots::list(admin.client().await?, &hardware).await? } else { Vec::new() };
         let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
         for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {
             let image = ImageName::of(reference, &map);
@@ -334,13 +344,24 @@ impl Action for Remove {
                 if owner.map_or(is_named_after(&target.name.image, name), |owner| owner == hardware.uuid) {
                     images.push(target.name.to_string());
                     // All are checked first: without the VM, nothing would lead to the rest.
-                    doomed.push((self.removable(admin, &target).await?, target));
+                    doomed.push((self.removable(admin, &target, &own).await?, target));
                 } else {
                     left.push(target.name.to_string());
                 }
             }
         }
+        // Images take their snapshots to the trash.
+        own.retain(|it| it.record.kind == Kind::Backup || doomed.iter().any(|(keep, _)| keep.is_none()));
+        for snapshot in &own {
+            if let Some(why) = snapshot.obstacle().await? {
+                bail!("cannot remove VM {name} with its disks: {why}");
+            }
+        }
         ask(admin, Command::Remove { vm: name.clone() }).await?;
+        if self.disks {
+            let forgotten = snapshots::forget(admin.client().await?, &hardware, own).await;
+            forgotten.with_context(|| format!("VM {name} is removed, but not {}", images.join(", ")))?;
+        }
         let mut text = format!("VM {name} is removed.");
         for (keep, target) in doomed {
             let in_part = || format!("VM {name} is removed, but not all of {}", images.join(", "));

@@ -1,6 +1,7 @@
 //! What the commands print with `--format json`, and the API answers. Both use these types.
 
 pub mod activity;
+pub mod backups;
 pub mod balancer;
 pub mod ceph;
 pub mod crush;
@@ -18,4 +19,5 @@ pub mod stop;
 pub mod tasks;
 pub mod users;
 pub mod vm_detail;
+pub mod vm_snapshots;
 pub mod vms;

@@ -1,4 +1,4 @@
-//! Makes scheduled snapshots, sends them to other clusters, empties the trash of pools and looks for missing images,
+//! Makes scheduled snapshots, mirrors and backups, empties the trash of pools and looks for missing images,
 //! while the mgr of this process is the active one. It drives `cairn_mgr::core::schedules`.
 //!
 //! It runs beside the mgr, on a thread of its own and with the certificate of the machine's client, because a mgr may not
@@ -11,6 +11,7 @@ mod peers;
 mod run;
 mod send;
 mod trash;
+mod vms;
 
 use anyhow::Context as _;
 use cairn_admin::session::options_of;
@@ -49,7 +50,10 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
     tokio::spawn(dangling::check(options.clone(), follows.clone()));
     tokio::spawn(peers::keep_current(session.mon.clone(), follows.clone()));
     tokio::spawn(trash::empty(options.clone(), follows));
+    let (of_vms, receiver) = watch::channel(SharedMap::new());
+    tokio::spawn(vms::serve(session.mon.clone(), options.clone(), receiver));
     let mut driver = Driver {
+        of_vms,
         core: Scheduler::default(),
         session: session.share(),
         connections: Connections::new(options, &fsid),
@@ -70,7 +74,10 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
                 let carries_out = *is_active.borrow();
                 match carries_out {
                     true => driver.read().await?,
-                    false => Event::Schedules(SharedMap::new()),
+                    false => {
+                        driver.of_vms.send_replace(SharedMap::new());
+                        Event::Schedules(SharedMap::new())
+                    }
                 }
             }
             () = cairn_clock::sleep_until(driver.core.next_wakeup()) => Scheduler::tick(),
@@ -80,6 +87,7 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
 }
 
 struct Driver {
+    of_vms: watch::Sender<vms::Schedules>,
     core: Scheduler,
     session: Session,
     connections: Connections,
@@ -93,6 +101,7 @@ impl Driver {
         match self.session.impatient(Duration::MAX).read(Query::SchedulesToRun).await? {
             Reading::Schedules(map) => {
                 self.connections.set_peers(map.peers).await;
+                self.of_vms.send_replace(map.vms);
                 Ok(Event::Schedules(map.schedules))
             }
             other => Err(unexpected(&other)),

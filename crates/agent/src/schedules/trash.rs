@@ -1,4 +1,4 @@
-//! Deletes images that have been in the trash of their pool for long enough.
+//! Deletes images that have been in the trash of their pool for long enough, and those of killed restores.
 
 use cairn_admin::dependants::check_deletion;
 use cairn_admin::session::OPERATION_TIMEOUT;
@@ -42,7 +42,7 @@ async fn empty_pool(client: &Client, pool: PoolId) -> anyhow::Result<()> {
     for namespace in image::namespaces(&pool).await? {
         empty_namespace(namespace).await?;
     }
-    Ok(())
+    cairn_admin::whole::remove_abandoned(&pool).await
 }
 
 async fn empty_namespace(pool: cairn_client::Pool) -> anyhow::Result<()> {

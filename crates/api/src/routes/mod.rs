@@ -2,6 +2,7 @@
 
 mod actions;
 mod activity;
+mod backups;
 mod blink;
 mod ceph;
 mod crush;
@@ -65,6 +66,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = downloads::add(routes);
     let routes = vms::add(routes);
     let routes = new_vm::add(routes);
+    let routes = backups::add(routes);
     let routes = screen::add(routes);
     let routes = rules::add(routes);
     let routes = tasks::add(routes);

@@ -203,6 +203,12 @@ async fn an_action_needs_rights_on_all_that_it_names() {
         ("pool/set", r#"{"name": "vms", "key": "quota_bytes", "value": 0}"#),
         ("vm/set", r#"{"name": "web", "attach": "secret/db"}"#),
         ("vm/stop", r#"{"name": "db"}"#),
+        ("vm/snap/rollback", r#"{"name": "db", "snapshot": "1"}"#),
+        ("vm/clone", r#"{"name": "web", "new": "db"}"#),
+        ("backup/create", r#"{"name": "db"}"#),
+        ("backup/verify", "{}"),
+        ("backup/restore", r#"{"name": "web"}"#),
+        ("backup/target/add", r#"{"name": "nas"}"#),
         ("auth/revoke", r#"{"name": "hv1"}"#),
     ] {
         let caller = with_roles(&[("/vms/web", Role::VmOperator), ("/pools/vms", Role::Operator)]);

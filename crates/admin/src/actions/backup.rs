@@ -1,0 +1,177 @@
+//! Makes, verifies and removes backups of VMs.
+
+use super::prelude::*;
+use super::vm_snap::consistency;
+use crate::whole::Subject;
+use crate::whole::backup::{Made, Options};
+use crate::whole::snapshots::parse_note;
+use crate::whole::targets::{self, Place, Selection};
+use cairn_backup::{BackupId, Target};
+use cairn_ha::VmName;
+use cairn_mon_api::vm_schedules::parse_target_name;
+use cairn_types::Timestamp;
+
+outputs! {
+    /// A new backup, with the bytes of data that it has read from the cluster and added to the target.
+    BackedUp { name: String, backup: String, target: String, read: u64, stored: u64, frozen: bool }
+    /// The number of backups that are intact.
+    Verified { verified: usize }
+}
+
+/// Back up a VM, also while it runs
+///
+/// Only what has changed since its last backup in this target is read and stored.
+#[derive(clap::Args)]
+pub struct Create {
+    /// Name of the VM
+    name: VmName,
+    /// The backup target, if there are several
+    #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
+    target: Option<String>,
+    /// A remark for the list
+    #[arg(long, value_name = "TEXT", value_parser = parse_note)]
+    note: Option<String>,
+    /// Read and store all data again
+    #[arg(long)]
+    full: bool,
+    /// Do not ask the guest agent to freeze the file systems
+    #[arg(long)]
+    no_freeze: bool,
+}
+
+impl Action for Create {
+    const COMMAND: &str = "backup create";
+    const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
+    type Output = BackedUp;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let vm = Subject::read(admin, name).await?;
+        let (target, known) = targets::named(admin.mon(), self.target.as_deref()).await?;
+        let writer = targets::open(&target, &known)?.folder_for(name, vm.uuid())?.writer()?;
+        let note = self.note.as_deref().unwrap_or_default();
+        let options = Options {
+            target: known.id,
+            note,
+            is_full: self.full,
+            is_scheduled: false,
+            freezes: !self.no_freeze,
+        };
+        let Made { id, manifest, read } = vm.back_up(&writer, &options).await?;
+        let (stored, frozen) = (manifest.stored, manifest.frozen);
+        let text = format!(
+            "Created backup {id} of VM {name} in {target}: {} read, {} stored.{}",
+            text::bytes(read),
+            text::bytes(stored),
+            consistency(&vm, frozen)
+        );
+        done(text, BackedUp { name: name.to_string(), backup: id.to_string(), target, read, stored, frozen })
+    }
+}
+
+/// Read backups and compare their checksums
+///
+/// Later backups do not build on a file that is found to be damaged. With --path it needs no cluster.
+#[derive(clap::Args)]
+pub struct Verify {
+    /// Name of the VM [default: all]
+    name: Option<VmName>,
+    /// Only this backup
+    #[arg(long, value_name = "ID")]
+    backup: Option<BackupId>,
+    #[command(flatten)]
+    place: Place,
+}
+
+impl Verify {
+    /// Does the work without a cluster; `None` unless the request has a path.
+    pub async fn offline(&self) -> anyhow::Result<Option<Done<Verified>>> {
+        let Some(path) = &self.place.path else { return Ok(None) };
+        let selection = Selection { name: self.name.clone(), uuid: None, id: self.backup };
+        verify(&Target::open(path)?, &selection).await.map(Some)
+    }
+}
+
+async fn verify(target: &Target, selection: &Selection) -> anyhow::Result<Done<Verified>> {
+    let (mut verified, mut failed) = (0, Vec::new());
+    for folder in selection.folders(target)? {
+        let reader = folder.reader()?;
+        let backups: Vec<_> =
+            reader.contents.backups.iter().filter(|backup| selection.has(&folder, backup)).collect();
+        let Some(vm) = backups.last().map(|backup| &backup.vm) else { continue };
+        let progress = progress::bar(&format!("verifying {vm}"), "bytes");
+        let damaged = reader.verify(&backups, Timestamp(now_ms()), progress.counter()).await;
+        failed.extend(damaged.iter().map(|(id, why)| format!("{id} of VM {vm}: {why}")));
+        verified += backups.len();
+    }
+    let all = text::counted(verified as u64, "backup");
+    match failed.first() {
+        Some(first) => bail!(
+            "{} of {all} cannot be restored, first {first}; `cairn backup ls` shows which; make a new one now",
+            failed.len()
+        ),
+        None if verified == 0 => {
+            Err(missing("there is no such backup to verify; `cairn backup ls` lists all".to_owned()))
+        }
+        None => done(format!("Verified {all}: all checksums match."), Verified { verified }),
+    }
+}
+
+impl Action for Verify {
+    const COMMAND: &str = "backup verify";
+    const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
+    type Output = Verified;
+
+    fn subject(&self) -> Option<String> {
+        self.name.as_ref().map(ToString::to_string)
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let selection = match &self.name {
+            Some(name) => Selection::of(admin, name, self.backup).await?,
+            None => Selection { id: self.backup, ..Selection::default() },
+        };
+        verify(&self.place.open(admin).await?, &selection).await
+    }
+}
+
+/// Remove a backup; all others stay complete
+#[derive(clap::Args)]
+pub struct Remove {
+    /// Name of the VM
+    name: VmName,
+    /// The backup, as `cairn backup ls` names it
+    backup: BackupId,
+    #[command(flatten)]
+    place: Place,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "backup rm";
+    const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
+    type Output = Removed;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let Remove { name, backup: id, place } = self;
+        let (folder, backup) =
+            Selection::of(admin, name, Some(*id)).await?.newest(&place.open(admin).await?, name)?;
+        let writer = folder.writer()?;
+        writer.remove(&backup)?;
+        let mut text = format!("Removed backup {id} of VM {name}.");
+        if let Err(error) = admin.interruptible(writer.compact()).await {
+            text += &format!(" Not all of its space is free yet: {}.", crate::sentence(&error));
+        }
+        done(text, Removed { removed: id.to_string() })
+    }
+}

@@ -1,0 +1,266 @@
+//! Which of two clusters runs a VM. Both actions hold the VM first, and can be repeated after any step.
+
+use super::prelude::*;
+use super::vm::Placed;
+use super::vm_owner::{owner, set_owner};
+use super::vm_snap::conclude;
+use crate::dependants::schedules;
+use crate::whole::lease::Lease;
+use crate::whole::mirror::{Head, Link, Origin};
+use crate::whole::records::Shelf;
+use crate::whole::rollback::hardware_of;
+use crate::whole::snapshots::{Kind, Snapshot, part, remove_part};
+use crate::whole::{Found, Subject, name_of, require_level, vm_named};
+use anyhow::ensure;
+use cairn_client::image::{self, ImageError};
+use cairn_client::{ObjectIo, Pool};
+use cairn_ha::VmName;
+use cairn_mon_api::hardware::Hold;
+use cairn_mon_api::schedules::{snapshot_line, snapshot_name, snapshot_time};
+use cairn_mon_api::vm_schedules::VmJob;
+use cairn_mon_api::{Hardware, Query, VmCommand};
+use cairn_types::Timestamp;
+
+outputs! {
+    /// A VM that is a mirror now. `arrived` says whether the other cluster has its last state.
+    DemotedVm { name: String, snapshot: String, arrived: bool }
+}
+
+async fn is_mirror(image: &Found) -> Result<bool, ImageError> {
+    Ok(image::standing(&image.pool, &image.name).await?.mirror.is_some())
+}
+
+/// Make a stopped VM a mirror, and send its last changes to the other cluster
+///
+/// It cannot start here until it is promoted again. If the changes do not arrive, repeat the command.
+#[derive(clap::Args)]
+pub struct Demote {
+    /// Name of the VM
+    name: VmName,
+}
+
+/// Returns the last snapshot of a VM. Its name is stored before any image has it, so all get the same one.
+async fn last_snapshot(vm: &Subject<'_>, disks: &[Found]) -> anyhow::Result<Snapshot> {
+    let head = Head::all(vm.client).await?.into_iter().rfind(|(_, head)| head.uuid == vm.uuid());
+    if let Some((pool, head)) = head.filter(|_| vm.hold() == Some(&Hold::Mirror)) {
+        ensure!(
+            head.origin == Origin::DemotedHere,
+            "VM {} is a mirror already, and follows the other cluster",
+            vm.name
+        );
+        if let Some(begun) = Snapshot::load(&Shelf::of_vm(&pool, vm.uuid()), &head.snapshot).await? {
+            return Ok(begun);
+        }
+    }
+    let mut at = Timestamp(now_ms());
+    for disk in disks {
+        let times = image::snapshots(&disk.pool, &disk.name)
+            .await?
+            .into_iter()
+            .filter_map(|it| snapshot_time(&it.name));
+        at = times.fold(at, |at, taken| at.max(taken.plus_ms(1_000)));
+    }
+    let name = snapshot_name(at, Some(vm.line().await?));
+    let snapshot = vm.draft(&name, Kind::Scheduled, "the last state before a demotion").await?;
+    snapshot.store().await?;
+    Head::of(&snapshot.record, Origin::DemotedHere).store(&snapshot.shelf.pool).await?;
+    Ok(snapshot)
+}
+
+async fn demote(vm: Subject<'_>) -> anyhow::Result<Snapshot> {
+    vm.check_stopped()?;
+    if vm.hold() != Some(&Hold::Mirror) {
+        vm.check_whole()?;
+    }
+    let mut disks = Vec::new();
+    for image in vm.whole.hardware.written_images() {
+        let disk = Found::get(vm.client, image).await?;
+        vm.admin.require(POOLS, Some(disk.pool.pool_name()))?;
+        disks.push(disk);
+    }
+    let mut snapshot = last_snapshot(&vm, &disks).await?;
+    vm.set_hold(Some(Hold::Mirror)).await?;
+    let name = snapshot.record.name.clone();
+    let (at, line) =
+        snapshot_time(&name).zip(snapshot_line(&name)).context("the record of the mirror is damaged")?;
+    for disk in &disks {
+        if !is_mirror(disk).await? {
+            if part(disk, &name).await?.is_some() {
+                remove_part(disk, &name).await?;
+            }
+            image::demote(&disk.pool, &disk.name, at, line).await?;
+        }
+    }
+    snapshot.complete().await?;
+    Ok(snapshot)
+}
+
+impl Action for Demote {
+    const COMMAND: &str = "vm demote";
+    const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
+    type Output = DemotedVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let name = &self.name;
+        let map = schedules(admin.mon(), Query::Schedules).await?;
+        let to = map.vms.get(&VmJob { vm: name.clone(), backup: None }).and_then(|it| it.plan.to.as_ref());
+        let work = async |vm: Subject<'_>| {
+            let snapshot = vm.alone(Lease::Snapshots, demote).await?;
+            let (arrived, next) = match to {
+                None => (false, "No schedule sends it to another cluster.".to_owned()),
+                Some(to) => match async { vm.send(&snapshot, &vm.shelf_in(to).await?, Origin::Demoted).await }.await {
+                    Ok(()) => (true, format!("{} has it: next, `cairn vm promote {name}` there.", to.0.peer)),
+                    Err(error) => match error.downcast_ref() {
+                        Some(ImageError::GivenUp { since, .. } | ImageError::SplitBrain { since, .. }) => {
+                            (false, format!("{} runs the VM, and replaces what was changed here since {since}.", to.0.peer))
+                        }
+                        _ => return Err(error.context(format!(
+                            "VM {name} is a mirror now, but its last changes have not arrived (`cairn vm demote {name}` tries again)"
+                        ))),
+                    },
+                },
+            };
+            let snapshot = snapshot.record.name;
+            let text = format!("VM {name} is a mirror now. Its last state is snapshot {snapshot}. {next}");
+            done(text, DemotedVm { name: name.to_string(), snapshot, arrived })
+        };
+        Subject::read(admin, name).await?.alone(Lease::Mirror, work).await
+    }
+}
+
+/// Start the mirror of a VM of another cluster here
+///
+/// The VM gets the definition that it has there, with its MAC addresses. First use `cairn vm demote` in the other
+/// cluster, so that nothing is lost.
+#[derive(clap::Args)]
+pub struct Promote {
+    /// Name of the VM, as `cairn vm mirror ls` shows it
+    name: VmName,
+    /// The other cluster is lost: take the newest snapshot of which all parts have arrived
+    #[arg(long)]
+    force: bool,
+    /// The pool of the mirror, if there are several of this name
+    #[arg(long)]
+    pool: Option<String>,
+    /// Leave it stopped
+    #[arg(long)]
+    no_start: bool,
+}
+
+impl Promote {
+    async fn find(&self, admin: &Admin, heads: &[(Pool, Head)]) -> anyhow::Result<Snapshot> {
+        let name = &self.name;
+        let own = vm_named(admin, name).await?.map(|vm| vm.hardware.uuid);
+        let mut found = heads.iter().filter(|(pool, head)| {
+            (head.name == *name || Some(head.uuid) == own)
+                && self.pool.as_ref().is_none_or(|it| it == pool.pool_name())
+        });
+        let none =
+            || missing(format!("there is no complete mirror of VM {name}; `cairn vm mirror ls` lists all"));
+        let (pool, head) = found.next_back().ok_or_else(none)?;
+        ensure!(
+            found.all(|(other, it)| it.uuid == head.uuid || other.id() == pool.id()),
+            "several pools have a mirror named {name}: choose one with --pool"
+        );
+        admin.require(POOLS, Some(pool.pool_name()))?;
+        ensure!(
+            self.force || head.origin == Origin::Demoted,
+            "VM {name} may run in the other cluster: demote it there first; if that cluster is lost, \
+             `cairn vm promote {name} --force` takes the state of {} ago",
+            text::age(Timestamp(now_ms()).since_ms(head.created))
+        );
+        let snapshot =
+            Snapshot::load(&Shelf::of_vm(pool, head.uuid), &head.snapshot).await?.ok_or_else(none)?;
+        ensure!(
+            snapshot.is_complete(),
+            "a demotion was interrupted: complete it first with `cairn vm demote {name}`"
+        );
+        // Another cluster has written this record, and has a right only to this pool.
+        let hardware = &snapshot.record.vm.hardware;
+        let own = vm_named(admin, name).await?.filter(|vm| vm.hardware.uuid == head.uuid);
+        let is_own = |image| own.iter().flat_map(|vm| vm.hardware.images()).any(|own| own.is_same(image));
+        ensure!(
+            hardware.uuid == head.uuid
+                && hardware.images().all(|image| image.pool == pool.id() || is_own(image)),
+            "the mirror of VM {name} names an image outside pool {}, so it is not used",
+            pool.pool_name()
+        );
+        Ok(snapshot)
+    }
+
+    /// Returns the VM that was demoted here, or creates one that cannot start yet.
+    async fn held<'a>(&self, admin: &'a Admin, snapshot: &Snapshot) -> anyhow::Result<Subject<'a>> {
+        let definition = &snapshot.record.vm;
+        if let Some(name) = name_of(admin, definition.hardware.uuid).await? {
+            return Subject::read(admin, &name).await;
+        }
+        for disk in snapshot.parts().await? {
+            ensure!(
+                is_mirror(&disk).await?,
+                "image {disk} was promoted by itself: demote it first, which gives its changes up"
+            );
+        }
+        let hardware = hardware_of(admin.client().await?, snapshot, &definition.hardware).await?;
+        let hardware = Box::new(Hardware { hold: Some(Hold::Mirror), ..hardware });
+        admin
+            .change(Request::Vm(VmCommand::Create {
+                vm: self.name.clone(),
+                hardware,
+                spec: definition.spec.clone(),
+            }))
+            .await?;
+        Subject::read(admin, &self.name).await
+    }
+}
+
+async fn promote(vm: &Subject<'_>, snapshot: &Snapshot, heads: &[(Pool, Head)]) -> anyhow::Result<()> {
+    let (snap, line) = (&snapshot.record.name, cairn_net::random_u64() as u32);
+    let rollback = Hold::Rollback(snap.clone());
+    ensure!(
+        [Some(&Hold::Mirror), Some(&rollback)].contains(&vm.hold()),
+        "VM {} is in use in this cluster: remove it first, if its mirror is to replace it",
+        vm.name
+    );
+    for disk in snapshot.parts().await? {
+        if is_mirror(&disk).await? {
+            let newest = image::promote(&disk.pool, &disk.name, true, line).await?;
+            // It has a snapshot that another image lacks, and that no record would ever prune.
+            if Snapshot::load(&snapshot.shelf, &newest).await?.is_none() {
+                remove_part(&disk, &newest).await?;
+            }
+        }
+        if owner(&disk.pool, &disk.id).await?.is_none() {
+            set_owner(&disk.pool, &disk.id, vm.uuid()).await?;
+        }
+    }
+    Link::arrived(&snapshot.shelf, snap).await?;
+    // From here on it is a rollback like any other, so no head is left that could undo later writes.
+    let vm = vm.set_hold(Some(rollback)).await?;
+    for (pool, _) in heads.iter().filter(|(_, head)| head.uuid == vm.uuid()) {
+        Head::clear(pool, vm.uuid()).await?;
+    }
+    vm.roll_back(snapshot).await
+}
+
+impl Action for Promote {
+    const COMMAND: &str = "vm promote";
+    const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
+    type Output = Placed;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        require_level(admin).await?;
+        crate::local::nodes::require(admin).await?;
+        let heads = Head::all(admin.client().await?).await?;
+        let snapshot = self.find(admin, &heads).await?;
+        let vm = self.held(admin, &snapshot).await?;
+        vm.alone(Lease::Snapshots, async |vm| promote(&vm, &snapshot, &heads).await).await?;
+        let text = format!("VM {} is promoted, as it was at snapshot {}.", vm.name, snapshot.record.name);
+        conclude(admin, &vm.name, text, !self.no_start).await
+    }
+}

@@ -1,0 +1,180 @@
+//! VMs that get snapshots, a mirror or backups by themselves.
+
+use super::prelude::*;
+use super::schedule::{parse_destination, pool_there};
+use crate::dependants::schedules;
+use crate::name::ImageName;
+use crate::whole::{Subject, scheduled};
+use cairn_ha::VmName;
+use cairn_mon_api::Query;
+use cairn_mon_api::schedules::{Destination, Keep};
+use cairn_mon_api::vm_schedules::{Plan, VmJob, VmScheduleCommand, parse_target_name};
+
+/// The retention of backups for which none is given: `24h,7d,4w,6mo`.
+const BACKUPS_KEPT: Keep = Keep { all_ms: 24 * 3_600_000, days: 7, weeks: 4, months: 6 };
+
+outputs! {
+    /// The schedule of a VM.
+    ScheduledVm { name: String, backup: Option<String>, every_ms: u64, keep: String, to: Option<String> }
+}
+
+#[derive(clap::Args)]
+struct Which {
+    /// Name of the VM
+    name: VmName,
+    /// The schedule of its backups to this target, instead of that of its snapshots
+    #[arg(long, value_name = "TARGET", value_parser = parse_target_name)]
+    backup: Option<String>,
+}
+
+impl Which {
+    fn job(&self) -> VmJob {
+        VmJob { vm: self.name.clone(), backup: self.backup.clone() }
+    }
+
+    fn what(&self) -> String {
+        self.backup.as_ref().map_or("snapshot".to_owned(), |target| format!("backup in {target}"))
+    }
+}
+
+/// Returns the milliseconds since midnight.
+fn parse_time_of_day(text: &str) -> Result<u64, &'static str> {
+    match text
+        .split_once(':')
+        .map(|(hour, minute)| (hour.parse::<u64>(), minute.len(), minute.parse::<u64>()))
+    {
+        Some((Ok(hour @ ..24), 2, Ok(minute @ ..60))) => Ok((hour * 60 + minute) * 60_000),
+        _ => Err("must be a time of day in UTC, such as 02:30"),
+    }
+}
+
+/// Take snapshots or backups of a VM at regular times, or change its schedule
+///
+/// The first run begins at once. Options that are left out keep their value. A schedule removes only what it has made.
+#[derive(clap::Args)]
+pub struct Add {
+    #[command(flatten)]
+    which: Which,
+    /// Time between two runs, such as 15min or 1d
+    #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
+    every: Option<Duration>,
+    /// Time of day in UTC from which intervals count; a new schedule has 00:00
+    #[arg(long, value_name = "HH:MM", value_parser = parse_time_of_day)]
+    at: Option<u64>,
+    /// Which stay. A new schedule has 8h,7d,4w for snapshots and 24h,7d,4w,6mo for backups: all of that many hours, and one
+    /// of each day, week and month
+    #[arg(long, value_name = "TIMES")]
+    keep: Option<Keep>,
+    /// Pool of another cluster in which a mirror follows the VM, such as west:vms
+    #[arg(long, value_name = "CLUSTER:POOL", value_parser = parse_destination, conflicts_with = "backup")]
+    to: Option<Destination>,
+    /// Send nothing to the other cluster any more; the mirror there stays
+    #[arg(long, conflicts_with_all = ["to", "backup"])]
+    no_copy: bool,
+}
+
+impl Action for Add {
+    const COMMAND: &str = "vm schedule add";
+    const RIGHT: &str = VMS;
+    type Output = ScheduledVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.which.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (Which { name, backup }, job) = (&self.which, self.which.job());
+        let vm = Subject::read(admin, name).await?;
+        if backup.is_none() {
+            scheduled::check_images(&vm).await?;
+        }
+        let map = schedules(admin.mon(), Query::Schedules).await?;
+        let known = map.vms.get(&job).map(|known| &known.plan);
+        let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
+        let every_ms =
+            every_ms.ok_or_else(|| invalid("a new schedule needs an interval, such as --every 1d"))?;
+        self.keep.iter().try_for_each(|keep| keep.check(every_ms)).map_err(invalid)?;
+        let usual = if backup.is_some() { BACKUPS_KEPT } else { Keep::USUAL };
+        let keep = self.keep.or(known.map(|known| known.keep)).unwrap_or(usual);
+        let to = match &self.to {
+            Some(to) => {
+                // As for the mirror of an image: the data leaves the cluster.
+                let pools = admin.mon().osd_map().await?;
+                for image in vm.whole.hardware.images() {
+                    admin.require(POOLS, Some(&ImageName::of(image, &pools).pool))?;
+                }
+                Some((to.clone(), pool_there(admin, to).await?))
+            }
+            None => known.and_then(|known| known.to.clone()).filter(|_| !self.no_copy),
+        };
+        let plan =
+            Plan { every_ms, at_ms: self.at.or(known.map(|known| known.at_ms)).unwrap_or(0), keep, to };
+        let to = plan.to.as_ref().map(|(to, _)| to.to_string());
+        admin.change(VmScheduleCommand::Set(job, plan).into()).await?;
+        let (what, every) = (self.which.what(), text::time_in_words(Duration::from_millis(every_ms)));
+        let mirror = to.as_ref().map(|to| format!(" A mirror in {to} follows.")).unwrap_or_default();
+        let text = format!("VM {name} gets a {what} every {every}. These stay: {}.{mirror}", keep.in_words());
+        done(
+            text,
+            ScheduledVm {
+                name: name.to_string(),
+                backup: backup.clone(),
+                every_ms,
+                keep: keep.to_string(),
+                to,
+            },
+        )
+    }
+}
+
+/// Begin the next run of a VM's schedule now
+#[derive(clap::Args)]
+pub struct Run {
+    #[command(flatten)]
+    which: Which,
+}
+
+impl Action for Run {
+    const COMMAND: &str = "vm schedule run";
+    const RIGHT: &str = VMS;
+    type Output = Named;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.which.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.change(VmScheduleCommand::Run(self.which.job()).into()).await?;
+        let name = self.which.name.to_string();
+        done(
+            format!("VM {name} gets a {} now. `cairn vm schedule ls` shows the result.", self.which.what()),
+            Named { name },
+        )
+    }
+}
+
+/// End a schedule of a VM; what it has made stays
+#[derive(clap::Args)]
+pub struct Remove {
+    #[command(flatten)]
+    which: Which,
+}
+
+impl Action for Remove {
+    const COMMAND: &str = "vm schedule rm";
+    const RIGHT: &str = VMS;
+    type Output = Removed;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.which.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.change(VmScheduleCommand::Remove(self.which.job()).into()).await?;
+        let removed = self.which.name.to_string();
+        done(
+            format!("VM {removed} gets no further scheduled {}. Those that it has stay.", self.which.what()),
+            Removed { removed },
+        )
+    }
+}

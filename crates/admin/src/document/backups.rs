@@ -1,0 +1,129 @@
+//! Backups and their targets. These functions read directories, and block while a NAS hangs.
+
+use crate::sentence;
+use crate::whole::targets::{self, Selection};
+use cairn_backup::Target;
+use cairn_mon_api::vm_schedules;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// A directory for backups, as the machine that answers sees it.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BackupTarget {
+    /// Its name in the cluster.
+    pub name: String,
+    /// Its path on the machines.
+    pub path: String,
+    /// Free space in bytes.
+    pub free: Option<u64>,
+    /// Why it cannot be used.
+    pub problem: Option<String>,
+}
+
+/// A backup of a VM.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Backup {
+    /// The name that the VM had.
+    pub vm: String,
+    /// Tells VMs of the same name apart.
+    pub uuid: String,
+    /// Its name in commands.
+    pub id: String,
+    /// Name of its target.
+    pub target: String,
+    /// The moment that it shows, milliseconds since 1970.
+    pub created_ms: u64,
+    /// Size of all images in bytes.
+    pub size: u64,
+    /// Bytes that it has added to the target.
+    pub stored: u64,
+    /// Whether a schedule made it, and may prune it.
+    pub scheduled: bool,
+    /// Whether the guest's file systems were frozen.
+    pub frozen: bool,
+    /// The operator's remark.
+    pub note: String,
+    /// When it was last found to be intact.
+    pub verified_ms: Option<u64>,
+    /// Why it cannot be restored, if that is known.
+    pub problem: Option<String>,
+}
+
+/// Backups, and the targets in which they were looked for.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct Backups {
+    /// The backups of a target with a problem are missing from the list.
+    pub targets: Vec<BackupTarget>,
+    /// For each target and VM, the oldest comes first.
+    pub backups: Vec<Backup>,
+}
+
+impl Backups {
+    /// Reads a target. Without a selection, only its state is read.
+    pub fn of(name: &str, known: &vm_schedules::BackupTarget, selection: Option<&Selection>) -> Backups {
+        let read = targets::open(name, known)
+            .and_then(|target| Backups::read(name, &known.path, &target, selection));
+        read.unwrap_or_else(|error| Backups::unreadable(name, &known.path, sentence(&error)))
+    }
+
+    /// A target with a problem.
+    pub fn unreadable(name: &str, path: &str, problem: String) -> Backups {
+        let target =
+            BackupTarget { name: name.to_owned(), path: path.to_owned(), free: None, problem: Some(problem) };
+        Backups { targets: vec![target], backups: Vec::new() }
+    }
+
+    /// Reads any directory.
+    pub fn in_directory(path: &std::path::Path, selection: &Selection) -> anyhow::Result<Backups> {
+        let name = path.to_string_lossy();
+        Backups::read(&name, &name, &Target::open(path)?, Some(selection))
+    }
+
+    fn read(
+        name: &str,
+        path: &str,
+        target: &Target,
+        selection: Option<&Selection>,
+    ) -> anyhow::Result<Backups> {
+        let state =
+            BackupTarget { name: name.to_owned(), path: path.to_owned(), free: target.free(), problem: None };
+        let mut all = Backups { targets: vec![state], backups: Vec::new() };
+        let Some(selection) = selection else { return Ok(all) };
+        for folder in selection.folders(target)? {
+            let contents = folder.contents()?;
+            for backup in contents.backups.iter().filter(|backup| selection.has(&folder, backup)) {
+                let manifest = backup.manifest.as_ref().ok();
+                all.backups.push(Backup {
+                    vm: backup.vm.to_string(),
+                    uuid: format!("{:032x}", folder.uuid),
+                    id: backup.id.to_string(),
+                    target: name.to_owned(),
+                    created_ms: backup.id.time().0,
+                    size: manifest
+                        .iter()
+                        .flat_map(|it| &it.images)
+                        .map(|it| it.size)
+                        .fold(0, u64::saturating_add),
+                    stored: manifest.map_or(0, |it| it.stored),
+                    scheduled: manifest.is_some_and(|it| it.scheduled),
+                    frozen: manifest.is_some_and(|it| it.frozen),
+                    note: manifest.map(|it| it.note.clone()).unwrap_or_default(),
+                    verified_ms: backup.verified.map(|at| at.0),
+                    problem: contents.problem(backup),
+                });
+            }
+        }
+        Ok(all)
+    }
+}
+
+impl FromIterator<Backups> for Backups {
+    fn from_iter<I: IntoIterator<Item = Backups>>(parts: I) -> Backups {
+        let mut all = Backups::default();
+        for Backups { targets, backups } in parts {
+            all.targets.extend(targets);
+            all.backups.extend(backups);
+        }
+        all
+    }
+}

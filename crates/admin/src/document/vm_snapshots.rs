@@ -1,0 +1,107 @@
+//! Snapshots, schedules and mirrors of whole VMs.
+
+use crate::name::ImageName;
+use crate::whole::mirror::{Head, Origin};
+pub use crate::whole::snapshots::Kind;
+use crate::whole::snapshots::{Record, Snapshot, list};
+use cairn_client::{Client, ObjectIo};
+use cairn_ha::VmName;
+use cairn_mon_api::{Hardware, ScheduleMap};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// A snapshot of a VM.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VmSnapshot {
+    /// Its name, also on each image.
+    pub name: String,
+    /// Its time, milliseconds since 1970.
+    pub created_ms: u64,
+    /// What it was made for.
+    #[schema(inline)]
+    pub kind: Kind,
+    /// A remark about it.
+    pub note: String,
+    /// Whether the guest's file systems were frozen.
+    pub frozen: bool,
+    /// False while it is made or removed, and after an interruption of that.
+    pub complete: bool,
+    /// Its images, by the names that they had.
+    pub images: Vec<String>,
+}
+
+/// The snapshots of a VM, oldest first.
+pub async fn snapshots(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<VmSnapshot>> {
+    let (all, map) = (list(client, hardware).await?, client.refresh().await?);
+    let describe = |snapshot: Snapshot| {
+        let (complete, Record { name, kind, created, note, frozen, vm, .. }) =
+            (snapshot.is_complete(), snapshot.record);
+        let images =
+            vm.hardware.written_images().map(|image| ImageName::of(image, &map).to_string()).collect();
+        VmSnapshot { name, created_ms: created.0, kind, note, frozen, complete, images }
+    };
+    Ok(all.into_iter().map(describe).collect())
+}
+
+/// A schedule of a VM.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VmSchedule {
+    /// Name of the VM.
+    pub vm: String,
+    /// The target of its backups; none for snapshots.
+    pub backup: Option<String>,
+    /// Cluster and pool of its mirror.
+    pub to: Option<String>,
+    /// Time between two runs, milliseconds.
+    pub every_ms: u64,
+    /// Time of day in UTC from which intervals count, such as 02:30.
+    pub at: String,
+    /// Its retention, such as 8h,7d,4w.
+    pub keep: String,
+    /// When the last run began that succeeded, milliseconds since 1970.
+    pub newest_ms: Option<u64>,
+    /// Why the last run failed.
+    pub failure: Option<String>,
+}
+
+/// The schedules of one VM, or of all.
+pub fn schedules(map: &ScheduleMap, vm: Option<&VmName>) -> Vec<VmSchedule> {
+    let all = map.vms.iter().filter(|(job, _)| vm.is_none_or(|vm| *vm == job.vm));
+    all.map(|(job, schedule)| VmSchedule {
+        vm: job.vm.to_string(),
+        backup: job.backup.clone(),
+        to: schedule.plan.to.as_ref().map(|(to, _)| to.to_string()),
+        every_ms: schedule.plan.every_ms,
+        at: format!("{:02}:{:02}", schedule.plan.at_ms / 3_600_000, schedule.plan.at_ms / 60_000 % 60),
+        keep: schedule.plan.keep.to_string(),
+        newest_ms: schedule.last.map(|last| last.at.0),
+        failure: schedule.failure.as_ref().map(|failure| failure.why.clone()),
+    })
+    .collect()
+}
+
+/// The mirror of a VM, which this cluster could promote.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VmMirror {
+    /// Name of the VM.
+    pub vm: String,
+    /// The pool with its images.
+    pub pool: String,
+    /// The newest snapshot of which all parts are here.
+    pub snapshot: String,
+    /// The time of that snapshot, milliseconds since 1970.
+    pub created_ms: u64,
+    /// Whether the other cluster has demoted the VM, so that a promotion loses nothing.
+    pub demoted: bool,
+}
+
+/// The mirrors in all pools, by name.
+pub async fn mirrors(client: &Client) -> anyhow::Result<Vec<VmMirror>> {
+    let mut all = Vec::new();
+    for (pool, Head { name, snapshot, created, origin, .. }) in Head::all(client).await? {
+        let (vm, pool) = (name.to_string(), pool.pool_name().to_owned());
+        all.push(VmMirror { vm, pool, snapshot, created_ms: created.0, demoted: origin == Origin::Demoted });
+    }
+    all.sort_by(|one, other| one.vm.cmp(&other.vm));
+    Ok(all)
+}

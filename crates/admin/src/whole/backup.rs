@@ -1,0 +1,133 @@
+//! Writes the backup of a VM. Its snapshot stays in the cluster, so that the next backup reads only what has changed.
+
+use super::snapshots::{Kind, Snapshot, unique_name};
+use super::{Found, Subject};
+use crate::{progress, sentence};
+use anyhow::{Context as _, ensure};
+use cairn_backup::{BackupId, Chains, FORMAT, Manifest, SavedImage, State, Writer};
+use cairn_client::ObjectIo;
+use cairn_client::image::{self, Comparison, export_diff_as};
+use cairn_mon_api::hardware::ImageId;
+
+/// How a backup is made.
+pub struct Options<'a> {
+    /// Id of the target.
+    pub target: u64,
+    pub note: &'a str,
+    pub is_full: bool,
+    pub is_scheduled: bool,
+    pub freezes: bool,
+}
+
+/// A new backup.
+pub struct Made {
+    pub id: BackupId,
+    pub manifest: Manifest,
+    /// Bytes of data that were read from the cluster.
+    pub read: u64,
+}
+
+/// The name of the snapshot is random, so no other content has this state, in whatever cluster.
+fn state_of(snapshot: &Snapshot, image: &ImageId) -> Option<State> {
+    let (number, id) = (snapshot.part_of(image)?.0, image.id.as_ref()?);
+    Some(State::of(format!("{}/{}/{id}/{number}", snapshot.record.name, image.pool.0).as_bytes()))
+}
+
+/// Returns the newest snapshot that both an image and the target have.
+async fn base_of<'a>(
+    image: &Found,
+    earlier: &'a [Snapshot],
+    chains: &Chains,
+) -> anyhow::Result<Option<(&'a str, State)>> {
+    let (parts, reference) = (image::snapshots(&image.pool, &image.name).await?, image.reference());
+    Ok(parts.iter().rev().find_map(|part| {
+        let base = earlier
+            .iter()
+            .find(|it| it.record.name == part.name && it.part_of(&reference) == Some(part.id))?;
+        let state = state_of(base, &reference).filter(|state| chains.is_sound(*state))?;
+        Some((base.record.name.as_str(), state))
+    }))
+}
+
+impl Subject<'_> {
+    pub async fn back_up(&self, writer: &Writer, options: &Options<'_>) -> anyhow::Result<Made> {
+        let start = format!("backup-{:08x}", options.target as u32);
+        let is_own = |it: &Snapshot| it.record.kind == Kind::Backup && it.record.name.starts_with(&start);
+        // Neither must keep a VM from its backup.
+        let warn = |error: anyhow::Error| progress::note(&sentence(&error));
+        writer.collect().map(drop).unwrap_or_else(warn);
+        let chains = writer.contents()?.chains;
+        let is_base = |it: &Snapshot| {
+            it.record
+                .parts
+                .iter()
+                .filter_map(|(image, _)| state_of(it, image))
+                .any(|state| chains.is_sound(state))
+        };
+        self.discard_all(|it| is_own(it) && !is_base(it)).await?;
+        let mut earlier = self.snapshots().await?;
+        earlier.retain(|it| is_own(it) && !options.is_full);
+        let note = "the next backup reads what has changed since";
+        let snapshot = self.take(&unique_name(&start), Kind::Backup, note, options.freezes).await?;
+        let made = self.admin.interruptible(Box::pin(self.save(writer, &snapshot, &earlier, options))).await;
+        if made.is_err() {
+            // The first error says what is wrong with the target.
+            let _ = writer.collect();
+        }
+        let is_useless =
+            |it: &Snapshot| is_own(it) && (it.record.name == snapshot.record.name) == made.is_err();
+        self.discard_all(is_useless).await.unwrap_or_else(warn);
+        made.with_context(|| format!("cannot back up VM {}", self.name))
+    }
+
+    async fn save(
+        &self,
+        writer: &Writer,
+        snapshot: &Snapshot,
+        earlier: &[Snapshot],
+        options: &Options<'_>,
+    ) -> anyhow::Result<Made> {
+        let (record, chains) = (&snapshot.record, writer.contents()?.chains);
+        let (mut images, mut read, mut stored) = (Vec::new(), 0, 0);
+        for reference in std::collections::BTreeSet::from_iter(record.vm.hardware.images()) {
+            let found = Found::get(self.client, reference).await?;
+            let (at, state, base) = match state_of(snapshot, reference) {
+                Some(state) => (Some(record.name.as_str()), state, base_of(&found, earlier, &chains).await?),
+                None => (None, found.state().await?, None),
+            };
+            let comparison =
+                Comparison::open(&found.pool, &found.name, base.map(|(name, _)| name), at).await?;
+            let (size, from) = (comparison.size(), base.map_or(State::EMPTY, |(_, state)| state));
+            if options.is_full || !chains.is_sound(state) {
+                let progress = progress::bar(&format!("saving {found}"), "bytes");
+                let added = writer.add_layer(from, state, async |out| {
+                    let names = [from, state].map(State::snapshot);
+                    let read =
+                        export_diff_as(&comparison, names, out, &|done| progress.counter()(done, size))
+                            .await?;
+                    ensure!(
+                        at.is_some() || found.state().await? == state,
+                        "image {found} was written meanwhile; retry"
+                    );
+                    Ok(read)
+                });
+                let (layer, bytes) = added.await?;
+                (read, stored) = (read + bytes, stored + layer.len);
+            }
+            let (pool, order) =
+                (found.pool.pool_name().to_owned(), image::info(&found.pool, &found.name).await?.order);
+            images.push(SavedImage { image: reference.clone(), pool, size, order, state });
+        }
+        let manifest = Manifest {
+            format: FORMAT,
+            cluster: self.client.refresh().await?.fsid.to_string(),
+            scheduled: options.is_scheduled,
+            frozen: record.frozen,
+            note: options.note.to_owned(),
+            stored,
+            vm: record.vm.clone(),
+            images,
+        };
+        Ok(Made { id: writer.commit(record.created, &manifest)?, manifest, read })
+    }
+}

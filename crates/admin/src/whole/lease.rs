@@ -1,0 +1,78 @@
+//! Lets one client at a time do a kind of work on a VM: the only one that watches an object. The OSD ends the watch of
+//! a client that has died.
+
+use super::Subject;
+use super::records::Shelf;
+use crate::Refused;
+use cairn_client::{Ack, Notice, ObjectIo, OpError, WatchHandler};
+use cairn_wire::op::{OpKind, OpOutput};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Longer than the watch of a lost machine lasts.
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// A kind of work. The first is taken last, if one needs two.
+#[derive(Clone, Copy)]
+pub enum Lease {
+    Snapshots,
+    Mirror,
+    Clone,
+}
+
+impl Lease {
+    pub const ALL: [Lease; 3] = [Lease::Snapshots, Lease::Mirror, Lease::Clone];
+
+    fn name(self) -> &'static str {
+        match self {
+            Lease::Snapshots => "snapshot",
+            Lease::Mirror => "mirror",
+            Lease::Clone => "clone",
+        }
+    }
+
+    pub fn object(self, shelf: &Shelf) -> Shelf {
+        Shelf::new(&shelf.pool, &format!("{}.{}", shelf.object, self.name()))
+    }
+}
+
+struct Silent;
+
+impl WatchHandler for Silent {
+    fn notified(&self, _: Notice, _: Ack) {}
+
+    fn ended(&self, _: OpError) {}
+}
+
+impl<'a> Subject<'a> {
+    /// Does work under a lease, on the VM as it is by then.
+    pub async fn alone<T>(
+        &self,
+        lease: Lease,
+        work: impl AsyncFnOnce(Subject<'a>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let (shelf, begun) = (lease.object(&self.shelf().await?), Instant::now());
+        shelf.run(OpKind::Create { exclusive: false }).await?;
+        loop {
+            let watch = shelf.pool.watch(&shelf.object, Arc::new(Silent)).await?;
+            if matches!(shelf.run(OpKind::ListWatchers).await?, Some(OpOutput::Watchers(all)) if all.len() == 1)
+            {
+                let outcome = Box::pin(async { work(self.again().await?).await }).await;
+                // Otherwise it ends with the session.
+                let _ = shelf.pool.unwatch(&watch).await;
+                return outcome;
+            }
+            shelf.pool.unwatch(&watch).await?;
+            if begun.elapsed() > PATIENCE {
+                let why = format!(
+                    "another command or a schedule works on a {} of VM {}; retry",
+                    lease.name(),
+                    self.name
+                );
+                return Err(Refused::Later(why).into());
+            }
+            // Two that have seen each other must not come back together.
+            tokio::time::sleep(Duration::from_millis(100 + cairn_net::random_u64() % 400)).await;
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! One run of the schedule of a VM.
+
+use super::backup::Options;
+use super::lease::Lease;
+use super::mirror::{Link, Origin};
+use super::snapshots::{self, Kind, Snapshot};
+use super::{Found, Subject, targets};
+use crate::Admin;
+use crate::dependants::References;
+use anyhow::{Context as _, anyhow, bail};
+use cairn_client::image::ImageError;
+use cairn_mon_api::hardware::Hold;
+use cairn_mon_api::schedules::snapshot_name;
+use cairn_mon_api::vm_schedules::{Plan, VmJob};
+use cairn_types::{ShellWord, Timestamp};
+use std::collections::BTreeSet;
+
+/// Most snapshots or backups that a run removes. A clock that is far ahead must not cost all of them.
+const REMOVED_MAX: usize = 4;
+
+/// Returns those of some times that no rule keeps, oldest first.
+pub type Surplus<'a> = &'a dyn Fn(&BTreeSet<Timestamp>) -> Vec<Timestamp>;
+
+/// The outcome of pruning, after a snapshot or backup was made.
+pub type Pruned = anyhow::Result<()>;
+
+/// Makes the snapshot or backup for the time `at`, and prunes older ones.
+pub async fn run(
+    admin: &Admin,
+    job: &VmJob,
+    plan: &Plan,
+    at: Timestamp,
+    surplus: Surplus<'_>,
+) -> anyhow::Result<Pruned> {
+    let vm = Subject::read(admin, &job.vm).await?;
+    match &job.backup {
+        // The other cluster has the VM, and its own schedules.
+        _ if vm.hold() == Some(&Hold::Mirror) => Ok(Ok(())),
+        Some(target) => back_up(&vm, target, surplus).await,
+        None => {
+            let made = vm.alone(Lease::Mirror, async |vm| snapshot(&vm, plan, at, surplus).await).await;
+            // Also after a failure: old snapshots may be what fills the cluster.
+            let pruned = vm.alone(Lease::Snapshots, async |vm| {
+                vm.check_whole()?;
+                prune(vm.snapshots().await?, &Link::load(&vm.shelf().await?).await?, surplus).await
+            });
+            let pruned = pruned.await;
+            Ok(made?.and(pruned).context("cannot remove old snapshots"))
+        }
+    }
+}
+
+/// The schedule of an image would prune the snapshots of its VM, which have the same names.
+pub(crate) async fn check_images(vm: &Subject<'_>) -> anyhow::Result<()> {
+    let references = References::read(vm.admin.mon()).await?;
+    for image in vm.whole.hardware.written_images() {
+        let found = Found::get(vm.client, image).await?;
+        if let Some((path, _)) = references.schedule(&found.pool, &found.name, &found.id) {
+            bail!(
+                "image {found} has a schedule of its own: end it with `cairn schedule rm {}`",
+                ShellWord(&path.to_string())
+            );
+        }
+    }
+    Ok(())
+}
+
+async fn snapshot(
+    vm: &Subject<'_>,
+    plan: &Plan,
+    at: Timestamp,
+    surplus: Surplus<'_>,
+) -> anyhow::Result<Pruned> {
+    vm.check_whole()?;
+    check_images(vm).await?;
+    let name = snapshot_name(at, if plan.to.is_some() { Some(vm.line().await?) } else { None });
+    let snapshot = match Snapshot::load(&vm.shelf().await?, &name).await?.filter(Snapshot::is_complete) {
+        Some(earlier) => earlier,
+        None => vm.take(&name, Kind::Scheduled, "", true).await?,
+    };
+    let Some(to) = &plan.to else { return Ok(Ok(())) };
+    let there = vm.shelf_in(to).await?;
+    let sent = vm.send(&snapshot, &there, Origin::Running).await;
+    match sent.as_ref().map_err(|error| error.downcast_ref::<ImageError>()) {
+        Err(Some(ImageError::SplitBrain { since, .. })) => Err(anyhow!(
+            "both clusters have used the VM since {since}: `cairn vm demote {}` in one of them gives its changes up",
+            vm.name
+        )),
+        Err(error) if error.is_none_or(|error| error.code() != cairn_wire::ErrorCode::NOSPC) => sent.map(Ok),
+        // Old snapshots may be what fills the other cluster.
+        _ => {
+            let pruned = prune(snapshots::on(&there).await?, &Link::load(&there).await?, surplus).await;
+            sent.map(|()| pruned)
+        }
+    }
+}
+
+async fn prune(mut all: Vec<Snapshot>, link: &Link, surplus: Surplus<'_>) -> Pruned {
+    all.retain(|it| it.record.kind == Kind::Scheduled);
+    let old = surplus(&all.iter().filter(|it| it.is_complete()).map(|it| it.record.created).collect());
+    all.retain(|it| (old.contains(&it.record.created) || !it.is_complete()) && !link.needs(&it.record.name));
+    let mut left = REMOVED_MAX;
+    for snapshot in all {
+        if left > 0 && snapshot.obstacle().await?.is_none() {
+            snapshot.remove().await?;
+            left -= 1;
+        }
+    }
+    Ok(())
+}
+
+async fn back_up(vm: &Subject<'_>, name: &str, surplus: Surplus<'_>) -> anyhow::Result<Pruned> {
+    let (_, target) = targets::named(vm.admin.mon(), Some(name)).await?;
+    let writer = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?.writer()?;
+    let options = Options { target: target.id, note: "", is_full: false, is_scheduled: true, freezes: true };
+    // Without a new backup, no old one is removed.
+    let made = vm.back_up(&writer, &options).await?;
+    let pruned = async {
+        let mut own = writer.contents()?.backups;
+        // A cluster into which the VM was restored for a test must not prune the backups of the original.
+        own.retain(|it| {
+            it.manifest.as_ref().is_ok_and(|it| it.scheduled && it.cluster == made.manifest.cluster)
+        });
+        let old = surplus(&own.iter().map(|backup| backup.id.time()).collect());
+        for backup in
+            own.iter().filter(|it| it.id != made.id && old.contains(&it.id.time())).take(REMOVED_MAX)
+        {
+            writer.remove(backup)?;
+        }
+        writer.compact().await
+    };
+    Ok(pruned.await.context("the backup is made, but old ones cannot be pruned"))
+}

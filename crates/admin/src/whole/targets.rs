@@ -1,0 +1,118 @@
+//! Finds backup targets, and the backups in them. Only the command line can name a path.
+
+use crate::Admin;
+use crate::dependants::schedules;
+use crate::error::{invalid, missing};
+use anyhow::Context as _;
+use cairn_backup::{Backup, BackupId, Folder, Target};
+use cairn_ha::VmName;
+use cairn_mon_api::Query;
+use cairn_mon_api::vm_schedules::{BackupTarget, parse_target_name};
+use cairn_mon_client::MonClient;
+use std::path::PathBuf;
+
+// A doc comment would replace the help of the commands that have these options.
+#[allow(missing_docs)]
+#[derive(clap::Args)]
+pub struct Place {
+    /// The backup target, if there are several
+    #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
+    pub target: Option<String>,
+    /// A directory with backups that need not be a target
+    #[arg(long, value_name = "DIR", conflicts_with = "target")]
+    pub path: Option<PathBuf>,
+}
+
+impl Place {
+    pub(crate) async fn open(&self, admin: &Admin) -> anyhow::Result<Target> {
+        match &self.path {
+            Some(path) => Target::open(path),
+            None => named(admin.mon(), self.target.as_deref())
+                .await
+                .and_then(|(name, target)| open(&name, &target)),
+        }
+    }
+}
+
+/// The target with this name, or the only one.
+pub async fn named(mon: &MonClient, name: Option<&str>) -> anyhow::Result<(String, BackupTarget)> {
+    let targets = schedules(mon, Query::Schedules).await?.targets;
+    let mut found = targets.iter().filter(|(known, _)| name.is_none_or(|name| name == *known));
+    match (found.next(), found.next(), name) {
+        (Some((name, target)), None, _) => Ok((name.clone(), target.clone())),
+        (Some((name, _)), ..) => {
+            Err(invalid(format!("there are several backup targets: choose one, such as --target {name}")))
+        }
+        (None, _, Some(name)) => {
+            Err(missing(format!("there is no backup target '{name}'; `cairn backup target ls` lists them")))
+        }
+        (None, ..) => Err(missing(
+            "there is no backup target: add one with `cairn backup target add NAME --path DIR`".to_owned(),
+        )),
+    }
+}
+
+/// Opens a target on this machine. The error names the machine, since a schedule or the API may run on any.
+pub(crate) fn open(name: &str, target: &BackupTarget) -> anyhow::Result<Target> {
+    Target::open_marked(target.path.as_ref(), target.id).with_context(|| {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
+            .unwrap_or_else(|_| "this machine".to_owned());
+        format!("cannot use backup target {name} on {}", host.trim())
+    })
+}
+
+/// Selects backups. The default selects all.
+#[derive(Clone, Default)]
+pub struct Selection {
+    /// Those of VMs that had this name, even if they were removed.
+    pub name: Option<VmName>,
+    /// Also those of this VM, under whatever name.
+    pub uuid: Option<u128>,
+    /// Of these, only the one with this id.
+    pub id: Option<BackupId>,
+}
+
+impl Selection {
+    /// A right on one VM does not reach the backups of a former namesake.
+    pub(crate) async fn of(admin: &Admin, name: &VmName, id: Option<BackupId>) -> anyhow::Result<Selection> {
+        let uuid = super::vm_named(admin, name).await?.map(|vm| vm.hardware.uuid);
+        match admin.require("/vms", None) {
+            Err(refused) if uuid.is_none() => Err(refused.into()),
+            right => Ok(Selection { name: right.is_ok().then(|| name.clone()), uuid, id }),
+        }
+    }
+
+    /// The folders that have to be read.
+    pub(crate) fn folders(&self, target: &Target) -> anyhow::Result<Vec<Folder>> {
+        let mut folders = target.folders()?;
+        folders.retain(|folder| self.name.is_some() || self.uuid.is_none_or(|uuid| uuid == folder.uuid));
+        Ok(folders)
+    }
+
+    pub(crate) fn has(&self, folder: &Folder, backup: &Backup) -> bool {
+        let is_any = self.name.is_none() && self.uuid.is_none();
+        (is_any || self.uuid == Some(folder.uuid) || self.name.as_ref() == Some(&backup.vm))
+            && self.id.is_none_or(|id| id == backup.id)
+    }
+
+    /// The newest one. It never guesses between two VMs that had the same name.
+    pub(crate) fn newest(&self, target: &Target, name: &VmName) -> anyhow::Result<(Folder, Backup)> {
+        let (mut folders, mut found) = (self.folders(target)?, Vec::new());
+        folders.sort_by_key(|folder| Some(folder.uuid) != self.uuid);
+        for folder in folders {
+            match folder.contents()?.backups.into_iter().rfind(|backup| self.has(&folder, backup)) {
+                Some(backup) if Some(folder.uuid) == self.uuid => return Ok((folder, backup)),
+                backup => found.extend(backup.map(|backup| (folder, backup))),
+            }
+        }
+        if found.len() > 1 {
+            return Err(invalid(format!(
+                "several VMs had the name {name}: choose one of `cairn backup ls {name}` with --backup"
+            )));
+        }
+        let which = self.id.map(|id| format!(" {id}")).unwrap_or_default();
+        found.pop().ok_or_else(|| {
+            missing(format!("there is no backup{which} of VM {name}; `cairn backup ls` lists all"))
+        })
+    }
+}

@@ -1,0 +1,74 @@
+//! Drives the schedules of whole VMs. Each run has its own thread and session, so a NAS that hangs stops nothing else.
+
+use anyhow::Context as _;
+use cairn_admin::session::block_on;
+use cairn_admin::whole::scheduled::{self, Pruned};
+use cairn_admin::{Admin, Caller, sentence};
+use cairn_client::ClientOptions;
+use cairn_core::Core;
+use cairn_mgr::core::schedules::surplus;
+use cairn_mgr::core::schedules::vms::{Event, Run, VmScheduler};
+use cairn_mon_api::vm_schedules::{VmJob, VmSchedule, VmScheduleCommand};
+use cairn_mon_client::MonClient;
+use cairn_types::SharedMap;
+use tokio::sync::{oneshot, watch};
+use tokio::task::JoinSet;
+
+/// As much as a command's thread has.
+const STACK_BYTES: usize = 8 << 20;
+
+/// What this mgr has to carry out.
+pub type Schedules = SharedMap<VmJob, VmSchedule>;
+
+pub async fn serve(mon: MonClient, options: ClientOptions, mut schedules: watch::Receiver<Schedules>) {
+    let (mut core, mut running) = (VmScheduler::default(), JoinSet::new());
+    loop {
+        let event = tokio::select! {
+            Some(Ok(ended)) = running.join_next() => ended,
+            Ok(()) = schedules.changed() => Event::Schedules(schedules.borrow_and_update().clone()),
+            () = cairn_clock::sleep_until(core.next_wakeup()) => VmScheduler::tick(),
+        };
+        let mut runs = Vec::new();
+        core.handle(cairn_clock::now(), event, &mut runs);
+        for run in runs {
+            running.spawn(carry_out(mon.clone(), options.clone(), run));
+        }
+    }
+}
+
+async fn carry_out(mon: MonClient, options: ClientOptions, run: Run) -> Event {
+    let (job, turn) = (run.job.clone(), run.turn);
+    let outcome = on_thread(mon.clone(), options, run).await;
+    let (is_done, failure) = (outcome.is_ok(), outcome.flatten().err().as_ref().map(sentence));
+    if let Some(why) = &failure {
+        tracing::warn!(vm = %job.vm, target = job.backup, "a schedule fails: {why}");
+    }
+    if let Err(error) =
+        mon.change(VmScheduleCommand::Record(job.clone(), is_done.then_some(turn), failure).into()).await
+    {
+        // The schedule may have ended meanwhile.
+        tracing::info!(vm = %job.vm, "cannot record the result of a schedule: {error}");
+    }
+    Event::Ended(job, is_done)
+}
+
+async fn on_thread(
+    mon: MonClient,
+    options: ClientOptions,
+    Run { job, plan, turn }: Run,
+) -> anyhow::Result<Pruned> {
+    let (sender, ended) = oneshot::channel();
+    let work = move || {
+        let outcome = block_on(async {
+            // Rights were checked when the schedule was added.
+            let caller =
+                Caller { name: "schedule".to_owned(), grants: Vec::new(), is_user: false, waits: true };
+            let admin = Admin::remote(mon, options, caller);
+            scheduled::run(&admin, &job, &plan, turn.at, &|times| surplus(times, &plan.keep, turn.at)).await
+        });
+        drop(sender.send(outcome));
+    };
+    let thread = std::thread::Builder::new().name("vm-schedule".to_owned()).stack_size(STACK_BYTES);
+    thread.spawn(work).context("cannot start a thread")?;
+    ended.await.context("the run has crashed; see the mgr's log")?
+}

@@ -1,0 +1,125 @@
+//! The subcommands of `cairn vm` for snapshots, clones, schedules and mirrors.
+
+use crate::cmd::output::columns;
+use crate::cmd::pool_client::client;
+use crate::cmd::session::{block_on, now_ms};
+use crate::cmd::{Context, Format, act, print, print_json, text};
+use cairn_admin::actions::{vm_clone, vm_mirror, vm_schedule, vm_snap};
+use cairn_admin::document::vm_snapshots;
+use cairn_admin::{Call, dependants};
+use cairn_ha::VmName;
+use cairn_mon_api::Query;
+
+#[derive(clap::Subcommand)]
+pub enum Command {
+    /// Manage the snapshots of a VM
+    #[command(subcommand)]
+    Snap(Snap),
+    Clone(Call<vm_clone::CloneVm>),
+    Template(Call<vm_clone::Template>),
+    /// Take snapshots or backups of a VM at regular times, and mirror it to another cluster
+    #[command(subcommand)]
+    Schedule(Schedule),
+    /// Show the mirrors of other clusters' VMs
+    #[command(subcommand)]
+    Mirror(Mirror),
+    Promote(Call<vm_mirror::Promote>),
+    Demote(Call<vm_mirror::Demote>),
+}
+
+#[derive(clap::Subcommand)]
+pub enum Snap {
+    Create(Call<vm_snap::Create>),
+    /// List the snapshots of a VM, oldest first
+    Ls {
+        /// Name of the VM
+        name: VmName,
+    },
+    Rm(Call<vm_snap::Remove>),
+    Rollback(Call<vm_snap::Rollback>),
+}
+
+#[derive(clap::Subcommand)]
+pub enum Schedule {
+    Add(Call<vm_schedule::Add>),
+    /// List the schedules of VMs with their results
+    Ls,
+    Run(Call<vm_schedule::Run>),
+    Rm(Call<vm_schedule::Remove>),
+}
+
+#[derive(clap::Subcommand)]
+pub enum Mirror {
+    /// List the mirrors that this cluster could promote
+    Ls,
+}
+
+pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
+    match command {
+        Command::Snap(Snap::Create(call)) => act(context, &call),
+        Command::Snap(Snap::Ls { name }) => snapshots(context, &name),
+        Command::Snap(Snap::Rm(call)) => act(context, &call),
+        Command::Snap(Snap::Rollback(call)) => act(context, &call),
+        Command::Clone(call) => act(context, &call),
+        Command::Template(call) => act(context, &call),
+        Command::Schedule(Schedule::Add(call)) => act(context, &call),
+        Command::Schedule(Schedule::Ls) => schedules(context),
+        Command::Schedule(Schedule::Run(call)) => act(context, &call),
+        Command::Schedule(Schedule::Rm(call)) => act(context, &call),
+        Command::Mirror(Mirror::Ls) => mirrors(context),
+        Command::Promote(call) => act(context, &call),
+        Command::Demote(call) => act(context, &call),
+    }
+}
+
+fn age(at_ms: u64) -> String {
+    text::age(now_ms().saturating_sub(at_ms))
+}
+
+fn yes_or_no(is_so: bool) -> String {
+    if is_so { "yes" } else { "no" }.to_owned()
+}
+
+fn snapshots(context: &Context, name: &VmName) -> anyhow::Result<()> {
+    let all = block_on(async {
+        let client = client(context).await?;
+        vm_snapshots::snapshots(&client, &client.mon().vm(name).await?.hardware).await
+    })?;
+    if context.format == Format::Json {
+        return print_json(&all);
+    }
+    let rows = all.into_iter().map(|it| {
+        let note = if it.complete { it.note } else { "incomplete".to_owned() };
+        [it.name, age(it.created_ms), yes_or_no(it.frozen), note]
+    });
+    print(&columns(["NAME", ">AGE", "FROZEN", "NOTE"], rows))
+}
+
+fn schedules(context: &Context) -> anyhow::Result<()> {
+    let map =
+        block_on(async { dependants::schedules(&context.session().await?.mon, Query::Schedules).await })?;
+    let all = vm_snapshots::schedules(&map, None);
+    if context.format == Format::Json {
+        return print_json(&all);
+    }
+    let rows = all.into_iter().map(|it| {
+        let what = match (it.backup, it.to) {
+            (Some(target), _) => format!("backup to {target}"),
+            (None, Some(to)) => format!("mirror in {to}"),
+            (None, None) => "snapshot".to_owned(),
+        };
+        let newest = it.newest_ms.map_or("-".to_owned(), |at| format!("{} ago", age(at)));
+        [it.vm, what, text::age(it.every_ms), it.at, it.keep, newest, it.failure.unwrap_or("-".to_owned())]
+    });
+    print(&columns(["VM", "WHAT", ">EVERY", "AT (UTC)", "KEEP", ">LAST RUN", "PROBLEM"], rows))
+}
+
+fn mirrors(context: &Context) -> anyhow::Result<()> {
+    let all = block_on(async { vm_snapshots::mirrors(&client(context).await?).await })?;
+    if context.format == Format::Json {
+        return print_json(&all);
+    }
+    let rows =
+        all.into_iter().map(|it| [it.vm, it.pool, it.snapshot, age(it.created_ms), yes_or_no(it.demoted)]);
+    print(&columns(["VM", "POOL", "SNAPSHOT", ">AGE", "DEMOTED THERE"], rows))
+}
