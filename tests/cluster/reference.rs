@@ -140,7 +140,29 @@ const COMMANDS: &str = "
     osd create --id osd.3 --size 1GiB
     down
     node run
-    up --detach
+    up --detach --nodes
+    vm create web --disk 1MiB --no-start
+    vm snap create web one
+    vm snap ls web
+    vm snap rollback web one
+    vm snap rm web one
+    vm clone web db
+    vm template db
+    vm demote web
+    vm mirror ls
+    vm promote web --force --no-start
+    backup target add nas --path .
+    backup target ls
+    backup create web
+    backup ls
+    backup verify
+    backup restore web --replace
+    backup rm web TOKEN
+    backup target rm nas
+    vm schedule add web --every 1d
+    vm schedule ls
+    vm schedule run web
+    vm schedule rm web
     node init --name one --address 127.0.0.1 --dir one --detach
     auth replace-authority --dir one
     auth signers --conf one/cairn.toml
@@ -336,7 +358,7 @@ fn every_command_of_the_reference_runs_and_prints_what_it_says() {
         if line == "osd crush get" {
             std::fs::write(cluster.path("map.txt"), json["map"].as_str().unwrap()).unwrap();
         }
-        if let Some(printed) = json["join"].as_str() {
+        if let Some(printed) = json["join"].as_str().or(json["backup"].as_str()) {
             printed.clone_into(&mut token);
         }
         let is_name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase() || c == '-');

@@ -9,11 +9,11 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script nftables guests rbd promtool schemathesis browser installer package)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time nftables guests rbd promtool schemathesis browser installer package)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms)::|$BROWSER"
+VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -25,12 +25,13 @@ tests_of() {
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
+      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
+    time) echo 'whole_vms::backups::a_huge' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
     rbd) echo "${CLUSTER}ceph[a-z_]*::" ;;
@@ -56,6 +57,7 @@ programs_of() {
     curl) echo curl:curl ;;
     jq) echo jq:jq ;;
     script) echo script:bsdutils ;;
+    time) echo time:time ;;
     nftables) echo nft:nftables ;;
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static swtpm:swtpm ldd:libc-bin xz:xz-utils ;;
     rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
