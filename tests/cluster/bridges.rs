@@ -22,9 +22,11 @@ fn block(host: &Host, link: &str) {
 }
 
 #[test]
+#[ignore = "waits for rollbacks: ./test --long bridges"]
 fn a_bridge_returns_after_a_boot_and_one_that_cuts_contact_is_rolled_back() {
-    let hosts = Hosts::with_cluster(2, "1GiB");
-    let [first, second] = hosts.all() else { panic!() };
+    let hosts = Hosts::with_cluster(3, "1GiB");
+    let [first, second, _] = hosts.all() else { panic!() };
+    first.wait_for("three monitors", |status| status["mon"]["quorum"][2].is_string());
     let add_route = "ip route add 10.5.0.0/16 via 10.77.0.1";
     shell(second, add_route);
     let plain = routes(second);
