@@ -3,7 +3,7 @@
 use crate::actions::{
     auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crush,
     image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash,
-    upgrade, user, vm, vm_clone, vm_create, vm_mirror, vm_schedule, vm_settings, vm_snap,
+    upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule, vm_settings, vm_snap,
 };
 use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
 use crate::call::{parser, schema};
@@ -107,6 +107,7 @@ pub static ALL: &[Entry] = entries! {
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
     vm_cd: Insert, Eject;
     vm_clone: CloneVm, Template;
+    vm_container: ImportKernel;
     vm_create: Create;
     vm_disk: Add, Resize, Set, Detach;
     vm_disk_move: Move;

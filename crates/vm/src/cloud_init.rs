@@ -28,13 +28,17 @@ pub fn disk(vm: &VmName, instance: u128, user_data: &[u8]) -> io::Result<Vec<u8>
     }
     let user_data =
         &usable(user_data).map_err(|why| io::Error::other(format!("invalid user data: {why}")))?[..];
+    // Without quotes, YAML reads `100` as a number and `no` as a boolean.
+    let meta_data = format!("instance-id: \"{instance:032x}\"\nlocal-hostname: \"{vm}\"\n");
+    volume(&[("meta-data", meta_data.as_bytes()), ("user-data", user_data)])
+}
+
+pub(crate) fn volume(contents: &[(&str, &[u8])]) -> io::Result<Vec<u8>> {
     let mut disk = Cursor::new(vec![0; DISK_LEN]);
     // cloud-init finds the disk by this label.
     fatfs::format_volume(&mut disk, FormatVolumeOptions::new().volume_label(*b"CIDATA     "))?;
     let files = FileSystem::new(&mut disk, FsOptions::new())?;
-    // Without quotes, YAML reads `100` as a number and `no` as a boolean.
-    let meta_data = format!("instance-id: \"{instance:032x}\"\nlocal-hostname: \"{vm}\"\n");
-    for (name, content) in [("meta-data", meta_data.as_bytes()), ("user-data", user_data)] {
+    for (name, content) in contents {
         files.root_dir().create_file(name)?.write_all(content)?;
     }
     files.unmount()?;

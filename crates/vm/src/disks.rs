@@ -330,7 +330,7 @@ async fn open_in(pool: &Pool, image: &ImageId, mode: OpenMode) -> Result<Image<P
 }
 
 /// Copies an image to a file, because QEMU reads the kernel from one.
-async fn copy(client: &Client, image: &ImageId, path: &Path) -> Result<(), StartError> {
+pub async fn copy(client: &Client, image: &ImageId, path: &Path) -> Result<(), StartError> {
     let opened = open(client, image, OpenMode::ReadOnly).await?;
     let size = opened.size();
     if size > FILE_LEN_MAX {

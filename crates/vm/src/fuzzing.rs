@@ -1,4 +1,4 @@
-//! The body of the fuzz target `host_tools`.
+//! The bodies of the fuzz targets `host_tools` and `guest_agent`.
 
 use crate::host::bridges::{network::Network, plan};
 use crate::host::firewall::{Firewall, Ip};
@@ -37,4 +37,22 @@ fn mutants_of_real_output_are_read() {
         }
     }
     host_tools(b":FORWARD DROP\n-A FORWARD -j FORWARD\n");
+}
+
+/// Reads any bytes as an answer of a guest agent.
+pub fn guest_agent(bytes: &[u8]) {
+    use crate::guest::agent::channel;
+    let (answer, cards) = (channel::decode(bytes), [cairn_mon_api::hardware::Mac([2; 6])]);
+    assert!(channel::addresses(&answer["return"], &cards).len() <= cairn_mon_api::load::ADDRESSES_MAX);
+    channel::traffic(&answer["return"], &cards);
+}
+
+#[test]
+fn mutants_of_an_agents_answer_are_read() {
+    let seed = include_bytes!("../../../fuzz/seeds/guest_agent/interfaces");
+    for at in 0..seed.len() {
+        let mut mutant = *seed;
+        mutant[at] ^= 1 << (at % 8);
+        guest_agent(&mutant);
+    }
 }

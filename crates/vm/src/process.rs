@@ -5,6 +5,7 @@
 
 mod attend;
 mod changes;
+mod inside;
 mod moves;
 mod status;
 
@@ -85,6 +86,10 @@ enum Input {
     NotSent(String),
     /// A device was added, removed or changed.
     Hardware(Box<Hardware>),
+    /// The guest has stopped feeding its watchdog.
+    Watchdog,
+    /// The guest has crashed in this way, and is to be ended.
+    Crashed(&'static str),
     /// Something for the guard.
     Guard(Event),
 }
@@ -127,6 +132,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         is_handed_over: false,
         is_paused: false,
         observed: Observed::default(),
+        inside: inside::Inside::default(),
         ended: None,
     };
     let mut growth = interval(GROWTH_INTERVAL);
@@ -147,6 +153,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
                     Some(input) = received.recv() => driver.take(input),
                     _ = growth.tick() => {
                         driver.show_growth();
+                driver.watch_guest();
         driver.follow_changes();
                         None
                     }
@@ -202,6 +209,7 @@ struct Driver {
     /// The owner of the guest has stopped its processors.
     is_paused: bool,
     observed: Observed,
+    inside: inside::Inside,
     ended: Option<End>,
 }
 
@@ -295,6 +303,14 @@ impl Driver {
                 self.report_failure(&why);
                 None
             }
+            Input::Watchdog => {
+                self.watchdog_expired();
+                None
+            }
+            Input::Crashed(why) => {
+                self.fail(why);
+                None
+            }
             Input::NotSent(why) => self.not_sent(&why),
             Input::Guard(event) => Some(event),
         }
@@ -367,8 +383,12 @@ impl Driver {
             let why = watched.rejected().await.to_string();
             let _ = rejected.send(Input::Rejected(why));
         });
-        let (run, hardware, inputs) = (self.run.clone(), self.start.hardware.clone(), self.inputs.clone());
-        let open = async move { Disks::open(&client, &hardware, &run, arriving).await };
+        let (run, start, inputs) = (self.run.clone(), self.start.clone(), self.inputs.clone());
+        let open = async move {
+            let disks = Disks::open(&client, &start.hardware, &run, arriving).await?;
+            crate::guest::prepare(&client, &start, &run).await?;
+            Ok(disks)
+        };
         let open = tokio::spawn(async move { drop(inputs.send(Input::Opened(open.await))) });
         self.opening = Some(open.abort_handle());
     }

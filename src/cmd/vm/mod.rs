@@ -10,13 +10,13 @@ mod whole;
 use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
-use cairn_admin::actions::{vm, vm_create, vm_settings};
+use cairn_admin::actions::{vm, vm_container, vm_create, vm_settings};
 use cairn_mon_api::history::Subject;
 
 /// Subcommands of `cairn vm`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    Create(Call<vm_create::Create>),
+    Create(Box<Call<vm_create::Create>>),
     /// List the VMs
     Ls,
     /// List the load of the running VMs, the busiest first
@@ -38,14 +38,23 @@ pub enum Command {
     Resume(Call<vm::Resume>),
     Migrate(Call<vm::Migrate>),
     Console(console::Args),
-    Set(Call<vm_settings::Set>),
+    Set(Box<Call<vm_settings::Set>>),
     #[command(flatten)]
     Change(change::Command),
     Rm(Call<vm::Remove>),
     #[command(flatten)]
     Whole(whole::Command),
+    /// Manage the kernels of containers
+    #[command(subcommand)]
+    Kernel(KernelCommand),
     #[command(hide = true)]
     Run(run::Args),
+}
+
+/// Subcommands of `cairn vm kernel`.
+#[derive(clap::Subcommand)]
+pub enum KernelCommand {
+    Import(Call<vm_container::ImportKernel>),
 }
 
 /// Runs a subcommand of `cairn vm`.
@@ -69,6 +78,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Change(command) => change::run(context, command),
         Command::Rm(call) => act(context, &call),
         Command::Whole(command) => whole::run(context, command),
+        Command::Kernel(KernelCommand::Import(call)) => act(context, &call),
         Command::Run(args) => run::run(context, &args),
     }
 }

@@ -6,6 +6,7 @@ use crate::cmd::session::{block_on, now_ms};
 use crate::cmd::{Context, Format, print, print_json, table, text};
 use cairn_admin::actions::vm::IMAGE_TIMEOUT;
 use cairn_admin::sentence;
+use cairn_api::document::guests;
 use cairn_api::document::vm_detail::{self, ListedVm, VmDetail, VmDisk};
 use cairn_ha::{Phase, Reason, VmName};
 use cairn_mon_api::WholeVm;
@@ -27,14 +28,15 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
     }
     let now = Timestamp(now_ms());
     print(&columns(
-        ["NAME", "STATE", "NODE", ">SINCE", "CONDITION", "REASON"],
-        all.into_iter().map(|ListedVm { vm, hold, .. }| {
+        ["NAME", "STATE", "NODE", ">SINCE", "CONDITION", "ADDRESS", "REASON"],
+        all.into_iter().map(|ListedVm { vm, hold, addresses, .. }| {
             [
                 vm.name.to_string(),
                 vm.state.to_string(),
                 vm.node.map_or("-".to_owned(), |node| node.to_string()),
                 text::age(now.since_ms(vm.since_ms)),
                 hold.map_or(vm.condition, str::to_owned),
+                addresses.into_iter().next().unwrap_or("-".to_owned()),
                 vm.reason,
             ]
         }),
@@ -50,6 +52,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         let session = context.session().await?;
         let whole = session.mon.vm(name).await?;
         let mut detail = VmDetail::new(name, &whole, &session.mon.osd_map().await?);
+        detail.listed.add_addresses(&guests::all(&session.mon.node_reports().await?));
         if let Ok(client) = client(context).await {
             detail.add_sizes(&client).await;
         }
@@ -83,7 +86,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("state", format!("{}: {}", vm.state, vm.reason)),
         ("condition", listed.hold.unwrap_or(&vm.condition).to_owned()),
         ("machine", vm.node.as_ref().map_or("-".to_owned(), ToString::to_string)),
-        ("system", now.os.to_owned()),
+        ("system", if now.container { "container" } else { now.os }.to_owned()),
         ("processors", now.cpus.to_string()),
         ("processor model", now.cpu.to_owned()),
         ("memory", text::size(now.memory)),
@@ -94,6 +97,18 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     rows.extend(now.disks.iter().map(|it| (it.id.as_str(), disk(it))));
     rows.extend((0..now.empty_drives).map(|_| ("CD drive", "empty".to_owned())));
     rows.extend(now.nets.iter().map(|card| (card.id.as_str(), card.spec.clone())));
+    let setup = &now.guest;
+    let lists = [
+        ("addresses", &listed.addresses),
+        ("static addresses", &setup.ip),
+        ("gateway", &setup.gateway),
+        ("DNS", &setup.dns),
+    ];
+    rows.extend(
+        lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name, list.join(", "))),
+    );
+    rows.extend((!setup.ssh_keys.is_empty()).then(|| ("SSH keys", setup.ssh_keys.len().to_string())));
+    rows.extend(now.kernel.clone().map(|kernel| ("kernel", kernel)));
     rows.extend([
         ("disk transport", now.disk_transport.to_owned()),
         ("physical block", text::size(hardware.physical_block_bytes().into())),
@@ -102,6 +117,7 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("guest agent", switch(now.guest_agent)),
         ("watchdog", switch(now.watchdog)),
         ("panic device", switch(now.panic_device)),
+        ("on panic", setup.on_panic.clone()),
         (
             "restart",
             format!("{}, {max_restart} in place, then on {max_relocate} others", vm.restart.as_str()),

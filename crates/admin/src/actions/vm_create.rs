@@ -3,7 +3,9 @@
 use super::prelude::*;
 use super::transfer::check_free;
 use super::vm::{Placed, placed, start};
+use super::vm_container::find_kernel;
 use super::vm_disk::BusName;
+use super::vm_guest::{GuestOptions, adopt_user_data};
 use super::vm_images::Images;
 use super::vm_net::{CreateNet, parse_net};
 use super::vm_settings::{Settings, Switch, existing};
@@ -21,6 +23,9 @@ use std::path::PathBuf;
 
 /// Size of a disk that nothing is copied to.
 const DISK_LEN: u64 = 20 << 30;
+/// The defaults of Proxmox.
+const CONTAINER_DISK_LEN: u64 = 8 << 30;
+const CONTAINER_MEMORY_MIB: u64 = 512;
 /// The least with which Windows 11 installs.
 const WINDOWS_DISK_LEN: u64 = 64 << 30;
 
@@ -33,6 +38,8 @@ pub struct Create {
     name: VmName,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    guest: GuestOptions,
     /// Size of its disk [default: 20GiB, 64GiB for Windows, or that of --from]
     #[arg(long, value_name = "SIZE", value_parser = text::parse_large_size)]
     disk: Option<u64>,
@@ -43,6 +50,11 @@ pub struct Create {
     /// image with the name of the VM becomes its disk
     #[arg(long, value_name = "FILE|IMAGE")]
     from: Option<String>,
+    /// Make a container from this LXC template: a file or URL, or an image with one. It runs as a light VM with its own
+    /// kernel, by default with 512MiB of memory and a disk of 8GiB
+    #[arg(long, value_name = "FILE|IMAGE")]
+    #[arg(conflicts_with_all = ["from", "iso", "drivers", "bus", "uefi", "secure_boot", "kernel", "user_data", "os"])]
+    template: Option<String>,
     /// CD to install from: an ISO file or URL, or an image with one
     #[arg(long, value_name = "FILE|IMAGE")]
     iso: Option<String>,
@@ -79,7 +91,7 @@ pub struct Create {
     no_start: bool,
 }
 
-enum Source {
+pub(super) enum Source {
     File(Origin),
     Image(ImageAt),
 }
@@ -119,8 +131,8 @@ impl Create {
             |suffix: &str| ImageName { pool: self.pool.clone(), image: format!("{}{suffix}", self.name) };
         let size = self.disk.map(text::whole_sectors);
         // Such as one from another cluster.
-        let is_adopted =
-            matches!(&from, Some(Source::Image(ImageAt { image, snap: None })) if *image == own(""));
+        let is_adopted = !hardware.is_container
+            && matches!(&from, Some(Source::Image(ImageAt { image, snap: None })) if *image == own(""));
         if is_adopted && size.is_some() {
             return Err(invalid(format!("image {} becomes the disk as it is: leave --disk out", own(""))));
         }
@@ -169,7 +181,14 @@ impl Create {
                 Some(Source::Image(iso)) => existing(admin, &self.name, &iso.image, DiskKind::Cdrom).await?,
             });
         }
+        let kernel = match hardware.is_container {
+            true => Some(find_kernel(admin, &self.pool, self.guest.kernel()).await?),
+            false => None,
+        };
         let image = match from {
+            Some(source) if hardware.is_container => {
+                images.template(&source, size.unwrap_or(CONTAINER_DISK_LEN)).await?
+            }
             _ if is_adopted => images.adopt("", hardware.uuid).await?,
             None => {
                 images.empty("", size.unwrap_or(if is_windows { WINDOWS_DISK_LEN } else { DISK_LEN })).await?
@@ -181,6 +200,10 @@ impl Create {
         for disk in [Disk::new(image, DiskKind::Disk)].into_iter().chain(others).chain(seed) {
             hardware.add_disk(disk, self.bus.map_or(usual, Into::into))?;
         }
+        if let Some(kernel) = kernel {
+            kernel.give_to(hardware)?;
+        }
+        adopt_user_data(hardware);
         // A drive cannot be added while the guest runs.
         if hardware.has_hotplug && hardware.kernel.is_none() && self.iso.is_none() {
             hardware.empty_drives.insert(hardware.free_port()?);
@@ -197,7 +220,10 @@ impl Action for Create {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         admin.require(POOLS, Some(&self.pool))?;
-        let (from, iso) = (source(admin, self.from.as_deref())?, source(admin, self.iso.as_deref())?);
+        let (from, iso) = (
+            source(admin, self.from.as_deref().or(self.template.as_deref()))?,
+            source(admin, self.iso.as_deref())?,
+        );
         let drivers = source(admin, self.drivers.as_deref())?;
         match admin.mon().vm(name).await {
             Ok(_) => bail!("VM {name} exists: choose another name"),
@@ -208,6 +234,11 @@ impl Action for Create {
         let os = self.settings.os().unwrap_or_default();
         let nets = self.net.iter().filter_map(|net| Some(net.0.as_ref()?.new_for(os))).collect();
         let (mut hardware, spec) = self.settings.new_vm(admin, nets).await?;
+        hardware.is_container = self.template.is_some();
+        if hardware.is_container && !self.settings.has_memory() {
+            hardware.memory_mib = CONTAINER_MEMORY_MIB;
+        }
+        self.guest.apply(admin, &mut hardware).await?;
         let mut images = Images::new(admin, &self.pool, name).await?;
         if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, [iso, drivers]).await {
             images.discard().await;

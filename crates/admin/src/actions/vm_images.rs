@@ -3,6 +3,7 @@
 use super::prelude::*;
 use super::target::shared;
 use super::transfer::{check_free, discard, steps};
+use super::vm_create::Source;
 use super::vm_owner::set_owner;
 use super::vm_settings::existing;
 use crate::name::{ImageAt, ImageName};
@@ -114,6 +115,24 @@ impl<'a> Images<'a> {
         let (name, told) = (format!("{}/{}", self.pool.pool_name(), self.name(suffix)), steps(&progress));
         let import = self.admin.interruptible(Import::open(origin, &name, size, raw, &told)).await?;
         self.fill(suffix, import.options(), async |image| import.copy_to(image, &told).await).await
+    }
+
+    /// Makes the disk of a container from its archive.
+    pub(super) async fn template(&mut self, archive: &Source, size: u64) -> anyhow::Result<ImageId> {
+        let progress = progress::bar("importing", "bytes");
+        let (admin, told) = (self.admin, steps(&progress));
+        let import = match archive {
+            Source::File(origin) => admin.interruptible(Import::of_template(origin, size, &told)).await?,
+            Source::Image(ImageAt { image, snap: None }) => {
+                let image =
+                    Image::open(&admin.pool(&image.pool).await?, &image.image, OpenMode::ReadOnly).await?;
+                admin.interruptible(Import::of_stored_template(&image, size, &told)).await?
+            }
+            Source::Image(snapshot) => {
+                return Err(invalid(format!("a template is an image, not the snapshot {snapshot}")));
+            }
+        };
+        self.fill("", import.options(), async |image| import.copy_to(image, &told).await).await
     }
 
     /// Copies an image that nobody writes to. A snapshot is cloned instead, which takes no time.

@@ -5,6 +5,7 @@ use super::target::Target;
 use super::vm_cd::eject_all;
 use super::vm_change::{ChangedVm, check, edit, outcome};
 use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
+use super::vm_guest::GuestOptions;
 use super::vm_images::Images;
 use super::vm_owner::{NOBODY, owner, set_owner};
 use crate::dependants::leads_to;
@@ -146,6 +147,10 @@ impl Settings {
         })
     }
 
+    pub(super) fn has_memory(&self) -> bool {
+        self.memory.is_some()
+    }
+
     pub(super) fn has_tpm(&self) -> Option<bool> {
         self.tpm.map(|it| it == Switch::On)
     }
@@ -156,6 +161,7 @@ impl Settings {
         let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
         if level > Level::FIRST {
             hardware.has_panic_device = true;
+            hardware.guest.restarts_on_panic = true;
             hardware.disk_transport = DiskTransport::VhostUser;
             hardware.has_4k_blocks = true;
             hardware.has_vhost_net = true;
@@ -265,6 +271,8 @@ pub struct Set {
     name: VmName,
     #[command(flatten)]
     settings: Settings,
+    #[command(flatten)]
+    guest: GuestOptions,
     /// Add this image as a disk
     #[arg(long, value_name = "POOL/NAME")]
     attach: Vec<ImageName>,
@@ -353,6 +361,7 @@ impl Action for Set {
                 hardware.clone_from(whole.current());
             }
             self.settings.apply(hardware, spec);
+            self.guest.apply(admin, hardware).await?;
             if self.settings.tpm.is_some() {
                 hardware.tpm.clone_from(&tpm);
             }

@@ -1,5 +1,6 @@
 //! VMs with their hardware.
 
+use super::guests::{self, Guest, GuestSetup};
 use super::vms::Vm;
 use crate::name::ImageName;
 use cairn_client::{Client, image};
@@ -41,6 +42,8 @@ pub struct ListedVm {
     pub max_restart: u8,
     /// Machines that it leaves for failures before it is given up.
     pub max_relocate: u8,
+    /// Its IP addresses, as its guest agent says.
+    pub addresses: Vec<String>,
 }
 
 /// All that is known of a VM.
@@ -115,6 +118,8 @@ pub struct VmHardware {
     pub disks: Vec<VmDisk>,
     /// Network cards.
     pub nets: Vec<VmCard>,
+    /// How its operating system is set up.
+    pub guest: GuestSetup,
 }
 
 /// A disk or CD of a VM.
@@ -160,6 +165,14 @@ pub struct VmCard {
 }
 
 impl ListedVm {
+    /// Takes its addresses from the result of [`guests::all`].
+    pub fn add_addresses(&mut self, guests: &[Guest]) {
+        let name = self.vm.name.to_string();
+        if let Ok(at) = guests.binary_search_by(|guest| guest.name.cmp(&name)) {
+            self.addresses.clone_from(&guests[at].addresses);
+        }
+    }
+
     fn new(name: &VmName, vm: &cairn_ha::Vm, outline: Option<&VmOutline>) -> ListedVm {
         let hold = outline.and_then(|it| it.hold.as_ref());
         ListedVm {
@@ -171,6 +184,7 @@ impl ListedVm {
             container: outline.is_some_and(|it| it.is_container),
             has_pending: outline.is_some_and(|it| it.has_pending),
             priority: vm.spec.priority,
+            addresses: Vec::new(),
             max_restart: vm.spec.max_restart,
             max_relocate: vm.spec.max_relocate,
         }
@@ -179,9 +193,13 @@ impl ListedVm {
 
 /// All VMs.
 pub async fn list(mon: &MonClient) -> Result<Vec<ListedVm>, CallError> {
-    let (state, outlines) = tokio::try_join!(mon.vms(), mon.vm_outlines())?;
+    let (state, outlines, nodes) = tokio::try_join!(mon.vms(), mon.vm_outlines(), mon.node_reports())?;
+    let guests = guests::all(&nodes);
     let outlines: BTreeMap<_, _> = outlines.iter().map(|outline| (&outline.name, outline)).collect();
-    Ok(state.vms.iter().map(|(name, vm)| ListedVm::new(name, vm, outlines.get(name).copied())).collect())
+    let mut all: Vec<_> =
+        state.vms.iter().map(|(name, vm)| ListedVm::new(name, vm, outlines.get(name).copied())).collect();
+    all.iter_mut().for_each(|vm| vm.add_addresses(&guests));
+    Ok(all)
 }
 
 impl VmDetail {
@@ -265,6 +283,7 @@ impl VmHardware {
             watchdog: hardware.has_watchdog,
             panic_device: hardware.has_panic_device,
             hotplug: hardware.has_hotplug,
+            guest: GuestSetup::new(hardware),
             template: hardware.hold == Some(Hold::Template),
             container: hardware.is_container,
             disk_transport: hardware.disk_transport.name(),

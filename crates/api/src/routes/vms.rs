@@ -54,6 +54,7 @@ async fn show(
     Path(One { name }): Path<One>,
 ) -> Result<Json<VmDetail>, Problem> {
     let mut detail = VmDetail::new(&name, &cluster.mon.vm(&name).await?, &cluster.mon.osd_map().await?);
+    detail.listed.add_addresses(&crate::document::guests::all(&cluster.mon.node_reports().await?));
     detail.add_sizes(cluster.client().await?).await;
     Ok(Json(detail))
 }

@@ -174,6 +174,7 @@ async fn follow(
                 tracing::warn!("the guest's kernel has panicked");
                 let _ = inputs.send(Input::Panicked(true));
             }
+            "WATCHDOG" => drop(inputs.send(Input::Watchdog)),
             "RESET" => drop(inputs.send(Input::Panicked(false))),
             _ => {}
         }

@@ -4,6 +4,7 @@
 //! their network cards after them, and another disk must not change these names.
 
 use super::devices;
+use crate::guest::{BALLOON, SEED, has_seed};
 use crate::run_dir::Start;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::{Bus, CpuModel, Disk, DiskTransport, Firmware, Os};
@@ -213,6 +214,16 @@ fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
         line.add("-chardev", format!("socket,id=agent,path={GUEST_AGENT},server=on,wait=off"));
         line.add("-device", "virtio-serial-pci,addr=0x19,max_ports=2");
         line.add("-device", "virtserialport,id=agent-port,chardev=agent,name=org.qemu.guest_agent.0");
+        line.add("-device", format!("virtio-balloon-pci,id={BALLOON},addr=0x1d"));
+    }
+    if has_seed(hardware) {
+        // After all other disks, so that it does not take the name of one in the guest.
+        let bus = if hardware.has_hotplug { devices::BRIDGE } else { "pcie.0" };
+        line.add(
+            "-blockdev",
+            json!({"driver": "file", "node-name": SEED, "filename": SEED, "read-only": true}),
+        );
+        line.add("-device", format!("virtio-blk-pci,drive={SEED},serial={SEED},bus={bus},addr=0x1e"));
     }
     if hardware.has_watchdog {
         line.add("-device", "i6300esb,addr=0x1a");

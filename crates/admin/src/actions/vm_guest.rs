@@ -1,0 +1,248 @@
+//! The options that set up the operating system of a VM.
+
+use super::prelude::*;
+use super::vm_container::find_kernel;
+use crate::call::Content;
+use base64::prelude::{BASE64_STANDARD, Engine};
+use cairn_mon_api::Hardware;
+use cairn_mon_api::guest::{Address, Init};
+use cairn_mon_api::hardware::{DiskKind, ImageId};
+use std::net::IpAddr;
+use std::sync::OnceLock;
+
+/// Options of `vm create`, `vm set` and `vm clone`. Each replaces all earlier values of its own.
+#[derive(Default, clap::Args)]
+pub struct GuestOptions {
+    /// File with the public SSH keys that may log in, set by cloud-init or for root of a container
+    #[arg(long, value_name = "FILE")]
+    ssh_key: Option<Content>,
+    /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
+    ip: Vec<Ip>,
+    /// Default router for its static addresses, or none
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_server)]
+    gateway: Vec<Server>,
+    /// Name server, or none
+    #[arg(long, value_name = "ADDRESS", value_parser = parse_server)]
+    dns: Vec<Server>,
+    /// What follows a panic of its kernel; a new one restarts
+    #[arg(long, value_name = "ACTION")]
+    on_panic: Option<OnPanic>,
+    /// Kernel of a container, from `cairn vm kernel import`; a new one has the newest in its pool
+    #[arg(long, value_name = "VERSION")]
+    container_kernel: Option<String>,
+    /// A pipe can be read only once, and a change may take several attempts.
+    #[arg(skip)]
+    keys: OnceLock<Vec<String>>,
+}
+
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
+enum OnPanic {
+    /// It has failed, and --restart applies
+    Restart,
+    /// It stays as it is, for debugging
+    Stay,
+}
+
+#[derive(Clone, Copy)]
+struct Ip {
+    card: Option<u8>,
+    /// `None` is DHCP.
+    address: Option<Address>,
+}
+
+#[derive(Clone, Copy)]
+struct Server(Option<IpAddr>);
+
+fn parse_ip(text: &str) -> Result<Ip, &'static str> {
+    let (card, text) = match text.strip_prefix("net").and_then(|rest| rest.split_once('=')) {
+        Some((card, text)) => (Some(card.parse().map_err(|_| "the card must be such as net1")?), text),
+        None => (None, text),
+    };
+    Ok(Ip { card, address: (text != "dhcp").then(|| text.parse()).transpose()? })
+}
+
+fn parse_server(text: &str) -> Result<Server, &'static str> {
+    (text != "none")
+        .then(|| text.parse())
+        .transpose()
+        .map(Server)
+        .map_err(|_| "must be an IP address, or none")
+}
+
+/// A key is a series of fields with lengths, the first of which repeats its type. So one that was cut is recognised.
+fn is_key(kind: &str, encoded: &str) -> bool {
+    let blob = BASE64_STANDARD.decode(encoded).unwrap_or_default();
+    let (mut rest, mut fields) = (&blob[..], Vec::new());
+    while let Some((len, after)) = rest.split_first_chunk()
+        && let Some((field, after)) = after.split_at_checked(u32::from_be_bytes(*len) as usize)
+    {
+        fields.push(field);
+        rest = after;
+    }
+    rest.is_empty() && fields.len() > 1 && fields[0] == kind.as_bytes()
+}
+
+fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
+    if text.contains("PRIVATE KEY") || text.starts_with("PuTTY-User-Key") {
+        return Err(invalid(
+            "--ssh-key has a private key: give the public one, such as ~/.ssh/id_ed25519.pub",
+        ));
+    }
+    let lines =
+        (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+    let key = |(number, line): (usize, &str)| {
+        // Options may come before the type.
+        match line.split_whitespace().collect::<Vec<_>>().windows(2).any(|pair| is_key(pair[0], pair[1])) {
+            true => Ok(line.replace(char::is_control, " ")),
+            false => Err(invalid(format!(
+                "invalid SSH key in line {number}: must be one whole line such as 'ssh-ed25519 AAAA… name'"
+            ))),
+        }
+    };
+    lines.map(key).collect()
+}
+
+/// Takes over the disk of `--user-data`, because cloud-init reads only one.
+pub(super) fn adopt_user_data(hardware: &mut Hardware) {
+    if hardware.guest.init.as_ref().is_some_and(|init| init.user_data.is_none())
+        && let Some((slot, image)) = seed_of(hardware)
+    {
+        hardware.remove_disk(slot);
+        hardware.guest.init.get_or_insert_default().user_data = Some(image);
+    }
+}
+
+/// No other command gives a VM a read-only disk, unless it is a container.
+fn seed_of(hardware: &Hardware) -> Option<(u8, ImageId)> {
+    let seed =
+        hardware.disk_slots().find(|(_, disk)| disk.kind == DiskKind::ReadOnly && !hardware.is_container);
+    seed.map(|(slot, disk)| (slot, disk.image.clone()))
+}
+
+impl GuestOptions {
+    /// Sets what was given, and leaves the rest.
+    pub(super) async fn apply(&self, admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
+        if self.keys.get().is_none()
+            && let Some(text) = admin.read(self.ssh_key.as_ref(), cairn_files::text::read)?
+        {
+            let _ = self.keys.set(parse_keys(&text.0)?);
+        }
+        self.change(hardware)?;
+        if (hardware.is_container || hardware.guest != Default::default()) && !admin.has_ids().await? {
+            bail!(
+                "containers and settings of the guest need cluster level 2: run `cairn upgrade finish` first"
+            );
+        }
+        match (&self.container_kernel, &hardware.kernel) {
+            (Some(_), _) if !hardware.is_container => {
+                Err(invalid("--container-kernel is only for containers"))
+            }
+            (Some(version), Some(kernel)) => {
+                let pool = crate::name::ImageName::of(&kernel.image, &admin.mon().osd_map().await?).pool;
+                find_kernel(admin, &pool, Some(version)).await?.give_to(hardware)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn kernel(&self) -> Option<&str> {
+        self.container_kernel.as_deref()
+    }
+
+    /// Sets what was given for a copy of a VM, which must not have the addresses and the identity of the original.
+    pub async fn for_clone(&self, admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
+        if hardware.guest.init.is_some() || seed_of(hardware).is_some() {
+            let init = hardware.guest.init.get_or_insert_default();
+            init.addresses.clear();
+            init.gateways.retain(|_| !self.ip.is_empty());
+        }
+        self.apply(admin, hardware).await
+    }
+
+    fn change(&self, hardware: &mut Hardware) -> anyhow::Result<()> {
+        if let Some(action) = self.on_panic {
+            hardware.guest.restarts_on_panic = action == OnPanic::Restart;
+        }
+        let before = hardware.guest.init.clone().unwrap_or_default();
+        let mut init =
+            Init { ssh_keys: self.keys.get().unwrap_or(&before.ssh_keys).clone(), ..before.clone() };
+        if !self.ip.is_empty() {
+            init.addresses.clear();
+            for (card, address) in self.ip.iter().filter_map(|ip| Some((ip.card, ip.address?))) {
+                let net = hardware.net_slots().find(|(slot, _)| card.is_none_or(|card| card == *slot));
+                let (_, net) = net.ok_or_else(|| {
+                    invalid(format!("the VM lacks the network card for {address}: add it first"))
+                })?;
+                init.addresses.push((net.mac, address));
+            }
+            init.gateways.retain(|gateway| {
+                init.addresses.iter().any(|(_, own)| own.ip.is_ipv4() == gateway.is_ipv4())
+            });
+        }
+        for (given, list) in [(&self.gateway, &mut init.gateways), (&self.dns, &mut init.dns)] {
+            if !given.is_empty() {
+                *list = given.iter().filter_map(|server| server.0).collect();
+            }
+        }
+        init.check().map_err(invalid)?;
+        if let Some(far) = init.gateways.iter().find(|gateway| init.card_to(**gateway).is_none()) {
+            return Err(invalid(format!(
+                "gateway {far} is not in the network of any --ip: give another --gateway, or none"
+            )));
+        }
+        if init != before {
+            hardware.guest.init = Some(Init { generation: init.generation.wrapping_add(1), ..init });
+        }
+        adopt_user_data(hardware);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::document::guests::GuestSetup;
+    use cairn_mon_api::hardware::{Link, Mac, Net};
+    use clap::{Args, Command, FromArgMatches};
+
+    fn set(hardware: &mut Hardware, line: &str) -> anyhow::Result<()> {
+        let parser = GuestOptions::augment_args(Command::new("set").no_binary_name(true));
+        GuestOptions::from_arg_matches(&parser.try_get_matches_from(line.split(' '))?)?.change(hardware)
+    }
+
+    #[test]
+    fn only_a_valid_change_sets_the_guest_up_again() {
+        let nets = [2, 4].map(|byte| Net::new(Mac([byte; 6]), Link::Bridge("br0".into()))).into();
+        let hardware = &mut Hardware { nets, ..Hardware::new(1) };
+        set(hardware, "--on-panic stay --ip dhcp").unwrap();
+        assert_eq!(hardware.guest.init, None);
+        for _ in 0..2 {
+            set(hardware, "--ip 192.0.2.5/24 --ip net1=fd00::5/64 --gateway 192.0.2.1").unwrap();
+        }
+        for (line, why) in [
+            ("--ip 192.0.2.5", "prefix length"),
+            ("--ip 192.0.2.5/33", "prefix length"),
+            ("--ip 192.0.2.0/24", "one host"),
+            ("--ip net2=192.0.2.5/24", "lacks the network card"),
+            ("--ip 10.0.0.5/24", "gateway 192.0.2.1 is not in"),
+            ("--gateway 192.0.2.1 --gateway 192.0.2.2", "number of gateways"),
+        ] {
+            assert!(set(hardware, line).unwrap_err().to_string().contains(why), "{line}");
+        }
+        assert_eq!(GuestSetup::new(hardware).ip, ["192.0.2.5/24", "net1=fd00::5/64"]);
+        set(hardware, "--ip dhcp").unwrap();
+        assert_eq!(hardware.guest.init, Some(Init { generation: 2, ..Init::default() }));
+    }
+
+    #[test]
+    fn only_whole_public_keys_are_taken() {
+        let key = format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{}", "A".repeat(43));
+        let limited = format!("no-pty {key} ann@home");
+        assert_eq!(parse_keys(&format!("# mine\r\n{key}\r\n\n{limited}")).unwrap(), [key.clone(), limited]);
+        assert!((1..key.len()).all(|len| parse_keys(&key[..len]).is_err()));
+        assert!(
+            parse_keys("-----BEGIN OPENSSH PRIVATE KEY-----").unwrap_err().to_string().contains("public one")
+        );
+    }
+}

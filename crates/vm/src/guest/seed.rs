@@ -1,0 +1,96 @@
+//! The disk for cloud-init of a VM with SSH keys or addresses.
+
+use crate::cloud_init::{DISK_LEN, USER_DATA_LEN_MAX, volume};
+use crate::run_dir::Start;
+use cairn_mon_api::guest::{Address, Init};
+use cairn_mon_api::hardware::Net;
+use fatfs::{FileSystem, FsOptions};
+use serde_json::{Value, json};
+use std::io::{self, Cursor, Read};
+
+/// JSON is YAML, and needs no care with quotes.
+pub fn disk(start: &Start, init: &Init, user_data: &[u8]) -> io::Result<Vec<u8>> {
+    let instance = format!("{:032x}-{}", start.hardware.uuid, init.generation);
+    let meta = json!({"instance-id": instance, "local-hostname": start.vm, "public-keys": init.ssh_keys})
+        .to_string();
+    let network = network(&start.hardware.nets, init).to_string();
+    let mut files = vec![("meta-data", meta.as_bytes()), ("user-data", user_data)];
+    if !init.addresses.is_empty() || !init.dns.is_empty() {
+        files.push(("network-config", network.as_bytes()));
+    }
+    volume(&files)
+}
+
+/// Version 1, which cloud-init translates for every distribution.
+fn network(nets: &[Net], init: &Init) -> Value {
+    let card = |(index, net): (usize, &Net)| {
+        let mut gateways: Vec<_> = init.gateways_of(net.mac).collect();
+        let subnet = |address: Address| {
+            let kind = if address.ip.is_ipv4() { "static" } else { "static6" };
+            let mut subnet = json!({"type": kind, "address": address.to_string()});
+            if let Some(at) = gateways.iter().position(|gateway| address.reaches(*gateway)) {
+                subnet["gateway"] = json!(gateways.remove(at));
+            }
+            subnet
+        };
+        let mut subnets: Vec<Value> = init.addresses_of(net.mac).map(subnet).collect();
+        if subnets.is_empty() {
+            subnets.push(json!({"type": "dhcp4"}));
+        }
+        if !init.dns.is_empty() {
+            subnets[0]["dns_nameservers"] = json!(init.dns);
+        }
+        json!({"type": "physical", "name": format!("eth{index}"), "mac_address": net.mac.to_string(), "subnets": subnets})
+    };
+    json!({"version": 1, "config": nets.iter().enumerate().map(card).collect::<Vec<_>>()})
+}
+
+/// Reads the user data from a disk that [`crate::cloud_init::disk`] has made.
+pub fn user_data(disk: impl Read) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut user_data) = (Vec::new(), Vec::new());
+    disk.take(DISK_LEN as u64).read_to_end(&mut bytes)?;
+    // The library computes with the geometry in the boot sector unchecked.
+    if bytes.len() != DISK_LEN || bytes[..36] != volume(&[])?[..36] {
+        return Err(io::Error::other("the image with the user data is not a disk for cloud-init"));
+    }
+    let files = FileSystem::new(Cursor::new(bytes), FsOptions::new())?;
+    files
+        .root_dir()
+        .open_file("user-data")?
+        .take(USER_DATA_LEN_MAX as u64 * 2)
+        .read_to_end(&mut user_data)?;
+    Ok(user_data)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_mon_api::hardware::{Link, Mac};
+
+    #[test]
+    fn each_gateway_goes_to_the_address_that_reaches_it() {
+        let nets = [2, 4].map(|byte| Net::new(Mac([byte; 6]), Link::Bridge("br0".into())));
+        let init = Init {
+            addresses: ["10.0.0.5/8", "192.0.2.5/24", "fd00::5/64"]
+                .map(|it| (nets[1].mac, it.parse().unwrap()))
+                .into(),
+            gateways: ["fe80::1", "192.0.2.1"].map(|it| it.parse().unwrap()).into(),
+            ..Init::default()
+        };
+        let config = &network(&nets, &init)["config"];
+        assert_eq!(config[0]["subnets"], json!([{"type": "dhcp4"}]));
+        let subnets = json!([
+            {"type": "static", "address": "10.0.0.5/8"},
+            {"type": "static", "address": "192.0.2.5/24", "gateway": "192.0.2.1"},
+            {"type": "static6", "address": "fd00::5/64", "gateway": "fe80::1"},
+        ]);
+        assert_eq!(config[1]["subnets"], subnets);
+    }
+
+    #[test]
+    fn user_data_are_taken_only_from_a_disk_for_cloud_init() {
+        let disk = crate::cloud_init::disk(&"web".parse().unwrap(), 5, b"#!/bin/sh\n").unwrap();
+        assert_eq!(user_data(&disk[..]).unwrap(), b"#!/bin/sh\n");
+        assert!(user_data(&disk[..4096]).is_err() && user_data(io::repeat(7)).is_err());
+    }
+}
