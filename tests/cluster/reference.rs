@@ -142,6 +142,8 @@ const COMMANDS: &str = "
     node run
     up --detach --nodes
     vm create web --disk 1MiB --no-start
+    vm history web
+    node history n1
     vm snap create web one
     vm snap ls web
     vm snap rollback web one
@@ -224,6 +226,7 @@ const NEED_MORE: &[&str] = &[
     "vm disk move",
     "vm disk resize",
     "vm disk set",
+    "vm kernel import",
     "vm ls",
     "vm migrate",
     "vm net add",
@@ -239,6 +242,7 @@ const NEED_MORE: &[&str] = &[
     "vm shutdown",
     "vm start",
     "vm stop",
+    "vm top",
     "vm why",
 ];
 

@@ -156,7 +156,7 @@ fn a_panic_is_shown_until_the_guest_is_reset() {
     let host = &hosts.all()[0];
     let panics_once = "[ \"$(head -c 4 /dev/vda)\" = once ] && sleep 9999
         echo once | dd of=/dev/vda conv=fsync; echo c >/proc/sysrq-trigger; exit";
-    create(host, "--net none", panics_once);
+    create(host, "--net none --on-panic stay", panics_once);
     assert_eq!(shown(host)["panic_device"], "on");
     becomes(host, "panicked");
     host.wait_for_health("its kernel has panicked");

@@ -9,11 +9,11 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time nftables guests rbd promtool schemathesis browser installer package)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time nftables guests rbd promtool schemathesis browser installer package cloud)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
+VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -28,7 +28,7 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
-    e2fsprogs) echo "$VMS|$CLUSTER(guests::|images::a_real)" ;;
+    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     time) echo 'whole_vms::backups::a_huge' ;;
@@ -39,6 +39,7 @@ tests_of() {
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
     installer) echo "${CLUSTER}ui::the_page_manages" ;;
+    cloud) echo "${CLUSTER}real_guests::" ;;
     package) echo "${CLUSTER}debian::" ;;
   esac
 }
@@ -69,6 +70,7 @@ programs_of() {
     javascript) echo node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
+    cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl ;;
     linters) echo shellcheck:shellcheck flake8:flake8 ;;
   esac
 }
@@ -90,6 +92,7 @@ browser=${CAIRN_BROWSER_TOOLS:-$cache/browser}
 schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
+cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
 
@@ -116,6 +119,7 @@ advice() {
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
       ceph-clients) echo "a Debian 13 with Ceph's clients in $ceph_clients: run this as root on Debian" ;;
       ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
+      cloud) echo "a Debian 12 with cloud-init in $cloud: run this as root on Debian" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
     esac
   fi
@@ -194,6 +198,16 @@ make_server() {
     --include=fdisk,lvm2,mdadm,procps
 }
 
+# With NoCloud as its only data source, cloud-init asks no metadata service.
+make_cloud() {
+  make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,cloud-init,qemu-guest-agent,openssh-server \
+    --include=sudo,ifupdown,iputils-ping,e2fsprogs --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' &&
+    chroot result sh -c 'cd /lib/modules && mktirfs -m no -M no --include-modules=virtio_pci,virtio_blk -o /boot/initrd.img-* *' &&
+    printf 'datasource_list: [ NoCloud ]\nlocale: false\n' >result/etc/cloud/cloud.cfg.d/99_nocloud.cfg &&
+    printf 'DefaultTimeoutStartSec=20min\nDefaultDeviceTimeoutSec=20min\n' >>result/etc/systemd/system.conf &&
+    : >result/etc/resolv.conf
+}
+
 make_ceph_clients() {
   mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io --include=ceph-common,python3-pytest,python3-pytest-timeout \
     --include=libvirt-daemon,libvirt-daemon-driver-storage-rbd,libvirt-daemon-driver-secret,libvirt-clients \
@@ -234,6 +248,7 @@ provide() {
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
     ceph-tests) [ -e "$ceph_tests" ] || fetch_from_apt "$ceph_tests" make_ceph_tests ;;
   esac

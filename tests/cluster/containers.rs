@@ -1,0 +1,88 @@
+//! Containers, and what cairn knows of a guest. The template has only busybox.
+
+use crate::harness::hosts::Host;
+use crate::harness::vm::terminal;
+use crate::harness::{SOON, soon, tools};
+use crate::vm_host::{one_machine, sh};
+use serde_json::{Value, json};
+use std::io::Write;
+
+const TEMPLATE: &str = r#"mkdir -p root/bin root/sbin root/etc && cp "$(command -v busybox)" root/bin &&
+    for name in bin/sh sbin/init sbin/poweroff; do ln -s /bin/busybox root/$name; done &&
+    echo '::shutdown:/bin/busybox umount -ar' >root/etc/inittab && echo 'PRETTY_NAME="Tiny 1"' >root/etc/os-release &&
+    tar -czf tiny.tar.gz -C root ."#;
+
+/// The JSON of a command, or null if it fails.
+pub fn read(host: &Host, command: &str) -> Value {
+    serde_json::from_slice(&host.shell(&format!("cairn {command} --format json")).stdout).unwrap_or_default()
+}
+
+/// The reasons for the outages of `vm NAME` or `node NAME`, the newest first.
+pub fn outages(host: &Host, subject: &str) -> Vec<String> {
+    let history = read(host, &subject.replace(' ', " history "));
+    let down = history["events"].as_array().into_iter().flatten().filter(|event| event["state"] == "down");
+    down.map(|event| event["reason"].as_str().unwrap().to_owned()).collect()
+}
+
+/// Types a command at the console, and returns its output as one line. `then` follows it.
+fn typed(host: &Host, command: &str, then: &str) -> String {
+    let (mut keys, lines) = terminal(host, "web");
+    while !lines.recv_timeout(SOON).unwrap().contains("built-in commands") {}
+    writeln!(keys, "echo; echo said: $({command}); {then}").unwrap();
+    loop {
+        if let Some(said) = lines.recv_timeout(SOON).unwrap().strip_prefix("said: ") {
+            return said.to_owned();
+        }
+    }
+}
+
+#[test]
+fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
+    let hosts = one_machine();
+    let (host, neighbour) = (&hosts.all()[0], hosts.connect_guests());
+    let kernel = tools::cached("CAIRN_GUEST_KERNEL", "guest-kernel");
+    let key = |name: &str| format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} {name}", "A".repeat(43));
+    sh(host, &format!("{TEMPLATE} && echo {} >ann && echo {} >bob", key("ann"), key("bob")));
+    sh(host, &format!("mkdir -p lib/modules && cp -r {} lib/modules/6.1 && mkdir boot", kernel.display()));
+    sh(host, "mv lib/modules/6.1/vmlinuz boot/vmlinuz-6.1 && cairn vm kernel import --root .");
+    host.refused(&["vm", "create", "web", "--template", "ann"], "not a tar archive");
+    host.refused(
+        &["vm", "create", "web", "--template", "tiny.tar.gz", "--container-kernel", "5"],
+        "only 6.1",
+    );
+    sh(host, "cairn image import tiny.tar.gz vms/tiny --raw");
+    sh(
+        host,
+        "cairn vm create web --template vms/tiny --disk 32MiB --memory 192MiB --cpus 1 --net bridge=br0 --net user \
+         --ip 10.99.0.7/24 --ssh-key ann",
+    );
+
+    let guest = || read(host, "vm top")[0].clone();
+    soon("the agent reports", || guest()["addresses"][1] == "10.0.2.15");
+    assert!(host.ok(&["vm", "ls"]).contains("10.99.0.7"));
+    assert_eq!(guest()["os"], "Tiny 1");
+    soon("its load is measured", || {
+        neighbour.reaches("10.99.0.7")
+            && ["cpu_percent", "net_in_bytes_per_s"].iter().all(|it| guest()[it].as_f64() > Some(0.0))
+    });
+    assert_eq!(host.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
+
+    sh(
+        host,
+        "cairn vm set web --ip 10.99.0.8/24 --ssh-key bob && cairn vm disk resize web disk0 --size 64MiB",
+    );
+    let panic = "echo own >>/root/.ssh/authorized_keys; sync; sleep 1; echo c >/proc/sysrq-trigger";
+    assert_eq!(typed(host, "hostname; cat /root/.ssh/authorized_keys", panic), format!("web {}", key("ann")));
+    soon("it has restarted with its new address", || neighbour.reaches("10.99.0.8"));
+    assert_eq!(outages(host, "vm web"), ["its kernel has panicked"]);
+    sh(host, "grep 'console: .*sysrq triggered crash' cluster/log/vm.web.log");
+    let said = typed(host, "cat /root/.ssh/authorized_keys; [ $(stat -fc %b /) -gt 8192 ] && echo grown", "");
+    assert_eq!(said, format!("own {} grown", key("bob")));
+
+    assert_eq!(host.json(&["vm", "shutdown", "web"])["power_cut"], false);
+    assert_eq!(
+        host.json(&["vm", "rm", "web", "--disks", "--force"])["images"],
+        json!(["vms/web"]),
+        "the kernel is shared"
+    );
+}

@@ -1,0 +1,179 @@
+//! Debian with systemd, cloud-init and the guest agent, as a VM and as a container. Its network has no route out.
+
+use crate::containers::{outages, read};
+use crate::harness::hosts::{Host, Hosts};
+use crate::harness::tools;
+use crate::vm_host::{sh, shown};
+use serde_json::Value;
+use std::time::{Duration, Instant};
+
+/// An emulated Debian boots for minutes on a busy machine.
+const PATIENCE: Duration = Duration::from_secs(1200);
+const ADDRESS: &str = "10.99.0.20";
+const OTHER_ADDRESS: &str = "10.99.0.21";
+const OPTIONS: &str = "--memory 384MiB --cpus 1 --cpu x86-64-v2 --net bridge=br0 --ssh-key ../key.pub --ip 10.99.0.20/24 \
+    --gateway 10.99.0.1";
+const BOOT: &str = "cat /proc/sys/kernel/random/boot_id";
+const HOST_KEY: &str = "cat /etc/ssh/ssh_host_ed25519_key.pub";
+/// Debian's cloud kernel lacks the driver. This selects the device's fast clock, and enables it.
+const ARM_WATCHDOG: &str = r#"cd /sys/bus/pci/devices/0000:00:1a.0
+    printf "\4\0" | dd of=config bs=2 seek=48 conv=notrunc; printf "\2" | dd of=config bs=1 seek=104 conv=notrunc"#;
+
+struct Site {
+    hosts: Hosts,
+    user: &'static str,
+    begun: Instant,
+}
+
+impl Site {
+    /// `prepare` runs on the first machine, where `root` is Debian's root file system.
+    fn new(user: &'static str, prepare: &str) -> Site {
+        let (begun, hosts) = (Instant::now(), Hosts::with_cluster(3, "2GiB"));
+        hosts.connect_guests();
+        for (index, host) in hosts.all().iter().enumerate() {
+            assert_eq!(sh(host, "ip route show default; ip -6 route show default"), "");
+            sh(host, &format!("ip address add 10.99.0.{}/24 dev br0", index + 2));
+        }
+        let (first, root) = (&hosts.all()[0], tools::cached("CAIRN_GUEST_CLOUD", "debian-12-cloud"));
+        std::os::unix::fs::symlink(root, first.path("root")).unwrap();
+        sh(first, "ssh-keygen -q -t ed25519 -N '' -f ../key && cairn ha lease 10s");
+        sh(first, prepare);
+        Site { hosts, user, begun }
+    }
+
+    #[track_caller]
+    fn until(&self, what: &str, mut test: impl FnMut() -> bool) {
+        let until = Instant::now() + PATIENCE;
+        while !test() {
+            assert!(Instant::now() < until, "not within {PATIENCE:?}: {what}");
+            std::thread::sleep(Duration::from_secs(2));
+        }
+        eprintln!("{:4} s  {}: {what}", self.begun.elapsed().as_secs(), self.user);
+    }
+
+    fn try_ssh(&self, from: &Host, address: &str, script: &str) -> Result<String, String> {
+        let options = "-F none -i ../key -o BatchMode=yes -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null \
+            -o IdentityAgent=none -o KexAlgorithms=curve25519-sha256 -o ConnectTimeout=60 -o ServerAliveInterval=30";
+        let mut ssh = from.program("ssh");
+        ssh.args(options.split(' ')).args(["-l", self.user, address, &format!("sudo sh -ec '{script}'")]);
+        let output = ssh.output().unwrap();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    #[track_caller]
+    fn ssh(&self, from: &Host, script: &str) -> String {
+        self.try_ssh(from, ADDRESS, script).expect(script)
+    }
+
+    #[track_caller]
+    fn prints(&self, from: &Host, what: &str, script: &str, expected: &str) {
+        self.until(what, || self.try_ssh(from, ADDRESS, script).is_ok_and(|said| said == expected));
+    }
+
+    /// Returns the machine on which the guest runs in the end.
+    fn changes_migrates_and_fails_over(&self) -> &Host {
+        let first = &self.hosts.all()[0];
+        let home =
+            |asked: &Host| self.hosts.all().iter().find(|host| shown(asked)["node"] == host.name).unwrap();
+        self.prints(first, "SSH at the static address", "hostname", "web");
+        assert!(self.ssh(first, "ip route").contains("default via 10.99.0.1"));
+        self.until("the address is in vm ls", || first.ok(&["vm", "ls"]).contains(ADDRESS));
+        assert_eq!(read(first, "vm top")[0]["os"], "Debian GNU/Linux 12 (bookworm)");
+
+        sh(first, "cairn vm disk add web --size 64MiB");
+        self.prints(first, "a disk is added live", "blockdev --getsize64 /dev/vdc", "67108864");
+        let disk =
+            self.ssh(first, "mkfs.ext4 -qL data /dev/vdc; mount /dev/vdc /mnt; cat /sys/block/vdc/serial");
+        sh(first, &format!("cairn vm disk resize web {disk} --size 128MiB"));
+        let size = &format!("blockdev --getsize64 /dev/disk/by-id/virtio-{disk}");
+        self.prints(first, "it is grown live", size, "134217728");
+
+        self.ssh(first, "resize2fs /dev/vdc; echo unsynced >/mnt/a");
+        assert_eq!(first.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
+        let disks = shown(first)["disks"].clone();
+        let image = disks.as_array().unwrap().last().unwrap()["image"].as_str().unwrap();
+        let frozen = sh(first, &format!("cairn image export {image}@a - >data && debugfs -R 'cat /a' data"));
+        assert_eq!(frozen, "unsynced", "it needs no replay of the journal");
+
+        let (boot, source) = (self.ssh(first, BOOT), home(first));
+        sh(first, "cairn vm migrate web");
+        self.prints(first, "it has migrated", &format!("echo moved >/mnt/b; sync; {BOOT}"), &boot);
+        let lost = home(first);
+        assert_ne!(lost.name, source.name);
+        self.until("the agent answers there", || read(first, "vm top")[0]["addresses"][0] == ADDRESS);
+        assert_eq!(outages(first, "vm web"), [""; 0]);
+
+        let (key, token) =
+            (self.ssh(first, HOST_KEY), first.json(&["token", "create", "charts", "--role", "viewer"]));
+        lost.cut_power();
+        self.prints(source, "it has failed over with the grown disk", size, "134217728");
+        assert_ne!(self.ssh(source, BOOT), boot);
+        assert_eq!(
+            self.ssh(source, &format!("mount -L data /mnt; cat /mnt/b; {HOST_KEY}")),
+            format!("moved\n{key}")
+        );
+        assert_eq!(outages(source, "vm web"), [format!("lost contact with {}", lost.name)]);
+        self.until("the machine's outage is recorded", || {
+            outages(source, &format!("node {}", lost.name)).len() == 1
+        });
+        assert!(source.metric("cairn_vm_memory_used_bytes") > 0.0);
+        for part in ["vm+web", &lost.name] {
+            let url = format!("https://{}:7180/api/v1/figures?of={part}&last=hour&points=1", source.address);
+            let secret = token["token"].as_str().unwrap();
+            let figures =
+                sh(source, &format!("curl -sk --noproxy '*' -H 'Authorization: Bearer {secret}' '{url}'"));
+            let figures: Value = serde_json::from_str(&figures).unwrap();
+            for name in ["cpu_percent", "memory_used_bytes", "write_bytes_per_s", "net_out_bytes_per_s"] {
+                assert!(figures["series"][name]["max"][0].as_f64() > Some(0.0), "{part} {name}: {figures}");
+            }
+        }
+        eprintln!("{}{}", source.ok(&["vm", "history", "web"]), source.ok(&["vm", "top"]));
+        home(source)
+    }
+
+    fn has_a_clone_with_its_own_identity(&self, host: &Host) {
+        let key = self.ssh(host, HOST_KEY);
+        assert_eq!(host.json(&["vm", "shutdown", "web", "--timeout", "10m"])["power_cut"], false);
+        sh(host, &format!("cairn vm clone web copy --ip {OTHER_ADDRESS}/24 && cairn vm start copy"));
+        let ssh = |script| self.try_ssh(host, OTHER_ADDRESS, script);
+        self.until("a clone has its own address and name", || {
+            ssh("hostname").is_ok_and(|name| name == "copy")
+        });
+        assert_ne!(ssh(HOST_KEY).unwrap(), key);
+    }
+}
+
+#[test]
+#[ignore = "takes ten minutes"]
+fn debian_as_a_vm() {
+    let site = Site::new("debian", &format!(
+            "mkfs.ext4 -q -d root/ disk.raw 1G &&
+            printf '#cloud-config\nmanage_etc_hosts: true\nssh_genkeytypes: [ed25519]\nbootcmd: [touch /run/given]\n' >user &&
+            cairn vm create web --from disk.raw --kernel root/boot/vmlinuz-* --initrd root/boot/initrd.img-* {OPTIONS} \
+            --user-data user --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check' && rm disk.raw"
+    ));
+    let host = site.changes_migrates_and_fails_over();
+    assert_eq!(site.ssh(host, "ls /run/given; cat /run/cloud-init/cloud-id"), "/run/given\nnocloud");
+    site.has_a_clone_with_its_own_identity(host);
+}
+
+#[test]
+#[ignore = "takes five minutes"]
+fn debian_as_a_container() {
+    let site = Site::new(
+        "root",
+        &format!(
+            "tar --xattrs -cf debian.tar -C root/ . && cairn vm kernel import --root root &&
+            cairn vm create web --template debian.tar --disk 1GiB {OPTIONS} && rm debian.tar"
+        ),
+    );
+    let host = site.changes_migrates_and_fails_over();
+    assert_eq!(site.ssh(host, "modprobe overlay; getcap /usr/bin/ping"), "/usr/bin/ping cap_net_raw=ep");
+    site.has_a_clone_with_its_own_identity(host);
+    site.try_ssh(host, OTHER_ADDRESS, &format!("(sleep 5; {ARM_WATCHDOG}) >/dev/null 2>&1 &")).unwrap();
+    site.until("the watchdog restarts it", || {
+        outages(host, "vm copy").concat().contains("watchdog has expired")
+    });
+    site.until("it runs again", || read(host, "vm history copy")["events"][0]["state"] == "up");
+}
