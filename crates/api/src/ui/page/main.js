@@ -6,6 +6,7 @@ import { own } from './own.js';
 import { words } from './parts.js';
 import { SCREENS } from './screens.js';
 import { reveal, tree } from './tree.js';
+import { share } from './watch.js';
 
 const INTERVAL_MS = 2000;
 /** Answers that take much work of the cluster are asked for less often, and after each change. */
@@ -58,6 +59,7 @@ async function refresh() {
         return hidden(name);
       });
       if (changes === known) asked[name] = now;
+      share(name, data[name], asked[name] ?? -Infinity);
     }));
     [answered, failure] = [performance.now(), ''];
   } catch (error) {

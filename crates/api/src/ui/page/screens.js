@@ -32,7 +32,7 @@ const DISKS = ['disks', 'osds', 'tasks', 'balancer'];
 /** @type {Screen[]} */
 export const SCREENS = [
   { path: '/', name: 'Overview', sees: '/', needs: [...CLUSTER, 'safe-to-stop'], slow: ['df'], view: later('overview') },
-  { path: '/vms', name: 'VMs', sees: '/vms', needs: [...CLUSTER, 'pools'], view: later('vms') },
+  { path: '/vms', name: 'VMs', sees: '/vms', needs: [...CLUSTER, 'pools'], slow: ['interfaces'], view: later('vms') },
   { path: '/vm', name: 'VM', sees: '/vms', needs: CLUSTER, partOf: '/vms', view: later('vm') },
   { path: '/machines', name: 'Machines and disks', sees: '/nodes', needs: [...CLUSTER, ...DISKS], view: later('machines') },
   { path: '/machine', name: 'Machine', sees: '/nodes', needs: (query) => [...CLUSTER, ...(query.get('tab') === 'disks' ? DISKS : [])], partOf: '/machines',

@@ -43,6 +43,14 @@ export function watch(path, age_ms = CALM_MS) {
 }
 
 /**
+ * Takes an answer that a screen has needed, so that its dialogs have it at once.
+ * @param {string} path
+ * @param {unknown} value
+ * @param {number} asked when it was asked for
+ */
+export const share = (path, value, asked) => answers.set(path, { value, asked, used: asked });
+
+/**
  * A view of an answer, or the reason why there is none.
  * @param {string} path
  * @param {number} age_ms

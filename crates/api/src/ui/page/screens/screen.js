@@ -131,11 +131,12 @@ export function screen({ name, node, state, container }, { me }) {
   if (container) return instead(`A container has no screen. Use SSH, or \`cairn vm console ${name}\`.`);
   if (!node) return instead(`No picture: ${name} does not run (${state}).`);
   return [
-    h('vm-screen', { key: name, vm: name, tabindex: 0, role: 'application', 'aria-label': `Console of ${name}`, 'aria-describedby': 'leave' }),
+    h('div', { class: 'stage' },
+      h('vm-screen', { key: name, vm: name, tabindex: 0, role: 'application', 'aria-label': `Console of ${name}`, 'aria-describedby': 'leave' })),
     h('p', { key: 'keys', id: 'keys', class: 'heading' },
       button('Ctrl+Alt+Del', () => shown().press('ControlLeft', 'AltLeft', 'Delete')),
       button('Type a text', () => type(name)),
-      button('Full screen', () => shown().requestFullscreen().then(() => shown().focus())),
+      button('Full screen', () => shown().parentElement?.requestFullscreen().then(() => shown().focus())),
       h('span', { id: 'leave', class: 'dim' }, 'Click the console to type. Ctrl+Alt+G releases the keyboard.')),
     h('p', { key: 'says', role: 'status' }, words(said)),
   ];

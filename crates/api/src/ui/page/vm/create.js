@@ -2,7 +2,7 @@
 import { confirm } from '../action.js';
 import { h } from '../draw.js';
 import { may } from '../parts.js';
-import { SYSTEMS, bridges, freeImages, initFields, initOptions, isIso, linkFields, netOption, ownPools, poolField, size, sizeField } from './fields.js';
+import { SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, netOption, poolField, size, sizeField } from './fields.js';
 
 /**
  * How an image is used, by the option that says so.
@@ -11,13 +11,11 @@ import { SYSTEMS, bridges, freeImages, initFields, initOptions, isIso, linkField
 const USES = [['iso', 'Installer CD'], ['from', 'Cloud image or disk'], ['template', 'Container template']];
 
 /**
- * The button, for those who may use it. It also fetches what the dialog needs for its defaults.
+ * The button, for those who may use it.
  * @param {Cluster & { pools: { name: string }[] }} cluster
  */
 export function createButton({ me, nodes, pools }) {
   if (!may(me, '/vms') || nodes.every(({ state }) => state === null) || !pools.some(({ name }) => may(me, `/pools/${name}`))) return null;
-  bridges(me);
-  ownPools(me);
   return h('button', { type: 'button', class: 'main', onclick: () => create(me) }, 'Create a VM');
 }
 

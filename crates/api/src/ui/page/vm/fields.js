@@ -66,7 +66,7 @@ export const isIso = (name) => /\.iso$/i.test(name);
  * The bridges of all machines. First come those that lead to a network and that most machines have.
  * @param {Me} me
  */
-export function bridges(me) {
+function bridges(me) {
   /** @type {Interface[]} */
   const all = (me.sees.includes('/nodes') && watch('interfaces', CALM_MS)) || [];
   const found = all.filter(({ kind }) => kind === 'bridge');
