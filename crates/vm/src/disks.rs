@@ -113,8 +113,12 @@ impl Disks {
             let bytes = Piece::concat(image.read(0, TPM_STATE_LEN).await.map_err(failure_of(&image))?);
             let state =
                 tpm::state::decode(&bytes).ok_or(StartError::TpmState { name: reference.name.clone() })?;
-            drives.tpm =
-                Some(Tpm::start(run, state, Patient { device: PoolDisk::of(image.clone()), halt: halts })?);
+            drives.tpm = Some(Tpm::start(
+                run,
+                state,
+                arriving.is_some(),
+                Patient { device: PoolDisk::of(image.clone()), halt: halts },
+            )?);
             drives.fixed.push(image);
         }
         if let Some(kernel) = &hardware.kernel {

@@ -25,16 +25,20 @@ pub const PROGRAM: &str = "swtpm";
 /// swtpm's name for the permanent state.
 const STATE: &str = "tpm2-00.permall";
 
-#[derive(Default)]
 pub struct Tpm {
-    /// Whether the image was given up for another machine. It is locked during each command.
-    is_released: Mutex<bool>,
+    /// The state in the image, empty if unknown; `None` while another machine has the image. Each command locks it.
+    saved: Mutex<Option<Vec<u8>>>,
     failure: OnceLock<String>,
 }
 
 impl Tpm {
     /// Starts swtpm with the state that `image` has. It ends with this thread.
-    pub fn start(run: &RunDir, state: &[u8], image: impl BlockDevice) -> Result<Arc<Tpm>, StartError> {
+    pub fn start(
+        run: &RunDir,
+        state: &[u8],
+        is_released: bool,
+        image: impl BlockDevice,
+    ) -> Result<Arc<Tpm>, StartError> {
         let path = run.file(STATE);
         if !state.is_empty() {
             std::fs::write(&path, state).map_err(|source| StartError::File { path: path.clone(), source })?;
@@ -52,7 +56,8 @@ impl Tpm {
         ]);
         end_with_parent(command.current_dir(run.path()).stdin(other));
         let mut child = command.spawn().map_err(failed)?;
-        let tpm = Arc::new(Tpm::default());
+        let tpm =
+            Arc::new(Tpm { saved: (!is_released).then(|| state.to_vec()).into(), failure: OnceLock::new() });
         let (watched, served) = (tpm.clone(), tpm.clone());
         let watch = move || match child.wait() {
             // QEMU ends it.
@@ -78,18 +83,24 @@ impl Tpm {
         let mut qemu = socket.accept().await?;
         let (mut guest, mut chip) = relay::intercept(&mut qemu, &mut swtpm).await?;
         tokio::spawn(async move { copy_bidirectional(&mut qemu, &mut swtpm).await });
-        let mut saved = Vec::new();
         loop {
             let command = relay::read_some(&mut guest).await?;
-            let is_released = self.is_released.lock().await;
+            let mut saved = self.saved.lock().await;
             chip.write_all(&command).await?;
             let answer = relay::read_answer(&mut chip).await?;
             let save = async {
-                let now = tokio::fs::read(&path).await?;
-                // QEMU sends the guest only after this answer. The other machine then saves the state.
-                if now != saved && !*is_released {
+                // QEMU sends a guest only after this answer. The other machine then saves the state.
+                let Some(saved) = &mut *saved else { return Ok(()) };
+                let now = match tokio::fs::read(&path).await {
+                    // QEMU probes a new TPM before it switches it on.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound && saved.is_empty() => {
+                        return Ok(());
+                    }
+                    read => read?,
+                };
+                if now != *saved {
                     image.write(0, state::encode(&now).into(), true).await.map_err(io::Error::other)?;
-                    saved = now;
+                    *saved = now;
                 }
                 io::Result::Ok(())
             };
@@ -100,7 +111,7 @@ impl Tpm {
 
     /// Waits for the command in progress. A released TPM does not write to its image.
     pub async fn set_released(&self, is_released: bool) {
-        *self.is_released.lock().await = is_released;
+        *self.saved.lock().await = (!is_released).then(Vec::new);
     }
 
     /// Why it does not work any more.
