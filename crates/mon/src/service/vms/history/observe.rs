@@ -118,7 +118,9 @@ fn standing(vm: &Vm, before: Option<Standing>) -> Option<Standing> {
         (Phase::Stopping | Phase::Relocate, _) => None,
         (Phase::Starting, _) if is_arriving => None,
         (Phase::Recovery, Some(NoPlace::Shutdown | NoPlace::Maintenance(_))) => Some(Standing::Off),
-        (Phase::Error, _) | (Phase::Recovery, Some(_)) => Some(Standing::Down),
+        (Phase::Error, _) => Some(Standing::Down),
+        // A start that was just asked for interrupts nothing.
+        (Phase::Recovery, Some(_)) if placement.why != Reason::Asked => Some(Standing::Down),
         _ if is_failure(&placement.why) => Some(Standing::Down),
         (Phase::Stopped, _) => Some(Standing::Off),
         _ if before != Some(Standing::Up) => None,

@@ -25,6 +25,8 @@ impl World {
         world.run(Request::Node(put("n2", 2)));
         world.create(web(), 1);
         world.run(Request::Vm(VmCommand::Ha(Command::Start { vm: web() })));
+        world.step(|vm, incarnation| Step::Wait { vm, incarnation, why: cairn_ha::NoPlace::NoMachine });
+        world.look();
         world.start_on("n1");
         world.look();
         world
