@@ -16,7 +16,7 @@ const FILES = ['ssh_key', 'user_data'];
  * The values that say something.
  * @param {Values} values
  */
-const given = (values) => Object.entries(values).filter(([, value]) => ![undefined, null, false, ''].includes(value));
+const given = (values) => Object.entries(values).filter(([, value]) => ![undefined, null, false].includes(value) && value.length !== 0);
 
 /**
  * The command line of a call.

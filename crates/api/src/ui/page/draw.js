@@ -2,6 +2,8 @@
 /** Views are data. `draw` makes the document match them, and keeps what is there already: focus, selection, scroll position. */
 
 const SVG = 'http://www.w3.org/2000/svg';
+/** The key of a view that is made once and drawn many times. It is skipped then. */
+export const REUSED = Symbol('reused');
 const NONE = Object.freeze({});
 const PROPERTIES = new Set(['value', 'checked', 'selected', 'disabled', 'hidden']);
 
@@ -39,10 +41,12 @@ function drawChildren(parent, views) {
     if (!fits(node, view, key)) node = create(view, parent);
     if (node === at) at = at.nextSibling;
     else parent.insertBefore(node, at);
+    if (node.viewDrawn === view) continue;
+    // Keeping every view alive would make work for the garbage collector.
+    node.viewDrawn = typeof view === 'string' || key === REUSED ? view : undefined;
     if (typeof view === 'string') {
-      if (node.data !== view) node.data = view;
-    } else if (node.viewDrawn !== view) {
-      node.viewDrawn = view;
+      node.data = view;
+    } else {
       update(node, view.attributes);
       drawChildren(node, view.children);
     }

@@ -32,12 +32,14 @@ export const button = (text, onclick, what) => h('button', { type: 'button', key
 export const download = (path, what) => h('a', { key: 'download', href: `/api/v1/${path}/data`, download: '', 'aria-label': what && `Download ${what}` }, 'Download');
 
 /** The text of a cell. @param {any} cell @returns {string} */
-const plain = (cell) => (cell === null || typeof cell !== 'object' ? String(cell ?? '') : [cell.children ?? cell].flat().map(plain).join(''));
+const plain = (cell) => (cell === null || typeof cell !== 'object' ? String(cell ?? '') : (cell.children ?? cell).map(plain).join(''));
 
 /** Rows from which on a table can be filtered. */
 const FILTERED_ROWS_MIN = 10;
 /** Rows from which on the layout of a table takes too long if its columns fit their content. */
 const LONG_ROWS_MIN = 500;
+/** Rows of such a table that the browser lays out or skips together. */
+const GROUP_ROWS = 20;
 /** Most rows that are drawn. A year of backups has many more. */
 const ROWS_MAX = 2000;
 /** What was typed, by table. @type {Record<string, string>} */
@@ -55,6 +57,8 @@ export function table(caption, columns, rows, empty, tools) {
   // Events of the same second have the same first cell.
   const seen = new Map();
   const key = (/** @type {string} */ text) => `${text} ${seen.set(text, (seen.get(text) ?? 0) + 1).get(text)}`;
+  const line = (/** @type {any[]} */ row) => h('tr', { key: key(plain(row[0])) }, row.map((cell, at) => h('td', kinds[at], cell ?? '–')));
+  const group = rows.length >= LONG_ROWS_MIN ? GROUP_ROWS : rows.length;
   return h('section', { key: caption, class: 'card' },
     h('div', { class: 'heading' }, h('h2', null, caption),
       h('span', { class: 'dim' }, hasFilter && [shown.length < rows.length && `${shown.length} of `, rows.length]),
@@ -74,7 +78,7 @@ export function table(caption, columns, rows, empty, tools) {
     rows.length > 0 && h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption },
       h('table', { 'aria-label': caption, class: rows.length >= LONG_ROWS_MIN && 'long' },
         h('thead', null, h('tr', null, columns.map((name, at) => h('th', { scope: 'col', ...kinds[at] }, name.replace('>', '') || h('span', { class: 'skip' }, 'Actions'))))),
-        h('tbody', null, shown.map((row) => h('tr', { key: key(plain(row[0])) }, row.map((cell, at) => h('td', kinds[at], cell ?? '–'))))))),
+        Array.from({ length: Math.ceil(shown.length / group) }, (_, at) => h('tbody', null, shown.slice(at * group, (at + 1) * group).map(line))))),
     found.length > shown.length && h('p', { class: 'dim' }, 'Use the filter to find the others.'));
 }
 

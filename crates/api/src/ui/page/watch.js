@@ -35,8 +35,8 @@ export function watch(path, age_ms = CALM_MS) {
       .then((value) => ({ value, failure: undefined }))
       .catch((error) => ({ value: undefined, failure: error.status ? error.message : 'the server does not answer' }))
       .then((outcome) => {
+        if (outcome.failure !== entry.failure || JSON.stringify(outcome.value) !== JSON.stringify(entry.value)) repaint();
         Object.assign(entry, outcome, { isBusy: false });
-        repaint();
       });
   }
   return entry.value;

@@ -99,7 +99,7 @@ class VmScreen extends HTMLElement {
   /** @param {MouseEvent} event @param {number} buttons */
   #point({ offsetX, offsetY }, buttons) {
     const { width, height, clientWidth, clientHeight } = this.#canvas;
-    const inside = (/** @type {number} */ offset, /** @type {number} */ shown, /** @type {number} */ real) => Math.max(0, Math.min(real - 1, Math.floor((offset * real) / shown)));
+    const inside = (/** @type {number} */ offset, /** @type {number} */ shown, /** @type {number} */ real) => Math.max(0, Math.min(real - 1, Math.round((offset * real) / shown)));
     this.#screen?.point(inside(offsetX, clientWidth, width), inside(offsetY, clientHeight, height), buttons);
   }
 

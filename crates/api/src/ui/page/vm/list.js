@@ -1,5 +1,5 @@
 /** @file A table of VMs. */
-import { h } from '../draw.js';
+import { REUSED, h } from '../draw.js';
 import { linkTo } from '../layout.js';
 import { age, bytes, table } from '../parts.js';
 import { badge, byName, vmStatus } from '../status.js';
@@ -19,7 +19,7 @@ const ORDERS = {
 };
 let order = 'Name';
 /**
- * The buttons of the last picture. They are most of its nodes, and `draw` skips a view that it has drawn before.
+ * The buttons of the last picture. They are most of its nodes.
  * @type {Map<string, View>}
  */
 let drawn = new Map();
@@ -47,7 +47,7 @@ export function list(vms, cluster, empty) {
   const rows = vms.toSorted((a, b) => rank(a) - rank(b) || byName(a, b)).map((vm) => {
     const guest = vm.condition === 'running' ? guests.get(vm.name) : undefined;
     const key = [vm.name, vm.state, vm.node, vm.template, vm.hold, vm.restart, vm.maintenance, cluster.me.changes].join();
-    drawn.set(key, before.get(key) ?? h('span', null, actions(vm, cluster, true)));
+    drawn.set(key, before.get(key) ?? h('span', { key: REUSED }, actions(vm, cluster, true)));
     return [
       linkTo('vm', vm.name), badge(vmStatus(vm)), h('span', { title: vm.reason }, vm.state), vm.node, guest?.addresses[0],
       guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), age(vm.since_ms, cluster.status.time), drawn.get(key),

@@ -79,7 +79,7 @@ function migrate({ name, node }, machines) {
   confirm({
     title: `Migrate ${name} from ${node}`,
     verb: 'Migrate',
-    note: 'It keeps running while its memory is copied, and pauses briefly at the end. If anything fails, it stays where it is.',
+    note: 'It keeps running while its memory is copied, and pauses briefly at the end. Connections through NAT are cut. If anything fails, it stays where it is.',
     fields: [{ name: 'to', label: 'To', optional: true, options: [['', 'The best machine'], ...plainOptions(others)] }],
     call: (options) => ['vm migrate', { name }, options],
     waits: false,
