@@ -2,6 +2,7 @@
 
 use super::prelude::*;
 use super::vm::Placed;
+use super::vm_guest::GuestOptions;
 use super::vm_snap::{conclude, detached};
 use crate::whole::copies::{NewImages, name_for, renew_identity};
 use crate::whole::targets::{Place, Selection};
@@ -138,6 +139,7 @@ impl Action for Restore {
             let replaced = self.replaced(admin, folder.uuid).await?;
             if replaced.is_none() && name_of(admin, folder.uuid).await?.is_some() {
                 renew_identity(&mut hardware);
+                GuestOptions::default().for_clone(admin, &mut hardware).await?;
             }
             anyhow::Ok((hardware, replaced))
         };

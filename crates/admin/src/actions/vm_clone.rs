@@ -2,6 +2,7 @@
 
 use super::prelude::*;
 use super::vm::{Placed, placed};
+use super::vm_guest::GuestOptions;
 use super::vm_owner::{is_named_after, owner};
 use super::vm_snap::conclude;
 use crate::whole::copies::{NewImages, name_for, renew_identity};
@@ -34,6 +35,8 @@ pub struct CloneVm {
     /// Pool for its images [default: those of the original]
     #[arg(long)]
     pool: Option<String>,
+    #[command(flatten)]
+    guest: GuestOptions,
     /// Start it afterwards
     #[arg(long)]
     start: bool,
@@ -59,6 +62,7 @@ impl CloneVm {
         snapshot.parts().await?;
         let mut hardware = hardware_of(vm.client, snapshot, &vm.whole.hardware).await?;
         renew_identity(&mut hardware);
+        self.guest.for_clone(vm.admin, &mut hardware).await?;
         let mut images = NewImages::new(vm.admin);
         let filled = self.fill(vm, snapshot, is_full, &mut hardware, &mut images).await;
         images.keep_if(filled).await?;
