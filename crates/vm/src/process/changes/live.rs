@@ -98,7 +98,7 @@ impl Live {
 
     async fn follow_monitors(&mut self) -> Result<(), ChangeError> {
         let (vm, incarnation) = (self.start.vm.clone(), self.start.incarnation);
-        let whole = self.client.mon().vm(&vm).await?;
+        let mut whole = self.client.mon().vm(&vm).await?;
         let has_level =
             whole.running.is_some() || self.client.map().is_some_and(|map| map.levels.cluster > Level::FIRST);
         if !has_level || whole.vm.placement.incarnation != incarnation {
@@ -106,7 +106,7 @@ impl Live {
         }
         self.identify_disks(&whole.hardware);
         self.forget_ejected().await?;
-        let note = self.approach(&whole.hardware).await;
+        let note = self.approach(&mut whole.hardware).await;
         let mut hardware = self.start.hardware.clone();
         if !Accelerator::select().suits_vhost(&hardware) {
             // A restart would not change it.
@@ -137,7 +137,7 @@ impl Live {
     }
 
     /// Tries each possible step once. Returns the first failure.
-    async fn approach(&mut self, next: &Hardware) -> Option<Note> {
+    async fn approach(&mut self, next: &mut Hardware) -> Option<Note> {
         let (mut tried, mut note) = (Vec::new(), None);
         loop {
             let changes = self.start.hardware.changes_to(next);
@@ -150,6 +150,16 @@ impl Live {
             if let Err(error) = self.carry_out(&change, next).await {
                 tracing::warn!("pending: {change}: {error}");
                 note.get_or_insert(format!("{change}: {error}").into());
+            }
+            // A completed move has also changed what the monitors want. The old image must not come back.
+            if let Change::MoveDisk(_, to) = &change
+                && self.start.hardware.written_images().any(|image| image.is_same(to))
+            {
+                for disk in &mut next.disks {
+                    if let Some(copy) = disk.moves_to.take_if(|it| it.is_same(to)) {
+                        disk.image = copy;
+                    }
+                }
             }
             tried.push(change);
         }
