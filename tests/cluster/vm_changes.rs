@@ -17,7 +17,7 @@ disks() { for d in /sys/block/vd*; do echo $(cat $d/serial)=$(($(cat $d/size) / 
 card() { grep -l 02:00:00:00:00:$1 /sys/class/net/*/address | cut -d/ -f5; }
 places() { for d in /sys/bus/pci/devices/*; do echo ${d##*/}=$(cat $d/device); done; }
 put() { printf '%-512s' $3 | dd of=$(dev $1) seek=$2 oflag=direct conv=fsync 2>/dev/null; }
-get() { dd if=$(dev $1) skip=$2 count=1 iflag=direct 2>/dev/null | tr -d ' \0'; }
+get() { dd if=$(dev $1) skip=$2 count=1 iflag=direct 2>/dev/null | tr -d ' \0'; echo; }
 tpm() { echo $1 | xxd -r -p >/tmp/c; { dd if=/tmp/c >&3; dd count=1 <&3 | xxd -p -c 256; } 3<>/dev/tpm0 2>/dev/null; }
 say ready
 while read -r line; do say answer $(eval "$line" 2>&1); done
@@ -56,7 +56,11 @@ impl<'a> Guest<'a> {
 
     #[track_caller]
     fn sees(&self, command: &str, expected: &str) {
-        soon(&format!("`{command}` gives '{expected}'"), || self.ask(command) == expected);
+        soon(&format!("`{command}` gives '{expected}'"), || {
+            let seen = self.ask(command);
+            println!("{seen}");
+            seen == expected
+        });
     }
 
     /// Runs a subcommand of `cairn vm`, which must leave nothing pending.
@@ -119,6 +123,7 @@ fn a_running_guest_gets_a_disk_and_the_rest_is_pending() {
     ] {
         host.refused(&["vm"].into_iter().chain(command.split(' ')).collect::<Vec<_>>(), why);
     }
+    assert_eq!(guest.ask("grep -ow avx2 /proc/cpuinfo"), "avx2", "the best level of the emulator");
     sh(host, "cairn vm set web --cpus 2");
     let vm = shown(host);
     assert_eq!(

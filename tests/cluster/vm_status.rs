@@ -39,6 +39,12 @@ fn is_paused_or_out_of_space(chosen: &str) {
     host.wait_for_health("VM_HALTED");
     host.wait_for_health("VM web on n1 cannot write: a pool");
     if transport(host) == "vhost-user" {
+        let is_named = || {
+            sh(host, "cat cluster/log/vm.web.log")
+                .lines()
+                .any(|line| line.contains("waits for its disk") && line.contains(r#"image="web""#))
+        };
+        soon("the log names the image", is_named);
         // QEMU stops the queues for this, with the held write in one of them.
         host.ok(&["vm", "pause", "web"]);
         becomes(host, "paused");

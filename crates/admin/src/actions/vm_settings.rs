@@ -21,6 +21,8 @@ use cairn_mon_api::{Hardware, NodeStatus};
 use cairn_types::Level;
 
 const CPUS: u16 = 2;
+/// Longest wait for the first report of a machine to the leading monitor.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The least with which Windows 11 installs.
 const WINDOWS_MEMORY_MIB: u64 = 4096;
 
@@ -114,6 +116,18 @@ enum System {
     Other,
 }
 
+async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
+    let is_due =
+        |it: &NodeStatus| it.report.is_none() && Duration::from_millis(it.silent_ms) < REPORT_TIMEOUT;
+    loop {
+        let machines = admin.mon().node_reports().await?;
+        if !machines.iter().any(is_due) {
+            return Ok(machines);
+        }
+        sleep(super::vm_change::POLL_INTERVAL).await;
+    }
+}
+
 /// The highest level that all machines with QEMU have. One that has not reported may be the oldest.
 fn shared_cpu(machines: &[NodeStatus]) -> CpuModel {
     let best = machines
@@ -166,7 +180,7 @@ impl Settings {
             hardware.has_4k_blocks = true;
             hardware.has_vhost_net = true;
             (hardware.has_guest_agent, hardware.has_watchdog, hardware.has_hotplug) = (true, true, true);
-            hardware.cpu = shared_cpu(&admin.mon().node_reports().await?);
+            hardware.cpu = shared_cpu(&reports(admin).await?);
         }
         if self.os() == Some(Os::Windows) {
             hardware.memory_mib = WINDOWS_MEMORY_MIB;
@@ -373,7 +387,9 @@ impl Action for Set {
         }
         let mut text = format!("VM {name} is changed.");
         text.extend(
-            self.settings.memory.map(|bytes| format!(" It has {} of memory.", text::size(bytes >> 20 << 20))),
+            self.settings
+                .memory
+                .map(|bytes| format!(" It gets {} of memory.", text::size(bytes >> 20 << 20))),
         );
         outcome(admin, name, text).await
     }
