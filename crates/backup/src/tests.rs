@@ -5,6 +5,7 @@ use cairn_core::kit::Rng;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::ImageId;
 use cairn_types::{Level, PoolId, Timestamp};
+use serde_json::Value;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -233,4 +234,41 @@ async fn links_do_not_lead_out_of_a_target() {
 #[test]
 fn a_newer_format_is_refused_by_name() {
     assert!(Manifest::decode(br#"{"format":2,"vm":3}"#).unwrap_err().to_string().contains("newer release"));
+}
+
+/// Whether all that was recorded is still there. A field that was renamed would silently get its default.
+fn is_kept(recorded: &Value, now: &Value) -> bool {
+    match recorded {
+        Value::Object(fields) => {
+            fields.iter().all(|(key, value)| now.get(key).is_some_and(|now| is_kept(value, now)))
+        }
+        Value::Array(values) => values.iter().enumerate().all(|(at, value)| is_kept(value, &now[at])),
+        _ => recorded == now,
+    }
+}
+
+/// These files stand for the backups of users. Never change them.
+#[tokio::test]
+async fn the_recorded_backups_of_format_1_are_read() {
+    let target = Target::open(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/format-1").as_ref()).unwrap();
+    let folder = target.folders().unwrap().remove(0);
+    let mut first: Vec<u8> = (1..=2_000).flat_map(|number| format!("{number}\n").into_bytes()).collect();
+    first.resize(1 << 20, 0);
+    let mut second = vec![0; 2 << 20];
+    second[1 << 20..][..6].copy_from_slice(b"second");
+    let (reader, mut disks) = (folder.reader().unwrap(), Vec::new());
+    for backup in &reader.contents.backups {
+        let (manifest, recorded) =
+            (backup.described().unwrap(), std::fs::read(folder.path.join(&backup.file)).unwrap());
+        manifest.vm.check(Level::NEWEST).unwrap();
+        let now = serde_json::to_vec(manifest).unwrap();
+        assert!(is_kept(&serde_json::from_slice(&recorded).unwrap(), &serde_json::from_slice(&now).unwrap()));
+        disks.push(content(&reader, &manifest.images[0]).await);
+    }
+    assert!(disks == [first, second]);
+    for seed in
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/seeds/backup_files")).unwrap()
+    {
+        fuzzing::backup_files(&std::fs::read(seed.unwrap().path()).unwrap());
+    }
 }

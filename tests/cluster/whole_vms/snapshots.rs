@@ -86,7 +86,7 @@ fn killed_snapshots_never_stop_a_guest_and_the_others_show_one_moment() {
     let names = column(&json(host, "vm snap ls web"), "name");
     assert!(names.len() < 37, "no command was killed");
     for image in ["web", "log"] {
-        assert_eq!(column(&json(host, &format!("image snap ls vms/{image}")), "name"), names);
+        assert_eq!(column(&json(host, &format!("image snap ls vms/{image}")), "snapshot"), names);
     }
     for name in names {
         let number = |image| sh(host, &format!("cairn image export vms/{image}@{name} - | head -c 512"));
