@@ -151,7 +151,7 @@ fn debian_as_a_vm() {
             "mkfs.ext4 -q -d root/ disk.raw 1G &&
             printf '#cloud-config\nmanage_etc_hosts: true\nssh_genkeytypes: [ed25519]\nbootcmd: [touch /run/given]\n' >user &&
             cairn vm create web --from disk.raw --kernel root/boot/vmlinuz-* --initrd root/boot/initrd.img-* {OPTIONS} \
-            --user-data user --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check' && rm disk.raw"
+            --user-data user --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off' && rm disk.raw"
     ));
     let host = site.changes_migrates_and_fails_over();
     assert_eq!(site.ssh(host, "ls /run/given; cat /run/cloud-init/cloud-id"), "/run/given\nnocloud");

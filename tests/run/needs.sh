@@ -198,13 +198,15 @@ make_server() {
     --include=fdisk,lvm2,mdadm,procps
 }
 
-# With NoCloud as its only data source, cloud-init asks no metadata service.
+# With NoCloud as its only data source, cloud-init asks no metadata service. Without random addresses, the
+# emulator translates each library only once.
 make_cloud() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,cloud-init,qemu-guest-agent,openssh-server \
     --include=sudo,ifupdown,iputils-ping,e2fsprogs --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' &&
     chroot result sh -c 'cd /lib/modules && mktirfs -m no -M no --include-modules=virtio_pci,virtio_blk -o /boot/initrd.img-* *' &&
     printf 'datasource_list: [ NoCloud ]\nlocale: false\n' >result/etc/cloud/cloud.cfg.d/99_nocloud.cfg &&
     printf 'DefaultTimeoutStartSec=20min\nDefaultDeviceTimeoutSec=20min\n' >>result/etc/systemd/system.conf &&
+    echo kernel.randomize_va_space=0 >result/etc/sysctl.d/emulated.conf &&
     : >result/etc/resolv.conf
 }
 
