@@ -12,15 +12,16 @@ use std::time::{Duration, Instant};
 
 /// Longest wait for the guest. Without hardware acceleration, its kernel alone needs ten seconds to boot.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// Kernel modules for disks and network cards on the PCI bus, the power button and panics, in the order of their
+/// Kernel modules for disks, network cards and the guest agent, the power button and panics, in the order of their
 /// dependencies.
-const MODULES: [&str; 13] = [
+const MODULES: [&str; 14] = [
     "virtio_ring",
     "virtio",
     "virtio_pci_modern_dev",
     "virtio_pci_legacy_dev",
     "virtio_pci",
     "virtio_blk",
+    "virtio_console",
     "failover",
     "net_failover",
     "virtio_net",

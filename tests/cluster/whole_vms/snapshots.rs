@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::harness::soon;
-use crate::harness::vm::{boot, console};
+use crate::harness::vm::{boot, console, terminal};
 use crate::vm_host::{create, one_machine};
+use std::io::Write;
 
 #[test]
 fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
@@ -103,4 +104,38 @@ fn killed_snapshots_never_stop_a_guest_and_the_others_show_one_moment() {
     let first = scheduled();
     soon("it is pruned", || scheduled() != first);
     assert!(sh(host, "cairn vm snap ls web").contains("last"));
+}
+
+/// Writes files, and answers as a guest agent does. It really freezes, and confirms that only after a key is pressed.
+const AGENT: &str = r#"
+/sbin/mke2fs -q -t ext4 /dev/vda && mount -t ext4 /dev/vda /disk
+(while date >/disk/now; do say boot written; sleep 0.2; done) &
+state=thawed; exec 3<>$(ls /dev/vport*p1)
+while true; do
+  read -r ask <&3 || { sleep 1; continue; }
+  case $ask in
+    *sync*) answer=$(echo "$ask" | tr -cd 0-9) ;;
+    *status*) answer="\"$state\"" ;;
+    *-freeze*) fsfreeze --freeze /disk; state=frozen answer=1; say frozen; read -r key ;;
+    *thaw*) fsfreeze --unfreeze /disk; state=thawed answer=1; say thawed ;;
+    *) answer='[{"ip-addresses": [{"ip-address": "192.0.2.7"}]}]' ;;
+  esac
+  echo "{\"return\": $answer}" >&3
+done"#;
+
+#[test]
+#[ignore = "takes a minute"]
+fn a_guest_that_a_killed_command_has_frozen_thaws() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    create(host, "--net none", AGENT);
+    let (mut keys, lines) = terminal(host, "web");
+    let has_said = |what: &str| lines.try_iter().any(|line| line.ends_with(what));
+    soon("the agent answers", || sh(host, "cairn vm ls").contains("192.0.2.7"));
+    kill_when(host, "vm snap create web one", || has_said("frozen"));
+    keys.write_all(b"\n\n").unwrap();
+    soon("the guest is thawed", || has_said("thawed"));
+    boot(&lines);
+    assert_eq!(json(host, "vm snap ls web")[0]["complete"], false);
+    assert_eq!(json(host, "vm snap create web one")["frozen"], true);
 }
