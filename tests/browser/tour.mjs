@@ -96,7 +96,7 @@ test('a bridged VM is installed, migrates under ping, and outlives its machine',
   assert.equal(await main.getByText(/pending/i).count(), 0);
   await reached('eject');
 
-  // The browser is on n1, so that one stays. Only the priorities keep the VM from returning there.
+  // The browser is on n1, so that one stays.
   const [doomed, heir] = await main.getByText('on n2', { exact: true }).isVisible() ? ['n3', 'n2'] : ['n2', 'n3'];
   await go('HA rules');
   await change(page, 'Add a rule', { n1: '5', [doomed]: '15', [heir]: '10', 'Failback: return when a better machine is back': false });

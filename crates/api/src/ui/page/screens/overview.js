@@ -31,10 +31,10 @@ export function overview({ status, nodes, vms, df, 'safe-to-stop': stops }) {
   return [
     h('h1', { class: colour }, title),
     checks.length > 0 && h('div', { key: 'checks', class: 'cards attention' }, checks.map(([code, check]) => h('section', { key: code, class: 'card' },
-      h('h2', null, check.summary),
+      h('h2', null, words(check.summary)),
       !(check.detail.length === 1 && check.summary.includes(check.detail[0])) && list(check.detail.slice(0, SHOWN)),
       check.detail.length > SHOWN && h('details', null, h('summary', null, `${check.detail.length - SHOWN} more`), list(check.detail.slice(SHOWN))),
-      h('p', null, words(check.next_step))))),
+      h('p', null, 'Next step: ', words(check.next_step))))),
     h('div', { key: 'tiles', class: 'tiles' }, totals(status, machines, vms), recovery(status)),
     h('div', { key: 'lists', class: 'cards two' },
       busiest(vms),
@@ -77,14 +77,15 @@ function busiest(vms) {
   const shown = isCut ? vms.toSorted((a, b) => rank(b) - rank(a)).slice(0, VMS_MAX) : vms;
   return table(isCut ? 'Problems and highest load' : 'Virtual machines', ['Name', 'Status', 'Machine', 'CPU'], shown.map((vm) => [
     linkTo('vm', vm.name), badge(vmStatus(vm)), vm.node, vm.condition === 'running' && cpu.has(vm.name) ? gauge('CPU usage', Number(cpu.get(vm.name)) / 100) : null,
-  ]), 'There are none yet.', h('a', { href: '/vms' }, vms.length ? `Show all ${vms.length}` : 'Open the list'));
+  ]), 'There are none yet.', h('a', { href: '/vms' }, isCut ? `Show all ${vms.length}` : 'Open the list'));
 }
 
 /** What a pool can still take, and whether it heals after a loss. @param {any} pool */
 function poolSpace({ name, writable_bytes, machine_loss, disk_loss }) {
   const heals = (/** @type {string} */ what, /** @type {any} */ loss) => (loss ? [`${loss.heals ? 'Heals' : 'Cannot heal'} after losing a ${what}: ${loss.reason}`] : []);
-  return writable_bytes !== null && h('div', { key: name },
-    h('p', null, h('strong', null, name), `: ${bytes(writable_bytes)} can still be written`),
+  return writable_bytes !== null && h('details', { key: name },
+    h('summary', null, h('strong', null, name), `: ${bytes(writable_bytes)} can still be written`,
+      [machine_loss, disk_loss].some((loss) => loss && !loss.heals) && h('span', { class: 'dim' }, '; cannot heal after every loss')),
     list([...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
 }
 
@@ -103,7 +104,7 @@ function recovery({ movement, pg, io }) {
 
 /** @param {string[]} lines */
 function list(lines) {
-  return lines.length > 0 && h('ul', null, lines.map((line) => h('li', null, line)));
+  return lines.length > 0 && h('ul', null, lines.map((line) => h('li', null, words(line))));
 }
 
 /** @param {any} machine */
