@@ -90,7 +90,8 @@ impl Site {
         self.prints(first, "it is grown live", size, "134217728");
 
         self.ssh(first, "resize2fs /dev/vdc; echo unsynced >/mnt/a");
-        assert_eq!(first.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
+        let said = sh(first, "cairn vm snap create web a 2>&1");
+        assert!(said.contains("The guest's file systems were frozen."), "{said}");
         let disks = shown(first)["disks"].clone();
         let image = disks.as_array().unwrap().last().unwrap()["image"].as_str().unwrap();
         let frozen = sh(first, &format!("cairn image export {image}@a - >data && debugfs -R 'cat /a' data"));

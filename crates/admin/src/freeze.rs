@@ -3,14 +3,14 @@
 use crate::session::Session;
 use crate::{progress, task};
 use anyhow::Context;
-use cairn_ha::{Phase, VmName};
+use cairn_ha::{Halt, Phase, VmName};
 use cairn_mon_api::load::guests;
 use cairn_mon_api::{Request, TaskCommand, VmAction, Work};
 use cairn_types::HostName;
 use std::time::Duration;
 
 /// Longer than the VM's process waits for the guest.
-const TIMEOUT: Duration = Duration::from_secs(75);
+const TIMEOUT: Duration = Duration::from_secs(95);
 
 /// The result of [`freeze`].
 #[must_use = "the guest cannot write until it is thawed"]
@@ -43,7 +43,9 @@ pub async fn freeze(session: &Session, vm: &VmName) -> Frozen {
 async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hold>> {
     let whole = session.mon.vm(vm).await?;
     let placement = &whole.vm.placement;
-    let runs = placement.phase == Phase::Started && placement.status.halt.is_none();
+    // After an election, every machine is silent for a moment.
+    let runs = placement.phase == Phase::Started
+        && matches!(placement.status.halt, None | Some(Halt::MachineSilent));
     let Some(node) = placement.occupies().filter(|_| runs && whole.current().has_guest_agent) else {
         return Ok(None);
     };

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 pub(super) const SOCKET: &str = "guest";
 pub(super) const LINE_LEN_MAX: usize = 16 << 10;
 /// Longer than a poll in progress and a freeze together.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(70);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORTS_AT_ONCE: usize = 128;
 

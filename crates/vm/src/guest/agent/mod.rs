@@ -14,8 +14,8 @@ use tokio::time::Instant;
 
 /// File systems are thawed after this time, because whoever froze them may be gone.
 const FROZEN_MAX: Duration = Duration::from_secs(20);
-const PATIENCE: Duration = Duration::from_secs(5);
-/// A freeze first writes all dirty pages.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// A freeze first writes all dirty pages, and a thaw the superblocks.
 const FREEZE_PATIENCE: Duration = Duration::from_secs(30);
 /// Polls without an answer after which the last one is outdated.
 const MISSED_MAX: u8 = 3;
@@ -94,6 +94,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Agent<S> {
                 "its file systems were thawed early: by the time limit, a restart or a migration".into()
             );
         }
-        self.channel.call("guest-fsfreeze-thaw", PATIENCE).await.map(drop)
+        self.channel.call("guest-fsfreeze-thaw", FREEZE_PATIENCE).await.map(drop)
     }
 }
