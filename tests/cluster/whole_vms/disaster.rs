@@ -10,10 +10,13 @@ use std::io::Write;
 use std::process::ChildStdin;
 use std::sync::mpsc::Receiver;
 
-/// The firmware's shell runs this once. Afterwards only the new boot entry starts the guest.
-const STARTUP: &str = "bcfg boot add 0 fs0:\\linux.efi mine\r\nbcfg boot -opt 0 fs0:\\options\r\n\
-                       rm -q fs0:\\options\r\nreset\r\n";
-const OPTIONS: &str = "initrd=\\initrd console=ttyS0 quiet no_timer_check\0";
+/// The firmware's shell starts Linux. Only the first time, it adds a boot entry, which later starts try and name.
+const STARTUP: &str = r"if exist fs0:\first then
+bcfg boot add 0 fs0:\startup.nsh mine
+rm -q fs0:\first
+endif
+fs0:\linux.efi initrd=\initrd console=ttyS0 quiet no_timer_check
+";
 
 /// Runs the lines of its console. `tpm` sends a command in hexadecimal digits, and prints the answer.
 const GUEST: &str = r#"
@@ -30,9 +33,10 @@ const READ: [&str; 2] = ["8002 00000023 0000014e 40000001 01500001", "0008 0000"
 struct Console(ChildStdin, Receiver<String>);
 
 impl Console {
-    fn of(host: &Host) -> Console {
+    fn of(host: &Host, firmware_says: &str) -> Console {
         let (keys, lines) = terminal(host, "web");
         let console = Console(keys, lines);
+        console.wait_for(firmware_says);
         console.wait_for("guest: ready");
         console
     }
@@ -69,22 +73,21 @@ fn a_running_guest_is_restored_into_a_new_cluster() {
     found_cluster(old);
     sh(old, "mkdir esp nas && cairn backup target add nas --path nas");
     std::fs::copy(write_system(&old.path("esp/initrd"), GUEST), old.path("esp/linux.efi")).unwrap();
-    std::fs::write(old.path("esp/startup.nsh"), STARTUP).unwrap();
-    std::fs::write(old.path("esp/options"), Vec::from_iter(OPTIONS.bytes().flat_map(|byte| [byte, 0])))
-        .unwrap();
+    std::fs::write(old.path("esp/startup.nsh"), STARTUP.replace('\n', "\r\n")).unwrap();
+    std::fs::write(old.path("esp/first"), "yes").unwrap();
     sh(
         old,
         "qemu-img convert fat:esp esp.raw &&
          cairn vm create web --from esp.raw --uefi --tpm on --memory 384MiB --cpus 1 --no-start &&
          cairn vm disk add web --size 64MiB && cairn vm start web",
     );
-    let mut guest = Console::of(old);
+    let mut guest = Console::of(old, "bcfg: Add Boot");
     guest.run(&format!("tpm {}", DEFINE.join(AUTH)));
     json(old, "backup create web");
     guest.run(&format!("dd if=/dev/urandom of=/dev/vdb bs=1M count=16 conv=fsync; tpm {WRITE} {AUTH} 0008 1111111111111111 0000"));
     back_up_changes(old, 16 << 20);
-    guest.run(&format!("scatter 3 16 16383; tpm {WRITE} {AUTH} 0008 0123456789abcdef 0000"));
-    back_up_changes(old, 1_024 << 12);
+    guest.run(&format!("scatter 3 32 16383; tpm {WRITE} {AUTH} 0008 0123456789abcdef 0000"));
+    back_up_changes(old, 512 << 12);
     let (state, hardware) = (guest.state(), json(old, "vm show web")["current"].take());
     eprintln!("the guest has {state}");
     assert!(state.contains("0123456789abcdef") && state.contains(&identity(old, "web")[1]));
@@ -99,6 +102,9 @@ fn a_running_guest_is_restored_into_a_new_cluster() {
     assert_eq!(json(new, "backup verify --path nas")["verified"], 3);
     found_cluster(new);
     json(new, "backup restore web --path nas --start");
-    assert_eq!((Console::of(new).state(), json(new, "vm show web")["current"].take()), (state, hardware));
+    assert_eq!(
+        (Console::of(new, "\"mine\" from PciRoot").state(), json(new, "vm show web")["current"].take()),
+        (state, hardware)
+    );
     json(new, "vm stop web");
 }
