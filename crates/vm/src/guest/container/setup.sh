@@ -82,7 +82,8 @@ script() { printf '#!%s\nexport PATH=%s HOME=/root\n%s\n' $own/bin/sh $system_pa
 
 start_services() {
   mkdir -p $own/acpi/PWRF
-  script $own/acpi/PWRF/00000080 '/sbin/poweroff || kill -USR2 1'
+  # SIGRTMIN+4 powers systemd off. It needs no D-Bus, and may be repeated.
+  script $own/acpi/PWRF/00000080 'if [ -S /run/systemd/private ]; then kill -38 1; else /sbin/poweroff; fi'
   script $own/shell 'cd; [ -x /bin/bash ] && exec /bin/bash -l; exec /bin/sh -l'
   setsid acpid -d -c $own/acpi -p $own/acpi/pid &
   setsid $own/agent &
