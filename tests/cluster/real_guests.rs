@@ -135,7 +135,7 @@ impl Site {
 
     fn has_a_clone_with_its_own_identity(&self, host: &Host) {
         let key = self.ssh(host, HOST_KEY);
-        assert_eq!(host.json(&["vm", "shutdown", "web", "--timeout", "10m"])["power_cut"], false);
+        assert_eq!(read(host, "vm shutdown web --timeout 10m")["power_cut"], false);
         sh(host, &format!("cairn vm clone web copy --ip {OTHER_ADDRESS}/24 && cairn vm start copy"));
         let ssh = |script| self.try_ssh(host, OTHER_ADDRESS, script);
         self.until("a clone has its own address and name", || {
