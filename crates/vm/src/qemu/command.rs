@@ -203,11 +203,11 @@ fn arguments_with(
 fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
     if hardware.has_hotplug {
         // The root bus of Q35 takes no device while the guest runs. Behind a bridge, ACPI announces them.
-        // The firmware would give an empty bridge no addresses for them.
+        // An empty bridge would get no addresses for them. OVMF reserves these only for one with SHPC.
         let room = "io-reserve=4K,mem-reserve=2M,pref64-reserve=2M";
         line.add(
             "-device",
-            format!("pci-bridge,id={},addr=0x18,chassis_nr=1,shpc=off,{room}", devices::BRIDGE),
+            format!("pci-bridge,id={},addr=0x18,chassis_nr=1,shpc=on,{room}", devices::BRIDGE),
         );
     }
     if hardware.has_guest_agent {
