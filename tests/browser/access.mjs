@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
+import { loaded } from './inspect.mjs';
 import { require, screens, visit } from './kit.mjs';
 
 const axe = readFileSync(require.resolve('axe-core'), 'utf8');
@@ -10,7 +11,7 @@ for (const colorScheme of /** @type {const} */ (['light', 'dark'])) {
   test(`every screen can be used by everybody, ${colorScheme} and on a phone`, () => visit('/', async (page) => {
     for (const path of await screens(page)) {
       await page.goto(path);
-      await page.getByRole('heading', { level: 1 }).waitFor();
+      await loaded(page);
       await page.evaluate(axe);
       const found = await page.evaluate(() => /** @type {any} */ (window).axe.run());
       const serious = found.violations.filter((/** @type {any} */ rule) => ['serious', 'critical'].includes(rule.impact));

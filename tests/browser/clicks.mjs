@@ -1,6 +1,7 @@
 // @ts-check
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { loaded } from './inspect.mjs';
 import { cairn, json, visit } from './kit.mjs';
 
 test('every link leads somewhere, and every button asks before it changes anything', async (t) => {
@@ -15,14 +16,14 @@ test('every link leads somewhere, and every button asks before it changes anythi
     // It grows meanwhile.
     for (const path of paths) {
       await page.goto(path);
-      await page.getByRole('heading', { level: 1 }).waitFor();
+      await loaded(page);
       const links = await page.locator('a[href^="/"]:not([download])').evaluateAll((found) => found.map((link) => link.getAttribute('href') ?? ''));
-      // Each chart leads to all others, with each period: those of the first one are enough.
-      if (!path.startsWith('/figures?')) links.forEach((link) => paths.add(link));
+      // Each chart leads to all others, with each period: those of the first one are enough. So are the tabs of one machine.
+      if (!/^\/figures\?|^\/machine\?name=n[23]/.test(path)) links.forEach((link) => paths.add(link));
       const all = page.getByRole('main').getByRole('button');
       for (let at = 0; at < await all.count(); at += 1) {
         await all.nth(at).click();
-        await dialog.getByRole('heading').waitFor();
+        await dialog.getByRole('heading', { level: 2 }).waitFor();
         await page.keyboard.press('Escape');
         await dialog.waitFor({ state: 'hidden' });
         buttons += 1;

@@ -7,12 +7,18 @@ const { CAIRN_BROWSER_TOOLS: tools, CAIRN_PICTURES: pictures } = process.env;
 const axe = readFileSync(createRequire(`${tools}/package.json`).resolve('axe-core/axe.min.js'), 'utf8');
 
 /**
+ * Waits for all parts of a screen.
+ * @param {import('playwright-core').Page} page
+ */
+export const loaded = (page) => page.locator('main:has(h1):not(:has(.loading))').waitFor();
+
+/**
  * Waits until a screen has loaded. Fails if it shows a missing value, is too wide, or if axe finds something serious.
  * @param {import('playwright-core').Page} page
  * @param {string} name
  */
 export async function inspect(page, name) {
-  await page.locator('main:has(h1):not(:has(.loading))').waitFor();
+  await loaded(page);
   if (pictures) await page.screenshot({ path: `${pictures}/${name}.png` });
   assert.doesNotMatch(await page.locator('body').innerText(), /undefined|NaN|\bnull\b|\[object|Not available/, name);
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} is too wide`);

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { loaded } from './inspect.mjs';
 import { browser, cairn, json, screens, visit } from './kit.mjs';
 
 /** Wrong passwords that cost no time. */
@@ -74,7 +75,7 @@ describe('people who sign in', () => {
     await page.getByRole('heading', { name: 'All is well' }).waitFor();
     for (const path of [...await screens(page), '/image?name=vms%2Fseen']) {
       await page.goto(path);
-      await page.getByRole('heading', { level: 1 }).waitFor();
+      await loaded(page);
       assert.deepEqual(await page.getByRole('main').getByRole('button').allInnerTexts(), [], path);
       assert.equal(await page.getByRole('link', { name: 'Download' }).count(), 0, path);
     }

@@ -1,13 +1,14 @@
 // @ts-check
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { loaded } from './inspect.mjs';
 import { browser, link, origin, visit } from './kit.mjs';
 
 const FIRST_LOAD_BYTES_MAX = 100_000;
 
 test('the first load is small', (t) => visit('/', async (page) => {
   await page.goto(`${origin}/`);
-  await page.locator('h1').waitFor();
+  await loaded(page);
   const { ms, bytes } = await page.evaluate(() => {
     const files = [...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')];
     const bytes = files.reduce((sum, file) => sum + /** @type {PerformanceResourceTiming} */ (file).transferSize, 0);
