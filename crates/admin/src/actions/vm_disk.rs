@@ -71,8 +71,9 @@ impl DiskName {
 
 pub(super) fn check_settled(vm: &VmName, slot: u8, disk: &Disk) -> anyhow::Result<()> {
     if disk.moves_to.is_some() {
+        let disk = format!("disk{slot}");
         bail!(
-            "disk{slot} of VM {vm} is moving to another pool; wait, or run `cairn vm disk move {vm} disk{slot} --cancel`"
+            "{disk} of VM {vm} is moving to another pool; wait, or run `cairn vm disk move {vm} {disk} --cancel`"
         );
     }
     Ok(())

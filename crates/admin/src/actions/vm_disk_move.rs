@@ -77,8 +77,11 @@ impl Action for Move {
             }
         };
         let has_moved = self.follow(admin, slot, &source, &to).await.with_context(|| {
-format!("disk{slot} has not moved yet (repeat this, or run `cairn vm disk move {name} disk{slot} --cancel`)")
-})?;
+            let disk = format!("disk{slot}");
+            format!(
+                "{disk} has not moved yet (repeat this, or run `cairn vm disk move {name} {disk} --cancel`)"
+            )
+        })?;
         let (new, old) = (format!("{pool}/{}", to.name), source.name.to_string());
         let mut text = match has_moved {
             true => format!(
