@@ -63,7 +63,7 @@ impl Dependant {
     fn remedy(&self) -> String {
         match self {
             Dependant::Vm(vm) => {
-                format!("detach the image from VM {vm} first (see `cairn vm set --help`)")
+                format!("detach the image from VM {vm} first (`cairn vm disk detach`, `cairn vm cd eject`)")
             }
             Dependant::Clone(_) => "flatten or remove the clone first".to_owned(),
             Dependant::Data(_) => "remove that image first".to_owned(),

@@ -15,6 +15,10 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     sh(host, "cairn vm snap create web one");
     refused(host, "vm snap create web one", "already has one");
     refused(host, "image snap rm vms/web.data@one", "snapshot one of VM web");
+    sh(host, "cairn vm disk detach web vms/web.data");
+    refused(host, "image snap rm vms/web.data --all", "snapshot one of VM web");
+    refused(host, "vm snap rollback web one", "would overwrite image vms/web.data");
+    sh(host, "cairn vm snap rollback web one --force");
     for image in ["vms/web", "vms/web.data", "vms/web.uefi"] {
         scatter(host, image, 1, 2, 8192);
     }

@@ -104,10 +104,22 @@ async fn check_mirror(target: &Target<'_>, verb: &str, snaps: &[String]) -> anyh
 
 /// Fails if one of these snapshots is a part of a VM's.
 async fn check_vms(admin: &Admin, target: &Target<'_>, verb: &str, snaps: &[String]) -> anyhow::Result<()> {
-    for vm in target.vms() {
-        // A hypervisor's key may not read VMs.
-        let Some(whole) = if_allowed(admin.mon().vm(&vm).await)? else { continue };
-        for snapshot in crate::whole::snapshots::list(admin.client().await?, &whole.hardware).await? {
+    if !admin.has_ids().await? {
+        return Ok(());
+    }
+    // Any VM may have had the image. A hypervisor's key may not read VMs.
+    let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
+    let (client, users) = (admin.client().await?, target.vms());
+    let lists = vms.iter().map(async |vm| {
+        // Only the pools of the image's users are waited for.
+        let hardware = match users.contains(&vm.name) {
+            true => admin.mon().vm(&vm.name).await?.hardware,
+            false => cairn_mon_api::Hardware::new(vm.uuid),
+        };
+        anyhow::Ok((&vm.name, crate::whole::snapshots::list(client, &hardware).await?))
+    });
+    for (vm, snapshots) in futures_util::future::try_join_all(lists).await? {
+        for snapshot in snapshots {
             let (image, snap) = (&target.name, &snapshot.record.name);
             if snaps.contains(snap) && snapshot.part_of(&target.reference()).is_some() {
                 bail!(

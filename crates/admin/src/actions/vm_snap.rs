@@ -141,6 +141,9 @@ pub struct Rollback {
     /// Start it afterwards
     #[arg(long)]
     start: bool,
+    /// Also roll back disks that the VM no longer has
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Rollback {
@@ -154,7 +157,7 @@ impl Action for Rollback {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Rollback { name, snapshot, start } = self;
+        let Rollback { name, snapshot, start, force } = self;
         let roll_back = async |vm: Subject<'_>| {
             match vm.hold() {
                 Some(Hold::Template) => {
@@ -163,7 +166,12 @@ impl Action for Rollback {
                 Some(Hold::Rollback(_)) => {}
                 _ => vm.check_whole()?,
             }
-            vm.roll_back(&vm.snapshot(snapshot).await?).await?;
+            let found = vm.snapshot(snapshot).await?;
+            let is_repeated = matches!(vm.hold(), Some(Hold::Rollback(begun)) if begun == snapshot);
+            if !force && !is_repeated {
+                vm.spare_detached(&found).await?;
+            }
+            vm.roll_back(&found).await?;
             detached(&vm).await
         };
         let left = Subject::read(admin, name).await?.alone(Lease::Snapshots, roll_back).await?;

@@ -3,7 +3,7 @@
 use super::snapshots::Snapshot;
 use super::{Found, Subject};
 use crate::actions::vm_owner::owner;
-use crate::dependants::{References, spare_writer};
+use crate::dependants::{References, leads_to, spare_writer};
 use crate::progress;
 use anyhow::{Context as _, bail};
 use cairn_client::{Client, ObjectIo, image};
@@ -58,6 +58,19 @@ impl Subject<'_> {
                     bail!("cannot roll back image {found}: VM {other} has it now; take it out there first");
                 }
                 spare_writer(&format!("roll back image {found}"), &found.pool, &found.name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a rollback would overwrite an image that has left the VM, and may hold other data by now.
+    pub async fn spare_detached(&self, snapshot: &Snapshot) -> anyhow::Result<()> {
+        for part in snapshot.parts().await? {
+            if !self.whole.hardware.images().any(|own| leads_to(own, &part.pool, &part.name, &part.id)) {
+                bail!(
+                    "the rollback would overwrite image {part}, which VM {} no longer has; attach it again, or add --force",
+                    self.name
+                );
             }
         }
         Ok(())

@@ -141,7 +141,7 @@ pub(crate) fn overview(health: Health) -> Overview {
     let guest = GuestReport {
         vm: "web0".parse().unwrap(),
         uuid: 1,
-        incarnation: cairn_ha::Incarnation(2),
+        incarnation: Incarnation(2),
         per_second,
         memory_bytes: 1 << 30,
         memory_used_bytes: 1 << 20,
