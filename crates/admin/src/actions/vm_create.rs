@@ -65,7 +65,7 @@ pub struct Create {
     #[arg(long)]
     bus: Option<BusName>,
     /// Network card: bridge=BRIDGE[,vlan=N], or user[,forward=tcp:PORT:GUESTPORT]…, which needs no bridge; then
-    /// [,mac=MAC][,mtu=N][,model=virtio|e1000]; none for no network
+    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`; none for no network
     #[arg(long, value_name = "NET", value_parser = parse_net, default_value = "user")]
     net: Vec<CreateNet>,
     /// Use UEFI instead of a BIOS

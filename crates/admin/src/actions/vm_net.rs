@@ -48,7 +48,7 @@ fn find<'a>(vm: &VmName, hardware: &'a Hardware, slot: u8) -> anyhow::Result<&'a
 pub struct Add {
     /// Name of the VM
     name: VmName,
-    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then [,mac=MAC][,mtu=N][,model=virtio|e1000]
+    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
 }
@@ -84,7 +84,7 @@ pub struct Set {
     /// The card, such as net0
     #[arg(value_parser = parse_slot)]
     card: u8,
-    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then [,mac=MAC][,mtu=N][,model=virtio|e1000]
+    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
 }
