@@ -48,7 +48,7 @@ pub struct Args {
     /// Run the daemons in the background
     #[arg(long)]
     detach: bool,
-    /// With --detach, start the nodes that run VMs now, and not with the first `cairn vm create`
+    /// Start the nodes for VMs before the first `cairn vm create`, as for a new cluster in the foreground
     #[arg(long)]
     nodes: bool,
     /// Time to wait for HEALTH_OK
@@ -136,8 +136,12 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     daemons.start(EntityKind::Mon).await?;
     let session = Session::start(&conf).await?;
     settle::wait_for_quorum(&session, daemons, &progress, args.timeout).await?;
+    // An existing cluster gets no nodes and keys that nobody has asked for.
+    let is_new = session.mon.osd_map().await?.osds.is_empty();
     bring_up::osds_and_mgrs(&session, daemons).await?;
-    if local::nodes::is_of_up(layout) && (args.nodes || !args.detach || !layout.local_nodes().is_empty()) {
+    if local::nodes::is_of_up(layout)
+        && (args.nodes || is_new && !args.detach || !layout.local_nodes().is_empty())
+    {
         let started = local::nodes::start_all(&session, layout, (!args.detach).then(std::process::id)).await;
         if let Err(error) = started {
             super::progress::note(&format!("the storage starts, but VMs may not run: {error:#}"));
