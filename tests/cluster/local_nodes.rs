@@ -40,6 +40,24 @@ fn a_vm_fails_over_moves_and_returns_on_one_machine() {
     assert_ne!(node().unwrap(), second);
     let written = next(&console(), "synced");
 
+    // SIGHUP ends only the agent, and the next one takes the VM over.
+    let third = node().unwrap();
+    let agent = cairn_conf::running(&cluster.path(&format!(".cairn/{third}/run/node.pid"))).unwrap().unwrap();
+    let runners = || {
+        processes(&cluster)
+            .into_iter()
+            .filter(|line| line.contains(&format!("/{third}/run/vm/")) && line.contains("vm\0run"))
+            .collect::<Vec<_>>()
+    };
+    let before = runners();
+    // So that a slow start of the agent causes no failover.
+    cluster.ok(&["vm", "set", "web", "--restart", "never"]);
+    agent.signal(rustix::process::Signal::HUP).unwrap();
+    assert!(agent.wait(SOON).unwrap());
+    cluster.ok(&["dev", "start", &third]);
+    assert_eq!((runners(), 1), (before.clone(), before.len()));
+    cluster.ok(&["vm", "set", "web", "--restart", "always"]);
+
     assert!(processes(&cluster).iter().any(|line| line.contains("vm\0run")));
     cluster.ok(&["down"]);
     assert_eq!(processes(&cluster), [""; 0]);

@@ -36,12 +36,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let line = format!("Keeping the daemons of {} running. Ctrl-C stops them.", layout.dir().display());
     let document = json!({"dir": layout.dir(), "pid": std::process::id()});
     args.follow.map(cairn_node::follow).transpose()?;
-    let served = block_on(serve(&layout, || print_line(context.format, &line, &document)));
-    if served.is_ok() && layout.local_cluster().is_some() {
-        // No machine is switched off that would end them.
-        local::nodes::signal_vms(&layout, rustix::process::Signal::KILL);
-    }
-    served
+    block_on(serve(&layout, || print_line(context.format, &line, &document)))
 }
 
 /// Runs the node agent until this process is asked to end. Calls `begun` when it has taken its place.
@@ -56,7 +51,15 @@ pub async fn serve(layout: &Layout, begun: impl FnOnce() -> anyhow::Result<()>) 
     let service = Service::start(layout).await?;
     begun()?;
     let vms = member::start(layout)?;
-    Ok(service.run(end(signals, vms, reload)).await?)
+    let end = async {
+        let how = end(signals, vms, reload).await;
+        if how == End::StopDaemons && layout.local_cluster().is_some() {
+            // No machine is switched off that would end them.
+            local::nodes::signal_vms(layout, rustix::process::Signal::KILL);
+        }
+        how
+    };
+    Ok(service.run(end).await?)
 }
 
 /// The signals that end the agent.
