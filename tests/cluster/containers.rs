@@ -5,7 +5,9 @@ use crate::harness::vm::terminal;
 use crate::harness::{SOON, soon, tools};
 use crate::vm_host::{one_machine, sh};
 use serde_json::{Value, json};
-use std::io::Write;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 const TEMPLATE: &str = r#"mkdir -p root/bin root/sbin root/etc && cp "$(command -v busybox)" root/bin &&
     for name in bin/sh sbin/init sbin/poweroff; do ln -s /bin/busybox root/$name; done &&
@@ -33,6 +35,20 @@ fn typed(host: &Host, command: &str, then: &str) -> String {
         if let Some(said) = lines.recv_timeout(SOON).unwrap().strip_prefix("said: ") {
             return said.to_owned();
         }
+    }
+}
+
+/// Types lower-case letters on the screen of `web`, as the web UI does (RFC 6143).
+pub fn type_on_screen(host: &Host, line: &str) {
+    let mut screen = UnixStream::connect(host.path(&sh(host, "find cluster -type s -name vnc"))).unwrap();
+    // The version, no authentication, and a shared screen.
+    for (expected, answer) in [(12, &b"RFB 003.008\n"[..]), (2, &[1]), (4, &[1])] {
+        screen.read_exact(&mut vec![0; expected]).unwrap();
+        screen.write_all(answer).unwrap();
+    }
+    for [high, low] in line.bytes().map(|letter| [0, letter]).chain([[0xff, 0x0d]]) {
+        screen.write_all(&[1, 0].map(|is_down| [4, is_down, 0, 0, 0, 0, high, low]).concat()).unwrap();
+        std::thread::sleep(Duration::from_millis(100));
     }
 }
 
@@ -66,6 +82,10 @@ fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
             && ["cpu_percent", "net_in_bytes_per_s"].iter().all(|it| guest()[it].as_f64() > Some(0.0))
     });
     assert_eq!(host.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
+    soon("the screen has a shell", || {
+        type_on_screen(host, "busybox ip address add 10.99.0.9 dev eth0");
+        neighbour.reaches("10.99.0.9")
+    });
 
     sh(
         host,

@@ -1,6 +1,6 @@
 //! Debian with systemd, cloud-init and the guest agent, as a VM and as a container. Its network has no route out.
 
-use crate::containers::{outages, read};
+use crate::containers::{outages, read, type_on_screen};
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::tools;
 use crate::vm_host::{sh, shown};
@@ -171,6 +171,8 @@ fn debian_as_a_container() {
     );
     let host = site.changes_migrates_and_fails_over();
     assert_eq!(site.ssh(host, "modprobe overlay; getcap /usr/bin/ping"), "/usr/bin/ping cap_net_raw=ep");
+    type_on_screen(host, "touch typed");
+    site.prints(host, "its screen has a shell", "ls /root/typed", "/root/typed");
     site.has_a_clone_with_its_own_identity(host);
     site.try_ssh(host, OTHER_ADDRESS, &format!("(sleep 5; {ARM_WATCHDOG}) >/dev/null 2>&1 &")).unwrap();
     site.until("the watchdog restarts it", || {

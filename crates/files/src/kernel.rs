@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Drivers for a container's devices and root file system. Those without a file are taken to be built in.
 const DRIVERS: &str = "virtio_pci virtio_blk virtio_net virtio_console virtio_balloon virtio_rng crc32c_generic ext4 \
-    af_packet button evdev pvpanic_mmio i6300esb";
+    af_packet button evdev i8042 atkbd pvpanic_mmio i6300esb";
 const MODULE_LEN_MAX: u64 = 64 << 20;
 
 /// A kernel with its modules.

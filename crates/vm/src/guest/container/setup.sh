@@ -72,7 +72,7 @@ mask_services() {
   mkdir -p /run/systemd/system /run/systemd/network /run/NetworkManager/conf.d
   printf '[Match]\nName=eth*\n[Link]\nUnmanaged=yes\n' >/run/systemd/network/00-cairn.network
   printf '[keyfile]\nunmanaged-devices=interface-name:eth*\n' >/run/NetworkManager/conf.d/cairn.conf
-  for unit in serial-getty@ttyS0 console-getty qemu-guest-agent systemd-networkd-wait-online; do
+  for unit in serial-getty@ttyS0 getty@tty1 container-getty@1 console-getty qemu-guest-agent systemd-networkd-wait-online; do
     ln -s /dev/null /run/systemd/system/$unit.service
   done
 }
@@ -88,6 +88,8 @@ start_services() {
   setsid acpid -d -c $own/acpi -p $own/acpi/pid &
   setsid $own/agent &
   setsid sh -c "while true; do getty -L -n -i -l $own/shell 115200 ttyS0 vt220; sleep 1; done" &
+  # For the web UI.
+  setsid sh -c "while [ -c /dev/tty1 ]; do getty -n -i -l $own/shell 0 tty1 linux; sleep 1; done" &
 }
 
 mkdir -p /etc $kept

@@ -125,10 +125,9 @@ customElements.define('vm-screen', VmScreen);
 const shown = () => /** @type {VmScreen} */ (document.querySelector('vm-screen'));
 
 /** The tab of a VM. @param {Vm} vm @param {Cluster} cluster */
-export function screen({ name, node, state, container }, { me }) {
+export function screen({ name, node, state }, { me }) {
   const instead = (/** @type {string} */ text) => h('p', { class: 'card dim' }, words(text));
   if (!may(me, `/vms/${name}`)) return instead(`The console needs the role vm-operator on /vms/${name}: ask an admin for it.`);
-  if (container) return instead(`A container has no screen. Use SSH, or \`cairn vm console ${name}\`.`);
   if (!node) return instead(`No picture: ${name} does not run (${state}).`);
   return [
     h('div', { class: 'stage' },
