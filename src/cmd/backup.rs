@@ -7,10 +7,11 @@ use anyhow::bail;
 use cairn_admin::Call;
 use cairn_admin::actions::{backup, backup_restore, backup_target};
 use cairn_admin::dependants::schedules;
-use cairn_admin::document::backups::Backups;
+use cairn_admin::document::backups::{Backup, Backups};
 use cairn_admin::whole::targets::{Place, Selection, named};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Subcommands of `cairn backup`.
 #[derive(clap::Subcommand)]
@@ -63,18 +64,40 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 
 async fn read(context: &Context, Ls { name, place }: &Ls) -> anyhow::Result<Backups> {
     let mut selection = Selection { name: name.clone(), ..Selection::default() };
-    if let Some(path) = &place.path {
-        return Backups::in_directory(path, &selection);
-    }
-    let mon = context.session().await?.mon;
-    let targets = match &place.target {
-        Some(target) => [named(&mon, Some(target)).await?].into_iter().collect(),
-        None => schedules(&mon, Query::Schedules).await?.targets,
+    let all = match &place.path {
+        Some(path) => Backups::in_directory(path, &selection)?,
+        None => {
+            let mon = context.session().await?.mon;
+            let targets = match &place.target {
+                Some(target) => [named(&mon, Some(target)).await?].into_iter().collect(),
+                None => schedules(&mon, Query::Schedules).await?.targets,
+            };
+            let vms = mon.vm_outlines().await?;
+            selection.uuid = vms.iter().find(|vm| Some(&vm.name) == name.as_ref()).map(|vm| vm.uuid);
+            let all = targets.iter().map(|(name, target)| Backups::of(name, target, Some(&selection)));
+            Backups::from_iter(all).with_names(&vms)
+        }
     };
-    if let Some(name) = name {
-        selection.uuid = mon.vm(name).await.ok().map(|vm| vm.hardware.uuid);
+    let is_unknown = selection.uuid.is_none()
+        && all.backups.is_empty()
+        && all.targets.iter().all(|it| it.problem.is_none());
+    name.as_ref().filter(|_| is_unknown).map_or(Ok(all), |name| Err(selection.lacks(name)))
+}
+
+/// The VM of each backup. The start of its UUID tells namesakes apart.
+fn labels(backups: &[Backup], has_cluster: bool) -> Vec<String> {
+    let mut uuids: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for backup in backups {
+        uuids.entry(&backup.vm).or_default().insert(&backup.uuid);
     }
-    Ok(targets.iter().map(|(name, target)| Backups::of(name, target, Some(&selection))).collect())
+    let label = |Backup { vm, vm_now, uuid, .. }: &Backup| match (vm_now, uuids[vm.as_str()].len() > 1) {
+        (Some(now), _) if now != vm => format!("{vm} (now {now})"),
+        (None, true) if has_cluster => format!("{vm} ({uuid:.8}, gone)"),
+        (None, true) => format!("{vm} ({uuid:.8})"),
+        (None, false) if has_cluster => format!("{vm} (gone)"),
+        _ => vm.clone(),
+    };
+    backups.iter().map(label).collect()
 }
 
 fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
@@ -83,7 +106,7 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
         Format::Json => print_json(&all)?,
         Format::Text => print(&columns(
             ["VM", "BACKUP", "TARGET", ">SIZE", ">ADDED", "KIND", ">VERIFIED", "NOTE"],
-            all.backups.into_iter().map(|it| {
+            labels(&all.backups, args.place.path.is_none()).into_iter().zip(all.backups).map(|(vm, it)| {
                 let verified = match (&it.problem, it.verified_ms) {
                     (Some(_), _) => "DAMAGED".to_owned(),
                     (None, Some(at)) => format!("{} ago", text::age(now_ms().saturating_sub(at))),
@@ -91,7 +114,7 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
                 };
                 let kind = if it.scheduled { "scheduled" } else { "manual" }.to_owned();
                 let (size, added) = (text::bytes(it.size), text::bytes(it.stored));
-                [it.vm, it.id, it.target, size, added, kind, verified, it.problem.unwrap_or(it.note)]
+                [vm, it.id, it.target, size, added, kind, verified, it.problem.unwrap_or(it.note)]
             }),
         ))?,
     }

@@ -66,6 +66,7 @@ function details(vm, note) {
     },
     'vms/web-1/snapshots': many(4, (at) => ({
       name: at ? `auto-${at}` : 'before-upgrade', created_ms: now - (at + 0.3) * DAY, kind: at ? 'scheduled' : 'manual', note: at ? '' : note, frozen: true, complete: true,
+      lost: [], detached: [],
     })),
     'vms/web-1/schedules': [null, 'nas'].map((backup) => ({ backup, to: null, every_ms: DAY, at: '02:00', keep: '7d,4w', newest_ms: now - 7 * HOUR, failure: null })),
   };
@@ -109,7 +110,7 @@ export function sample(size, note = 'Debian 13') {
   };
   const targets = [{ name: 'nas', path: '/mnt/cairn/nas', free: 11 * TIB, problem: null }];
   const backups = vms.slice(0, -1).flatMap(({ name }, index) => many(index ? 1 : 4, (at) => ({
-    vm: name, id: `b${at}`, target: 'nas', created_ms: now - 7 * HOUR - at * DAY - index * MINUTE, size: 32 * GIB, stored: noise(at + index) * GIB,
+    vm: name, vm_now: name, uuid: String(index), id: `b${at}`, target: 'nas', created_ms: now - 7 * HOUR - at * DAY - index * MINUTE, size: 32 * GIB, stored: noise(at + index) * GIB,
     scheduled: true, note: at === 1 ? note : '', verified_ms: at ? now : null, problem: null,
   })));
   const link = { state: 'up', mac: '3c:ec:ef:10:2a:01', mtu: 1500, speed_mbit: null, master: null, ports: [], addresses: [], managed: false };

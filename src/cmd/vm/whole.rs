@@ -89,7 +89,11 @@ fn snapshots(context: &Context, name: &VmName) -> anyhow::Result<()> {
         return print_json(&all);
     }
     let rows = all.into_iter().map(|it| {
-        let note = if it.complete { it.note } else { "incomplete".to_owned() };
+        let note = match it.lost.first() {
+            Some(image) => format!("UNUSABLE: its part of {image} is gone"),
+            None if it.complete => it.note,
+            None => "incomplete".to_owned(),
+        };
         [it.name, age(it.created_ms), yes_or_no(it.frozen), note]
     });
     print(&columns(["NAME", ">AGE", "FROZEN", "NOTE"], rows))

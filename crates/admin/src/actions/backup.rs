@@ -101,8 +101,7 @@ async fn verify(target: &Target, selection: &Selection) -> anyhow::Result<Done<V
     let (mut verified, mut failed) = (0, Vec::new());
     for folder in selection.folders(target)? {
         let reader = folder.reader()?;
-        let backups: Vec<_> =
-            reader.contents.backups.iter().filter(|backup| selection.has(&folder, backup)).collect();
+        let backups = selection.among(&folder, &reader.contents.backups);
         let Some(vm) = backups.last().map(|backup| &backup.vm) else { continue };
         let progress = progress::bar(&format!("verifying {vm}"), "bytes");
         let damaged = reader.verify(&backups, Timestamp(now_ms()), progress.counter()).await;

@@ -83,7 +83,12 @@ impl Action for Move {
             )
         })?;
         let (new, old) = (format!("{pool}/{}", to.name), source.name.to_string());
+        let has_snapshots =
+            image::snapshots(&source.pool, &source.name.image).await.is_ok_and(|it| !it.is_empty());
         let mut text = match has_moved {
+            true if has_snapshots => format!(
+                "disk{slot} of VM {name} is {new}. Its earlier snapshots stay with {old}: keep that for as long as you need them."
+            ),
             true => format!(
                 "disk{slot} of VM {name} is {new}. `cairn image rm {}` removes the old image.",
                 ShellWord(&old)

@@ -9,7 +9,7 @@ use cairn_ha::{Command, VmName};
 
 /// Rename a VM that is stopped
 ///
-/// Its rules and the roles on it follow. Its images keep their names.
+/// Its rules and the roles on it follow. Its images keep their names, and so do its earlier backups.
 #[derive(clap::Args)]
 pub struct Rename {
     /// Name of the VM

@@ -3,8 +3,9 @@
 use crate::sentence;
 use crate::whole::targets::{self, Selection};
 use cairn_backup::Target;
-use cairn_mon_api::vm_schedules;
+use cairn_mon_api::{VmOutline, vm_schedules};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A directory for backups, as the machine that answers sees it.
@@ -25,6 +26,8 @@ pub struct BackupTarget {
 pub struct Backup {
     /// The name that the VM had.
     pub vm: String,
+    /// The name that it has now; none if the cluster does not have it.
+    pub vm_now: Option<String>,
     /// Tells VMs of the same name apart.
     pub uuid: String,
     /// Its name in commands.
@@ -73,6 +76,15 @@ impl Backups {
         Backups { targets: vec![target], backups: Vec::new() }
     }
 
+    /// Adds the present names of VMs.
+    pub fn with_names(mut self, vms: &[VmOutline]) -> Backups {
+        let names: BTreeMap<_, _> = vms.iter().map(|vm| (format!("{:032x}", vm.uuid), &vm.name)).collect();
+        for backup in &mut self.backups {
+            backup.vm_now = names.get(&backup.uuid).map(ToString::to_string);
+        }
+        self
+    }
+
     /// Reads any directory.
     pub fn in_directory(path: &std::path::Path, selection: &Selection) -> anyhow::Result<Backups> {
         let name = path.to_string_lossy();
@@ -91,10 +103,11 @@ impl Backups {
         let Some(selection) = selection else { return Ok(all) };
         for folder in selection.folders(target)? {
             let contents = folder.contents()?;
-            for backup in contents.backups.iter().filter(|backup| selection.has(&folder, backup)) {
+            for backup in selection.among(&folder, &contents.backups) {
                 let manifest = backup.manifest.as_ref().ok();
                 all.backups.push(Backup {
                     vm: backup.vm.to_string(),
+                    vm_now: None,
                     uuid: format!("{:032x}", folder.uuid),
                     id: backup.id.to_string(),
                     target: name.to_owned(),

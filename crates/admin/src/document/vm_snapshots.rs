@@ -1,13 +1,16 @@
 //! Snapshots, schedules and mirrors of whole VMs.
 
+use crate::dependants::or_gone;
 use crate::name::ImageName;
+use crate::whole::Found;
 use crate::whole::mirror::{Head, Origin};
 pub use crate::whole::snapshots::Kind;
 use crate::whole::snapshots::{Record, Snapshot, list};
-use cairn_client::{Client, ObjectIo};
+use cairn_client::{Client, ObjectIo, image};
 use cairn_ha::VmName;
 use cairn_mon_api::{Hardware, ScheduleMap};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
 /// A snapshot of a VM.
@@ -28,17 +31,37 @@ pub struct VmSnapshot {
     pub complete: bool,
     /// Its images, by the names that they had.
     pub images: Vec<String>,
+    /// Those of them that were removed, or have lost this snapshot. It cannot be used then.
+    pub lost: Vec<String>,
+    /// Those of them that the VM no longer has.
+    pub detached: Vec<String>,
 }
 
 /// The snapshots of a VM, oldest first.
 pub async fn snapshots(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<VmSnapshot>> {
     let (all, map) = (list(client, hardware).await?, client.refresh().await?);
+    // Once for each image, however many snapshots it has.
+    let mut kept = BTreeSet::new();
+    for image in BTreeSet::from_iter(all.iter().flat_map(|it| &it.record.parts).map(|(image, _)| image)) {
+        if let Some(found) = Found::find(client, image).await? {
+            let parts = or_gone(image::snapshots(&found.pool, &found.name).await)?.into_iter();
+            kept.extend(parts.filter(|it| it.is_users()).map(|it| (image.clone(), it.id, it.name)));
+        }
+    }
     let describe = |snapshot: Snapshot| {
+        let (mut lost, mut detached) = (Vec::new(), Vec::new());
+        for (image, snap) in &snapshot.record.parts {
+            if !kept.contains(&(image.clone(), *snap, snapshot.record.name.clone())) {
+                lost.push(ImageName::of(image, &map).to_string());
+            } else if !hardware.images().any(|own| own.is_same(image)) {
+                detached.push(ImageName::of(image, &map).to_string());
+            }
+        }
         let (complete, Record { name, kind, created, note, frozen, vm, .. }) =
             (snapshot.is_complete(), snapshot.record);
         let images =
             vm.hardware.written_images().map(|image| ImageName::of(image, &map).to_string()).collect();
-        VmSnapshot { name, created_ms: created.0, kind, note, frozen, complete, images }
+        VmSnapshot { name, created_ms: created.0, kind, note, frozen, complete, images, lost, detached }
     };
     Ok(all.into_iter().map(describe).collect())
 }

@@ -89,10 +89,23 @@ impl Selection {
         Ok(folders)
     }
 
-    pub(crate) fn has(&self, folder: &Folder, backup: &Backup) -> bool {
+    /// Its part of the backups of a folder. A VM's last name also finds those from before a rename.
+    pub(crate) fn among<'a>(&self, folder: &Folder, backups: &'a [Backup]) -> Vec<&'a Backup> {
+        let has_name = |backup: &Backup| self.name.as_ref() == Some(&backup.vm);
         let is_any = self.name.is_none() && self.uuid.is_none();
-        (is_any || self.uuid == Some(folder.uuid) || self.name.as_ref() == Some(&backup.vm))
-            && self.id.is_none_or(|id| id == backup.id)
+        let has_all = is_any || self.uuid == Some(folder.uuid) || backups.last().is_some_and(has_name);
+        backups
+            .iter()
+            .filter(|it| (has_all || has_name(it)) && self.id.is_none_or(|id| id == it.id))
+            .collect()
+    }
+
+    /// The error for a VM of which it finds nothing.
+    pub fn lacks(&self, name: &VmName) -> anyhow::Error {
+        let which = self.id.map(|id| format!(" {id}")).unwrap_or_default();
+        missing(format!(
+            "there is no backup{which} of VM {name}; `cairn backup ls` lists all, by the names that their VMs had then"
+        ))
     }
 
     /// The newest one. It never guesses between two VMs that had the same name.
@@ -100,7 +113,7 @@ impl Selection {
         let (mut folders, mut found) = (self.folders(target)?, Vec::new());
         folders.sort_by_key(|folder| Some(folder.uuid) != self.uuid);
         for folder in folders {
-            match folder.contents()?.backups.into_iter().rfind(|backup| self.has(&folder, backup)) {
+            match self.among(&folder, &folder.contents()?.backups).pop().cloned() {
                 Some(backup) if Some(folder.uuid) == self.uuid => return Ok((folder, backup)),
                 backup => found.extend(backup.map(|backup| (folder, backup))),
             }
@@ -110,9 +123,6 @@ impl Selection {
                 "several VMs had the name {name}: choose one of `cairn backup ls {name}` with --backup"
             )));
         }
-        let which = self.id.map(|id| format!(" {id}")).unwrap_or_default();
-        found.pop().ok_or_else(|| {
-            missing(format!("there is no backup{which} of VM {name}; `cairn backup ls` lists all"))
-        })
+        found.pop().ok_or_else(|| self.lacks(name))
     }
 }

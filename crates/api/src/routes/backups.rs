@@ -88,7 +88,7 @@ async fn list(cluster: &Cluster, selection: Selection) -> Answer<Backups> {
     for ((name, target), readers) in targets.iter().zip(&READERS) {
         reads.push(read(name.clone(), target.clone(), selection.clone(), readers));
     }
-    Ok(Json(join_all(reads).await.into_iter().collect()))
+    Ok(Json(Backups::from_iter(join_all(reads).await).with_names(&cluster.mon.vm_outlines().await?)))
 }
 
 async fn read(

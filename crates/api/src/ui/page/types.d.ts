@@ -45,13 +45,13 @@ interface Card { id: string; mac: string; model: string; bridge: string | null; 
 interface Guest { name: string; agent: boolean; os: string | null; addresses: string[]; cpu_percent: number; memory_used_bytes: number }
 interface Rule { rule: number; kind: string; vms: string[]; nodes: Record<string, number> | null; strict: boolean | null; failback: boolean | null }
 
-interface Snapshot { name: string; created_ms: number; kind: string; note: string | null; frozen: boolean; complete: boolean }
+interface Snapshot { name: string; created_ms: number; kind: string; note: string | null; frozen: boolean; complete: boolean; lost: string[]; detached: string[] }
 interface Schedule {
   backup: string | null; to: string | null; every_ms: number; at: string | null; keep: string; newest_ms: number | null; failure: string | null;
 }
 interface Target { name: string; path: string; free: number | null; problem: string | null }
 interface Backup {
-  vm: string; id: string; target: string; created_ms: number; size: number; stored: number; scheduled: boolean;
+  vm: string; vm_now: string | null; uuid: string; id: string; target: string; created_ms: number; size: number; stored: number; scheduled: boolean;
   note: string | null; verified_ms: number | null; problem: string | null;
 }
 interface Backups { targets: Target[]; backups: Backup[] }

@@ -20,11 +20,11 @@ const NAMES_MAX = 3;
 export function backups(cluster) {
   const isAdmin = may(cluster.me, '/settings');
   return [h('h1', null, 'Backups'), watched('backups', RARE_MS, (/** @type {Backups} */ { targets, backups: all }) => {
-    const saved = new Set(all.filter(({ problem }) => !problem).map(({ vm }) => vm));
+    const saved = new Set(all.filter(({ problem }) => !problem).map(({ vm_now }) => vm_now));
     const lacking = cluster.vms.filter(({ name }) => !saved.has(name));
     return [
       h('div', { class: 'tiles' },
-        tile('Stored', count(all.length, 'backup'), `of ${count(saved.size, 'VM')}`),
+        tile('Stored', count(all.length, 'backup'), `of ${count(new Set(all.map(({ uuid }) => uuid)).size, 'VM')}`),
         tile('Without a backup', count(lacking.length, 'VM'),
           [lacking.slice(0, NAMES_MAX).map(({ name }, index) => [index > 0 && ', ', name]), lacking.length > NAMES_MAX && ', …'])),
       table('Targets', ['Name', 'Directory', '>Free', 'State', ''], targets.map(({ name, path, free, problem }) => [
@@ -70,10 +70,11 @@ export function vmBackups({ name }, cluster) {
 function list(title, all, { me, vms }, tools) {
   const existing = new Set(vms.map(({ name }) => name));
   const rows = all.toSorted((a, b) => b.created_ms - a.created_ms).map((it) => {
-    const { vm: name, id: backup, target } = it;
+    const { id: backup, target } = it;
+    const name = it.vm_now ?? it.vm;
     const what = `backup ${backup} of ${name}`;
     return [
-      moment(it.created_ms), existing.has(name) ? linkTo('vm', name) : name, target, bytes(it.size), bytes(it.stored),
+      moment(it.created_ms), it.vm_now ? linkTo('vm', name) : `${name} (${it.uuid.slice(0, 8)}, gone)`, target, bytes(it.size), bytes(it.stored),
       it.problem ? state(it.problem, false) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']), it.note || (it.scheduled ? 'scheduled' : null),
       may(me, `/vms/${name}`) && [
         button('Restore', () => restore(it, existing, me), what),
@@ -97,7 +98,8 @@ function list(title, all, { me, vms }, tools) {
  * @param {Set<string>} existing names of VMs
  * @param {Me} me
  */
-function restore({ vm: name, id: backup, target }, existing, me) {
+function restore({ vm, vm_now, id: backup, target }, existing, me) {
+  const name = vm_now ?? vm;
   confirm({
     title: `Restore backup ${backup} of ${name}`,
     verb: 'Restore',

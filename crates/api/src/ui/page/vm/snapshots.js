@@ -16,19 +16,24 @@ import { schedules } from './schedules.js';
 export function snapshots(vm, { me, status }) {
   const { name } = vm;
   const isMine = may(me, `/vms/${name}`);
-  const row = (/** @type {Snapshot} */ { name: snapshot, created_ms, kind, frozen, complete, note }) => [
-    snapshot, moment(created_ms), kind, complete ? ['not frozen', 'frozen'][Number(frozen)] : state('incomplete', false), note || null,
+  const row = (/** @type {Snapshot} */ { name: snapshot, created_ms, kind, frozen, complete, note, lost, detached }) => [
+    snapshot, moment(created_ms), kind, complete ? ['not frozen', 'frozen'][Number(frozen)] : state('incomplete', false),
+    lost.length ? state(`unusable: its part of ${lost[0]} is gone`, false) : note || null,
     isMine && [
-      complete && button('Roll back', () => confirm({
+      complete && !lost.length && button('Roll back', () => confirm({
         title: `Roll ${name} back to ${snapshot}`,
         verb: 'Roll back',
         isDangerous: true,
         note: `All changes of its disks and hardware in the last ${age(created_ms, status.time)} are lost.${isOff(vm) ? '' : ' Shut the VM down first.'}`,
-        fields: [retype(name), { name: 'start', label: 'Start it afterwards', type: 'checkbox', value: false }],
-        call: ({ start }) => ['vm snap rollback', { name, snapshot }, { start }],
+        fields: [
+          retype(name),
+          ...detached.length ? [{ name: 'force', label: `Also overwrite what it no longer has: ${detached.join(', ')}`, type: 'checkbox', value: false }] : [],
+          { name: 'start', label: 'Start it afterwards', type: 'checkbox', value: false },
+        ],
+        call: ({ start, force }) => ['vm snap rollback', { name, snapshot }, { start, force }],
         done: `${name} is rolled back`,
       }), `to ${snapshot}`),
-      complete && may(me, '/vms') && button('Clone', () => clone(name, snapshot), `from ${snapshot}`),
+      complete && !lost.length && may(me, '/vms') && button('Clone', () => clone(name, snapshot), `from ${snapshot}`),
       button('Remove', () => confirm({
         title: `Remove snapshot ${snapshot} of ${name}`, verb: 'Remove', isDangerous: true, note: 'The VM can no longer be rolled back to it.',
         call: () => ['vm snap rm', { name, snapshot }], done: 'The snapshot is removed',
