@@ -9,7 +9,7 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for ./test
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time nftables guests rbd promtool schemathesis browser installer package cloud)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
@@ -32,6 +32,7 @@ tests_of() {
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     time) echo 'whole_vms::backups::a_huge' ;;
+    gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
     rbd) echo "${CLUSTER}ceph[a-z_]*::" ;;
@@ -59,6 +60,7 @@ programs_of() {
     jq) echo jq:jq ;;
     script) echo script:bsdutils ;;
     time) echo time:time ;;
+    gdb) echo gdb:gdb nm:binutils ;;
     nftables) echo nft:nftables ;;
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static swtpm:swtpm ldd:libc-bin xz:xz-utils ;;
     rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
@@ -195,7 +197,7 @@ make_debian() {
 
 make_server() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
-    --include=fdisk,lvm2,mdadm,procps
+    --include=fdisk,lvm2,mdadm,procps,nfs-kernel-server
 }
 
 # With NoCloud as its only data source, cloud-init asks no metadata service. Without random addresses, the
@@ -249,7 +251,7 @@ provide() {
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
-    server) [ -e "$server" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
     ceph-tests) [ -e "$ceph_tests" ] || fetch_from_apt "$ceph_tests" make_ceph_tests ;;

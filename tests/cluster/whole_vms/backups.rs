@@ -71,6 +71,14 @@ fn backups_are_incremental_and_survive_their_target_failing() {
     assert_eq!(json(host, "backup verify")["verified"], 2);
     sh(host, &format!("cairn backup restore web --backup {second} --replace"));
     assert_eq!(content(host, "web", ".2"), then);
+
+    assert!(sh(host, "cairn vm rename web shop && cairn backup ls shop").contains("web (now shop)"));
+    let said = sh(host, "cairn backup create shop && cairn vm rm shop --disks");
+    assert!(said.contains("had earlier are left: vms/web, vms/web.iso, vms/web.uefi."), "{said}");
+    assert_eq!(column(&json(host, "backup ls shop")["backups"], "vm"), ["web", "web", "shop"]);
+    refused(host, "backup ls shpo", "there is no backup of VM shpo");
+    let listed = sh(host, "cairn vm rename copy shop && cairn backup create shop && cairn backup ls shop");
+    assert_eq!(listed.matches("gone)").count(), 3, "{listed}");
 }
 
 #[test]
@@ -94,7 +102,7 @@ fn scheduled_backups_are_pruned_and_health_tells_of_a_missing_target() {
     health_forgets(host, "SCHEDULE_FAILED");
     refused(host, "backup target rm nas", "VM shop is backed up");
     sh(host, "cairn backup verify && cairn backup restore shop --as copy");
-    assert_eq!(content(host, "copy.web", ""), content(host, "web", ""));
+    assert_eq!(content(host, "copy", ""), content(host, "web", ""));
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod backups;
 mod disaster;
+mod killed;
 mod mirrors;
 mod snapshots;
 

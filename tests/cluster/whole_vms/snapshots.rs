@@ -17,6 +17,7 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     refused(host, "image snap rm vms/web.data@one", "snapshot one of VM web");
     sh(host, "cairn vm disk detach web vms/web.data");
     refused(host, "image snap rm vms/web.data --all", "snapshot one of VM web");
+    assert_eq!(json(host, "vm snap ls web")[0]["detached"][0], "vms/web.data");
     refused(host, "vm snap rollback web one", "would overwrite image vms/web.data");
     sh(host, "cairn vm snap rollback web one --force");
     for image in ["vms/web", "vms/web.data", "vms/web.uefi"] {
@@ -39,7 +40,11 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     assert_eq!((content(host, "web", ""), json(host, "vm show web")["current"].take()), before);
 
     assert!(sh(host, "cairn vm template web && cairn vm clone web db").contains("linked clone"));
-    refused(host, "vm start web", "is a template");
+    for line in
+        ["start web", "disk add web --size 1MiB", "disk resize web disk0 --size 1GiB", "set web --tpm on"]
+    {
+        refused(host, &format!("vm {line}"), "is a template");
+    }
     assert_eq!(content(host, "db", ""), before.0);
     assert!(identity(host, "db").iter().zip(identity(host, "web")).all(|(new, old)| *new != old));
     refused(host, "vm rm web --disks", "has the clone vms/db");
@@ -51,6 +56,9 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
         refused(host, line, "the pool has no space left: remove images or snapshots");
     }
     assert_eq!(column(&json(host, "vm snap ls web"), "name"), ["one"]);
+    assert!(!sh(host, "cairn vm snap ls web").contains("UNUSABLE"));
+    let listed = sh(host, "cairn image snap rm vms/web.data@one --force && cairn vm snap ls web");
+    assert!(listed.contains("UNUSABLE: its part of vms/web.data is gone"), "{listed}");
     sh(host, "cairn vm rm web --disks && cairn image rm vms/web.data");
     assert!(!sh(host, "cairn image ls vms; cairn object ls vms").contains("web"));
     assert!(!sh(host, "cairn object ls vms").contains("cairn_vm."));

@@ -6,7 +6,7 @@ use super::vm_guest::GuestOptions;
 use super::vm_snap::{conclude, detached};
 use crate::whole::copies::{NewImages, name_for, renew_identity};
 use crate::whole::targets::{Place, Selection};
-use crate::whole::{Subject, name_of, require_level, vm_named};
+use crate::whole::{Subject, name_of, require_level, unclaimed, vm_named};
 use anyhow::ensure;
 use cairn_backup::{BackupId, Manifest, Reader, SavedImage};
 use cairn_client::Pool;
@@ -101,9 +101,10 @@ impl Restore {
             pools.push(admin.pool(pool).await.context("choose a pool with --pool")?);
             reader.contents.chain(saved)?;
         }
+        let first_disk = manifest.vm.hardware.disks.first().map(|disk| disk.image.name.as_str());
         let mut restored = std::collections::BTreeMap::new();
         for (saved, pool) in manifest.images.iter().zip(pools) {
-            let name = name_for(&saved.image.name, &manifest.vm.name, self.new_name());
+            let name = name_for(&saved.image.name, &manifest.vm.name, first_disk, self.new_name());
             let (reference, image) =
                 images.begin(&pool, &name, CreateOptions { size: saved.size, order: saved.order }).await?;
             admin.interruptible(fill(reader, saved, &image)).await?;
@@ -137,6 +138,7 @@ impl Action for Restore {
             let mut hardware = self.add_images(admin, &reader, manifest, &mut images).await?;
             // Hours may have passed.
             let replaced = self.replaced(admin, folder.uuid).await?;
+            unclaimed::spare(admin, replaced.iter().flat_map(|vm| vm.whole.hardware.images())).await;
             if replaced.is_none() && name_of(admin, folder.uuid).await?.is_some() {
                 renew_identity(&mut hardware);
                 GuestOptions::default().for_clone(admin, &mut hardware).await?;

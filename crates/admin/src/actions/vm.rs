@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::Target;
-use super::vm_owner::{is_named_after, owner};
+use super::vm_owner::{is_named_after, owner, unused_of};
 pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
 use crate::dependants::{clients, or_gone};
@@ -357,6 +357,7 @@ impl Action for Remove {
                 bail!("cannot remove VM {name} with its disks: {why}");
             }
         }
+        crate::whole::unclaimed::spare(admin, hardware.images()).await;
         ask(admin, Command::Remove { vm: name.clone() }).await?;
         if self.disks {
             let forgotten = snapshots::forget(admin.client().await?, &hardware, own).await;
@@ -376,6 +377,10 @@ impl Action for Remove {
                 left.join(", "),
                 ShellWord(first)
             );
+        }
+        let former = if self.disks { unused_of(admin, hardware.uuid).await } else { Vec::new() };
+        if !former.is_empty() {
+            text += &format!(" Images that it had earlier are left: {}.", former.join(", "));
         }
         done(text, RemovedVm { removed: name.to_string(), images, images_removed: self.disks })
     }

@@ -3,8 +3,9 @@
 use super::prelude::*;
 use super::vm::{Placed, placed};
 use crate::task;
+use crate::whole::unclaimed;
 use cairn_ha::{Phase, Spec, VmName};
-use cairn_mon_api::hardware::Change;
+use cairn_mon_api::hardware::{Change, Hold};
 use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};
 use cairn_mon_client::CallError;
 use cairn_types::Level;
@@ -37,6 +38,14 @@ pub(crate) async fn edit<T>(
             hardware.forget_slots();
         }
         check(&hardware, level)?;
+        if changes_disks(&whole.hardware, &hardware) {
+            spare_template(name, &whole.hardware)?;
+        }
+        unclaimed::spare(
+            admin,
+            whole.hardware.images().filter(|it| !hardware.images().any(|kept| kept.is_same(it))),
+        )
+        .await;
         let command = match level > Level::FIRST {
             true => VmCommand::Patch(Box::new(VmPatch { vm: name.clone(), before, after: (hardware, spec) })),
             false => VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec },
@@ -47,6 +56,22 @@ pub(crate) async fn edit<T>(
         }
     }
     bail!("VM {name} is being changed by other requests; retry")
+}
+
+fn changes_disks(before: &Hardware, after: &Hardware) -> bool {
+    let moving = |it: &Hardware| it.disks.iter().filter(|disk| disk.moves_to.is_some()).count();
+    let written = |it: &Hardware| it.written_images().cloned().collect::<std::collections::BTreeSet<_>>();
+    written(before) != written(after) || moving(after) > moving(before)
+}
+
+/// The disks of a template must stay those of the snapshot that its clones share.
+pub(super) fn spare_template(name: &VmName, hardware: &Hardware) -> anyhow::Result<()> {
+    if hardware.hold == Some(Hold::Template) {
+        bail!(
+            "VM {name} is a template, whose disks cannot change: run `cairn vm template {name} --undo` first"
+        );
+    }
+    Ok(())
 }
 
 pub(super) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {

@@ -95,7 +95,7 @@ impl CloneVm {
             let from = Found::get(vm.client, reference).await?;
             vm.admin.require(POOLS, Some(from.pool.pool_name()))?;
             let pool = vm.admin.pool(self.pool.as_deref().unwrap_or(from.pool.pool_name())).await?;
-            let name = name_for(&from.name, &self.name, &self.new);
+            let name = name_for(&from.name, &self.name, disks.first().map(|it| it.name.as_str()), &self.new);
             let owner = owner(&from.pool, &from.id).await?;
             if is_linked(reference) {
                 *reference = images.link(&from, snap, &pool, &name).await?;
@@ -132,6 +132,11 @@ impl Action for CloneVm {
             Some(snapshot) => Some(vm.snapshot(snapshot).await?),
             None => of_template(&vm).await?,
         };
+        if snapshot.is_none() && !self.full && vm.hold() == Some(&Hold::Template) {
+            progress::note(&format!(
+                "the disks of {name} differ from its snapshot, so they are copied; `cairn vm template {name}` renews it"
+            ));
+        }
         let copy = async |vm: Subject<'_>| {
             let snapshot =
                 vm.take(&unique_name("clone"), Kind::Clone, &format!("for VM {new}"), true).await?;

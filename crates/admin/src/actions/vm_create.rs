@@ -1,7 +1,6 @@
 //! Creates a VM with its images.
 
 use super::prelude::*;
-use super::transfer::check_free;
 use super::vm::{Placed, placed, start};
 use super::vm_container::find_kernel;
 use super::vm_disk::BusName;
@@ -136,7 +135,8 @@ impl Create {
         if is_adopted && size.is_some() {
             return Err(invalid(format!("image {} becomes the disk as it is: leave --disk out", own(""))));
         }
-        if !is_adopted && let Err(error) = check_free(&images.pool, &images.name("")).await {
+        if !is_adopted && let Err(error) = images.check_free("").await {
+            anyhow::ensure!(matches!(error.downcast_ref(), Some(image::ImageError::Exists { .. })), error);
             bail!("{error}; remove it, or make it the disk with --from {}", own(""));
         }
         let mut seed = None;
@@ -244,14 +244,22 @@ impl Action for Create {
             images.discard().await;
             return Err(error);
         }
-        match admin.change(Request::Vm(VmCommand::Create { vm: name.clone(), hardware: Box::new(hardware), spec })).await {
+        let command = VmCommand::Create { vm: name.clone(), hardware: Box::new(hardware), spec };
+        let created = match admin.change(Request::Vm(command)).await {
             Err(error) if is_refused(&error) => {
                 images.discard().await;
                 return Err(error.into());
             }
-            // Without an answer, the VM may exist, and these are its disks.
-            created => created.with_context(|| format!("VM {name} may be created or not, so its images are kept; `cairn vm show {name}` says which"))?,
+            created => created,
         };
+        // Without an answer, the VM may exist, and these are its disks.
+        let released = images.release().await;
+        created.with_context(|| {
+            format!(
+                "VM {name} may be created or not, so its images are kept; `cairn vm show {name}` says which"
+            )
+        })?;
+        released.with_context(|| format!("VM {name} is created, but its images cannot be closed"))?;
         let disk = text::bytes(image::info(&images.pool, &images.name("")).await?.size);
         let Done { text, output } = match self.no_start {
             true => done(

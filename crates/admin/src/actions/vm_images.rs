@@ -7,14 +7,15 @@ use super::vm_create::Source;
 use super::vm_owner::set_owner;
 use super::vm_settings::existing;
 use crate::name::{ImageAt, ImageName};
-use cairn_client::image::{self, CreateOptions, Image, LockPolicy, OpenMode};
+use crate::whole::unclaimed;
+use cairn_client::image::{self, CreateOptions, Image, ImageError, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_files::{Import, Origin};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{DiskKind, ImageId};
 
-/// Images are finished together, when all are filled. Until then the next attempt replaces them, so a creation that was
-/// killed can be repeated.
+/// Images are finished together, when all are filled. Until they are released the next attempt replaces them, so a
+/// creation that was killed can be repeated.
 pub struct Images<'a> {
     admin: &'a Admin,
     pub pool: Pool,
@@ -42,13 +43,28 @@ impl<'a> Images<'a> {
         ImageId { pool: self.pool.id(), name: info.name, id: self.has_ids.then_some(info.id) }
     }
 
+    /// Fails if an image has this name, unless a killed command has left it.
+    pub async fn check_free(&self, suffix: &str) -> anyhow::Result<()> {
+        unclaimed::make_way(&self.pool, &self.name(suffix)).await?;
+        Ok(check_free(&self.pool, &self.name(suffix)).await?)
+    }
+
+    async fn make(
+        &self,
+        name: &str,
+        create: impl Future<Output = Result<Image<Pool>, ImageError>>,
+    ) -> anyhow::Result<Image<Pool>> {
+        if self.has_ids { unclaimed::make(&self.pool, name, create).await } else { Ok(create.await?) }
+    }
+
     async fn fill(
         &mut self,
         suffix: &str,
         options: CreateOptions,
         copy: impl AsyncFnOnce(&Image<Pool>) -> anyhow::Result<()>,
     ) -> anyhow::Result<ImageId> {
-        let image = image::begin(&self.pool, &self.name(suffix), options).await?;
+        let name = self.name(suffix);
+        let image = self.make(&name, image::begin(&self.pool, &name, options)).await?;
         self.unfinished.push(image.clone());
         self.admin.interruptible(copy(&image)).await?;
         Ok(self.reference(&image))
@@ -74,7 +90,9 @@ impl<'a> Images<'a> {
             free = format!("{suffix}.{number}");
         }
         let image = self.empty(&free, size).await?;
-        self.finish(owner).await.map(|()| image)
+        self.finish(owner).await?;
+        // A running VM opens it as soon as the monitors have it.
+        self.release().await.map(|()| image)
     }
 
     /// Removes all if it is certain that the VM has not got them.
@@ -110,7 +128,7 @@ impl<'a> Images<'a> {
         size: Option<u64>,
         raw: bool,
     ) -> anyhow::Result<ImageId> {
-        check_free(&self.pool, &self.name(suffix)).await?;
+        self.check_free(suffix).await?;
         let progress = progress::bar("importing", "bytes");
         let (name, told) = (format!("{}/{}", self.pool.pool_name(), self.name(suffix)), steps(&progress));
         let import = self.admin.interruptible(Import::open(origin, &name, size, raw, &told)).await?;
@@ -146,8 +164,9 @@ impl<'a> Images<'a> {
         };
         if let Some(snap) = &from.snap {
             let name = self.name("");
-            image::clone(&pool, &from.image.image, snap, &self.pool, &name).await?;
-            let clone = Image::open(&self.pool, &name, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+            let clone = self
+                .make(&name, image::clone_locked(&pool, &from.image.image, snap, &self.pool, &name))
+                .await?;
             self.clone = Some(clone.clone());
             clone.resize(size_for(&clone)?, false).await?;
             return Ok(self.reference(&clone));
@@ -172,9 +191,14 @@ impl<'a> Images<'a> {
         }
         for image in self.unfinished.iter().chain(&self.clone) {
             set_owner(&self.pool, &image.info().id, uuid).await?;
-            image.close().await?;
         }
         Ok(())
+    }
+
+    /// Lets them stay.
+    pub async fn release(&self) -> anyhow::Result<()> {
+        let released = self.unfinished.iter().chain(&self.clone).map(|it| unclaimed::release(&self.pool, it));
+        futures_util::future::join_all(released).await.into_iter().collect()
     }
 
     /// Removes all, because it is certain that the VM was not created.

@@ -1,34 +1,30 @@
-//! The images of a clone or of a restored VM. Nobody can open them before all are filled. Those of a killed command are
-//! replaced when it is repeated, or removed by the active mgr.
+//! The images of a clone or of a restored VM. Nobody can open them before all are filled.
 
-use super::Found;
-use super::records::Shelf;
+use super::{Found, unclaimed};
 use crate::Admin;
 use crate::actions::transfer::discard;
 use crate::actions::vm_owner::set_owner;
 use crate::local::device::random_uuid;
 use anyhow::{Context as _, bail};
 use cairn_client::Pool;
-use cairn_client::image::{self, CreateOptions, Image, ImageError, OpenMode};
+use cairn_client::image::{self, CreateOptions, Image, ImageError};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{ImageId, Link, Mac};
 use cairn_mon_api::{Hardware, Request, VmCommand};
 use cairn_mon_client::CallError;
-use std::time::{Duration, Instant};
 
-/// The object that lists images while they are filled.
-const UNFINISHED: &str = "cairn_unfinished";
 /// Most names that are tried for one image.
 const NAMES_MAX: u32 = 100;
-/// Longer than a killed command keeps its images.
-const KILLED_PATIENCE: Duration = Duration::from_secs(10);
 
-/// The name for the copy of an image: `web.uefi` of VM `web` becomes `db.uefi` of VM `db`.
-pub fn name_for(image: &str, from: &VmName, to: &VmName) -> String {
-    match image.strip_prefix(&from.to_string()) {
+/// The name for the copy of an image: `web.uefi` of VM `web` becomes `db.uefi` of VM `db`. After a rename, only the VM's
+/// first disk has the name after which its images are called.
+pub fn name_for(image: &str, from: &VmName, first_disk: Option<&str>, to: &VmName) -> String {
+    let rest =
+        |start: &str| image.strip_prefix(start).filter(|rest| !rest.starts_with(char::is_alphanumeric));
+    match rest(&from.to_string()).or_else(|| rest(first_disk?.split('.').next()?)) {
         _ if from == to => image.to_owned(),
-        Some(rest) if !rest.starts_with(char::is_alphanumeric) => format!("{to}{rest}"),
-        _ => format!("{to}.{image}"),
+        Some(rest) => format!("{to}{rest}"),
+        None => format!("{to}.{image}"),
     }
 }
 
@@ -66,10 +62,12 @@ impl<'a> NewImages<'a> {
         {
             let is_own =
                 self.images.iter().any(|new| new.found.pool.id() == pool.id() && new.found.name == name);
+            if is_own {
+                continue;
+            }
+            unclaimed::make_way(pool, &name).await?;
             match image::info(pool, &name).await {
-                Err(ImageError::NotFound { .. } | ImageError::Unfinished { .. }) if !is_own => {
-                    return Ok(name);
-                }
+                Err(ImageError::NotFound { .. } | ImageError::Unfinished { .. }) => return Ok(name),
                 Err(error @ ImageError::Op(_)) => return Err(error.into()),
                 _ => {}
             }
@@ -92,20 +90,9 @@ impl<'a> NewImages<'a> {
         wanted: &str,
         options: CreateOptions,
     ) -> anyhow::Result<(ImageId, Image<Pool>)> {
-        let (name, begun) = (self.free_name(pool, wanted).await?, Instant::now());
-        let image = loop {
-            match image::begin(pool, &name, options).await {
-                Err(ImageError::InUse { .. }) if begun.elapsed() < KILLED_PATIENCE => {
-                    tokio::time::sleep(KILLED_PATIENCE / 20).await;
-                }
-                image => break image?,
-            }
-        };
-        let (reference, id) = (self.add(pool, &image), image.info().id);
-        // The lock tells the mgr that it is not abandoned.
-        image.acquire_lock().await?;
-        Shelf::new(pool, UNFINISHED).put(&id, &(&name, &id)).await?;
-        Ok((reference, image))
+        let name = self.free_name(pool, wanted).await?;
+        let image = unclaimed::make(pool, &name, image::begin(pool, &name, options)).await?;
+        Ok((self.add(pool, &image), image))
     }
 
     pub async fn copy(&mut self, from: &Image<Pool>, pool: &Pool, wanted: &str) -> anyhow::Result<ImageId> {
@@ -125,21 +112,25 @@ impl<'a> NewImages<'a> {
         wanted: &str,
     ) -> anyhow::Result<ImageId> {
         let name = self.free_name(pool, wanted).await?;
-        image::clone(&from.pool, &from.name, snap, pool, &name).await?;
-        Ok(self.add(pool, &Image::open(pool, &name, OpenMode::ReadOnly).await?))
+        let clone = image::clone_locked(&from.pool, &from.name, snap, pool, &name);
+        Ok(self.add(pool, &unclaimed::make(pool, &name, clone).await?))
     }
 
-    /// Makes them usable, as images that were made for a VM.
+    /// Makes them usable, as images that were made for a VM. They stay locked.
     pub async fn finish(&self, uuid: u128) -> anyhow::Result<()> {
-        let finished = self.images.iter().map(async |NewImage { found, image }| {
-            if !image.is_read_only() {
-                image.finish().await?;
-                Shelf::new(&found.pool, UNFINISHED).remove(&found.id).await?;
-            }
+        for NewImage { found, image } in &self.images {
             set_owner(&found.pool, &found.id, uuid).await?;
-            Ok(image.close().await?)
-        });
-        futures_util::future::join_all(finished).await.into_iter().collect()
+            if image.info().parent.is_none() {
+                image.finish().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets them stay.
+    pub async fn release(&self) -> anyhow::Result<()> {
+        let released = self.images.iter().map(|new| unclaimed::release(&new.found.pool, &new.image));
+        futures_util::future::join_all(released).await.into_iter().collect()
     }
 
     /// Passes an outcome on. After an error it removes the images.
@@ -155,24 +146,15 @@ impl<'a> NewImages<'a> {
         self.keep_if(self.finish(uuid).await).await?;
         match self.admin.change(Request::Vm(command)).await {
             Err(error @ CallError::Refused { .. }) => self.keep_if(Err(error.into())).await,
-            answer => answer.map(drop).with_context(|| {
-                format!("VM {vm} may have its new images or not, so they are kept; `cairn vm show {vm}` says which")
-            }),
+            answer => {
+                let released = self.release().await;
+                answer.with_context(|| {
+                    format!("VM {vm} may have its new images or not, so they are kept; `cairn vm show {vm}` says which")
+                })?;
+                released.with_context(|| format!("VM {vm} has its new images, but they cannot be closed"))
+            }
         }
     }
-}
-
-/// Removes the incomplete images that killed clones and restores have left in a pool.
-pub async fn remove_abandoned(pool: &Pool) -> anyhow::Result<()> {
-    let shelf = Shelf::new(pool, UNFINISHED);
-    for (name, id) in shelf.all::<(String, String)>("").await? {
-        match image::abandon(pool, &name, &id).await {
-            Ok(()) | Err(ImageError::NotBegun { .. }) => shelf.remove(&id).await?,
-            Err(ImageError::InUse { .. }) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -182,8 +164,9 @@ mod tests {
     #[test]
     fn copies_are_named_after_their_vm() {
         let (web, db) = ("web".parse().unwrap(), "db".parse().unwrap());
-        let names = ["web", "web.uefi", "web-log", "webshop"].map(|image| name_for(image, &web, &db));
+        let names = ["web", "web.uefi", "web-log", "webshop"].map(|image| name_for(image, &web, None, &db));
         assert_eq!(names, ["db", "db.uefi", "db-log", "db.webshop"]);
-        assert_eq!(name_for("data", &web, &web), "data");
+        assert_eq!(name_for("data", &web, None, &web), "data");
+        assert_eq!(name_for("old.uefi", &web, Some("old.2"), &db), "db.uefi");
     }
 }

@@ -218,7 +218,8 @@ impl Subject<'_> {
                 let copied = new.copy(&original, &there.pool, &image.name).await;
                 let copy = new.keep_if(copied).await?;
                 // Other mirrors may come to share it.
-                new.finish(crate::actions::vm_owner::NOBODY).await.map(|()| copy)?
+                new.finish(crate::actions::vm_owner::NOBODY).await?;
+                new.release().await.map(|()| copy)?
             }
         };
         there.put(&key, &(&copy, Found::get(client, &copy).await?.state().await?)).await?;

@@ -6,6 +6,7 @@
 //! | what pools keep about them | `records` |
 //! | one change at a time | `lease` |
 //! | the images of a clone or of a restored VM | `copies` |
+//! | new images until their VM has them | `unclaimed` |
 //! | a mirror in another cluster | `mirror` |
 //! | backups, and where they are | `backup`, [`targets`] |
 //! | one run of a schedule | [`scheduled`] |
@@ -19,8 +20,9 @@ pub(crate) mod rollback;
 pub mod scheduled;
 pub(crate) mod snapshots;
 pub mod targets;
+pub(crate) mod unclaimed;
 
-pub use copies::remove_abandoned;
+pub use unclaimed::remove_abandoned;
 
 use crate::Admin;
 use crate::session::OPERATION_TIMEOUT;

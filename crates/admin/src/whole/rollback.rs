@@ -83,6 +83,7 @@ impl Subject<'_> {
         let parts = snapshot.parts().await?;
         let hardware = hardware_of(self.client, snapshot, &self.whole.hardware).await?;
         self.check_images(&hardware).await?;
+        super::unclaimed::spare(self.admin, self.whole.hardware.images()).await;
         let held = self.set_hold(Some(Hold::Rollback(snap.clone()))).await?;
         let rolled_back = self.admin.interruptible(async {
             for part in &parts {

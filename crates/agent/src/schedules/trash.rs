@@ -1,4 +1,4 @@
-//! Deletes images that have been in the trash of their pool for long enough, and those of killed restores.
+//! Deletes images that have been in the trash of their pool for long enough, and those of killed commands.
 
 use cairn_admin::dependants::check_deletion;
 use cairn_admin::session::OPERATION_TIMEOUT;

@@ -62,6 +62,11 @@ fn new_id(io: &impl ObjectIo) -> String {
     format!("{:x}{:08x}", io.client_id(), io.next_number())
 }
 
+/// The session that has created the image with this id, if it was one of cairn's.
+pub fn creator(id: &str) -> Option<u64> {
+    u64::from_str_radix(id.get(..id.len().checked_sub(8)?)?, 16).ok()
+}
+
 /// Creates an image. Only its metadata is stored.
 ///
 /// # Errors

@@ -126,6 +126,38 @@ pub async fn clone<I: ObjectIo>(
     to: &I,
     name: &str,
 ) -> Result<(), ImageError> {
+    clone_after(from, image, snap, to, name, async { Ok(()) }).await
+}
+
+/// As [`clone`], but opens the clone, and has its lock before any other client can open it.
+///
+/// # Errors
+/// As there.
+pub async fn clone_locked<I: ObjectIo>(
+    from: &I,
+    image: &str,
+    snap: &str,
+    to: &I,
+    name: &str,
+) -> Result<Image<I>, ImageError> {
+    let lock = async {
+        let opened = Image::open_any(to, name, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+        opened.acquire_lock().await.map(|()| opened)
+    };
+    let opened = clone_after(from, image, snap, to, name, lock).await?;
+    // It had no parent when it was opened.
+    opened.inner.acquired().await.map(|()| opened)
+}
+
+/// `prepare` runs while the clone is an unfinished image.
+async fn clone_after<I: ObjectIo, T>(
+    from: &I,
+    image: &str,
+    snap: &str,
+    to: &I,
+    name: &str,
+    prepare: impl Future<Output = Result<T, ImageError>>,
+) -> Result<T, ImageError> {
     let id = id_of(from, image).await?;
     let Header { order, features, is_unfinished, .. } = header_of(from, image, &id).await?;
     super::check_features(from, image, features)?;
@@ -139,6 +171,7 @@ pub async fn clone<I: ObjectIo>(
     let (id, header) = begin_header(to, name, CreateOptions { size: snap.size, order }).await?;
     let child = Child { pool: to.pool_id(), image: id.clone(), namespace: to.namespace().into() };
     let linked = async {
+        let prepared = prepare.await?;
         let attach = call("rbd", "child_attach", |out| child.encode(out.u64(snap.id.0)));
         match run(from, &parent, vec![attach]).await {
             Err(error) if error.is_not_found() => {
@@ -152,7 +185,7 @@ pub async fn clone<I: ObjectIo>(
             attached => attached?,
         };
         match run(to, &header_object(&id), call::finish_clone(&header, &spec, snap.size)).await {
-            Ok(_) => Ok(()),
+            Ok(_) => Ok(prepared),
             // Another client has removed the image in the meantime.
             Err(error) if matches!(error.code(), Some(ErrorCode::NOENT | ErrorCode::CANCELED)) => {
                 Err(ImageError::NotFound { pool: to.pool_name().into(), name: name.into() })
@@ -160,7 +193,10 @@ pub async fn clone<I: ObjectIo>(
             Err(error) => Err(error.into()),
         }
     };
-    let Err(error) = linked.await else { return Ok(()) };
+    let error = match linked.await {
+        Ok(prepared) => return Ok(prepared),
+        Err(error) => error,
+    };
     // What cannot be removed now is removed with the name, or when it is in the way.
     if let Err(error) = forget(to, name, &id).await {
         tracing::warn!(image = name, %error, "cannot remove an incomplete clone");

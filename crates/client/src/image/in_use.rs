@@ -80,6 +80,16 @@ pub async fn openers(io: &impl ObjectIo, name: &str) -> Result<Vec<Opener>, Imag
     Ok(all)
 }
 
+/// The session that has the lock of the image with this id, even if it has ended.
+///
+/// # Errors
+/// If the image does not exist, or an operation fails.
+pub async fn locker(io: &impl ObjectIo, id: &str) -> Result<Option<u64>, ImageError> {
+    let header = header_object(id);
+    let lock = call::run(io, &header, vec![call::lock_info()]).await?;
+    Ok(well_formed(call::read_lock_info(&lock, 0), id, "lock", &header)?.map(|owner| owner.client))
+}
+
 struct Announcement;
 
 impl WatchHandler for Announcement {

@@ -63,12 +63,12 @@ mod trash;
 mod writes;
 
 pub use cairn_wire::rbd::{PROTECTED, Parent, ParentSpec, Snapshot};
-pub use catalog::{CreateOptions, begin, create, list, remove, remove_by_id, rename};
-pub use clones::{ImageRef, children, clone, clones_elsewhere, name_by_id, parent_name};
+pub use catalog::{CreateOptions, begin, create, creator, list, remove, remove_by_id, rename};
+pub use clones::{ImageRef, children, clone, clone_locked, clones_elsewhere, name_by_id, parent_name};
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
-pub use in_use::{Opener, check_unused, openers};
+pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts, lost_snapshots};

@@ -1,0 +1,150 @@
+//! Images that a command has made for a VM that does not have them yet.
+//!
+//! The command lists each image before it creates it, and keeps its lock until the monitors have answered. So a listed
+//! image with the lock of its dead creator was never written by anybody else. Unless a VM has it, it is removed: when the
+//! command is repeated, or by the active mgr. In any doubt it stays.
+
+use super::records::Shelf;
+use crate::Admin;
+use crate::actions::vm::IMAGE_TIMEOUT;
+use crate::actions::vm_owner::{NOBODY, owner};
+use crate::dependants::{if_allowed, leads_to};
+use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
+use cairn_client::{ObjectIo, Pool};
+use cairn_mon_api::hardware::ImageId;
+use serde::{Deserialize, Serialize};
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// Longer than a killed command seems to be alive, and than a living one takes to open an image that it has listed.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Entry {
+    name: String,
+    session: u64,
+}
+
+fn shelf(pool: &Pool) -> Shelf {
+    Shelf::new(pool, "cairn_unclaimed")
+}
+
+/// Lists and locks the image that `create` makes.
+pub async fn make(
+    pool: &Pool,
+    name: &str,
+    create: impl Future<Output = Result<Image<Pool>, ImageError>>,
+) -> anyhow::Result<Image<Pool>> {
+    make_way(pool, name).await?;
+    shelf(pool).put(name, &Entry { name: name.to_owned(), session: pool.client_id() }).await?;
+    let image = Box::pin(create).await?;
+    image.acquire_lock().await?;
+    Ok(image)
+}
+
+/// Closes an image, which then stays.
+pub async fn release(pool: &Pool, image: &Image<Pool>) -> anyhow::Result<()> {
+    // Either of them is enough for that.
+    let closed = image.close().await;
+    shelf(pool).remove(&image.info().name).await.and(closed.map_err(Into::into))
+}
+
+/// Lets images stay that leave their VM. Their creator may have been killed before it released them.
+pub async fn spare<'a>(admin: &Admin, images: impl Iterator<Item = &'a ImageId>) {
+    let spared = async {
+        for image in images.filter(|image| image.id.is_some()) {
+            shelf(&admin.client().await?.pool_with_id(image.pool).await?).remove(&image.name).await?;
+        }
+        anyhow::Ok(())
+    };
+    // A VM must be able to get rid of a pool that does not answer.
+    let _ = tokio::time::timeout(IMAGE_TIMEOUT, Box::pin(spared)).await;
+}
+
+fn is_in_use(outcome: &anyhow::Result<()>) -> bool {
+    outcome.as_ref().is_err_and(|error| matches!(error.downcast_ref(), Some(ImageError::InUse { .. })))
+}
+
+/// Frees a name that a killed command has taken.
+pub async fn make_way(pool: &Pool, name: &str) -> anyhow::Result<()> {
+    let begun = Instant::now();
+    while let Some(entry) = shelf(pool).get::<Entry>(name).await? {
+        let settled = entry.settle(pool).await;
+        if !is_in_use(&settled) || begun.elapsed() > PATIENCE {
+            return settled;
+        }
+        sleep(PATIENCE / 20).await;
+    }
+    Ok(())
+}
+
+/// Removes the images that killed commands have left in a pool.
+pub async fn remove_abandoned(pool: &Pool) -> anyhow::Result<()> {
+    let earlier: Vec<Entry> = shelf(pool).all("").await?;
+    if !earlier.is_empty() {
+        sleep(PATIENCE).await;
+    }
+    let mut outcome = Ok(());
+    for entry in earlier {
+        if shelf(pool).get(&entry.name).await?.as_ref() == Some(&entry) {
+            let settled = entry.settle(pool).await;
+            if !is_in_use(&settled) {
+                outcome = outcome.and(settled);
+            }
+        }
+    }
+    outcome
+}
+
+impl Entry {
+    /// Removes the entry, and its image if that is abandoned. [`ImageError::InUse`] while its command runs.
+    async fn settle(&self, pool: &Pool) -> anyhow::Result<()> {
+        match image::id_of(pool, &self.name).await {
+            Ok(id) if image::creator(&id) == Some(self.session) => Box::pin(self.remove(pool, &id)).await?,
+            Ok(_) | Err(ImageError::NotFound { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+        shelf(pool).remove(&self.name).await
+    }
+
+    async fn remove(&self, pool: &Pool, id: &str) -> anyhow::Result<()> {
+        let name = &self.name;
+        if let Some(&image::Opener { client, addr, .. }) = image::openers(pool, name).await?.first() {
+            anyhow::ensure!(client != self.session, ImageError::InUse { name: name.clone(), client, addr });
+            return Ok(());
+        }
+        match image::abandon(pool, name, id).await {
+            Err(ImageError::NotBegun { .. }) => {}
+            removed => return Ok(removed?),
+        }
+        let is_abandoned = match image::info(pool, name).await {
+            // It has only its name.
+            Err(ImageError::Unfinished { .. }) => true,
+            Err(error) => return Err(error.into()),
+            Ok(_) => self.is_abandoned(pool, id).await?,
+        };
+        if is_abandoned {
+            image::remove_by_id(pool, name, id, |_, _| {}).await?;
+        }
+        Ok(())
+    }
+
+    /// For an image that is finished.
+    async fn is_abandoned(&self, pool: &Pool, id: &str) -> anyhow::Result<bool> {
+        if image::locker(pool, id).await? != Some(self.session)
+            || owner(pool, id).await? == Some(NOBODY)
+            || self.may_have_vm(pool, id).await?
+        {
+            return Ok(false);
+        }
+        // Breaking the lock is a change at the monitors, which comes after the last request of the killed command.
+        let image = Image::open_by_id(pool, id, &self.name, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+        image.acquire_lock().await.and(image.close().await)?;
+        Ok(!self.may_have_vm(pool, id).await?)
+    }
+
+    async fn may_have_vm(&self, pool: &Pool, id: &str) -> anyhow::Result<bool> {
+        let all = if_allowed(pool.client().mon().vm_images().await)?;
+        Ok(all.is_none_or(|all| all.iter().any(|(_, image)| leads_to(image, pool, &self.name, id))))
+    }
+}

@@ -1,0 +1,92 @@
+//! Commands that make a VM are killed between their steps, which last too briefly to be polled for. So gdb stops them.
+
+use super::*;
+use crate::harness::soon;
+use crate::vm_host::one_machine;
+
+/// A function, and the number of its calls that pass.
+type Step = (&'static str, u32);
+
+const FIRST_IMAGE_BEGUN: Step = ("::open_any", 0);
+const SOME_FINISHED: Step = ("vm_owner::set_owner", 1);
+const ALL_FINISHED: Step = ("Admin::change", 0);
+const VM_CREATED: Step = ("unclaimed::release", 0);
+
+const COMMANDS: [(&str, &str); 3] = [
+    ("restored", "backup restore web --as"),
+    ("cloned", "vm clone web --snapshot one"),
+    ("created", "vm create --from vms/web@one --disk 9MiB --uefi --no-start"),
+];
+
+struct Killer<'a> {
+    host: &'a Host,
+    /// Each with its demangled form.
+    symbols: Vec<(String, String)>,
+}
+
+impl Killer<'_> {
+    fn new(host: &Host) -> Killer<'_> {
+        let [raw, plain] = ["", "-C"].map(|option| sh(host, &format!("nm -pj {option} $(command -v cairn)")));
+        let both = raw.lines().zip(plain.lines());
+        Killer { host, symbols: both.map(|(raw, plain)| (raw.to_owned(), plain.replace('>', ""))).collect() }
+    }
+
+    #[track_caller]
+    fn kill_at(&self, (function, passing): Step, line: &str) {
+        let found = self.symbols.iter().filter(|(_, plain)| plain.ends_with(function));
+        let stops: String =
+            found.map(|(raw, _)| format!("-ex 'break {raw}' -ex 'ignore $bpnum {passing}' ")).collect();
+        let gdb = format!("gdb -batch -nx -readnever {stops} -ex run -ex kill --args cairn {line} 2>&1");
+        let said = sh(self.host, &gdb);
+        assert!(said.contains("killed]"), "{line} has not reached {function}: {said}");
+    }
+}
+
+fn images(host: &Host) -> Vec<String> {
+    column(&json(host, "image ls vms"), "name")
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn a_killed_restore_clone_or_creation_leaves_a_whole_vm_or_nothing() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    create_web(host);
+    sh(host, "mkdir nas && cairn backup target add nas --path nas");
+    sh(host, "cairn backup create web && cairn vm snap create web one");
+    let (killer, data) = (Killer::new(host), content(host, "web", ""));
+
+    for (name, command) in COMMANDS {
+        killer.kill_at(ALL_FINISHED, &format!("{command} {name}"));
+        sh(host, &format!("cairn {command} {name}"));
+        assert_eq!(images(host).iter().find(|image| image.ends_with(".2")), None);
+        killer.kill_at(VM_CREATED, &format!("{command} {name}-whole"));
+    }
+    killer.kill_at(VM_CREATED, "backup restore web --as removed");
+    sh(host, "cairn vm rm removed");
+    let mut expected = images(host);
+
+    killer.kill_at(ALL_FINISHED, "backup restore web --as written");
+    scatter(host, "vms/written", 1, 1, 0);
+    expected.push("written".to_owned());
+    killer.kill_at(ALL_FINISHED, "backup restore web --replace");
+    for (name, command) in COMMANDS {
+        for (index, step) in [FIRST_IMAGE_BEGUN, SOME_FINISHED, ALL_FINISHED].into_iter().enumerate() {
+            killer.kill_at(step, &format!("{command} {name}{index}"));
+        }
+    }
+    // A mgr looks for such images soon after its start, and then once an hour.
+    host.switch_off();
+    host.switch_on();
+    host.wait_for("the pool is clean", is_clean);
+    soon("the mgr has removed the rest", || images(host).len() <= expected.len());
+    assert_eq!(images(host), expected);
+    assert_eq!(column(&json(host, "vm ls"), "name").len(), 1 + 2 * COMMANDS.len());
+    for vm in ["web", "restored", "restored-whole", "cloned", "cloned-whole", "removed"] {
+        assert_eq!(content(host, vm, ""), data, "{vm}");
+    }
+    sh(
+        host,
+        "cairn image export vms/created - >disk && cmp -n 65536 disk noise && cairn vm start cloned-whole",
+    );
+}
