@@ -9,7 +9,7 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-const TEMPLATE: &str = r#"mkdir -p root/bin root/sbin root/etc && cp "$(command -v busybox)" root/bin &&
+pub const TEMPLATE: &str = r#"mkdir -p root/bin root/sbin root/etc && cp "$(command -v busybox)" root/bin &&
     for name in bin/sh sbin/init sbin/poweroff; do ln -s /bin/busybox root/$name; done &&
     echo '::shutdown:/bin/busybox umount -ar' >root/etc/inittab && echo 'PRETTY_NAME="Tiny 1"' >root/etc/os-release &&
     tar -czf tiny.tar.gz -C root ."#;

@@ -1,8 +1,9 @@
 //! VMs in a cluster of `cairn up`.
 
+use crate::containers::TEMPLATE;
 use crate::harness::guest::write_system;
 use crate::harness::vm::attach;
-use crate::harness::{Cluster, SOON, soon};
+use crate::harness::{Cluster, SOON, soon, tools};
 use crate::vms::{GUEST, next};
 
 /// The command lines of all processes that work in the cluster's directory.
@@ -64,5 +65,18 @@ fn a_vm_fails_over_moves_and_returns_on_one_machine() {
     cluster.ok(&["up", "--detach"]);
     soon("the VM returns", || node().is_some());
     assert!(next(&console(), "found") >= written);
+    cluster.ok(&["down"]);
+}
+
+#[test]
+fn a_guest_is_frozen_for_a_snapshot() {
+    let cluster = Cluster::up("1GiB");
+    let kernel = tools::cached("CAIRN_GUEST_KERNEL", "guest-kernel");
+    let script = format!("cd \"$0\" && {TEMPLATE} && mkdir -p lib/modules && cp -r \"$1\" lib/modules/6.1");
+    tools::succeed("sh", &["-c", &script, cluster.path("").to_str().unwrap(), kernel.to_str().unwrap()]);
+    cluster.ok(&["vm", "kernel", "import", "--root", "."]);
+    cluster.ok(&["vm", "create", "web", "--template", "tiny.tar.gz", "--disk", "32MiB", "--cpus", "1"]);
+    soon("the agent reports", || cluster.json(&["vm", "top"])[0]["os"] == "Tiny 1");
+    assert_eq!(cluster.json(&["vm", "snap", "create", "web", "a"])["frozen"], true);
     cluster.ok(&["down"]);
 }

@@ -72,8 +72,12 @@ impl Machine {
                 let action = match action {
                     VmAction::Reset => Action::Reset,
                     VmAction::Pause => Action::Pause,
-                    VmAction::Freeze(id) => return guests::ask(&session.mon, layout, &vm, Freeze(id)).await,
-                    VmAction::Thaw(id) => return guests::ask(&session.mon, layout, &vm, Thaw(id)).await,
+                    VmAction::Freeze(id) => {
+                        return guests::ask(&session.mon, &self.layout, &vm, Freeze(id)).await;
+                    }
+                    VmAction::Thaw(id) => {
+                        return guests::ask(&session.mon, &self.layout, &vm, Thaw(id)).await;
+                    }
                     VmAction::Resume => Action::Resume,
                     VmAction::Reconfigure => Action::Reconfigure,
                 };
