@@ -61,7 +61,15 @@ pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Resul
             to.peer
         ))
     })?;
-    Ok(reach(peer).await?.pool(&to.pool).await?.id())
+    let pool = reach(peer).await?.pool(&to.pool).await?.with_timeout(super::vm::IMAGE_TIMEOUT);
+    // Other errors may pass by themselves.
+    if image::list(&pool).await.is_err_and(|error| error.code() == cairn_wire::ErrorCode::PERM) {
+        let word = cairn_types::ShellWord(&to.pool);
+        bail!(
+            "this cluster may not use {to}: run `cairn peer invite --pool {word}` there, and add the peer again"
+        );
+    }
+    Ok(pool.id())
 }
 
 impl Action for Add {

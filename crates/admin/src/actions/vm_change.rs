@@ -39,7 +39,7 @@ pub(crate) async fn edit<T>(
         }
         check(&hardware, level)?;
         if changes_disks(&whole.hardware, &hardware) {
-            spare_template(name, &whole.hardware)?;
+            spare_held(name, &whole.hardware)?;
         }
         unclaimed::spare(
             admin,
@@ -64,14 +64,17 @@ fn changes_disks(before: &Hardware, after: &Hardware) -> bool {
     written(before) != written(after) || moving(after) > moving(before)
 }
 
-/// The disks of a template must stay those of the snapshot that its clones share.
-pub(super) fn spare_template(name: &VmName, hardware: &Hardware) -> anyhow::Result<()> {
-    if hardware.hold == Some(Hold::Template) {
-        bail!(
-            "VM {name} is a template, whose disks cannot change: run `cairn vm template {name} --undo` first"
-        );
+/// The disks of a template must stay those that its clones share. Those of a mirror follow the other cluster.
+pub(super) fn spare_held(name: &VmName, hardware: &Hardware) -> anyhow::Result<()> {
+    match hardware.hold {
+        Some(Hold::Template) => {
+            bail!(
+                "VM {name} is a template, whose disks cannot change: run `cairn vm template {name} --undo` first"
+            )
+        }
+        Some(Hold::Mirror) => bail!("VM {name} is a mirror: change its disks in the other cluster"),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 pub(super) fn check(hardware: &Hardware, level: Level) -> anyhow::Result<()> {

@@ -213,7 +213,7 @@ impl Action for Resize {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         let mut hardware = admin.mon().vm(name).await?.hardware;
-        super::vm_change::spare_template(name, &hardware)?;
+        super::vm_change::spare_held(name, &hardware)?;
         let (slot, disk) = self.disk.find(admin, name, &mut hardware).await?;
         check_written(name, slot, disk).and(check_settled(name, slot, disk))?;
         let image = name_of(admin, &disk.image).await?;

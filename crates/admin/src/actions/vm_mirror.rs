@@ -3,7 +3,7 @@
 use super::prelude::*;
 use super::vm::Placed;
 use super::vm_owner::{owner, set_owner};
-use super::vm_snap::conclude;
+use super::vm_snap::{conclude, detached};
 use crate::dependants::schedules;
 use crate::whole::lease::Lease;
 use crate::whole::mirror::{Head, Link, Origin};
@@ -260,7 +260,12 @@ impl Action for Promote {
         let snapshot = self.find(admin, &heads).await?;
         let vm = self.held(admin, &snapshot).await?;
         vm.alone(Lease::Snapshots, async |vm| promote(&vm, &snapshot, &heads).await).await?;
-        let text = format!("VM {} is promoted, as it was at snapshot {}.", vm.name, snapshot.record.name);
+        let text = format!(
+            "VM {} is promoted, as it was at snapshot {}.{}",
+            vm.name,
+            snapshot.record.name,
+            detached(&vm).await?
+        );
         conclude(admin, &vm.name, text, !self.no_start).await
     }
 }

@@ -130,6 +130,7 @@ impl Subject<'_> {
         let mut images = Vec::new();
         for image in self.whole.hardware.written_images() {
             let found = Found::get(self.client, image).await?;
+            image::give_global_id(&found.pool, &found.name, cairn_net::random_u64()).await?;
             images.push((image::standing(&found.pool, &found.name).await?.line, found));
         }
         let line =
@@ -181,6 +182,8 @@ impl Subject<'_> {
                 *reference = self.share(&found, there).await?;
                 continue;
             }
+            // A disk may have been added just before the snapshot.
+            image::give_global_id(&found.pool, &found.name, cairn_net::random_u64()).await?;
             let source = &format!("{found} in cluster {}", cluster.split('-').next().unwrap_or_default());
             let (io, is_last) = (&found.pool, origin == Origin::Demoted);
             let shipment =

@@ -3,8 +3,8 @@
 use super::error::ImageError;
 use super::mirror::Mirror;
 use super::names::{
-    DATA_POOL, DEEP_COPIES, GENERATION, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR, ROLLBACK,
-    SHARED, SOURCE, UNFINISHED,
+    DATA_POOL, DEEP_COPIES, GENERATION, GLOBAL_ID, IMPORT, LEFT_SNAP_PREFIX, LINE, LOCK, LOCK_TAG, MIRROR,
+    ROLLBACK, SHARED, SOURCE, UNFINISHED,
 };
 use super::readers::Generation;
 use super::stream::ImportNote;
@@ -121,6 +121,8 @@ pub struct Links {
     pub mirror: Option<Mirror>,
     /// Number that the last promotion drew.
     pub line: Option<u32>,
+    /// The value of [`GLOBAL_ID`].
+    pub global_id: Option<u64>,
     /// Identity of the image that a mirror follows.
     pub source: Option<String>,
     /// Last change that replaced the content.
@@ -216,10 +218,21 @@ pub fn header_ops() -> Vec<Op> {
         call("rbd", "parent_get", |_| {}),
         call("rbd", "parent_overlap_get", |out| _ = out.u64(HEAD)),
         OpKind::OmapGetValsByKeys {
-            keys: [DEEP_COPIES, GENERATION, IMPORT, LINE, MIRROR, ROLLBACK, SHARED, SOURCE, DATA_POOL]
-                .map(Bytes::from)
-                .to_vec()
-                .into(),
+            keys: [
+                DEEP_COPIES,
+                GENERATION,
+                GLOBAL_ID,
+                IMPORT,
+                LINE,
+                MIRROR,
+                ROLLBACK,
+                SHARED,
+                SOURCE,
+                DATA_POOL,
+            ]
+            .map(Bytes::from)
+            .to_vec()
+            .into(),
         }
         .into(),
         left_snaps(),
@@ -282,6 +295,7 @@ pub fn read_header(answer: &OpAnswer) -> Result<Header, Malformed> {
         import: note(IMPORT).map(|mut from| ImportNote::decode(&mut from)).transpose()?.flatten(),
         left: read_left_snaps(answer, 7)?,
         mirror: note(MIRROR).map(|mut from| Mirror::decode(&mut from)).transpose()?,
+        global_id: note(GLOBAL_ID).map(|mut from| from.u64()).transpose()?,
         source: note(SOURCE).map(|from| String::from_utf8_lossy(from.rest()).into_owned()),
         generation: note(GENERATION).map(|mut from| Generation::decode(&mut from)).transpose()?,
         data_pool: data_pool(notes)?,

@@ -1,12 +1,12 @@
 //! Copies of images in other clusters.
 //!
 //! A copy follows an image by the differences between its snapshots, which it gets under the same names. Only scheduled
-//! snapshots with a line in their names count: these names are never used for another content. Clients cannot write to a
-//! copy. `docs/second-cluster.md` is for operators.
+//! snapshots with a line in their names count: these names are never used for another content, except by images with
+//! different [global ids](give_global_id). Clients cannot write to a copy. `docs/second-cluster.md` is for operators.
 
 use super::call::{self, run_even_full};
 use super::lock::LockPolicy;
-use super::names::{LINE, MIRROR, SOURCE, header_object};
+use super::names::{GLOBAL_ID, LINE, MIRROR, SOURCE, header_object};
 use super::pairing::Primary;
 use super::stream::write;
 use super::{
@@ -128,6 +128,26 @@ pub async fn set_line(io: &impl ObjectIo, name: &str, line: u32) -> Result<(), I
     Ok(())
 }
 
+/// Gives an image this random number as its global id, unless it has one. An image needs that before it shares its line
+/// or the names of its snapshots with others, as the disks of a VM do.
+///
+/// # Errors
+/// As for [`standing`].
+pub async fn give_global_id(io: &impl ObjectIo, name: &str, random: u64) -> Result<(), ImageError> {
+    let id = id_of(io, name).await?;
+    if header_of(io, name, &id).await?.links.global_id.is_none() {
+        store_global_id(io, &header_object(&id), Some(random)).await?;
+    }
+    Ok(())
+}
+
+async fn store_global_id(io: &impl ObjectIo, header: &str, global_id: Option<u64>) -> Result<(), ImageError> {
+    if let Some(value) = global_id.map(|id| Bytes::copy_from_slice(&id.to_le_bytes())) {
+        run_even_full(io, header, vec![OpKind::Stat.into(), set(GLOBAL_ID, value)]).await?;
+    }
+    Ok(())
+}
+
 /// Makes the image of this name in another cluster what it was here at a snapshot, and gives it that snapshot. Only what
 /// differs from the newest snapshot that both have is sent. An interrupted transfer goes on where it stopped, if the same
 /// snapshot is sent again. Returns the number of bytes of data that were sent. Prefer [`send_from`].
@@ -148,7 +168,7 @@ pub async fn send<S: ObjectIo, T: ObjectIo>(
 pub struct Delivery {
     /// Bytes of data that were sent.
     pub bytes: u64,
-    /// Name of the mirror: that of the image, or a former one while another image there has it.
+    /// Name of the mirror: that of the image, or another one while an image there has it.
     pub name: String,
 }
 
@@ -180,8 +200,11 @@ pub async fn mirror_of<S: ObjectIo, T: ObjectIo>(
     to: &T,
 ) -> Result<Option<String>, ImageError> {
     let id = id_of(io, name).await?;
-    let primary =
-        Primary { identity: Some(identity(cluster, io, &id)), snaps: snapshots::all(io, name, &id).await? };
+    let primary = Primary {
+        identity: Some(identity(cluster, io, &id)),
+        snaps: snapshots::all(io, name, &id).await?,
+        global_id: header_of(io, name, &id).await?.links.global_id,
+    };
     primary.find_mirror(to, name).await
 }
 
@@ -200,9 +223,10 @@ async fn deliver<S: ObjectIo, T: ObjectIo>(
     own.truncate(at + 1);
     let options = CreateOptions { size: own[at].size, order: info.order };
     let identity = cluster.map(|cluster| identity(cluster, io, &info.id));
-    let primary = Primary { identity, snaps: own };
+    let global_id = header_of(io, name, &info.id).await?.links.global_id;
+    let primary = Primary { identity, snaps: own, global_id };
     let name = primary.name_mirror(to, name).await?;
-    let copy = match open(to, &name, options, source).await {
+    let copy = match open(to, &name, options, source, global_id).await {
         Err(ImageError::NotACopy { image }) => {
             let theirs = snapshots(to, &name).await?;
             return Err(match common(&primary.snaps, &theirs) {
@@ -251,6 +275,7 @@ async fn open<T: ObjectIo>(
     name: &str,
     options: CreateOptions,
     source: &str,
+    global_id: Option<u64>,
 ) -> Result<Image<T>, ImageError> {
     match Image::open_copy(io, name).await {
         Err(ImageError::NotFound { .. } | ImageError::Unfinished { .. }) => {}
@@ -260,6 +285,7 @@ async fn open<T: ObjectIo>(
     let made = async {
         // Before anybody can open it.
         new.inner.set_mirror(&Mirror { source: source.into(), ..Mirror::default() }).await?;
+        store_global_id(io, &new.inner.header, global_id).await?;
         new.finish().await
     };
     let made = made.await;
@@ -377,6 +403,8 @@ impl<I: ObjectIo> Image<I> {
         if !primary.may_replace(&links, &theirs, source) {
             return Err(ImageError::OtherImage { image: inner.full_name() });
         }
+        store_global_id(&inner.io, &inner.header, primary.global_id.filter(|_| links.global_id.is_none()))
+            .await?;
         if let Some(identity) = primary.identity.clone().filter(|_| primary.identity != links.source) {
             run_even_full(&inner.io, &inner.header, vec![set(SOURCE, identity.into())]).await?;
         }

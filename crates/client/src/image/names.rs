@@ -37,6 +37,9 @@ pub const SOURCE: &str = "cairn.source";
 /// Omap key in the header of an image with copies in other clusters; an extension by cairn. Its value (`u32`) is
 /// drawn anew when the image is promoted. The names of its scheduled snapshots have it.
 pub const LINE: &str = "cairn.line";
+/// Omap key in the header of an image that is mirrored as one of a group; an extension by cairn. Its value (`u64`) is
+/// random, never changes, and is passed on to its mirrors.
+pub const GLOBAL_ID: &str = "cairn.global_id";
 
 /// Feature bit of images whose snapshots can be cloned.
 pub const FEATURE_LAYERING: u64 = 1;
