@@ -79,6 +79,15 @@ fn backups_are_incremental_and_survive_their_target_failing() {
     refused(host, "backup ls shpo", "there is no backup of VM shpo");
     let listed = sh(host, "cairn vm rename copy shop && cairn backup create shop && cairn backup ls shop");
     assert_eq!(listed.matches("gone)").count(), 3, "{listed}");
+
+    // Neither of these images has the name that a new one would get.
+    for change in ["vm set shop --tpm on && cairn vm rename shop db", "backup restore db --replace"] {
+        sh(host, &format!("cairn {change} && cairn backup create db"));
+        let before = json(host, "vm show db")["current"].take();
+        sh(host, "cairn vm set db --tpm off && cairn vm set db --tpm on");
+        assert_eq!(json(host, "vm show db")["current"], before);
+        assert!(!sh(host, "cairn image ls vms").contains("db.tpm"));
+    }
 }
 
 #[test]

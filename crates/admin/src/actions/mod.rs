@@ -48,6 +48,7 @@ pub mod vm_rename;
 pub mod vm_schedule;
 pub mod vm_settings;
 pub mod vm_snap;
+mod vm_tpm;
 mod vm_wait;
 
 /// What every module of actions uses.

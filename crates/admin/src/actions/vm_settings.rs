@@ -4,19 +4,17 @@ use super::prelude::*;
 use super::target::Target;
 use super::vm_cd::eject_all;
 use super::vm_change::{ChangedVm, check, edit, outcome};
-use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
+use super::vm_disk::{DiskName, attach, check_settled, writable};
 use super::vm_guest::GuestOptions;
-use super::vm_images::Images;
 use super::vm_owner::{NOBODY, owner, set_owner};
+use super::vm_tpm;
 use crate::dependants::leads_to;
 use crate::document::vms::{LeaveHow, RestartWhen};
 use crate::local::device::random_uuid;
 use crate::name::ImageName;
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
-use cairn_mon_api::hardware::{
-    CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, TPM_STATE_LEN,
-};
+use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, DiskTransport, MachineType, Net, Os};
 use cairn_mon_api::{Hardware, NodeStatus};
 use cairn_types::Level;
 
@@ -325,22 +323,6 @@ impl Set {
         hardware.boot_from(&first);
         Ok(())
     }
-
-    /// Finds or makes the image for `--tpm on`. A TPM that was taken out comes back with its keys.
-    async fn tpm<'a>(&'a self, admin: &'a Admin) -> anyhow::Result<(ImageId, Option<Images<'a>>)> {
-        let whole = admin.mon().vm(&self.name).await?;
-        if let Some(tpm) = whole.hardware.tpm.as_ref().or(whole.current().tpm.as_ref()) {
-            return Ok((tpm.clone(), None));
-        }
-        let (uuid, pool) = (whole.hardware.uuid, home_pool(admin, &whole.hardware).await?);
-        let mut images = Images::new(admin, &pool, &self.name).await?;
-        if let Ok(id) = image::id_of(&images.pool, &images.name(".tpm")).await
-            && owner(&images.pool, &id).await? == Some(uuid)
-        {
-            return Ok((images.adopt(".tpm", uuid).await?, None));
-        }
-        Ok((images.further(".tpm", TPM_STATE_LEN, uuid).await?, Some(images)))
-    }
 }
 
 impl Action for Set {
@@ -366,7 +348,7 @@ impl Action for Set {
             new.push(existing(admin, name, image, DiskKind::Cdrom).await?);
         }
         let (tpm, images) = match self.settings.has_tpm() {
-            Some(true) => self.tpm(admin).await.map(|(tpm, images)| (Some(tpm), images))?,
+            Some(true) => vm_tpm::find_or_make(admin, name).await.map(|(tpm, images)| (Some(tpm), images))?,
             _ => (None, None),
         };
         let edited = edit(admin, name, async |whole, hardware, spec| {
@@ -377,15 +359,20 @@ impl Action for Set {
             self.settings.apply(hardware, spec);
             self.guest.apply(admin, hardware).await?;
             if self.settings.tpm.is_some() {
+                if tpm.is_none() {
+                    vm_tpm::remember(admin, hardware).await?;
+                }
                 hardware.tpm.clone_from(&tpm);
             }
             self.change_disks(admin, hardware, &new).await
         });
+        let state = if images.is_some() { "new image" } else { "image" };
         match images {
             Some(images) => images.keep_if(edited.await).await?,
             None => edited.await?,
         }
         let mut text = format!("VM {name} is changed.");
+        text.extend(tpm.map(|tpm| format!(" Its TPM has the {state} {}.", tpm.name)));
         text.extend(
             self.settings
                 .memory
