@@ -1,6 +1,8 @@
 //! What needs an image or a pool. Actions ask here before they remove or change one.
 
+use crate::Admin;
 use crate::session::unexpected;
+use crate::whole::snapshots;
 use anyhow::bail;
 use cairn_client::image::{self, ImageError, InTrash, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};
@@ -218,6 +220,38 @@ pub async fn check_deletion(pool: &Pool, entry: &InTrash) -> anyhow::Result<()> 
     let vms = References::read(pool.client().mon()).await?.vms(pool, "", &entry.id);
     let vms: Vec<Dependant> = vms.into_iter().map(Dependant::Vm).collect();
     refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &vms)
+}
+
+/// Fails if the snapshot of a VM would lose a part. Any VM may once have had an image, but only the pools of its `users`
+/// are waited for. `what` gets the name of the snapshot, and is as for [`refuse`].
+pub(crate) async fn spare_vm_snapshots(
+    admin: &Admin,
+    users: &[VmName],
+    is_hit: impl Fn(&snapshots::Snapshot) -> bool,
+    what: impl Fn(&str) -> String,
+) -> anyhow::Result<()> {
+    if !admin.has_ids().await? {
+        return Ok(());
+    }
+    // A hypervisor's key may not read VMs.
+    let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
+    let client = admin.client().await?;
+    let lists = vms.iter().map(async |vm| {
+        let hardware = match users.contains(&vm.name) {
+            true => admin.mon().vm(&vm.name).await?.hardware,
+            false => cairn_mon_api::Hardware::new(vm.uuid),
+        };
+        anyhow::Ok((&vm.name, snapshots::list(client, &hardware).await?))
+    });
+    for (vm, all) in futures_util::future::try_join_all(lists).await? {
+        if let Some(snap) = all.iter().find(|it| is_hit(it)).map(|it| &it.record.name) {
+            let (what, word) = (what(snap), cairn_types::ShellWord(snap));
+            bail!(
+                "cannot {what}: snapshot {snap} of VM {vm} needs it; use `cairn vm snap rm {vm} {word}`, or add --force"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// The rest of an image has nothing, and one may be removed while it is looked at.

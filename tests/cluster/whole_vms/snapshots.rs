@@ -17,6 +17,7 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     refused(host, "image snap rm vms/web.data@one", "snapshot one of VM web");
     sh(host, "cairn vm disk detach web vms/web.data");
     refused(host, "image snap rm vms/web.data --all", "snapshot one of VM web");
+    refused(host, "image rm vms/web.data", "snapshot one of VM web");
     assert_eq!(json(host, "vm snap ls web")[0]["detached"][0], "vms/web.data");
     refused(host, "vm snap rollback web one", "would overwrite image vms/web.data");
     sh(host, "cairn vm snap rollback web one --force");

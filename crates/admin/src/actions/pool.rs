@@ -4,9 +4,10 @@ use super::crush::{Manner, edit, refused};
 use super::pool_rule::{RuleOptions, check_size};
 use super::prelude::*;
 use crate::Refused;
-use crate::dependants::{References, refuse};
+use crate::dependants::{References, refuse, spare_vm_snapshots};
 use crate::document::pools::{APPLICATION, NewPool};
 use crate::forecast::{Forecast, shared_domain};
+use crate::whole::snapshots::Snapshot;
 use cairn_client::image::{self, check_unused};
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::DEFAULT_SIZE;
@@ -262,7 +263,10 @@ impl Action for Remove {
                 )
             };
             let dependants = References::read(admin.mon()).await?.of_pool(&pool).await.with_context(stays)?;
-            refuse(&format!("remove pool '{name}'"), &dependants)?;
+            let what = format!("remove pool '{name}'");
+            refuse(&what, &dependants)?;
+            let is_hit = |it: &Snapshot| it.record.parts.iter().any(|(image, _)| image.pool == pool.id());
+            spare_vm_snapshots(admin, &[], is_hit, |_| what.clone()).await?;
             check_unused(&pool).await.with_context(stays)?;
             if admin.pool(&name).await?.id() != pool.id() {
                 bail!("another pool has got the name '{name}' meanwhile; nothing was removed");

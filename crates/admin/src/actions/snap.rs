@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, if_allowed, readers, refuse, spare_writer};
+use crate::dependants::{Dependant, readers, refuse, spare_vm_snapshots, spare_writer};
 use crate::name::{ImageAt, SnapName};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
 use cairn_mon_api::schedules::snapshot_time;
@@ -104,33 +104,11 @@ async fn check_mirror(target: &Target<'_>, verb: &str, snaps: &[String]) -> anyh
 
 /// Fails if one of these snapshots is a part of a VM's.
 async fn check_vms(admin: &Admin, target: &Target<'_>, verb: &str, snaps: &[String]) -> anyhow::Result<()> {
-    if !admin.has_ids().await? {
-        return Ok(());
-    }
-    // Any VM may have had the image. A hypervisor's key may not read VMs.
-    let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
-    let (client, users) = (admin.client().await?, target.vms());
-    let lists = vms.iter().map(async |vm| {
-        // Only the pools of the image's users are waited for.
-        let hardware = match users.contains(&vm.name) {
-            true => admin.mon().vm(&vm.name).await?.hardware,
-            false => cairn_mon_api::Hardware::new(vm.uuid),
-        };
-        anyhow::Ok((&vm.name, crate::whole::snapshots::list(client, &hardware).await?))
-    });
-    for (vm, snapshots) in futures_util::future::try_join_all(lists).await? {
-        for snapshot in snapshots {
-            let (image, snap) = (&target.name, &snapshot.record.name);
-            if snaps.contains(snap) && snapshot.part_of(&target.reference()).is_some() {
-                bail!(
-                    "cannot {verb} {image}@{snap}: it is a part of snapshot {snap} of VM {vm}; use \
-                     `cairn vm snap rm {vm} {}`, or add --force",
-                    cairn_types::ShellWord(snap)
-                );
-            }
-        }
-    }
-    Ok(())
+    let is_hit = |it: &crate::whole::snapshots::Snapshot| {
+        snaps.contains(&it.record.name) && it.part_of(&target.reference()).is_some()
+    };
+    let what = |snap: &str| format!("{verb} {}@{snap}", target.name);
+    spare_vm_snapshots(admin, &target.vms(), is_hit, what).await
 }
 
 /// Remove a snapshot, or all that an image has

@@ -1,8 +1,9 @@
 //! The image that an action changes, with the references to it.
 
 use super::prelude::*;
-use crate::dependants::{Dependant, References, refuse};
+use crate::dependants::{Dependant, References, or_gone, refuse, spare_vm_snapshots};
 use crate::name::ImageName;
+use crate::whole::snapshots::Snapshot;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
@@ -73,7 +74,19 @@ impl<'a> Target<'a> {
     pub async fn check_removal(&self, except: Option<&VmName>) -> anyhow::Result<()> {
         let mut dependants = self.references.of_removal(&self.pool, &self.name.image, &self.id).await?;
         dependants.retain(|dependant| !matches!(dependant, Dependant::Vm(vm) if Some(vm) == except));
-        refuse(&format!("remove image {}", self.name), &dependants)
+        let what = format!("remove image {}", self.name);
+        refuse(&what, &dependants)?;
+        if or_gone(image::snapshots(&self.pool, &self.name.image).await)?.is_empty() {
+            return Ok(());
+        }
+        let leaving = match except {
+            Some(vm) => Some(self.admin.mon().vm(vm).await?.hardware.uuid),
+            None => None,
+        };
+        let is_hit = |it: &Snapshot| {
+            Some(it.record.vm.hardware.uuid) != leaving && it.part_of(&self.reference()).is_some()
+        };
+        spare_vm_snapshots(self.admin, &[], is_hit, |_| what.clone()).await
     }
 
     /// Moves it to the trash for a time, or deletes it. Returns the time until which it is kept.

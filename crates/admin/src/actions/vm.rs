@@ -345,7 +345,7 @@ impl Action for Remove {
                     images.push(target.name.to_string());
                     // All are checked first: without the VM, nothing would lead to the rest.
                     doomed.push((self.removable(admin, &target, &own).await?, target));
-                } else {
+                } else if target.vms().iter().all(|user| user == name) {
                     left.push(target.name.to_string());
                 }
             }

@@ -162,7 +162,7 @@ impl Snapshot {
             vm.hardware.written_images().find(|it| !all.iter().any(|one| one.reference().is_same(it)))
         {
             bail!(
-                "snapshot {name} of VM {} has lost its part of image {}: use another one",
+                "snapshot {name} of VM {} has lost its part of image {}: restore that from the trash, or use another one",
                 vm.name,
                 lost.name
             );

@@ -49,7 +49,7 @@ enum Rejected {
     #[error("nothing would be kept: give times such as 8h,7d,4w")]
     KeepsNothing,
     #[error(
-        "{count} snapshots of the image would be kept: must be at most {KEPT_MAX}; take a longer interval, or a shorter time for all"
+        "{count} snapshots or backups would be kept: must be at most {KEPT_MAX}; give --every more time, or --keep fewer hours"
     )]
     KeepsTooMany { count: u64 },
     #[error("there is no cluster '{name}'; `cairn peer ls` lists them, and `cairn peer add` adds one")]
