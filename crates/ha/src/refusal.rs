@@ -36,7 +36,7 @@ pub enum Refusal {
     TooSmall { least: usize },
     #[error("VM {vm} is in rule {rule} already, which is of the same kind; remove that one first")]
     SameKind { vm: VmName, rule: RuleId },
-    #[error("the rule keeps {a} and {b} apart, and rule {rule} together; remove one")]
+    #[error("rule {rule} says the opposite of {a} and {b}; remove that one first")]
     Contradiction { a: VmName, b: VmName, rule: RuleId },
     #[error(
         "the rules leave no node for VM {vm}; add nodes to them, or make the rule about nodes not strict"

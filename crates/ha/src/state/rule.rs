@@ -211,10 +211,11 @@ impl State {
         if self.allowed(vm, nodes).is_empty() {
             return Err(Refusal::NoNodeLeft { vm: vm.clone() });
         }
-        for (_, apart) in group.iter().flat_map(|vm| self.apart(vm)) {
+        for (other, apart) in group.iter().flat_map(|vm| self.apart(vm)) {
             let mut within = group.iter().filter(|vm| apart.contains(*vm));
             if let (Some(rule), Some(a), Some(b)) = (together, within.next(), within.next()) {
-                return Err(Refusal::Contradiction { a: a.clone(), b: b.clone(), rule });
+                // The newer of the two is the one that is refused.
+                return Err(Refusal::Contradiction { a: a.clone(), b: b.clone(), rule: rule.min(other) });
             }
             // Every member needs a machine of its own: look for a matching, one member after the other.
             let allowed: BTreeMap<&VmName, BTreeSet<&HostName>> =

@@ -117,7 +117,7 @@ fn rules_that_cannot_be_met_are_rejected() {
     assert_eq!(add(&mut state, on_nodes(&["c"], &["n1"], true)), left("c"), "a and b need n1 and n2");
     add(&mut state, on_nodes(&["c"], &["n1"], false)).expect("others are allowed as well");
     let together = Rule::Together([vm("a"), vm("b")].into());
-    assert!(matches!(add(&mut state, together), Err(Refusal::Contradiction { .. })));
+    assert!(matches!(add(&mut state, together), Err(Refusal::Contradiction { rule: RuleId(1), .. })));
     add(&mut state, Rule::Together([vm("a"), vm("d")].into())).unwrap();
     assert_eq!(add(&mut state, on_nodes(&["d"], &["n3"], true)), left("d"), "it runs with a");
     let unknown = add(&mut state, on_nodes(&["d"], &["n9"], true));
