@@ -4,7 +4,7 @@ import { mkdirSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { test } from 'node:test';
 import { inspect } from './inspect.mjs';
-import { cairn, change, json, row, visit } from './kit.mjs';
+import { answer, cairn, change, json, row, visit } from './kit.mjs';
 
 const KEY = 'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f anna@laptop';
 const NOTE = '<u>before</u> the `upgrade`';
@@ -18,6 +18,12 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   mkdirSync('nas');
   cairn('backup', 'target', 'add', 'nas', '--path', resolve('nas'));
 
+  await main.getByRole('button', { name: 'Create a VM' }).click();
+  await answer(page, { Name: 'my vm', 'ISO or image': 'vms/cloud' });
+  const failure = await page.getByRole('dialog').getByRole('alert').filter({ hasText: /./ }).boundingBox();
+  const cancel = page.getByRole('button', { name: 'Cancel' });
+  assert.ok(failure && failure.y + failure.height <= Number((await cancel.boundingBox())?.y), 'the failure is in sight');
+  await cancel.click();
   await change(page, 'Create a VM', {
     Name: 'shop', 'ISO or image': 'vms/cloud', 'Disk in GiB': '', 'SSH public keys': KEY, 'IP address': '10.0.2.15/24', 'Port forwards': 'tcp:2222:22', 'Start it now': false,
   });
@@ -60,7 +66,12 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   cairn('vm', 'set', 'shop', '--cpus', '3');
   await change(page, 'Roll back to monday', { 'Type shop': 'shop' });
   assert.equal(json('vm', 'show', 'shop').cpus, 2);
-  await change(page, 'Clone from monday', { Name: 'twin', Mode: 'full' });
+  await change(page, 'Clone from monday', { Name: 'twin' });
+  await page.goto('/image?name=vms/twin');
+  await change(page, 'Flatten');
+  await change(page, 'Rename', { 'New name': 'twin-system' });
+  await main.getByRole('heading', { name: 'vms/twin-system' }).waitFor();
+  await page.goto('/vm?name=shop&tab=snapshots');
   await change(page, 'Remove snapshot monday');
 
   await tab('Backups');
@@ -71,6 +82,12 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   await inspect(page, 'backups');
   await change(page, await label(/^Remove backup/));
   await change(page, 'Add a schedule');
+  await change(page, 'Edit the schedule for nas', { Retention: '7d,4w,6mo' });
+  await cell('7d,4w,6mo', 'nas');
+  await change(page, 'Edit the schedule for nas', { Interval: '1h' });
+  const [{ every_ms, keep }] = json('vm', 'schedule', 'ls');
+  assert.deepEqual([every_ms, keep], [3_600_000, '7d,4w,6mo']);
+  assert.equal(await main.getByRole('button', { name: 'Add a schedule' }).count(), 0, 'it would replace this one');
   await change(page, 'Remove the schedule for nas');
 
   await page.getByRole('complementary').getByRole('link', { name: 'twin' }).click();
@@ -81,6 +98,7 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   for (const name of ['base', 'shop-restored', 'shop']) await change(page, `Remove ${name}`, { [`Type ${name}`]: name, 'Delete its disks and snapshots': true });
   assert.deepEqual(json('vm', 'ls'), []);
   for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'rm', image);
-  cairn('backup', 'target', 'rm', 'nas');
+  await page.goto('/backups');
+  await change(page, 'Remove target nas');
   // A request for a VM may be under way while it is renamed or removed.
-}, { expected: /status of 404/ }));
+}, { expected: /status of (404|422)/ }));

@@ -13,7 +13,7 @@ use utoipa::ToSchema;
 use utoipa_axum::routes;
 
 /// The parts of the cluster that have rights of their own.
-const PARTS: [&str; 6] = ["/nodes", "/osds", "/pools", "/tasks", "/users", "/vms"];
+const PARTS: [&str; 7] = ["/nodes", "/osds", "/pools", "/settings", "/tasks", "/users", "/vms"];
 
 pub fn add(routes: Routes) -> Routes {
     routes.add(Need::Nothing, routes!(me))

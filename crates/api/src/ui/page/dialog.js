@@ -63,6 +63,8 @@ export function open(question) {
     }
     [isBusy, label] = [false, verb];
     paint();
+    // The failure is at the end, which a long dialog hides.
+    if (isOpen()) box.scrollTop = box.scrollHeight;
     window.dispatchEvent(new Event('changed'));
   };
 

@@ -102,3 +102,9 @@ export function chosen(parameter, known) {
  * @param {string | null} name
  */
 export const linkTo = (kind, name) => name && h('a', { href: `/${kind}?name=${encodeURIComponent(name)}` }, name);
+
+/**
+ * A user's text in a table, which must not widen it.
+ * @param {string | null} text
+ */
+export const remark = (text) => (text ? h('span', { class: 'remark' }, text) : null);

@@ -34,7 +34,9 @@ export function vmStatus({ state, condition = state, network_fault, migration, t
  * @param {Machine} machine
  * @returns {[string, string]}
  */
-export function machineStatus({ state, osds_up }) {
+export function machineStatus({ state, osds, osds_up }) {
+  // The OSDs of a dead machine are down long before its reports are missed.
+  if (state === 'up' && osds.length > 0 && !osds_up) return ['OSDs down', 'bad'];
   const word = state ?? (osds_up ? 'up' : 'down');
   return [word, { up: 'good', down: 'bad' }[word] ?? 'warning'];
 }

@@ -19,7 +19,7 @@ interface Interface {
   node: string; name: string; kind: string; state: string; mac: string | null; mtu: number; speed_mbit: number | null;
   master: string | null; ports: string[]; addresses: string[]; managed: boolean;
 }
-interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[] }
+interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[]; parent?: object | null }
 
 interface Vm {
   name: string; state: string; condition: string; node: string | null; since_ms: number; reason: string;

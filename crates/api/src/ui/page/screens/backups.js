@@ -2,7 +2,7 @@
 import { confirm, plainOptions, retype } from '../action.js';
 import { at } from '../api.js';
 import { h } from '../draw.js';
-import { count, linkTo, moment, tile } from '../layout.js';
+import { count, linkTo, moment, remark, tile } from '../layout.js';
 import { bytes, button, may, state, table, words } from '../parts.js';
 import { badge } from '../status.js';
 import { ownPools } from '../vm/fields.js';
@@ -75,9 +75,9 @@ function list(title, all, { me, vms }, tools) {
     const what = `backup ${backup} of ${name}`;
     return [
       moment(it.created_ms), it.vm_now ? linkTo('vm', name) : `${name} (${it.uuid.slice(0, 8)}, gone)`, target, bytes(it.size), bytes(it.stored),
-      it.problem ? state(it.problem, false) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']), it.note || (it.scheduled ? 'scheduled' : null),
+      it.problem ? state(it.problem, false) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']), remark(it.note) ?? (it.scheduled ? 'scheduled' : null),
       may(me, `/vms/${name}`) && [
-        button('Restore', () => restore(it, existing, me), what),
+        may(me, '/vms') && button('Restore', () => restore(it, existing, me), what),
         button('Verify', () => confirm({
           title: `Verify ${what}`, verb: 'Verify', note: `All of its data is read and compared with its checksums. ${GOES_ON}`,
           call: () => ['backup verify', { name }, { backup, target }], done: 'The backup is intact',
@@ -106,7 +106,7 @@ function restore({ vm, vm_now, id: backup, target }, existing, me) {
     note: GOES_ON,
     fields: ({ as }) => [
       { name: 'as', label: 'Name', value: existing.has(name) ? `${name}-restored` : name },
-      as === name && existing.has(name) && { ...retype(as), hint: `This replaces ${as} and its disks. It must be stopped.` },
+      as === name && existing.has(name) && { ...retype(as), hint: `This replaces ${as}, which must be stopped. Its present disks are detached and kept.` },
       { name: 'pool', label: 'Pool', optional: true, options: [['', 'As in the backup'], ...plainOptions(ownPools(me))] },
       { name: 'start', label: 'Start it afterwards', type: 'checkbox', value: false },
     ],

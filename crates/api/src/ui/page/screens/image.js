@@ -1,10 +1,12 @@
 // @ts-check
 /** One image and its snapshots. */
+import { confirm } from '../action.js';
 import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, bytes, button, download, may, table } from '../parts.js';
 import { create as createVm } from '../vm/create.js';
+import { RARE_MS, watch } from '../watch.js';
 
 /** @param {any} data @param {URLSearchParams} query */
 export function image(data, query) {
@@ -12,8 +14,10 @@ export function image(data, query) {
   const [pool, name] = full.split('/');
   const { me, status, [`images/${full}/snapshots`]: snapshots } = data;
   const isMine = may(me, `/pools/${pool}`);
+  const isClone = watch('images', RARE_MS)?.some((/** @type {StoredImage} */ it) => it.pool === pool && it.name === name && it.parent);
   return [
-    h('div', { class: 'heading' }, h('h1', null, full), isMine && button('Create a snapshot', () => create(pool, name, status.time)), isMine && download(at`images/${pool}/${name}`)),
+    h('div', { class: 'heading' }, h('h1', null, full), isMine && button('Create a snapshot', () => create(pool, name, status.time)),
+      isMine && [button('Rename', () => rename(pool, full)), isClone && button('Flatten', () => flatten(full))], isMine && download(at`images/${pool}/${name}`)),
     isMine && h('p', { class: 'dim' }, 'Download a snapshot while a VM uses the image: the file shows one moment then.'),
     table('Snapshots', ['Name', '>Age', '>Size', '>Clones', ''],
       snapshots.map((/** @type {any} */ snapshot) => [snapshot.snapshot, age(snapshot.created_ms, status.time), bytes(snapshot.size), snapshot.clones,
@@ -62,5 +66,29 @@ function remove(pool, name, snapshot) {
     command: () => `cairn image snap rm ${quote(`${pool}/${name}@${snapshot}`)}`,
     act: () => change('DELETE', at`images/${pool}/${name}/snapshots/${snapshot}`),
     done: () => `Snapshot ${snapshot} is removed`,
+  });
+}
+
+/** @param {string} pool @param {string} name with its pool */
+function rename(pool, name) {
+  confirm({
+    title: `Rename ${name}`,
+    verb: 'Rename',
+    note: 'Its VMs, clones and schedule keep it. A VM that writes it must be stopped.',
+    fields: [{ name: 'to', label: 'New name' }],
+    call: ({ to }) => ['image rename', { name, to: `${pool}/${to}` }],
+    leadsTo: ({ to }) => `/image?name=${encodeURIComponent(`${pool}/${to}`)}`,
+    done: 'The image is renamed',
+  });
+}
+
+/** @param {string} name with its pool */
+function flatten(name) {
+  confirm({
+    title: `Flatten ${name}`,
+    verb: 'Flatten',
+    note: 'The data that it shares with its template or snapshot is copied. Its VM may keep running.',
+    call: () => ['image flatten', { name }],
+    done: 'The image is flattened',
   });
 }

@@ -19,7 +19,7 @@ export function machines(data) {
     table('Machines', ['Name', 'State', 'Address', 'Monitor', 'Manager', '>VMs', '>OSDs up', 'Memory', 'Version', ''],
       nodes.map((/** @type {Machine} */ node) => [isMachine(node) ? linkTo('machine', node.name) : node.name, node.state && badge(machineStatus(node)),
         node.address, node.mon, node.mgr, vms.filter((/** @type {Vm} */ vm) => vm.node === node.name).length,
-        `${node.osds_up} of ${node.osds.length}`, usage(node)[1], node.version,
+        `${node.osds_up} of ${node.osds.length}`, usage(node, true)[1], node.version,
         // Without an agent, a machine is only a name.
         may(me, `/nodes/${node.name}`) && node.state !== null ? [maintenance(node), restart(node)] : '']),
       'There are none.'),

@@ -9,6 +9,11 @@ import { SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, netOpt
  * @type {[string, string][]}
  */
 const USES = [['iso', 'Installer CD'], ['from', 'Cloud image or disk'], ['template', 'Container template']];
+/**
+ * Only a template or a snapshot can have the first.
+ * @type {[string, string][]}
+ */
+const MODES = [['', 'Linked clone'], ['full', 'Full clone']];
 
 /**
  * The button, for those who may use it.
@@ -42,10 +47,11 @@ export function create(me, snapshot) {
       const { source, use = snapshot && 'from', os } = values;
       const [link, detail] = linkFields(me, values);
       const [key, ...addresses] = initFields();
+      const diskGib = os === 'windows' ? 64 : 20;
       const images = snapshot ? [] : freeImages(me);
       return [
         { name: 'name', label: 'Name' },
-        { ...sizeField('disk', 'Disk', snapshot ? undefined : 20), optional: use === 'from', placeholder: 'as the image' },
+        { ...sizeField('disk', 'Disk', snapshot ? undefined : diskGib), optional: use === 'from', placeholder: 'as the image' },
         !snapshot && { name: 'source', label: 'ISO or image', optional: true, options: [['', 'None: an empty disk'], ...images],
           hint: source ? undefined : 'Upload one under Pools and images.' },
         source && { name: 'use', label: 'Use as', options: USES, value: guessUse(source),
@@ -77,10 +83,10 @@ export function create(me, snapshot) {
 
 /**
  * Creates a VM from another one.
- * @param {string} name
+ * @param {Vm} vm
  * @param {string} [snapshot]
  */
-export function clone(name, snapshot) {
+export function clone({ name, template }, snapshot) {
   const [key, ...addresses] = initFields();
   confirm({
     title: `Clone ${name}${snapshot ? ` at ${snapshot}` : ''}`,
@@ -89,7 +95,7 @@ export function clone(name, snapshot) {
     note: 'The clone gets MAC addresses and an identity of its own.',
     fields: [
       { name: 'clone', label: 'Name' },
-      { name: 'full', label: 'Mode', optional: true, options: [['', 'Linked clone'], ['full', 'Full clone']] },
+      { name: 'full', label: 'Mode', optional: true, options: MODES.slice(template || snapshot ? 0 : 1) },
       { ...key, group: 'Cloud-init', placeholder: 'as the original' },
       ...addresses,
       { name: 'start', label: 'Start it now', type: 'checkbox', value: false },

@@ -17,13 +17,14 @@ const KINDS = { disk: 'Hard disk', cdrom: 'CD', 'read-only': 'Read-only disk' };
  */
 export function disks(name, { disks: all }, me) {
   const isMine = may(me, `/vms/${name}`);
+  const hasPools = me.changes.some((path) => path.startsWith('/pools'));
   return table('Disks and CDs', ['Device', 'Type', 'Image', '>Size', 'Bus', 'Limits', ''], all.map((disk) => [
     disk.id, KINDS[disk.kind], [disk.image, disk.moves_to && h('div', { class: 'busy' }, `moving to ${disk.moves_to}`)], bytes(disk.size), BUSES[disk.bus] ?? disk.bus,
     [disk.iops && `${disk.iops} IOPS`, disk.bandwidth && `${bytes(disk.bandwidth)}/s`].filter(Boolean).join(', ') || null,
     isMine && buttons(name, disk, me),
   ]), 'It has no disk.', isMine && [
-    button('Add a disk', () => add(name, all, me)),
-    button('Insert a CD', () => insert(name, all, me)),
+    hasPools && button('Add a disk', () => add(name, all, me)),
+    hasPools && button('Insert a CD', () => insert(name, all, me)),
     all.length > 1 && button('Boot order', () => bootOrder(name, all)),
   ]);
 }
@@ -36,6 +37,7 @@ export function disks(name, { disks: all }, me) {
  */
 function buttons(name, disk, me) {
   const { id, image, kind } = disk;
+  const hasPool = may(me, `/pools/${image.split('/')[0]}`);
   const which = { name, disk: id };
   /** @type {(verb: string, action: Omit<Parameters<typeof confirm>[0], 'title' | 'verb'> & { verb?: string }) => View} */
   const offer = (verb, action) => button(verb, () => confirm({ title: `${verb} ${image}`, verb, ...action }), image);
@@ -49,7 +51,7 @@ function buttons(name, disk, me) {
   ];
   return [
     kind === 'disk' && [
-      offer('Resize', {
+      hasPool && offer('Resize', {
         note: `It has ${bytes(disk.size)}, and can only grow. Enlarge the file system in the guest afterwards.`,
         fields: [sizeField('size', 'New size', Math.ceil(Number(disk.size) / GIB))],
         call: (values) => ['vm disk resize', which, { size: size(values.size) }],
@@ -65,8 +67,8 @@ function buttons(name, disk, me) {
         },
         done: 'Saved',
       }),
-      offer('Move', {
-        note: 'Its data is copied to another pool. The VM may keep running.',
+      hasPool && offer('Move', {
+        note: 'Its data is copied to another pool. The VM may keep running. The old image stays, with its snapshots.',
         fields: () => [{ name: 'pool', label: 'Pool', options: plainOptions(ownPools(me).filter((pool) => !image.startsWith(`${pool}/`))) }],
         call: (options) => ['vm disk move', which, options],
         waits: false,

@@ -76,7 +76,7 @@ function edit(title, name, fields, options = (changed) => changed) {
  */
 function editSystem(name, now) {
   edit('System', name, [
-    sizeField('memory', 'Memory', now.memory / GIB),
+    sizeField('memory', 'Memory', Number((now.memory / GIB).toFixed(3))),
     { name: 'cpus', label: 'CPUs', type: 'number', min: 1, value: now.cpus },
     { name: 'cpu', label: 'CPU type', value: now.cpu, options: plainOptions(['x86-64-v2', 'x86-64-v3', 'x86-64-v4', 'host']), hint: 'With host, it cannot migrate live.' },
     { name: 'machine_type', label: 'Machine type', value: now.machine_type },

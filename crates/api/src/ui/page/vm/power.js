@@ -62,7 +62,7 @@ export function actions(vm, cluster, isRow) {
       title: `Cancel the migration of ${name}`, verb: 'Cancel migration', note: `It stays on ${vm.node}.`,
       call: () => ['vm migrate', { name }, { cancel: true }], done: `${name} stays on ${vm.node}`,
     })),
-    (!isRow || vm.template) && may(cluster.me, '/vms') && tool('Clone', 'copy', () => clone(name)),
+    (!isRow || vm.template) && may(cluster.me, '/vms') && tool('Clone', 'copy', () => clone(vm)),
     !isRow && state === 'stopped' && [button('Rename', () => rename(name), name), templateButton(vm)],
     isOff(vm) && tool('Remove', 'remove', () => remove(name)),
     isRow && tool('HA settings', 'shield', () => haSettings(vm)),

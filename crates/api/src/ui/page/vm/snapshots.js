@@ -1,7 +1,7 @@
 /** @file The snapshots of a whole VM. */
 import { confirm, retype } from '../action.js';
 import { at } from '../api.js';
-import { moment } from '../layout.js';
+import { moment, remark } from '../layout.js';
 import { age, button, may, state, table } from '../parts.js';
 import { RARE_MS, watched } from '../watch.js';
 import { clone } from './create.js';
@@ -18,7 +18,7 @@ export function snapshots(vm, { me, status }) {
   const isMine = may(me, `/vms/${name}`);
   const row = (/** @type {Snapshot} */ { name: snapshot, created_ms, kind, frozen, complete, note, lost, detached }) => [
     snapshot, moment(created_ms), kind, complete ? ['not frozen', 'frozen'][Number(frozen)] : state('incomplete', false),
-    lost.length ? state(`unusable: its part of ${lost[0]} is gone`, false) : note || null,
+    lost.length ? state(`unusable: its part of ${lost[0]} is gone`, false) : remark(note),
     isMine && [
       complete && !lost.length && button('Roll back', () => confirm({
         title: `Roll ${name} back to ${snapshot}`,
@@ -33,7 +33,7 @@ export function snapshots(vm, { me, status }) {
         call: ({ start, force }) => ['vm snap rollback', { name, snapshot }, { start, force }],
         done: `${name} is rolled back`,
       }), `to ${snapshot}`),
-      complete && !lost.length && may(me, '/vms') && button('Clone', () => clone(name, snapshot), `from ${snapshot}`),
+      complete && !lost.length && may(me, '/vms') && button('Clone', () => clone(vm, snapshot), `from ${snapshot}`),
       button('Remove', () => confirm({
         title: `Remove snapshot ${snapshot} of ${name}`, verb: 'Remove', isDangerous: true, note: 'The VM can no longer be rolled back to it.',
         call: () => ['vm snap rm', { name, snapshot }], done: 'The snapshot is removed',
