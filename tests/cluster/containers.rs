@@ -10,7 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 pub const TEMPLATE: &str = r#"mkdir -p root/bin root/sbin root/etc && cp "$(command -v busybox)" root/bin &&
-    for name in bin/sh sbin/init sbin/poweroff; do ln -s /bin/busybox root/$name; done &&
+    for name in bin/sh sbin/init; do ln -s /bin/busybox root/$name; done &&
     echo '::shutdown:/bin/busybox umount -ar' >root/etc/inittab && echo 'PRETTY_NAME="Tiny 1"' >root/etc/os-release &&
     tar -czf tiny.tar.gz -C root ."#;
 
@@ -72,6 +72,8 @@ fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
         "cairn vm create web --template vms/tiny --disk 32MiB --memory 192MiB --cpus 1 --net bridge=br0 --net user \
          --ip 10.99.0.7/24 --ssh-key ann",
     );
+
+    host.refused(&["vm", "disk", "detach", "web", "disk1"], "the modules of its kernel");
 
     let guest = || read(host, "vm top")[0].clone();
     soon("the agent reports", || guest()["addresses"][1] == "10.0.2.15");

@@ -80,6 +80,8 @@ fn backups_are_incremental_and_survive_their_target_failing() {
     let listed = sh(host, "cairn vm rename copy shop && cairn backup create shop && cairn backup ls shop");
     assert_eq!(listed.matches("gone)").count(), 3, "{listed}");
 
+    refused(host, "vm create copy", "VM shop has it");
+
     // Neither of these images has the name that a new one would get.
     for change in ["vm set shop --tpm on && cairn vm rename shop db", "backup restore db --replace"] {
         sh(host, &format!("cairn {change} && cairn backup create db"));

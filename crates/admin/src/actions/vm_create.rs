@@ -1,6 +1,7 @@
 //! Creates a VM with its images.
 
 use super::prelude::*;
+use super::target::Target;
 use super::vm::{Placed, placed, start};
 use super::vm_container::find_kernel;
 use super::vm_disk::BusName;
@@ -137,6 +138,9 @@ impl Create {
         }
         if !is_adopted && let Err(error) = images.check_free("").await {
             anyhow::ensure!(matches!(error.downcast_ref(), Some(image::ImageError::Exists { .. })), error);
+            if let Some(user) = Target::find(admin, &own("")).await?.vms().first() {
+                bail!("{error}, and VM {user} has it; choose another name, or rename the images of {user}");
+            }
             bail!("{error}; remove it, or make it the disk with --from {}", own(""));
         }
         let mut seed = None;

@@ -61,7 +61,13 @@ impl DiskName {
         vm: &VmName,
         hardware: &mut Hardware,
     ) -> anyhow::Result<ImageId> {
+        let is_container = hardware.is_container;
         let (slot, disk) = self.find(admin, vm, hardware).await?;
+        if is_container && disk.kind == DiskKind::ReadOnly {
+            bail!(
+                "disk{slot} of container {vm} has the modules of its kernel: --container-kernel replaces it"
+            );
+        }
         check_settled(vm, slot, disk)?;
         let image = disk.image.clone();
         hardware.remove_disk(slot);

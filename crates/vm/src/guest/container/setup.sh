@@ -83,7 +83,7 @@ script() { printf '#!%s\nexport PATH=%s HOME=/root\n%s\n' $own/bin/sh $system_pa
 start_services() {
   mkdir -p $own/acpi/PWRF
   # SIGRTMIN+4 powers systemd off. It needs no D-Bus, and may be repeated.
-  script $own/acpi/PWRF/00000080 'if [ -S /run/systemd/private ]; then kill -38 1; else /sbin/poweroff; fi'
+  script $own/acpi/PWRF/00000080 "if [ -S /run/systemd/private ]; then kill -38 1; else /sbin/poweroff || $own/bin/poweroff; fi"
   script $own/shell 'cd; [ -x /bin/bash ] && exec /bin/bash -l; exec /bin/sh -l'
   setsid acpid -d -c $own/acpi -p $own/acpi/pid &
   setsid $own/agent &

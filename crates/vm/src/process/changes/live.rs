@@ -32,7 +32,7 @@ pub enum ChangeError {
     Program(#[from] ProgramError),
     #[error(transparent)]
     Monitors(#[from] CallError),
-    #[error("the guest has not released it; unmount it there, or stop and start the VM")]
+    #[error("the guest has not released it; stop using it there, or stop and start the VM")]
     Kept,
     #[error("the guest is paused; it gets the change when it runs")]
     Paused,
