@@ -8,10 +8,14 @@ use std::process::Command;
 /// anything, and not afterwards.
 const DOWNLOADS: &str = "^GET .*/data$";
 
+/// It may give a pool a quota of a few bytes. Then 507 is the right answer, and no error of the server.
+const CONFIGURATION: &str = r#"checks.not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", "507"]"#;
+
 /// Runs schemathesis with further arguments, and returns its report.
 fn try_api(cluster: &Cluster, address: &str, bearer: &str, arguments: &[&str]) -> String {
     let program = tools::cached("CAIRN_SCHEMATHESIS", "schemathesis").join("bin/schemathesis");
     let url = format!("https://{address}/api/openapi.json");
+    std::fs::write(cluster.path("schemathesis.toml"), CONFIGURATION).unwrap();
     let output = Command::new(program)
         // It leaves files there.
         .current_dir(cluster.path(""))
@@ -48,6 +52,19 @@ fn every_answer_is_as_the_description_says() {
     cluster.ok(&["image", "snap", "create", "vms/0@0"]);
     let report = try_api(&cluster, address, &bearer, &["--include-name-regex", DOWNLOADS]);
     assert!(report.contains("2 selected"), "{report}");
+
+    cluster.ok(&["pool", "set", "vms", "quota_objects", "1"]);
+    cluster.wait_for("the pool is full", SOON, |_| {
+        !cluster
+            .run(&["image", "create", &format!("vms/{}", cairn_net::random_u64()), "--size", "1MiB"])
+            .status
+            .success()
+    });
+    for path in ["/api/v1/pools/vms/images", "/api/v1/pools/vms/uploads"] {
+        let body = serde_json::json!({ "name": "more", "size": 4096 });
+        assert_eq!(ask(address, path, &["--header", &bearer], Some(body)).0, 507, "{path}");
+    }
+    cluster.ok(&["pool", "set", "vms", "quota_objects", "0"]);
 
     // It could remove its own token, and by some actions stop the cluster.
     let stopping = "^/api/v1/actions/(auth|config|mon|node|notify|osd|peer|token|user/provider)/";

@@ -76,6 +76,7 @@ impl From<anyhow::Error> for Problem {
             .map(Problem::from)
             .or_else(|error| error.downcast::<CallError>().map(Problem::from))
             .or_else(|error| error.downcast::<ClientError>().map(Problem::from))
+            .or_else(|error| error.downcast::<OpError>().map(Problem::from))
             .or_else(|error| error.downcast::<ImageError>().map(Problem::from));
         let status = cause.ok().and_then(|cause| StatusCode::from_u16(cause.status).ok());
         Problem::new(status.unwrap_or(StatusCode::CONFLICT), detail)
@@ -86,9 +87,24 @@ impl From<ClientError> for Problem {
     fn from(error: ClientError) -> Problem {
         match error {
             ClientError::Monitors(error) => error.into(),
+            ClientError::Op(error) => error.into(),
             ClientError::NoPool { .. } => Problem::new(StatusCode::NOT_FOUND, error.to_string()),
             _ => Problem::new(StatusCode::BAD_GATEWAY, error.to_string()),
         }
+    }
+}
+
+impl From<OpError> for Problem {
+    fn from(error: OpError) -> Problem {
+        let status = match error {
+            OpError::Monitors(error) => return error.into(),
+            OpError::Code { code, .. } => status_of(code),
+            OpError::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
+            OpError::NoPool { .. } => StatusCode::NOT_FOUND,
+            OpError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
+            _ => StatusCode::BAD_GATEWAY,
+        };
+        Problem::new(status, error.to_string())
     }
 }
 
@@ -100,8 +116,8 @@ impl From<ImageError> for Problem {
             | ImageError::BadSnapName { .. }
             | ImageError::BadSize { .. }
             | ImageError::WouldShrink { .. } => StatusCode::UNPROCESSABLE_ENTITY,
-            ImageError::Op(OpError::TimedOut { .. }) => StatusCode::GATEWAY_TIMEOUT,
-            ImageError::Op(_) | ImageError::Malformed { .. } => StatusCode::BAD_GATEWAY,
+            ImageError::Op(error) => return error.clone().into(),
+            ImageError::Malformed { .. } => StatusCode::BAD_GATEWAY,
             _ => StatusCode::CONFLICT,
         };
         Problem::new(status, error.to_string())
@@ -117,17 +133,23 @@ impl From<ListError> for Problem {
     }
 }
 
+/// The status for a refusal by a monitor or an OSD.
+fn status_of(code: ErrorCode) -> StatusCode {
+    match code {
+        ErrorCode::NOENT => StatusCode::NOT_FOUND,
+        ErrorCode::INVAL | ErrorCode::RANGE => StatusCode::UNPROCESSABLE_ENTITY,
+        ErrorCode::PERM | ErrorCode::ACCES => StatusCode::FORBIDDEN,
+        ErrorCode::NOSPC => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::AGAIN => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::IO => StatusCode::BAD_GATEWAY,
+        _ => StatusCode::CONFLICT,
+    }
+}
+
 impl From<CallError> for Problem {
     fn from(error: CallError) -> Problem {
         let status = match &error {
-            CallError::Refused { code, .. } => match *code {
-                ErrorCode::NOENT => StatusCode::NOT_FOUND,
-                ErrorCode::INVAL | ErrorCode::RANGE => StatusCode::UNPROCESSABLE_ENTITY,
-                ErrorCode::PERM | ErrorCode::ACCES => StatusCode::FORBIDDEN,
-                ErrorCode::NOSPC => StatusCode::INSUFFICIENT_STORAGE,
-                ErrorCode::AGAIN => StatusCode::SERVICE_UNAVAILABLE,
-                _ => StatusCode::CONFLICT,
-            },
+            CallError::Refused { code, .. } => status_of(*code),
             CallError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
             CallError::Unreachable { .. } | CallError::TooMany { .. } | CallError::Closed => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -177,4 +199,25 @@ pub async fn describe(request: Request, next: Next) -> Response {
 pub fn kind(headers: &HeaderMap<HeaderValue>) -> Option<&str> {
     let kind = headers.get(CONTENT_TYPE)?.to_str().ok()?;
     Some(kind.split(';').next().unwrap_or(kind).trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_an_osd_has_one_status_on_every_path() {
+        let code = |code| OpError::Code { object: "a".to_owned(), code, results: Vec::new() };
+        for (error, status) in [
+            (code(ErrorCode::NOSPC), 507),
+            (code(ErrorCode::IO), 502),
+            (OpError::NoPool { pool: cairn_types::PoolId(1) }, 404),
+            (OpError::TimedOut { object: "a".to_owned(), after_ms: 1 }, 504),
+            (OpError::Monitors(CallError::Closed), 503),
+        ] {
+            let paths: [anyhow::Error; 3] =
+                [ImageError::Op(error.clone()).into(), ClientError::Op(error.clone()).into(), error.into()];
+            assert_eq!(paths.map(|error| Problem::from(error.context("cannot")).status), [status; 3]);
+        }
+    }
 }
