@@ -133,7 +133,12 @@ pub fn decode_entry(bytes: &Payload) -> Result<Entry, FormatError> {
 
 /// Decodes a state.
 pub fn decode_state(bytes: &Payload) -> Result<ClusterState, FormatError> {
-    decode(STATE_VERSION, bytes.as_slice(), STATE)
+    let state: ClusterState = decode(STATE_VERSION, bytes.as_slice(), STATE)?;
+    // It would be stored again with a version that this build cannot read.
+    if state.level() > Level::NEWEST {
+        return Err(FormatError::Level(state.level()));
+    }
+    Ok(state)
 }
 
 fn decode<T: DeserializeOwned, C: bincode::config::Config>(

@@ -7,6 +7,7 @@ use cairn_mon::monitor::{
 use cairn_mon::service::Draft;
 use cairn_mon_api::{CallTag, MonCommand, Once, Request};
 use cairn_paxos::{MonId, Payload};
+use cairn_types::Level;
 use cairn_wire::RequestId;
 use proptest::prelude::*;
 
@@ -107,6 +108,16 @@ fn a_state_is_read_back() {
     assert_eq!(decode_state(&bytes).expect("it reads"), cluster.state);
     let cut = Payload::from(&bytes.as_slice()[..bytes.as_slice().len() - 1]);
     assert!(decode_state(&cut).is_err());
+}
+
+#[test]
+fn no_damaged_byte_gives_a_state_an_unknown_level() {
+    let whole = encode_state(&Cluster::usual().state);
+    for at in 0..whole.as_slice().len() {
+        let mut bytes = whole.as_slice().to_vec();
+        bytes[at] = Level::NEWEST.0 + 1;
+        assert!(!decode_state(&bytes.into()).is_ok_and(|state| state.level() > Level::NEWEST), "byte {at}");
+    }
 }
 
 proptest! {
