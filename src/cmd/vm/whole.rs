@@ -123,7 +123,8 @@ fn mirrors(context: &Context) -> anyhow::Result<()> {
     if context.format == Format::Json {
         return print_json(&all);
     }
-    let rows =
-        all.into_iter().map(|it| [it.vm, it.pool, it.snapshot, age(it.created_ms), yes_or_no(it.demoted)]);
-    print(&columns(["VM", "POOL", "SNAPSHOT", ">AGE", "DEMOTED THERE"], rows))
+    let rows = all
+        .into_iter()
+        .map(|it| [it.vm, it.pool, it.snapshot, age(it.created_ms), yes_or_no(it.demoted), it.uuid]);
+    print(&columns(["VM", "POOL", "SNAPSHOT", ">AGE", "DEMOTED THERE", "UUID"], rows))
 }

@@ -5,6 +5,8 @@ use crate::harness::hosts::Hosts;
 use crate::harness::soon;
 use std::collections::BTreeMap;
 
+const MIRROR: &str = "vm schedule add web --every 7d --to other:vms";
+
 fn join(host: &Host, other: &Host) {
     let string = sh(other, "cairn peer invite --pool vms --dir cluster");
     host.ok(&["peer", "add", "other", &string]);
@@ -35,8 +37,7 @@ fn two_clusters() -> Hosts {
 fn a_vm_starts_in_the_second_cluster_with_disks_of_one_moment_and_returns() {
     let hosts = two_clusters();
     let [east, west] = hosts.all() else { unreachable!() };
-    let mirror = "vm schedule add web --every 7d --to other:vms";
-    send(east, mirror, west);
+    send(east, MIRROR, west);
     let arrived = content(east, "web", "");
     refused(west, "vm promote web", "demote it there first");
 
@@ -59,7 +60,7 @@ fn a_vm_starts_in_the_second_cluster_with_disks_of_one_moment_and_returns() {
     fails_with("both clusters have used the VM");
     assert_eq!(json(east, "vm demote web")["arrived"], false);
     refused(east, "vm start web", "is a mirror");
-    send(west, mirror, east);
+    send(west, MIRROR, east);
     scatter(west, "vms/web.data", 2, 3, 8192);
     json(west, "vm set web --memory 192MiB");
     for _repeated in 0..2 {
@@ -119,4 +120,64 @@ fn each_disk_keeps_its_content_whatever_changes_between_failovers() {
     }
     refused(east, "vm disk add web --size 1MiB", "is a mirror");
     refused(east, "vm schedule add web --every 7d --to other:fast", "cairn peer invite --pool fast");
+}
+
+/// Connected clusters that share a directory with a backup of `web`.
+fn with_backup() -> Hosts {
+    let hosts = two_clusters();
+    let nas = hosts.all()[0].path("nas");
+    std::fs::create_dir(&nas).unwrap();
+    for host in hosts.all() {
+        host.ok(&["backup", "target", "add", "nas", "--path", nas.to_str().unwrap()]);
+    }
+    json(&hosts.all()[0], "backup create web");
+    hosts
+}
+
+#[test]
+fn a_trial_restore_in_the_second_cluster_harms_neither_mirror_nor_backups() {
+    let hosts = with_backup();
+    let [east, west] = hosts.all() else { unreachable!() };
+    // It has the UUID of a mirror that comes later.
+    sh(west, "cairn backup restore web --as early && cairn backup create early");
+    send(east, MIRROR, west);
+    let mirrors = json(west, "vm mirror ls");
+    let snapshot = &column(&mirrors, "snapshot")[0];
+    refused(west, &format!("vm snap rollback early {snapshot} --force"), "is a mirror");
+    refused(west, "vm demote early", "cairn vm rm early");
+    sh(west, "cairn vm snap create early own && cairn vm rm early --disks");
+    assert_eq!(json(west, "vm mirror ls"), mirrors);
+
+    refused(east, "backup restore web --replace", "another cluster");
+    json(west, "backup restore early --as late");
+    assert_ne!(identity(west, "late"), identity(east, "web"));
+    sh(east, "cairn vm demote web");
+    sh(west, "cairn vm rm late --disks && cairn vm promote web --no-start");
+    assert_eq!(content(west, "web", ""), content(east, "web", ""));
+    assert!(!column(&json(west, "vm snap ls web"), "name").contains(&"own".to_owned()));
+
+    refused(east, "image promote vms/web.data --force", "cairn vm promote web");
+    json(west, "image demote vms/web.data");
+    refused(west, "vm demote web", "image vms/web.data is a mirror");
+}
+
+#[test]
+fn split_brain_is_noticed_without_a_common_disk_and_namesakes_stay_apart() {
+    let hosts = with_backup();
+    let [east, west] = hosts.all() else { unreachable!() };
+    send(east, MIRROR, west);
+    soon("the promotion", || west.run(&words("vm promote web --force --no-start")).status.success());
+    sh(east, "cairn backup restore web --replace && cairn vm schedule run web");
+    soon("split brain", || sh(east, "cairn vm schedule ls").contains("both clusters have used the VM"));
+    sh(west, "cairn vm rm web --disks");
+    send(east, "vm schedule run web", west);
+
+    let (first, expected) = (identity(east, "web"), sums(east));
+    sh(east, "cairn vm schedule rm web && cairn vm rename web old");
+    sh(east, "cairn vm create new --from noise --no-start && cairn vm rename new web");
+    send(east, MIRROR, west);
+    refused(west, "vm promote web --force --no-start", "--uuid");
+    assert!(column(&json(west, "vm mirror ls"), "uuid").contains(&first[0]));
+    json(west, &format!("vm promote web --uuid {} --force --no-start", first[0]));
+    assert_eq!((identity(west, "web"), sums(west)), (first, expected));
 }

@@ -5,6 +5,7 @@ use super::vm::Placed;
 use super::vm_guest::GuestOptions;
 use super::vm_snap::{conclude, detached};
 use crate::whole::copies::{NewImages, name_for, renew_identity};
+use crate::whole::mirror::Head;
 use crate::whole::targets::{Place, Selection};
 use crate::whole::{Subject, name_of, require_level, unclaimed, vm_named};
 use anyhow::ensure;
@@ -17,7 +18,8 @@ use cairn_mon_api::{Hardware, VmCommand};
 
 /// Restore a VM from a backup, in this cluster or a new one
 ///
-/// It gets its former UUID and MAC addresses, unless it is restored beside the original. No image is overwritten.
+/// It gets its former UUID and MAC addresses, unless it is restored beside the original or its mirror.
+/// No image is overwritten.
 #[derive(clap::Args)]
 pub struct Restore {
     /// Name of the VM, as `cairn backup ls` shows it
@@ -59,6 +61,11 @@ async fn fill(reader: &Reader, saved: &SavedImage, image: &Image<Pool>) -> anyho
         saved.size
     );
     Ok(())
+}
+
+async fn is_taken(admin: &Admin, uuid: u128) -> anyhow::Result<bool> {
+    Ok(name_of(admin, uuid).await?.is_some()
+        || Head::all(admin.client().await?).await?.iter().any(|(_, head)| head.uuid == uuid))
 }
 
 impl Restore {
@@ -131,7 +138,21 @@ impl Action for Restore {
         let (folder, backup) =
             Selection::of(admin, name, self.backup).await?.newest(&self.place.open(admin).await?, name)?;
         let (manifest, reader, id) = (backup.described()?, folder.reader()?, backup.id);
-        manifest.vm.check(admin.mon().osd_map().await?.levels.cluster)?;
+        let map = admin.mon().osd_map().await?;
+        manifest.vm.check(map.levels.cluster)?;
+        // That one may have run the VM after a failover, or only have tried a restore.
+        let is_own = |manifest: &Manifest| manifest.cluster == map.fsid.to_string();
+        if self.backup.is_none()
+            && !is_own(manifest)
+            && let Some(own) =
+                reader.contents.backups.iter().rfind(|it| it.manifest.as_ref().is_ok_and(is_own))
+        {
+            bail!(
+                "another cluster made the newest backup of VM {name}: choose it with --backup {id}, \
+                 or the newest of this cluster with --backup {}",
+                own.id
+            );
+        }
         self.replaced(admin, folder.uuid).await?;
         let mut images = NewImages::new(admin);
         let prepared = async {
@@ -139,7 +160,7 @@ impl Action for Restore {
             // Hours may have passed.
             let replaced = self.replaced(admin, folder.uuid).await?;
             unclaimed::spare(admin, replaced.iter().flat_map(|vm| vm.whole.hardware.images())).await;
-            if replaced.is_none() && name_of(admin, folder.uuid).await?.is_some() {
+            if replaced.is_none() && is_taken(admin, folder.uuid).await? {
                 renew_identity(&mut hardware);
                 GuestOptions::default().for_clone(admin, &mut hardware).await?;
             }
@@ -156,7 +177,7 @@ impl Action for Restore {
         let remark = match &replaced {
             Some(vm) => detached(vm).await?,
             None if uuid != folder.uuid => {
-                " The original exists, so it has a new UUID and new MAC addresses.".to_owned()
+                " The original or its mirror exists, so it has a new UUID and new MAC addresses.".to_owned()
             }
             None => String::new(),
         };

@@ -6,6 +6,7 @@ use super::target::Target;
 use crate::dependants::schedules;
 use crate::name::ImageName;
 use cairn_client::image::{self, Mirror, Standing};
+use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Schedule, snapshot_time};
 use cairn_mon_api::{Query, ScheduleCommand};
 use cairn_types::{ShellWord, Timestamp};
@@ -45,9 +46,14 @@ impl Action for Promote {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let name = &self.name;
-        let snapshot =
-            image::promote(&admin.pool(&name.pool).await?, &name.image, self.force, new_line()).await?;
+        let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
+        for vm in target.vms() {
+            // The VM's own promotion would undo what is written until then.
+            if admin.mon().vm(&vm).await?.hardware.hold == Some(Hold::Mirror) {
+                bail!("cannot promote image {name} alone: {}", Hold::Mirror.explain(&vm));
+            }
+        }
+        let snapshot = image::promote(&target.pool, &name.image, self.force, new_line()).await?;
         let text = format!("{name} can be used now. It is as it was at snapshot {snapshot}.");
         done(text, Snap { pool: name.pool.clone(), name: name.image.clone(), snapshot })
     }

@@ -8,6 +8,7 @@ use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_
 use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
 use crate::whole::snapshots::{self, Kind, Snapshot};
+use crate::whole::{mirror, promotions};
 use cairn_client::image::{self, ImageError};
 use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
 use cairn_ha::{Command, Phase, Vm, VmName};
@@ -332,6 +333,8 @@ impl Action for Remove {
         }
         let mut own =
             if self.disks { snapshots::list(admin.client().await?, &hardware).await? } else { Vec::new() };
+        let has_twin = mirror::has_twin(&hardware, &own).await?;
+        own.retain(|it| !has_twin || hardware.written_images().any(|image| it.part_of(image).is_some()));
         let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
         for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {
             let image = ImageName::of(reference, &map);
@@ -350,8 +353,10 @@ impl Action for Remove {
                 }
             }
         }
-        // Images take their snapshots to the trash.
-        own.retain(|it| it.record.kind == Kind::Backup || doomed.iter().any(|(keep, _)| keep.is_none()));
+        // Images take their snapshots to the trash, unless their records would stay.
+        own.retain(|it| {
+            has_twin || it.record.kind == Kind::Backup || doomed.iter().any(|(keep, _)| keep.is_none())
+        });
         for snapshot in &own {
             if let Some(why) = snapshot.obstacle().await? {
                 bail!("cannot remove VM {name} with its disks: {why}");
@@ -360,8 +365,17 @@ impl Action for Remove {
         crate::whole::unclaimed::spare(admin, hardware.images()).await;
         ask(admin, Command::Remove { vm: name.clone() }).await?;
         if self.disks {
-            let forgotten = snapshots::forget(admin.client().await?, &hardware, own).await;
-            forgotten.with_context(|| format!("VM {name} is removed, but not {}", images.join(", ")))?;
+            let client = admin.client().await?;
+            promotions::end(client, hardware.uuid).await;
+            let forgotten = async {
+                for snapshot in own {
+                    snapshot.remove().await?;
+                }
+                if has_twin { Ok(()) } else { snapshots::forget(client, &hardware).await }
+            };
+            forgotten
+                .await
+                .with_context(|| format!("VM {name} is removed, but not {}", images.join(", ")))?;
         }
         let mut text = format!("VM {name} is removed.");
         for (keep, target) in doomed {

@@ -6,11 +6,11 @@ use super::vm_owner::{owner, set_owner};
 use super::vm_snap::{conclude, detached};
 use crate::dependants::schedules;
 use crate::whole::lease::Lease;
-use crate::whole::mirror::{Head, Link, Origin};
+use crate::whole::mirror::{Head, Link, Origin, has_twin};
 use crate::whole::records::Shelf;
 use crate::whole::rollback::hardware_of;
 use crate::whole::snapshots::{Kind, Snapshot, part, remove_part};
-use crate::whole::{Found, Subject, name_of, require_level, vm_named};
+use crate::whole::{Found, Subject, name_of, promotions, require_level, vm_named};
 use anyhow::ensure;
 use cairn_client::image::{self, ImageError};
 use cairn_client::{ObjectIo, Pool};
@@ -24,10 +24,6 @@ use cairn_types::Timestamp;
 outputs! {
     /// A VM that is a mirror now. `arrived` says whether the other cluster has its last state.
     DemotedVm { name: String, snapshot: String, arrived: bool }
-}
-
-async fn is_mirror(image: &Found) -> Result<bool, ImageError> {
-    Ok(image::standing(&image.pool, &image.name).await?.mirror.is_some())
 }
 
 /// Make a stopped VM a mirror, and send its last changes to the other cluster
@@ -69,13 +65,22 @@ async fn last_snapshot(vm: &Subject<'_>, disks: &[Found]) -> anyhow::Result<Snap
 
 async fn demote(vm: Subject<'_>) -> anyhow::Result<Snapshot> {
     vm.check_stopped()?;
-    if vm.hold() != Some(&Hold::Mirror) {
+    let is_repeated = vm.hold() == Some(&Hold::Mirror);
+    if !is_repeated {
         vm.check_whole()?;
+        ensure!(
+            !has_twin(&vm.whole.hardware, &vm.snapshots().await?).await?,
+            "VM {0} already has a mirror here, with other images: `cairn vm rm {0}` gives this VM up and keeps the mirror",
+            vm.name
+        );
     }
     let mut disks = Vec::new();
     for image in vm.whole.hardware.written_images() {
         let disk = Found::get(vm.client, image).await?;
         vm.admin.require(POOLS, Some(disk.pool.pool_name()))?;
+        if !is_repeated {
+            disk.check_promoted().await?;
+        }
         disks.push(disk);
     }
     let mut snapshot = last_snapshot(&vm, &disks).await?;
@@ -84,7 +89,7 @@ async fn demote(vm: Subject<'_>) -> anyhow::Result<Snapshot> {
     let (at, line) =
         snapshot_time(&name).zip(snapshot_line(&name)).context("the record of the mirror is damaged")?;
     for disk in &disks {
-        if !is_mirror(disk).await? {
+        if !disk.is_mirror().await? {
             if part(disk, &name).await?.is_some() {
                 remove_part(disk, &name).await?;
             }
@@ -92,6 +97,7 @@ async fn demote(vm: Subject<'_>) -> anyhow::Result<Snapshot> {
         }
     }
     snapshot.complete().await?;
+    promotions::end(vm.client, vm.uuid()).await;
     Ok(snapshot)
 }
 
@@ -147,9 +153,16 @@ pub struct Promote {
     /// The pool of the mirror, if there are several of this name
     #[arg(long)]
     pool: Option<String>,
+    /// The UUID of the mirror, if several VMs had this name; NAME may then be a new one
+    #[arg(long, value_parser = parse_uuid)]
+    uuid: Option<String>,
     /// Leave it stopped
     #[arg(long)]
     no_start: bool,
+}
+
+fn parse_uuid(text: &str) -> Result<String, String> {
+    text::parse_fsid(text).map(|_| text.replace('-', "").to_ascii_lowercase())
 }
 
 impl Promote {
@@ -157,21 +170,26 @@ impl Promote {
         let name = &self.name;
         let own = vm_named(admin, name).await?.map(|vm| vm.hardware.uuid);
         let mut found = heads.iter().filter(|(pool, head)| {
-            (head.name == *name || Some(head.uuid) == own)
-                && self.pool.as_ref().is_none_or(|it| it == pool.pool_name())
+            let is_it = match (&self.uuid, own) {
+                (Some(uuid), _) => *uuid == format!("{:032x}", head.uuid),
+                (None, Some(own)) if heads.iter().any(|(_, it)| it.uuid == own) => head.uuid == own,
+                _ => head.name == *name,
+            };
+            is_it && self.pool.as_ref().is_none_or(|it| it == pool.pool_name())
         });
+        let wanted = self.uuid.clone().unwrap_or_else(|| name.to_string());
         let none =
-            || missing(format!("there is no complete mirror of VM {name}; `cairn vm mirror ls` lists all"));
+            || missing(format!("there is no complete mirror of VM {wanted}; `cairn vm mirror ls` lists all"));
         let (pool, head) = found.next_back().ok_or_else(none)?;
         ensure!(
-            found.all(|(other, it)| it.uuid == head.uuid || other.id() == pool.id()),
-            "several pools have a mirror named {name}: choose one with --pool"
+            found.all(|(_, it)| it.uuid == head.uuid),
+            "several mirrors are named {name}: choose one of `cairn vm mirror ls` with --uuid"
         );
         admin.require(POOLS, Some(pool.pool_name()))?;
         ensure!(
             self.force || head.origin == Origin::Demoted,
             "VM {name} may run in the other cluster: demote it there first; if that cluster is lost, \
-             `cairn vm promote {name} --force` takes the state of {} ago",
+             --force takes the state of {} ago",
             text::age(Timestamp(now_ms()).since_ms(head.created))
         );
         let snapshot =
@@ -201,7 +219,7 @@ impl Promote {
         }
         for disk in snapshot.parts().await? {
             ensure!(
-                is_mirror(&disk).await?,
+                disk.is_mirror().await?,
                 "image {disk} was promoted by itself: demote it first, which gives its changes up"
             );
         }
@@ -227,7 +245,7 @@ async fn promote(vm: &Subject<'_>, snapshot: &Snapshot, heads: &[(Pool, Head)]) 
         vm.name
     );
     for disk in snapshot.parts().await? {
-        if is_mirror(&disk).await? {
+        if disk.is_mirror().await? {
             let newest = image::promote(&disk.pool, &disk.name, true, line).await?;
             // It has a snapshot that another image lacks, and that no record would ever prune.
             if Snapshot::load(&snapshot.shelf, &newest).await?.is_none() {
@@ -242,6 +260,7 @@ async fn promote(vm: &Subject<'_>, snapshot: &Snapshot, heads: &[(Pool, Head)]) 
     // From here on it is a rollback like any other, so no head is left that could undo later writes.
     let vm = vm.set_hold(Some(rollback)).await?;
     for (pool, _) in heads.iter().filter(|(_, head)| head.uuid == vm.uuid()) {
+        promotions::record(pool, vm.uuid(), snap).await?;
         Head::clear(pool, vm.uuid()).await?;
     }
     vm.roll_back(snapshot).await

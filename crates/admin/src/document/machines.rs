@@ -12,8 +12,8 @@ use utoipa::ToSchema;
 pub struct Machine {
     /// Name of the machine.
     pub name: String,
-    /// `up`, `down`, `maintenance`, or `unknown` for the first seconds of a new leader of the monitors; `None` in a
-    /// cluster of `cairn up`.
+    /// `up`, `down`, `maintenance`, or `unknown` for the first seconds of a new leader of the monitors; `None` if it
+    /// is not a node.
     pub state: Option<&'static str>,
     /// Addresses for clients.
     #[schema(value_type = Option<String>)]

@@ -108,6 +108,8 @@ pub fn schedules(map: &ScheduleMap, vm: Option<&VmName>) -> Vec<VmSchedule> {
 pub struct VmMirror {
     /// Name of the VM.
     pub vm: String,
+    /// Its UUID, which tells namesakes apart.
+    pub uuid: String,
     /// The pool with its images.
     pub pool: String,
     /// The newest snapshot of which all parts are here.
@@ -121,9 +123,17 @@ pub struct VmMirror {
 /// The mirrors in all pools, by name.
 pub async fn mirrors(client: &Client) -> anyhow::Result<Vec<VmMirror>> {
     let mut all = Vec::new();
-    for (pool, Head { name, snapshot, created, origin, .. }) in Head::all(client).await? {
+    for (pool, Head { name, snapshot, created, origin, uuid }) in Head::all(client).await? {
         let (vm, pool) = (name.to_string(), pool.pool_name().to_owned());
-        all.push(VmMirror { vm, pool, snapshot, created_ms: created.0, demoted: origin == Origin::Demoted });
+        let uuid = format!("{uuid:032x}");
+        all.push(VmMirror {
+            vm,
+            uuid,
+            pool,
+            snapshot,
+            created_ms: created.0,
+            demoted: origin == Origin::Demoted,
+        });
     }
     all.sort_by(|one, other| one.vm.cmp(&other.vm));
     Ok(all)

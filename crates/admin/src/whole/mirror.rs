@@ -5,7 +5,7 @@
 use super::copies::NewImages;
 use super::records::Shelf;
 use super::snapshots::{Record, Snapshot};
-use super::{Found, Subject};
+use super::{Found, Subject, promotions};
 use crate::actions::peer::reach;
 use crate::dependants::schedules;
 use crate::progress;
@@ -15,11 +15,12 @@ use cairn_backup::State;
 use cairn_client::image::{self, CHUNK_LEN, Image, OpenMode, Piece, Shipment};
 use cairn_client::{Client, Pool};
 use cairn_ha::VmName;
-use cairn_mon_api::Query;
-use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::hardware::{Hold, ImageId};
 use cairn_mon_api::schedules::Destination;
+use cairn_mon_api::{Hardware, Query};
 use cairn_types::{PoolId, Timestamp};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The object with the heads of all mirrors in a pool.
 const HEADS: &str = "cairn_vm_mirrors";
@@ -111,6 +112,26 @@ impl Link {
     }
 }
 
+/// Whether a mirror with other images has the UUID of this VM, as after a trial restore. They share their records.
+pub async fn has_twin(hardware: &Hardware, snapshots: &[Snapshot]) -> anyhow::Result<bool> {
+    if hardware.hold == Some(Hold::Mirror) {
+        return Ok(false);
+    }
+    let shelves: BTreeMap<PoolId, &Shelf> =
+        snapshots.iter().map(|it| (it.shelf.pool.id(), &it.shelf)).collect();
+    for shelf in shelves.into_values() {
+        if let Some(head) =
+            Shelf::new(&shelf.pool, HEADS).get::<Head>(&format!("{:032x}", hardware.uuid)).await?
+            && let Some(snapshot) = Snapshot::load(shelf, &head.snapshot).await?
+            && let Some((part, _)) = snapshot.existing().await?.first()
+            && part.is_mirror().await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 async fn is_equal(one: &Image<Pool>, other: &Image<Pool>) -> anyhow::Result<bool> {
     if one.size() != other.size() {
         return Ok(false);
@@ -172,6 +193,7 @@ impl Subject<'_> {
         origin: Origin,
     ) -> anyhow::Result<()> {
         let (mut record, snap) = (snapshot.record.clone(), snapshot.record.name.as_str());
+        promotions::check(&there.pool, self).await?;
         here.put(LINK, &Link { sending: Some(snap.to_owned()), ..Link::load(here).await? }).await?;
         let cluster = self.client.refresh().await?.fsid.to_string();
         record.vm.hardware =

@@ -7,7 +7,7 @@
 //! | one change at a time | `lease` |
 //! | the images of a clone or of a restored VM | `copies` |
 //! | new images until their VM has them | `unclaimed` |
-//! | a mirror in another cluster | `mirror` |
+//! | a mirror in another cluster | `mirror`, `promotions` |
 //! | backups, and where they are | `backup`, [`targets`] |
 //! | one run of a schedule | [`scheduled`] |
 
@@ -15,6 +15,7 @@ pub(crate) mod backup;
 pub(crate) mod copies;
 pub(crate) mod lease;
 pub(crate) mod mirror;
+pub(crate) mod promotions;
 pub(crate) mod records;
 pub(crate) mod rollback;
 pub mod scheduled;
@@ -22,6 +23,7 @@ pub(crate) mod snapshots;
 pub mod targets;
 pub(crate) mod unclaimed;
 
+pub use promotions::forget_promotions;
 pub use unclaimed::remove_abandoned;
 
 use crate::Admin;
@@ -34,6 +36,7 @@ use cairn_client::{Client, ObjectIo, Pool};
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::hardware::{Hold, ImageId};
 use cairn_mon_api::{Hardware, Request, VmCommand, VmPatch, WholeVm};
+use cairn_types::ShellWord;
 use cairn_wire::ErrorCode;
 use records::Shelf;
 use std::fmt;
@@ -82,6 +85,20 @@ impl Found {
 
     pub async fn open(&self, mode: OpenMode) -> Result<Image<Pool>, ImageError> {
         Image::open_by_id(&self.pool, &self.id, &self.name, mode).await
+    }
+
+    pub async fn is_mirror(&self) -> Result<bool, ImageError> {
+        Ok(image::standing(&self.pool, &self.name).await?.mirror.is_some())
+    }
+
+    /// For work that holds a VM first, and could then never end.
+    pub async fn check_promoted(&self) -> anyhow::Result<()> {
+        ensure!(
+            !self.is_mirror().await?,
+            "image {self} is a mirror: `cairn image promote {}` makes it usable here",
+            ShellWord(&self.to_string())
+        );
+        Ok(())
     }
 
     /// Names the content of an image that guests only read. Those get no snapshots, since many VMs share them.

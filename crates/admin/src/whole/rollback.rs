@@ -53,6 +53,7 @@ impl Subject<'_> {
                 self.admin.require("/pools", Some(found.pool.pool_name()))?;
             }
             if hardware.written_images().any(|written| written == image) {
+                found.check_promoted().await?;
                 let users = references.vms(&found.pool, &found.name, &found.id);
                 if let Some(other) = users.iter().find(|vm| **vm != self.name) {
                     bail!("cannot roll back image {found}: VM {other} has it now; take it out there first");

@@ -331,11 +331,8 @@ impl Subject<'_> {
     }
 }
 
-/// Deletes these snapshots of a VM that was removed, and all of its records.
-pub async fn forget(client: &Client, hardware: &Hardware, snapshots: Vec<Snapshot>) -> anyhow::Result<()> {
-    for snapshot in snapshots {
-        snapshot.remove().await?;
-    }
+/// Deletes all records of a VM that was removed.
+pub async fn forget(client: &Client, hardware: &Hardware) -> anyhow::Result<()> {
     let map = client.refresh().await?;
     for pool in hardware.pools().into_iter().filter(|pool| map.pools.contains_key(pool)) {
         let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);

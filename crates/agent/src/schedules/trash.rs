@@ -42,7 +42,8 @@ async fn empty_pool(client: &Client, pool: PoolId) -> anyhow::Result<()> {
     for namespace in image::namespaces(&pool).await? {
         empty_namespace(namespace).await?;
     }
-    cairn_admin::whole::remove_abandoned(&pool).await
+    let forgotten = cairn_admin::whole::forget_promotions(&pool).await;
+    cairn_admin::whole::remove_abandoned(&pool).await.and(forgotten)
 }
 
 async fn empty_namespace(pool: cairn_client::Pool) -> anyhow::Result<()> {
