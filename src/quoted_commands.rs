@@ -6,7 +6,7 @@ use clap::{Command, CommandFactory};
 use std::path::{Path, PathBuf};
 
 /// Values for placeholders. One of them must be valid in each place.
-const VALUES: [&str; 21] = [
+const VALUES: [&str; 22] = [
     "0",
     "viewer",
     "vms",
@@ -29,6 +29,7 @@ const VALUES: [&str; 21] = [
     "10.0.0.1",
     "cairn-join-1/10.0.0.1:12000/abababababababababababababababababababababababababababababababab/\
      1717171717171717171717171717171717171717171717171717171717171717/9ad2e565",
+    "3f2a6c1e8b1d4a579c0e5d2f7b8a9c10",
 ];
 
 fn files(dir: &Path, found: &mut Vec<PathBuf>) {
