@@ -8,14 +8,10 @@ use std::process::Command;
 /// anything, and not afterwards.
 const DOWNLOADS: &str = "^GET .*/data$";
 
-/// It may give a pool a quota of a few bytes. Then 507 is the right answer, and no error of the server.
-const CONFIGURATION: &str = r#"checks.not_a_server_error.expected-statuses = ["2xx", "3xx", "4xx", "507"]"#;
-
 /// Runs schemathesis with further arguments, and returns its report.
 fn try_api(cluster: &Cluster, address: &str, bearer: &str, arguments: &[&str]) -> String {
     let program = tools::cached("CAIRN_SCHEMATHESIS", "schemathesis").join("bin/schemathesis");
     let url = format!("https://{address}/api/openapi.json");
-    std::fs::write(cluster.path("schemathesis.toml"), CONFIGURATION).unwrap();
     let output = Command::new(program)
         // It leaves files there.
         .current_dir(cluster.path(""))
@@ -53,30 +49,29 @@ fn every_answer_is_as_the_description_says() {
     let report = try_api(&cluster, address, &bearer, &["--include-name-regex", DOWNLOADS]);
     assert!(report.contains("2 selected"), "{report}");
 
+    let has_room = || {
+        let name = format!("vms/{}", cairn_net::random_u64());
+        cluster.run(&["image", "create", &name, "--size", "1MiB"]).status.success()
+    };
     cluster.ok(&["pool", "set", "vms", "quota_objects", "1"]);
-    cluster.wait_for("the pool is full", SOON, |_| {
-        !cluster
-            .run(&["image", "create", &format!("vms/{}", cairn_net::random_u64()), "--size", "1MiB"])
-            .status
-            .success()
-    });
+    cluster.wait_for("the pool is full", SOON, |_| !has_room());
     for path in ["/api/v1/pools/vms/images", "/api/v1/pools/vms/uploads"] {
         let body = serde_json::json!({ "name": "more", "size": 4096 });
         assert_eq!(ask(address, path, &["--header", &bearer], Some(body)).0, 507, "{path}");
     }
     cluster.ok(&["pool", "set", "vms", "quota_objects", "0"]);
+    cluster.wait_for("the pool has room", SOON, |_| has_room());
 
     // It could remove its own token, and by some actions stop the cluster.
-    let stopping = "^/api/v1/actions/(auth|config|mon|node|notify|osd|peer|token|user/provider)/";
-    let others = [
-        "--exclude-path-regex",
-        stopping,
-        "--exclude-name-regex",
-        DOWNLOADS,
-        "--exclude-path",
-        "/api/v1/tokens/{name}",
-    ];
-    let report = try_api(&cluster, address, &bearer, &[&others[..], &["--max-time", "60"]].concat());
+    let stopping = " /api/v1/actions/(auth|config|mon|node|notify|osd|peer|token|user/provider)/";
+    // In one pattern: given one for paths and one for names, it excludes only what matches both.
+    let excluded = format!("{stopping}|{DOWNLOADS}| /api/v1/tokens/.name.$");
+    let report =
+        try_api(&cluster, address, &bearer, &["--exclude-name-regex", &excluded, "--max-time", "60"]);
+    let log = |mgr| std::fs::read_to_string(cluster.path(&format!(".cairn/log/mgr.{mgr}.log"))).unwrap();
+    let logs = ["a", "b", "c"].map(log).concat();
+    let has_run = |command| logs.contains(&format!("command=\"cairn {command}"));
+    assert!(has_run("balancer") && !has_run("config"), "{report}");
     // Its changes were made, not refused.
     assert_eq!(ask(address, "/api/v1/tokens", &["--header", &bearer], None).0, 200);
     assert!(cluster.json(&["user", "log"]).as_array().is_some_and(|log| log.len() > 10), "{report}");
