@@ -98,7 +98,7 @@ impl From<OpError> for Problem {
     fn from(error: OpError) -> Problem {
         let status = match error {
             OpError::Monitors(error) => return error.into(),
-            OpError::Code { code, .. } => status_of(code),
+            OpError::Code { code: ErrorCode::NOSPC, .. } => StatusCode::INSUFFICIENT_STORAGE,
             OpError::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
             OpError::NoPool { .. } => StatusCode::NOT_FOUND,
             OpError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
@@ -133,23 +133,17 @@ impl From<ListError> for Problem {
     }
 }
 
-/// The status for a refusal by a monitor or an OSD.
-fn status_of(code: ErrorCode) -> StatusCode {
-    match code {
-        ErrorCode::NOENT => StatusCode::NOT_FOUND,
-        ErrorCode::INVAL | ErrorCode::RANGE => StatusCode::UNPROCESSABLE_ENTITY,
-        ErrorCode::PERM | ErrorCode::ACCES => StatusCode::FORBIDDEN,
-        ErrorCode::NOSPC => StatusCode::INSUFFICIENT_STORAGE,
-        ErrorCode::AGAIN => StatusCode::SERVICE_UNAVAILABLE,
-        ErrorCode::IO => StatusCode::BAD_GATEWAY,
-        _ => StatusCode::CONFLICT,
-    }
-}
-
 impl From<CallError> for Problem {
     fn from(error: CallError) -> Problem {
         let status = match &error {
-            CallError::Refused { code, .. } => status_of(*code),
+            CallError::Refused { code, .. } => match *code {
+                ErrorCode::NOENT => StatusCode::NOT_FOUND,
+                ErrorCode::INVAL | ErrorCode::RANGE => StatusCode::UNPROCESSABLE_ENTITY,
+                ErrorCode::PERM | ErrorCode::ACCES => StatusCode::FORBIDDEN,
+                ErrorCode::NOSPC => StatusCode::INSUFFICIENT_STORAGE,
+                ErrorCode::AGAIN => StatusCode::SERVICE_UNAVAILABLE,
+                _ => StatusCode::CONFLICT,
+            },
             CallError::TimedOut { .. } => StatusCode::GATEWAY_TIMEOUT,
             CallError::Unreachable { .. } | CallError::TooMany { .. } | CallError::Closed => {
                 StatusCode::SERVICE_UNAVAILABLE
@@ -211,6 +205,7 @@ mod tests {
         for (error, status) in [
             (code(ErrorCode::NOSPC), 507),
             (code(ErrorCode::IO), 502),
+            (code(ErrorCode::INVAL), 502),
             (OpError::NoPool { pool: cairn_types::PoolId(1) }, 404),
             (OpError::TimedOut { object: "a".to_owned(), after_ms: 1 }, 504),
             (OpError::Monitors(CallError::Closed), 503),
