@@ -64,8 +64,12 @@ async fn fill(reader: &Reader, saved: &SavedImage, image: &Image<Pool>) -> anyho
 }
 
 async fn is_taken(admin: &Admin, uuid: u128) -> anyhow::Result<bool> {
-    Ok(name_of(admin, uuid).await?.is_some()
-        || Head::all(admin.client().await?).await?.iter().any(|(_, head)| head.uuid == uuid))
+    // A fault in another pool must not cost a restore. A mirror that is missed here is spared later, as a twin.
+    let heads = Head::all(admin.client().await?).await.unwrap_or_else(|error| {
+        progress::note(&format!("cannot look for a mirror of the VM: {}", crate::sentence(&error)));
+        Vec::new()
+    });
+    Ok(name_of(admin, uuid).await?.is_some() || heads.iter().any(|(_, head)| head.uuid == uuid))
 }
 
 impl Restore {
@@ -140,7 +144,7 @@ impl Action for Restore {
         let (manifest, reader, id) = (backup.described()?, folder.reader()?, backup.id);
         let map = admin.mon().osd_map().await?;
         manifest.vm.check(map.levels.cluster)?;
-        // That one may have run the VM after a failover, or only have tried a restore.
+        // Another cluster may have run the VM after a failover, or only have tried a restore.
         let is_own = |manifest: &Manifest| manifest.cluster == map.fsid.to_string();
         if self.backup.is_none()
             && !is_own(manifest)

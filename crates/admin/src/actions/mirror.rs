@@ -3,7 +3,7 @@
 use super::prelude::*;
 use super::snap::Snap;
 use super::target::Target;
-use crate::dependants::schedules;
+use crate::dependants::{if_allowed, schedules};
 use crate::name::ImageName;
 use cairn_client::image::{self, Mirror, Standing};
 use cairn_mon_api::hardware::Hold;
@@ -49,7 +49,8 @@ impl Action for Promote {
         let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
         for vm in target.vms() {
             // The VM's own promotion would undo what is written until then.
-            if admin.mon().vm(&vm).await?.hardware.hold == Some(Hold::Mirror) {
+            if if_allowed(admin.mon().vm(&vm).await)?.is_some_and(|it| it.hardware.hold == Some(Hold::Mirror))
+            {
                 bail!("cannot promote image {name} alone: {}", Hold::Mirror.explain(&vm));
             }
         }
