@@ -145,7 +145,9 @@ fn a_trial_restore_in_the_second_cluster_harms_neither_mirror_nor_backups() {
     let snapshot = &column(&mirrors, "snapshot")[0];
     refused(west, &format!("vm snap rollback early {snapshot} --force"), "is a mirror");
     refused(west, "vm demote early", "cairn vm rm early");
-    sh(west, "cairn vm snap create early own && cairn vm rm early --disks");
+    sh(west, "cairn pool set vms trash 7d && cairn vm snap create early own && cairn vm rm early --disks");
+    json(west, "image trash restore vms/early");
+    assert_eq!(column(&json(west, "image snap ls vms/early"), "snapshot"), ["own"]);
     assert_eq!(json(west, "vm mirror ls"), mirrors);
 
     refused(east, "backup restore web --replace", "another cluster");

@@ -353,10 +353,10 @@ impl Action for Remove {
                 }
             }
         }
-        // Images take their snapshots to the trash, unless their records would stay.
-        own.retain(|it| {
-            has_twin || it.record.kind == Kind::Backup || doomed.iter().any(|(keep, _)| keep.is_none())
-        });
+        // Images take their snapshots to the trash.
+        let (own, trashed): (Vec<_>, Vec<_>) = own
+            .into_iter()
+            .partition(|it| it.record.kind == Kind::Backup || doomed.iter().any(|(keep, _)| keep.is_none()));
         for snapshot in &own {
             if let Some(why) = snapshot.obstacle().await? {
                 bail!("cannot remove VM {name} with its disks: {why}");
@@ -371,7 +371,13 @@ impl Action for Remove {
                 for snapshot in own {
                     snapshot.remove().await?;
                 }
-                if has_twin { Ok(()) } else { snapshots::forget(client, &hardware).await }
+                if !has_twin {
+                    return snapshots::forget(client, &hardware).await;
+                }
+                for snapshot in trashed {
+                    snapshot.remove_record().await?;
+                }
+                Ok(())
             };
             forgotten
                 .await

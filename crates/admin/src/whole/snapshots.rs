@@ -213,6 +213,11 @@ impl Snapshot {
         for (found, part) in parts {
             remove_part(&found, &part.name).await?;
         }
+        self.remove_record().await
+    }
+
+    /// Leaves the snapshots of its images.
+    pub async fn remove_record(self) -> anyhow::Result<()> {
         self.shelf.remove(&format!("{PREFIX}{}", self.record.name)).await
     }
 
