@@ -255,6 +255,18 @@ fn an_osd_that_fills_up_is_in_one_check_at_a_time() {
 }
 
 #[test]
+fn a_lowered_ratio_is_named_as_the_cause() {
+    let (mut cluster, mut digest, none) = (healthy(), digest(), Ratio(0));
+    let ratios = Ratios { nearfull: none, backfillfull: none, full: none };
+    cluster.ok(Request::Cluster(ClusterCommand::Ratios(ratios)));
+    digest.osds = [(OsdId(1), OsdStat { total_bytes: 1_000, used_bytes: 5, ..OsdStat::default() })].into();
+    assert_eq!(
+        read(&cluster, Some(&digest)).checks[&HealthCode::OsdFull].detail,
+        ["osd.1 is full at 0%: `cairn config ratios` has lowered the limit from 0.95 to 0"]
+    );
+}
+
+#[test]
 fn flags_and_slow_operations() {
     let mut cluster = healthy();
     let flag = |flag| Request::Cluster(ClusterCommand::Flag { flag, on: true });

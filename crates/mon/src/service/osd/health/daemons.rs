@@ -7,7 +7,7 @@ use crate::service::osd::command::flapping_until;
 use crate::service::osd::crush::Topology;
 use crate::service::osd::slow::{self, SlowDisk};
 use crate::service::osd::{QuarantineState, quarantine};
-use cairn_types::{Health, HealthCode, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Severity, Unheard};
+use cairn_types::{Health, HealthCode, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Ratios, Severity, Unheard};
 use std::collections::BTreeSet;
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
@@ -122,7 +122,10 @@ fn fullness(view: View<'_>, health: &mut Health) {
             "add OSDs or delete data before they are full; `cairn osd df` shows whether the spread is uneven",
         ),
     ];
-    for (code, severity, word, from, below, step) in levels {
+    let usual = Ratios::default();
+    for ((code, severity, word, from, below, step), usual) in
+        levels.into_iter().zip([usual.full, usual.backfillfull, usual.nearfull])
+    {
         let detail: Vec<String> = digest
             .osds
             .iter()
@@ -133,9 +136,12 @@ fn fullness(view: View<'_>, health: &mut Health) {
             })
             .map(|(osd, stat)| {
                 let percent = u128::from(stat.used_bytes) * 100 / u128::from(stat.total_bytes);
-                let why = match u128::from(stat.metadata_percent) >= percent {
-                    true => ": snapshots or small objects use up its space for metadata",
-                    false => "",
+                let why = if !usual.reached_by(stat.used_bytes, stat.total_bytes) {
+                    format!(": `cairn config ratios` has lowered the limit from {usual} to {from}")
+                } else if u128::from(stat.metadata_percent) >= percent {
+                    ": snapshots or small objects use up its space for metadata".to_owned()
+                } else {
+                    String::new()
                 };
                 format!("{osd} is {word} at {percent}%{why}")
             })
