@@ -98,7 +98,8 @@ impl Site {
         assert_eq!(frozen, "unsynced", "it needs no replay of the journal");
 
         let (boot, source) = (self.ssh(first, BOOT), home(first));
-        sh(first, "cairn vm migrate web");
+        let said = sh(first, "cairn vm migrate web && cairn vm snap create web arrived 2>&1");
+        assert!(said.contains("The guest's file systems were frozen."), "{said}");
         self.prints(first, "it has migrated", &format!("echo moved >/mnt/b; sync; {BOOT}"), &boot);
         let lost = home(first);
         assert_ne!(lost.name, source.name);

@@ -1,16 +1,18 @@
 //! Freezes the file systems of a guest for a snapshot. The VM's process thaws them by itself after about 20 s.
 
-use crate::session::Session;
+use crate::session::{Session, now_ms};
 use crate::{progress, task};
 use anyhow::Context;
 use cairn_ha::{Halt, Phase, VmName};
 use cairn_mon_api::load::guests;
 use cairn_mon_api::{Request, TaskCommand, VmAction, Work};
-use cairn_types::HostName;
+use cairn_types::{HostName, Timestamp};
 use std::time::Duration;
 
 /// Longer than the VM's process waits for the guest.
 const TIMEOUT: Duration = Duration::from_secs(95);
+/// Time after a migration in which the reports of a guest may still lack its agent.
+const FIRST_REPORT_MS: u64 = 30_000;
 
 /// The result of [`freeze`].
 #[must_use = "the guest cannot write until it is thawed"]
@@ -50,12 +52,16 @@ async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hol
         return Ok(None);
     };
     // Otherwise each scheduled snapshot of a guest without an agent would leave a failed task.
-    if guests(&session.mon.node_reports().await?).get(vm).is_some_and(|(_, guest)| guest.agent.is_none()) {
+    let lacks_agent =
+        guests(&session.mon.node_reports().await?).get(vm).is_some_and(|(_, guest)| guest.agent.is_none());
+    if lacks_agent && Timestamp(now_ms()).since_ms(placement.since) > FIRST_REPORT_MS {
         return Ok(None);
     }
     let hold = Hold { vm: vm.clone(), node: node.clone(), id: cairn_net::random_u64() };
-    hold.ask(session, VmAction::Freeze(hold.id)).await?;
-    Ok(Some(hold))
+    match hold.ask(session, VmAction::Freeze(hold.id)).await {
+        Err(_) if lacks_agent => Ok(None),
+        asked => asked.map(|()| Some(hold)),
+    }
 }
 
 fn note(vm: &VmName, error: &anyhow::Error) {
