@@ -241,7 +241,7 @@ pub(crate) async fn spare_vm_snapshots(
             true => admin.mon().vm(&vm.name).await?.hardware,
             false => cairn_mon_api::Hardware::new(vm.uuid),
         };
-        anyhow::Ok((&vm.name, snapshots::list(client, &hardware).await?))
+        anyhow::Ok((&vm.name, snapshots::with_uuid(client, &hardware).await?))
     });
     for (vm, all) in futures_util::future::try_join_all(lists).await? {
         if let Some(snap) = all.iter().find(|it| is_hit(it)).map(|it| &it.record.name) {

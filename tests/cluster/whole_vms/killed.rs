@@ -90,3 +90,18 @@ fn a_killed_restore_clone_or_creation_leaves_a_whole_vm_or_nothing() {
         "cairn image export vms/created - >disk && cmp -n 65536 disk noise && cairn vm start cloned-whole",
     );
 }
+
+#[test]
+#[ignore = "takes a minute"]
+fn mirroring_resumes_after_a_killed_removal_of_the_promoted_vm() {
+    let hosts = mirrors::split_brain();
+    let [east, west] = hosts.all() else { unreachable!() };
+    Killer::new(west).kill_at(("promotions::end", 0), "vm rm web");
+    assert_eq!(json(west, "vm ls"), serde_json::json!([]));
+    west.switch_off();
+    west.switch_on();
+    soon("a snapshot arrives", || {
+        east.run(&words("vm schedule run web"));
+        sh(west, "cairn vm mirror ls || true").contains("web")
+    });
+}

@@ -143,7 +143,8 @@ fn a_trial_restore_in_the_second_cluster_harms_neither_mirror_nor_backups() {
     send(east, MIRROR, west);
     let mirrors = json(west, "vm mirror ls");
     let snapshot = &column(&mirrors, "snapshot")[0];
-    refused(west, &format!("vm snap rollback early {snapshot} --force"), "is a mirror");
+    refused(west, &format!("vm snap rollback early {snapshot} --force"), "has no snapshot");
+    refused(west, &format!("vm snap rm early {snapshot}"), "has no snapshot");
     refused(west, "vm demote early", "cairn vm rm early");
     sh(west, "cairn pool set vms trash 7d && cairn vm snap create early own && cairn vm rm early --disks");
     json(west, "image trash restore vms/early");
@@ -164,15 +165,56 @@ fn a_trial_restore_in_the_second_cluster_harms_neither_mirror_nor_backups() {
 }
 
 #[test]
-fn split_brain_is_noticed_without_a_common_disk_and_namesakes_stay_apart() {
+fn a_trial_restore_and_a_later_mirror_prune_only_their_own_snapshots() {
+    let hosts = with_backup();
+    let [east, west] = hosts.all() else { unreachable!() };
+    let snapshots = |image: &str| column(&json(west, &format!("image snap ls vms/{image}")), "snapshot");
+    let run_trial = |line: &str| {
+        let before = snapshots("trial").pop();
+        json(west, line);
+        soon("the trial has a new snapshot", || snapshots("trial").pop() != before);
+    };
+    json(west, "backup restore web --as trial");
+    for line in [MIRROR, "vm schedule run web", "vm schedule run web"] {
+        send(east, line, west);
+    }
+    let mirrored = snapshots("web");
+    assert_eq!(mirrored.len(), 3);
+    // Each run begins after the one before has pruned.
+    run_trial("vm schedule add trial --every 1d --keep 1d");
+    run_trial("vm schedule run trial");
+    assert_eq!(snapshots("web"), mirrored);
+
+    json(west, "vm schedule add trial --keep 8h");
+    run_trial("vm schedule run trial");
+    let own = snapshots("trial");
+    json(east, "vm schedule add web --every 1d --keep 1d");
+    send(east, "vm schedule run web", west);
+    send(east, "vm schedule run web", west);
+    assert!(mirrored.iter().any(|name| !snapshots("web").contains(name)), "the mirror is pruned");
+    assert_eq!((snapshots("trial"), column(&json(west, "vm snap ls trial"), "name")), (own.clone(), own));
+}
+
+/// Both clusters have used `web`, and have no disk in common.
+pub fn split_brain() -> Hosts {
     let hosts = with_backup();
     let [east, west] = hosts.all() else { unreachable!() };
     send(east, MIRROR, west);
     soon("the promotion", || west.run(&words("vm promote web --force --no-start")).status.success());
     sh(east, "cairn backup restore web --replace && cairn vm schedule run web");
     soon("split brain", || sh(east, "cairn vm schedule ls").contains("both clusters have used the VM"));
-    sh(west, "cairn vm rm web --disks");
-    send(east, "vm schedule run web", west);
+    hosts
+}
+
+#[test]
+fn split_brain_is_noticed_without_a_common_disk_and_namesakes_stay_apart() {
+    let hosts = split_brain();
+    let [east, west] = hosts.all() else { unreachable!() };
+    let given_up = content(west, "web", "");
+    sh(west, "cairn vm rm web");
+    assert_eq!(json(east, "vm demote web")["arrived"], true);
+    assert_eq!(content(west, "web", ""), given_up);
+    sh(east, "cairn vm promote web --force --no-start");
 
     let (first, expected) = (identity(east, "web"), sums(east));
     sh(east, "cairn vm schedule rm web && cairn vm rename web old");

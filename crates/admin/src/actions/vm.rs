@@ -331,10 +331,15 @@ impl Action for Remove {
                 vm.placement.phase.in_words()
             );
         }
-        let mut own =
-            if self.disks { snapshots::list(admin.client().await?, &hardware).await? } else { Vec::new() };
+        let mut own = if self.disks {
+            snapshots::with_uuid(admin.client().await?, &hardware).await?
+        } else {
+            Vec::new()
+        };
         let has_twin = mirror::has_twin(&hardware, &own).await?;
-        own.retain(|it| !has_twin || hardware.written_images().any(|image| it.part_of(image).is_some()));
+        if has_twin {
+            own = mirror::one_side(own, false).await?;
+        }
         let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
         for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {
             let image = ImageName::of(reference, &map);
@@ -364,9 +369,13 @@ impl Action for Remove {
         }
         crate::whole::unclaimed::spare(admin, hardware.images()).await;
         ask(admin, Command::Remove { vm: name.clone() }).await?;
+        if admin.has_ids().await.unwrap_or(false)
+            && let Ok(client) = admin.client().await
+        {
+            promotions::end(client, hardware.uuid).await;
+        }
         if self.disks {
             let client = admin.client().await?;
-            promotions::end(client, hardware.uuid).await;
             let forgotten = async {
                 for snapshot in own {
                     snapshot.remove().await?;

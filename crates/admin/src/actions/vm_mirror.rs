@@ -9,7 +9,7 @@ use crate::whole::lease::Lease;
 use crate::whole::mirror::{Head, Link, Origin, has_twin};
 use crate::whole::records::Shelf;
 use crate::whole::rollback::hardware_of;
-use crate::whole::snapshots::{Kind, Snapshot, part, remove_part};
+use crate::whole::snapshots::{Kind, Snapshot, part, remove_part, with_uuid};
 use crate::whole::{Found, Subject, name_of, promotions, require_level, vm_named};
 use anyhow::ensure;
 use cairn_client::image::{self, ImageError};
@@ -69,7 +69,7 @@ async fn demote(vm: Subject<'_>) -> anyhow::Result<Snapshot> {
     if !is_repeated {
         vm.check_whole()?;
         ensure!(
-            !has_twin(&vm.whole.hardware, &vm.snapshots().await?).await?,
+            !has_twin(&vm.whole.hardware, &with_uuid(vm.client, &vm.whole.hardware).await?).await?,
             "VM {0} already has a mirror here, with other images: `cairn vm rm {0}` gives this VM up and keeps the mirror",
             vm.name
         );

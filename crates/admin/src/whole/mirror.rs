@@ -132,7 +132,29 @@ pub async fn has_twin(hardware: &Hardware, snapshots: &[Snapshot]) -> anyhow::Re
     Ok(false)
 }
 
-async fn is_equal(one: &Image<Pool>, other: &Image<Pool>) -> anyhow::Result<bool> {
+/// Drops the snapshots of a mirror, or with `keeps_mirror` those of its twin. One whose images are all gone stays.
+pub async fn one_side(all: Vec<Snapshot>, keeps_mirror: bool) -> anyhow::Result<Vec<Snapshot>> {
+    let (mut is_mirror, mut kept) = (BTreeMap::<ImageId, Option<bool>>::new(), Vec::new());
+    for snapshot in all {
+        let mut side = None;
+        for image in snapshot.record.vm.hardware.written_images() {
+            if !is_mirror.contains_key(image) {
+                let known = match Found::find(snapshot.shelf.pool.client(), image).await? {
+                    Some(found) => Some(found.is_mirror().await?),
+                    None => None,
+                };
+                is_mirror.insert(image.clone(), known);
+            }
+            side = side.max(is_mirror[image]);
+        }
+        if side.is_none_or(|side| side == keeps_mirror) {
+            kept.push(snapshot);
+        }
+    }
+    Ok(kept)
+}
+
+pub async fn is_equal(one: &Image<Pool>, other: &Image<Pool>) -> anyhow::Result<bool> {
     if one.size() != other.size() {
         return Ok(false);
     }

@@ -2,7 +2,7 @@
 
 use super::backup::Options;
 use super::lease::Lease;
-use super::mirror::{Link, Origin};
+use super::mirror::{Link, Origin, one_side};
 use super::snapshots::{self, Kind, Snapshot};
 use super::{Found, Subject, targets};
 use crate::Admin;
@@ -89,7 +89,8 @@ async fn snapshot(
         Err(error) if error.is_none_or(|error| error.code() != cairn_wire::ErrorCode::NOSPC) => sent.map(Ok),
         // Old snapshots may be what fills the other cluster.
         _ => {
-            let pruned = prune(snapshots::on(&there).await?, &Link::load(&there).await?, surplus).await;
+            let mirrored = one_side(snapshots::on(&there).await?, true).await?;
+            let pruned = prune(mirrored, &Link::load(&there).await?, surplus).await;
             sent.map(|()| pruned)
         }
     }

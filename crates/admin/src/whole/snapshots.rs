@@ -94,6 +94,12 @@ pub async fn on(shelf: &Shelf) -> anyhow::Result<Vec<Snapshot>> {
 
 /// The snapshots of a VM, oldest first.
 pub async fn list(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<Snapshot>> {
+    let all = with_uuid(client, hardware).await?;
+    if mirror::has_twin(hardware, &all).await? { mirror::one_side(all, false).await } else { Ok(all) }
+}
+
+/// Like [`list`], with those of a [mirror of the same UUID](mirror::has_twin).
+pub async fn with_uuid(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<Snapshot>> {
     let map = client.refresh().await?;
     let read = |pool| async move {
         let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
@@ -276,7 +282,7 @@ impl Subject<'_> {
     /// Removes what killed commands have left, and checks that the name is free.
     async fn make_way(&self, Record { name, vm, .. }: &Record) -> anyhow::Result<()> {
         let (complete, left): (Vec<_>, Vec<_>) =
-            self.snapshots().await?.into_iter().partition(Snapshot::is_complete);
+            with_uuid(self.client, &self.whole.hardware).await?.into_iter().partition(Snapshot::is_complete);
         for snapshot in left {
             snapshot.discard().await;
         }
