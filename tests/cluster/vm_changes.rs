@@ -133,10 +133,18 @@ fn a_running_guest_gets_a_disk_and_the_rest_is_pending() {
     guest.live("set web --revert");
     guest.live("disk detach web vms/web.disk1");
     guest.sees("disks", "disk0=8");
-    sh(
-        host,
-        "cairn image rm vms/web.disk1 && cairn vm stop web && cairn vm rename web shop && cairn vm rm shop --disks",
-    );
+    sh(host, "cairn vm stop web");
+    for (change, lacks) in [
+        ("set web --memory 8TiB", "MiB of free memory"),
+        ("set web --memory 128MiB --machine-type pc-q35-99.0", "QEMU machine type pc-q35-99.0"),
+        ("net add web --net bridge=br9", "a bridge br9"),
+    ] {
+        let said = sh(host, &format!("cairn vm {change}"));
+        assert!(said.contains("It cannot start now") && said.contains(lacks), "{said}");
+    }
+    sh(host, "cairn vm net rm web net0");
+    assert!(host.json(&["vm", "set", "web", "--machine-type", "pc-q35-7.2"])["warning"].is_null());
+    sh(host, "cairn image rm vms/web.disk1 && cairn vm rename web shop && cairn vm rm shop --disks");
     assert_eq!(host.json(&["image", "ls"]), json!([]));
 }
 

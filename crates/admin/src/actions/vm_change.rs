@@ -4,7 +4,7 @@ use super::prelude::*;
 use super::vm::{Placed, placed};
 use crate::task;
 use crate::whole::unclaimed;
-use cairn_ha::{Phase, Spec, VmName};
+use cairn_ha::{NoPlace, Phase, Spec, VmName};
 use cairn_mon_api::hardware::{Change, Hold};
 use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};
 use cairn_mon_client::CallError;
@@ -18,8 +18,8 @@ const LIVE_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 outputs! {
-    /// A VM after a change, with the changes that its guest does not have yet.
-    ChangedVm { name: String, state: String, node: Option<String>, pending: Vec<String> }
+    /// A VM after a change, with the changes that its guest does not have yet. `warning` says what machines lack for it.
+    ChangedVm { name: String, state: String, node: Option<String>, pending: Vec<String>, warning: Option<String> }
 }
 
 /// Changes a VM in one transaction. `change` is called again if another request has come between.
@@ -114,6 +114,14 @@ fn is_under_way(whole: &WholeVm) -> bool {
         && whole.pending().iter().any(is_quick)
 }
 
+/// Says if no machine has what a VM needs. That is no reason to refuse a change: the machines may get it next.
+async fn lack(admin: &Admin, name: &VmName, whole: &WholeVm) -> Option<String> {
+    let why = admin.mon().vm_destination(name, None).await.ok()?.err()?;
+    let effect = if whole.vm.placement.occupies().is_some() { "cannot fail over" } else { "cannot start" };
+    matches!(why, NoPlace::Bridge(_) | NoPlace::Feature(_) | NoPlace::Memory(_))
+        .then(|| format!("It {effect} now: it {why}."))
+}
+
 /// Waits until the guest has what it can get while it runs, and adds the rest to `text`.
 pub(crate) async fn outcome(
     admin: &Admin,
@@ -141,6 +149,8 @@ pub(crate) async fn outcome(
     } else if is_running && !admin.has_ids().await? {
         text += " Its hardware changes when it is stopped and started again.";
     }
+    let warning = lack(admin, name, &whole).await;
+    text.extend(warning.iter().map(|warning| format!(" {warning}")));
     let Placed { name, state, node, .. } = placed(name, &whole.vm);
-    done(text, ChangedVm { name, state, node, pending })
+    done(text, ChangedVm { name, state, node, pending, warning })
 }
