@@ -45,6 +45,7 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   await change(page, 'Boot order', { First: 'disk1' });
   assert.equal(json('vm', 'show', 'shop').disks[0].image, 'vms/cloud');
   await change(page, 'Detach vms/cloud');
+  await change(page, 'Move to a pool', { Pool: 'vms' });
   await change(page, 'Insert a CD', { Image: 'vms/rescue.iso' });
   await change(page, 'Eject vms/rescue.iso');
   await change(page, 'Edit net0', { Model: 'e1000' });

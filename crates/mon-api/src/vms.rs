@@ -38,7 +38,7 @@ pub struct Running {
     pub moved_percent: Option<u8>,
 }
 
-/// A disk whose copy in another pool is complete.
+/// A disk whose copy in another pool is complete. If its VM is stopped, it may be any other image of that.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct MovedDisk {
     /// Its VM.

@@ -4,6 +4,7 @@ mod backups;
 mod disaster;
 mod killed;
 mod mirrors;
+mod moves;
 mod snapshots;
 
 use crate::harness::hosts::Host;

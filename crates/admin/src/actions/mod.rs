@@ -42,6 +42,7 @@ pub mod vm_disk_move;
 pub mod vm_guest;
 mod vm_images;
 pub mod vm_mirror;
+mod vm_move_others;
 pub mod vm_net;
 pub(crate) mod vm_owner;
 pub mod vm_rename;

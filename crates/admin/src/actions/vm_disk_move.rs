@@ -2,16 +2,18 @@
 
 use super::prelude::*;
 use super::target::{Target, shared};
-use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome};
+use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome, spare_held};
 use super::vm_disk::{DiskName, check_settled, check_written, name_of};
 use super::vm_images::Images;
+use super::vm_move_others::move_others;
 use super::vm_owner::{NOBODY, is_named_after, owner};
 use crate::dependants::clients;
 use crate::progress::Progress;
+use crate::whole::Subject;
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, LockPolicy, OpenMode};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::{Change, ImageId};
+use cairn_mon_api::hardware::{Change, DiskKind, ImageId};
 use cairn_mon_api::{MovedDisk, VmCommand};
 use cairn_types::ShellWord;
 
@@ -26,7 +28,11 @@ pub struct Move {
     /// Name of the VM
     name: VmName,
     /// The disk, such as disk1 or vms/data
-    disk: DiskName,
+    #[arg(required_unless_present = "all")]
+    disk: Option<DiskName>,
+    /// Move all of its images. For UEFI variables, the TPM, CDs and kernels, it has to be stopped
+    #[arg(long, conflicts_with_all = ["disk", "cancel"])]
+    all: bool,
     /// The other pool
     #[arg(long, required_unless_present = "cancel")]
     pool: Option<String>,
@@ -38,6 +44,7 @@ pub struct Move {
 impl Action for Move {
     const COMMAND: &str = "vm disk move";
     const RIGHT: &str = VMS;
+    const IS_LONG: bool = true;
     type Output = ChangedVm;
 
     fn subject(&self) -> Option<String> {
@@ -45,11 +52,46 @@ impl Action for Move {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let text = match (&self.disk, &self.pool) {
+            (Some(disk), Some(pool)) => self.one(admin, disk, pool).await?,
+            (None, Some(pool)) => self.all(admin, pool).await?,
+            (Some(disk), None) => return self.cancel(admin, disk).await,
+            (None, None) => return Err(invalid("say which move to cancel, such as that of disk1")),
+        };
+        outcome(admin, &self.name, text).await
+    }
+}
+
+impl Move {
+    async fn all(&self, admin: &Admin, pool: &str) -> anyhow::Result<String> {
+        let vm = Subject::read(admin, &self.name).await?;
+        spare_held(&vm.name, &vm.whole.hardware)?;
+        vm.check_whole()?;
+        let to = Images::new(admin, pool, &vm.name).await?.pool;
+        let mut texts = Vec::new();
+        for (slot, disk) in vm.whole.hardware.disk_slots() {
+            if disk.kind == DiskKind::Disk && (disk.image.pool != to.id() || disk.moves_to.is_some()) {
+                texts.push(self.one(admin, &DiskName::Slot(slot), pool).await?);
+            }
+        }
+        match move_others(&vm.again().await?, &to).await {
+            Ok(text) => texts.extend(text),
+            Err(error) => {
+                texts.iter().for_each(|text| progress::note(text));
+                return Err(error);
+            }
+        }
+        Ok(match texts.is_empty() {
+            true => format!("All images of VM {} are in pool {pool}.", vm.name),
+            false => texts.join(" "),
+        })
+    }
+
+    async fn one(&self, admin: &Admin, disk: &DiskName, pool: &str) -> anyhow::Result<String> {
         let name = &self.name;
-        let Some(pool) = &self.pool else { return self.cancel(admin).await };
         let mut hardware = admin.mon().vm(name).await?.hardware;
         let uuid = hardware.uuid;
-        let (slot, disk) = self.disk.find(admin, name, &mut hardware).await?;
+        let (slot, disk) = disk.find(admin, name, &mut hardware).await?;
         check_written(name, slot, disk)?;
         let source = Target::find(admin, &name_of(admin, &disk.image).await?).await?;
         admin.require(POOLS, Some(&source.name.pool))?;
@@ -59,8 +101,7 @@ impl Action for Move {
             None => {
                 check_settled(name, slot, disk)?;
                 if disk.image.pool == images.pool.id() {
-                    return outcome(admin, name, format!("disk{slot} of VM {name} is {}.", source.name))
-                        .await;
+                    return Ok(format!("disk{slot} of VM {name} is {}.", source.name));
                 }
                 let size = image::info(&source.pool, &source.name.image).await?.size;
                 let by_name = if is_named_after(&source.name.image, name) { uuid } else { NOBODY };
@@ -96,11 +137,9 @@ impl Action for Move {
             false => format!("disk{slot} of VM {name} moves to {new}."),
         };
         text.extend(source.schedule().map(|_| format!(" The schedule of {old} does not cover {new}.")));
-        outcome(admin, name, text).await
+        Ok(text)
     }
-}
 
-impl Move {
     /// Returns false if the VM's process goes on without this action.
     async fn follow(
         &self,
@@ -183,10 +222,10 @@ impl Move {
         Ok(())
     }
 
-    async fn cancel(&self, admin: &Admin) -> Outcome<Self> {
+    async fn cancel(&self, admin: &Admin, disk: &DiskName) -> Outcome<Self> {
         let name = &self.name;
         let (slot, copy) = edit(admin, name, async |_, hardware, _| {
-            let (slot, disk) = self.disk.find(admin, name, hardware).await?;
+            let (slot, disk) = disk.find(admin, name, hardware).await?;
             Ok((
                 slot,
                 disk.moves_to.take().with_context(|| format!("disk{slot} of VM {name} is not moving"))?,

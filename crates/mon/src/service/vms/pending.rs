@@ -5,7 +5,7 @@ use super::{images, misfit, refused, spec_of};
 use crate::service::Refusal;
 use crate::service::services::ServiceDraft;
 use cairn_ha::{Command, Incarnation, Phase, Spec, Vm, VmName};
-use cairn_mon_api::hardware::{Change, Disk};
+use cairn_mon_api::hardware::{Change, Disk, DiskKind};
 use cairn_mon_api::{Hardware, MovedDisk, Running, VmMap, VmPatch};
 use cairn_types::Level;
 use cairn_wire::ErrorCode;
@@ -83,8 +83,18 @@ pub(super) fn finish_move(draft: &mut ServiceDraft<'_, VmMap>, moved: &MovedDisk
     let (vm, mut next) = find_newest(draft.next, name, *incarnation)?;
     let running = draft.next.running.get(name).map_or(&next, |running| &running.hardware);
     // The answer was lost.
-    if running.written_images().any(|image| image.is_same(to)) {
+    if running.settled().images().any(|image| image.is_same(to)) {
         return Ok(());
+    }
+    // Nothing copies the other images while a guest runs, so their moves are not announced.
+    let is_disk = next.disks.iter().any(|disk| disk.kind == DiskKind::Disk && disk.image.is_same(from));
+    if !is_disk && next.hold.is_none() && next.settled().images().any(|image| image.is_same(from)) {
+        let phase = vm.placement.phase;
+        if !matches!(phase, Phase::Stopped | Phase::Error) {
+            return Err(refused(cairn_ha::Refusal::NotStopped { vm: name.clone(), phase }));
+        }
+        next.images_mut().filter(|image| image.is_same(from)).for_each(|image| image.clone_from(to));
+        return set(draft, name, &next, &vm.spec);
     }
     let target = |disk: &Disk| disk.moves_to.clone().filter(|it| it.is_same(to) && disk.image.is_same(from));
     let Some((slot, to)) = next.disk_slots().find_map(|(slot, disk)| Some((slot, target(disk)?))) else {

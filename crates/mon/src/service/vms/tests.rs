@@ -258,6 +258,29 @@ fn a_copy_replaces_its_disk_only_if_no_later_guest_may_have_written() {
 }
 
 #[test]
+fn a_copy_replaces_a_tpm_only_if_no_guest_has_run_since() {
+    let mut state = with_vm();
+    let moved = |incarnation, from| {
+        let to = image("copy");
+        Request::Vm(VmCommand::Moved(Box::new(cairn_mon_api::MovedDisk { vm: vm(), incarnation, from, to })))
+    };
+    patch(&mut state, |it| it.tpm = Some(image("tpm"))).expect("accepted");
+    let before = whole(&state).vm.placement.incarnation;
+    run(&mut state, moved(before, image("tpm"))).expect_err("it is about to start");
+    let last = place(&mut state, "n1");
+    run(&mut state, moved(last, image("tpm"))).expect_err("it runs");
+    run(&mut state, ha(Command::Stop { vm: vm(), at_once: true })).expect("accepted");
+    run(&mut state, moved(last, image("tpm"))).expect_err("it has not stopped yet");
+    lead(&mut state, Step::Lost { vm: vm(), incarnation: last });
+    run(&mut state, moved(before, image("tpm"))).expect_err("the copy is outdated");
+    run(&mut state, moved(last, hardware().disks[0].image.clone())).expect_err("a disk's move is announced");
+    for _ in ["first", "repeated"] {
+        run(&mut state, moved(last, image("tpm"))).expect("accepted");
+        assert_eq!(whole(&state).hardware.tpm, Some(image("copy")));
+    }
+}
+
+#[test]
 fn an_older_command_keeps_the_hardware_that_it_cannot_read() {
     let mut state = with_vm();
     patch(&mut state, |it| (it.tpm, it.disks[0].sata_port) = (Some(image("tpm")), Some(0)))
