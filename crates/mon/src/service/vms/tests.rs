@@ -271,7 +271,7 @@ fn a_copy_replaces_a_tpm_only_if_no_guest_has_run_since() {
     run(&mut state, moved(last, image("tpm"))).expect_err("it runs");
     run(&mut state, ha(Command::Stop { vm: vm(), at_once: true })).expect("accepted");
     run(&mut state, moved(last, image("tpm"))).expect_err("it has not stopped yet");
-    lead(&mut state, Step::Lost { vm: vm(), incarnation: last });
+    lead(&mut state, Step::Ended { vm: vm(), incarnation: last, how: cairn_ha::End::Killed });
     run(&mut state, moved(before, image("tpm"))).expect_err("the copy is outdated");
     run(&mut state, moved(last, hardware().disks[0].image.clone())).expect_err("a disk's move is announced");
     for _ in ["first", "repeated"] {
