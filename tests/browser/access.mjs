@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { loaded } from './inspect.mjs';
 import { require, screens, visit } from './kit.mjs';
 
-const axe = readFileSync(require.resolve('axe-core'), 'utf8');
+const axe = readFileSync(require.resolve('axe-core/axe.min.js'), 'utf8');
 
 for (const colorScheme of /** @type {const} */ (['light', 'dark'])) {
   test(`every screen can be used by everybody, ${colorScheme} and on a phone`, () => visit('/', async (page) => {
@@ -13,7 +13,7 @@ for (const colorScheme of /** @type {const} */ (['light', 'dark'])) {
       await page.goto(path);
       await loaded(page);
       await page.evaluate(axe);
-      const found = await page.evaluate(() => /** @type {any} */ (window).axe.run());
+      const found = await page.evaluate(() => /** @type {any} */ (window).axe.run({ resultTypes: ['violations'] }));
       const serious = found.violations.filter((/** @type {any} */ rule) => ['serious', 'critical'].includes(rule.impact));
       assert.deepEqual(serious.map((/** @type {any} */ rule) => `${path}: ${rule.help}: ${rule.nodes[0].html}`), []);
       const width = await page.evaluate(() => document.documentElement.scrollWidth);

@@ -34,7 +34,11 @@ async function serve() {
 
 export const { server, link } = await serve();
 export const { origin } = new URL(link);
-export const browser = await chromium.launch({ executablePath: execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim() });
+export const browser = await chromium.launch({
+  executablePath: execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim(),
+  // An emulated graphics card costs more than drawing without one.
+  args: ['--disable-gpu', '--disable-software-rasterizer'],
+});
 
 /** Ends everything, so that this process ends as well. */
 export async function close() {
