@@ -243,15 +243,21 @@ pub(crate) async fn spare_vm_snapshots(
         };
         anyhow::Ok((&vm.name, snapshots::with_uuid(client, &hardware).await?))
     });
-    for (vm, all) in futures_util::future::try_join_all(lists).await? {
-        if let Some(snap) = all.iter().find(|it| is_hit(it)).map(|it| &it.record.name) {
-            let (what, word) = (what(snap), cairn_types::ShellWord(snap));
-            bail!(
-                "cannot {what}: snapshot {snap} of VM {vm} needs it; use `cairn vm snap rm {vm} {word}`, or add --force"
-            );
-        }
+    let lists = futures_util::future::try_join_all(lists).await?;
+    let all = lists.iter().flat_map(|(vm, all)| all.iter().map(move |snapshot| (vm, snapshot)));
+    let mut hit = all.filter(|(_, it)| is_hit(it)).map(|(vm, it)| (vm, &it.record.name));
+    let Some((vm, snap)) = hit.next() else { return Ok(()) };
+    let mut others: Vec<String> = hit.map(|(vm, snap)| format!("{snap} of VM {vm}")).collect();
+    let verb = if others.len() == 1 { "does" } else { "do" };
+    if others.len() > NAMED_MAX {
+        let more = others.split_off(NAMED_MAX).len();
+        others.push(format!("and {more} more"));
     }
-    Ok(())
+    let others = if others.is_empty() { String::new() } else { format!(", as {verb} {}", others.join(", ")) };
+    let (what, word) = (what(snap), cairn_types::ShellWord(snap));
+    bail!(
+        "cannot {what}: snapshot {snap} of VM {vm} needs it{others}; use `cairn vm snap rm {vm} {word}`, or add --force"
+    )
 }
 
 /// The rest of an image has nothing, and one may be removed while it is looked at.

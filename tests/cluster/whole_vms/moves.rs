@@ -26,6 +26,7 @@ fn a_pool_can_be_removed_after_its_vms_have_moved() {
         )
     };
     let before = sums("vms", "web web.data web.uefi web.tpm web.iso tools rescue db");
+    sh(host, "cairn vm snap create web one && cairn vm snap create web two");
     json(host, "vm disk move web --all --pool fast");
 
     let said = sh(host, "! cairn vm disk move db --all --pool fast 2>&1");
@@ -35,7 +36,8 @@ fn a_pool_can_be_removed_after_its_vms_have_moved() {
     for _repeated in 0..2 {
         json(host, "vm disk move db --all --pool fast");
     }
-    sh(host, "cairn pool rm vms --confirm vms");
+    refused(host, "pool rm vms --confirm vms", "snapshot one of VM web needs it, as does two of VM web");
+    sh(host, "cairn vm snap rm web one && cairn vm snap rm web two && cairn pool rm vms --confirm vms");
     // Both VMs share one copy of `rescue`, and the namesake of `tools` has other content.
     assert_eq!(sums("fast", "web web.disk2 web.uefi web.tpm web.iso tools.2 rescue db"), before);
     sh(host, "cairn vm start db && cairn vm rm web --disks");

@@ -83,6 +83,7 @@ impl Restore {
         if vm_named(admin, name).await?.is_none() {
             return Ok(None);
         }
+        ensure!(self.new.is_none(), "VM {name} exists: choose another name for --as");
         ensure!(
             self.replace,
             "VM {name} exists: restore beside it with --as NAME, or in its place with --replace"

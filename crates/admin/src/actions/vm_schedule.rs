@@ -7,6 +7,7 @@ use crate::name::ImageName;
 use crate::whole::{Subject, scheduled};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
+use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Destination, Keep};
 use cairn_mon_api::vm_schedules::{Plan, VmJob, VmScheduleCommand, parse_target_name};
 
@@ -146,10 +147,16 @@ impl Action for Run {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         admin.change(VmScheduleCommand::Run(self.which.job()).into()).await?;
         let name = self.which.name.to_string();
-        done(
-            format!("VM {name} gets a {} now. `cairn vm schedule ls` shows the result.", self.which.what()),
-            Named { name },
-        )
+        let text = match admin.mon().vm(&self.which.name).await?.hardware.hold {
+            Some(Hold::Mirror) => {
+                format!("VM {name} is a mirror, so its schedules rest until it is promoted.")
+            }
+            _ => format!(
+                "VM {name} gets a {} now. `cairn vm schedule ls` shows the result.",
+                self.which.what()
+            ),
+        };
+        done(text, Named { name })
     }
 }
 
