@@ -141,6 +141,15 @@ fn a_peer_gets_new_credentials_and_a_demotion_fails_without_it() {
     at(&cluster, EAST, "schedule add vms/disk --every 1h --to west:vms");
     soon("there is a copy", || copy(&cluster, EAST, "copied_ms").is_u64());
     join(&cluster, EAST, "west");
+    at(&cluster, WEST, "pool create more --size 1 --pg-num 1");
+    let string = cluster.ok(&["peer", "invite", "--pool", "more", "--dir", "west"]);
+    cluster.refused(&["peer", "add", "west", string.trim(), "--conf", EAST], "may not use west:vms");
+
+    // A planned failover is called off.
+    at(&cluster, EAST, "image demote vms/disk");
+    at(&cluster, EAST, "image promote vms/disk --force");
+    cluster.refused(&["image", "promote", DISK, "--conf", WEST], "may lack the last changes");
+
     cluster.ok(&["down", "--dir", "west"]);
     cluster.refused(
         &["image", "demote", DISK, "--timeout", "2s", "--conf", EAST],

@@ -225,3 +225,47 @@ fn split_brain_is_noticed_without_a_common_disk_and_namesakes_stay_apart() {
     json(west, &format!("vm promote web --uuid {} --force --no-start", first[0]));
     assert_eq!((identity(west, "web"), sums(west)), (first, expected));
 }
+
+#[test]
+fn no_outdated_state_is_promoted() {
+    let hosts = two_clusters();
+    let [east, west] = hosts.all() else { unreachable!() };
+    let mirror = "cairn vm schedule add web --every 7d --to other:";
+    // The mirror goes to a pool with a higher number than another one.
+    sh(west, "cairn pool set vms name first && cairn pool create vms --size 1 --pg-num 1");
+    join(east, west);
+
+    sh(east, &format!("{mirror}vms && cairn vm demote web && cairn vm schedule rm web"));
+    refused(east, "vm promote web", "--force takes the demotion back");
+    sh(east, "cairn vm promote web --force --no-start");
+    refused(west, "vm promote web --no-start", "may run in the other cluster");
+    refused(west, "image promote vms/web.data", "may lack the last changes");
+
+    sh(east, &format!("{mirror}vms && cairn vm demote web"));
+    sh(west, "cairn vm create other --disk 1MiB --no-start && cairn vm rename other web");
+    refused(west, "vm promote web --no-start", "cairn vm promote NEW --uuid");
+    sh(west, "cairn vm rm web --disks && cairn vm promote web --no-start");
+    sh(
+        west,
+        &format!("cairn vm disk add web --size 1MiB --pool first && {mirror}vms && cairn vm demote web"),
+    );
+    assert!(sh(west, "cairn vm schedule run web").contains("is a mirror"));
+    sh(east, "cairn vm promote web --no-start");
+    scatter(east, "vms/web", 1, 3, 8192);
+    sh(west, "cairn pool set vms name second");
+    assert_eq!(json(east, "vm demote web")["arrived"], true);
+    assert_eq!(column(&json(west, "vm mirror ls"), "pool"), ["second"]);
+    assert_eq!(json(east, "vm schedule ls")[0]["to"], "other:second");
+    refused(west, "vm promote web --force --pool first", "no complete mirror");
+
+    let string = sh(west, "cairn peer invite --pool first --dir cluster");
+    east.refused(&["peer", "add", "other", &string], "may not use other:second");
+    east.ok(&["peer", "add", "more", &string]);
+    sh(
+        east,
+        "cairn vm create db --disk 1MiB --no-start && cairn vm schedule add db --every 7d --to more:first",
+    );
+    assert_eq!(json(east, "vm demote db")["arrived"], true);
+    sh(west, "cairn vm promote web --no-start");
+    assert_eq!(sums(west), sums(east));
+}

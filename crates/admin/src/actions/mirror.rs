@@ -54,6 +54,12 @@ impl Action for Promote {
                 bail!("cannot promote image {name} alone: {}", Hold::Mirror.explain(&vm));
             }
         }
+        if self.force
+            && let Some((_, Schedule { copy: Some(copy), .. })) = target.schedule()
+            && image::standing(&target.pool, &name.image).await?.mirror.is_some_and(|it| it.source.is_empty())
+        {
+            crate::whole::demotions::take_back_image(admin, &target.pool, &name.image, copy).await;
+        }
         let snapshot = image::promote(&target.pool, &name.image, self.force, new_line()).await?;
         let text = format!("{name} can be used now. It is as it was at snapshot {snapshot}.");
         done(text, Snap { pool: name.pool.clone(), name: name.image.clone(), snapshot })

@@ -2,16 +2,18 @@
 
 use super::prelude::*;
 use crate::call::Hidden;
+use crate::dependants::{if_allowed, schedules};
 use crate::local::DEFAULT_DIR;
-use crate::session::connect;
-use cairn_client::Client;
+use crate::session::{OPERATION_TIMEOUT, connect};
+use cairn_client::{Client, Pool, image};
 use cairn_conf::ClientConf;
 use cairn_mon_api::notices::Secret;
-use cairn_mon_api::schedules::Peer;
-use cairn_mon_api::{AuthCommand, ScheduleCommand};
+use cairn_mon_api::schedules::{Destination, Peer};
+use cairn_mon_api::{AuthCommand, Query, Reading, ScheduleCommand};
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
-use cairn_types::{EntityKind, EntityName, PoolAccess, Rights};
+use cairn_types::{EntityKind, EntityName, PoolAccess, PoolId, Rights};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -34,6 +36,45 @@ pub(crate) async fn reach(peer: &Peer) -> anyhow::Result<Client> {
     // As text, so that nobody takes it for an error of this cluster's monitors.
     connected
         .map_err(|error| anyhow::anyhow!("cannot connect to the other cluster: {}", crate::sentence(&error)))
+}
+
+/// A pool of another cluster, by its number there if that is known.
+pub(crate) async fn pool_of(admin: &Admin, to: &Destination, id: Option<PoolId>) -> anyhow::Result<Pool> {
+    let map = schedules(admin.mon(), Query::SchedulesToRun).await?;
+    let peer = map.peers.get(&to.peer).with_context(|| format!("there is no cluster '{}'", to.peer))?;
+    Ok(open(&reach(peer).await?, to, id).await?.with_timeout(OPERATION_TIMEOUT))
+}
+
+async fn open(client: &Client, to: &Destination, id: Option<PoolId>) -> anyhow::Result<Pool> {
+    Ok(match id {
+        Some(id) => client.pool_with_id(id).await?,
+        None => client.pool(&to.pool).await?,
+    })
+}
+
+/// Whether another cluster refuses the use of a pool. Other errors may pass by themselves.
+pub(super) async fn is_forbidden(pool: &Pool) -> bool {
+    let pool = pool.with_timeout(super::vm::IMAGE_TIMEOUT);
+    image::list(&pool).await.is_err_and(|error| error.code() == cairn_wire::ErrorCode::PERM)
+}
+
+/// A string is for one pool, and replaces the former one of its peer.
+async fn spare_mirrors(admin: &Admin, name: &str, client: &Client) -> anyhow::Result<()> {
+    let map = if_allowed(admin.mon().read(Query::Schedules).await)?;
+    let Some(Reading::Schedules(map)) = map else { return Ok(()) };
+    let images = map.schedules.values().filter_map(|it| it.copy.as_ref()).map(|copy| (&copy.to, copy.pool));
+    let vms = map.vms.values().filter_map(|it| it.plan.to.as_ref()).map(|(to, id)| (to, Some(*id)));
+    for (to, id) in BTreeSet::from_iter(images.chain(vms).filter(|(to, _)| to.peer == name)) {
+        if let Ok(pool) = open(client, to, id).await
+            && is_forbidden(&pool).await
+        {
+            bail!(
+                "with this string, the schedules of this cluster may not use {to} any more: add it under another name \
+                 than {name}, or end them first"
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Print a string with which another cluster can make copies here
@@ -116,7 +157,7 @@ impl Action for Add {
                 "this string is from the same cluster: run `cairn peer invite` in the other one",
             ));
         }
-        reach(&peer).await?;
+        spare_mirrors(admin, &name, &reach(&peer).await?).await?;
         admin.change(Request::Schedule(ScheduleCommand::AddPeer { name: name.clone(), peer })).await?;
         let text =
             format!("{name} is cluster {fsid}. `cairn schedule add … --to {name}:POOL` makes copies there.");

@@ -61,12 +61,11 @@ pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Resul
             to.peer
         ))
     })?;
-    let pool = reach(peer).await?.pool(&to.pool).await?.with_timeout(super::vm::IMAGE_TIMEOUT);
-    // Other errors may pass by themselves.
-    if image::list(&pool).await.is_err_and(|error| error.code() == cairn_wire::ErrorCode::PERM) {
+    let pool = reach(peer).await?.pool(&to.pool).await.with_context(|| format!("cannot use {to}"))?;
+    if super::peer::is_forbidden(&pool).await {
         let word = cairn_types::ShellWord(&to.pool);
         bail!(
-            "this cluster may not use {to}: run `cairn peer invite --pool {word}` there, and add the peer again"
+            "this cluster may not use {to}: run `cairn peer invite --pool {word}` there, and `cairn peer add` here with a further name"
         );
     }
     Ok(pool.id())

@@ -10,7 +10,7 @@ use crate::whole::mirror::{Head, Link, Origin, has_twin};
 use crate::whole::records::Shelf;
 use crate::whole::rollback::hardware_of;
 use crate::whole::snapshots::{Kind, Snapshot, part, remove_part, with_uuid};
-use crate::whole::{Found, Subject, name_of, promotions, require_level, vm_named};
+use crate::whole::{Found, Subject, demotions, name_of, promotions, require_level, vm_named};
 use anyhow::ensure;
 use cairn_client::image::{self, ImageError};
 use cairn_client::{ObjectIo, Pool};
@@ -117,6 +117,9 @@ impl Action for Demote {
         let to = map.vms.get(&VmJob { vm: name.clone(), backup: None }).and_then(|it| it.plan.to.as_ref());
         let work = async |vm: Subject<'_>| {
             let snapshot = vm.alone(Lease::Snapshots, demote).await?;
+            if let Some(to) = to {
+                demotions::note(&snapshot, to).await?;
+            }
             let (arrived, next) = match to {
                 None => (false, "No schedule sends it to another cluster.".to_owned()),
                 Some(to) => match async { vm.send(&snapshot, &vm.shelf_in(to).await?, Origin::Demoted).await }.await {
@@ -147,7 +150,7 @@ impl Action for Demote {
 pub struct Promote {
     /// Name of the VM, as `cairn vm mirror ls` shows it
     name: VmName,
-    /// The other cluster is lost: take the newest snapshot of which all parts have arrived
+    /// The other cluster is lost: take the newest snapshot of which all parts have arrived. Or take a demotion back
     #[arg(long)]
     force: bool,
     /// The pool of the mirror, if there are several of this name
@@ -175,7 +178,7 @@ impl Promote {
                 (None, Some(own)) if heads.iter().any(|(_, it)| it.uuid == own) => head.uuid == own,
                 _ => head.name == *name,
             };
-            is_it && self.pool.as_ref().is_none_or(|it| it == pool.pool_name())
+            is_it && !head.is_superseded(heads) && self.pool.as_ref().is_none_or(|it| it == pool.pool_name())
         });
         let wanted = self.uuid.clone().unwrap_or_else(|| name.to_string());
         let none =
@@ -187,7 +190,15 @@ impl Promote {
         );
         admin.require(POOLS, Some(pool.pool_name()))?;
         ensure!(
-            self.force || head.origin == Origin::Demoted,
+            self.force || head.origin != Origin::DemotedHere,
+            "VM {name} was demoted here, and another cluster may have promoted it since; --force takes the demotion back"
+        );
+        // Its schedule may have had another pool before.
+        let is_newest = heads.iter().all(|(_, it)| {
+            it.uuid != head.uuid || it.origin == Origin::DemotedHere || it.created <= head.created
+        });
+        ensure!(
+            self.force || (head.origin == Origin::Demoted && is_newest),
             "VM {name} may run in the other cluster: demote it there first; if that cluster is lost, \
              --force takes the state of {} ago",
             text::age(Timestamp(now_ms()).since_ms(head.created))
@@ -217,6 +228,12 @@ impl Promote {
         if let Some(name) = name_of(admin, definition.hardware.uuid).await? {
             return Subject::read(admin, &name).await;
         }
+        ensure!(
+            vm_named(admin, &self.name).await?.is_none(),
+            "another VM has the name {}: rename it, or give the mirror another name with `cairn vm promote NEW --uuid {:032x}`",
+            self.name,
+            definition.hardware.uuid
+        );
         for disk in snapshot.parts().await? {
             ensure!(
                 disk.is_mirror().await?,
@@ -244,11 +261,13 @@ async fn promote(vm: &Subject<'_>, snapshot: &Snapshot, heads: &[(Pool, Head)]) 
         "VM {} is in use in this cluster: remove it first, if its mirror is to replace it",
         vm.name
     );
+    demotions::take_back_vm(vm, snapshot).await?;
+    let recorded = with_uuid(vm.client, &vm.whole.hardware).await?;
     for disk in snapshot.parts().await? {
         if disk.is_mirror().await? {
             let newest = image::promote(&disk.pool, &disk.name, true, line).await?;
             // It has a snapshot that another image lacks, and that no record would ever prune.
-            if Snapshot::load(&snapshot.shelf, &newest).await?.is_none() {
+            if newest != *snap && recorded.iter().all(|it| it.record.name != newest) {
                 remove_part(&disk, &newest).await?;
             }
         }

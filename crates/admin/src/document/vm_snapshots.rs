@@ -122,8 +122,9 @@ pub struct VmMirror {
 
 /// The mirrors in all pools, by name.
 pub async fn mirrors(client: &Client) -> anyhow::Result<Vec<VmMirror>> {
-    let mut all = Vec::new();
-    for (pool, Head { name, snapshot, created, origin, uuid }) in Head::all(client).await? {
+    let (heads, mut all) = (Head::all(client).await?, Vec::new());
+    for (pool, head) in heads.iter().filter(|(_, head)| !head.is_superseded(&heads)) {
+        let Head { name, snapshot, created, origin, uuid } = head.clone();
         let (vm, pool) = (name.to_string(), pool.pool_name().to_owned());
         let uuid = format!("{uuid:032x}");
         all.push(VmMirror {

@@ -6,18 +6,15 @@ use super::copies::NewImages;
 use super::records::Shelf;
 use super::snapshots::{Record, Snapshot};
 use super::{Found, Subject, promotions};
-use crate::actions::peer::reach;
-use crate::dependants::schedules;
+use crate::actions::peer::pool_of;
 use crate::progress;
-use crate::session::OPERATION_TIMEOUT;
-use anyhow::Context as _;
 use cairn_backup::State;
 use cairn_client::image::{self, CHUNK_LEN, Image, OpenMode, Piece, Shipment};
-use cairn_client::{Client, Pool};
+use cairn_client::{Client, ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{Hold, ImageId};
-use cairn_mon_api::schedules::Destination;
-use cairn_mon_api::{Hardware, Query};
+use cairn_mon_api::schedules::{Destination, NamedPool};
+use cairn_mon_api::{Hardware, Request, ScheduleCommand};
 use cairn_types::{PoolId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -80,6 +77,17 @@ impl Head {
         Ok(all)
     }
 
+    /// Whether this is the last state of a demoted VM whose images have got newer ones since. Those may have their head in
+    /// another pool.
+    pub fn is_superseded(&self, all: &[(Pool, Head)]) -> bool {
+        self.origin == Origin::DemotedHere
+            && all.iter().any(|(_, other)| other.uuid == self.uuid && other.origin != Origin::DemotedHere)
+    }
+
+    pub async fn load(pool: &Pool, uuid: u128) -> anyhow::Result<Option<Head>> {
+        Shelf::new(pool, HEADS).get(&format!("{uuid:032x}")).await
+    }
+
     pub async fn store(&self, pool: &Pool) -> anyhow::Result<()> {
         Shelf::new(pool, HEADS).put(&format!("{:032x}", self.uuid), self).await
     }
@@ -120,8 +128,7 @@ pub async fn has_twin(hardware: &Hardware, snapshots: &[Snapshot]) -> anyhow::Re
     let shelves: BTreeMap<PoolId, &Shelf> =
         snapshots.iter().map(|it| (it.shelf.pool.id(), &it.shelf)).collect();
     for shelf in shelves.into_values() {
-        if let Some(head) =
-            Shelf::new(&shelf.pool, HEADS).get::<Head>(&format!("{:032x}", hardware.uuid)).await?
+        if let Some(head) = Head::load(&shelf.pool, hardware.uuid).await?
             && let Some(snapshot) = Snapshot::load(shelf, &head.snapshot).await?
             && let Some((part, _)) = snapshot.existing().await?.first()
             && part.is_mirror().await?
@@ -185,14 +192,14 @@ impl Subject<'_> {
     }
 
     /// Its records in another cluster.
-    pub async fn shelf_in(
-        &self,
-        (Destination { peer, .. }, pool): &(Destination, PoolId),
-    ) -> anyhow::Result<Shelf> {
-        let map = schedules(self.admin.mon(), Query::SchedulesToRun).await?;
-        let client =
-            reach(map.peers.get(peer).with_context(|| format!("there is no cluster '{peer}'"))?).await?;
-        Ok(Shelf::of_vm(&client.pool_with_id(*pool).await?.with_timeout(OPERATION_TIMEOUT), self.uuid()))
+    pub async fn shelf_in(&self, (to, id): &(Destination, PoolId)) -> anyhow::Result<Shelf> {
+        let pool = pool_of(self.admin, to, Some(*id)).await?;
+        if pool.pool_name() != to.pool {
+            let named = NamedPool { from: to.clone(), id: *id, to: pool.pool_name().to_owned() };
+            // The name is only shown, and the next run tries again.
+            let _ = self.admin.mon().change(Request::Schedule(ScheduleCommand::NamePool(named))).await;
+        }
+        Ok(Shelf::of_vm(&pool, self.uuid()))
     }
 
     /// Brings its mirror to a snapshot. The caller has the lease for the mirror.

@@ -7,12 +7,13 @@
 //! | one change at a time | `lease` |
 //! | the images of a clone or of a restored VM | `copies` |
 //! | new images until their VM has them | `unclaimed` |
-//! | a mirror in another cluster | `mirror`, `promotions` |
+//! | a mirror in another cluster | `mirror`, `promotions`, `demotions` |
 //! | backups, and where they are | `backup`, [`targets`] |
 //! | one run of a schedule | [`scheduled`] |
 
 pub(crate) mod backup;
 pub(crate) mod copies;
+pub(crate) mod demotions;
 pub(crate) mod lease;
 pub(crate) mod mirror;
 pub(crate) mod promotions;

@@ -316,6 +316,25 @@ pub async fn promote<I: ObjectIo>(
     Ok(head)
 }
 
+/// Tells a copy that the image which it follows is used again after a demotion. Its promotion then has to be forced.
+///
+/// # Errors
+/// [`ImageError::NotACopy`], or if an operation fails.
+pub async fn forget_demotion<I: ObjectIo>(io: &I, name: &str) -> Result<(), ImageError> {
+    let copy = Image::open_copy(io, name).await?;
+    let forgotten = async {
+        copy.acquire_lock().await?;
+        match standing(io, name).await?.mirror {
+            Some(mirror) if mirror.is_last => {
+                copy.inner.set_mirror(&Mirror { is_last: false, ..mirror }).await
+            }
+            _ => Ok(()),
+        }
+    };
+    let forgotten = forgotten.await;
+    forgotten.and(copy.close().await)
+}
+
 /// Makes an image that is not in use a copy. It gets a last snapshot, whose name has the time `now` and this line. Returns
 /// the name.
 ///

@@ -73,8 +73,8 @@ pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts, lost_snapshots};
 pub use mirror::{
-    Delivery, Mirror, Shipment, Standing, demote, give_global_id, mirror_of, promote, remove_copied, send,
-    send_from, set_line, standing,
+    Delivery, Mirror, Shipment, Standing, demote, forget_demotion, give_global_id, mirror_of, promote,
+    remove_copied, send, send_from, set_line, standing,
 };
 pub use names::{
     FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING,

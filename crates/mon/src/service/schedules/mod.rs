@@ -242,7 +242,7 @@ impl Command<ScheduleMap> for ScheduleCommand {
                 vms::run(map, command, now)?;
             }
             ScheduleCommand::NamePool(named) => {
-                *draft.work += map.schedules.len();
+                *draft.work += map.schedules.len() + map.vms.len();
                 check_name(&named.to)?;
                 names::name_pool(map, named);
             }

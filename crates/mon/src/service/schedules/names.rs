@@ -59,6 +59,16 @@ pub(super) fn is_in(copy: &ImageCopy, to: &Destination, pool: Option<PoolId>) ->
 }
 
 pub(super) fn name_pool(map: &mut ScheduleMap, NamedPool { from, id, to }: &NamedPool) {
+    for (job, schedule) in &map.vms.clone() {
+        let mut schedule = schedule.clone();
+        if let Some((known, pool)) = &mut schedule.plan.to
+            && (known.peer == from.peer && pool == id && known.pool != *to)
+        {
+            known.pool.clone_from(to);
+            map.vms.insert(job.clone(), schedule);
+            map.version += 1;
+        }
+    }
     for (path, schedule) in &map.schedules.clone() {
         let Some(copy) = schedule.copy.as_ref().filter(|copy| is_in(copy, from, Some(*id))) else { continue };
         if copy.pool.is_none() || copy.to.pool != *to {
