@@ -13,12 +13,14 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 pub(super) const SOCKET: &str = "guest";
 pub(super) const LINE_LEN_MAX: usize = 16 << 10;
 /// Longer than a poll in progress and a freeze together.
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(90);
+/// A guest that has just migrated runs for up to a second before its process listens.
+const LISTEN_PATIENCE: Duration = Duration::from_secs(5);
 const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const REPORTS_AT_ONCE: usize = 128;
 
@@ -33,10 +35,21 @@ pub enum Request {
     Thaw(u64),
 }
 
+async fn connect(run: &RunDir, patience: Duration) -> Option<UnixStream> {
+    let until = Instant::now() + patience;
+    loop {
+        match UnixStream::connect(run.file(SOCKET)).await {
+            Err(_) if Instant::now() < until => sleep(patience / 50).await,
+            connected => return connected.ok(),
+        }
+    }
+}
+
 /// Asks the process of a VM. Each answer has the guest's report.
 pub async fn ask(run: &RunDir, request: Request) -> io::Result<GuestReport> {
     let exchange = async {
-        let mut stream = UnixStream::connect(run.file(SOCKET)).await.ok()?;
+        let patience = if matches!(request, Request::Freeze(_)) { LISTEN_PATIENCE } else { Duration::ZERO };
+        let mut stream = connect(run, patience).await?;
         stream.write_all(format!("{}\n", json!(request)).as_bytes()).await.ok()?;
         Lines::new(stream, LINE_LEN_MAX).next::<Result<GuestReport, String>>().await.ok()?
     };

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -105,14 +105,20 @@ impl Service {
         open.any(|device| device["filename"].as_str().is_some_and(|name| name.contains(&socket)))
     }
 
+    /// Connects at the first use: a freeze may come before the first poll.
+    async fn agent(&self) -> MutexGuard<'_, Option<Agent<UnixStream>>> {
+        let mut agent = self.agent.lock().await;
+        if agent.is_none() {
+            *agent = UnixStream::connect(self.run.file(GUEST_AGENT)).await.ok().map(Agent::new);
+        }
+        agent
+    }
+
     async fn poll(self: Arc<Self>) {
         loop {
             let (available_bytes, is_open) =
                 (meter::available_memory(&self.qmp).await, self.is_port_open().await);
-            let (mut agent, nets) = (self.agent.lock().await, self.known.borrow().nets.clone());
-            if agent.is_none() {
-                *agent = UnixStream::connect(self.run.file(GUEST_AGENT)).await.ok().map(Agent::new);
-            }
+            let (mut agent, nets) = (self.agent().await, self.known.borrow().nets.clone());
             match agent.as_mut() {
                 Some(agent) if is_open => agent.poll(&nets, Instant::now()).await,
                 Some(agent) => agent.said = None,
@@ -147,7 +153,7 @@ impl Service {
             Request::Report => Ok(()),
             Request::Freeze(id) => {
                 let is_open = timeout(QMP_TIMEOUT, self.is_port_open()).await.unwrap_or(false);
-                self.agent.lock().await.as_mut().filter(|_| is_open).ok_or(ABSENT)?.freeze(id).await
+                self.agent().await.as_mut().filter(|_| is_open).ok_or(ABSENT)?.freeze(id).await
             }
             Request::Thaw(id) => self.agent.lock().await.as_mut().ok_or(ABSENT)?.thaw(id).await,
         }
