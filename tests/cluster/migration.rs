@@ -34,6 +34,7 @@ while true; do
   cached=$(dd if=/dev/vda bs=64k count=16 2>/dev/null | md5sum)
   until [ \"$found $cached\" = \"$number $sum\" ]; do say wrong $found $cached for $number $sum; sleep 1; done
   say synced $boot $number
+  [ -z \"$rest\" ] || sleep $rest
 done
 ";
 const ADDRESS: &str = "10.99.0.2";
@@ -127,16 +128,22 @@ fn is_alone(all: &[Host], by: &Host) {
 
 /// Creates a VM with the guest.
 pub fn create(all: &[Host]) {
-    create_with(all, &[]);
+    create_with(all, &[], "");
 }
 
-fn create_with(all: &[Host], options: &[&str]) {
+/// For a test that mostly waits: the guest rests a second after each round.
+pub fn create_calm(all: &[Host]) {
+    create_with(all, &[], " rest=1");
+}
+
+/// Linux passes `variables` from its command line on to the guest's script.
+fn create_with(all: &[Host], options: &[&str], variables: &str) {
     let initramfs = all[0].path("initramfs");
     let kernel = write_system(&initramfs, GUEST);
     let small = ["vm", "create", "web", "--disk", "2MiB", "--memory", "128MiB", "--cpus", "1"];
     let files = ["--kernel", kernel.to_str().unwrap(), "--initrd", initramfs.to_str().unwrap()];
-    let rest =
-        ["--net", "bridge=br0", "--append", "console=ttyS0 panic=-1 quiet tsc=unstable init_on_alloc=0"];
+    let append = format!("console=ttyS0 panic=-1 quiet tsc=unstable init_on_alloc=0{variables}");
+    let rest = ["--net", "bridge=br0", "--append", &append];
     all[0].ok(&[&small[..], &files, &rest, options].concat());
 }
 
@@ -154,7 +161,7 @@ fn a_running_vm_moves_with_nbd() {
 fn moves_there_and_back(options: &[&str], expected_transport: &str) {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, neighbour) = (hosts.all(), hosts.connect_guests());
-    create_with(all, options);
+    create_with(all, options, "");
     let (first, boot, mut number) = next(all, &all[0]);
 
     soon("the guest answers", || neighbour.reaches(ADDRESS));

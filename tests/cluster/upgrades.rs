@@ -8,7 +8,7 @@ use crate::harness::hosts::{Host, Hosts};
 use crate::harness::served::Served;
 use crate::harness::vm::{processes, signal};
 use crate::harness::{Cluster, is_clean, soon};
-use crate::migration::{create, next};
+use crate::migration::{create, create_calm, next};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ fn an_upgrade_that_is_killed_at_each_step_goes_on_and_restarts_no_vm() {
     let programs = Programs::twins();
     let hosts = programs.old_cluster();
     let (all @ [n1, n2, n3], _neighbour) = (hosts.all(), hosts.connect_guests()) else { unreachable!() };
-    create(all);
+    create_calm(all);
     n1.ok(&["image", "create", "vms/load", "--size", "2MiB"]);
     let (home, boot, number) = next(all, n1);
     let served = Served::on(n1, "vms/load");
