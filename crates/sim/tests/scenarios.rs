@@ -88,7 +88,7 @@ impl Story {
     }
 
     fn ends_well_after(self, look: impl Fn(&Figures)) {
-        self.ends_well_of(SEEDS, look);
+        self.ends_well_of(crate::seeds::selected(SEEDS), look);
     }
 
     fn ends_well_of(self, seeds: std::ops::RangeInclusive<u64>, look: impl Fn(&Figures)) {

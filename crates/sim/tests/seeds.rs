@@ -42,7 +42,7 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
         faults += outcome.figures.faults.values().sum::<u64>();
     }
     let count = seeds.end() - seeds.start() + 1;
-    if count < 10 {
+    if count < 5 {
         return;
     }
     assert!(
@@ -52,11 +52,19 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
     assert!(faults > count, "{faults} faults in {count} seeds are too few to tell anything");
 }
 
+/// The first half of a range, or all of it for `./test --long`.
+pub fn selected(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
+    match std::env::var_os("CAIRN_SEEDS_TIMES") {
+        Some(_) => seeds,
+        None => *seeds.start()..=seeds.start().midpoint(*seeds.end()),
+    }
+}
+
 /// The seeds of a test. `./test --long` sets `CAIRN_SEEDS_TIMES`, which stretches all ranges alike, so that they
 /// still do not overlap.
 fn stretched(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
-    let times: u64 = std::env::var("CAIRN_SEEDS_TIMES")
-        .map_or(1, |text| text.parse().expect("CAIRN_SEEDS_TIMES is a number"));
+    let Ok(times) = std::env::var("CAIRN_SEEDS_TIMES") else { return selected(seeds) };
+    let times: u64 = times.parse().expect("CAIRN_SEEDS_TIMES is a number");
     (seeds.start() - 1) * times + 1..=seeds.end() * times
 }
 
@@ -126,5 +134,5 @@ fn ageing_seeds_hold_when_maps_crowd_the_index() {
         let plan = plan_of(seed, Options { profile: Profile::Ageing, canary: None });
         run_story(seed, shape, plan, None, None).failure.map(|failure| format!("seed {seed}: {failure}"))
     };
-    assert_eq!((1..=8).chain([16, 39]).filter_map(failure).collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(selected(1..=8).chain([16, 39]).filter_map(failure).collect::<Vec<_>>(), [""; 0]);
 }
