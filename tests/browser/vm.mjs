@@ -65,6 +65,13 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   await change(page, 'Take a snapshot', { Name: 'monday', Note: NOTE });
   await cell('monday', NOTE);
   cairn('vm', 'set', 'shop', '--cpus', '3');
+  cairn('vm', 'set', 'shop', '--attach', 'vms/cloud', '--detach', 'vms/shop');
+  await page.reload();
+  await page.getByRole('button', { name: 'Roll back to monday' }).click();
+  await answer(page, { 'Type shop': 'shop' });
+  await page.getByRole('dialog').getByRole('alert').filter({ hasText: 'or add “Also overwrite' }).waitFor();
+  await cancel.click();
+  cairn('vm', 'disk', 'add', 'shop', '--image', 'vms/shop');
   await change(page, 'Roll back to monday', { 'Type shop': 'shop' });
   assert.equal(json('vm', 'show', 'shop').cpus, 2);
   await change(page, 'Clone from monday', { Name: 'twin' });
@@ -102,4 +109,4 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   await page.goto('/backups');
   await change(page, 'Remove target nas');
   // A request for a VM may be under way while it is renamed or removed.
-}, { expected: /status of (404|422)/ }));
+}, { expected: /status of (404|409|422)/ }));

@@ -58,7 +58,7 @@ export function confirm({ note, call, done, waits, leadsTo, ...question }) {
       }
       return answer;
     },
-    done: (_, { pending, warning }) => [pending?.length ? `Saved. Pending until the next start: ${pending.join('; ')}` : done, warning].filter(Boolean).join('. '),
+    done: (_, { pending, warning }) => [pending?.length && waits !== false ? `Saved. Pending until the next start: ${pending.join('; ')}` : done, warning].filter(Boolean).join('. '),
   });
 }
 

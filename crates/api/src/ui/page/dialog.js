@@ -29,6 +29,12 @@ const NEWS_MS = 10_000;
 /** Text as one word of a shell. @param {unknown} text */
 export const quote = (text) => (/^[\p{L}\p{N}_./:=@%+,-]+$/u.test(`${text}`) ? `${text}` : `'${`${text}`.replaceAll("'", "'\\''")}'`);
 
+/** An error with the labels of fields in place of their options, except in commands. @param {string} text @param {Field[]} fields */
+const withLabels = (text, fields) => text.replace(/`[^`]*`|(?<= )--([a-z-]+)/g, (found, option) => {
+  const field = fields.find(({ name }) => name.replaceAll('_', '-') === option);
+  return field ? `“${field.label}”` : found;
+});
+
 /** Opens a dialog. @param {Question} question */
 export function open(question) {
   const { title, verb, text, fields = [], command, isDangerous, isWide, act, shows, done } = question;
@@ -59,6 +65,7 @@ export function open(question) {
       if (shows) open(shows(answer));
     } catch (error) {
       failure = error instanceof TypeError ? 'The server does not answer. It may have done it: look before you try again.' : String(/** @type {Error} */ (error).message);
+      failure = withLabels(failure, shown);
       if (!isOpen()) tell(failure);
     }
     [isBusy, label] = [false, verb];

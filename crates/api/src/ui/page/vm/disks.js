@@ -26,7 +26,7 @@ export function disks(name, { disks: all }, me) {
     hasPools && button('Add a disk', () => add(name, all, me)),
     hasPools && button('Insert a CD', () => insert(name, all, me)),
     all.length > 1 && button('Boot order', () => bootOrder(name, all)),
-    hasPools && button('Move to a pool', () => moveAll(name, me)),
+    hasPools && button('Move to a pool', () => moveAll(name, all, me)),
   ]);
 }
 
@@ -107,14 +107,15 @@ function add(name, all, me) {
 /**
  * Moves all images of a VM.
  * @param {string} name
+ * @param {Disk[]} all
  * @param {Me} me
  */
-function moveAll(name, me) {
+function moveAll(name, all, me) {
   confirm({
     title: `Move all images of ${name}`,
     verb: 'Move',
     note: 'Disks move while the VM runs. For UEFI variables, the TPM, CDs and kernels, shut it down first. The old images stay, with their snapshots.',
-    fields: () => [poolField(me)],
+    fields: () => [poolField(me, ownPools(me).find((pool) => !all.some(({ image }) => image.startsWith(`${pool}/`))))],
     call: ({ pool }) => ['vm disk move', { name }, { all: true, pool }],
     done: 'The images are in that pool',
   });
