@@ -236,7 +236,7 @@ fn no_outdated_state_is_promoted() {
     join(east, west);
 
     sh(east, &format!("{mirror}vms && cairn vm demote web && cairn vm schedule rm web"));
-    refused(east, "vm promote web", "--force takes the demotion back");
+    refused(east, "vm promote web", "--force cancels the demotion");
     sh(east, "cairn vm promote web --force --no-start");
     refused(west, "vm promote web --no-start", "may run in the other cluster");
     refused(west, "image promote vms/web.data", "may lack the last changes");
@@ -268,4 +268,37 @@ fn no_outdated_state_is_promoted() {
     assert_eq!(json(east, "vm demote db")["arrived"], true);
     sh(west, "cairn vm promote web --no-start");
     assert_eq!(sums(west), sums(east));
+}
+
+#[test]
+fn a_demotion_is_cancelled_in_all_pools_and_after_an_outage() {
+    let hosts = two_clusters();
+    let [east, west] = hosts.all() else { unreachable!() };
+    sh(west, "cairn pool create two --size 1 --pg-num 1");
+    east.ok(&["peer", "add", "more", &sh(west, "cairn peer invite --pool two --dir cluster")]);
+    let demoted =
+        || json(west, "vm mirror ls").as_array().unwrap().iter().filter(|it| it["demoted"] == true).count();
+    sh(east, "cairn image create vms/disk --size 1MiB");
+    for to in ["other:vms", "more:two"] {
+        sh(east, &format!("cairn vm schedule add web --every 7d --to {to} && cairn vm demote web"));
+    }
+    sh(east, "cairn schedule add vms/disk --every 7d --to other:vms && cairn image demote vms/disk");
+    assert_eq!(demoted(), 2);
+    sh(east, "cairn schedule rm vms/disk && cairn image promote vms/disk --force");
+    sh(east, "cairn vm promote web --force --no-start");
+    assert_eq!(demoted(), 0);
+    refused(west, "image promote vms/disk", "may lack the last changes");
+
+    sh(east, "cairn schedule add vms/disk --every 7d --to other:vms && cairn image demote vms/disk");
+    json(west, "image promote vms/disk");
+    let said = sh(east, "cairn image promote vms/disk --force 2>&1");
+    assert!(said.contains("other has promoted vms/disk"), "{said}");
+
+    sh(east, "cairn vm demote web");
+    assert_eq!(demoted(), 1);
+    west.switch_off();
+    assert!(sh(east, "cairn vm promote web --force --no-start 2>&1").contains("cannot tell more"));
+    west.switch_on();
+    west.wait_for("the pools are clean", is_clean);
+    soon("the schedule has made up for it", || demoted() == 0);
 }

@@ -5,6 +5,8 @@ use super::snap::Snap;
 use super::target::Target;
 use crate::dependants::{if_allowed, schedules};
 use crate::name::ImageName;
+use crate::whole::Found;
+use crate::whole::demotions::Demotion;
 use cairn_client::image::{self, Mirror, Standing};
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Schedule, snapshot_time};
@@ -54,13 +56,17 @@ impl Action for Promote {
                 bail!("cannot promote image {name} alone: {}", Hold::Mirror.explain(&vm));
             }
         }
-        if self.force
-            && let Some((_, Schedule { copy: Some(copy), .. })) = target.schedule()
-            && image::standing(&target.pool, &name.image).await?.mirror.is_some_and(|it| it.source.is_empty())
-        {
-            crate::whole::demotions::take_back_image(admin, &target.pool, &name.image, copy).await;
+        let mirror = image::standing(&target.pool, &name.image).await?.mirror;
+        let mut is_told = true;
+        if let Some(Mirror { head, .. }) = mirror.filter(|it| self.force && it.source.is_empty()) {
+            let found = Found { pool: target.pool.clone(), name: name.image.clone(), id: target.id.clone() };
+            is_told = Demotion { vm: None, images: &[found], last: &head }.cancel(admin).await?;
         }
         let snapshot = image::promote(&target.pool, &name.image, self.force, new_line()).await?;
+        if let Some((path, _)) = target.schedule().filter(|_| !is_told) {
+            // The image is promoted either way.
+            let _ = admin.change(Request::Schedule(ScheduleCommand::Run { image: path.clone() })).await;
+        }
         let text = format!("{name} can be used now. It is as it was at snapshot {snapshot}.");
         done(text, Snap { pool: name.pool.clone(), name: name.image.clone(), snapshot })
     }

@@ -53,7 +53,7 @@ async fn open(client: &Client, to: &Destination, id: Option<PoolId>) -> anyhow::
 }
 
 /// Whether another cluster refuses the use of a pool. Other errors may pass by themselves.
-pub(super) async fn is_forbidden(pool: &Pool) -> bool {
+pub(crate) async fn is_forbidden(pool: &Pool) -> bool {
     let pool = pool.with_timeout(super::vm::IMAGE_TIMEOUT);
     image::list(&pool).await.is_err_and(|error| error.code() == cairn_wire::ErrorCode::PERM)
 }

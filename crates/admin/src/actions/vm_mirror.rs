@@ -5,19 +5,20 @@ use super::vm::Placed;
 use super::vm_owner::{owner, set_owner};
 use super::vm_snap::{conclude, detached};
 use crate::dependants::schedules;
+use crate::whole::demotions::Demotion;
 use crate::whole::lease::Lease;
 use crate::whole::mirror::{Head, Link, Origin, has_twin};
 use crate::whole::records::Shelf;
 use crate::whole::rollback::hardware_of;
 use crate::whole::snapshots::{Kind, Snapshot, part, remove_part, with_uuid};
-use crate::whole::{Found, Subject, demotions, name_of, promotions, require_level, vm_named};
+use crate::whole::{Found, Subject, name_of, promotions, require_level, vm_named};
 use anyhow::ensure;
 use cairn_client::image::{self, ImageError};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{snapshot_line, snapshot_name, snapshot_time};
-use cairn_mon_api::vm_schedules::VmJob;
+use cairn_mon_api::vm_schedules::{VmJob, VmScheduleCommand};
 use cairn_mon_api::{Hardware, Query, VmCommand};
 use cairn_types::Timestamp;
 
@@ -117,9 +118,6 @@ impl Action for Demote {
         let to = map.vms.get(&VmJob { vm: name.clone(), backup: None }).and_then(|it| it.plan.to.as_ref());
         let work = async |vm: Subject<'_>| {
             let snapshot = vm.alone(Lease::Snapshots, demote).await?;
-            if let Some(to) = to {
-                demotions::note(&snapshot, to).await?;
-            }
             let (arrived, next) = match to {
                 None => (false, "No schedule sends it to another cluster.".to_owned()),
                 Some(to) => match async { vm.send(&snapshot, &vm.shelf_in(to).await?, Origin::Demoted).await }.await {
@@ -150,7 +148,7 @@ impl Action for Demote {
 pub struct Promote {
     /// Name of the VM, as `cairn vm mirror ls` shows it
     name: VmName,
-    /// The other cluster is lost: take the newest snapshot of which all parts have arrived. Or take a demotion back
+    /// The other cluster is lost: take the newest snapshot of which all parts have arrived. Or cancel a demotion
     #[arg(long)]
     force: bool,
     /// The pool of the mirror, if there are several of this name
@@ -191,7 +189,7 @@ impl Promote {
         admin.require(POOLS, Some(pool.pool_name()))?;
         ensure!(
             self.force || head.origin != Origin::DemotedHere,
-            "VM {name} was demoted here, and another cluster may have promoted it since; --force takes the demotion back"
+            "VM {name} was demoted here, and another cluster may have promoted it since; --force cancels the demotion"
         );
         // Its schedule may have had another pool before.
         let is_newest = heads.iter().all(|(_, it)| {
@@ -261,7 +259,6 @@ async fn promote(vm: &Subject<'_>, snapshot: &Snapshot, heads: &[(Pool, Head)]) 
         "VM {} is in use in this cluster: remove it first, if its mirror is to replace it",
         vm.name
     );
-    demotions::take_back_vm(vm, snapshot).await?;
     let recorded = with_uuid(vm.client, &vm.whole.hardware).await?;
     for disk in snapshot.parts().await? {
         if disk.is_mirror().await? {
@@ -297,7 +294,28 @@ impl Action for Promote {
         let heads = Head::all(admin.client().await?).await?;
         let snapshot = self.find(admin, &heads).await?;
         let vm = self.held(admin, &snapshot).await?;
+        let (own, last) = (heads.iter().filter(|(_, head)| head.uuid == vm.uuid()), &snapshot.record.name);
+        let mut is_told = true;
+        if own.clone().all(|(_, head)| head.origin == Origin::DemotedHere) {
+            is_told = Demotion { vm: Some(vm.uuid()), images: &snapshot.parts().await?, last }
+                .cancel(admin)
+                .await?;
+        }
         vm.alone(Lease::Snapshots, async |vm| promote(&vm, &snapshot, &heads).await).await?;
+        if !is_told {
+            // It may have no schedule.
+            let _ = admin
+                .change(VmScheduleCommand::Run(VmJob { vm: vm.name.clone(), backup: None }).into())
+                .await;
+        }
+        for (pool, head) in own {
+            if head.origin != Origin::DemotedHere && pool.id() != snapshot.shelf.pool.id() {
+                let pool = pool.pool_name();
+                progress::note(&format!(
+                    "the images of its other mirror stay: `cairn image ls {pool}` lists them"
+                ));
+            }
+        }
         let text = format!(
             "VM {} is promoted, as it was at snapshot {}.{}",
             vm.name,

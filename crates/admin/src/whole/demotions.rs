@@ -1,71 +1,96 @@
-//! Tells the other cluster that a demotion is taken back. It would otherwise promote its mirror without `--force`, as if
-//! that had the last state.
+//! Tells other clusters that a demotion is cancelled. They would otherwise promote a mirror without `--force`, as if that
+//! had the last state. Schedules may have changed since the demotion, so all pools of all peers are searched.
 
 use super::mirror::{Head, Origin};
-use super::snapshots::Snapshot;
-use super::{Subject, promotions};
-use crate::actions::peer::pool_of;
+use super::{Found, promotions};
+use crate::actions::peer::{is_forbidden, reach};
+use crate::dependants::{or_gone, schedules};
+use crate::session::OPERATION_TIMEOUT;
 use crate::{Admin, progress, sentence};
-use cairn_client::image::{self, ImageError};
-use cairn_client::{ObjectIo, Pool};
-use cairn_mon_api::schedules::{Destination, ImageCopy};
-use cairn_types::PoolId;
+use cairn_client::{ObjectIo, Pool, image};
+use cairn_mon_api::Query;
+use cairn_mon_api::schedules::Peer;
+use futures_util::future::join_all;
 use std::time::Duration;
 
-const KEY: &str = "demoted_to";
-/// Longest wait for the other cluster, which may be lost.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Longest wait for another cluster, which may be lost.
+const PATIENCE: Duration = Duration::from_secs(15);
 
-/// Notes where the last snapshot of a VM goes. Its schedule may have ended by the time that this is needed.
-pub async fn note(last: &Snapshot, to: &(Destination, PoolId)) -> anyhow::Result<()> {
-    last.shelf.put(KEY, &(&last.record.name, to)).await
+/// What was demoted here, and is about to be promoted.
+pub struct Demotion<'a> {
+    /// The UUID of their VM, unless it is a single image.
+    pub vm: Option<u128>,
+    pub images: &'a [Found],
+    /// Name of the last snapshot.
+    pub last: &'a str,
 }
 
-async fn tell(to: &Destination, work: impl Future<Output = anyhow::Result<()>>) {
-    let why = match tokio::time::timeout(PATIENCE, Box::pin(work)).await {
-        Ok(Ok(())) => return,
-        Ok(Err(error)) => sentence(&error),
-        Err(_) => "it does not answer".to_owned(),
-    };
-    progress::note(&format!(
-        "cannot tell {} that the demotion is taken back, so make sure that its mirror is not used: {why}",
-        to.peer
-    ));
-}
-
-async fn take_back(admin: &Admin, from: &Pool, name: &str, to: &Pool) -> anyhow::Result<()> {
-    let cluster = admin.mon().osd_map().await?.fsid.to_string();
-    let Some(mirror) = image::mirror_of(&cluster, from, name, to).await? else { return Ok(()) };
-    match image::forget_demotion(to, &mirror).await {
-        Err(ImageError::NotACopy { .. }) => anyhow::bail!("it has promoted {}/{mirror}", to.pool_name()),
-        forgotten => Ok(forgotten?),
+impl Demotion<'_> {
+    /// Returns false if a cluster was not told. The next transfer makes up for that, so the caller asks for one.
+    pub async fn cancel(&self, admin: &Admin) -> anyhow::Result<bool> {
+        let cluster = admin.mon().osd_map().await?.fsid.to_string();
+        let untold = |name: &str, why: String| {
+            progress::note(&format!(
+                "cannot tell {name} that the demotion is cancelled, so make sure that no mirror is promoted there \
+                 before the next transfer: {why}"
+            ));
+            false
+        };
+        let map = match schedules(admin.mon(), Query::SchedulesToRun).await {
+            Ok(map) => map,
+            Err(error) => return Ok(untold("other clusters", sentence(&error))),
+        };
+        let told = map.peers.iter().map(async |(name, peer)| {
+            match tokio::time::timeout(PATIENCE, Box::pin(self.tell(&cluster, name, peer))).await {
+                Ok(Ok(())) => true,
+                Ok(Err(error)) => untold(name, sentence(&error)),
+                Err(_) => untold(name, "it does not answer".to_owned()),
+            }
+        });
+        Ok(join_all(told).await.into_iter().all(|is_told| is_told))
     }
-}
 
-/// For an image that was demoted here, and is about to be promoted.
-pub async fn take_back_image(admin: &Admin, pool: &Pool, name: &str, copy: &ImageCopy) {
-    tell(&copy.to, async { take_back(admin, pool, name, &pool_of(admin, &copy.to, copy.pool).await?).await })
-        .await;
-}
+    async fn tell(&self, cluster: &str, name: &str, peer: &Peer) -> anyhow::Result<()> {
+        let client = reach(peer).await?;
+        let map = client.refresh().await?;
+        let told = map.pools.keys().map(async |id| {
+            let pool = client.pool_with_id(*id).await?.with_timeout(OPERATION_TIMEOUT);
+            if !is_forbidden(&pool).await
+                && let Some(what) = self.tell_pool(cluster, &pool).await?
+            {
+                progress::note(&format!(
+                    "{name} has promoted {what} already, so both clusters use it now: demote it in one of them"
+                ));
+            }
+            anyhow::Ok(())
+        });
+        join_all(told).await.into_iter().collect()
+    }
 
-/// For a VM that is about to be promoted. Does nothing unless `snapshot` is that of its demotion here.
-pub async fn take_back_vm(vm: &Subject<'_>, snapshot: &Snapshot) -> anyhow::Result<()> {
-    let noted: Option<(String, (Destination, PoolId))> = snapshot.shelf.get(KEY).await?;
-    let Some((_, to)) = noted.filter(|(last, _)| *last == snapshot.record.name) else { return Ok(()) };
-    let told = async {
-        let there = vm.shelf_in(&to).await?.pool;
-        promotions::check(&there, vm).await.map_err(|error| match error.downcast_ref() {
-            Some(ImageError::SplitBrain { .. }) => anyhow::anyhow!("it has promoted the VM"),
-            _ => error,
-        })?;
-        if let Some(head) = Head::load(&there, vm.uuid()).await?.filter(|it| it.origin == Origin::Demoted) {
-            Head { origin: Origin::Running, ..head }.store(&there).await?;
+    /// Returns what was promoted there.
+    async fn tell_pool(&self, cluster: &str, there: &Pool) -> anyhow::Result<Option<String>> {
+        if let Some(uuid) = self.vm {
+            if promotions::since(there, uuid).await?.is_some() {
+                return Ok(Some("the VM".to_owned()));
+            }
+            match Head::load(there, uuid).await? {
+                Some(head) if head.origin == Origin::Demoted => {
+                    Head { origin: Origin::Running, ..head }.store(there).await?;
+                }
+                Some(_) => {}
+                None => return Ok(None),
+            }
         }
-        for part in snapshot.parts().await? {
-            take_back(vm.admin, &part.pool, &part.name, &there).await?;
+        for Found { pool, name, .. } in self.images {
+            let mirror = image::mirror_of(cluster, pool, name, there).await?;
+            let name = mirror.as_ref().unwrap_or(name);
+            if or_gone(image::snapshots(there, name).await)?.iter().any(|it| it.name == self.last) {
+                if image::standing(there, name).await?.mirror.is_none() {
+                    return Ok(Some(format!("{}/{name}", there.pool_name())));
+                }
+                image::forget_demotion(there, name).await?;
+            }
         }
-        Ok(())
-    };
-    tell(&to.0, told).await;
-    Ok(())
+        Ok(None)
+    }
 }

@@ -28,10 +28,15 @@ pub async fn record(pool: &Pool, uuid: u128, snapshot: &str) -> anyhow::Result<(
     Shelf::new(pool, OBJECT).put(&key(uuid), &Promotion { uuid, snapshot: snapshot.to_owned() }).await
 }
 
+/// The snapshot at which the cluster of this pool has promoted a VM that it still uses.
+pub async fn since(pool: &Pool, uuid: u128) -> anyhow::Result<Option<String>> {
+    Ok(Shelf::new(pool, OBJECT).get::<Promotion>(&key(uuid)).await?.map(|it| it.snapshot))
+}
+
 /// Fails if the cluster of this pool uses the VM.
 pub async fn check(pool: &Pool, vm: &super::Subject<'_>) -> anyhow::Result<()> {
-    match Shelf::new(pool, OBJECT).get::<Promotion>(&key(vm.uuid())).await? {
-        Some(it) => Err(ImageError::SplitBrain { image: vm.name.to_string(), since: it.snapshot }.into()),
+    match since(pool, vm.uuid()).await? {
+        Some(since) => Err(ImageError::SplitBrain { image: vm.name.to_string(), since }.into()),
         None => Ok(()),
     }
 }

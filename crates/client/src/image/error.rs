@@ -105,8 +105,8 @@ pub enum ImageError {
     )]
     NotDemoted { image: String, source_image: String, head: String },
     #[error(
-        "image '{image}' was changed in both clusters since '{since}': `cairn image demote {}` in one of them gives its \
-         changes since then up", ShellWord(.image)
+        "image '{image}' was changed in both clusters since '{since}': run `cairn image demote` on it in the cluster \
+         whose changes since then you give up"
     )]
     SplitBrain { image: String, since: String },
     #[error("the other cluster uses image '{image}', and replaces what was changed here since '{since}'")]
