@@ -8,10 +8,10 @@ mod of_8da68bb;
 #[path = "../releases/80fdb4b4/client.rs"]
 mod of_80fdb4b4;
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, SOON};
 use cairn_client::{Client, ClientOptions, FENCE_DURATION, ObjectIo};
 use cairn_conf::ClientConf;
-use cairn_types::EntityAddr;
+use cairn_types::{EntityAddr, SessionId};
 
 #[tokio::test]
 async fn the_program_of_8da68bb_runs() {
@@ -33,4 +33,22 @@ async fn the_program_of_8da68bb_runs() {
 async fn the_program_of_80fdb4b4_runs() {
     let cluster = Cluster::small("256MiB");
     of_80fdb4b4::run(&cluster.path(".cairn/cairn.toml"), &cluster.path("")).await.unwrap();
+}
+
+/// A fenced client takes no further maps, so nothing may wait for one.
+#[tokio::test]
+async fn a_fenced_client_waits_for_no_map() {
+    let cluster = Cluster::small("256MiB");
+    let conf = ClientConf::load(&cluster.path(".cairn/cairn.toml")).unwrap();
+    let options = ClientOptions { identity: conf.load_identity().unwrap(), monitors: conf.monitors.into() };
+    let client = Client::connect(&options).await.unwrap();
+    let pool = client.pool("vms").await.unwrap();
+    pool.fence(SessionId(client.session()), None, FENCE_DURATION).await.unwrap();
+    let why = client.rejected().await;
+    cluster.ok(&["pool", "create", "later", "--size", "1", "--pg-num", "1"]);
+
+    let map = tokio::time::timeout(SOON, client.refresh()).await.expect("it returns").unwrap();
+    assert!(map.pool_by_name("later").is_some());
+    assert_eq!(pool.catch_up(map.epoch).await, Err(why.clone()));
+    assert_eq!(client.wait_for_map(|_| false).await, Err(why));
 }

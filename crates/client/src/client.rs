@@ -161,21 +161,32 @@ impl Client {
     }
 
     /// Requests the newest OSD map from the leading monitor, and returns when operations use that map or a
-    /// newer one.
+    /// newer one. A client that is [rejected](Client::rejected) only reads the map.
     pub async fn refresh(&self) -> Result<Arc<OsdMap>, ClientError> {
         let Reading::OsdMap(map) = self.shared.mon.read(Query::OsdMap(None)).await? else {
             return Err(ClientError::BadAnswer);
         };
-        let epoch = map.epoch;
-        self.shared.handle.learn(map);
-        Ok(self.wait_for(epoch).await?)
+        self.shared.handle.learn(map.clone());
+        match self.wait_for(map.epoch).await {
+            Err(OpError::Blocklisted { .. } | OpError::Revoked) => Ok(Arc::new(map)),
+            used => Ok(used?),
+        }
     }
 
     async fn wait_for(&self, epoch: Epoch) -> Result<Arc<OsdMap>, OpError> {
+        self.first_map(|map| map.epoch >= epoch).await
+    }
+
+    /// Fails once the client is rejected, because it then takes no further maps.
+    async fn first_map(&self, test: impl Fn(&OsdMap) -> bool) -> Result<Arc<OsdMap>, OpError> {
         let mut maps = self.shared.handle.maps();
-        let there = |map: &Option<Arc<OsdMap>>| map.as_ref().is_some_and(|map| map.epoch >= epoch);
-        let map = maps.wait_for(there).await.map_err(|_| OpError::Closed)?.clone();
-        map.ok_or(OpError::Closed)
+        let passes = |map: &Option<Arc<OsdMap>>| map.as_deref().is_some_and(&test);
+        let found = async { maps.wait_for(passes).await.ok().and_then(|map| map.clone()) };
+        tokio::select! {
+            biased;
+            map = found => map.ok_or(OpError::Closed),
+            why = self.rejected() => Err(why),
+        }
     }
 
     /// Waits until the cluster rejects this client for good, because it is in the blocklist or its certificate was
@@ -184,11 +195,9 @@ impl Client {
         self.shared.handle.ended().await
     }
 
-    /// Waits for an OSD map that passes a test.
+    /// Waits for an OSD map that passes a test. Fails if the client is [rejected](Client::rejected) first.
     pub async fn wait_for_map(&self, test: impl Fn(&OsdMap) -> bool) -> Result<(), OpError> {
-        let mut maps = self.shared.handle.maps();
-        let passes = |map: &Option<Arc<OsdMap>>| map.as_deref().is_some_and(&test);
-        maps.wait_for(passes).await.map(drop).map_err(|_| OpError::Closed)
+        self.first_map(test).await.map(drop)
     }
 
     /// Connection to the monitors.
