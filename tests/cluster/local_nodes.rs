@@ -19,7 +19,12 @@ fn a_vm_fails_over_moves_and_returns_on_one_machine() {
     let kernel = write_system(&cluster.path("initramfs"), GUEST);
     let mut create: Vec<&str> =
         "vm create web --disk 1MiB --memory 128MiB --initrd initramfs".split(' ').collect();
-    create.extend(["--kernel", kernel.to_str().unwrap(), "--append", "console=ttyS0 panic=-1 quiet"]);
+    create.extend([
+        "--kernel",
+        kernel.to_str().unwrap(),
+        "--append",
+        "console=ttyS0 no_timer_check panic=-1 quiet",
+    ]);
     cluster.ok(&create);
     let node = || {
         let vm = &cluster.json(&["vm", "ls"])[0];

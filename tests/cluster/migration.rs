@@ -142,7 +142,8 @@ fn create_with(all: &[Host], options: &[&str], variables: &str) {
     let kernel = write_system(&initramfs, GUEST);
     let small = ["vm", "create", "web", "--disk", "2MiB", "--memory", "128MiB", "--cpus", "1"];
     let files = ["--kernel", kernel.to_str().unwrap(), "--initrd", initramfs.to_str().unwrap()];
-    let append = format!("console=ttyS0 panic=-1 quiet tsc=unstable init_on_alloc=0{variables}");
+    let append =
+        format!("console=ttyS0 no_timer_check panic=-1 quiet tsc=unstable init_on_alloc=0{variables}");
     let rest = ["--net", "bridge=br0", "--append", &append];
     all[0].ok(&[&small[..], &files, &rest, options].concat());
 }

@@ -27,7 +27,7 @@ fn cluster() -> Hosts {
     let kernel = write_system(&host.path("initramfs"), GUEST);
     let output = host.shell(&format!(
         "cairn vm create web --no-start --disk 1MiB --net none --memory 128MiB --cpus 1 --kernel {} --initrd initramfs \
-         --append 'console=ttyS0 quiet'",
+         --append 'console=ttyS0 no_timer_check quiet'",
         kernel.display()
     ));
     assert!(output.status.success(), "{output:?}");

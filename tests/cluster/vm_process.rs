@@ -43,7 +43,7 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     host.ok(&[
         &["vm", "create", "web", "--disk", "64MiB", "--memory", "128MiB", "--net", "bridge=br0"][..],
         &["--kernel", kernel.to_str().unwrap(), "--initrd", initramfs.to_str().unwrap()],
-        &["--append", "console=ttyS0 panic=-1 quiet"],
+        &["--append", "console=ttyS0 no_timer_check panic=-1 quiet"],
     ]
     .concat());
     soon("the guest runs", || host.json(&["vm", "show", "web"])["state"] == "started");

@@ -63,7 +63,7 @@ impl Guest {
         let mut command = Command::new("qemu-system-x86_64");
         command
             .args(["-accel", "tcg", "-m", "256", "-nodefaults", "-no-reboot", "-display", "none"])
-            .args(["-serial", "stdio", "-append", "console=ttyS0 panic=-1 quiet"])
+            .args(["-serial", "stdio", "-append", "console=ttyS0 no_timer_check panic=-1 quiet"])
             .arg("-kernel")
             .arg(&kernel)
             .arg("-initrd")
