@@ -14,6 +14,9 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   const tab = (/** @type {string} */ name) => main.getByRole('navigation').getByRole('link', { name }).click();
   const cell = (/** @type {string} */ first, /** @type {string} */ name) => row(page, first).getByRole('cell', { name, exact: true }).waitFor();
   const label = async (/** @type {RegExp} */ name) => await main.getByRole('button', { name }).getAttribute('aria-label') ?? '';
+  /** @type {string[]} */
+  const conflicts = [];
+  page.on('response', (response) => response.status() === 409 && conflicts.push(new URL(response.url()).pathname));
   for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'create', image, '--size', '1MiB');
   mkdirSync('nas');
   cairn('backup', 'target', 'add', 'nas', '--path', resolve('nas'));
@@ -108,5 +111,6 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   for (const image of ['vms/cloud', 'vms/rescue.iso']) cairn('image', 'rm', image);
   await page.goto('/backups');
   await change(page, 'Remove target nas');
+  assert.deepEqual(conflicts, ['/api/v1/actions/vm/snap/rollback']);
   // A request for a VM may be under way while it is renamed or removed.
 }, { expected: /status of (404|409|422)/ }));
