@@ -34,7 +34,7 @@ enum Command {
     Status,
     /// Show failed health checks and the next steps; exit code 3 for HEALTH_WARN, 4 for HEALTH_ERR
     Health,
-    /// Show what each pool can still take, and whether it heals after a loss
+    /// Show the available space of each pool, and whether it can recover from a failure
     Df,
     /// Print cluster events as they happen
     Watch,
@@ -44,7 +44,7 @@ enum Command {
     /// Print a dashboard for Grafana, and alert rules for Prometheus
     #[command(subcommand)]
     Metrics(cmd::metrics::Command),
-    /// Tell people and programs by mail and webhook when something happens
+    /// Manage notifications by e-mail and webhook
     #[command(subcommand)]
     Notify(cmd::notify::Command),
     /// Create a cluster of several machines, and manage them
@@ -62,16 +62,16 @@ enum Command {
     /// Manage OSDs
     #[command(subcommand)]
     Osd(cmd::osd::Command),
-    /// Show and switch the balancer, which fills all OSDs evenly
+    /// Manage the balancer, which evens out OSD usage
     #[command(subcommand)]
     Balancer(cmd::balancer::Command),
     /// Serve unmodified Ceph clients: Proxmox, libvirt, QEMU and Linux
     #[command(subcommand)]
     Ceph(cmd::ceph::Command),
-    /// List, show and stop the work that machines do for the cluster
+    /// List, show and cancel background tasks
     #[command(subcommand)]
     Task(cmd::task::Command),
-    /// List, revoke and forget who may connect
+    /// Manage certificates, keys and permissions of clients and daemons
     #[command(subcommand)]
     Auth(cmd::auth::Command),
     /// Show placement groups
@@ -86,37 +86,37 @@ enum Command {
     /// Back up VMs to a directory, and restore them
     #[command(subcommand)]
     Backup(cmd::backup::Command),
-    /// Manage rules about where VMs run
+    /// Manage affinity rules for VM placement
     #[command(subcommand)]
     Rule(cmd::rule::Command),
-    /// See how VMs survive the loss of machines
+    /// Inspect and configure high availability (HA) of VMs
     #[command(subcommand)]
     Ha(cmd::ha::Command),
     /// Manage disk images
     #[command(subcommand)]
     Image(cmd::image::Command),
-    /// Make snapshots of images at regular times
+    /// Manage scheduled snapshots and mirroring of images
     #[command(subcommand)]
     Schedule(cmd::schedule::Command),
-    /// Manage other clusters, in which this one makes copies of images
+    /// Manage peer clusters for mirroring
     #[command(subcommand)]
     Peer(cmd::peer::Command),
-    /// Manage people who sign in to the page and the API
+    /// Manage users of the web UI and the API
     #[command(subcommand)]
     User(cmd::user::Command),
     /// Manage groups of users
     #[command(subcommand)]
     Group(cmd::user::GroupCommand),
-    /// Manage tokens of programs that use the API
+    /// Manage API tokens
     #[command(subcommand)]
     Token(cmd::user::TokenCommand),
     /// Manage plain objects
     #[command(subcommand)]
     Object(cmd::object::Command),
-    /// Serve images as network block devices
+    /// Serve images as network block devices (NBD)
     #[command(subcommand)]
     Nbd(cmd::nbd::Command),
-    /// Serve images to QEMU through shared memory
+    /// Serve images to QEMU by vhost-user-blk
     #[command(subcommand)]
     Vhost(cmd::vhost::Command),
     /// Measure the performance of a cluster

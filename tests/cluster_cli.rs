@@ -126,8 +126,8 @@ fn what_cannot_be_meant_is_refused_before_anything_is_asked() {
         assert_eq!(output.status.code(), Some(2), "{arguments:?}");
         assert!(!output.stderr.is_empty() && output.stdout.is_empty());
     }
-    refused(&cairn(dir.path(), &["osd", "destroy", "0"]), "say --yes if that is meant");
-    refused(&cairn(dir.path(), &["osd", "lost", "0"]), "say --yes if that is meant");
+    refused(&cairn(dir.path(), &["osd", "destroy", "0"]), "confirm with --yes");
+    refused(&cairn(dir.path(), &["osd", "lost", "0"]), "confirm with --yes");
     refused(&cairn(dir.path(), &["pool", "rm", "vms"]), "confirm with --confirm vms");
     refused(&cairn(dir.path(), &["pool", "set", "vms", "colour", "red"]), "unknown setting 'colour'");
 }

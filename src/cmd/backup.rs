@@ -22,7 +22,7 @@ pub enum Command {
     Restore(Call<backup_restore::Restore>),
     Verify(Call<backup::Verify>),
     Rm(Call<backup::Remove>),
-    /// Manage the directories that take backups
+    /// Manage backup targets
     #[command(subcommand)]
     Target(TargetCommand),
 }

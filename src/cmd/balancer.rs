@@ -9,7 +9,7 @@ use cairn_api::document::balancer::{Balancer, progress};
 /// Subcommands of `cairn balancer`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show what the balancer does, or why it waits
+    /// Show the balancer's status
     Status,
     On(Call<balancer::On>),
     Off(Call<balancer::Off>),

@@ -13,10 +13,10 @@ use serde_json::{Value, json};
 /// Subcommands of `cairn notify`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Add somebody who is told
+    /// Add a notification target
     #[command(subcommand)]
     Add(Add),
-    /// List who is told, and whether it works
+    /// List notification targets with their delivery status
     Ls,
     Test(Call<notify::Test>),
     Rm(Call<notify::Remove>),

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 /// Output format.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug, clap::ValueEnum)]
 pub enum Format {
-    /// For people
+    /// Human-readable text
     #[default]
     Text,
     /// One JSON document, with sizes in bytes

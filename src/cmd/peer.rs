@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 pub enum Command {
     Invite(Call<peer::Invite>),
     Add(Call<peer::Add>),
-    /// List the other clusters
+    /// List peer clusters
     Ls,
     Rm(Call<peer::Remove>),
 }

@@ -12,7 +12,7 @@ use serde_json::json;
 #[derive(clap::Subcommand)]
 pub enum Command {
     Set(Call<user::SetProvider>),
-    /// Show the provider
+    /// Show the identity provider
     Show,
     Rm(Call<user::RemoveProvider>),
 }

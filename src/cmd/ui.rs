@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 /// Port if --port is not given and it is free.
 const PORT: u16 = 7180;
 
-/// Show the cluster in a browser
+/// Serve the web UI on this machine
 ///
 /// Prints a link that opens a page on this machine, until Ctrl-C. The page shows what needs attention, which machine may be
 /// switched off now, and what `cairn status`, `cairn node ls` and others print.
@@ -41,7 +41,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         match context.format {
             Format::Json => print_json(&json!({"url": url}))?,
             Format::Text => print(&format!(
-                "Open {url}\nFrom another computer, first: ssh -L {port}:127.0.0.1:{port} HOST. Ctrl-C ends the page.\n"
+                "Open {url}\nFrom another computer, first: ssh -L {port}:127.0.0.1:{port} HOST. Ctrl-C stops the web UI.\n"
             ))?,
         }
         // Who has the link may do what the certificate of this command may.

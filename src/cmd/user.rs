@@ -19,9 +19,9 @@ pub enum Command {
     Ls,
     Set(Call<user::Set>),
     Passwd(Call<user::Passwd>),
-    /// List what people and programs have changed, the newest last
+    /// Show the audit log, newest entry last
     Log,
-    /// Manage the provider of identities, by which people sign in without a password of cairn
+    /// Manage the identity provider for single sign-on (OpenID Connect)
     #[command(subcommand)]
     Provider(provider::Command),
     Rm(Call<user::Remove>),

@@ -34,7 +34,7 @@ test('a disk blinks until somebody stops it', () => visit('/machines', async (pa
   const reads = () => Number(readFileSync(`/sys/class/block/${disk.replace('/dev/', '')}/stat`, 'utf8').trim().split(/ +/)[0]);
   await change(page, `Blink ${disk} in n3`);
   const work = page.getByRole('row').filter({ has: page.getByRole('cell', { name: `blink ${disk}`, exact: true }) });
-  await work.filter({ hasText: `running: ${disk} has no locate light: its activity light blinks` }).waitFor();
+  await work.filter({ hasText: `running: ${disk} has no locate LED: its activity LED blinks` }).waitFor();
   const before = reads();
   while (reads() < before + 50) await sleep(100);
   await work.getByRole('button', { name: /^Stop/ }).click();
@@ -44,8 +44,8 @@ test('a disk blinks until somebody stops it', () => visit('/machines', async (pa
   await work.filter({ hasText: 'stopped' }).waitFor();
 
   const { task, step } = json('node', 'blink', 'n3', disk, '--for', '1s');
-  assert.equal(step, `${disk} has no locate light: its activity light blinks`);
-  await page.getByRole('row', { name: `${task} n3 blink ${disk} done: the activity light of ${disk} has blinked` }).waitFor();
+  assert.equal(step, `${disk} has no locate LED: its activity LED blinks`);
+  await page.getByRole('row', { name: `${task} n3 blink ${disk} done: the activity LED of ${disk} has blinked` }).waitFor();
 }));
 
 test('a disk is replaced on one screen, until all is well', () => visit('/machines', async (page) => {

@@ -32,7 +32,7 @@ fn is_settled(machine: &Debian) -> bool {
 /// Runs the commands of the document.
 struct Reader<'a> {
     machines: Vec<Debian<'a>>,
-    /// The join string that was printed last.
+    /// The join token that was printed last.
     token: String,
     served: Vec<Child>,
     commands: usize,

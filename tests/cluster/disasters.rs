@@ -131,7 +131,7 @@ fn lost_monitors_are_rebuilt_from_the_osds() {
     let said = |host: &Host, says: &str| String::from_utf8_lossy(&host.run(&rebuild).stderr).contains(says);
     soon("an OSD that may know more is missed", || said(first, "may have newer maps and writes"));
     third.switch_on();
-    soon("all OSDs answer, and nothing is done without a yes", || said(first, "say --yes"));
+    soon("all OSDs answer, and nothing is done without a yes", || said(first, "confirm with --yes"));
     let answer = first.json(&[&rebuild[..], &["--yes"]].concat());
     assert_eq!(answer["mon"], "mon.n1");
     third.wait_for("all is as before", |status| is_clean(status) && quorum(status) == 3);

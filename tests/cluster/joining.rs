@@ -34,7 +34,7 @@ fn a_wrong_join_is_one_sentence_and_leaves_nothing_behind() {
     sleep(Duration::from_millis(1_100));
     wrong(second, short.trim(), &[], "has expired");
 
-    // None of this has used up the join string. A clock that is two hours off does no harm.
+    // None of this has used up the join token. A clock that is two hours off does no harm.
     let (library, source) =
         (second.path("clock.so"), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/clock_ahead.c"));
     let made =

@@ -17,7 +17,7 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
 
     let token = first.invite();
     second.join(&token);
-    // A used join string leaves nothing behind.
+    // A used join token leaves nothing behind.
     let again = ["node", "join", &token, "--address", &third.address, "--dir", "DIR"];
     third.refused(&again, "was used already");
     assert!(!third.path("cluster").exists());

@@ -202,7 +202,7 @@ fn moves_there_and_back(options: &[&str], expected_transport: &str) {
     assert!(timeline.contains(&arrives) && timeline.last().unwrap() == "it runs", "{timeline:?}");
 
     // One of the two processes is killed at one step after the other. One guest goes on, here or there.
-    let steps = [(true, "begins to move"), (true, "waits for it"), (false, "waits for it")];
+    let steps = [(true, "begins a live migration"), (true, "waits for it"), (false, "waits for it")];
     for (is_receiver, step) in steps {
         let vm = vm(first);
         let from = all.iter().find(|host| vm["node"] == host.name.as_str()).unwrap();

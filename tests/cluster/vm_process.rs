@@ -69,7 +69,7 @@ fn a_guest_runs_only_while_its_machine_has_a_lease() {
     assert_eq!(boot(&lines), first);
     let stood_still = [
         "its lease was not renewed in time: the leading monitor failed or was not reached",
-        "it stood still while its machine had no lease, and goes on",
+        "it was frozen while its machine had no lease, and has resumed",
         "it runs",
     ];
     soon("that is known", || why(host, "web") == stood_still);

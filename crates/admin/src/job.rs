@@ -142,7 +142,7 @@ async fn drive(
                         .mon
                         .change(request)
                         .await
-                        .with_context(|| format!("{why}; cannot take back the first steps"))?;
+                        .with_context(|| format!("{why}; cannot roll back the first steps"))?;
                 }
                 bail!(why)
             }

@@ -39,7 +39,7 @@ impl Identity {
         extensions.get::<Identity>().cloned().ok_or_else(|| {
             Problem::new(
                 StatusCode::UNAUTHORIZED,
-                "this request says not who sends it: sign in first".to_owned(),
+                "this request is not authenticated: sign in first".to_owned(),
             )
         })
     }

@@ -9,7 +9,9 @@ pub(crate) fn config(needs_roots: bool) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     let (added, _) = roots.add_parsable_certificates(found.certs);
     if added == 0 && needs_roots {
-        return Err("this machine trusts no authority: install the package ca-certificates".to_owned());
+        return Err(
+            "this machine has no trusted CA certificates: install the package ca-certificates".to_owned()
+        );
     }
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();

@@ -32,15 +32,13 @@ pub enum Refusal {
     TooMany { what: &'static str, limit: usize },
     #[error("incarnation {incarnation} of VM {vm} is over; its process must end")]
     Over { vm: VmName, incarnation: Incarnation },
-    #[error("a rule needs at least {least} VMs, and one about nodes a node")]
+    #[error("a rule needs at least {least} VMs; a node rule also needs a node")]
     TooSmall { least: usize },
     #[error("VM {vm} is in rule {rule} already, which is of the same kind; remove that one first")]
     SameKind { vm: VmName, rule: RuleId },
     #[error("rule {rule} says the opposite of {a} and {b}; remove that one first")]
     Contradiction { a: VmName, b: VmName, rule: RuleId },
-    #[error(
-        "the rules leave no node for VM {vm}; add nodes to them, or make the rule about nodes not strict"
-    )]
+    #[error("the rules leave no node for VM {vm}; add nodes to them, or make the node rule non-strict")]
     NoNodeLeft { vm: VmName },
     #[error("the rule would move {}; add it again with `--move-vms` to have them moved", list(.vms))]
     WouldMove { vms: Vec<VmName> },

@@ -409,7 +409,7 @@ async fn serve_reader(incoming: Incoming, questions: mpsc::Sender<Question>, con
 /// Accepts connections from OSDs that report, and rejects all others.
 async fn admit(incoming: Incoming, inbox: mpsc::Sender<Delivery>) -> Option<(OsdId, Connection)> {
     let Some(osd) = osd_of(incoming.name()) else {
-        let text = format!("{} rejected: it may not read the figures of a mgr", incoming.name());
+        let text = format!("{} rejected: it may not read the metrics of a mgr", incoming.name());
         incoming.refuse(RefusalCode::IDENTITY, text).await;
         return None;
     };

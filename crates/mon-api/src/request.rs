@@ -91,8 +91,8 @@ impl Request {
             Request::Notice(_) => "change notices",
             Request::Schedule(_) => "change schedules",
             Request::User(_) => "change users",
-            Request::Activity(_) => "write the log of changes",
-            Request::Provider(_) => "change the provider of identities",
+            Request::Activity(_) => "write the audit log",
+            Request::Provider(_) => "change the identity provider",
             Request::Ceph(_) => "change the Ceph protocol",
         }
     }

@@ -48,7 +48,7 @@ pub enum NodeError {
         "no machine of the cluster answers at {addr} ({source}): is its node agent running, and may this machine reach it?"
     )]
     Unreachable { addr: SocketAddr, source: io::Error },
-    #[error("the machine at {addr} is of another cluster than the join string")]
+    #[error("the machine at {addr} is of another cluster than the join token")]
     OtherCluster { addr: SocketAddr },
     #[error("cannot talk to the cluster's authority at {addr}: {source}")]
     Handshake { addr: SocketAddr, source: TlsAcceptError },

@@ -172,7 +172,7 @@ impl Client {
 
     /// Returns who has signed in. `query` is that of the address to which the browser has come back.
     pub async fn finish(&self, redirect: &str, attempt: &Attempt, query: &str) -> Result<Person, String> {
-        let _place = self.finishing.try_acquire().map_err(|_| "too many people sign in at this moment")?;
+        let _place = self.finishing.try_acquire().map_err(|_| "too many sign-ins are in progress")?;
         let query: HashMap<_, _> = parse(query.as_bytes()).into_owned().collect();
         let given = |name: &str| query.get(name).map(String::as_str);
         if given("state") != Some(&attempt.state) {

@@ -73,7 +73,7 @@ async fn a_token_that_proves_nothing_is_refused() {
         (json!({"nonce": "n2"}), "RS256", "another attempt"),
         (json!({"nonce": null}), "RS256", "another attempt"),
         (json!({"aud": "other"}), "RS256", "InvalidAudience"),
-        (json!({"aud": ["cairn", "other"], "azp": "other"}), "RS256", "another program"),
+        (json!({"aud": ["cairn", "other"], "azp": "other"}), "RS256", "another audience"),
         (json!({"iss": "https://elsewhere"}), "RS256", "InvalidIssuer"),
         (json!({"exp": 1_700_000_000}), "RS256", "ExpiredSignature"),
         (json!({"exp": null}), "RS256", "exp"),

@@ -69,7 +69,7 @@ pub fn verify(
         return Err(because("its token was made for another attempt to sign in"));
     }
     if claims.azp.is_some_and(|party| party != provider.client_id) {
-        return Err(because("its token was made for another program"));
+        return Err(because("its token was issued for another audience"));
     }
     Ok(claims.others)
 }

@@ -134,7 +134,7 @@ pub enum PeerMessageError {
         source: BadChange,
     },
     /// The message contradicts itself or breaks a rule.
-    #[error("a message of group {pgid} cannot be: {why}")]
+    #[error("a message of group {pgid} is invalid: {why}")]
     Nonsense {
         /// Group of the message.
         pgid: PgId,

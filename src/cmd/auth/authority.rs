@@ -10,16 +10,16 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-/// Replace the key with which the cluster makes certificates
+/// Rotate the key of the cluster's certificate authority (CA)
 ///
 /// Run it on a machine with a monitor when that key may have been stolen, or before it expires. Nothing stops: the cluster
 /// trusts both keys until you run it again with --finish. In between, machines renew their certificates by themselves.
 #[derive(clap::Args)]
 pub struct Args {
-    /// End the trust in the old key
+    /// Stop trusting the old CA key
     #[arg(long)]
     finish: bool,
-    /// Cut off those who still have a certificate by the old key
+    /// Finish even if certificates signed by the old key are still in use
     #[arg(long, requires = "finish")]
     force: bool,
     /// Directory of the cluster
@@ -48,7 +48,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         }
         false => {
             publish(ca.successor(SystemTime::now())?)?;
-            let line = "The cluster has a new key for certificates. Machines renew theirs within minutes: then run \
+            let line = "The cluster has a new CA key. Machines renew theirs within minutes: then run \
                         `cairn auth replace-authority --finish`.";
             print_line(context.format, line, &json!({"state": "both"}))
         }
@@ -63,7 +63,11 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
                 );
             }
             publish(ca.without_predecessors())?;
-            print_line(context.format, "Only the new key counts from now on.", &json!({"state": "new"}))
+            print_line(
+                context.format,
+                "Only the new CA key is trusted from now on.",
+                &json!({"state": "new"}),
+            )
         }
     }
 }

@@ -13,7 +13,7 @@ use cairn_admin::actions::auth;
 /// Subcommands of `cairn auth`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List who may connect, and what each may do
+    /// List clients and daemons with their permissions
     Ls,
     Create(Call<auth::Create>),
     Rotate(Call<auth::Rotate>),

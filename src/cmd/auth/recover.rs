@@ -43,7 +43,7 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
             // Parsed here, since the error of a wrong argument would repeat the secret.
             let token: JoinToken = args.token.concat().parse()?;
             let node = NodeConf::load(&layout)?
-                .context("a cluster of `cairn up` needs no join string: leave it out")?;
+                .context("a cluster of `cairn up` needs no join token: leave it out")?;
             return Ok(recover_from(&layout, &node, &token).await?);
         }
         match recover(&layout, args.trust_clock).await {

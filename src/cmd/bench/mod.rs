@@ -37,7 +37,7 @@ pub struct Load {
     /// Duration
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "10s")]
     duration: Duration,
-    /// Most operations
+    /// Maximum number of operations
     #[arg(long, value_name = "N")]
     ops: Option<u64>,
     /// Seed for random data and offsets [default: from the clock]

@@ -52,7 +52,7 @@ pub struct Args {
     /// Number of the pool's rule
     #[arg(long, value_name = "N", default_value_t = 0)]
     rule: usize,
-    /// Data stored in the pool, without copies
+    /// Data stored in the pool, before replication
     #[arg(long, value_name = "N")]
     bytes: u64,
     /// Output format

@@ -19,7 +19,7 @@ const PLAN_INTERVAL: Duration = Duration::from_millis(300);
 /// Subcommands of `cairn ha`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// Show where the VMs of a machine would be started if it failed now
+    /// Show where the VMs of a machine would fail over to
     Whatif(Machine),
     Lease(Call<rule::Lease>),
 }

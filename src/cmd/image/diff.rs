@@ -34,9 +34,9 @@ pub struct Diff {
     from_snap: Option<String>,
 }
 
-/// Show the space that an image and its snapshots take
+/// Show the disk usage of an image and its snapshots
 ///
-/// USED is the data that a snapshot does not share with the one before it. Copies on other OSDs do not count.
+/// USED is the data that a snapshot does not share with the one before it, before replication.
 #[derive(clap::Args)]
 pub struct Du {
     /// Pool and name of the image, such as vms/disk1
@@ -44,7 +44,7 @@ pub struct Du {
     name: ImageName,
 }
 
-/// Write what has changed since a snapshot to a file
+/// Export the changes since a snapshot as an incremental diff
 ///
 /// `cairn image import-diff` and `rbd import-diff` apply it to a copy of the image. Without --from-snap, the file has
 /// all data.
@@ -63,7 +63,7 @@ pub struct ExportDiff {
     force: bool,
 }
 
-/// Merge two files of export-diff that follow each other
+/// Merge two consecutive files of export-diff
 #[derive(clap::Args)]
 pub struct MergeDiff {
     /// The older diff; - is the standard input

@@ -13,7 +13,7 @@ use cairn_files::Output;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// Copy an image or a snapshot to a file, a device or the standard output
+/// Export an image or a snapshot to a file, a device or the standard output
 ///
 /// A file is raw, with holes, and gets its name only when it is complete. With --export-format 2 it has the snapshots of
 /// the image, too. `cairn image import` and `rbd import --export-format 2` read it.

@@ -23,7 +23,7 @@ pub enum Command {
     Info(show::Info),
     Resize(Call<image::Resize>),
     Rm(Call<image::Remove>),
-    /// Manage images that were removed and can be restored
+    /// Manage the trash, from which removed images can be restored
     #[command(subcommand)]
     Trash(trash::Command),
     Rename(Call<image::Rename>),

@@ -22,7 +22,7 @@ pub struct Args {
     /// Give up an OSD that does not answer. It has to be created anew, and writes that only it has are lost
     #[arg(long, value_name = "OSD", value_parser = parse_osd)]
     without: Vec<OsdId>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
     /// Directory of the cluster on this machine
@@ -48,7 +48,7 @@ fn ask(context: &Context, text: &str) -> anyhow::Result<()> {
         print(text)?;
     }
     if !is_asked {
-        bail!("nothing was changed: say --yes if this is meant");
+        bail!("nothing was changed: confirm with --yes");
     }
     print("\nRebuild the monitors? Type yes: ")?;
     let mut answer = String::new();

@@ -17,7 +17,8 @@ use std::time::SystemTime;
 /// other machines.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Create the pool `vms` at once, with a single copy. Without this it is created when three machines have an OSD
+    /// Create the pool `vms` at once, with a single replica. Without this it is created when three machines
+    /// have an OSD
     #[arg(long, requires = "device")]
     single: bool,
     #[command(flatten)]

@@ -10,13 +10,13 @@ use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Print a string with which one machine can join
+/// Print a join token for one machine
 ///
-/// Run `cairn node join STRING` on that machine. The string is valid once. Whoever has it can join the cluster, so
-/// treat it as a password.
+/// Run `cairn node join STRING` on that machine. The token is valid once. Anyone with it can join the
+/// cluster, so treat it as a password.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Time for which the string is valid
+    /// Time until the token expires
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "1h")]
     ttl: Duration,
     /// Directory of this machine

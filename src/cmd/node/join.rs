@@ -24,10 +24,10 @@ const REMOVED_ATTEMPTS: usize = 10;
 /// and five from five. Its keys never leave it.
 #[derive(clap::Args)]
 pub struct Args {
-    /// What `cairn node invite` has printed on a machine of the cluster; line breaks and spaces in it are ignored
+    /// Join token from `cairn node invite`; line breaks and spaces in it are ignored
     #[arg(value_name = "STRING", required = true)]
     token: Vec<String>,
-    /// Only vote: this machine gets a monitor, and no OSD can be created on it. Something small is enough
+    /// Join as a witness (tie-breaker) with a monitor and no OSDs; a small machine is enough
     #[arg(long, conflicts_with = "device")]
     witness: bool,
     #[command(flatten)]
@@ -77,7 +77,7 @@ pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> 
         };
         create_node(&layout, &plan, |_| Ok::<_, CreateError>(()))?;
         if let Err(error) = report_arrival(&layout).await {
-            eprintln!("The join string stays valid until it expires: {error}");
+            eprintln!("The join token stays valid until it expires: {error}");
         }
         let next = match witness {
             true => {

@@ -58,7 +58,7 @@ pub enum Command {
         /// Name of the machine
         name: HostName,
     },
-    /// Show all that is known of a machine
+    /// Show the details of a machine
     Show {
         /// Name of the machine
         name: HostName,
@@ -110,7 +110,7 @@ struct MachineArgs {
     /// Disk without data on which to create an OSD
     #[arg(long, value_name = "PATH")]
     device: Option<PathBuf>,
-    /// Directory for everything of this machine
+    /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
     /// Run the node agent in the background, and return when the cluster answers. With systemd and the usual directory
@@ -128,7 +128,7 @@ struct AddressArgs {
     /// Address for traffic between OSDs, if there is a network for it [default: as --address]
     #[arg(long, value_name = "IP")]
     cluster_address: Option<IpAddrs>,
-    /// Address on which daemons listen, if packets to the others are only forwarded to this machine
+    /// Address on which daemons listen, if the advertised addresses are forwarded to this machine (NAT)
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
 }

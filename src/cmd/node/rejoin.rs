@@ -26,11 +26,11 @@ pub struct Args {
     /// New address for traffic between OSDs [default: as before, or as --address if there was no other]
     #[arg(long, value_name = "IP")]
     cluster_address: Option<IpAddrs>,
-    /// Address on which daemons listen, if packets to the others are only forwarded to this machine [default: they
-    /// listen on the others]
+    /// Address on which daemons listen, if the advertised addresses are forwarded to this machine (NAT)
+    /// [default: the advertised addresses]
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
-    /// Directory for everything of this machine
+    /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
     /// Run the node agent in the background, and return when the cluster answers. With systemd and the usual directory

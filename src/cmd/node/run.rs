@@ -13,7 +13,7 @@ use serde_json::json;
 use std::path::PathBuf;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Keep this machine's monitor, mgr and OSDs running
+/// Run the node agent, which supervises this machine's monitor, mgr and OSDs
 ///
 /// Starts them, and starts each one again that ends: at once the first time, then after growing pauses. Daemons that
 /// run already are taken over. Ctrl-C and SIGTERM stop them all. SIGHUP ends only this agent, for an update: the daemons
@@ -26,7 +26,7 @@ pub struct Args {
     /// Directory of this machine's daemons
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
-    /// End with this process
+    /// Stop when the process with this id ends
     #[arg(long, hide = true)]
     follow: Option<i32>,
 }

@@ -12,10 +12,10 @@ use std::process::ExitCode;
 /// Exit code if something must not be stopped. Codes 1 and 2 mean that the command failed.
 const EXIT_UNSAFE: u8 = 3;
 
-/// Tell whether a machine may be switched off now; exit code 3 if not
+/// Check whether a machine is safe to stop; exit code 3 if not
 ///
-/// It may be if every placement group keeps enough complete copies, the monitors keep their quorum, a mgr is left, and
-/// each of its VMs would run on another machine.
+/// It is safe if every placement group keeps enough complete replicas, the monitors keep their quorum, a mgr
+/// is left, and each of its VMs would run on another machine.
 #[derive(clap::Args)]
 pub struct Args {
     /// Name of the machine

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 /// Subcommands of `cairn osd blocklist`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List who is fenced, and for how long
+    /// List blocklist entries with their expiry
     Ls,
     Add(Call<osd::Block>),
     Rm(Call<osd::Unblock>),

@@ -22,9 +22,9 @@ pub use osd::parse_osd;
 pub enum Command {
     /// List the OSDs with their state and addresses
     Ls,
-    /// Show where the OSDs stand and what they weigh
+    /// Show the CRUSH hierarchy with weights
     Tree,
-    /// Show how full each OSD is
+    /// Show the disk usage of each OSD
     Df,
     Create(create::Args),
     Out(Call<osd::Out>),
@@ -34,7 +34,7 @@ pub enum Command {
     Replace(Call<osd_disk::Replace>),
     Lost(Call<osd::Lost>),
     Reweight(Call<osd::Reweight>),
-    /// Tell whether OSDs may be stopped now, all at once; exit code 3 if not
+    /// Check whether OSDs are safe to stop together; exit code 3 if not
     SafeToStop(safe_to_stop::Several),
     Scrub(Call<pg::ScrubOsd>),
     Set(Call<osd::Set>),
@@ -42,7 +42,7 @@ pub enum Command {
     /// Set device classes, racks and weights, or edit the whole CRUSH map
     #[command(subcommand)]
     Crush(crush::Command),
-    /// Fence clients: OSDs do not serve them
+    /// Manage the blocklist of fenced clients
     #[command(subcommand)]
     Blocklist(blocklist::Command),
 }

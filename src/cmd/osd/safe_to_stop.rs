@@ -10,7 +10,7 @@ use std::process::ExitCode;
 /// Some OSDs.
 #[derive(clap::Args)]
 pub struct Several {
-    /// Their numbers, as 3 or osd.3
+    /// OSD ids, such as 3 or osd.3
     #[arg(required = true, value_name = "OSD", value_parser = parse_osd)]
     pub osds: Vec<OsdId>,
 }

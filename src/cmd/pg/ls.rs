@@ -9,13 +9,13 @@ use cairn_types::{OsdId, PgState};
 /// List placement groups with their OSDs
 #[derive(clap::Args)]
 pub struct Args {
-    /// Only groups of this pool
+    /// Only PGs of this pool
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
-    /// Only groups with a copy on this OSD
+    /// Only PGs with a replica on this OSD
     #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd)]
     osd: Option<OsdId>,
-    /// Only groups in this state, such as active+clean
+    /// Only PGs in this state, such as active+clean
     #[arg(long, value_name = "STATE", value_parser = parse_state)]
     state: Option<PgState>,
 }

@@ -16,7 +16,7 @@ pub struct Ls {
     /// Id of the placement group, such as 1.1f
     #[arg(value_parser = parse_pg)]
     pg: PgId,
-    /// Most objects to list
+    /// Maximum number of objects to list
     #[arg(long, value_name = "N", default_value_t = 1000)]
     limit: u32,
 }

@@ -11,9 +11,9 @@ use cairn_mon_api::TaskId;
 /// Subcommands of `cairn task`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List the tasks that wait or run, and the last ones that have ended
+    /// List pending, running and recently finished tasks
     Ls(show::LsArgs),
-    /// Show all of one task
+    /// Show the details of a task
     Show(One),
     Stop(Call<StopTask>),
 }

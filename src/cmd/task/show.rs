@@ -14,7 +14,7 @@ pub struct LsArgs {
     /// Only those of this machine
     #[arg(long, value_name = "NAME")]
     node: Option<HostName>,
-    /// Only those that wait or run
+    /// Only pending and running tasks
     #[arg(long)]
     open: bool,
 }

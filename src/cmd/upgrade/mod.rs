@@ -7,7 +7,7 @@ use cairn_admin::Call;
 use cairn_admin::actions::upgrade::{Finish, RequireClients};
 use std::path::PathBuf;
 
-/// Restart the cluster's processes with this build, while its VMs run
+/// Run a rolling upgrade to this build, while VMs keep running
 ///
 /// Install the new cairn on all machines first. Mgrs and monitors restart one by one. Then, machine by machine, the VMs
 /// move away, the OSDs restart, and the VMs return. If it is interrupted, run it again. Until `cairn upgrade finish`,
@@ -16,13 +16,14 @@ use std::path::PathBuf;
 pub struct Args {
     #[command(subcommand)]
     command: Option<Command>,
-    /// Move no VM; each keeps its old process until it moves or stops
+    /// Do not migrate VMs; each keeps its old process until it migrates or stops
     #[arg(long)]
     keep_vms: bool,
-    /// Also restart an OSD whose pool has no copy to spare; I/O to that pool waits meanwhile
+    /// Also restart an OSD whose pool has no replica to spare; I/O to that pool waits meanwhile
     #[arg(long)]
     allow_pause: bool,
-    /// Convert the stopped cluster of release 8da68bb in this directory instead; the old data stays in DIR.8da68bb
+    /// Convert the stopped cluster of release 0.1.0 in this directory instead; the old data stays in
+    /// DIR.8da68bb
     #[arg(long, value_name = "DIR", conflicts_with_all = ["keep_vms", "allow_pause"])]
     from_dir: Option<PathBuf>,
     /// Convert it; without this, --from-dir only checks the data and says what it would do

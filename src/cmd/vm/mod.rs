@@ -26,7 +26,7 @@ pub enum Command {
         /// Name of the VM
         name: cairn_ha::VmName,
     },
-    /// Show all that is known of a VM
+    /// Show the details of a VM
     Show(show::One),
     /// Show what happened when a VM was last started or interrupted
     Why(show::One),

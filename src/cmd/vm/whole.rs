@@ -17,7 +17,7 @@ pub enum Command {
     Snap(Snap),
     Clone(Call<vm_clone::CloneVm>),
     Template(Call<vm_clone::Template>),
-    /// Take snapshots or backups of a VM at regular times, and mirror it to another cluster
+    /// Manage scheduled snapshots, backups and mirroring of VMs
     #[command(subcommand)]
     Schedule(Schedule),
     /// Show the mirrors of other clusters' VMs

@@ -70,7 +70,7 @@ struct Entity {
 /// Where the files of a client go.
 #[derive(clap::Args)]
 struct Target {
-    /// Directory to make for the client's files [default: the name of the client]
+    /// Directory to create for the client's files [default: the name of the client]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
     /// Also write ceph.conf and a keyring, for clients of the Ceph protocol
@@ -141,7 +141,7 @@ impl Target {
 pub struct Create {
     #[command(flatten)]
     entity: Entity,
-    /// What the client is
+    /// Type of client
     #[arg(long, value_enum)]
     kind: Kind,
     /// Pool whose images a hypervisor may use; more than one can be given
@@ -207,9 +207,9 @@ impl Action for Create {
     }
 }
 
-/// Make a new key and certificate for a client
+/// Issue a new key and certificate for a client
 ///
-/// Older keys work on until `cairn auth revoke NAME --old-key`.
+/// Older keys stay valid until `cairn auth revoke NAME --old-key`.
 #[derive(clap::Args)]
 pub struct Rotate {
     #[command(flatten)]
@@ -242,7 +242,7 @@ impl Action for Rotate {
     }
 }
 
-/// Refuse an entity from now on, whatever certificate it shows
+/// Revoke the access of a client, daemon or machine
 ///
 /// Its connections end within seconds. What it had open, such as the disks of its virtual machines, gets errors. With a
 /// machine, all of its daemons are revoked.
@@ -250,7 +250,7 @@ impl Action for Rotate {
 pub struct Revoke {
     #[command(flatten)]
     entity: Entity,
-    /// Refuse only the keys from before the last `cairn auth rotate`
+    /// Revoke only the keys from before the last `cairn auth rotate`
     #[arg(long)]
     old_key: bool,
 }
@@ -275,7 +275,7 @@ impl Action for Revoke {
     }
 }
 
-/// Forget a revoked entity, so that its name is free; the certificate of a daemon works again
+/// Remove a revoked entity and free its name; the certificate of a daemon becomes valid again
 #[derive(clap::Args)]
 pub struct Remove {
     /// Its name, such as hv1 or osd.3

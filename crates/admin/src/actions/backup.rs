@@ -20,7 +20,7 @@ outputs! {
 
 /// Back up a VM, also while it runs
 ///
-/// Only what has changed since its last backup in this target is read and stored.
+/// Backups are incremental: only changes since the last backup in this target are read and stored.
 #[derive(clap::Args)]
 pub struct Create {
     /// Name of the VM
@@ -28,10 +28,10 @@ pub struct Create {
     /// The backup target, if there are several
     #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
     target: Option<String>,
-    /// A remark for the list
+    /// Comment to show in the list
     #[arg(long, value_name = "TEXT", value_parser = parse_note)]
     note: Option<String>,
-    /// Read and store all data again
+    /// Make a full backup instead of an incremental one
     #[arg(long)]
     full: bool,
     /// Do not ask the guest agent to freeze the file systems
@@ -74,7 +74,7 @@ impl Action for Create {
     }
 }
 
-/// Read backups and compare their checksums
+/// Verify the checksums of backups
 ///
 /// Later backups do not build on a file that is found to be damaged. With --path it needs no cluster.
 #[derive(clap::Args)]

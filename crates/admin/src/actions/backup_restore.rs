@@ -29,10 +29,10 @@ pub struct Restore {
     backup: Option<BackupId>,
     #[command(flatten)]
     place: Place,
-    /// Give it another name
+    /// Restore it under another name
     #[arg(long = "as", value_name = "NAME")]
     new: Option<VmName>,
-    /// Put the backup in place of the stopped VM; its present images are detached and kept
+    /// Replace the stopped VM; its current images are detached and kept
     #[arg(long, conflicts_with = "new")]
     replace: bool,
     /// Pool for its images [default: those of the same names as before]

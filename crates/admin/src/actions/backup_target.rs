@@ -16,7 +16,7 @@ outputs! {
     AddedTarget { name: String, path: String }
 }
 
-/// Add a directory for backups, such as a mounted NAS
+/// Add a backup target: a directory, such as a mounted NAS
 ///
 /// Mount it first, at the same path on all machines. It gets a marker file, so that no backup is ever written to an empty
 /// mount point. Backups that it has stay.
@@ -64,7 +64,7 @@ impl Action for Add {
     }
 }
 
-/// Forget a backup target; its files stay
+/// Remove a backup target; its files are kept
 #[derive(clap::Args)]
 pub struct Remove {
     /// Name of the target

@@ -17,7 +17,7 @@ async fn switch(admin: &Admin, enabled: bool, text: &str) -> anyhow::Result<Done
     done(text, BalancerSwitch { enabled })
 }
 
-/// Let the balancer move data
+/// Enable the balancer
 #[derive(clap::Args)]
 pub struct On {}
 
@@ -31,7 +31,7 @@ impl Action for On {
     }
 }
 
-/// Start no more moves; those that have begun are finished
+/// Disable the balancer; moves in progress are finished
 #[derive(clap::Args)]
 pub struct Off {}
 

@@ -50,7 +50,7 @@ impl Which {
     }
 }
 
-/// Create a bridge for VMs on a machine, now and after each boot
+/// Create a persistent network bridge for VMs on a machine
 ///
 /// The bridge takes over the addresses and routes of its card. If the machine then has no contact with the cluster for 10 s,
 /// it rolls the change back. A VM can run on each machine that has a bridge of the same name.
@@ -58,10 +58,10 @@ impl Which {
 pub struct Create {
     #[command(flatten)]
     bridge: Which,
-    /// Card, bond or VLAN interface that connects it; without one, it connects only the VMs of this machine
+    /// Uplink NIC, bond or VLAN interface; without one, the bridge connects only the VMs of this machine
     #[arg(long, value_name = "CARD", value_parser = parse_name)]
     port: Option<String>,
-    /// Let the cards of VMs have VLAN tags; the port then carries all VLANs
+    /// Allow VLAN tags on the NICs of VMs; the port becomes a trunk for all VLANs
     #[arg(long)]
     vlan_aware: bool,
 }

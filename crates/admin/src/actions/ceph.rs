@@ -6,7 +6,7 @@ use crate::document::ceph::CephStatus;
 use cairn_mon_api::ceph::{CephCommand, Key};
 use cairn_types::Level;
 
-/// Let Ceph's clients connect: Proxmox, libvirt, QEMU, `rbd` and Linux
+/// Enable the Ceph protocol for Proxmox, libvirt, QEMU, `rbd` and Linux
 ///
 /// From then on the cluster refuses cairn's own clients of level 1, also older clusters that mirror to this one: they
 /// would misread what librbd writes.
@@ -27,7 +27,7 @@ impl Action for Enable {
             );
         } else if versions.levels.clients == Level::FIRST && !old.is_empty() {
             bail!(
-                "{} would misread what librbd writes: restart them with this cairn, or shut them out with \
+                "{} would misread what librbd writes: restart them with this cairn, or refuse them with \
                  `cairn upgrade require-clients`",
                 old.join(", ")
             );
@@ -39,7 +39,7 @@ impl Action for Enable {
     }
 }
 
-/// Disconnect Ceph's clients; their I/O waits until the protocol is on again
+/// Disable the Ceph protocol; the I/O of its clients blocks until it is enabled again
 #[derive(clap::Args)]
 pub struct Disable {}
 

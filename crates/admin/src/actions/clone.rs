@@ -13,7 +13,7 @@ outputs! {
     Flattened { pool: String, name: String, snapshots_with_parent: Vec<String> }
 }
 
-/// Create an image from a snapshot at once, without copying data
+/// Create a copy-on-write clone of a snapshot
 ///
 /// Both share the data until it is written. The snapshot cannot be removed as long as it has clones.
 #[derive(clap::Args)]
@@ -46,7 +46,7 @@ impl Action for CloneImage {
     }
 }
 
-/// Copy what a clone still shares with its parent, so that it no longer needs it
+/// Flatten a clone: copy the shared data, so that it no longer depends on its parent
 ///
 /// A VM can use the image meanwhile. If this is interrupted, the next call continues.
 #[derive(clap::Args)]

@@ -17,7 +17,7 @@ outputs! {
 /// could not be reached.
 #[derive(clap::Args)]
 pub struct Shutdown {
-    /// Time after which the power of a guest is cut
+    /// Timeout after which a guest is powered off
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "2m")]
     timeout: Duration,
     /// Start the VMs again without a restart of the machines

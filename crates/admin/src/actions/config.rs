@@ -50,7 +50,7 @@ pub struct Set {
     /// Name of the option, as `cairn config ls` shows it
     #[arg(value_parser = parse_option)]
     option: OptionSpec,
-    /// New value: a time such as 30min, or a share such as 0.5
+    /// New value: a duration such as 30min, or a ratio such as 0.5
     value: String,
 }
 
@@ -84,7 +84,7 @@ impl Action for Set {
     }
 }
 
-/// Give a setting its default again
+/// Reset a setting to its default
 #[derive(clap::Args)]
 pub struct Remove {
     /// Name of the option, as `cairn config ls` shows it
@@ -110,16 +110,16 @@ impl Action for Remove {
     }
 }
 
-/// Set the fill levels of OSDs; a new cluster has 85% 90% 95%
+/// Set the nearfull, backfillfull and full ratios of OSDs; a new cluster has 85% 90% 95%
 #[derive(clap::Args)]
 pub struct Ratios {
-    /// From here on, health warns
+    /// Usage at which health warns
     #[arg(value_parser = parse_ratio)]
     nearfull: Ratio,
-    /// From here on, an OSD accepts no backfill
+    /// Usage at which an OSD refuses backfill
     #[arg(value_parser = parse_ratio)]
     backfillfull: Ratio,
-    /// From here on, clients cannot write
+    /// Usage at which clients cannot write
     #[arg(value_parser = parse_ratio)]
     full: Ratio,
 }

@@ -134,7 +134,7 @@ pub struct Class {
     /// Name of the class, such as ssd, hdd or nvme; with `none`, a disk soon gets hdd or ssd again
     #[arg(value_parser = parse_class_or_none)]
     class: String,
-    /// Their numbers, as 3 or osd.3
+    /// OSD ids, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd, required = true)]
     osds: Vec<OsdId>,
     #[command(flatten)]
@@ -183,10 +183,10 @@ impl Action for Rack {
 /// Set the CRUSH weight of an OSD
 #[derive(clap::Args)]
 pub struct SetWeight {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
-    /// The capacity to count it with, in TiB or with a unit: 3.5 or 500GiB; 0 empties it
+    /// Weight in TiB or with a unit, such as 3.5 or 500GiB; 0 drains the OSD
     #[arg(value_parser = parse_weight)]
     weight: Weight,
     /// Only show how much data would move, and how full the OSDs would be

@@ -32,7 +32,7 @@ pub(super) fn named(name: &ImageName) -> NamedImage {
 
 /// Create an image
 ///
-/// Space is used only for data that is written.
+/// Images are thin-provisioned: only written data uses space.
 #[derive(clap::Args)]
 pub struct Create {
     /// Pool and name of the image, such as vms/disk1
@@ -72,7 +72,7 @@ impl Action for Create {
     }
 }
 
-/// Change the size of an image
+/// Resize an image
 #[derive(clap::Args)]
 pub struct Resize {
     /// Pool and name of the image, such as vms/disk1
@@ -84,7 +84,7 @@ pub struct Resize {
     /// Allow a smaller size; data beyond it is lost
     #[arg(long)]
     allow_shrink: bool,
-    /// Shrink it even if a VM or a reader has it
+    /// Shrink it even if a VM or a reader uses it
     #[arg(long)]
     force: bool,
 }

@@ -25,15 +25,15 @@ fn new_line() -> u32 {
     cairn_net::random_u64() as u32
 }
 
-/// Make a copy from another cluster the image that is used
+/// Promote a mirrored image to primary (failover)
 ///
 /// First use `cairn image demote` in the other cluster, so that nothing is lost.
 #[derive(clap::Args)]
 pub struct Promote {
-    /// Pool and name of the copy, such as vms/disk1
+    /// Pool and name of the mirror, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
-    /// The other cluster is lost: go back to the newest snapshot that has arrived
+    /// Promote without the other cluster: roll back to the newest snapshot that has arrived
     #[arg(long)]
     force: bool,
 }
@@ -72,7 +72,7 @@ impl Action for Promote {
     }
 }
 
-/// Make an image a copy that follows the one in another cluster
+/// Demote an image to a mirror of the one in another cluster
 ///
 /// The image must not be in use. If a schedule sends it to the other cluster, the command waits until the last changes
 /// are there, and fails if they are not. It can be repeated.
@@ -81,7 +81,7 @@ pub struct Demote {
     /// Pool and name of the image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
-    /// Longest wait for the last changes
+    /// Timeout for sending the last changes
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration, default_value = "1h")]
     timeout: Duration,
 }
@@ -113,11 +113,11 @@ impl Action for Demote {
         let followed = follow(admin, &target, &snapshot, self.timeout).await;
         let (arrived, next) = followed.with_context(|| {
             format!(
-                "{name} is a copy now, but its last changes have not arrived (`{}` waits again)",
+                "{name} is a mirror now, but its last changes have not arrived (`{}` waits again)",
                 admin.command()
             )
         })?;
-        let text = format!("{name} is a copy now. Its last state is snapshot {snapshot}. {next}");
+        let text = format!("{name} is a mirror now. Its last state is snapshot {snapshot}. {next}");
         done(text, Demoted { pool: name.pool.clone(), name: name.image.clone(), snapshot, arrived })
     }
 }

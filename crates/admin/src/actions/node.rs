@@ -34,13 +34,13 @@ pub(super) async fn job_on(admin: &Admin, node: &HostName, work: Work) -> anyhow
     if admin.waits() { task::wait(&admin.session, task).await.map(|_| None) } else { Ok(Some(task.0)) }
 }
 
-/// Begin or end the maintenance of a machine
+/// Turn maintenance mode of a machine on or off
 ///
 /// While a machine is in maintenance, its data is not copied elsewhere, however long it is off. `cairn status` shows it. Its
 /// VMs move to other machines first, and return afterwards.
 #[derive(clap::Args)]
 pub struct Maintenance {
-    /// Whether it begins or ends
+    /// Whether to enter or leave maintenance mode
     state: State,
     /// Name of the machine
     node: HostName,
@@ -158,10 +158,10 @@ impl Action for Remove {
     }
 }
 
-/// Make a light of a disk blink, to find it in its machine
+/// Blink a disk's locate LED
 ///
-/// Switches on the locate light of the disk's slot. Machines without such lights read the disk in a rhythm, so that its
-/// activity light blinks; that is hard to see on a disk that is busy. The disk may be in use.
+/// If the disk's slot has no locate LED, periodic reads blink its activity LED instead; that is hard to see
+/// on a busy disk. The disk may be in use.
 #[derive(clap::Args)]
 pub struct Blink {
     /// Name of the machine
@@ -171,7 +171,7 @@ pub struct Blink {
     /// Serial number that the disk must have, as `cairn node disks` shows it
     #[arg(long)]
     serial: Option<String>,
-    /// Time after which it ends, at most 1h
+    /// How long to blink, at most 1h
     #[arg(long = "for", value_name = "TIME", value_parser = text::parse_duration, default_value = "2m")]
     time: Duration,
 }
@@ -206,7 +206,7 @@ pub fn parse_task(text: &str) -> Result<TaskId, String> {
     text.parse().map(TaskId).map_err(|_| format!("'{text}' is not the number of a task"))
 }
 
-/// End a task; what was done by then stays
+/// Cancel a task; completed steps are not undone
 #[derive(clap::Args)]
 pub struct StopTask {
     /// Number of the task

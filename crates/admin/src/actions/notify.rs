@@ -27,11 +27,11 @@ pub async fn read(session: &Session) -> anyhow::Result<NoticeMap> {
 
 async fn add(admin: &Admin, name: &str, address: Address) -> anyhow::Result<Done<Named>> {
     admin.change(Request::Notice(NoticeCommand::Add { name: name.to_owned(), address })).await?;
-    let text = format!("{name} is told from now on. `cairn notify test {name}` shows whether it works.");
+    let text = format!("{name} is notified from now on. `cairn notify test {name}` shows whether it works.");
     done(text, Named { name: name.to_owned() })
 }
 
-/// Send mails
+/// Send notifications by e-mail (SMTP)
 #[derive(clap::Args)]
 pub struct Mail {
     /// Name of the target
@@ -42,13 +42,13 @@ pub struct Mail {
     /// Sender [default: the first recipient]
     #[arg(long, value_name = "ADDRESS")]
     from: Option<String>,
-    /// Mail server
+    /// SMTP server
     #[arg(long, value_name = "HOST")]
     server: String,
     /// Port of the mail server [default: 587, with `tls` 465, with `none` 25]
     #[arg(long)]
     port: Option<u16>,
-    /// Protection of the connection
+    /// Encryption of the connection
     #[arg(long, value_enum, default_value = "starttls")]
     encryption: Protection,
     /// User name at the mail server
@@ -62,9 +62,9 @@ pub struct Mail {
 /// Protection of the connection to a mail server.
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Protection {
-    /// Encrypted from the second message on
+    /// Upgrade to TLS with STARTTLS
     Starttls,
-    /// Encrypted from the start
+    /// Implicit TLS
     Tls,
     /// Not encrypted, for a server on each machine
     None,
@@ -88,17 +88,17 @@ impl Action for Mail {
     }
 }
 
-/// Send JSON documents by HTTP
+/// Send notifications to a webhook, as JSON over HTTP
 #[derive(clap::Args)]
 pub struct Webhook {
     /// Name of the target
     name: String,
-    /// Address, or - to read it from the standard input. It is not shown again
+    /// Webhook URL, or - to read it from the standard input. It is not shown again
     url: Hidden,
     /// File with a token for the header `Authorization: Bearer`
     #[arg(long, value_name = "FILE")]
     token_file: Option<Content>,
-    /// Service for which messages are written [default: by the URL, otherwise json]
+    /// Payload format [default: by the URL, otherwise json]
     #[arg(long, value_enum)]
     payload: Option<Service>,
 }
@@ -135,7 +135,7 @@ impl Action for Webhook {
     }
 }
 
-/// Send a test, and wait for the result
+/// Send a test notification, and wait for the result
 #[derive(clap::Args)]
 pub struct Test {
     /// Name of the target
@@ -162,7 +162,7 @@ impl Action for Test {
                     sleep(3 * TEST_INTERVAL).await;
                     let map = read(&admin.session).await?;
                     if let Some(failure) = map.targets.get(&name).and_then(|target| target.failure.as_ref()) {
-                        bail!("notices do not reach all of {name}: {}", failure.why);
+                        bail!("notifications do not reach all of {name}: {}", failure.why);
                     }
                 }
                 return done(
@@ -172,7 +172,7 @@ impl Action for Test {
             }
             // A test sets the number of tries back.
             if let Some(failure) = target.failure.as_ref().filter(|failure| failure.tries > 0) {
-                bail!("notices do not reach {name}: {}", failure.why);
+                bail!("notifications do not reach {name}: {}", failure.why);
             }
         }
         bail!(
@@ -182,7 +182,7 @@ impl Action for Test {
     }
 }
 
-/// Remove a target
+/// Remove a notification target
 #[derive(clap::Args)]
 pub struct Remove {
     /// Name of the target
@@ -196,6 +196,6 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         admin.change(Request::Notice(NoticeCommand::Remove { name: self.name.clone() })).await?;
-        done(format!("{} is no longer told.", self.name), Removed { removed: self.name.clone() })
+        done(format!("{} is no longer notified.", self.name), Removed { removed: self.name.clone() })
     }
 }

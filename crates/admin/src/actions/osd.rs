@@ -46,10 +46,10 @@ async fn mark(
     )
 }
 
-/// Take OSDs out: their data is copied to others, then they can go
+/// Mark OSDs out, which drains their data to other OSDs
 #[derive(clap::Args)]
 pub struct Out {
-    /// Their numbers, as 3 or osd.3
+    /// OSD ids, such as 3 or osd.3
     #[arg(required = true, value_name = "OSD", value_parser = parse_osd)]
     osds: Vec<OsdId>,
 }
@@ -64,10 +64,10 @@ impl Action for Out {
     }
 }
 
-/// Take OSDs in again: they are given data
+/// Mark OSDs in, so that they receive data again
 #[derive(clap::Args)]
 pub struct In {
-    /// Their numbers, as 3 or osd.3
+    /// OSD ids, such as 3 or osd.3
     #[arg(required = true, value_name = "OSD", value_parser = parse_osd)]
     osds: Vec<OsdId>,
 }
@@ -82,10 +82,10 @@ impl Action for In {
     }
 }
 
-/// Mark OSDs down; one that runs says so and is up again
+/// Mark OSDs down; a running OSD rejoins at once
 #[derive(clap::Args)]
 pub struct Down {
-    /// Their numbers, as 3 or osd.3
+    /// OSD ids, such as 3 or osd.3
     #[arg(required = true, value_name = "OSD", value_parser = parse_osd)]
     osds: Vec<OsdId>,
 }
@@ -100,15 +100,15 @@ impl Action for Down {
     }
 }
 
-/// Give up an OSD's store for good, and keep its number and place for a new one
+/// Destroy an OSD permanently; its id and CRUSH position are kept for a replacement
 ///
-/// The OSD must be stopped. What only it has is lost.
+/// The OSD must be stopped. Data without another replica is lost.
 #[derive(clap::Args)]
 pub struct Destroy {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
-    /// It is understood that the data on it is gone for good
+    /// Confirm that its data is lost permanently
     #[arg(long)]
     yes: bool,
 }
@@ -121,9 +121,7 @@ impl Action for Destroy {
     fn check(&self) -> anyhow::Result<()> {
         let osd = self.osd;
         if !self.yes {
-            return Err(invalid(format!(
-                "destroying {osd} gives up its data for good: say --yes if that is meant"
-            )));
+            return Err(invalid(format!("destroying {osd} loses its data permanently: confirm with --yes")));
         }
         Ok(())
     }
@@ -135,15 +133,15 @@ impl Action for Destroy {
     }
 }
 
-/// Say that the data of an OSD that is down will not come back
+/// Mark a down OSD as permanently lost
 ///
-/// Placement groups that wait for it go on without it. Writes that only it has are lost.
+/// Placement groups that wait for it continue without it. Writes that only it has are lost.
 #[derive(clap::Args)]
 pub struct Lost {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
-    /// It is understood that writes only this OSD has are gone for good
+    /// Confirm that writes which only this OSD has are lost permanently
     #[arg(long)]
     yes: bool,
 }
@@ -157,7 +155,7 @@ impl Action for Lost {
         let osd = self.osd;
         if !self.yes {
             return Err(invalid(format!(
-                "writes that only {osd} has would be lost for good: say --yes if that is meant"
+                "writes that only {osd} has would be lost permanently: confirm with --yes"
             )));
         }
         Ok(())
@@ -166,17 +164,17 @@ impl Action for Lost {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let osd = self.osd;
         let marked = mark(admin, &[osd], "lost", OsdCommand::Lost { osd, confirmed: true }).await?;
-        done(format!("{osd} is given up as lost; nothing waits for its data any more."), marked.output)
+        done(format!("{osd} is marked lost; nothing waits for its data any more."), marked.output)
     }
 }
 
-/// Give an OSD a share of the data that its CRUSH weight stands for
+/// Set the reweight of an OSD, a factor on its CRUSH weight
 #[derive(clap::Args)]
 pub struct Reweight {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
-    /// From 0 (nothing, which is out) to 1 (all)
+    /// From 0 (out) to 1 (fully in)
     #[arg(value_parser = parse_share)]
     share: Weight,
 }
@@ -263,15 +261,15 @@ impl Action for Unset {
     }
 }
 
-/// Fence a client: OSDs refuse it, and what it had under way
+/// Fence a client: OSDs reject its requests, including those in flight
 ///
-/// A process that is fenced does not come back; one that is started anew is served. OSDs of a fenced host go on.
+/// A fenced process cannot reconnect, but a restarted one can. OSDs on a fenced host keep running.
 #[derive(clap::Args)]
 pub struct Block {
-    /// session:NUMBER for one run of a client, host:NAME for every client on a machine
+    /// session:NUMBER for one client session, host:NAME for every client on a machine
     #[arg(value_name = "WHO")]
     who: Fenced,
-    /// For how long
+    /// Time until the entry expires
     #[arg(long = "for", value_name = "TIME", value_parser = text::parse_duration, default_value = "60m")]
     duration: Duration,
 }
@@ -295,7 +293,7 @@ impl Action for Block {
     }
 }
 
-/// Serve a client again
+/// Remove a client from the blocklist
 #[derive(clap::Args)]
 pub struct Unblock {
     /// As `cairn osd blocklist ls` shows it

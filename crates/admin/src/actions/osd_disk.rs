@@ -35,10 +35,7 @@ async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) 
     let nodes = admin.mon().node_reports().await?;
     let known = nodes.iter().find(|found| found.name == *node);
     if known.is_some_and(|node| node.report.is_none()) {
-        return Err(Refused::Later(format!(
-            "{node} has not said lately which disks it has: try it again in a moment"
-        ))
-        .into());
+        return Err(Refused::Later(format!("no recent disk report from {node}: retry in a moment")).into());
     }
     let mut disks = known.iter().flat_map(|node| &node.report).flat_map(|report| &report.disks);
     let is_partition =
@@ -54,13 +51,13 @@ async fn check_is_disk(admin: &Admin, node: &HostName, device: Option<&String>) 
 
 /// Create an OSD, and start it
 ///
-/// With --id one takes the place of an OSD that was destroyed: it is filled with what that one had.
+/// With --id it replaces a destroyed OSD, and is backfilled with that OSD's data.
 #[derive(clap::Args)]
 pub struct Create {
     /// Machine that gets it, in a cluster of several [default: this one]
     #[arg(long, value_name = "NAME", conflicts_with_all = ["host", "dir"])]
     pub node: Option<HostName>,
-    /// Number of a destroyed OSD [default: a free number]
+    /// Id of a destroyed OSD [default: a free id]
     #[arg(long, value_name = "OSD", value_parser = parse_osd)]
     id: Option<OsdId>,
     /// Size of a new one; its file grows as it is filled [default: 10GiB]
@@ -69,16 +66,16 @@ pub struct Create {
     /// Disk of a new one: a block device, or a file that has its length already [default: a new file]
     #[arg(long, value_name = "PATH", conflicts_with = "size")]
     device: Option<String>,
-    /// Lose whatever is on the disk; its serial number has to be given as well
+    /// Erase the disk; its serial number must be given as well
     #[arg(long, requires = "device")]
     wipe: bool,
     /// Serial number that the disk must have, as `cairn node disks` shows it
     #[arg(long, requires = "device")]
     serial: Option<String>,
-    /// Host it stands on, for CRUSH [default: this machine; with `cairn up` n1 for osd.0, and so on]
+    /// CRUSH host [default: this machine; with `cairn up` n1 for osd.0, and so on]
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
-    /// Device class [default: hdd or ssd, as the disk says; none for a file]
+    /// Device class [default: hdd or ssd, as detected; none for a file]
     #[arg(long, value_parser = parse_class)]
     pub class: Option<String>,
     /// Directory of the cluster
@@ -112,7 +109,9 @@ impl Action for Create {
                 NewDisk::Device { path: path.clone(), serial: self.serial.clone(), wipe }
             }
             (Some(_), _) => {
-                return Err(invalid("name the device by its whole path on that machine, such as /dev/sdb"));
+                return Err(invalid(
+                    "name the device by its absolute path on that machine, such as /dev/sdb",
+                ));
             }
             (None, Some(size_bytes)) => NewDisk::File { size_bytes },
             (None, None) => {
@@ -134,18 +133,18 @@ impl Action for Create {
 
 /// Replace the disk of an OSD, from any machine
 ///
-/// Moves its data away where there is room for it, waits until the cluster can do without the OSD, and gives up the old
-/// store. With --device or --size it then creates the OSD anew and waits until it is filled. Without them it ends when the
-/// disk may be taken out; run it again with the new one. After Ctrl-C the same command goes on, or says why not.
+/// Drains the OSD if there is room, waits until it is safe to destroy, and destroys it. With --device or
+/// --size it then recreates the OSD and waits for backfill. Without them it ends when the disk can be pulled;
+/// run it again with the new one. After Ctrl-C the same command resumes, or says why it cannot.
 #[derive(clap::Args)]
 pub struct Replace {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
     /// Path of the new disk on the OSD's machine, such as /dev/sdb
     #[arg(long, value_name = "PATH")]
     device: Option<String>,
-    /// Lose whatever is on the new disk; its serial number has to be given as well
+    /// Erase the new disk; its serial number must be given as well
     #[arg(long, requires = "device")]
     wipe: bool,
     /// Serial number that the new disk must have, as `cairn node disks` shows it

@@ -77,13 +77,13 @@ async fn spare_mirrors(admin: &Admin, name: &str, client: &Client) -> anyhow::Re
     Ok(())
 }
 
-/// Print a string with which another cluster can make copies here
+/// Print a token that lets another cluster mirror to this one
 ///
-/// Run `cairn peer add NAME STRING` in the other cluster. Whoever has the string can use the images of the pool, so
-/// treat it as a password.
+/// Run `cairn peer add NAME STRING` in the other cluster. Anyone with the token can use the images of the
+/// pool, so treat it as a password.
 #[derive(clap::Args)]
 pub struct Invite {
-    /// Pool for the copies
+    /// Pool for the mirrors
     #[arg(long)]
     pool: String,
     /// Name for the other cluster in `cairn auth ls` [default: peer- and some digits]
@@ -127,12 +127,12 @@ impl Action for Invite {
     }
 }
 
-/// Add a cluster in which this one can make copies, or give it new credentials
+/// Add a peer cluster to mirror to, or update its credentials
 #[derive(clap::Args)]
 pub struct Add {
     /// Name of the other cluster
     name: String,
-    /// What `cairn peer invite` has printed there, or - to read it from the standard input. It is not shown again
+    /// Token from `cairn peer invite` there, or - to read it from the standard input. It is not shown again
     #[arg(required = true)]
     string: Vec<Hidden>,
 }
@@ -160,12 +160,12 @@ impl Action for Add {
         spare_mirrors(admin, &name, &reach(&peer).await?).await?;
         admin.change(Request::Schedule(ScheduleCommand::AddPeer { name: name.clone(), peer })).await?;
         let text =
-            format!("{name} is cluster {fsid}. `cairn schedule add … --to {name}:POOL` makes copies there.");
+            format!("{name} is cluster {fsid}. `cairn schedule add … --to {name}:POOL` mirrors to it.");
         done(text, Added { name, fsid: fsid.to_string() })
     }
 }
 
-/// Forget another cluster; the copies there stay
+/// Remove a peer cluster; the mirrors there are kept
 #[derive(clap::Args)]
 pub struct Remove {
     /// Name of the other cluster

@@ -60,7 +60,7 @@ pub async fn pool_of(client: &Client, pg: PgId) -> anyhow::Result<Pool> {
     Ok(client.pool(&pool.name).await?.with_timeout(GROUP_TIMEOUT))
 }
 
-/// Compare all copies of a placement group now, and repair damaged ones
+/// Scrub a placement group now: compare its replicas and repair damaged ones
 ///
 /// Every group is scrubbed weekly without this command.
 #[derive(clap::Args)]
@@ -81,10 +81,10 @@ impl Action for Scrub {
     }
 }
 
-/// Compare all copies of the groups of an OSD now, and repair damaged ones
+/// Scrub all placement groups of an OSD now, and repair damaged replicas
 #[derive(clap::Args)]
 pub struct ScrubOsd {
-    /// Its number, as 3 or osd.3
+    /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
 }
@@ -233,7 +233,7 @@ pub struct MarkLost {
     /// Id of the placement group, such as 1.1f
     #[arg(value_parser = parse_pg)]
     pg: PgId,
-    /// Confirm that the objects are lost for good
+    /// Confirm that the objects are lost permanently
     #[arg(long)]
     yes: bool,
     /// Delete them even if OSDs that may have them are down

@@ -31,10 +31,10 @@ outputs! {
 pub struct Create {
     /// Name of the pool
     name: String,
-    /// Copies of each object [default: 3]
+    /// Number of replicas [default: 3]
     #[arg(long, value_name = "N")]
     size: Option<u8>,
-    /// Copies that must be available for I/O [default: half of --size, rounded up]
+    /// Replicas that must be available for I/O [default: half of --size, rounded up]
     #[arg(long, value_name = "N")]
     min_size: Option<u8>,
     /// Number of placement groups [default: from the number of OSDs]

@@ -18,7 +18,7 @@ pub(super) struct RuleOptions {
     /// Use only OSDs of this device class, such as ssd; `any` for all
     #[arg(long, value_parser = parse_choice)]
     pub class: Option<String>,
-    /// What no two replicas may share: host (that of new pools), rack or osd
+    /// Failure domain, which no two replicas share: host (default for new pools), rack or osd
     #[arg(long, value_name = "TYPE")]
     pub failure_domain: Option<String>,
 }

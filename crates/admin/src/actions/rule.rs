@@ -46,7 +46,7 @@ fn parse_node(text: &str) -> Result<(HostName, i32), String> {
     Ok((name, priority.parse().map_err(|_| format!("'{priority}' is not a priority, such as 10"))?))
 }
 
-/// VMs run on these machines
+/// Node affinity: run these VMs on the given machines
 #[derive(clap::Args)]
 pub struct Nodes {
     #[command(flatten)]
@@ -80,7 +80,7 @@ impl Action for Nodes {
     }
 }
 
-/// VMs always run on the same machine
+/// Affinity: keep these VMs on the same machine
 #[derive(clap::Args)]
 pub struct Together {
     #[command(flatten)]
@@ -97,7 +97,7 @@ impl Action for Together {
     }
 }
 
-/// No two of these VMs run on the same machine
+/// Anti-affinity: keep these VMs on different machines
 #[derive(clap::Args)]
 pub struct Apart {
     #[command(flatten)]
@@ -133,10 +133,10 @@ impl Action for Remove {
     }
 }
 
-/// Set how long a machine may be silent before its VMs are started elsewhere: 3s to 30s
+/// Set the HA lease: how long a machine may be silent before its VMs fail over
 #[derive(clap::Args)]
 pub struct Lease {
-    /// The time
+    /// Duration of the lease, 3s to 30s
     #[arg(value_parser = text::parse_duration)]
     time: Duration,
 }

@@ -20,25 +20,26 @@ fn path(name: &ImageName) -> ImagePath {
     ImagePath { pool: name.pool.clone(), image: name.image.clone() }
 }
 
-/// Make snapshots of an image at regular times, or change its schedule
+/// Add or change the snapshot schedule of an image
 ///
-/// Options that are left out keep their value. A VM that uses the image goes on. Only scheduled snapshots are ever
-/// removed, never those that you make.
+/// Omitted options keep their value. A VM that uses the image keeps running. Only scheduled snapshots are
+/// pruned, never manual ones.
 #[derive(clap::Args)]
 pub struct Add {
     /// Pool and name of the image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
-    /// Time between two snapshots, such as 15min
+    /// Interval between snapshots, such as 15min
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     every: Option<Duration>,
-    /// Which snapshots stay. A new schedule has 8h,7d,4w: all of the last 8 hours, one a day for 7 days, one a week for 4 weeks
+    /// Retention policy. A new schedule has 8h,7d,4w: all of the last 8 hours, one a day for 7 days, one a
+    /// week for 4 weeks
     #[arg(long, value_name = "TIMES")]
     keep: Option<Keep>,
-    /// Pool of another cluster where a copy follows the image, such as backup:vms
+    /// Mirror the image to this pool of a peer cluster, such as backup:vms
     #[arg(long, value_name = "CLUSTER:POOL", value_parser = parse_destination)]
     to: Option<Destination>,
-    /// Send nothing to the other cluster any more; the copy there stays
+    /// Stop mirroring; the mirror in the other cluster is kept
     #[arg(long, conflicts_with = "to")]
     no_copy: bool,
 }
@@ -124,7 +125,7 @@ impl Action for Add {
             .with_context(|| format!("cannot schedule a snapshot every {every}"))?;
         let to = to.map(|to| to.to_string());
         let copy = to.as_ref().map(|to| format!(" A copy in {to} follows.")).unwrap_or_default();
-        let text = format!("{name} gets a snapshot every {every}. These stay: {}.{copy}", keep.in_words());
+        let text = format!("{name} gets a snapshot every {every}. Retention: {}.{copy}", keep.in_words());
         done(
             text,
             Scheduled {
@@ -138,7 +139,7 @@ impl Action for Add {
     }
 }
 
-/// Make the next snapshot of an image now, and send it to the other cluster
+/// Run the schedule of an image now: take a snapshot, and update its mirror
 #[derive(clap::Args)]
 pub struct Run {
     /// Pool and name of the image, such as vms/disk1
@@ -161,7 +162,7 @@ impl Action for Run {
     }
 }
 
-/// End the schedule of an image; its snapshots stay
+/// Remove the schedule of an image; its snapshots are kept
 #[derive(clap::Args)]
 pub struct Remove {
     /// Pool and name of the image, such as vms/disk1

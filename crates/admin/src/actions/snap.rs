@@ -33,8 +33,8 @@ fn snap(SnapName { image, snap }: &SnapName) -> Snap {
 
 /// Create a snapshot of an image, also while a VM uses it
 ///
-/// The VM goes on. The snapshot has what its disk would have after a power cut now. Snapshots of several images
-/// show the same moment.
+/// The VM keeps running, and the snapshot is crash-consistent. Snapshots of several images share one point in
+/// time.
 #[derive(clap::Args)]
 pub struct Create {
     /// Image and name of the snapshot, such as vms/disk1@monday
@@ -122,7 +122,7 @@ pub struct Remove {
     /// Remove all snapshots of the image
     #[arg(long)]
     all: bool,
-    /// Also remove the snapshot from which a mirror goes on, or a part of a VM's snapshot
+    /// Remove it even if it is the base of a mirror, or part of a VM's snapshot
     #[arg(long)]
     force: bool,
 }
@@ -197,7 +197,7 @@ impl Action for Remove {
     }
 }
 
-/// Make an image what it was at a snapshot
+/// Roll an image back to a snapshot
 ///
 /// The image must not be in use. What was written since is lost. The snapshot stays.
 #[derive(clap::Args)]
@@ -234,7 +234,7 @@ impl Action for Rollback {
         spare_writer(&format!("roll back image {image}"), &target.pool, &image.image).await?;
         let progress = progress::bar("rolling back", "objects");
         admin.interruptible(image::rollback(&target.pool, &image.image, name, progress.counter())).await?;
-        done(format!("Image {image} is as it was at snapshot {name}."), snap(&self.name))
+        done(format!("Image {image} is rolled back to snapshot {name}."), snap(&self.name))
     }
 }
 
@@ -246,7 +246,7 @@ async fn protect(
     Ok(image::protect_snapshot(&admin.pool(&image.pool).await?, &image.image, snap, is_protected).await?)
 }
 
-/// Prevent the removal of a snapshot
+/// Protect a snapshot from removal
 #[derive(clap::Args)]
 pub struct Protect {
     /// Image and name of the snapshot, such as vms/disk1@monday
@@ -300,7 +300,7 @@ pub struct Rename {
     name: SnapName,
     /// New name of the snapshot, such as friday
     to: String,
-    /// Also rename the snapshot from which a mirror goes on, or a part of a VM's snapshot
+    /// Rename it even if it is the base of a mirror, or part of a VM's snapshot
     #[arg(long)]
     force: bool,
 }

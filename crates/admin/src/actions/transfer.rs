@@ -27,7 +27,7 @@ impl Changes {
     }
 }
 
-/// Create an image from a file, a device, a URL or the standard input
+/// Import an image from a file, a device, a URL or the standard input
 ///
 /// Raw disks are copied without zeros and holes. Compressed files and archives are unpacked. Other formats (qcow2, VMDK,
 /// VDI, VHDX, VPC) are converted by qemu-img, which must be installed. Files of `rbd export --export-format 2` have

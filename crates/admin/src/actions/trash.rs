@@ -45,7 +45,7 @@ impl Action for Move {
     }
 }
 
-/// Give an image in the trash its name back, or another one
+/// Restore an image from the trash
 #[derive(clap::Args)]
 pub struct Restore {
     /// Pool, and former name or id of the image, such as vms/disk1
@@ -119,7 +119,7 @@ impl Action for Remove {
     }
 }
 
-/// Delete the images that have been in the trash for long enough
+/// Delete expired images from the trash
 ///
 /// The cluster does this by itself every hour.
 #[derive(clap::Args)]

@@ -35,7 +35,7 @@ async fn raise(session: &Session, levels: Levels) -> anyhow::Result<()> {
     }
 }
 
-/// Raise the cluster's level, so that new features can be used; there is no way back
+/// Finish an upgrade: raise the cluster's level to enable new features; this cannot be undone
 ///
 /// It names the daemons that are still too old. Old clients, gateways and VM processes keep working.
 #[derive(clap::Args)]
@@ -63,12 +63,12 @@ impl Action for Finish {
     }
 }
 
-/// Refuse clients below the cluster's level from now on; there is no way back
+/// Refuse clients below the cluster's level; this cannot be undone
 ///
 /// Only a feature that old clients would misread asks for this. Without --yes it lists the connected ones.
 #[derive(clap::Args)]
 pub struct RequireClients {
-    /// Do it: their I/O stops
+    /// Confirm that the I/O of older clients stops
     #[arg(long)]
     yes: bool,
 }
@@ -92,7 +92,7 @@ impl Action for RequireClients {
             if !self.yes {
                 let who = if old.is_empty() { "none that is connected".to_owned() } else { old.join(", ") };
                 bail!(
-                    "this shuts out all clients below level {cluster}, now {who}, and also old clusters that mirror \
+                    "this refuses all clients below level {cluster}, now {who}, and also old clusters that mirror \
                      to this one: upgrade them, or add --yes"
                 );
             }

@@ -27,8 +27,8 @@ outputs! {
 /// Options for roles.
 #[derive(clap::Args)]
 struct Roles {
-    /// What they may do: viewer, vm-operator, operator or admin, for everything or such as viewer@/pools/vms. May be given
-    /// several times
+    /// Role: viewer, vm-operator, operator or admin, for everything or on a path such as viewer@/pools/vms.
+    /// May be given several times
     #[arg(long, value_name = "ROLE[@PATH]", value_parser = parse_grant)]
     role: Vec<Grant>,
 }
@@ -104,7 +104,7 @@ pub struct Create {
     name: String,
     #[command(flatten)]
     roles: Roles,
-    /// Group whose roles they have as well. May be given several times
+    /// Group from which the user inherits roles. May be given several times
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
     /// File with the password, or - for the standard input [default: a random one]
@@ -140,13 +140,13 @@ pub struct Set {
     name: String,
     #[command(flatten)]
     roles: Roles,
-    /// Leave them only the roles of their groups
+    /// Remove the user's own roles; those of their groups still apply
     #[arg(long, conflicts_with = "role")]
     no_roles: bool,
-    /// Group whose roles they have as well. May be given several times
+    /// Group from which the user inherits roles. May be given several times
     #[arg(long, value_name = "NAME")]
     group: Vec<String>,
-    /// Take them out of all groups
+    /// Remove the user from all groups
     #[arg(long, conflicts_with = "group")]
     no_groups: bool,
 }
@@ -169,7 +169,7 @@ impl Action for Set {
     }
 }
 
-/// Give a user another password, and end their sessions
+/// Reset a user's password, and end their sessions
 #[derive(clap::Args)]
 pub struct Passwd {
     /// Name of the user
@@ -218,7 +218,7 @@ pub struct SetGroup {
     name: String,
     #[command(flatten)]
     roles: Roles,
-    /// Take all roles away
+    /// Remove all roles
     #[arg(long, conflicts_with = "role")]
     no_roles: bool,
 }
@@ -257,14 +257,14 @@ impl Action for RemoveGroup {
     }
 }
 
-/// Add a token for a program, and print it
+/// Create an API token, and print it
 #[derive(clap::Args)]
 pub struct CreateToken {
     /// Name of the token
     name: String,
     #[command(flatten)]
     roles: Roles,
-    /// Time after which it is refused, such as 90d [default: never]
+    /// Time until it expires, such as 90d [default: never]
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     expires: Option<Duration>,
 }
@@ -293,7 +293,7 @@ impl Action for CreateToken {
     }
 }
 
-/// Remove a token
+/// Revoke an API token
 #[derive(clap::Args)]
 pub struct RemoveToken {
     /// Name of the token
@@ -310,17 +310,17 @@ impl Action for RemoveToken {
     }
 }
 
-/// Let people sign in by OpenID Connect
+/// Configure single sign-on with an OpenID Connect (OIDC) identity provider
 ///
 /// With the same address and id as before, options that are left out keep their value.
 #[derive(clap::Args)]
 pub struct SetProvider {
-    /// Address of the provider, such as `https://id.example.org`
+    /// Issuer URL, such as `https://id.example.org`
     issuer: String,
-    /// Id that the provider has given to this cluster
+    /// Client id of this cluster at the provider
     #[arg(long, value_name = "ID")]
     client_id: String,
-    /// File with the secret that belongs to the id, or - for the standard input. It is not shown again
+    /// File with the client secret, or - for the standard input. It is not shown again
     #[arg(long, value_name = "FILE")]
     secret_file: Option<Content>,
     /// Claim with the groups of a person, or "" to keep the groups that users have here [default: groups]
@@ -365,13 +365,13 @@ impl Action for SetProvider {
         admin.change(Request::Provider(ProviderCommand::Set(provider))).await?;
         let back = format!("https://MACHINE:{WEB_PORT}/api/v1/login/answer");
         done(
-            format!("{issuer} can sign people in. Allow it to send them back to {back}, for each machine."),
+            format!("{issuer} can sign people in. Register the redirect URI {back}, for each machine."),
             Issuer { issuer },
         )
     }
 }
 
-/// Let people sign in by password only
+/// Remove the identity provider; users then sign in by password only
 #[derive(clap::Args)]
 pub struct RemoveProvider {}
 

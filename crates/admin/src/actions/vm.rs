@@ -138,24 +138,24 @@ macro_rules! buttons {
 buttons! {
     /// Start a VM, and keep it running
     Start "vm start" => start();
-    /// Stop a VM at once, as by pulling its plug
+    /// Power off a VM at once, without a guest shutdown
     Stop "vm stop" => stop();
-    /// Press the reset button of a VM
+    /// Hard-reset a VM
     Reset "vm reset" => act(VmAction::Reset, "was reset");
-    /// Stop the processors of a VM
+    /// Pause a VM
     Pause "vm pause" => act(VmAction::Pause, "is paused");
-    /// Let the processors of a paused VM go on
+    /// Resume a paused VM
     Resume "vm resume" => act(VmAction::Resume, "goes on");
 }
 
-/// Have the operating system of a VM shut down
+/// Shut down a VM gracefully
 ///
-/// Resumes a paused guest, and presses its power button every 10 s. After the timeout its power is cut.
+/// Resumes a paused guest, and presses its ACPI power button every 10 s. After the timeout it is powered off.
 #[derive(clap::Args)]
 pub struct Shutdown {
     /// Name of the VM
     name: VmName,
-    /// Time after which its power is cut; 2m without it
+    /// Timeout after which it is powered off; 2m if omitted
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     timeout: Option<Duration>,
 }
@@ -192,20 +192,20 @@ impl Action for Shutdown {
     }
 }
 
-/// Move a running VM to another machine without interrupting it
+/// Live-migrate a running VM to another machine
 ///
-/// The VM keeps its memory and its connections; it stands still for about a tenth of a second. VMs that a rule keeps
-/// together move together. If anything fails, the VM goes on where it was.
+/// The VM keeps its memory and its connections; the downtime is about a tenth of a second. VMs with an
+/// affinity rule migrate together. If anything fails, the VM keeps running on the source.
 ///
-/// Ctrl-C ends only this command, and the VM moves on. `--cancel` ends the move.
+/// Ctrl-C ends only this command, and the migration continues. `--cancel` aborts it.
 #[derive(clap::Args)]
 pub struct Migrate {
     /// Name of the VM
     name: VmName,
-    /// The machine; without it, the one that the VM would get if it were started now
+    /// Target machine; if omitted, it is chosen as for a start
     #[arg(long, value_name = "NODE")]
     to: Option<HostName>,
-    /// End the move in progress: the VM goes on where it is
+    /// Cancel the migration in progress; the VM keeps running on the source
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
 }

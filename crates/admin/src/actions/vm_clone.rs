@@ -16,10 +16,10 @@ use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::{Hardware, VmCommand};
 
-/// Create a VM from a template, a snapshot or another VM
+/// Clone a VM, a template or a snapshot
 ///
-/// The clone of a template or snapshot is made at once and shares its data. Any other VM is copied, also while it runs.
-/// The clone gets its own UUID and MAC addresses, and no forwarded ports.
+/// A template or snapshot gives a linked clone, which shares its data. Any other VM gives a full clone, also
+/// while it runs. The clone gets its own UUID and MAC addresses, and no forwarded ports.
 #[derive(clap::Args)]
 pub struct CloneVm {
     /// Name of the template or VM
@@ -29,7 +29,7 @@ pub struct CloneVm {
     /// Clone this snapshot of it
     #[arg(long)]
     snapshot: Option<String>,
-    /// Copy all data, so that the clone needs no template or snapshot
+    /// Make a full clone, which does not depend on a template or snapshot
     #[arg(long)]
     full: bool,
     /// Pool for its images [default: those of the original]
@@ -153,12 +153,12 @@ impl Action for CloneVm {
     }
 }
 
-/// Make a stopped VM a template, which never starts and is cloned at once
+/// Convert a stopped VM to a template for linked clones
 #[derive(clap::Args)]
 pub struct Template {
     /// Name of the VM
     name: VmName,
-    /// Make it a VM again; its clones are not affected
+    /// Convert the template back to a VM; its clones are not affected
     #[arg(long)]
     undo: bool,
 }

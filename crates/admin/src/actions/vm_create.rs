@@ -71,19 +71,19 @@ pub struct Create {
     /// Use UEFI instead of a BIOS
     #[arg(long)]
     uefi: bool,
-    /// UEFI that starts only systems which Microsoft has signed [default: on for Windows]
+    /// Use UEFI Secure Boot with Microsoft's keys [default: on for Windows]
     #[arg(long, value_name = "SWITCH", conflicts_with = "kernel")]
     secure_boot: Option<Switch>,
-    /// Start this Linux kernel directly
+    /// Boot this Linux kernel directly
     #[arg(long, value_name = "FILE", conflicts_with = "uefi")]
     kernel: Option<PathBuf>,
-    /// Its initial file system
+    /// Initial RAM disk (initrd) for --kernel
     #[arg(long, value_name = "FILE", requires = "kernel")]
     initrd: Option<PathBuf>,
-    /// Its command line
+    /// Kernel command line
     #[arg(long, value_name = "TEXT", requires = "kernel", default_value = "")]
     append: String,
-    /// Set the guest up with this file for cloud-init
+    /// File with cloud-init user data
     #[arg(long, value_name = "FILE")]
     user_data: Option<Content>,
     /// Leave it stopped

@@ -251,10 +251,10 @@ pub struct Set {
     name: VmName,
     /// The disk, such as disk1 or vms/data
     disk: DiskName,
-    /// Most reads and writes per second; 0 for no limit
+    /// IOPS limit for reads and writes; 0 for no limit
     #[arg(long, value_name = "NUMBER", required_unless_present_any = ["bandwidth", "bus"])]
     iops: Option<u32>,
-    /// Most bytes per second, such as 100MiB; 0 for no limit
+    /// Bandwidth limit per second, such as 100MiB; 0 for no limit
     #[arg(long, value_name = "SIZE", value_parser = text::parse_size)]
     bandwidth: Option<u64>,
     /// Its controller, from the next start on
@@ -290,7 +290,7 @@ impl Action for Set {
     }
 }
 
-/// Take a disk out of a VM; its image stays
+/// Detach a disk from a VM; its image is kept
 ///
 /// Unmount it in the guest first.
 #[derive(clap::Args)]

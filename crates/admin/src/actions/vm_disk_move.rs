@@ -22,7 +22,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Move a disk of a VM to another pool, also while it runs
 ///
-/// The old image stays, with its snapshots. After an interruption, the same command goes on.
+/// The old image is kept, with its snapshots. After an interruption, the same command resumes.
 #[derive(clap::Args)]
 pub struct Move {
     /// Name of the VM
@@ -33,10 +33,10 @@ pub struct Move {
     /// Move all of its images. For UEFI variables, the TPM, CDs and kernels, it has to be stopped
     #[arg(long, conflicts_with_all = ["disk", "cancel"])]
     all: bool,
-    /// The other pool
+    /// Target pool
     #[arg(long, required_unless_present = "cancel")]
     pool: Option<String>,
-    /// End the move in progress, and remove its copy
+    /// Cancel the move in progress, and remove its copy
     #[arg(long, conflicts_with = "pool")]
     cancel: bool,
 }

@@ -19,13 +19,13 @@ pub struct GuestOptions {
     /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp
     #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
     ip: Vec<Ip>,
-    /// Default router for its static addresses, or none
+    /// Default gateway for its static addresses, or none
     #[arg(long, value_name = "ADDRESS", value_parser = parse_server)]
     gateway: Vec<Server>,
-    /// Name server, or none
+    /// DNS server, or none
     #[arg(long, value_name = "ADDRESS", value_parser = parse_server)]
     dns: Vec<Server>,
-    /// What follows a panic of its kernel; a new one restarts
+    /// Action on a guest kernel panic; a new VM restarts
     #[arg(long, value_name = "ACTION")]
     on_panic: Option<OnPanic>,
     /// Kernel of a container, from `cairn vm kernel import`; a new one has the newest in its pool

@@ -27,7 +27,7 @@ outputs! {
     DemotedVm { name: String, snapshot: String, arrived: bool }
 }
 
-/// Make a stopped VM a mirror, and send its last changes to the other cluster
+/// Demote a stopped VM to a mirror, and send its last changes to the other cluster
 ///
 /// It cannot start here until it is promoted again. If the changes do not arrive, repeat the command.
 #[derive(clap::Args)]
@@ -140,7 +140,7 @@ impl Action for Demote {
     }
 }
 
-/// Start the mirror of a VM of another cluster here
+/// Promote the mirror of another cluster's VM, and start it here (failover)
 ///
 /// The VM gets the definition that it has there, with its MAC addresses. First use `cairn vm demote` in the other
 /// cluster, so that nothing is lost.
@@ -148,7 +148,7 @@ impl Action for Demote {
 pub struct Promote {
     /// Name of the VM, as `cairn vm mirror ls` shows it
     name: VmName,
-    /// The other cluster is lost: take the newest snapshot of which all parts have arrived. Or cancel a demotion
+    /// Promote without the other cluster, from the newest complete snapshot; or cancel a demotion
     #[arg(long)]
     force: bool,
     /// The pool of the mirror, if there are several of this name

@@ -49,27 +49,27 @@ fn parse_time_of_day(text: &str) -> Result<u64, &'static str> {
     }
 }
 
-/// Take snapshots or backups of a VM at regular times, or change its schedule
+/// Add or change the snapshot or backup schedule of a VM
 ///
 /// The first run begins at once. Options that are left out keep their value. A schedule removes only what it has made.
 #[derive(clap::Args)]
 pub struct Add {
     #[command(flatten)]
     which: Which,
-    /// Time between two runs, such as 15min or 1d
+    /// Interval between runs, such as 15min or 1d
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     every: Option<Duration>,
     /// Time of day in UTC from which intervals count; a new schedule has 00:00
     #[arg(long, value_name = "HH:MM", value_parser = parse_time_of_day)]
     at: Option<u64>,
-    /// Which stay. A new schedule has 8h,7d,4w for snapshots and 24h,7d,4w,6mo for backups: all of that many hours, and one
-    /// of each day, week and month
+    /// Retention policy. A new schedule has 8h,7d,4w for snapshots and 24h,7d,4w,6mo for backups: all of that
+    /// many hours, and one of each day, week and month
     #[arg(long, value_name = "TIMES")]
     keep: Option<Keep>,
-    /// Pool of another cluster in which a mirror follows the VM, such as west:vms
+    /// Mirror the VM to this pool of a peer cluster, such as west:vms
     #[arg(long, value_name = "CLUSTER:POOL", value_parser = parse_destination, conflicts_with = "backup")]
     to: Option<Destination>,
-    /// Send nothing to the other cluster any more; the mirror there stays
+    /// Stop mirroring; the mirror in the other cluster is kept
     #[arg(long, conflicts_with_all = ["to", "backup"])]
     no_copy: bool,
 }
@@ -114,7 +114,7 @@ impl Action for Add {
         admin.change(VmScheduleCommand::Set(job, plan).into()).await?;
         let (what, every) = (self.which.what(), text::time_in_words(Duration::from_millis(every_ms)));
         let mirror = to.as_ref().map(|to| format!(" A mirror in {to} follows.")).unwrap_or_default();
-        let text = format!("VM {name} gets a {what} every {every}. These stay: {}.{mirror}", keep.in_words());
+        let text = format!("VM {name} gets a {what} every {every}. Retention: {}.{mirror}", keep.in_words());
         done(
             text,
             ScheduledVm {
@@ -128,7 +128,7 @@ impl Action for Add {
     }
 }
 
-/// Begin the next run of a VM's schedule now
+/// Run a VM's schedule now
 #[derive(clap::Args)]
 pub struct Run {
     #[command(flatten)]
@@ -149,7 +149,7 @@ impl Action for Run {
         let name = self.which.name.to_string();
         let text = match admin.mon().vm(&self.which.name).await?.hardware.hold {
             Some(Hold::Mirror) => {
-                format!("VM {name} is a mirror, so its schedules rest until it is promoted.")
+                format!("VM {name} is a mirror, so its schedules are paused until it is promoted.")
             }
             _ => format!(
                 "VM {name} gets a {} now. `cairn vm schedule ls` shows the result.",
@@ -160,7 +160,7 @@ impl Action for Run {
     }
 }
 
-/// End a schedule of a VM; what it has made stays
+/// Remove a schedule of a VM; its snapshots and backups are kept
 #[derive(clap::Args)]
 pub struct Remove {
     #[command(flatten)]

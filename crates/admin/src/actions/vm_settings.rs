@@ -27,55 +27,55 @@ const WINDOWS_MEMORY_MIB: u64 = 4096;
 /// A field here is an option of `vm create` and `vm set`, a field of their routes, and a word in their audit entries.
 #[derive(clap::Args)]
 pub(super) struct Settings {
-    /// Memory of the guest; a new one has 2GiB, or 4GiB for Windows
+    /// Memory of the guest; a new VM has 2GiB, or 4GiB for Windows
     #[arg(long, value_name = "SIZE", value_parser = text::parse_large_size)]
     memory: Option<u64>,
-    /// Number of processors; a new one has 2
+    /// Number of vCPUs; a new VM has 2
     #[arg(long, value_name = "NUMBER")]
     cpus: Option<u16>,
-    /// Instructions that its processors have; a new one has the highest level that all machines share
+    /// CPU model; a new VM has the highest level that all machines support
     #[arg(long, value_name = "MODEL")]
     cpu: Option<Cpu>,
-    /// QEMU's machine type; a new one has pc-q35-7.2
+    /// QEMU's machine type; a new VM has pc-q35-7.2
     #[arg(long, value_name = "TYPE")]
     machine_type: Option<MachineType>,
-    /// Whether its kernel can report a panic; a new one can
+    /// Add a pvpanic device, which reports kernel panics; on for a new VM
     #[arg(long, value_name = "SWITCH")]
     panic_device: Option<Switch>,
-    /// How its disks are attached; a new one has vhost-user
+    /// Disk transport; a new VM has vhost-user
     #[arg(long, value_name = "TRANSPORT")]
     disk_transport: Option<Transport>,
-    /// Physical block size that its disks report; a new one has 4KiB
+    /// Physical block size that its disks report; a new VM has 4KiB
     #[arg(long, value_name = "BLOCK")]
     physical_block: Option<Block>,
-    /// Whether its network cards use vhost-net where the machine has it; those of a new one do
+    /// Use vhost-net where the machine has it; on for a new VM
     #[arg(long, value_name = "SWITCH")]
     vhost_net: Option<Switch>,
-    /// Whether it has a channel for QEMU's guest agent; a new one has
+    /// Add a channel for the QEMU guest agent; on for a new VM
     #[arg(long, value_name = "SWITCH")]
     guest_agent: Option<Switch>,
-    /// Whether it has a watchdog; a new one has
+    /// Add a watchdog device; on for a new VM
     #[arg(long, value_name = "SWITCH")]
     watchdog: Option<Switch>,
-    /// Whether it takes disks and cards while it runs; a new one does. A change renames the cards in the guest
+    /// Allow hot-plugging of disks and NICs; on for a new VM. A change renames the NICs in the guest
     #[arg(long, value_name = "SWITCH")]
     hotplug: Option<Switch>,
-    /// Whether it has a TPM 2.0; a new one for Windows has
+    /// Add a TPM 2.0; on for a new Windows VM
     #[arg(long, value_name = "SWITCH")]
     tpm: Option<Switch>,
-    /// Its operating system, which selects the defaults of a new one
+    /// Guest operating system, which selects the defaults of a new VM
     #[arg(long)]
     os: Option<System>,
-    /// Whether to start it again after a failure, elsewhere if necessary
+    /// Restart policy: whether to restart it after a failure, elsewhere if necessary
     #[arg(long, value_name = "WHEN")]
     restart: Option<RestartWhen>,
     /// VMs with a higher priority are placed and started first
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     priority: Option<i32>,
-    /// Failures in a row on one machine before it is started on another one
+    /// Consecutive failures on one machine before it is relocated
     #[arg(long, value_name = "NUMBER")]
     max_restart: Option<u8>,
-    /// Machines that it leaves for failures before it is given up
+    /// Relocations after failures before HA gives up
     #[arg(long, value_name = "NUMBER")]
     max_relocate: Option<u8>,
     /// What happens when its machine goes into maintenance
@@ -94,7 +94,7 @@ enum Cpu {
     /// Also AVX-512
     #[value(name = "x86-64-v4")]
     V4,
-    /// All of its machine; it cannot be migrated live then
+    /// Host CPU passthrough; prevents live migration
     Host,
 }
 
@@ -274,7 +274,7 @@ pub(super) async fn existing(
     Ok(Disk::new(target.reference(), kind))
 }
 
-/// Change a VM
+/// Change the settings of a VM
 ///
 /// Options that are left out keep their value. What a running guest cannot get is pending until its next start.
 #[derive(clap::Args)]
@@ -288,16 +288,16 @@ pub struct Set {
     /// Add this image as a disk
     #[arg(long, value_name = "POOL/NAME")]
     attach: Vec<ImageName>,
-    /// Take out this disk or CD, as `cairn vm show` names it; the image stays
+    /// Detach this disk or CD, as `cairn vm show` names it; the image is kept
     #[arg(long, value_name = "POOL/NAME")]
     detach: Vec<ImageName>,
     /// Replace its CDs by this image
     #[arg(long, value_name = "POOL/NAME")]
     iso: Option<ImageName>,
-    /// Take out its CDs; the images stay
+    /// Eject its CDs; the images are kept
     #[arg(long, conflicts_with = "iso")]
     eject: bool,
-    /// Boot from these disks and CDs first, such as disk1,disk0
+    /// Boot order of disks and CDs, such as disk1,disk0
     #[arg(long, value_name = "DISKS", value_delimiter = ',')]
     boot: Vec<DiskName>,
     /// Drop the pending changes

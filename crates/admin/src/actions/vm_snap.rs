@@ -47,7 +47,7 @@ pub struct Create {
     name: VmName,
     /// Name of the snapshot, such as before-upgrade
     snapshot: String,
-    /// A remark for the list
+    /// Comment to show in the list
     #[arg(long, value_name = "TEXT", value_parser = parse_note)]
     note: Option<String>,
     /// Do not ask the guest agent to freeze the file systems
@@ -87,7 +87,7 @@ pub struct Remove {
     name: VmName,
     /// Name of the snapshot
     snapshot: String,
-    /// Also remove one from which backups or a mirror go on; they then read whole disks again
+    /// Remove it even if it is the base of backups or a mirror; they then read whole disks again
     #[arg(long)]
     force: bool,
 }
@@ -129,7 +129,7 @@ impl Action for Remove {
     }
 }
 
-/// Make a stopped VM what it was at a snapshot
+/// Roll a stopped VM back to a snapshot
 ///
 /// What was written since is lost. Disks that were added since are detached. All snapshots stay, also newer ones.
 #[derive(clap::Args)]
@@ -175,7 +175,7 @@ impl Action for Rollback {
             detached(&vm).await
         };
         let left = Subject::read(admin, name).await?.alone(Lease::Snapshots, roll_back).await?;
-        conclude(admin, name, format!("VM {name} is as it was at snapshot {snapshot}.{left}"), *start).await
+        conclude(admin, name, format!("VM {name} is rolled back to snapshot {snapshot}.{left}"), *start).await
     }
 }
 

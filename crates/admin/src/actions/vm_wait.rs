@@ -88,7 +88,7 @@ pub async fn until_it_stops(session: &Session, name: &VmName, timeout: Duration)
             Phase::Stopped | Phase::Error => return Ok(vm),
             _ if vm.is_wanted() => bail!("VM {name} was started again by another request"),
             phase if since.elapsed() > timeout.max(SHUTDOWN_MAX) + KILL_TIMEOUT => {
-                bail!("VM {name} is still {phase}; `cairn vm stop {name}` pulls its plug")
+                bail!("VM {name} is still {phase}; `cairn vm stop {name}` powers it off")
             }
             phase => progress.set_message(format!("VM {name} is {phase}")),
         }
@@ -111,7 +111,7 @@ pub async fn until_all_stop(session: &Session, timeout: Duration) -> anyhow::Res
         // A process of an older release knows only the default.
         if since.elapsed() > timeout.max(SHUTDOWN_MAX) + KILL_TIMEOUT {
             bail!(
-                "VM {first} still runs: do not switch the machines off yet; `cairn vm stop {first}` pulls its plug"
+                "VM {first} still runs: do not switch the machines off yet; `cairn vm stop {first}` powers it off"
             );
         }
         progress.set_message(format!("VMs that are still shutting down: {}", left.len()));

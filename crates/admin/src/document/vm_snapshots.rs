@@ -81,7 +81,7 @@ pub struct VmSchedule {
     pub at: String,
     /// Its retention, such as 8h,7d,4w.
     pub keep: String,
-    /// When the last run began that succeeded, milliseconds since 1970.
+    /// Start time of the last successful run, milliseconds since 1970.
     pub newest_ms: Option<u64>,
     /// Why the last run failed.
     pub failure: Option<String>,

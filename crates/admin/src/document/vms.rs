@@ -56,7 +56,7 @@ pub enum RestartWhen {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum LeaveHow {
-    /// It moves to another machine while it runs.
+    /// It is live-migrated to another machine.
     Migrate,
     /// It is restarted on another machine.
     Restart,

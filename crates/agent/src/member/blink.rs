@@ -21,16 +21,16 @@ pub async fn blink(asked: &Blink, told: &watch::Sender<String>) -> anyhow::Resul
     let disk = find(&listed, path, asked.serial.as_deref()).map_err(anyhow::Error::msg)?;
     let until = Instant::now() + time;
     if let Some(_light) = SlotLight::on(Path::new(path)) {
-        told.send_replace(format!("the locate light of {path} is on"));
+        told.send_replace(format!("the locate LED of {path} is on"));
         sleep(time).await;
-        return Ok(format!("the locate light of {path} was on"));
+        return Ok(format!("the locate LED of {path} was on"));
     }
     let silent = || {
         let number = disk.serial.as_ref().map(|serial| format!(": look for serial number {serial}"));
-        format!("{path} does not answer, so its light cannot blink{}", number.unwrap_or_default())
+        format!("{path} does not answer, so its LED cannot blink{}", number.unwrap_or_default())
     };
     let mut activity = Activity::open(Path::new(path), disk.size_bytes).with_context(silent)?;
-    told.send_replace(format!("{path} has no locate light: its activity light blinks"));
+    told.send_replace(format!("{path} has no locate LED: its activity LED blinks"));
     while Instant::now() < until {
         let rest = Instant::now() + BEAT;
         while Instant::now() < rest {
@@ -39,7 +39,7 @@ pub async fn blink(asked: &Blink, told: &watch::Sender<String>) -> anyhow::Resul
         }
         sleep(BEAT).await;
     }
-    Ok(format!("the activity light of {path} has blinked: it has no locate light"))
+    Ok(format!("the activity LED of {path} has blinked: it has no locate LED"))
 }
 
 /// The disk with this path, if it has the serial number that was asked for.

@@ -49,7 +49,7 @@ pub fn start(mgr: &DaemonConf, own: &MgrConf) -> anyhow::Result<()> {
     let name = mgr.name.id().to_owned();
     let work = move || {
         if let Err(error) = block_on(run(&conf, &dir, &name, listen)) {
-            tracing::error!("this mgr does not serve the page: {error:#}");
+            tracing::error!("this mgr does not serve the web UI: {error:#}");
         }
     };
     std::thread::Builder::new().name("web".to_owned()).spawn(work).context("cannot start a thread")?;

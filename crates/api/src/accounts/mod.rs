@@ -142,7 +142,7 @@ impl Accounts {
     /// Checks a password. Those who guess have to wait longer and longer.
     pub(crate) async fn check(&self, name: &str, password: String, address: IpAddr) -> Result<(), Problem> {
         let busy = || {
-            let why = "too many people sign in at this moment: try again in a few seconds";
+            let why = "too many sign-ins are in progress: try again in a few seconds";
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, why.to_owned())
         };
         let _waiting = self.waiting.try_acquire().map_err(|_| busy())?;

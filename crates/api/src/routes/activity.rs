@@ -22,7 +22,7 @@ struct Selection {
     last: Option<usize>,
 }
 
-/// List the newest changes
+/// List the newest entries of the audit log
 ///
 /// Changes of users, groups and tokens are only for those who may see these.
 #[utoipa::path(get, path = "/activity", params(Selection), responses((status = 200, body = Vec<Change>)))]

@@ -36,9 +36,9 @@ fn two_minutes() -> u32 {
     120
 }
 
-/// Make a light of a disk blink, to find it in its machine
+/// Blink a disk's locate LED
 ///
-/// The step of the task says which light it is.
+/// The step of the task says which LED it is.
 #[utoipa::path(post, path = "/nodes/{name}/blink", params(("name" = String, Path)), request_body = FindDisk, responses((status = 202, body = Begun)))]
 async fn blink(
     State(cluster): State<Cluster>,

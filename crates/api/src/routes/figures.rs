@@ -68,7 +68,7 @@ struct Series {
     max: Vec<Option<f32>>,
 }
 
-/// Show figures over time
+/// Show metrics over time
 #[utoipa::path(get, path = "/figures", params(Selection), responses((status = 200, body = Figures)))]
 async fn figures(
     State(cluster): State<Cluster>,

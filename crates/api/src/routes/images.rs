@@ -116,7 +116,7 @@ struct Resize {
     allow_shrink: bool,
 }
 
-/// Change the size of an image
+/// Resize an image
 #[utoipa::path(patch, path = "/images/{pool}/{name}", params(One), request_body = Resize, responses((status = 204)))]
 async fn resize(
     State(cluster): State<Cluster>,
@@ -184,7 +184,7 @@ async fn remove_snapshot(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Restore an image as it was at a snapshot; it must not be in use
+/// Roll an image back to a snapshot; it must not be in use
 #[utoipa::path(post, path = "/images/{pool}/{name}/snapshots/{snapshot}/rollback", params(OneSnapshot), responses((status = 204)))]
 async fn roll_back(
     State(cluster): State<Cluster>,

@@ -34,7 +34,7 @@ struct Me {
     has_password: bool,
 }
 
-/// Tell who you are, and what you may change
+/// Show the caller's identity and permissions
 #[utoipa::path(get, path = "/me", responses((status = 200, body = Me)))]
 async fn me(State(cluster): State<Cluster>, caller: Identity) -> Json<Me> {
     let parts = PARTS.iter().filter_map(|part| part.parse().ok());

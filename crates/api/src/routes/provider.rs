@@ -36,7 +36,7 @@ struct Ways {
     provider: Option<String>,
 }
 
-/// Tell how people can sign in
+/// List the sign-in methods
 #[utoipa::path(get, path = "/login", responses((status = 200, body = Ways)))]
 async fn ways(State(cluster): State<Cluster>) -> Json<Ways> {
     let provider = cluster.accounts.as_ref().and_then(|accounts| accounts.provider());
@@ -44,7 +44,7 @@ async fn ways(State(cluster): State<Cluster>) -> Json<Ways> {
     Json(Ways { provider: provider.and_then(host) })
 }
 
-/// Go to the provider of identities
+/// Go to the identity provider
 #[utoipa::path(get, path = "/login/provider", responses((status = 303)))]
 async fn begin(State(cluster): State<Cluster>, headers: HeaderMap, uri: Uri) -> Result<Response, Problem> {
     let (accounts, client) = (accounts(&cluster)?, client(&cluster)?);
@@ -55,7 +55,7 @@ async fn begin(State(cluster): State<Cluster>, headers: HeaderMap, uri: Uri) -> 
     Ok((StatusCode::SEE_OTHER, [(LOCATION, location), (SET_COOKIE, cookie)]).into_response())
 }
 
-/// Come back from the provider of identities
+/// Come back from the identity provider
 #[utoipa::path(get, path = "/login/answer", responses((status = 303)))]
 async fn finish(
     State(cluster): State<Cluster>,
@@ -87,7 +87,7 @@ fn random() -> String {
 
 fn client(cluster: &Cluster) -> Result<Arc<Client>, Problem> {
     accounts(cluster)?.provider().ok_or_else(|| {
-        let why = "there is no provider of identities: `cairn user provider set` adds one";
+        let why = "no identity provider is configured: `cairn user provider set` adds one";
         Problem::new(StatusCode::NOT_FOUND, why.to_owned())
     })
 }

@@ -152,7 +152,7 @@ async fn show(socket: &mut WebSocket, mut screen: UnixStream, viewer: &Viewer) -
     }
 }
 
-/// Press the reset button of a VM
+/// Hard-reset a VM
 #[utoipa::path(post, path = "/vms/{name}/reset", params(("name" = String, Path)), responses((status = 202, body = Begun)))]
 async fn reset(
     State(cluster): State<Cluster>,

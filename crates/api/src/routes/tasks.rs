@@ -24,7 +24,7 @@ async fn tasks(State(cluster): State<Cluster>) -> Result<Json<Vec<Task>>, Proble
     Ok(Json(tasks.iter().map(|(id, task)| Task::new(*id, task)).collect()))
 }
 
-/// End a task; what was done by then stays
+/// Cancel a task; completed steps are not undone
 #[utoipa::path(post, path = "/tasks/{task}/stop", params(("task" = u64, Path)), responses((status = 204)))]
 async fn stop(
     State(cluster): State<Cluster>,

@@ -168,7 +168,7 @@ async fn finish(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Give an upload up, and remove what was sent
+/// Cancel an upload, and remove what was sent
 #[utoipa::path(delete, path = "/images/{pool}/{name}/data", params(One, Which), responses((status = 204)))]
 async fn abandon(
     State(cluster): State<Cluster>,

@@ -126,7 +126,7 @@ async fn remove(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Give a user another random password, and end their sessions
+/// Reset a user's password to a random one, and end their sessions
 #[utoipa::path(post, path = "/users/{name}/password", params(("name" = String, Path)), responses((status = 200, body = NewPassword)))]
 async fn set_password(
     State(cluster): State<Cluster>,
@@ -207,7 +207,7 @@ struct NewToken {
     expires_ms: Option<Timestamp>,
 }
 
-/// Create a token for a program
+/// Create an API token
 #[utoipa::path(post, path = "/tokens", request_body = CreateToken, responses((status = 201, body = NewToken)))]
 async fn create_token(
     State(cluster): State<Cluster>,

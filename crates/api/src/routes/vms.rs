@@ -66,7 +66,7 @@ async fn start(State(cluster): State<Cluster>, caller: Identity, Path(One { name
     accepted(&cluster, &name).await
 }
 
-/// Have the operating system of a VM shut down; after 2 min its plug is pulled
+/// Shut down a VM gracefully; after 2 min it is powered off
 #[utoipa::path(post, path = "/vms/{name}/shutdown", params(One), responses((status = 202, body = Vm)))]
 async fn shutdown(
     State(cluster): State<Cluster>,
@@ -77,7 +77,7 @@ async fn shutdown(
     accepted(&cluster, &name).await
 }
 
-/// Stop a VM at once, as by pulling its plug
+/// Power off a VM at once, without a guest shutdown
 #[utoipa::path(post, path = "/vms/{name}/stop", params(One), responses((status = 202, body = Vm)))]
 async fn stop(State(cluster): State<Cluster>, caller: Identity, Path(One { name }): Path<One>) -> Accepted {
     cluster.act::<vm::Stop>(&caller, json!({"name": name})).await?;
@@ -93,7 +93,7 @@ struct Move {
     to: Option<HostName>,
 }
 
-/// Move a running VM to another machine without interrupting it
+/// Live-migrate a running VM to another machine
 #[utoipa::path(post, path = "/vms/{name}/migrate", params(One), request_body = Move, responses((status = 202, body = Vm)))]
 async fn migrate(
     State(cluster): State<Cluster>,

@@ -247,8 +247,8 @@ impl fmt::Display for Moment {
             Moment::Placed(node) => write!(f, "placed on {node}"),
             Moment::Registered => f.write_str("its process may write to its disks"),
             Moment::Started => f.write_str("it runs"),
-            Moment::Frozen => f.write_str("it stood still while its machine had no lease, and goes on"),
-            Moment::Moves(node) => write!(f, "begins to move to {node} while it runs"),
+            Moment::Frozen => f.write_str("it was frozen while its machine had no lease, and has resumed"),
+            Moment::Moves(node) => write!(f, "begins a live migration to {node}"),
             Moment::Listens => f.write_str("the process there waits for it"),
             Moment::TakenOver(node) => {
                 write!(f, "it is complete on {node}, and fenced on its former machine")

@@ -84,7 +84,7 @@ pub(super) fn text(fsid: Fsid, message: &Message) -> String {
     }
     if message.lost > 0 {
         let lost = message.lost;
-        let _ = writeln!(text, "Earlier notices could not be delivered, and are lost: {lost}.");
+        let _ = writeln!(text, "Earlier notifications could not be delivered, and are lost: {lost}.");
     }
     let _ = writeln!(text, "Notice {} of cluster {fsid}. `cairn health` shows how it is now.", message.id);
     text

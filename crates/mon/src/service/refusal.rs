@@ -169,7 +169,7 @@ pub enum Refusal {
     /// A reason that a service defines itself.
     #[error("{why}")]
     OfService { code: ErrorCode, why: String },
-    #[error("the change would make a map that cannot be: {0}")]
+    #[error("the change would make the map invalid: {0}")]
     Map(#[from] MapFault),
     #[error("this needs level {needed}, but the cluster has level {has}: `cairn upgrade finish` raises it")]
     NeedsLevel { needed: Level, has: Level },

@@ -255,7 +255,7 @@ fn nobody_speaks_for_another() {
             (code, why.as_str()),
             (
                 ErrorCode::PERM,
-                "osd.1 may not change pools: ask an operator; `cairn auth ls` lists who may what"
+                "osd.1 may not change pools: ask an operator; `cairn auth ls` lists the permissions"
             )
         );
         // The OSD may send this request for itself. The core then rejects it because the OSD does not exist.

@@ -72,7 +72,7 @@ pub enum AuthError {
     #[error("its certificate has expired: issue a new one, or set this machine's clock")]
     Expired,
     /// The certificate is not valid yet.
-    #[error("its certificate does not hold yet: a clock is wrong on one of the two machines")]
+    #[error("its certificate is not valid yet: a clock is wrong on one of the two machines")]
     NotYetValid,
     /// The peer is another entity of the cluster.
     #[error("it is {found}, expected {expected}")]

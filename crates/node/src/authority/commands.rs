@@ -14,7 +14,7 @@ pub async fn join(token: &JoinToken, node: &str, names: &[EntityName]) -> Result
     client::join(&System, token, node, names).await
 }
 
-/// Tells the authority that this machine has its certificates. From then on, its join string is useless.
+/// Tells the authority that this machine has its certificates. From then on, its join token is useless.
 pub async fn report_arrival(layout: &Layout) -> Result<(), NodeError> {
     client::report_arrival(&System, layout).await
 }
@@ -24,7 +24,7 @@ pub async fn credentials(layout: &Layout, name: &EntityName) -> Result<Credentia
     client::credentials(&System, layout, name).await
 }
 
-/// Returns a join string of this machine, or of another one if this one cannot sign.
+/// Returns a join token of this machine, or of another one if this one cannot sign.
 pub async fn invitation(
     layout: &Layout,
     node: &NodeConf,
@@ -57,7 +57,7 @@ pub async fn recover(layout: &Layout, trusts_clock: bool) -> Result<Vec<EntityNa
     super::recover::recover(&System, layout, trusts_clock).await
 }
 
-/// The same for a machine that knows none of today's signers, or not today's CA. A join string tells it both.
+/// The same for a machine that knows none of today's signers, or not today's CA. A join token tells it both.
 pub async fn recover_from(
     layout: &Layout,
     node: &NodeConf,
@@ -66,7 +66,7 @@ pub async fn recover_from(
     super::recover::recover_from(&System, layout, node, token).await
 }
 
-/// Creates a join string that is valid for one machine and for `lifetime`. Only this machine accepts it, so no two
+/// Creates a join token that is valid for one machine and for `lifetime`. Only this machine accepts it, so no two
 /// signers admit a machine each.
 pub fn invite(layout: &Layout, authority: SocketAddrs, lifetime: Duration) -> Result<JoinToken, NodeError> {
     rules::invite(&System, layout, authority, lifetime)

@@ -5,7 +5,7 @@
 //! conversation:
 //!
 //! 1. The client sends one byte: whether it joins, or is a member already.
-//! 2. The authority sends the CA certificate. Who joins compares its fingerprint with that of the join string, and uses
+//! 2. The authority sends the CA certificate. Who joins compares its fingerprint with that of the join token, and uses
 //!    it for this handshake only. A member does not need it.
 //! 3. TLS begins. Only a member shows a certificate.
 //! 4. The client sends a `Request`, the authority a `Reply`, each as JSON behind its length.
@@ -82,7 +82,7 @@ const IS_MEMBER: u8 = b'm';
 pub(crate) struct Request {
     /// Name of the machine.
     node: String,
-    /// The join string, if the machine is not a member yet.
+    /// The join token, if the machine is not a member yet.
     token: Option<String>,
     /// The entities and their public keys.
     keys: BTreeMap<EntityName, String>,
@@ -111,7 +111,7 @@ enum Want {
     Extension,
     /// The CA's private key.
     Key,
-    /// A join string, which only this signer accepts.
+    /// A join token, which only this signer accepts.
     Invitation { lifetime_s: u64 },
     /// That the signer looks for a newer CA now.
     Refresh,

@@ -40,7 +40,7 @@ pub(super) fn invite(
     Ok(token)
 }
 
-/// Checks the request of a machine that joins, and marks its join string as used by it.
+/// Checks the request of a machine that joins, and marks its join token as used by it.
 ///
 /// If the answer is lost, the machine asks again with the same string, until it has come as a member.
 pub(super) fn admit(
@@ -58,15 +58,15 @@ pub(super) fn admit(
     let token = request.token.as_deref().unwrap_or_default().parse::<JoinToken>();
     let token = token.map_err(|error| error.to_string())?;
     if token.ca != ca {
-        return Err("the join string is of another cluster".to_owned());
+        return Err("the join token is of another cluster".to_owned());
     }
     let path = invitations(layout).join(token.secret_hash().to_string());
     let used =
-        "the join string was used already, or is unknown here: make another one with `cairn node invite`";
+        "the join token was used already, or is unknown here: make another one with `cairn node invite`";
     let text = std::fs::read_to_string(&path).map_err(|_| used.to_owned())?;
     let (until, user) = text.split_once('\n').map_or((text.as_str(), None), |(until, by)| (until, Some(by)));
     if until.parse().map_or(true, |until| now >= Timestamp(until)) {
-        return Err("the join string has expired: make another one with `cairn node invite`".to_owned());
+        return Err("the join token has expired: make another one with `cairn node invite`".to_owned());
     }
     match user {
         Some(user) if user == request.node => return Ok(()),
@@ -86,7 +86,7 @@ pub(super) fn admit(
         .map_err(|error| format!("the authority cannot keep its records: {error}"))
 }
 
-/// Removes the join string of a machine that has come as a member.
+/// Removes the join token of a machine that has come as a member.
 pub(super) fn arrived(layout: &Layout, node: &str) {
     for entry in std::fs::read_dir(invitations(layout)).into_iter().flatten().flatten() {
         let path = entry.path();
@@ -118,7 +118,7 @@ pub(super) fn check_member(
     })
 }
 
-/// Removes the join string with which a member has found its cluster again.
+/// Removes the join token with which a member has found its cluster again.
 pub(super) fn withdraw(layout: &Layout, request: &Request) {
     if let Some(Ok(token)) = request.token.as_deref().map(str::parse::<JoinToken>) {
         // Otherwise it expires.

@@ -15,7 +15,7 @@ const GREETING_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// What the client has to show, and how it knows the signer.
 pub(crate) enum Who<'a> {
-    /// No certificate. It has the CA's fingerprint from a join string.
+    /// No certificate. It has the CA's fingerprint from a join token.
     Invited(Fingerprint),
     /// No valid certificate. It has the CA's certificate.
     Stranger(&'a str),

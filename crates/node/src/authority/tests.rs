@@ -152,7 +152,7 @@ fn a_machine_joins_once_and_gets_certificates_for_its_own_daemons() {
         let late = invite(&layout, node.authority, Duration::ZERO).unwrap();
         assert!(rejected(&late, "n3", &[name("client.n3")]).await.contains("has expired"));
 
-        // The machine that has joined asks for more. Its join string is useless from then on.
+        // The machine that has joined asks for more. Its join token is useless from then on.
         let node = NodeConf { name: "n2".to_owned(), ..node.clone() };
         let second = joined_layout(&dir, &node, joined.fsid, joined.credentials[&own[0]].clone());
         report_arrival(&second).await.unwrap();

@@ -58,11 +58,11 @@ pub fn check(disk: &Disk, serial: Option<&str>, wipe: bool) -> Result<(), String
             Err(format!("{path} has {found}, not {wanted}: `cairn node disks` shows where that disk is now"))
         }
         (None, Some(_)) if wipe => Err(format!(
-            "to lose what is on {path}, name its serial number as well, with --serial: `cairn node disks` shows it"
+            "to wipe {path}, name its serial number as well, with --serial: `cairn node disks` shows it"
         )),
         _ => match &disk.content {
             Content::Data(what) if !wipe => Err(format!(
-                "{path} is not empty, it has {what}: name another disk, or lose that with --wipe and --serial"
+                "{path} is not empty, it has {what}: name another disk, or erase it with --wipe and --serial"
             )),
             _ => Ok(()),
         },

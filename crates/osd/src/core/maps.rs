@@ -18,7 +18,7 @@ pub(super) enum MapsError {
     #[error("the maps do not follow the newest one here")]
     Gap,
     /// A map is invalid.
-    #[error("the map of {epoch} cannot be: {why}")]
+    #[error("the map of {epoch} is invalid: {why}")]
     Bad { epoch: Epoch, why: String },
 }
 

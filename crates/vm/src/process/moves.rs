@@ -265,7 +265,7 @@ impl Driver {
             if let Some(qmp) = qmp
                 && let Err(error) = migration::resume(&qmp).await
             {
-                tracing::error!("the guest does not go on: {error}");
+                tracing::error!("the guest does not resume: {error}");
             }
         });
     }
@@ -352,7 +352,7 @@ impl Driver {
         let task = tokio::spawn(async move {
             drives.acquire().await;
             if !is_paused && let Err(error) = migration::resume(&qmp).await {
-                tracing::error!("the guest does not go on: {error}");
+                tracing::error!("the guest does not resume: {error}");
             }
         });
         self.opening = Some(task.abort_handle());

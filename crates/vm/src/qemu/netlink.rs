@@ -1,4 +1,4 @@
-//! Requests to the kernel's network for which a guest that moves stands still. They take a tenth of a millisecond.
+//! Netlink requests made during migration downtime. They take a tenth of a millisecond.
 //! `nft` does the same, and needs twenty.
 
 use cairn_mon_api::hardware::Mac;

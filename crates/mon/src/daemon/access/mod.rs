@@ -53,7 +53,7 @@ pub(super) enum Denied {
         session: SessionId,
     },
     /// The sender's rights do not include the request.
-    #[error("{who} may not {what}: ask an operator; `cairn auth ls` lists who may what")]
+    #[error("{who} may not {what}: ask an operator; `cairn auth ls` lists the permissions")]
     NoRight {
         /// The sender, by its certificate.
         who: EntityName,

@@ -109,11 +109,11 @@ impl Service for NoticeMap {
         let failed = targets.filter_map(|(name, target)| Some((name, target.failure.as_ref()?)));
         let detail: Vec<String> = failed
             .filter(|(_, failure)| view.now.since_ms(failure.since) >= FAILED_AFTER_MS)
-            .map(|(name, failure)| format!("notices do not reach {name}: {}", failure.why))
+            .map(|(name, failure)| format!("notifications do not reach {name}: {}", failure.why))
             .collect();
         let summary = match &detail[..] {
             [one] => one.clone(),
-            several => format!("notices do not reach {}", count_of(several.len() as u64, "target")),
+            several => format!("notifications do not reach {}", count_of(several.len() as u64, "target")),
         };
         let step =
             "`cairn notify test NAME` tries again; to change the address, remove the target and add it anew";

@@ -126,7 +126,7 @@ fn health_names_a_target_that_cannot_be_reached() {
     cluster.now = cluster.now.plus_ms(60_000);
     cluster.run(failed).expect("a target");
     let summary = check(&cluster, cluster.now).expect("it has failed for a minute");
-    assert_eq!(summary, "notices do not reach ops: connection refused");
+    assert_eq!(summary, "notifications do not reach ops: connection refused");
     cluster.sent("ops", 0);
     assert_eq!(check(&cluster, cluster.now), None);
 }

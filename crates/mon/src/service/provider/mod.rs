@@ -52,7 +52,7 @@ impl Command<ProviderMap> for ProviderCommand {
                 Some(provider.clone())
             }
             ProviderCommand::Remove if map.provider.is_none() => {
-                return Err(refused(ErrorCode::NOENT, "there is no provider of identities"));
+                return Err(refused(ErrorCode::NOENT, "no identity provider is configured"));
             }
             ProviderCommand::Remove => None,
         };
@@ -76,7 +76,7 @@ fn check(provider: &Provider) -> Result<(), &'static str> {
     {
         return Err("a text of the provider is too long: at most 1024 bytes");
     }
-    if client_id.is_empty() { Err("the provider needs the id of this cluster") } else { Ok(()) }
+    if client_id.is_empty() { Err("the identity provider needs a client id") } else { Ok(()) }
 }
 
 #[cfg(test)]
@@ -124,6 +124,6 @@ mod tests {
         };
         assert_eq!((&secret(Query::Provider)[..], &secret(Query::ProviderToAsk)[..]), ("", "hunter2"));
         assert_eq!(run(ProviderCommand::Remove).unwrap().services.provider.provider, None);
-        assert!(run(ProviderCommand::Remove).unwrap_err().starts_with("there is no provider"));
+        assert!(run(ProviderCommand::Remove).unwrap_err().starts_with("no identity provider"));
     }
 }

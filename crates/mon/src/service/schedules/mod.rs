@@ -62,7 +62,7 @@ enum Rejected {
     BadPeerName,
     #[error("the description of the other cluster is too long")]
     BadPeer,
-    #[error("the copy of {image} is in cluster '{name}': end its schedule first with `cairn schedule rm {}`", ShellWord(&.image.to_string()))]
+    #[error("the mirror of {image} is in cluster '{name}': end its schedule first with `cairn schedule rm {}`", ShellWord(&.image.to_string()))]
     PeerUsed { name: String, image: ImagePath },
 }
 
@@ -196,7 +196,7 @@ fn problem(image: &ImagePath, schedule: &Schedule, now: Timestamp) -> Option<Str
         None => "it is incomplete".to_owned(),
     };
     if let Some(why) = failure(failed.as_ref()) {
-        return Some(format!("the copy of {image} in {to} gets no changes: {why}; {state}"));
+        return Some(format!("mirroring of {image} to {to} has stalled: {why}; {state}"));
     }
     // An image that is a copy itself sends nothing.
     schedule.newest?;
@@ -206,7 +206,7 @@ fn problem(image: &ImagePath, schedule: &Schedule, now: Timestamp) -> Option<Str
         (None, None) => schedule.since,
     };
     is_late(schedule, since, COPY_LATE_INTERVALS, now)
-        .then(|| format!("the copy of {image} in {to} is late: {state}"))
+        .then(|| format!("mirroring of {image} to {to} is late: {state}"))
 }
 
 /// Returns why something fails again and again.

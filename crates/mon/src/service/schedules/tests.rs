@@ -206,13 +206,13 @@ fn a_copy_that_fails_or_is_late_is_reported() {
     cluster.record(true, None);
     let late = cluster.problem().expect("it is late");
     assert!(
-        late.contains("the copy of vms/disk 1 in away:copies is late: its newest snapshot is 3 min old"),
+        late.contains("mirroring of vms/disk 1 to away:copies is late: its newest snapshot is 3 min old"),
         "{late}"
     );
     copy(&mut cluster, None, Some("no answer"));
     copy(&mut cluster, None, Some("no answer"));
     let failed = cluster.problem().expect("it fails");
-    assert!(failed.contains("gets no changes: no answer"), "{failed}");
+    assert!(failed.contains("has stalled: no answer"), "{failed}");
     assert_eq!(cluster.schedule().copy.and_then(|copy| copy.newest), Some(begun));
     cluster.run(ScheduleCommand::Remove { image: disk() }).expect("it has a schedule");
     assert_eq!(cluster.run(rm), Ok(Reply::Done));

@@ -87,7 +87,7 @@ function blink({ node, path, model, serial }) {
     verb: 'Blink',
     text: () => [
       h('p', null, serial ? `Serial number ${serial}${model ? `, ${model}` : ''}.` : 'This disk has no serial number.'),
-      h('p', null, 'The locate light of its slot goes on for two minutes. If it has none, its activity light blinks. Its task says which.'),
+      h('p', null, 'The locate LED of its slot goes on for two minutes. If it has none, its activity LED blinks. Its task says which.'),
     ],
     command: () => `cairn node blink ${quote(node)} ${quote(path)}${serial ? ` --serial ${quote(serial)}` : ''}`,
     act: () => change('POST', at`nodes/${node}/blink`, { device: path, serial }),

@@ -85,7 +85,7 @@ fn undo(map: &OsdMap) -> String {
         steps.push(format!("start the OSDs that are down ({})", down.join(", ")));
     }
     if !out.is_empty() {
-        steps.push(format!("take in those that are out with `cairn osd in {}`", out.join(" ")));
+        steps.push(format!("mark in those that are out with `cairn osd in {}`", out.join(" ")));
     }
     for pool in map.pools.values().filter(|pool| pool.size > 1 && pool.min_size == pool.size) {
         let (name, fewer) = (&pool.name, pool.size - pool.size / 2);

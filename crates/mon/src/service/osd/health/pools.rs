@@ -69,7 +69,7 @@ fn too_few_osds(map: &OsdMap, health: &mut Health) {
     };
     let detail = pools(map, |pool| osds_for(map, pool) < u64::from(pool.size), say);
     let summary = format!("too few OSDs for {}", count_of(detail.len() as u64, "pool"));
-    let step = "add OSDs on further hosts, take those that are out in again with `cairn osd in ID`, or lower the pool's size \
+    let step = "add OSDs on further hosts, mark in those that are out with `cairn osd in ID`, or lower the pool's size \
                 with `cairn pool set POOL size N`";
     add(health, HealthCode::TooFewOsds, Severity::Warning, summary, detail, step);
 }
@@ -115,7 +115,7 @@ fn too_many_groups(map: &OsdMap, health: &mut Health) {
         let per_osd = copies.div_ceil(osds);
         let detail = vec![format!("{copies} copies of placement groups on {}", count_of(osds, "OSD"))];
         let summary = format!("too many placement groups per OSD ({per_osd}, more than {MAX_PGS_PER_OSD})");
-        let step = "add OSDs, or take those that are out in again";
+        let step = "add OSDs, or mark in those that are out";
         add(health, HealthCode::TooManyPgs, Severity::Warning, summary, detail, step);
     }
 }
@@ -135,7 +135,7 @@ fn applications(view: View<'_>, health: &mut Health) {
     let unnamed =
         view.state.osd_map().pools.iter().filter(|(id, pool)| pool.application.is_empty() && used(id));
     let detail: Vec<String> =
-        unnamed.map(|(_, pool)| format!("pool '{}' is not said to be used by anything", pool.name)).collect();
+        unnamed.map(|(_, pool)| format!("pool '{}' has no application tag", pool.name)).collect();
     let summary = format!("{} without an application", count_of(detail.len() as u64, "pool"));
     let step = "say what uses it, such as `cairn pool set POOL application rbd`";
     add(health, HealthCode::PoolAppNotEnabled, Severity::Warning, summary, detail, step);

@@ -39,7 +39,7 @@ pub enum Event {
     Replace,
     /// The same with `--finish`.
     Finish,
-    /// `cairn auth recover` with a join string.
+    /// `cairn auth recover` with a join token.
     Recover,
 }
 
