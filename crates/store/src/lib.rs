@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The object store of one OSD, on one file or block device.
 //!
 //! The format is described in `docs/format/store.md`. A transaction passes these steps: submitted
@@ -8,6 +10,7 @@
 mod alloc;
 #[cfg_attr(not(any(test, feature = "canary")), allow(dead_code))]
 mod canary;
+mod compat;
 pub mod device;
 pub mod dump;
 pub mod engine;
@@ -36,4 +39,6 @@ pub use raw::{RawError, RawSpeed};
 pub use reader::Reader;
 pub use size::RecordSize;
 pub use store::Store;
+#[allow(deprecated)]
+pub use store::bounded::Rejected;
 pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction, block_copy_bytes, shard_copy_bytes};

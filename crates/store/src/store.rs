@@ -4,6 +4,8 @@
 //! The thread takes all waiting requests at once, so that they share records and flushes. When idle, it
 //! sleeps in the device's queue until an operation completes or a handle wakes it.
 
+pub(crate) mod bounded;
+
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::{Device, Wait, Waker};
 use crate::engine::loan::Loan;
@@ -101,6 +103,8 @@ struct Queue {
     /// Whether the thread has been woken for them.
     is_woken: bool,
     closed: bool,
+    /// Unanswered requests of [`bounded`].
+    bounded: Load,
     /// Waker of the thread's device, while the thread runs. It is removed at the end, because it may keep the
     /// device open.
     waker: Option<Arc<dyn Waker>>,

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! Ids, units and cluster maps shared by all parts of cairn, as plain data.
 //!
 //! Terms have their RADOS meaning. Each id has its own type, so that an OSD number cannot be passed as a pool
@@ -6,6 +8,7 @@
 mod addr;
 mod balance;
 mod build;
+mod compat;
 mod digest;
 mod entity;
 mod extents;

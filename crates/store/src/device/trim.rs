@@ -5,8 +5,8 @@ use super::file::FileMedium;
 use super::{Completion, Waker};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
-use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 /// `_IO(0x12, 119)` of `linux/fs.h`.
@@ -25,7 +25,8 @@ pub(super) fn discard(device: BorrowedFd<'_>, offset: u64, len: u64) -> io::Resu
 pub(super) struct Trimmer {
     /// Tag, offset and length of each discard. `None` only during drop.
     jobs: Option<Sender<(u64, u64, u64)>>,
-    results: Receiver<Completion>,
+    /// Never locked: the mutex only makes the public `FileDevice` `Sync`.
+    results: Mutex<Receiver<Completion>>,
     thread: Option<JoinHandle<()>>,
     pub in_flight: usize,
 }
@@ -40,7 +41,7 @@ impl Trimmer {
                 waker.wake();
             }
         })?;
-        Ok(Trimmer { jobs: Some(jobs), results, thread: Some(thread), in_flight: 0 })
+        Ok(Trimmer { jobs: Some(jobs), results: Mutex::new(results), thread: Some(thread), in_flight: 0 })
     }
 
     pub fn submit(&mut self, tag: u64, offset: u64, len: u64) {
@@ -51,7 +52,7 @@ impl Trimmer {
 
     /// Appends the completed discards to `done`.
     pub fn poll(&mut self, done: &mut Vec<Completion>) {
-        for completion in self.results.try_iter() {
+        for completion in self.results.get_mut().unwrap_or_else(PoisonError::into_inner).try_iter() {
             self.in_flight -= 1;
             done.push(completion);
         }

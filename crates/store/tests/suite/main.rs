@@ -2,6 +2,7 @@
 
 mod ageing;
 mod clones;
+mod compat;
 mod crash;
 mod device;
 mod failure;
