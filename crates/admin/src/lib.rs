@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! What operators do with a cluster. Each [`Action`] exists once; the command line and the HTTP API only parse, call and
 //! print. `docs/decisions/management-library.md` has the reasons.
 //!

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! What runs beside a machine's daemons. These are drivers; their cores are in `cairn-node`, `cairn-ha` and `cairn-mgr`.
 
 pub mod member;

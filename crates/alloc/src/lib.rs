@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The allocator of the program. Its entry points are compiled where it is declared, and `--release` does not
 //! optimise the program's own crate.
 

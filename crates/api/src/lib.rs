@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The HTTP API of a cluster: what the commands print and do, for browsers and programs.
 //!
 //! | what | module |

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The balancer, the autoscaler and estimates of space, as functions of an OSD map and statistics.
 //!
 //! | what | module |

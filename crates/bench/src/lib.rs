@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Benchmarks of a store and of a whole cluster, with their options and reports.
 
 pub mod cluster;

@@ -1,5 +1,7 @@
 //! The client of a cairn cluster.
 //!
+//! This is a library for other programs. `docs/libraries.md` says what stays compatible.
+//!
 //! | what | where |
 //! |---|---|
 //! | a connection to a cluster, and its pools | [`Client`], [`Pool`] in `client` |

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! Configuration files, and the directory of a cluster whose daemons run on one machine.
 //!
 //! | what | module |

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! The contract of all cores.
 //!
 //! A *core* decides and does nothing else. Events and the time go in, effects come out as data. It reads no

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! HTTP requests to servers outside the cluster: webhooks, identity providers and downloads.
 //!
 //! Requests use the proxies of the environment (`https_proxy`, `http_proxy`, `all_proxy`, `no_proxy`), except

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Users' files: disk images in other formats, archives, downloads and texts.
 
 mod archive;

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Block device servers to which hypervisors attach.
 //!
 //! The servers know nothing of the storage behind a [`BlockDevice`], which may be memory in a test.

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! High availability of VMs: where they run, when they are started elsewhere, and what keeps the old one
 //! silent.
 //!

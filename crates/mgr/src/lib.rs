@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The mgr, which collects the statistics of a cluster.
 //!
 //! One mgr is active and the others are standbys. The monitors choose the active one, based on beacons. OSDs

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! Requests to the monitors, their replies, and the maps that they publish.
 //!
 //! A [`Call`] is a [`Request`] to change the cluster state or a [`Query`] to read it. Its [`Answer`] contains

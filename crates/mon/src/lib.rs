@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The monitors of a cluster.
 //!
 //! [`service`] holds the cluster state and the rules for changing it. [`monitor`] combines it with the

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Sockets for the Ceph protocol. `cairn-ceph` decides what is said on them.
 //!
 //! A [`Greeting`] runs on the background thread of an endpoint, and ends as an [`Accepted`] connection. That is opened

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! Authenticated connections between cairn processes.
 //!
 //! An [`Endpoint`] uses the [`Identity`] that the cluster's CA issued to this process. It opens connections

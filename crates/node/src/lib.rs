@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! The node agent: keeps the daemons of one machine running.
 //!
 //! Whatever starts daemons goes through it: `cairn node run`, and `cairn up` for a cluster on one machine.

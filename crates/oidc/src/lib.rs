@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Sign-in by OpenID Connect: the authorization code flow with PKCE.
 //!
 //! A browser is sent to the provider with [`Client::begin`], and comes back with a code. [`Client::finish`]

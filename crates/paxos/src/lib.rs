@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! Replicated log of the monitors: Multi-Paxos with a stable leader, as a state machine without I/O, clock,
 //! randomness or runtime.
 //!

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! One placement group on one OSD, as a pure state machine.
 //!
 //! It keeps the contract of all cores, [`cairn_core::Core`]. `docs/pg.md` describes the vocabulary, states,

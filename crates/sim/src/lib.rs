@@ -1,3 +1,5 @@
+//! Internal to the tests of cairn's daemons; not a library for other programs.
+//!
 //! Simulation of a whole cluster from one seed.
 //!
 //! The project's real cores run in one thread under virtual time. Network, clocks, disks and power are

@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
 //! VMs on one machine.
 //!
 //! Each VM has a process, `cairn vm run`, which serves its disks, is the parent of QEMU and runs its guard

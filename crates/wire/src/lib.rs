@@ -1,3 +1,5 @@
+//! Internal to cairn's daemons and commands, except for the items that `docs/libraries.md` covers.
+//!
 //! The wire protocol between cairn processes: handshake, frames and messages.
 //!
 //! `docs/format/wire.md` specifies the format. This crate does no I/O: bytes go in and values come out. The
