@@ -79,7 +79,10 @@ pub fn next<'a>(all: &'a [Host], by: &Host) -> (&'a Host, String, u64) {
     let begun = Instant::now();
     while begun.elapsed() < SOON {
         let vm = vm(by);
-        let Some(host) = all.iter().find(|host| vm["node"] == host.name.as_str()) else { continue };
+        let Some(host) = all.iter().find(|host| vm["node"] == host.name.as_str()) else {
+            crate::harness::pause(begun);
+            continue;
+        };
         let ((mut keys, lines), until) = (terminal(host, "web"), Instant::now() + CONSOLE_PATIENCE);
         // A console begins with old lines. Those behind the echo of a new word are new.
         let word = format!("<{}>", WORDS.fetch_add(1, Ordering::Relaxed));

@@ -337,10 +337,14 @@ impl Host {
     /// Waits until `cairn health` on this machine contains `says`.
     #[track_caller]
     pub fn wait_for_health(&self, says: &str) {
-        let (until, mut health) = (Instant::now() + SOON, String::new());
-        while !health.contains(says) {
-            assert!(Instant::now() < until, "health does not say {says:?}: {health}");
-            health = String::from_utf8(self.run(&["health"]).stdout).unwrap();
+        let begun = Instant::now();
+        loop {
+            let health = String::from_utf8(self.run(&["health"]).stdout).unwrap();
+            if health.contains(says) {
+                return;
+            }
+            assert!(begun.elapsed() < SOON, "health does not say {says:?}: {health}");
+            super::pause(begun);
         }
     }
 

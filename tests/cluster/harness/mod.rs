@@ -242,9 +242,14 @@ pub fn report_time(what: &str, time: Duration) {
 /// Waits until `test` returns true, and panics after [`SOON`].
 #[track_caller]
 pub fn soon(what: &str, mut test: impl FnMut() -> bool) {
-    let until = Instant::now() + SOON;
+    let begun = Instant::now();
     while !test() {
-        assert!(Instant::now() < until, "not within {SOON:?}: {what}");
-        sleep(Duration::from_millis(50));
+        assert!(begun.elapsed() < SOON, "not within {SOON:?}: {what}");
+        pause(begun);
     }
+}
+
+/// Sleeps between two polls of a wait. Most polls start a process, so long waits poll less often.
+pub fn pause(waits_since: Instant) {
+    sleep((waits_since.elapsed() / 8).clamp(Duration::from_millis(50), Duration::from_millis(400)));
 }
