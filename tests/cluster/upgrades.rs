@@ -1,7 +1,7 @@
 //! Three machines go from one build to the next under a guest and a load that verify what they read.
 //!
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
-//! previous release.
+//! previous release, and `upgrade-0.1.1` the one before.
 
 use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};
@@ -9,6 +9,7 @@ use crate::harness::served::Served;
 use crate::harness::vm::{processes, signal};
 use crate::harness::{Cluster, is_clean, soon};
 use crate::migration::{create, create_calm, next};
+use cairn_types::Level;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -17,6 +18,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
+
+const NEWEST: u8 = Level::NEWEST.0;
 
 /// Two programs, in a directory in which each machine can have a link to one.
 struct Programs {
@@ -48,6 +51,14 @@ impl Programs {
         let path =
             std::env::var_os("CAIRN_OLD_PROGRAM").expect("`./test --long upgrade` builds the old program");
         Programs::with_old(&std::fs::read(path).unwrap())
+    }
+
+    /// The version and the level of the old program. One of the first level prints no level.
+    fn old_release(&self) -> (String, u8) {
+        let said = std::process::Command::new(&self.old).arg("--version").output().unwrap().stdout;
+        let said = String::from_utf8(said).unwrap();
+        let level = said.split_once("level ").map_or("1", |(_, rest)| rest.trim_end_matches([')', '\n']));
+        (said.split_whitespace().nth(1).unwrap().to_owned(), level.parse().unwrap())
     }
 
     /// Three machines with a cluster of the old program.
@@ -189,6 +200,7 @@ fn lead(all: &[Host], is_wanted: impl Fn(&str) -> bool, snapshot: &str) {
 #[ignore = "needs the previous release: ./test --long upgrade"]
 fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let programs = Programs::of_release();
+    let (version, level) = programs.old_release();
     let hosts = programs.old_cluster();
     let (all @ [n1, _, n3], _neighbour) = (hosts.all(), hosts.connect_guests()) else { unreachable!() };
     let old = |arguments: &[&str]| -> Output {
@@ -207,19 +219,28 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
 
     let fio = Fio::start(&served);
     install(n1, &programs.new);
-    n1.wait_for_health("MIXED_VERSIONS: a newer cairn is installed, but monitors still run 0.1.0");
+    let mixed = format!("MIXED_VERSIONS: the cluster runs cairn {version}");
+    n1.wait_for_health(match level {
+        1 => "MIXED_VERSIONS: a newer cairn is installed, but monitors still run 0.1.0",
+        _ => &mixed,
+    });
     restart_monitor(n1);
     lead(all, |leader| leader != "n1", "old-leads");
-    n1.refused(&["upgrade", "finish"], "level 2 is too new for");
+    n1.refused(&["upgrade", "finish"], &format!("level {NEWEST} is too new for"));
     lead(all, |leader| leader == "n1", "new-leads");
-    n3.wait_for_health("MIXED_VERSIONS: the cluster runs cairn 0.1.0 and");
+    n3.wait_for_health(&mixed);
     fio.stop("while leaders are restarted");
 
     let fio = Fio::start(&served);
     all[1..].iter().for_each(|host| install(host, &programs.new));
     assert!(n1.ok(&["upgrade"]).contains("you can go back"));
-    assert!(other_builds(n1).is_subset(&roles(&["client"])));
-    n1.refused(&["upgrade", "require-clients", "--yes"], "`cairn upgrade finish` raises it");
+    assert!(other_builds(n1).is_subset(&roles(&[if level == 1 { "client" } else { "gateway" }])));
+    let too_high = ["upgrade", "require-clients", "--yes", "--level", &NEWEST.to_string()];
+    n1.refused(&too_high, "`cairn upgrade finish` raises it");
+    match level {
+        1 => n1.refused(&too_high[..3], "`cairn upgrade finish` raises it"),
+        _ => assert_eq!(n1.json(&too_high[..3]), json!({"client_level": level, "shut_out": []})),
+    }
     goes_on(all, guest);
     fio.stop("of the upgrade");
 
@@ -234,7 +255,7 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let fio = Fio::start(&served);
     all.iter().for_each(|host| install(host, &programs.new));
     upgrade_with_kills(n3);
-    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": 2, "raised": true}));
+    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": NEWEST, "raised": true}));
     // The old gateway needs new maps of a cluster that has the new level.
     n1.ok(&["node", "restart", "n2"]);
     goes_on(all, guest);
@@ -255,7 +276,7 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     n1.refused(&["upgrade", "require-clients"], "client.n1 on n1");
     n1.ok(&["upgrade", "require-clients", "--yes"]);
     let said = String::from_utf8(old(&["status"]).stderr).unwrap();
-    assert!(said.contains("needs level 2 of its clients: install a newer cairn"), "{said}");
+    assert!(said.contains(&format!("needs level {NEWEST} of its clients: install a newer cairn")), "{said}");
     goes_on(all, guest);
     let logs =
         all.iter().filter_map(|host| std::fs::read_to_string(host.path("cluster/log/vm.web.log")).ok());
@@ -300,12 +321,12 @@ fn the_power_fails_while_the_level_rises() {
         });
         let level = n1.json(&["versions"])["level"].clone();
         println!("cut after {seen} writes of a monitor: answered {is_finished}, level {level}");
-        assert!(level == 2 || !is_finished, "an acknowledged level was lost");
-        if level == 2 {
+        assert!(level == NEWEST || !is_finished, "an acknowledged level was lost");
+        if level == NEWEST {
             break;
         }
     }
-    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": 2, "raised": false}));
+    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": NEWEST, "raised": false}));
     assert!(n1.run(&["image", "export", "vms/disk", "-"]).stdout == [7; 1 << 20]);
 
     // The old program does not serve that data any more, and spoils none of it.
@@ -329,7 +350,9 @@ fn a_pool_of_the_previous_release_splits() {
     crate::splits::fill(&cluster, &programs.old);
     cluster.ok(&["down"]);
     cluster.ok(&["up", "--detach"]);
-    cluster.refused(&["pool", "set", "p", "pg_num", "64"], "upgrade finish");
+    if programs.old_release().1 == 1 {
+        cluster.refused(&["pool", "set", "p", "pg_num", "64"], "upgrade finish");
+    }
     soon("the level is raised", || cluster.run(&["upgrade", "finish"]).status.success());
     crate::splits::split(&cluster);
 }

@@ -28,7 +28,7 @@ impl Action for Enable {
         } else if versions.levels.clients == Level::FIRST && !old.is_empty() {
             bail!(
                 "{} would misread what librbd writes: restart them with this cairn, or refuse them with \
-                 `cairn upgrade require-clients`",
+                 `cairn upgrade require-clients --level 2`",
                 old.join(", ")
             );
         }

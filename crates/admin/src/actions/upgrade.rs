@@ -71,6 +71,9 @@ pub struct RequireClients {
     /// Confirm that the I/O of older clients stops
     #[arg(long)]
     yes: bool,
+    /// The level that clients need [default: the cluster's]
+    #[arg(long, value_parser = clap::value_parser!(u8).range(2..=i64::from(Level::NEWEST.0)))]
+    level: Option<u8>,
 }
 
 impl Action for RequireClients {
@@ -81,23 +84,23 @@ impl Action for RequireClients {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let versions = versions::read(&admin.session).await?.versions;
         let Levels { cluster, clients } = versions.levels;
-        if cluster < Level::NEWEST {
+        let level = self.level.map_or(cluster.max(Level(2)), Level).max(clients);
+        if cluster < level {
             bail!(
-                "this needs level {}, but the cluster has level {cluster}: `cairn upgrade finish` raises it",
-                Level::NEWEST
+                "this needs level {level}, but the cluster has level {cluster}: `cairn upgrade finish` raises it"
             );
         }
-        let old = below(&versions, cluster, |_| true);
-        if clients < cluster {
+        let old = below(&versions, level, |_| true);
+        if clients < level {
             if !self.yes {
                 let who = if old.is_empty() { "none that is connected".to_owned() } else { old.join(", ") };
                 bail!(
-                    "this refuses all clients below level {cluster}, now {who}, and also old clusters that mirror \
+                    "this refuses all clients below level {level}, now {who}, and also old clusters that mirror \
                      to this one: upgrade them, or add --yes"
                 );
             }
-            raise(&admin.session, Levels { cluster, clients: cluster }).await?;
+            raise(&admin.session, Levels { cluster, clients: level }).await?;
         }
-        done(format!("Clients need level {cluster}."), Required { client_level: cluster.0, shut_out: old })
+        done(format!("Clients need level {level}."), Required { client_level: level.0, shut_out: old })
     }
 }

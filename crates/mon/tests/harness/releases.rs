@@ -50,10 +50,9 @@ impl World {
 
     /// Returns a message as a monitor reads it. `None` if it cannot be sent to that release.
     pub(super) fn as_read_by(&self, to: MonId, from: MonId, message: PeerMessage) -> Option<PeerMessage> {
-        if !self.is_old(to) {
-            return Some(message);
-        }
-        let frame = to_frame_at(Level::FIRST, &MonPeer { from, message }).ok()?;
+        let level = self.hosts.get(&to).and_then(|host| host.level);
+        let Some(level) = level.filter(|level| *level < Level::NEWEST) else { return Some(message) };
+        let frame = to_frame_at(level, &MonPeer { from, message }).ok()?;
         Some(from_frame::<MonPeer>(&frame).expect("what is sent is read").message)
     }
 
@@ -73,10 +72,10 @@ impl World {
             batch.checkpoint.clone().into_iter().chain(save.map(Save::encode)).map(|saved| saved.state);
         let levels = entries.chain(states).map(|payload| level_of_payload(payload.as_slice()));
         self.written = levels.fold(self.written, Level::max);
-        let (written, old) = (self.written, self.hosts.keys().find(|id| self.is_old(**id)).copied());
-        if let Some(old) = old {
-            self.check
-                .must(written == Level::FIRST, || format!("level {written} was written, but {old} is old"));
+        let written = self.written;
+        if let Some((level, old)) = self.hosts.iter().filter_map(|(id, host)| Some((host.level?, *id))).min()
+        {
+            self.check.must(written <= level, || format!("level {written} was written, but {old} is old"));
         }
     }
 }
