@@ -8,7 +8,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
-# shellcheck disable=SC2034 # for ./test
+# shellcheck disable=SC2034 # for tests/run/provide
 NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud)
 
 CLUSTER='cairn::cluster '
@@ -73,7 +73,8 @@ programs_of() {
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
     cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl ;;
-    linters) echo shellcheck:shellcheck flake8:flake8 ;;
+    linters) echo shellcheck:shellcheck flake8:flake8 mypy:mypy ;;
+    python) echo python3:python3 ;;
   esac
 }
 
@@ -139,7 +140,7 @@ update_lists() {
 
 apt_install() {
   may_install && update_lists || return 1
-  local install=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends) version
+  local install=(env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends) version
   # QEMU's packages depend on each other by exact version. Unless all come together, apt removes one for another.
   [[ " $* " != *" qemu-system-x86 "* ]] || set -- "$@" qemu-utils ipxe-qemu seabios
   [[ " $* " != *" qemu-block-extra "* ]] || set -- "$@" qemu-utils
