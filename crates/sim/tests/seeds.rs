@@ -61,11 +61,16 @@ pub fn selected(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
 }
 
 /// The seeds of a test. `./test --long` sets `CAIRN_SEEDS_TIMES`, which stretches all ranges alike, so that they
-/// still do not overlap.
+/// still do not overlap, and `CAIRN_SEEDS_SHARD=K/N`, which takes the K-th of N equal parts of each.
 fn stretched(seeds: RangeInclusive<u64>) -> RangeInclusive<u64> {
     let Ok(times) = std::env::var("CAIRN_SEEDS_TIMES") else { return selected(seeds) };
     let times: u64 = times.parse().expect("CAIRN_SEEDS_TIMES is a number");
-    (seeds.start() - 1) * times + 1..=seeds.end() * times
+    let shard = std::env::var("CAIRN_SEEDS_SHARD").unwrap_or_else(|_| "1/1".to_owned());
+    let numbers = shard.split_once('/').and_then(|(shard, of)| Some((shard.parse().ok()?, of.parse().ok()?)));
+    let (shard, of): (u64, u64) = numbers.expect("CAIRN_SEEDS_SHARD is like 2/5");
+    let (before, count) = ((seeds.start() - 1) * times, (seeds.end() - seeds.start() + 1) * times);
+    assert!((1..=of).contains(&shard) && of <= count, "shard {shard}/{of} of {count} seeds is empty");
+    before + count * (shard - 1) / of + 1..=before + count * shard / of
 }
 
 /// Tests for ranges of seeds, which run in parallel.

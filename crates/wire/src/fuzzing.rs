@@ -89,7 +89,7 @@ pub fn garble<T: Serialize + DeserializeOwned>(value: &T, mut below: impl FnMut(
 const HOSTILE_INPUTS: u64 = 20_000;
 
 /// Runs `storm` with successive seeds until enough messages were damaged. `storm` returns the number it
-/// damaged. With `CAIRN_HOSTILE_SEED` only that seed runs.
+/// damaged. With `CAIRN_HOSTILE_SEED` only that seed runs, and `CAIRN_HOSTILE_FIRST` sets the first one.
 ///
 /// # Panics
 /// If any storm panics. The message lists each distinct panic with its first seed.
@@ -103,7 +103,7 @@ pub fn storms(mut storm: impl FnMut(u64) -> u64) {
     let (mut inputs, mut panics) = (0, BTreeMap::<String, u64>::new());
     // Long runs report their progress.
     let (told_every, mut told) = (wanted.max(1_000_000) / 50, 0);
-    for seed in 0.. {
+    for (seeds, seed) in (1..).zip(number("CAIRN_HOSTILE_FIRST").unwrap_or(0)..) {
         match catch_unwind(AssertUnwindSafe(|| storm(seed))) {
             Ok(changed) => inputs += changed,
             Err(panic) => {
@@ -114,10 +114,10 @@ pub fn storms(mut storm: impl FnMut(u64) -> u64) {
         }
         if inputs / told_every > told {
             told = inputs / told_every;
-            println!("{inputs} inputs with {} seeds, {} kinds of panics: {panics:?}", seed + 1, panics.len());
+            println!("{inputs} inputs with {seeds} seeds, {} kinds of panics: {panics:?}", panics.len());
         }
-        if inputs >= wanted || panics.len() > 20 || seed > wanted {
-            println!("{inputs} inputs with {} seeds", seed + 1);
+        if inputs >= wanted || panics.len() > 20 || seeds > wanted {
+            println!("{inputs} inputs with {seeds} seeds");
             break;
         }
     }
