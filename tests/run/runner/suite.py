@@ -25,6 +25,8 @@ LINTS = {
     "lint dependencies": Lane.TOOLS,
     "lint runner": Lane.TOOLS,
     "lint clippy": Lane.CARGO,
+    "lint api": Lane.CARGO,
+    "lint api-test": Lane.TOOLS,
     "lint rustdoc": Lane.CARGO,
     "lint fuzz": Lane.CARGO,
     "lint vhost-load": Lane.CARGO,
