@@ -3,16 +3,19 @@
 
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{SOON, soon, tools};
-use crate::releases::WEB;
+use crate::releases::{WEB, level};
 use crate::users::ask;
+use cairn_types::Level;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-/// The release whose clusters give the commands something to show.
-const CLUSTERS: &str = "80fdb4b4";
+/// Oldest first.
+const RELEASES: [&str; 3] = ["8da68bb", "80fdb4b4", "7ccfd938"];
+/// The release whose clusters give all commands something to show.
+const CLUSTERS: &str = RELEASES[RELEASES.len() - 1];
 const LISTS: [&str; 7] = ["commands", "configuration", "flags", "health", "json", "metrics", "routes"];
 /// Commands that the help does not list. Node agents and service managers of older releases call them.
 const HIDDEN: [&str; 3] = ["daemon", "generate", "vm run"];
@@ -56,6 +59,18 @@ const REPORTS: &str = "
     pool show old
     schedule ls
     notify ls
+";
+
+/// The same for what 7ccfd938 added.
+const LEVEL_2_REPORTS: &str = "
+    df
+    balancer status
+    versions
+    auth signers
+    node interfaces
+    node history n1
+    vm schedule ls
+    backup target ls
 ";
 
 /// The other commands, in an order in which each can succeed. JOIN is the string of the last invitation.
@@ -195,8 +210,77 @@ const COMMANDS: &str = "
     down --dir one
 ";
 
+/// The same for what 7ccfd938 added. BACKUP is the id of the last backup.
+const LEVEL_2_COMMANDS: &str = "
+    config set mon_osd_down_out_interval_ms 20min
+    config ls
+    config rm mon_osd_down_out_interval_ms
+    config ratios 85% 90% 95%
+    ceph status
+    ceph disable
+    ceph enable
+    balancer on --conf far/cairn.toml
+    balancer off
+    node bridge create n2 br-extra
+    node bridge rm n2 br-extra
+    auth recover --trust-clock --dir n1
+    vm show old-windows
+    vm show old-container
+    vm show old-shop
+    vm history old-web
+    vm create extra --no-start --disk 1MiB --memory 128MiB
+    vm disk add extra --size 1MiB
+    vm disk resize extra disk1 --size 2MiB
+    vm disk set extra disk1 --iops 500
+    vm disk move extra disk1 --pool new
+    vm disk detach extra disk1
+    vm cd insert extra old/old-windows.iso
+    vm cd eject extra
+    vm net add extra --net user
+    vm net set extra net1 --net bridge=br0
+    vm net rm extra net1
+    vm snap create extra one
+    vm snap ls extra
+    vm snap rollback extra one
+    vm snap rm extra one
+    vm clone extra twin
+    vm rename twin pattern
+    vm template pattern
+    vm schedule add old-db --every 24h
+    vm schedule run old-db
+    vm schedule rm old-db
+    vm mirror ls --conf far/cairn.toml
+    vm demote old-linked
+    vm promote old-linked --force --no-start
+    backup target add nas --path nas
+    backup create extra
+    backup ls
+    backup verify extra
+    backup restore extra --as restored
+    backup rm extra BACKUP
+    backup target add other --path probe
+    backup target rm other
+    cluster shutdown
+    cluster shutdown --cancel
+    vm shutdown extra
+    osd crush get
+    osd crush set live.txt --dry-run
+    osd crush class nvme 0 --dry-run
+    osd crush rack r4 n3 --dry-run
+    osd crush weight 0 0.001 --dry-run
+    pool set old --class nvme --dry-run
+    vhost serve new/flat --socket vhost.sock
+";
+
+/// These come last, since all others have to work at the release's own level.
+const UPGRADE: &str = "
+    upgrade
+    upgrade finish
+    upgrade require-clients --yes
+";
+
 /// Commands that run until they are stopped.
-const ENDLESS: [&str; 4] = ["watch", "ui", "nbd serve", "node run"];
+const ENDLESS: [&str; 5] = ["watch", "ui", "nbd serve", "vhost serve", "node run"];
 
 /// The lines of each list.
 #[derive(Default)]
@@ -204,16 +288,24 @@ struct Offers(BTreeMap<&'static str, BTreeSet<String>>);
 
 #[test]
 fn nothing_that_a_release_offered_is_gone() {
-    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, |mut clusters| {
-        let mut offers = Offers::of(&mut clusters);
-        let until = Instant::now() + SOON;
-        let may_come = |line: &String| line.contains("/json.txt") || line.contains("/metrics.txt");
-        while offers.missing().iter().any(may_come) && Instant::now() < until {
-            offers.reports(&clusters);
-        }
-        let missing = offers.missing();
-        assert!(missing.is_empty(), "this program no longer offers:\n{}", missing.join("\n"));
-    });
+    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, compare);
+}
+
+#[test]
+fn nothing_of_80fdb4b4_is_gone_at_level_1() {
+    isolated("interfaces::nothing_of_80fdb4b4_is_gone_at_level_1", "80fdb4b4", 60, compare);
+}
+
+fn compare(mut clusters: Released) {
+    let mut offers = Offers::of(&mut clusters);
+    let until = Instant::now() + SOON;
+    let may_come = |line: &String| line.contains("/json.txt") || line.contains("/metrics.txt");
+    while offers.missing(clusters.release).iter().any(may_come) && Instant::now() < until {
+        std::thread::sleep(Duration::from_secs(1));
+        offers.reports(&clusters);
+    }
+    let missing = offers.missing(clusters.release);
+    assert!(missing.is_empty(), "this program no longer offers:\n{}", missing.join("\n"));
 }
 
 #[test]
@@ -261,7 +353,15 @@ impl Offers {
         clusters.start(&[&MACHINES[..], &[FAR]].concat());
         offers.settings(clusters);
         offers.routes(clusters);
+        let has_level_2 = level(clusters) >= Level(2);
+        if has_level_2 {
+            std::fs::write(clusters.path("live.txt"), clusters.ok("osd crush get")).unwrap();
+            offers.run(clusters, LEVEL_2_COMMANDS);
+        }
         offers.run(clusters, COMMANDS);
+        if has_level_2 {
+            offers.run(clusters, UPGRADE);
+        }
         offers.reports(clusters);
         offers
     }
@@ -270,14 +370,15 @@ impl Offers {
         self.0.entry(list).or_default().insert(line.into());
     }
 
-    /// The recorded lines of all releases that are not offered, each with its file.
-    fn missing(&self) -> Vec<String> {
+    /// The recorded lines of the releases up to `last` that are not offered, each with its file.
+    fn missing(&self, last: &str) -> Vec<String> {
         let folders = std::fs::read_dir(path("")).unwrap().map(|entry| entry.unwrap().path());
         let folders: Vec<_> = folders.filter(|folder| folder.is_dir()).collect();
-        assert!(folders.len() >= 2, "{folders:?}");
+        assert_eq!(folders.len(), RELEASES.len(), "{folders:?}");
+        let releases = RELEASES.split_inclusive(|release| *release == last).next().unwrap();
         let mut missing = Vec::new();
-        for (folder, list) in folders.iter().flat_map(|folder| LISTS.map(|list| (folder, list))) {
-            let file = folder.join(format!("{list}.txt"));
+        for (release, list) in releases.iter().flat_map(|release| LISTS.map(|list| (release, list))) {
+            let file = path(release).join(format!("{list}.txt"));
             let recorded = std::fs::read_to_string(&file).unwrap();
             assert!(!recorded.is_empty() && recorded.lines().is_sorted(), "{}", file.display());
             let gone = recorded.lines().filter(|line| !self.has(list, line));
@@ -440,6 +541,9 @@ impl Offers {
 
     fn reports(&mut self, clusters: &Released) {
         self.run(clusters, REPORTS);
+        if level(clusters) >= Level(2) {
+            self.run(clusters, LEVEL_2_REPORTS);
+        }
         let status = clusters.json("status");
         let Some(active) = status["mgr"]["active"].as_str() else { return };
         let conf =
@@ -461,7 +565,7 @@ impl Offers {
 
     /// Runs commands, and adds the fields of their JSON.
     fn run(&mut self, clusters: &Released, commands: &str) {
-        let mut join = String::new();
+        let (mut join, mut backup) = (String::new(), String::new());
         for line in lines(commands) {
             let words: Vec<&str> = line.split(' ').collect();
             let mut names = (1..=words.len()).rev().map(|len| words[..len].join(" "));
@@ -476,11 +580,14 @@ impl Offers {
             let printed = match ENDLESS.contains(&name.as_str()) {
                 true => first_document(clusters, line),
                 false => {
-                    clusters.try_json(&line.replace("JOIN", &join)).unwrap_or_else(|said| panic!("{said}"))
+                    let line = line.replace("BACKUP", &backup).replace("JOIN", &join);
+                    clusters.try_json(&line).unwrap_or_else(|said| panic!("{said}"))
                 }
             };
-            if let Some(string) = printed["join"].as_str() {
-                string.clone_into(&mut join);
+            for (key, last) in [("join", &mut join), ("backup", &mut backup)] {
+                if let Some(string) = printed[key].as_str() {
+                    string.clone_into(last);
+                }
             }
             self.fields(&printed, &format!("cairn {name}: "));
         }

@@ -8,6 +8,10 @@ mod of_8da68bb;
 #[path = "../releases/80fdb4b4/client.rs"]
 mod of_80fdb4b4;
 
+#[allow(deprecated)]
+#[path = "../releases/7ccfd938/client.rs"]
+mod of_7ccfd938;
+
 use crate::harness::{Cluster, SOON};
 use cairn_client::{Client, ClientOptions, FENCE_DURATION, ObjectIo};
 use cairn_conf::ClientConf;
@@ -33,6 +37,13 @@ async fn the_program_of_8da68bb_runs() {
 async fn the_program_of_80fdb4b4_runs() {
     let cluster = Cluster::small("256MiB");
     of_80fdb4b4::run(&cluster.path(".cairn/cairn.toml"), &cluster.path("")).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_program_of_7ccfd938_runs() {
+    let cluster = Cluster::small("256MiB");
+    cluster.ok(&["pool", "create", "mirrors", "--size", "1", "--pg-num", "1"]);
+    of_7ccfd938::run(&cluster.path(".cairn/cairn.toml")).await.unwrap();
 }
 
 /// A fenced client takes no further maps, so nothing may wait for one.

@@ -1,83 +1,136 @@
 //! Today's program opens the clusters that a release has left, and gives the answers that the release gave.
 
+mod level_2;
+
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{soon, tools};
 use crate::users::ask;
+use cairn_types::Level;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const YEAR_S: i64 = 365 * 86_400;
 const BLOCK_LEN: usize = 4096;
 /// The pools with one of everything. The first is in checkpoints, the second only in logs.
 const POOLS: [&str; 2] = ["old", "new"];
+const CONFS: [&str; 2] = ["--conf n1/cairn.toml", "--conf far/cairn.toml"];
 /// Where the first machine serves the HTTP API.
 pub const WEB: &str = "127.0.0.1:7180";
 
 #[test]
 fn clusters_of_80fdb4b4_have_all_that_was_stored() {
-    isolated("releases::clusters_of_80fdb4b4_have_all_that_was_stored", "80fdb4b4", 60, |mut clusters| {
-        for store in ["n1/osd.0", "n2/osd.1", "n3/osd.2", "far/osd.0"] {
-            clusters.ok(&format!("store fsck {store}/store --deep"));
-        }
-        clusters.start(&[&MACHINES[..], &[FAR]].concat());
-        answers_are_the_same(&clusters, |_| true);
-        for pool in POOLS {
-            clusters.ok(&format!("image trash restore {pool}/binned"));
-        }
-        data_is_the_same(&clusters, |_| true);
-        acknowledged_writes_are_there(&clusters);
-        users_sign_in(&clusters, 200);
-        mirrors_continue(&clusters);
-        new_writes_work(&clusters);
-        scrubs_find_nothing(&clusters);
+    isolated("releases::clusters_of_80fdb4b4_have_all_that_was_stored", "80fdb4b4", 60, open);
+}
+
+#[test]
+fn clusters_of_7ccfd938_have_all_that_was_stored() {
+    isolated("releases::clusters_of_7ccfd938_have_all_that_was_stored", "7ccfd938", 60, open);
+}
+
+fn open(mut clusters: Released) {
+    check_stores_and_start(&mut clusters);
+    answers_are_the_same(&clusters, |_| true);
+    everything_works(&clusters);
+}
+
+#[test]
+fn clusters_of_80fdb4b4_reach_the_newest_level() {
+    isolated("releases::clusters_of_80fdb4b4_reach_the_newest_level", "80fdb4b4", 60, upgrade);
+}
+
+#[test]
+fn clusters_of_7ccfd938_reach_the_newest_level() {
+    isolated("releases::clusters_of_7ccfd938_reach_the_newest_level", "7ccfd938", 60, upgrade);
+}
+
+fn upgrade(mut clusters: Released) {
+    clusters.start(&[&MACHINES[..], &[FAR]].concat());
+    for conf in CONFS {
+        assert_eq!(clusters.json(&format!("versions {conf}"))["level"], level(&clusters).0);
+        assert_eq!(clusters.json(&format!("upgrade finish {conf}"))["level"], Level::NEWEST.0);
+    }
+    // A scrub needs all OSDs, so they have the new map when they are killed.
+    scrubs_find_nothing(&clusters);
+    clusters.kill();
+    check_stores_and_start(&mut clusters);
+    for conf in CONFS {
+        assert_eq!(clusters.json(&format!("versions {conf}"))["level"], Level::NEWEST.0);
+    }
+    // The audit log has the upgrade now.
+    answers_are_the_same(&clusters, |command| !command.starts_with("user log"));
+    everything_works(&clusters);
+}
+
+#[test]
+fn ceph_clients_read_the_clusters_of_7ccfd938() {
+    isolated("releases::ceph_clients_read_the_clusters_of_7ccfd938", "7ccfd938", YEAR_S, |mut clusters| {
+        clusters.start(&MACHINES);
+        level_2::ceph_keys_work(&clusters);
+        clusters.ok("upgrade finish");
+        level_2::ceph_keys_work(&clusters);
     });
 }
 
-/// Certificates last three years. Machines that were off for longer do not renew them.
 #[test]
 fn clusters_of_80fdb4b4_catch_up_after_two_years() {
-    isolated(
-        "releases::clusters_of_80fdb4b4_catch_up_after_two_years",
-        "80fdb4b4",
-        2 * YEAR_S,
-        |mut clusters| {
-            clusters.start(&[&MACHINES[..], &[FAR]].concat());
-            let killed_ms =
-                document(clusters.release, "interrupted.json")["killed_s"].as_u64().unwrap() * 1000;
-            for pool in POOLS {
-                // The mgr would do this only after an hour.
-                clusters.ok(&format!("image trash purge {pool}"));
-                assert_eq!(clusters.json(&format!("image trash ls {pool}")), json!([]));
-                soon("the schedule runs by itself", || is_mirrored(&clusters, pool));
-                // The old snapshot stays until the mirror has a newer one.
-                soon("a later run prunes the old snapshot", || {
-                    clusters.run(&format!("schedule run {pool}/{pool}-mirrored"));
-                    let snapshots = clusters.json(&format!("image snap ls {pool}/{pool}-mirrored"));
-                    snapshots[0]["created_ms"].as_u64() > Some(killed_ms)
-                });
-            }
-            let has_expired = |command: &str| {
-                command.contains("/binned")
-                    || command.contains("@scheduled-")
-                    || command.contains("--conf far")
-            };
-            data_is_the_same(&clusters, |command| !has_expired(command));
-            users_sign_in(&clusters, 401);
-        },
-    );
+    isolated("releases::clusters_of_80fdb4b4_catch_up_after_two_years", "80fdb4b4", 2 * YEAR_S, catch_up);
+}
+
+#[test]
+fn clusters_of_7ccfd938_catch_up_after_two_years() {
+    isolated("releases::clusters_of_7ccfd938_catch_up_after_two_years", "7ccfd938", 2 * YEAR_S, catch_up);
+}
+
+/// Certificates last three years. Machines that were off for longer do not renew them.
+fn catch_up(mut clusters: Released) {
+    clusters.start(&[&MACHINES[..], &[FAR]].concat());
+    let killed_ms = document(clusters.release, "interrupted.json")["killed_s"].as_u64().unwrap() * 1000;
+    for pool in POOLS {
+        // The mgr would do this only after an hour.
+        clusters.ok(&format!("image trash purge {pool}"));
+        assert_eq!(clusters.json(&format!("image trash ls {pool}")), json!([]));
+        soon("the schedule runs by itself", || is_mirrored(&clusters, pool));
+        // The old snapshot stays until the mirror has a newer one.
+        soon("a later run prunes the old snapshot", || {
+            clusters.run(&format!("schedule run {pool}/{pool}-mirrored"));
+            let snapshots = clusters.json(&format!("image snap ls {pool}/{pool}-mirrored"));
+            snapshots[0]["created_ms"].as_u64() > Some(killed_ms)
+        });
+    }
+    let has_expired = |command: &str| {
+        command.contains("/binned") || command.contains("@scheduled-") || command.contains("--conf far")
+    };
+    data_is_the_same(&clusters, |command| !has_expired(command));
+    users_sign_in(&clusters, 401);
 }
 
 #[test]
 fn a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years() {
-    let test = "releases::a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years";
-    isolated(test, "80fdb4b4", 20 * YEAR_S, |mut clusters| {
-        let certificate = clusters.path("far/mon.a/cert.pem");
-        let expired = std::fs::read_to_string(&certificate).unwrap();
-        clusters.start(&[FAR]);
-        assert_ne!(std::fs::read_to_string(&certificate).unwrap(), expired);
-        answers_are_the_same(&clusters, |command| command.contains("--conf far"));
-        data_is_the_same(&clusters, |command| command.contains("--conf far"));
-    });
+    isolated(
+        "releases::a_cluster_of_up_of_80fdb4b4_opens_after_twenty_years",
+        "80fdb4b4",
+        20 * YEAR_S,
+        renew,
+    );
+}
+
+#[test]
+fn a_cluster_of_up_of_7ccfd938_opens_after_twenty_years() {
+    isolated(
+        "releases::a_cluster_of_up_of_7ccfd938_opens_after_twenty_years",
+        "7ccfd938",
+        20 * YEAR_S,
+        renew,
+    );
+}
+
+fn renew(mut clusters: Released) {
+    let certificate = clusters.path("far/mon.a/cert.pem");
+    let expired = std::fs::read_to_string(&certificate).unwrap();
+    clusters.start(&[FAR]);
+    assert_ne!(std::fs::read_to_string(&certificate).unwrap(), expired);
+    answers_are_the_same(&clusters, |command| command.contains("--conf far"));
+    data_is_the_same(&clusters, |command| command.contains("--conf far"));
 }
 
 #[test]
@@ -90,6 +143,37 @@ fn up_names_the_last_step_for_a_cluster_of_80fdb4b4() {
         assert!(!up().contains("upgrade"));
         clusters.ok("down --dir far");
     });
+}
+
+/// The level at which the release has left its clusters.
+pub fn level(clusters: &Released) -> Level {
+    match clusters.release {
+        "80fdb4b4" => Level::FIRST,
+        "7ccfd938" => Level(2),
+        other => panic!("unknown release {other}"),
+    }
+}
+
+fn check_stores_and_start(clusters: &mut Released) {
+    for store in ["n1/osd.0", "n2/osd.1", "n3/osd.2", "far/osd.0"] {
+        clusters.ok(&format!("store fsck {store}/store --deep"));
+    }
+    clusters.start(&[&MACHINES[..], &[FAR]].concat());
+}
+
+fn everything_works(clusters: &Released) {
+    for pool in POOLS {
+        clusters.ok(&format!("image trash restore {pool}/binned"));
+    }
+    data_is_the_same(clusters, |_| true);
+    acknowledged_writes_are_there(clusters);
+    users_sign_in(clusters, 200);
+    mirrors_continue(clusters);
+    if level(clusters) >= Level(2) {
+        level_2::all_of_it_works(clusters);
+    }
+    new_writes_work(clusters);
+    scrubs_find_nothing(clusters);
 }
 
 /// Where `now` lacks something of `recorded`. Objects may have more fields; lists must have the same items.
@@ -150,19 +234,29 @@ fn answers_are_the_same(clusters: &Released, is_wanted: impl Fn(&str) -> bool) {
     }
 }
 
-fn data_is_the_same(clusters: &Released, is_wanted: impl Fn(&str) -> bool) {
+/// The recorded SHA-256 of the output of each command.
+fn checksums(clusters: &Released) -> BTreeMap<String, String> {
     let sums = std::fs::read_to_string(path(clusters.release).join("checksums.txt")).unwrap();
     let sums = sums.lines().map(|line| line.split_once(' ').unwrap());
-    let sums: Vec<_> = sums.filter(|(_, command)| is_wanted(command)).collect();
-    assert!(!sums.is_empty());
+    sums.map(|(sum, command)| (command.to_owned(), sum.to_owned())).collect()
+}
+
+fn checksum(clusters: &Released, content: &[u8]) -> String {
     let file = clusters.path("content");
-    for (sum, command) in sums {
-        std::fs::write(&file, clusters.ok(command)).unwrap();
-        assert_eq!(&tools::succeed("sha256sum", &[file.to_str().unwrap()])[..sum.len()], sum, "{command}");
+    std::fs::write(&file, content).unwrap();
+    tools::succeed("sha256sum", &[file.to_str().unwrap()])[..64].to_owned()
+}
+
+fn data_is_the_same(clusters: &Released, is_wanted: impl Fn(&str) -> bool) {
+    let mut sums = checksums(clusters);
+    sums.retain(|command, _| is_wanted(command));
+    assert!(!sums.is_empty());
+    for (command, sum) in sums {
+        assert_eq!(checksum(clusters, &clusters.ok(&command)), sum, "{command}");
     }
 }
 
-/// `make-clusters` says what was being written.
+/// `tests/releases/clusters.sh` says what was being written.
 fn acknowledged_writes_are_there(clusters: &Released) {
     let interrupted = document(clusters.release, "interrupted.json");
     let numbers = |key: &str| serde_json::from_value::<BTreeSet<usize>>(interrupted[key].clone()).unwrap();
@@ -228,12 +322,17 @@ fn new_writes_work(clusters: &Released) {
     data_is_the_same(clusters, |command| command.contains("/disk@") || command.contains("/grandchild"));
 }
 
-/// Each cluster has a replica of every PG on its first OSD.
 fn scrubs_find_nothing(clusters: &Released) {
-    for conf in ["--conf n1/cairn.toml", "--conf far/cairn.toml"] {
-        let pgs = clusters.json(&format!("pg ls {conf}")).as_array().unwrap().len();
+    for conf in CONFS {
+        let pgs = clusters.json(&format!("pg ls {conf}"));
+        let (on_first, elsewhere): (Vec<_>, Vec<_>) =
+            pgs.as_array().unwrap().iter().partition(|pg| pg["up"].as_array().unwrap().contains(&json!(0)));
+        for pg in elsewhere {
+            let scrubbed = clusters.json(&format!("pg scrub {} {conf}", pg["pg"].as_str().unwrap()));
+            assert_eq!(scrubbed["damaged"], 0, "{scrubbed}");
+        }
         let scrubbed = clusters.json(&format!("osd scrub osd.0 {conf}"));
-        assert!(scrubbed["groups"] == pgs && scrubbed["damaged"] == 0, "{scrubbed}");
+        assert!(scrubbed["groups"] == on_first.len() && scrubbed["damaged"] == 0, "{scrubbed}");
         assert!(scrubbed["objects"].as_u64() > Some(0), "{scrubbed}");
     }
 }

@@ -17,6 +17,8 @@ const INSIDE: &str = "CAIRN_TEST_ISOLATED";
 pub const MACHINES: [&str; 3] = ["n1", "n2", "n3"];
 /// Directory of the second cluster, which `cairn up` has made.
 pub const FAR: &str = "far";
+/// Directory of its local node, which it has from level 2 on.
+const FAR_NODE: &str = "far/n1";
 
 /// A path in `tests/releases`.
 pub fn path(name: &str) -> PathBuf {
@@ -103,6 +105,24 @@ impl Released {
         }
     }
 
+    /// Kills all processes with SIGKILL, and waits for their end.
+    pub fn kill(&mut self) {
+        soon("all daemons have ended", || self.send_kills() == 0);
+    }
+
+    /// Returns the number of daemons that were still running.
+    fn send_kills(&mut self) -> usize {
+        for mut child in self.started.drain(..) {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+        // A pid file counts only while it is locked: the archive has those of other processes.
+        let dirs = MACHINES.into_iter().chain([FAR, FAR_NODE]).map(|dir| self.path(dir).join("run"));
+        let files = dirs.flat_map(std::fs::read_dir).flatten().flatten();
+        let pids = files.filter_map(|file| Pid::from_raw(cairn_conf::running(&file.path()).ok()??.pid));
+        pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count()
+    }
+
     /// A path in the directory that has all of them.
     pub fn path(&self, name: &str) -> PathBuf {
         self.place.path(name)
@@ -147,17 +167,6 @@ impl Released {
 
 impl Drop for Released {
     fn drop(&mut self) {
-        for child in &mut self.started {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        // A pid file counts only while it is locked: the archive has those of other processes.
-        let dirs = MACHINES.into_iter().chain([FAR]).map(|dir| self.path(dir).join("run"));
-        for file in dirs.flat_map(std::fs::read_dir).flatten().flatten() {
-            let held = cairn_conf::running(&file.path()).ok().flatten();
-            if let Some(pid) = held.and_then(|held| Pid::from_raw(held.pid)) {
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        }
+        self.send_kills();
     }
 }
