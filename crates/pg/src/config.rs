@@ -194,4 +194,8 @@ pub enum Canary {
     ReplicaReadsUncommitted,
     /// A replica answers a client that has fenced another before the primary knows of the fence.
     ReplicaReadsBeforeFence,
+    /// The link of an OSD that is newer than the map is forgotten, and its connection stays open. The OSD does it.
+    ForgetEarlyLink,
+    /// A link keeps its connection although nothing is acknowledged. The OSD does it.
+    KeepStalledLink,
 }

@@ -97,6 +97,11 @@ impl Sender {
         self.outboxes.iter().all(|outbox| outbox.messages.is_empty())
     }
 
+    /// Number of the oldest unacknowledged message on each lane.
+    pub fn oldest_unacknowledged(&self) -> [Option<u64>; LANES.len()] {
+        self.outboxes.each_ref().map(|outbox| (!outbox.messages.is_empty()).then_some(outbox.acked + 1))
+    }
+
     /// Connection, if there is one.
     pub fn conn(&self) -> Option<ConnId> {
         match self.connection {

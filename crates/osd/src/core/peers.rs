@@ -1,8 +1,10 @@
 //! Other OSDs: links with them, heartbeats, and failure reports to the monitors.
 
 pub(super) mod fallback;
+mod watchdog;
 
 use self::fallback::Route;
+use self::watchdog::Watchdog;
 use super::fullness::{FreeSpace, SpaceCheck};
 use super::lease::LeaseMail;
 use super::link::{Arrival, Connection, Incarnation, Receiver, Sender, is_before};
@@ -11,7 +13,7 @@ use super::{Amount, Attempt, Config, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport};
-use cairn_pg::Message;
+use cairn_pg::{Canary, Message};
 use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, PgId};
 use cairn_wire::op::{Ping, Pong};
 use cairn_wire::{GoodbyeReason, Lane};
@@ -27,6 +29,7 @@ struct Peer {
     addr: EntityAddr,
     up_from: Epoch,
     sender: Sender,
+    watchdog: Watchdog,
     /// `None` if it takes links on one network only.
     route: Option<Route>,
     /// Lease messages to send to it.
@@ -166,8 +169,6 @@ impl Peers {
     ) {
         let newest = map.osds.iter().filter_map(|(osd, info)| Some((*osd, (info.cluster?, info.up_from))));
         self.newest = newest.collect();
-        // Credit of a removed OSD is free again.
-        self.receivers.retain(|osd, _| map.osds.contains_key(osd));
         self.down = map.osds.iter().filter(|(_, info)| !info.up).map(|(osd, _)| *osd).collect();
         self.heartbeat_at = match &wanted {
             Some(_) => self.heartbeat_at.or(Some(now.plus_ms(self.config.heartbeat_interval_ms))),
@@ -187,6 +188,7 @@ impl Peers {
         for osd in gone {
             self.drop_peer(now, osd, out);
         }
+        self.drop_removed_senders(now, map, out);
         for (osd, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.route.is_none()) {
             peer.route = Route::new(now, map, *osd);
         }
@@ -194,6 +196,22 @@ impl Peers {
             self.peer(now, osd, map);
         }
         self.connect(now, out);
+    }
+
+    /// Ends the links from removed OSDs, which frees their credit. An OSD that came up after `map` is not removed,
+    /// but yet to be created: this OSD is catching up with old maps.
+    fn drop_removed_senders(&mut self, now: Steady, map: &OsdMap, out: &mut Vec<Effect>) {
+        if self.config.pg.canary(Canary::ForgetEarlyLink) {
+            return self.receivers.retain(|osd, _| map.osds.contains_key(osd));
+        }
+        let is_removed = |osd: &OsdId, receiver: &mut Receiver| {
+            !map.osds.contains_key(osd) && receiver.from.1 <= map.epoch
+        };
+        let removed = self.receivers.extract_if(.., is_removed);
+        // Nothing would take the messages of a connection that stays open.
+        for conn in removed.filter_map(|(_, receiver)| receiver.conn).collect::<Vec<_>>() {
+            self.close(now, conn, out);
+        }
     }
 
     fn drop_peer(&mut self, now: Steady, osd: OsdId, out: &mut Vec<Effect>) {
@@ -216,6 +234,7 @@ impl Peers {
                 addr: info.cluster?,
                 up_from: info.up_from,
                 sender: Sender::new(self.next_link, now),
+                watchdog: Watchdog::default(),
                 route: Route::new(now, map, osd),
                 leases: LeaseMail::default(),
                 heard: now,
@@ -610,6 +629,7 @@ impl Peers {
             self.heartbeat_at = Some(now.next_round_ms(self.config.heartbeat_interval_ms));
             let overslept = self.has_overslept(now, at);
             self.heartbeat(now, epoch, overslept, out);
+            self.reconnect_stalled(now, out);
             self.try_to_return(now, out);
             if let (Some(for_ms), Some(up_from)) = (self.hangs_ms, up_from) {
                 out.push(report(self.whoami, self.whoami, up_from, Evidence::DiskHangs { for_ms }));

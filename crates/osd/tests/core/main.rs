@@ -6,6 +6,7 @@
 mod ceph;
 mod deltas;
 mod hostile;
+mod links;
 mod local_reads;
 mod networks;
 mod pace;

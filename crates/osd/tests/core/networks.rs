@@ -51,7 +51,7 @@ fn broken(seed: u64, level: Level, cable: Cable) -> World {
     world
 }
 
-fn writes_within(world: &mut World, seconds: u64) -> bool {
+pub fn writes_within(world: &mut World, seconds: u64) -> bool {
     let tid =
         world.call(1, "a", vec![OpKind::Append { len: 1 }], Payload::of(0, bytes::Bytes::from_static(b"x")));
     world.run_until(seconds, |world| world.calls[&tid].answer.is_some())

@@ -163,6 +163,12 @@ pub struct World {
     pub disk_bytes_per_ms: Option<u64>,
     /// Messages between OSDs on this lane take a second longer.
     pub slow_lane: Option<Lane>,
+    /// Delay on the slow lane, microseconds.
+    pub lane_delay: u64,
+    /// Lanes of connections that deliver nothing, and report no error.
+    stalled: BTreeSet<(ConnId, u8)>,
+    /// An OSD that gets no map after this epoch.
+    pub lagging: Option<(OsdId, Epoch)>,
     /// What a store answers for clients takes up to 3 s to arrive, so recovery overtakes it.
     pub has_late_answers: bool,
     /// OSD that gets the first attempt of each call, as a read from a replica.
@@ -278,6 +284,9 @@ impl World {
             oldest: Epoch(1),
             disk_bytes_per_ms: None,
             slow_lane: None,
+            lane_delay: SECOND,
+            stalled: BTreeSet::new(),
+            lagging: None,
             has_late_answers: false,
             local: None,
             client_epoch: None,
@@ -472,6 +481,16 @@ impl World {
         fault.into_iter().for_each(|(osd, _)| self.lose_conns(osd, false));
     }
 
+    /// Stalls a lane of all present connections.
+    pub fn stall(&mut self, lane: Lane) {
+        self.stalled.extend(self.conns.keys().map(|conn| (*conn, lane.number())));
+    }
+
+    /// Number of connections that were ever made.
+    pub fn conns_made(&self) -> u64 {
+        self.next_conn
+    }
+
     fn cable(&self, ends: [OsdId; 2]) -> Option<Cable> {
         self.cluster_fault.filter(|(osd, _)| ends.contains(osd)).map(|(_, cable)| cable)
     }
@@ -647,11 +666,14 @@ impl World {
         {
             return self.lose_conns(osd, false);
         }
+        if self.stalled.contains(&(conn, lane.number())) {
+            return;
+        }
         let frame = to_frame(message.clone()).expect("it fits into a message");
         from_frame(lane, frame).expect("whoever gets it takes it");
         let to = if ends[0].0 == from { ends[1].0 } else { ends[0].0 };
         let delay = if self.rng.one_in(30) { self.rng.between(1, 20) * MS } else { self.rng.between(50, MS) };
-        let delay = if self.slow_lane == Some(lane) { delay + SECOND } else { delay };
+        let delay = if self.slow_lane == Some(lane) { delay + self.lane_delay } else { delay };
         let last = self.last_delivery.entry((conn, to, lane.number())).or_default();
         let at = (self.now + delay).max(*last + 1);
         *last = at;
@@ -797,8 +819,8 @@ impl World {
         self.change(|map| map.pools.get_mut(&POOL).expect("a pool").split_to(pg_num));
     }
 
-    fn send_maps(&mut self, osd: OsdId) {
-        let epoch = self.map().epoch;
+    pub fn send_maps(&mut self, osd: OsdId) {
+        let epoch = self.lagging.filter(|(late, _)| *late == osd).map_or(self.map().epoch, |(_, last)| last);
         let node = &self.nodes[&osd];
         if node.isolated || node.osd.is_none() || node.sent_epoch >= epoch {
             return;
