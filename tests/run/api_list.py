@@ -17,7 +17,8 @@ UNLISTED_TRAITS = {"Freeze", "StructuralPartialEq", "TrivialClone", "UnsafeUnpin
 
 def tagged(value: Json) -> tuple[str, Json]:
     """The variant and the content of a serialized Rust enum."""
-    return (value, None) if isinstance(value, str) else next(iter(value.items()))
+    tag, content = (value, None) if isinstance(value, str) else next(iter(value.items()))
+    return tag, content
 
 
 def angled(parts: list[str]) -> str:

@@ -135,3 +135,50 @@ class BuildTree(Workspace):
         self.ci(status=1)
         self.assertIn("mismatched types", self.output)
         self.assertNotIn("from scratch", self.output)
+
+
+class LongChecks(Workspace):
+    def setUp(self):
+        super().setUp()
+        self.write("tests/run/long-passes.tsv", "")
+        self.write("tests/run/long-parts.sh", """
+            part a 1 one; part b 3 three; part c 1 one
+            prepare() { :; }
+            run_round() {
+                echo "$4" >"$RAN/$1$2"
+                [ "$1$2" != "${FAILS:-}" ]
+                [ "$1$2" != "${HANGS:-}" ] || sleep 600
+            }
+        """)
+        self.commit()
+
+    def long(self, *arguments, **options):
+        return " ".join(sorted(self.ci("--long", *arguments, **options)))
+
+    def passes(self):
+        lines = (self.checkout / "tests/run/long-passes.tsv").read_text().splitlines()
+        return dict(line.split()[:2] for line in lines)
+
+    def test_a_failure_stops_no_other_part_and_the_oldest_is_due(self):
+        first = self.git("rev-parse", "--short=8", "HEAD")
+        self.assertEqual(self.long(status=1, FAILS="b2"), "a1 b1 b2 c1")
+        self.assertEqual(self.passes(), {"a": first, "b": "-", "c": first})
+        self.commit()
+        second = self.git("rev-parse", "--short=8", "HEAD")
+        self.assertEqual(self.long("due", status=1, FAILS="b2"), "a1 b2")
+        self.assertEqual(self.long("due", "2"), "b2 b3 c1")
+        self.assertEqual(self.passes(), {"a": second, "b": first, "c": second})
+
+    def test_a_round_fails_by_time_only_if_it_had_all_of_it(self):
+        self.long("b", HANGS="b2", PART_SECONDS="20")
+        self.assertIn("1 of 3 rounds", self.output)
+        self.long("b", status=1, HANGS="b2", PART_SECONDS="2")
+        self.assertIn("b:2 takes more than 2 s", self.output)
+
+    def test_a_round_is_repeated_by_its_seed_and_changed_files_record_nothing(self):
+        self.write("src/lib.rs", "")
+        seeds = self.ci("--long", "b", SEED="5")
+        self.assertEqual(len(set(seeds.values())), 3)
+        self.assertEqual(self.ci("--long", "b:2", SEED="5"), {"b2": seeds["b2"]})
+        self.assertEqual(self.passes(), {})
+        self.long("b:4", status=2)
