@@ -15,14 +15,14 @@ from . import nextest
 from .nextest import Build, Test
 from .processes import Ended, Processes
 from .schedule import Cost, Job, Lane, Scheduler
-from .suite import CLUSTER, LINTS, SMALL, Suite
+from .suite import CLUSTER, LINTS, SELF_TESTS, SMALL, Suite, scripts_hash
 
 # The share of the budget by which a job of the queue may be late before it is stopped.
 GRACE = 0.15
 # Seconds after which a job counts as hanging. Nextest has shorter limits for tests.
 JOB_MAX = 3600
 # The compiler leaves the processors to the clusters, whose timers are real.
-NICE = ["nice", "-n", "10"]
+NICE = ["nice", "-n", "5"]
 
 
 class BuildFailed(Exception):
@@ -55,6 +55,7 @@ class Run:
         self.begun = time.monotonic()
         self.deadline = math.inf
         self.builds_left = 0
+        self.build_cpu = 0.0
         self.steps: dict[Job, Step] = {}
         self.waiting: list[Job] = []
         self.tests: dict[str, Test] = {}
@@ -83,7 +84,10 @@ class Run:
             self.record(ended.job.name, ended.cost if ended.is_ok else None)
 
         for name in filter(self.pattern.search, LINTS):
-            self.add(self.suite.job(name), Step([*NICE, "tests/run/lint", name.split()[1]], {}, on_end))
+            if name in SELF_TESTS and self.budget is None:
+                continue
+            nice = NICE if LINTS[name] is Lane.CARGO else []
+            self.add(self.suite.job(name), Step([*nice, "tests/run/lint", name.split()[1]], {}, on_end))
 
     def add_build(self, name: str, targets: list[str], binaries: str, runs_tests: bool) -> None:
         build = Build(self.work / name.replace(" ", "-"), targets, binaries)
@@ -91,6 +95,7 @@ class Run:
         def on_end(ended: Ended) -> None:
             if not ended.is_ok:
                 raise BuildFailed(is_damaged=not nextest.blames_sources(ended.output))
+            self.build_cpu += ended.cost.cpu
             if runs_tests:
                 tests = build.tests()
                 self.tests.update((test.name, test) for test in tests)
@@ -158,12 +163,15 @@ class Run:
             del history.entries[name]
         self.waiting.sort(key=lambda job: (-2, b"") if job.is_required else self.position(job))
         if self.budget is not None:
-            self.deadline = min(time.monotonic(), self.begun + self.budget) + self.budget
+            # Not the time at which the build ended: tests have run beside it.
+            self.deadline = self.begun + min(self.build_cpu / self.scheduler.cores, self.budget) + self.budget
 
     def position(self, job: Job) -> tuple[int, bytes]:
         return self.suite.history.position(job.name, self.source(job.name))
 
     def source(self, name: str) -> str:
+        if name in SELF_TESTS:
+            return scripts_hash()
         return self.tests[name].source if name in self.tests else ""
 
     def record(self, name: str, cost: Cost | None) -> None:

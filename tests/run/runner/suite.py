@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from pathlib import Path
 
@@ -23,14 +24,22 @@ LINTS = {
     "lint scripts": Lane.TOOLS,
     "lint javascript": Lane.TOOLS,
     "lint dependencies": Lane.TOOLS,
-    "lint runner": Lane.TOOLS,
+    "lint tiers": Lane.COMPUTE,
+    "lint runner": Lane.COMPUTE,
     "lint clippy": Lane.CARGO,
     "lint api": Lane.CARGO,
-    "lint api-test": Lane.TOOLS,
+    "lint api-test": Lane.COMPUTE,
     "lint rustdoc": Lane.CARGO,
     "lint fuzz": Lane.CARGO,
     "lint vhost-load": Lane.CARGO,
 }
+# They test these scripts, and `--build` leaves them out.
+SELF_TESTS = ("lint runner", "lint api-test")
+
+
+def scripts_hash() -> str:
+    files = [Path("test"), Path(".ci/run"), Path("tests/run/long"), *sorted(Path("tests/run").rglob("*.py"))]
+    return hashlib.sha256(b"".join(map(Path.read_bytes, files))).hexdigest()[:12]
 
 
 def read_tiers(path: Path) -> dict[str, list[re.Pattern[str]]]:
