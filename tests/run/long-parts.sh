@@ -102,10 +102,10 @@ run_round() {
     ceph-faults:*) ignored 'test(/^ceph_failures::/)' --no-capture ;;
     ceph-mixed:*) CAIRN_MIXED_SEED=$seed CAIRN_MIXED_SEEDS=10 ignored 'test(/^ceph_mixed::/)' ;;
     rbd-guests:*) tests/run/rbd-guests "$(turn migration mirror kernel)" ;;
-    disks:*) ignored 'test(/_with_(vhost|nbd)/)' -j 3 ;;
+    disks:*) ignored 'test(/_with_(vhost|nbd)/)' ;;
     bridges:*) ignored 'test(/^bridges::/)' ;;
     browser:*) ignored 'test(/^ui::/)' --no-capture ;;
-    hardware:*) ignored 'test(/^vm_changes::/)' -j 3 ;;
+    hardware:*) ignored 'test(/^vm_changes::/)' ;;
     backups:*) ignored 'test(/^whole_vms::/)' --no-capture ;;
     operators:*) CAIRN_OPERATOR_SEED=$seed CAIRN_OPERATOR_STEPS=2000 long -E 'test(/^operators::what_was/)' ;;
     package:*) CAIRN_LINT_MANUAL=1 long -p cairn -E 'test(/^debian::/)' ;;

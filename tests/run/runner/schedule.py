@@ -25,10 +25,10 @@ class Lane(Enum):
     COMPUTE = "compute"
 
 
-# As in .config/nextest.toml.
+# As the groups of clusters and guests in .config/nextest.toml.
 CLUSTER_SLOTS = 6
-# A cluster test with guests or a load takes another slot for each multiple of this CPU time, up to half of all.
-CPU_PER_SLOT = 45
+# A cluster test takes another slot from each of these CPU times on. Beside five with guests or loads, leases expire.
+CPU_FOR_MORE_SLOTS = (20, 120)
 # The share of the processors that jobs get.
 EFFICIENCY = 0.9
 
@@ -47,7 +47,7 @@ class Job:
     def slots(self) -> int:
         if self.lane is not Lane.CLUSTER:
             return 1
-        return min(1 + int(self.cost.cpu // CPU_PER_SLOT), CLUSTER_SLOTS // 2)
+        return 1 + sum(self.cost.cpu >= least for least in CPU_FOR_MORE_SLOTS)
 
 
 @dataclass(frozen=True)
