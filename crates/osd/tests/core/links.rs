@@ -12,9 +12,9 @@ fn world(seed: u64, canary: Option<Canary>) -> World {
     world
 }
 
-/// A new OSD greets one that then takes a map from before its creation.
+/// A new OSD greets one that then takes a map from before its creation. It has the lower id, so it keeps its connection.
 fn grown(seed: u64, canary: Option<Canary>) -> World {
-    let (mut world, late, new) = (world(seed, canary), OsdId(0), OsdId(2));
+    let (mut world, late, new) = (world(seed, canary), OsdId(2), OsdId(0));
     let info = world.maps[0].osds[&new];
     world.maps[0].osds.remove(&new);
     world.start(late);
