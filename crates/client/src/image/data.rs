@@ -12,6 +12,7 @@ use cairn_types::subtract;
 use cairn_wire::op::{OPS_MAX, Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::rbd::object_map::NONE;
 use cairn_wire::{ErrorCode, Payload, Segment};
+use futures_util::future::join;
 use futures_util::stream::{self, Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -101,6 +102,20 @@ impl<I: ObjectIo> Inner<I> {
         removed_pool.map_or(Ok(false), |pool| Err(ImageError::Orphan { image: self.full_name(), pool }))
     }
 
+    /// Makes sure that the parent is up to date, after an object was not found. The owner of the lock may have
+    /// flattened or shrunk the image, and then removed the object. Readers get no notification, and writers can miss it.
+    async fn check_parent(&self) -> Result<(), ImageError> {
+        if self.snap.is_some() || self.lock.is_held() {
+            return Ok(());
+        }
+        // Boxed, so that the future of each read stays small.
+        match Box::pin(self.refresh()).await {
+            // A reader has a better error for an image that was removed.
+            Err(error) => Box::pin(self.verify()).await.and(Err(error)),
+            Ok(()) => Ok(()),
+        }
+    }
+
     /// Reads something, and again if the parent has changed meanwhile. An object that was not found may have been
     /// copied from the parent since.
     pub async fn with_one_parent<T, F>(&self, read: impl Fn() -> F) -> Result<T, ImageError>
@@ -149,7 +164,8 @@ impl<I: ObjectIo> Inner<I> {
                 {
                     got = extent.len.min(covered - extent.offset);
                     let start = extent.object * self.layout.object_len() + extent.offset;
-                    pieces = parent.read(start, got).await?;
+                    let (read, checked) = join(parent.read(start, got), self.check_parent()).await;
+                    pieces = checked.and(read)?;
                 }
             }
         }

@@ -798,7 +798,10 @@ impl<I: ObjectIo> Inner<I> {
             self.writes.adopt(links.snaps).await;
         }
         self.features.store(features, Ordering::Release);
-        self.size.store(size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
+        // A reader keeps the size that it has opened.
+        if self.mode != OpenMode::ReadOnly {
+            self.size.store(size.min(self.size_max.load(Ordering::Acquire)), Ordering::Release);
+        }
         self.use_parent(parent.as_ref()).await?;
         *done = wanted;
         Ok(())

@@ -52,6 +52,31 @@ async fn stalled<T>(steps: u64, request: impl Future<Output = T>) -> T {
     join(step, others).await.0
 }
 
+#[test]
+fn a_client_without_the_lock_never_reads_a_former_parent() {
+    for (mode, shrinks) in [(OpenMode::ReadOnly, false), (SHARED, false), (SHARED, true)] {
+        run(async {
+            let pools = Pools::new(1);
+            let io = pools.client();
+            cloned(&io, SMALL.size, 0..16).await;
+            let other = Image::open(&pools.client(), "web", mode).await.unwrap();
+            assert!(content(&other).await == [7; SMALL.size as usize]);
+            pools.expire_watches();
+
+            let (owner, half) = (Image::open(&io, "web", ALONE).await.unwrap(), SMALL.size / 2);
+            if shrinks {
+                owner.resize(half, true).await.unwrap();
+                owner.resize(SMALL.size, false).await.unwrap();
+            } else {
+                owner.flatten(|_, _| {}).await.unwrap();
+                owner.discard(half, half).await.unwrap();
+            }
+            let blocks: Vec<u8> = content(&other).await.into_iter().step_by(BLOCK as usize).collect();
+            assert_eq!(blocks, [[7; 8], [0; 8]].concat(), "{mode:?}, shrinks: {shrinks}");
+        });
+    }
+}
+
 /// Makes the clone independent when its first piece is written.
 struct Flattening {
     io: MemPool,

@@ -157,6 +157,11 @@ impl Pools {
         handlers.iter().for_each(|handler| handler.renewed());
     }
 
+    /// Ends all watches without the knowledge of their clients, which then miss notifications.
+    pub fn expire_watches(&self) {
+        self.state().watching.clear();
+    }
+
     /// Number of requests so far.
     pub fn requests(&self) -> u64 {
         self.state().version
