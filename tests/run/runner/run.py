@@ -15,7 +15,7 @@ from . import nextest
 from .nextest import Build, Test
 from .processes import Ended, Processes
 from .schedule import Cost, Job, Lane, Scheduler
-from .suite import CLUSTER, LINTS, SELF_TESTS, SMALL, Suite, scripts_hash
+from .suite import CLUSTER, LINTS, SELF_TESTS, SMALL, SMALL_CPU, Suite, scripts_hash
 
 # The share of the budget by which a job of the queue may be late before it is stopped.
 GRACE = 0.15
@@ -152,10 +152,16 @@ class Run:
                 self.record(name, passes.get(name))
             if not ended.is_ok and all(name in passes for name in names):
                 self.failed.append(job.name)
-            if job.name == SMALL and not self.pattern.pattern:
-                self.suite.history.record(SMALL, True, ended.cost, "")
+            if job.name == SMALL and self.has_all_small(names):
+                # New tests that have turned out to be slow get jobs of their own.
+                slow = sum(cost.cpu for cost in passes.values() if cost.cpu >= SMALL_CPU)
+                share = max(0, 1 - slow / max(ended.cost.cpu, 1))
+                self.suite.history.record(SMALL, True, Cost(share * ended.cost.cpu, share * ended.cost.clock), "")
 
         self.add(job, Step(command, {"CAIRN_MEASUREMENTS": str(measurements)}, on_end))
+
+    def has_all_small(self, names: list[str]) -> bool:
+        return len(names) == sum(self.suite.is_small(test.name) and not test.is_ignored for test in self.tests.values())
 
     def open_queue(self) -> None:
         history = self.suite.history
