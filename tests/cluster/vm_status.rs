@@ -167,7 +167,9 @@ fn a_panic_is_shown_until_the_guest_is_reset() {
     becomes(host, "panicked");
     host.wait_for_health("its kernel has panicked");
     sh(host, "cairn vm set web --panic-device off && cairn vm migrate web");
-    assert_eq!(shown(host)["panic_device"], "off");
+    // A migration keeps the running hardware.
+    let vm = shown(host);
+    assert_eq!([&vm["panic_device"], &vm["next"]["panic_device"]], ["on", "off"]);
     becomes(host, "panicked");
     host.ok(&["vm", "reset", "web"]);
     becomes(host, "running");
