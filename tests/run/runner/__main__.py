@@ -63,7 +63,7 @@ def main() -> int:
     suite = Suite(root / "tests/run", History(cache / "history.tsv", subprocess.getoutput("git rev-parse HEAD")))
     work = root / "target/tmp/jobs"
     if arguments.save_costs:
-        costs = {name: cost for name, cost in suite.costs.items() if not suite.is_small(name)}
+        costs = {name: suite.job(name).cost for name in suite.costs if not suite.is_small(name)}
         write_costs(Path(os.environ.get("CAIRN_CHECKOUT", root)) / "tests/run/costs.tsv", costs)
         return 0
 

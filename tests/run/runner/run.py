@@ -86,8 +86,7 @@ class Run:
         for name in filter(self.pattern.search, LINTS):
             if name in SELF_TESTS and self.budget is None:
                 continue
-            nice = NICE if LINTS[name] is Lane.CARGO else []
-            self.add(self.suite.job(name), Step([*nice, "tests/run/lint", name.split()[1]], {}, on_end))
+            self.add(self.suite.job(name), Step(["tests/run/lint", name.split()[1]], {}, on_end))
 
     def add_build(self, name: str, targets: list[str], binaries: str, runs_tests: bool) -> None:
         build = Build(self.work / name.replace(" ", "-"), targets, binaries)
@@ -165,7 +164,8 @@ class Run:
 
     def open_queue(self) -> None:
         history = self.suite.history
-        for name in history.entries.keys() - {*self.tests, *LINTS, SMALL}:
+        known = (name for name, test in self.tests.items() if not test.is_ignored or self.suite.may_queue_ignored(name))
+        for name in history.entries.keys() - {*known, *LINTS, SMALL}:
             del history.entries[name]
         self.waiting.sort(key=lambda job: (-2, b"") if job.is_required else self.position(job))
         if self.budget is not None:

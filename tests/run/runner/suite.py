@@ -15,6 +15,8 @@ SMALL = "small tests"
 SMALL_CPU = 3.0
 # A job starts only if it is expected to end in time. With a higher estimate it might never be measured again.
 COST_MAX = Cost(900, 1200)
+# A job that only computes, and took longer than this multiple of its CPU time, was starved by others.
+SLOWDOWN_MAX = 4
 UNKNOWN = Cost(20, 60)
 UNKNOWN_IGNORED = Cost(90, 240)
 
@@ -76,6 +78,8 @@ class Suite:
     def job(self, name: str, is_ignored: bool = False) -> Job:
         lane = LINTS.get(name, Lane.CLUSTER if name.startswith(CLUSTER) else Lane.COMPUTE)
         cost = self.costs.get(name, UNKNOWN_IGNORED if is_ignored else UNKNOWN)
+        if lane is not Lane.CLUSTER:
+            cost = Cost(cost.cpu, min(cost.clock, SLOWDOWN_MAX * cost.cpu + 10))
         cost = Cost(min(cost.cpu, COST_MAX.cpu), min(cost.clock, COST_MAX.clock))
         # Otherwise a second run could pass by leaving the failure for later.
         is_required = name == SMALL or self.is_in("first", name) or self.history.has_failed(name)
