@@ -169,7 +169,8 @@ fn a_panic_is_shown_until_the_guest_is_reset() {
     sh(host, "cairn vm set web --panic-device off && cairn vm migrate web");
     // A migration keeps the running hardware.
     let vm = shown(host);
-    assert_eq!([&vm["panic_device"], &vm["next"]["panic_device"]], ["on", "off"]);
+    assert_eq!(vm["panic_device"], "on");
+    assert_eq!(vm["next"]["panic_device"], false);
     becomes(host, "panicked");
     host.ok(&["vm", "reset", "web"]);
     becomes(host, "running");
