@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum
@@ -29,6 +28,8 @@ class Lane(Enum):
 CLUSTER_SLOTS = 6
 # A cluster test takes another slot from each of these CPU times on. Beside five with guests or loads, leases expire.
 CPU_FOR_MORE_SLOTS = (20, 120)
+# Seconds from which a job starts ahead of its turn.
+LONG = 200
 # The share of the processors that jobs get.
 EFFICIENCY = 0.9
 
@@ -84,7 +85,7 @@ class Scheduler:
         """Returns the jobs to start now."""
         def urgency(job: Job) -> float:
             # A long job fits only if it starts early. The lanes with one slot have their steps in order.
-            is_long = job.cost.clock > (left / 6 if 0 < left < math.inf else 120)
+            is_long = job.cost.clock > LONG
             return -job.cost.clock if is_long and job.lane in (Lane.CLUSTER, Lane.COMPUTE) else 0
 
         free = {lane: self.slots(lane) for lane in Lane}

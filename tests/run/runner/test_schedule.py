@@ -29,7 +29,7 @@ class CommittedCosts(unittest.TestCase):
         self.assertEqual(unused, [])
 
     def test_all_of_the_queue_runs_within_six_runs(self):
-        for seed in range(3):
+        for seed in range(8):
             random.Random(seed).shuffle(self.jobs)
             self.assertIsNotNone(TWO_CORES.runs_for(self.jobs, BUDGET, most=6), f"seed {seed}")
 
