@@ -457,7 +457,10 @@ fn encode_within_level(
     if canary == Some(LevelCanary::WritesNewestForm) {
         return encode_entry_from(Level::NEWEST, entry);
     }
-    let payload = encode_entry_from(Level::FIRST, entry)?;
+    // The entry that raises the level has the new one. An older monitor could otherwise apply it, and then store its
+    // state under a level whose fields it lacks.
+    let raised = entry.transaction.level().filter(|level| *level > state.level());
+    let payload = encode_entry_from(raised.unwrap_or(Level::FIRST), entry)?;
     let (needed, has) =
         (level_of_payload(payload.as_slice()), entry.transaction.level().unwrap_or(state.level()));
     match needed <= has || canary == Some(LevelCanary::AcceptsNewFeature) {

@@ -185,6 +185,7 @@ fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
     world.connect(follower, "mgr.a", Level::NEWEST);
     world.run_ms(1_100);
     assert!(matches!(world.ask(MonId(1), once(4, 0), RAISE), Answer::Done { .. }));
+    assert_eq!(world.written, Level::NEWEST, "older monitors must not read on");
     let tag = new_feature(&mut world, MonId(1), 5);
     world.run_ms(100);
     assert!(matches!(world.answers[&tag], Answer::Done { .. }));
