@@ -337,9 +337,7 @@ fn the_power_fails_while_the_level_rises() {
     all[2].switch_on();
     let log = |name| std::fs::read_to_string(all[2].path(&format!("cluster/log/{name}.log"))).unwrap();
     soon("the old daemons have given up", || {
-        // An OSD whose store has no newer form opens it, and the monitors refuse it.
-        let is_refused = log("osd.2").contains(&format!("needs level {NEWEST} of its daemons"));
-        log("mon.n3").contains("\ncairn: ") && (is_refused || log("osd.2").contains("\ncairn: "))
+        ["mon.n3", "osd.2"].iter().all(|name| log(name).contains("\ncairn: "))
     });
     install(&all[2], &programs.new);
     n1.wait_for("the cluster is whole", |status| {

@@ -60,8 +60,13 @@ pub(super) fn encode<T: Serialize>(value: &T) -> Bytes {
 
 /// Like [`encode()`], but appends to `out`.
 pub(super) fn encode_into<T: Serialize>(value: &T, out: &mut Vec<u8>) {
+    encode_from(Level::FIRST, value, out);
+}
+
+/// Like [`encode_into`], at the level `least` or a higher one.
+pub(super) fn encode_from<T: Serialize>(least: Level, value: &T, out: &mut Vec<u8>) {
     let start = out.len();
-    let encoded = Level::FIRST.or_higher(|level| {
+    let encoded = least.clamp(Level::FIRST, Level::NEWEST).or_higher(|level| {
         out.truncate(start);
         out.push(if level == Level::FIRST { VERSION } else { LEVELS_FROM + level.0 });
         codec::encode(value, out)

@@ -10,7 +10,7 @@ use cairn_pg::PersistedPg;
 use cairn_store::device::Device;
 use cairn_store::{Edit, Engine, Op, ReadError, Transaction};
 use cairn_types::{
-    Epoch, Fsid, ObjectId, ObjectKey, OsdId, OsdMap, OsdMapIncremental, OsdUuid, PgId, SnapId,
+    Epoch, Fsid, Level, ObjectId, ObjectKey, OsdId, OsdMap, OsdMapIncremental, OsdUuid, PgId, SnapId,
 };
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,10 +107,11 @@ pub fn maps_transaction(
     let mut set = Vec::new();
     let mut gone = Vec::new();
     if let Some(map) = full {
-        kept.put(FULL, map.epoch, map, &mut set, &mut gone);
+        kept.put(FULL, map.epoch, map.levels.cluster, map, &mut set, &mut gone);
     }
     for change in increments {
-        kept.put(INCREMENT, change.epoch, change, &mut set, &mut gone);
+        let level = change.levels.unwrap_or_default().cluster;
+        kept.put(INCREMENT, change.epoch, level, change, &mut set, &mut gone);
     }
     if let Some(first) = remove_before {
         // The change that leads to the first map is not needed either, since the whole map is stored.
@@ -140,11 +141,16 @@ impl MapsKept {
         &mut self,
         kind: u8,
         epoch: Epoch,
+        level: Level,
         map: &T,
         set: &mut Vec<(Bytes, Bytes)>,
         gone: &mut Vec<Bytes>,
     ) {
-        let bytes = form::encode(map);
+        // With the cluster's level, an older OSD ends at its start. It would otherwise run on, refused by the monitors,
+        // even after the newer program is installed again.
+        let mut bytes = Vec::new();
+        form::encode_from(level, map, &mut bytes);
+        let bytes = Bytes::from(bytes);
         let pieces = bytes.len().div_ceil(PIECE_BYTES) as u16; // a value has at most 4 MiB
         for piece in 0..pieces {
             let from = usize::from(piece) * PIECE_BYTES;
