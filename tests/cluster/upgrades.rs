@@ -144,8 +144,6 @@ fn an_upgrade_that_is_killed_at_each_step_goes_on_and_restarts_no_vm() {
     let programs = Programs::twins();
     let hosts = programs.old_cluster();
     let (all @ [n1, n2, n3], _neighbour) = (hosts.all(), hosts.connect_guests()) else { unreachable!() };
-    // Beside other tests, replacing an agent can outlast the default lease. The tests of real releases keep it.
-    n1.ok(&["ha", "lease", "10s"]);
     create_calm(all);
     n1.ok(&["image", "create", "vms/load", "--size", "2MiB"]);
     let (home, boot, number) = next(all, n1);
