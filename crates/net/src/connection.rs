@@ -1,6 +1,7 @@
 //! Connections: their lanes, their peer, and how they end.
 
 use crate::background::Background;
+use crate::carrier::tcp::SEGMENT_LEN_MAX;
 use crate::carrier::{Stream, quic};
 use crate::config::{Carrier, Tuning};
 use crate::error::{CloseReason, SendError, TrySendError};
@@ -8,8 +9,8 @@ use crate::lane::LaneTask;
 use crate::queue::SendQueue;
 use crate::receive::{Receive, Sink};
 use crate::ticks::Ticks;
-use bytes::BytesMut;
-use cairn_types::{Build, EntityName, KeyHash};
+use bytes::{Bytes, BytesMut};
+use cairn_types::{Build, EntityKind, EntityName, KeyHash};
 use cairn_wire::{Frame, GoodbyeReason, KeepAlive, Lane, Payload};
 use parking_lot::Mutex;
 use std::fmt;
@@ -19,6 +20,9 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering::Relaxed};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+
+/// Padded keep-alives that an endpoint sends in one interval, besides those to monitors. More connections take turns.
+const PADDED_PER_INTERVAL: usize = 16;
 
 /// Identity of the peer, and the protocol version and features of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,6 +52,8 @@ pub(crate) struct Shared {
     peer: Peer,
     build: Build,
     carrier: Carrier,
+    /// A keep-alive that fills a packet. On a path that drops such packets, it ends the connection as a cut would.
+    padded: Option<Frame>,
     queues: [Option<SendQueue>; Lane::ALL.len()],
     /// Whether anything was received since the last check.
     heard: AtomicBool,
@@ -218,12 +224,13 @@ pub(crate) struct EndpointGuard {
 /// Starts the tasks of the lanes and the supervisor of the connection.
 pub(crate) fn start(
     peer: Peer,
-    lanes: Vec<ReadyLane>,
+    mut lanes: Vec<ReadyLane>,
     quic: Option<quinn::Connection>,
     tuning: &Tuning,
     receive: Receive,
     guard: EndpointGuard,
 ) -> Connection {
+    let padded = lanes.first_mut().and_then(|ready| ready.stream.path_segment_len()).map(keep_alive);
     let present = |lane| lanes.iter().any(|ready| ready.lane == lane);
     let queues = Lane::ALL.map(|lane| present(lane).then(|| SendQueue::new(tuning.send_queue_bytes_max)));
     let connection = Connection {
@@ -231,6 +238,7 @@ pub(crate) fn start(
             peer,
             build: lanes.first().map_or_else(Build::untold, |ready| ready.rest.build.clone()),
             carrier: if quic.is_some() { Carrier::Quic } else { Carrier::Tcp },
+            padded: padded.clone(),
             queues,
             heard: AtomicBool::new(true),
             spoke: AtomicBool::new(true),
@@ -243,6 +251,10 @@ pub(crate) fn start(
             closed: watch::Sender::new(None),
         }),
     };
+    // It comes first, so that a new connection over such a path never seems to work.
+    if let Some(frame) = padded {
+        let _ = connection.try_send(Lane::Control, frame);
+    }
     let mut tasks = JoinSet::new();
     for ReadyLane { lane, mut stream, rest: Rest { inbox, .. } } in lanes {
         if lane == Lane::Control
@@ -257,6 +269,15 @@ pub(crate) fn start(
     connection
 }
 
+fn keep_alive(padding_len: usize) -> Frame {
+    static ZEROS: [u8; SEGMENT_LEN_MAX] = [0; SEGMENT_LEN_MAX];
+    let padding = match padding_len {
+        0 => Payload::none(),
+        len => Payload::of(0, Bytes::from_static(&ZEROS[..len])),
+    };
+    Frame::new(&KeepAlive {}, padding).expect("far below the limits")
+}
+
 /// Supervises the lanes: sends keep-alives, detects a silent peer, limits the duration of a close, and
 /// reports the end.
 async fn supervise(
@@ -269,7 +290,7 @@ async fn supervise(
 ) {
     let shared = &connection.shared;
     let ticks = Ticks::new(tuning.keep_alive_interval, guard.alive.strong_count());
-    let watched = watch_lanes(&connection, &mut tasks, &tuning, ticks, &mut guard.closing).await;
+    let watched = watch_lanes(&connection, &mut tasks, &tuning, ticks, &mut guard).await;
     // The first reason counts: a peer that says goodbye may then reset its other lanes.
     let reason = shared.ending.lock().clone().or(watched).unwrap_or(CloseReason::Lost);
     tasks.shutdown().await;
@@ -291,11 +312,11 @@ async fn watch_lanes(
     tasks: &mut JoinSet<Result<(), CloseReason>>,
     tuning: &Tuning,
     mut ticks: Ticks,
-    closing: &mut watch::Receiver<bool>,
+    EndpointGuard { closing, alive, .. }: &mut EndpointGuard,
 ) -> Option<CloseReason> {
     let shared = &connection.shared;
     let start = Instant::now();
-    let mut silent_intervals = 0;
+    let (mut silent_intervals, mut unpadded_intervals) = (0, 0);
     let (mut stalled_intervals, mut finished) = (0, 0);
     let mut deadline = None;
     loop {
@@ -310,10 +331,17 @@ async fn watch_lanes(
                 }
             },
             () = ticks.next() => {
-                if !shared.spoke.swap(false, Relaxed) {
-                    let frame = Frame::new(&KeepAlive {}, Payload::none()).expect("far below the limits");
-                    // If the queue is full or closed, other data is being sent anyway.
-                    let _ = connection.try_send(Lane::Control, frame);
+                unpadded_intervals += 1;
+                // Leases and the quorum depend on the connections to monitors.
+                let has_turn = shared.peer.name.kind() == EntityKind::Mon
+                    || unpadded_intervals * PADDED_PER_INTERVAL >= alive.strong_count();
+                let spoke = shared.spoke.swap(false, Relaxed);
+                // If the queue is full or closed, other data is being sent anyway.
+                if let Some(frame) = shared.padded.as_ref().filter(|_| has_turn) {
+                    unpadded_intervals = 0;
+                    let _ = connection.try_send(Lane::Control, frame.clone());
+                } else if !spoke {
+                    let _ = connection.try_send(Lane::Control, keep_alive(0));
                 }
                 let quiet = !shared.heard.swap(false, Relaxed) && shared.blocked.load(Relaxed) == 0;
                 silent_intervals = if quiet { silent_intervals + 1 } else { 0 };

@@ -243,6 +243,9 @@ pub enum CloseReason {
     /// This side aborted the connection.
     #[error("aborted by this side")]
     Aborted,
+    /// The packets of a data lane do not arrive, although those of the control lane do.
+    #[error("lost: the peer's machine does not acknowledge data")]
+    Stalled,
 }
 
 impl CloseReason {

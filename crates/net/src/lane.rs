@@ -9,6 +9,7 @@ use crate::connection::Connection;
 use crate::error::CloseReason;
 use crate::queue::{SendQueue, Taken};
 use crate::receive::Sink;
+use crate::stall::StallWatch;
 use bytes::{BufMut, Bytes, BytesMut};
 use cairn_wire::{
     Frame, FrameDecoder, FrameError, Goodbye, GoodbyeReason, KeepAlive, Lane, Message, Payload,
@@ -60,6 +61,8 @@ pub(crate) struct LaneTask {
     sequence: u64,
     flush: bool,
     sending: Sending,
+    /// Only for a data lane to another machine.
+    stall: Option<StallWatch>,
 }
 
 impl Drop for LaneTask {
@@ -76,12 +79,13 @@ impl LaneTask {
     /// Creates the task. `inbox` contains bytes that were read after the handshake.
     pub(crate) fn new(
         lane: Lane,
-        stream: Stream,
+        mut stream: Stream,
         inbox: BytesMut,
         connection: Connection,
         sink: Sink,
     ) -> Self {
         LaneTask {
+            stall: (lane != Lane::Control && stream.path_segment_len().is_some()).then(StallWatch::new),
             lane,
             stream,
             connection,
@@ -118,6 +122,9 @@ impl LaneTask {
                 reads += 1;
             }
             self.send(cx)?;
+            if self.stall.as_mut().is_some_and(|watch| watch.is_stalled(&mut self.stream, cx)) {
+                return Poll::Ready(Err(CloseReason::Stalled));
+            }
             if self.read_done && self.sending == Sending::Done {
                 return Poll::Ready(Ok(()));
             }
@@ -233,6 +240,7 @@ impl LaneTask {
                 let Poll::Ready(written) = self.stream.poll_write(cx, &mut self.out) else { break };
                 written.map_err(CloseReason::of_io)?;
                 self.flush = true;
+                self.stall.iter_mut().for_each(StallWatch::arm);
                 if self.out.is_empty() {
                     let cost = std::mem::take(&mut self.out_cost);
                     self.queue().give_back(cost);

@@ -20,6 +20,7 @@ mod endpoint;
 mod error;
 mod lane;
 pub mod pki;
+mod probe;
 mod queue;
 mod race;
 mod random;
@@ -27,6 +28,7 @@ mod receive;
 mod runtime;
 mod sockets;
 mod speed;
+mod stall;
 mod ticks;
 mod token;
 
@@ -44,6 +46,7 @@ pub use pki::{
     AuthError, ClusterCa, Credentials, Expect, Fingerprint, Identity, IdentityError, NewKey, PeerId,
     PublicKey, Validity,
 };
+pub use probe::probe_path;
 pub use race::first_of;
 pub use random::{random_bytes, random_u64};
 pub use receive::{Delivery, Handler, NotAdmitted, Receive};

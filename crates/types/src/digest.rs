@@ -55,6 +55,9 @@ pub struct PgProblem {
     pub acting: Vec<OsdId>,
     /// Time since the group entered this state, in milliseconds.
     pub for_ms: u64,
+    /// OSDs whose answers it waits for.
+    #[serde(default, with = "Since::<3>")]
+    pub blocked_by: Vec<OsdId>,
 }
 
 /// Numbers of object copies in one or more placement groups. Only `unfound` counts objects instead of copies.

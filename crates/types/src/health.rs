@@ -164,6 +164,12 @@ codes! {
     PoolMixedClasses = "POOL_MIXED_CLASSES",
     /// A machine gets no data until it has a rack.
     NodeNoRack = "NODE_NO_RACK",
+    /// The network between machines that both run is cut, loses packets, or drops large ones.
+    NetworkFault = "NETWORK_FAULT",
+    /// A daemon has crashed, and nobody has acknowledged that.
+    RecentCrash = "RECENT_CRASH",
+    /// The loss of one rack would end the quorum, or a witness has no vote.
+    MonPlacement = "MON_PLACEMENT",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

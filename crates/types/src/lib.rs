@@ -20,6 +20,7 @@ mod mon_map;
 mod object;
 mod osd_map;
 mod osd_set;
+mod path;
 mod pg_placement;
 mod pg_state;
 mod report;
@@ -53,6 +54,7 @@ pub use osd_map::{
     PoolFlag, PoolFlags, PoolSnaps, Ratio, Ratios, Rights, Subnet,
 };
 pub use osd_set::OsdSet;
+pub use path::{PathFault, PathProbe, PathVerdict};
 pub use pg_placement::PgPlacement;
 pub use pg_state::{ParsePgStateError, PgState};
 pub use report::{

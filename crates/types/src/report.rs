@@ -83,7 +83,7 @@ pub struct PgReport {
     pub stored_bytes: u64,
     /// State of the copies.
     pub counts: PgCounts,
-    /// OSDs that are down and whose reply peering needs.
+    /// OSDs whose answers peering or a slow write waits for. They may be down.
     pub blocked_by: Vec<OsdId>,
 }
 

@@ -88,6 +88,22 @@ impl Stream {
         }
     }
 
+    /// Bytes that fill one packet of a TCP connection to another machine. QUIC tests its packet size itself.
+    pub(crate) fn path_segment_len(&mut self) -> Option<usize> {
+        match self {
+            Stream::Tls(socket) => socket.path_segment_len(),
+            Stream::Quic(_) => None,
+        }
+    }
+
+    /// The state of what was sent over TCP. With QUIC all lanes share their packets, so none stalls alone.
+    pub(crate) fn flight(&mut self) -> Option<tcp::Flight> {
+        match self {
+            Stream::Tls(socket) => tcp::Flight::of(socket.stream.socket_mut()).ok(),
+            Stream::Quic(_) => None,
+        }
+    }
+
     /// Writes all of `bytes` and flushes. For handshakes.
     pub(crate) async fn write_all(&mut self, bytes: Bytes) -> io::Result<()> {
         let mut out = VecDeque::from([bytes]);

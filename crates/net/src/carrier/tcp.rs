@@ -8,13 +8,53 @@ use rustls_pki_types::{DnsName, ServerName};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// Number of connections that the system queues while no place for a handshake is free.
 const BACKLOG: i32 = 1024;
+
+/// Longest segment with which a path is tested: a jumbo frame.
+pub(crate) const SEGMENT_LEN_MAX: usize = 9_216;
+
+/// Bytes that fill one packet of a connection.
+pub(crate) fn segment_len(socket: &impl AsFd) -> io::Result<usize> {
+    Ok((SockRef::from(socket).tcp_mss()? as usize).min(SEGMENT_LEN_MAX))
+}
+
+/// The kernel's account of the segments that a socket has sent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Flight {
+    /// Bytes that are not acknowledged, sent or not.
+    pub queued_bytes: i32,
+    /// Retransmission timeouts since the last progress. A peer that does not read causes none.
+    pub timeouts: u8,
+    /// Segments that were ever sent again.
+    pub retransmitted: u32,
+}
+
+impl Flight {
+    pub(crate) fn of(socket: &impl AsFd) -> io::Result<Flight> {
+        // SAFETY: the struct has only integers, for which zero is valid.
+        let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
+        let (fd, mut len) = (socket.as_fd().as_raw_fd(), size_of_val(&info) as libc::socklen_t);
+        // SAFETY: the descriptor is open, and the kernel writes at most `len` bytes.
+        if unsafe {
+            libc::getsockopt(fd, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut len)
+        } != 0
+        {
+            return Err(io::Error::last_os_error());
+        }
+        let mut queued_bytes: libc::c_int = 0;
+        // SAFETY: the descriptor is open, and this request writes one integer.
+        if unsafe { libc::ioctl(fd, libc::TIOCOUTQ, &raw mut queued_bytes) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+        Ok(Flight { queued_bytes, timeouts: info.tcpi_retransmits, retransmitted: info.tcpi_total_retrans })
+    }
+}
 
 /// An authenticated TLS socket.
 pub(crate) struct TlsSocket {
@@ -32,6 +72,13 @@ impl TlsSocket {
     /// Sets the time after which the system gives the connection up if what was sent is not acknowledged.
     pub(super) fn limit_unacknowledged(&mut self, time: Duration) -> io::Result<()> {
         SockRef::from(&*self.stream.socket_mut()).set_tcp_user_timeout(Some(time))
+    }
+
+    /// Bytes that fill one packet, if the connection leaves this machine.
+    pub(super) fn path_segment_len(&mut self) -> Option<usize> {
+        let socket = &*self.stream.socket_mut();
+        let is_local = is_within_host(socket.local_addr().ok()?.ip(), socket.peer_addr().ok()?.ip());
+        segment_len(socket).ok().filter(|_| !is_local)
     }
 
     /// Registers the socket with the caller's runtime instead of the one that ran the handshake. Otherwise

@@ -235,9 +235,13 @@ impl Listener {
     async fn tcp_stream(self: Arc<Self>, socket: TcpStream, addr: SocketAddr, place: Place) {
         let within = self.core.config.tuning.handshake_timeout;
         let handshake = async {
-            if let Some(greet) = self.core.other.get()
-                && super::other::is_other(&socket).await
-            {
+            let first = super::other::first_byte(&socket).await;
+            if first == Some(crate::probe::FILLER) {
+                // The prober ends it with a reset.
+                let _ = crate::probe::echo(socket).await;
+                return None;
+            }
+            if let Some(greet) = self.core.other.get().filter(|_| first.is_some()) {
                 tcp::tune(&socket).ok()?;
                 greet(socket, addr).await;
                 return None;

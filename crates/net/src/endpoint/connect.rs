@@ -6,6 +6,7 @@ use crate::config::Carrier;
 use crate::connection::{Connection, EndpointGuard, Peer, ReadyLane, Rest, start};
 use crate::error::{ConnectError, PeerRefusal, StrangerError};
 use crate::pki::{AuthError, Expect, PeerId, tls};
+use crate::probe::loses_large_packets;
 use crate::race::first_of;
 use crate::receive::Receive;
 use aws_lc_rs::rand::SecureRandom;
@@ -44,7 +45,21 @@ pub(super) async fn connect(
         };
         match ways[..] {
             [only] => open(only).await,
-            _ => first_of(ways.into_iter().map(open)).await.map_err(clearest),
+            _ => {
+                // A handshake may fit through a path with a wrong MTU, and would win each time.
+                let checked = |(addr, carrier): (SocketAddr, Carrier)| {
+                    let (opened, has_other) = (open((addr, carrier)), addrs.second.is_some());
+                    async move {
+                        let reached = opened.await?;
+                        if has_other && carrier == Carrier::Tcp && loses_large_packets(addr).await {
+                            let source = io::Error::other("large packets are lost; check the MTU");
+                            return Err(ConnectError::Unreachable { addr, source });
+                        }
+                        Ok(reached)
+                    }
+                };
+                first_of(ways.into_iter().map(checked)).await.map_err(clearest)
+            }
         }
     };
     let (addr, PeerId { name, key }, ready, quic) = tokio::time::timeout(after, attempt)

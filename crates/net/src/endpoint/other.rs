@@ -26,8 +26,8 @@ impl ClientPlace {
     }
 }
 
-/// Waits for the first byte, and leaves it unread.
-pub(super) async fn is_other(socket: &TcpStream) -> bool {
+/// Waits for the first byte, and leaves it unread. Returns it unless it begins TLS.
+pub(super) async fn first_byte(socket: &TcpStream) -> Option<u8> {
     let mut first = [0];
-    matches!(socket.peek(&mut first).await, Ok(1)) && first != [TLS_HANDSHAKE]
+    (matches!(socket.peek(&mut first).await, Ok(1)) && first != [TLS_HANDSHAKE]).then_some(first[0])
 }
