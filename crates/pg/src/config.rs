@@ -198,4 +198,6 @@ pub enum Canary {
     ForgetEarlyLink,
     /// A link keeps its connection although nothing is acknowledged. The OSD does it.
     KeepStalledLink,
+    /// Paths to other machines are never probed. The OSD does it.
+    NoPathProbes,
 }

@@ -128,6 +128,8 @@ pub(crate) enum Timer {
     Slots,
     /// A read has waited too long at a replica.
     ReplicaRead,
+    /// Peering has waited too long for another OSD.
+    Peering,
 }
 
 /// Purpose of moving objects.

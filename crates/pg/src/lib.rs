@@ -119,6 +119,8 @@ pub struct Pg {
     activated_by: Epoch,
     /// State of peering in this interval, if this OSD is the primary.
     peering: Peering,
+    /// Deadlines of peering that have passed since the group was last active.
+    missed_deadlines: u32,
     replication: Replication,
     ops: Ops,
     replica_reads: ReplicaReads,
@@ -282,6 +284,7 @@ impl Pg {
             unserved: None,
             activated_by: Epoch(0),
             peering: Peering::default(),
+            missed_deadlines: 0,
             replication: Replication::default(),
             ops: Ops::default(),
             replica_reads: ReplicaReads::default(),
@@ -378,6 +381,7 @@ impl Pg {
     fn set_state(&mut self, state: State) {
         assert!(self.state.may_become(state), "{}: {:?} to {state:?}", self.info.pgid, self.state);
         self.state = state;
+        self.set_peering_deadline();
     }
 
     fn send(&mut self, to: OsdId, body: Body) {
@@ -496,6 +500,7 @@ impl Pg {
             }
             Timer::PriorLease | Timer::ReplicaRead => self.work(),
             Timer::Monitor => self.ask_monitors_again(),
+            Timer::Peering => self.on_peering_deadline(),
             Timer::Slots => self.on_slot_timer(),
         }
     }
@@ -708,7 +713,7 @@ impl Pg {
             degraded_copies: self.degraded_copies() + self.missing.len(),
             unfound: self.recovery.unfound.len(),
             backfill_targets: self.peering.backfill_targets(),
-            blocked_by: self.peering.blocked_by(),
+            blocked_by: self.awaited(),
             ops_waiting: self.ops.waiting(),
         })
     }

@@ -39,6 +39,13 @@ struct InFlight {
     result: Bytes,
 }
 
+impl Pg {
+    /// The OSDs on which the oldest change is not durable yet.
+    pub fn unconfirmed_by(&self) -> &[OsdId] {
+        self.replication.in_flight.values().next().map_or(&[], |change| &change.waiting)
+    }
+}
+
 impl Replication {
     /// Adds a resend to the change with this version, if that is still in flight. Returns whether it was.
     pub fn attach(&mut self, version: Version, op: OpId) -> bool {

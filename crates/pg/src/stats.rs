@@ -87,7 +87,7 @@ pub struct PgStats {
     pub unfound: usize,
     /// Backfill targets.
     pub backfill_targets: Vec<OsdId>,
-    /// Past members that are down and whose answers are needed.
+    /// OSDs whose answers peering waits for. They may be down.
     pub blocked_by: Vec<OsdId>,
     /// Number of waiting operations.
     pub ops_waiting: usize,

@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// Longest time for the owner to do what it was asked for. OSDs do not wait longer for acknowledgements.
 const TASK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for an owner to renew a watch that has ended. With the 5 s for which a watch outlives its connection, it is 30 s.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(25);
+const RETURN_POLL: Duration = Duration::from_secs(1);
 /// Longest time for which the ends of writes are held back.
 const QUIESCED_MAX: Duration = Duration::from_secs(5);
 /// Attempts to find out who has the lock, if it changes hands.
@@ -75,6 +78,29 @@ impl<I: ObjectIo> Image<I> {
             }
         }
     }
+}
+
+/// Returns the owner of the lock unless it is dead. A snapshot is not worth a client, so it gives an owner without a
+/// watch the time to return: a faulty network can end a connection just as the end of a process does.
+async fn living_owner<I: ObjectIo>(
+    subject: &Subject<'_, I>,
+    task: &Task,
+) -> Result<Option<call::Owner>, ImageError> {
+    let is_housekeeping = matches!(task, Task::CreateSnap { .. } | Task::RemoveSnap { .. } | Task::Quiesce);
+    let mut waited = Duration::ZERO;
+    while let (Some(owner), _) = lock::owner(subject).await? {
+        if lock::is_alive(subject, &owner).await? {
+            return Ok(Some(owner));
+        }
+        let would_be_fenced = owner.client != subject.io.client_id()
+            && owner.cookie.starts_with(super::names::LOCK_COOKIE_PREFIX);
+        if !is_housekeeping || !would_be_fenced || waited >= RETURN_TIMEOUT {
+            break;
+        }
+        subject.io.sleep(RETURN_POLL).await;
+        waited += RETURN_POLL;
+    }
+    Ok(None)
 }
 
 /// What came of asking the owner of the lock.
@@ -187,10 +213,7 @@ impl<I: ObjectIo> Inner<I> {
             return Ok(Asked::Nobody);
         }
         let subject: Subject<'_, I> = self.subject()?;
-        let (Some(owner), _) = lock::owner(&subject).await? else { return Ok(Asked::Nobody) };
-        if !lock::is_alive(&subject, &owner).await? {
-            return Ok(Asked::Nobody);
-        }
+        let Some(owner) = living_owner(&subject, task).await? else { return Ok(Asked::Nobody) };
         let was_done = self.is_done(task).await?;
         // librbd would move it to the trash.
         if let Task::RemoveSnap { name } = task
@@ -221,6 +244,8 @@ impl<I: ObjectIo> Inner<I> {
         if notified.missed.iter().any(is_owners) && lock::is_alive(&subject, &owner).await? {
             return Err(ImageError::Unanswered { image: self.full_name(), client: owner.client });
         }
+        // The caller takes the lock next.
+        living_owner(&subject, task).await?;
         Ok(Asked::InVain { was_done })
     }
 

@@ -4,6 +4,7 @@ mod mirror;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod waits;
 
 pub use mirror::Mirror;
 pub use throttle::Limits;
@@ -26,12 +27,17 @@ pub struct Traffic {
 
 /// Counts the traffic of several disks.
 #[derive(Clone, Debug, Default)]
-pub struct Meter(Arc<Mutex<Traffic>>);
+pub struct Meter(Arc<Mutex<Traffic>>, Arc<waits::Waits>);
 
 impl Meter {
     /// The sums so far.
     pub fn read(&self) -> Traffic {
         *lock(&self.0)
+    }
+
+    /// Returns for at least how many intervals a request has waited for its device. Call it once in each interval.
+    pub fn tick(&self) -> u32 {
+        self.1.tick()
     }
 }
 
@@ -105,6 +111,7 @@ impl<D: BlockDevice> GuestDisk<D> {
     where
         F: Future<Output = Result<(), IoError>>,
     {
+        let _open = self.0.meter.1.begin();
         let mirror = self.0.mirror.read().await;
         match &*mirror {
             None => change(self.device()).await,
@@ -122,6 +129,7 @@ impl<D: BlockDevice> BlockDevice for GuestDisk<D> {
     async fn read(&self, offset: u64, len_bytes: u32) -> Result<Vec<Segment>, IoError> {
         self.0.throttle.admit(len_bytes.into()).await;
         let _in_progress = self.0.mirror.read().await;
+        let _open = self.0.meter.1.begin();
         let segments = self.device().read(offset, len_bytes).await?;
         let mut traffic = lock(&self.0.meter.0);
         traffic.reads += 1;

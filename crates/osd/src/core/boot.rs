@@ -1,7 +1,7 @@
 //! Boot, the time while the OSD is up, and shutdown.
 
 use super::event::MonitorAnswer;
-use super::{Effect, MonitorTag, Osd, StopReason, Superblock};
+use super::{Effect, MonitorTag, Osd, StopReason, Superblock, Suspicion};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, OsdCommand, Readiness, Reply, Request};
 use cairn_types::{EntityAddr, Epoch, OsdInfo};
@@ -46,6 +46,11 @@ impl Boot {
     pub fn new(now: Steady, clean: Option<(Epoch, Epoch)>, public: EntityAddr, cluster: EntityAddr) -> Boot {
         let phase = Phase::Booting { ask_at: now, wait_for: Epoch(0) };
         Boot { phase, clean, public, cluster, asked: None, last_tag: 0 }
+    }
+
+    /// The addresses of this machine.
+    pub fn addresses(&self) -> [std::net::IpAddr; 2] {
+        [self.public, self.cluster].map(|addr| addr.socket.ip())
     }
 }
 
@@ -118,6 +123,7 @@ impl Osd {
                     return self.stop(StopReason::NotOurs { osd: self.whoami() });
                 }
                 self.reach.doubt(self.now.steady);
+                self.suspect_all(Suspicion::Failed);
                 self.boot.phase = Phase::Booting { ask_at: self.now.steady, wait_for: Epoch(0) };
             }
             (Phase::Stopping { up_from: Some(from), .. }, None) => self.stopped_cleanly(Some(from)),
@@ -195,8 +201,11 @@ impl Osd {
             {
                 self.stop(StopReason::Refused { why });
             }
-            // The monitors keep this OSD down for now, perhaps because its disk is slow.
-            MonitorAnswer::Refused { code: ErrorCode::AGAIN, .. } => self.measures.go_on(self.now.steady),
+            // The monitors keep this OSD down for now, perhaps because of its disk or its network.
+            MonitorAnswer::Refused { code: ErrorCode::AGAIN, .. } => {
+                self.measures.go_on(self.now.steady);
+                self.suspect_all(Suspicion::Late);
+            }
             MonitorAnswer::Done(_) | MonitorAnswer::Refused { .. } | MonitorAnswer::Failed => {}
         }
     }

@@ -219,6 +219,11 @@ pub enum Effect {
         /// Address and incarnation of the OSD.
         addr: EntityAddr,
     },
+    /// Probe the network path to another OSD. Answer with [`Event::PathProbed`](super::Event::PathProbed).
+    ProbePath {
+        /// Address of that OSD.
+        addr: cairn_types::SocketAddrs,
+    },
     /// Send a message to an OSD. Messages of one lane arrive in order.
     Send {
         /// Connection to the OSD.

@@ -208,6 +208,18 @@ pub enum Event {
         /// Connection that has closed.
         conn: ConnId,
     },
+    /// Like [`Event::ClientClosed`], but this side has given the connection up. The client may only be paused.
+    ClientSilent {
+        /// Connection that has closed.
+        conn: ConnId,
+    },
+    /// The answer to [`Effect::ProbePath`](super::Effect::ProbePath).
+    PathProbed {
+        /// Address that was probed.
+        addr: cairn_types::SocketAddrs,
+        /// The result.
+        probe: cairn_types::PathProbe,
+    },
     /// Another OSD has connected and was authenticated by its certificate.
     PeerAccepted {
         /// Name of the connection, chosen by the driver.

@@ -19,6 +19,7 @@
 //! | pauses in recovery while clients are active | `pace` |
 //! | comparison of all copies | `scrub` |
 //! | pings on the public network | `public` |
+//! | probes of the network to other machines | `paths` |
 //! | read leases | `lease` |
 //! | a disk that hangs | `stall` |
 //! | objects that no known copy has | `unfound` |
@@ -49,6 +50,7 @@ mod measure;
 mod message;
 mod pace;
 mod past;
+mod paths;
 mod peers;
 mod public;
 mod reach;
@@ -91,6 +93,7 @@ use groups::Wishes;
 use maps::{Maps, MapsError};
 use measure::Measures;
 use pace::Pace;
+use paths::{Paths, Suspicion};
 use peers::{Here, Incoming, Peers};
 use public::PublicPings;
 use reach::Reach;
@@ -160,6 +163,7 @@ pub struct Osd {
     peers: Peers,
     public_pings: PublicPings,
     reach: Reach,
+    paths: Paths,
     /// OSDs that were silent on one of two networks when they were marked down, until they are up again.
     lost_on: Vec<Unheard>,
     /// Messages that wait for a map or for a removal.
@@ -223,7 +227,7 @@ impl Core for Osd {
         let group = self.group_wakeups.first().map(|(at, _)| *at);
         let work =
             [self.trims.wake_at(), self.scrubs.wake_at(), self.fullness.wake_at(), self.ceph.wake_at()];
-        let pings = [self.peers.wake_at(), self.public_pings.wake_at()];
+        let pings = [self.peers.wake_at(), self.public_pings.wake_at(), self.paths.wake_at()];
         let all = [group, self.watches.wake_at(), self.boot_wake_at(), self.report_at, self.turn_wakes_at()];
         let at = all.into_iter().chain(pings).chain(work).flatten().min()?;
         // All that is due within a millisecond shares a wake-up.
@@ -267,6 +271,7 @@ impl Osd {
             peers: Peers::new(superblock.whoami, cluster, config),
             public_pings: PublicPings::new(config),
             reach: Reach::default(),
+            paths: Paths::default(),
             lost_on: Vec::new(),
             held: VecDeque::new(),
             admission: Admission::default(),
@@ -309,6 +314,11 @@ impl Osd {
                 }
             }
             Event::ClientClosed { conn } => self.client_closed(conn),
+            Event::ClientSilent { conn } => {
+                self.watches_silent(conn);
+                self.client_closed(conn);
+            }
+            Event::PathProbed { addr, probe } => self.path_probed(addr, probe),
             Event::PeerAccepted { conn, osd } => self.peers.on_accepted(conn, osd, Network::Cluster),
             Event::PublicPeerAccepted { conn } => self.public_pings.on_accepted(conn, None),
             Event::PublicOsdAccepted { conn, osd } => {
@@ -408,6 +418,7 @@ impl Osd {
         if self.public_pings.tick(self.now.steady, self.maps.epoch(), &mut self.out) {
             self.report_public_silence();
         }
+        self.tick_paths();
         self.tick_watches();
         self.ceph.tick(self.now.steady);
         self.tick_trims();
@@ -453,6 +464,7 @@ impl Osd {
         self.settle();
         // Groups that were just created have members of their own.
         self.peers_on_map();
+        self.paths_on_map(map_before.as_deref());
         self.watches_on_map();
         self.trims_on_map(map_before.as_deref());
         self.clients_on_map(map_before);

@@ -9,6 +9,7 @@ use super::fullness::{FreeSpace, SpaceCheck};
 use super::lease::LeaseMail;
 use super::link::{Arrival, Connection, Incarnation, Receiver, Sender, is_before};
 use super::message::PeerMessage;
+use super::paths::{LATE_MS, Suspicion};
 use super::{Amount, Attempt, Config, ConnId, Effect};
 use cairn_core::Steady;
 use cairn_mon_api::timing::UNANSWERED_MS;
@@ -18,6 +19,7 @@ use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdMap, PgId};
 use cairn_wire::op::{Ping, Pong};
 use cairn_wire::{GoodbyeReason, Lane};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 
 /// Time for which an OSD with two addresses is not reported after the connection to one of them has failed: twice
 /// the head start of the first one.
@@ -45,6 +47,8 @@ struct Peer {
     /// Whether it contradicted itself. This incarnation is then not trusted any more.
     contradicted: bool,
     next_ping: u64,
+    /// Time of the oldest ping without an answer.
+    pinged: Option<Steady>,
 }
 
 impl Peer {
@@ -117,6 +121,10 @@ pub(super) struct Peers {
     heartbeat_at: Option<Steady>,
     /// Time for which this OSD's disk has hung, if it does. Other OSDs must then not take this one for alive.
     pub hangs_ms: Option<u64>,
+    /// OSDs whose paths are to be probed.
+    pub suspects: Vec<(OsdId, Suspicion)>,
+    /// Addresses on the cluster network to which probes have found a fault.
+    faulty: BTreeSet<IpAddr>,
 }
 
 impl Peers {
@@ -141,6 +149,8 @@ impl Peers {
             acks: VecDeque::new(),
             heartbeat_at: None,
             hangs_ms: None,
+            suspects: Vec::new(),
+            faulty: BTreeSet::new(),
         }
     }
 
@@ -243,6 +253,7 @@ impl Peers {
                 unanswered: None,
                 contradicted: false,
                 next_ping: 0,
+                pinged: None,
             };
             self.peers.insert(osd, peer);
             self.connect_at = Some(now);
@@ -499,7 +510,12 @@ impl Peers {
                     });
                 }
             }
-            PeerMessage::Pong(_) if greeted => self.heard(now, osd, out),
+            PeerMessage::Pong(_) if greeted => {
+                let pinged = self.peers.get_mut(&osd).and_then(|peer| peer.pinged.take());
+                self.suspects
+                    .extend(pinged.filter(|at| now.ms_since(*at) >= LATE_MS).map(|_| (osd, Suspicion::Late)));
+                self.heard(now, osd, out);
+            }
             _ => self.misbehaved(now, conn, out),
         }
         None
@@ -746,7 +762,13 @@ impl Peers {
             if overslept {
                 (peer.heard, peer.unanswered) = (now, None);
             }
+            if peer.sender.open_conn().is_none() && !peer.refused && now.ms_since(peer.heard) >= LATE_MS {
+                self.suspects.push((osd, Suspicion::Failed));
+            } else if peer.pinged.is_some() || peer.watchdog.is_waiting() {
+                self.suspects.push((osd, Suspicion::Late));
+            }
             if let Some(conn) = peer.sender.open_conn().filter(|_| self.hangs_ms.is_none()) {
+                peer.pinged.get_or_insert(now);
                 peer.next_ping += 1;
                 let message = PeerMessage::Ping(Ping { seq: peer.next_ping, epoch });
                 out.push(Effect::Send { conn, lane: Lane::Control, message });

@@ -4,6 +4,7 @@
 //! Operators are told which network is affected.
 
 use super::message::PeerMessage;
+use super::paths::{LATE_MS, Suspicion};
 use super::peers::report;
 use super::{Attempt, Config, ConnId, Effect, Osd};
 use cairn_core::Steady;
@@ -40,12 +41,25 @@ pub(super) struct PublicPings {
     next_attempt: u64,
     next_ping: u64,
     at: Option<Steady>,
+    /// Time of the last round of pings.
+    pinged: Steady,
+    /// OSDs whose paths are to be probed.
+    pub suspects: Vec<(OsdId, Suspicion)>,
 }
 
 impl PublicPings {
     pub fn new(config: Config) -> PublicPings {
-        let (peers, accepted) = Default::default();
-        PublicPings { config, peers, accepted, next_attempt: FIRST_ATTEMPT, next_ping: 0, at: None }
+        let (peers, accepted, pinged, suspects) = Default::default();
+        PublicPings {
+            config,
+            peers,
+            accepted,
+            next_attempt: FIRST_ATTEMPT,
+            next_ping: 0,
+            at: None,
+            pinged,
+            suspects,
+        }
     }
 
     pub fn wake_at(&self) -> Option<Steady> {
@@ -159,7 +173,11 @@ impl PublicPings {
         self.at = Some(now.next_round_ms(self.config.heartbeat_interval_ms));
         // This process was paused, so it cannot know which OSDs were silent.
         let overslept = now.ms_since(at) > self.config.heartbeat_grace_ms / 2;
+        let pinged = std::mem::replace(&mut self.pinged, now);
         for (&osd, peer) in &mut self.peers {
+            if !(pinged..pinged.plus_ms(LATE_MS)).contains(&peer.heard) {
+                self.suspects.push((osd, Suspicion::Late));
+            }
             if overslept {
                 peer.heard = now;
             }

@@ -3,6 +3,10 @@
 use super::{Effect, Osd};
 use cairn_pg::{StateFlags, Tally};
 use cairn_types::{Level, OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
+use std::collections::BTreeSet;
+
+/// Age of an operation from which on its PG reports whom it waits for, milliseconds.
+const BLOCKED_MS: u64 = 5_000;
 
 impl Osd {
     /// Counters since this OSD started.
@@ -34,7 +38,10 @@ impl Osd {
             metadata_percent: self.fullness.usage().metadata_percent(),
             metadata_bytes: if has_metadata { self.fullness.usage().metadata_bytes() } else { 0 },
         };
-        let pgs = self.led().filter_map(report).collect();
+        let blocked_before = self.now.steady.0.saturating_sub(BLOCKED_MS * 1_000);
+        let blocked = self.ops.values().filter(|op| op.arrived_us < blocked_before);
+        let blocked: BTreeSet<_> = blocked.map(|op| op.pgid).collect();
+        let pgs = self.led().filter_map(|group| report(group, blocked.contains(&group.pg.pgid()))).collect();
         let report = OsdReport {
             osd: self.whoami(),
             up_from,
@@ -48,7 +55,7 @@ impl Osd {
     }
 }
 
-fn report(group: &super::group::Group) -> Option<PgReport> {
+fn report(group: &super::group::Group, has_blocked_op: bool) -> Option<PgReport> {
     let (stats, map) = (group.pg.stats()?, group.map.as_ref()?);
     let Tally { objects, bytes, .. } = group.pg.info().tally.at_least_zero();
     // The tally may come from another OSD, so the number of objects can be anything.
@@ -75,7 +82,11 @@ fn report(group: &super::group::Group) -> Option<PgReport> {
         objects,
         stored_bytes: bytes,
         counts,
-        blocked_by: stats.blocked_by,
+        blocked_by: if stats.state.active && has_blocked_op {
+            group.pg.unconfirmed_by().into()
+        } else {
+            stats.blocked_by
+        },
     })
 }
 

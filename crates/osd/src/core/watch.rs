@@ -129,6 +129,20 @@ impl Osd {
         self.watches.disconnected(conn, self.now.steady.plus_ms(grace_ms));
     }
 
+    /// Gives the watches of a silent client their whole time-out. Counted from the last ping, it would be shorter.
+    pub(super) fn watches_silent(&mut self, conn: ConnId) {
+        let mut silent = Vec::new();
+        for (place, watches) in &mut self.watches.objects {
+            for (&id, watch) in watches.iter_mut().filter(|(_, watch)| watch.conn == Some(conn)) {
+                watch.conn = None;
+                if watch.ending.is_none() && watch.until > self.now.steady {
+                    silent.push((place.clone(), id));
+                }
+            }
+        }
+        silent.into_iter().for_each(|(place, id)| self.renew_watch(&place, id));
+    }
+
     /// Adds the stored watchers of an object that was read. Their connections are still unknown.
     pub(super) fn sync_watches(&mut self, pgid: PgId, object: &ObjectKey, state: &ObjectState) {
         for &Watcher { client, cookie, addr, timeout_ms } in state.watchers() {

@@ -283,7 +283,10 @@ impl Shared {
                 Some(_) => {
                     Event::PeerClosed { conn, is_unanswered: matches!(reason, CloseReason::Unacknowledged) }
                 }
-                None => Event::ClientClosed { conn },
+                None if matches!(reason, CloseReason::Peer(_) | CloseReason::Lost) => {
+                    Event::ClientClosed { conn }
+                }
+                None => Event::ClientSilent { conn },
             });
         }
     }
@@ -441,6 +444,14 @@ impl Shared {
             }
             Effect::ConnectPublic { attempt, peer, addr } => {
                 tokio::spawn(self.clone().connect(self.public.clone(), attempt, peer, addr));
+            }
+            Effect::ProbePath { addr } => {
+                let shared = self.clone();
+                tokio::spawn(async move {
+                    let probe = cairn_net::probe_path(addr).await;
+                    tracing::debug!(%addr, ?probe, "probed a path");
+                    shared.handle(Event::PathProbed { addr, probe });
+                });
             }
             Effect::Send { conn, lane, message } => send(inner, conn, lane, message::to_frame(message)),
             Effect::ClosePeer { conn, reason } => {

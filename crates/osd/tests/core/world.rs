@@ -624,6 +624,8 @@ impl World {
             Effect::Connect { attempt, peer, addr } | Effect::ConnectPublic { attempt, peer, addr } => {
                 self.after(100, MS, Ev::Connect { from: osd, life, attempt, peer, addr });
             }
+            // Only the simulation of whole clusters has monitors that act on probes.
+            Effect::ProbePath { .. } => {}
             Effect::Send { conn, lane, message } => self.send(osd, conn, lane, message),
             Effect::ClosePeer { conn, .. } => {
                 if let Some(Conn { ends }) = self.conns.remove(&conn) {

@@ -5,6 +5,7 @@
 
 mod activate;
 mod choose;
+mod deadline;
 mod prior;
 
 use crate::config::Canary as Bug;
@@ -18,7 +19,7 @@ use crate::missing::{MissingItem, MissingSet};
 use crate::requests::SentRequests;
 use crate::state::State;
 use crate::steps::{found_bytes, in_steps, merge_bytes};
-use crate::version::Position;
+use crate::version::{Position, Version};
 use crate::{Draft, Pg, StoreChange};
 use cairn_core::Steady;
 use cairn_types::{Epoch, ObjectKey, OsdId};
@@ -35,6 +36,8 @@ pub(crate) struct Peering {
     infos: BTreeMap<OsdId, (Epoch, PgInfo)>,
     awaiting: BTreeSet<OsdId>,
     choice: Option<Choice>,
+    /// The OSD that was asked for its log, and from which version on.
+    log_query: Option<(OsdId, Version)>,
     /// Copies that took part in every interval that may have served clients since their newest activation. No
     /// client has seen the group without the changes that they roll back or have rolled back.
     unbroken: BTreeSet<OsdId>,
@@ -327,6 +330,7 @@ impl Pg {
             self.wait_up_thru();
         } else {
             self.set_state(State::GetLog);
+            self.peering.log_query = Some((auth, since));
             self.send(auth, Body::QueryLog { since });
         }
     }

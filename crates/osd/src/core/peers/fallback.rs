@@ -8,6 +8,7 @@ use cairn_core::Steady;
 use cairn_mon_api::Evidence;
 use cairn_types::{EntityAddr, Level, Network, OsdId, OsdMap};
 use cairn_wire::GoodbyeReason;
+use std::net::IpAddr;
 
 /// Time after which the other network is tried as well. It leaves time for a second address on the first.
 pub(super) const HEAD_START_MS: u64 = 500;
@@ -119,12 +120,33 @@ impl Peers {
         route.is_some_and(|route| route.has_failed) && self.network_to(osd) == Some(Network::Public)
     }
 
+    /// Records whether the cluster network works up to an address. Links leave a path that does not.
+    pub fn set_cluster_path(&mut self, now: Steady, ip: IpAddr, works: bool, out: &mut Vec<Effect>) {
+        if works {
+            self.faulty.remove(&ip);
+            return;
+        }
+        self.faulty.insert(ip);
+        let there = self.peers.values_mut().filter(|peer| peer.addr.socket.ip() == ip);
+        let leaving = there.filter_map(|peer| {
+            let is_on_it =
+                |conn: &ConnId| self.conns.get(conn).is_some_and(|it| it.network == Network::Cluster);
+            let conn = peer.sender.open_conn().filter(is_on_it)?;
+            peer.route.as_mut()?.failed(Network::Cluster);
+            Some(conn)
+        });
+        for conn in leaving.collect::<Vec<_>>() {
+            self.close(now, conn, out);
+        }
+    }
+
     /// Tries the cluster network for the links that have stayed on the public one for long enough.
     pub(super) fn try_to_return(&mut self, now: Steady, out: &mut Vec<Effect>) {
         for (&osd, peer) in &mut self.peers {
             let Some(route) = &mut peer.route else { continue };
             let is_away = route.used.0 == Network::Public && peer.sender.open_conn().is_some();
-            if is_away && route.return_at <= now && route.on_cluster.is_none() {
+            let is_faulty = self.faulty.contains(&peer.addr.socket.ip());
+            if is_away && !is_faulty && route.return_at <= now && route.on_cluster.is_none() {
                 self.next_attempt += 1;
                 let attempt = Attempt(self.next_attempt);
                 self.attempts.insert(attempt, osd);

@@ -26,6 +26,11 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
+    /// Whether an answer has been outstanding for a whole heartbeat interval.
+    pub fn is_waiting(&self) -> bool {
+        self.waits.iter().any(|(_, heartbeats)| *heartbeats > 0)
+    }
+
     /// Counts a heartbeat. Returns whether an answer is late; the first deadline is `heartbeats` long.
     fn is_late(&mut self, sender: &Sender, heartbeats: u64) -> bool {
         let greeting = sender.conn().zip(matches!(sender.connection, Connection::Greeting(_)).then_some(0));

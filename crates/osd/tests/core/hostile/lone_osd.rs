@@ -191,6 +191,9 @@ impl LoneOsd {
             Effect::Connect { attempt, .. } | Effect::ConnectPublic { attempt, .. } => {
                 self.todo.push_back(Event::PeerUnreachable { attempt, refused: false });
             }
+            Effect::ProbePath { addr } => {
+                self.todo.push_back(Event::PathProbed { addr, probe: cairn_types::PathProbe::CLEAN });
+            }
             Effect::AskMonitors { tag, request } => {
                 if let Request::Pg(PgCommand::UpThru { want, .. }) = request {
                     self.wanted_up_thru = Some(want);
