@@ -69,6 +69,10 @@ canaries! {
     PressOnce,
     /// A guest runs on without its network fence.
     RunUnfenced,
+    /// A machine keeps its VMs although it does not reach the OSDs.
+    StorageIgnored,
+    /// VMs leave a machine that does not reach the OSDs although no other does.
+    EvictWithoutRefuge,
 }
 
 thread_local! {
@@ -96,6 +100,9 @@ impl Canary {
         Canary::PressOnce,
         Canary::RunUnfenced,
     ];
+
+    /// Bugs that need a lasting cut between machines and the storage.
+    pub const OF_STORAGE: &'static [Canary] = &[Canary::StorageIgnored, Canary::EvictWithoutRefuge];
 
     /// Whether a test fails with this bug.
     #[cfg(test)]

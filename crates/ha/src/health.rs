@@ -1,7 +1,8 @@
 //! What is wrong with VMs, and what speaks against stopping a machine.
 //!
 //! Both take a state that went through [`Manager::observe`](crate::manager::Manager::observe), and the machines if the
-//! leader knows them. If [`problems`] finds none, every VM that restarts runs again after the loss of any one machine.
+//! leader knows them. If [`problems`] and [`without_storage`] find none, every VM that restarts runs again after the
+//! loss of any one machine.
 
 use crate::placement::Planner;
 use crate::{Halt, Leave, Machines, NoPlace, Phase, Restart, State, Vm, VmName, canary_on};
@@ -40,7 +41,7 @@ pub fn problems(state: &State, machines: Option<&Machines>, now: Timestamp) -> V
     };
     for (node, name, why) in stranded(state, machines) {
         let what = format!("VM {name} has no other place if {node} fails: it {why}");
-        add(HealthCode::VmUnprotected, what, remedy(&name, &why));
+        add(HealthCode::VmUnprotected, what, remedy(&name, &state.vms[&name], &why));
     }
     let used: BTreeSet<&String> = placed(state).flat_map(|(_, vm, _)| &vm.spec.bridges).collect();
     let told: BTreeSet<_> =
@@ -55,6 +56,21 @@ pub fn problems(state: &State, machines: Option<&Machines>, now: Timestamp) -> V
     found
 }
 
+/// Returns the VMs that could not restart after the loss of their machine because the cluster needs that machine.
+/// `obstacle` gives what such a loss would do to a VM's disks or to the quorum, and the next step.
+pub fn without_storage(
+    state: &State,
+    obstacle: impl Fn(&HostName, &Vm) -> Option<(String, String)>,
+) -> Vec<Problem> {
+    let protected = placed(state).filter(|(_, vm, _)| vm.spec.restart == Restart::Always);
+    let problem = |(name, vm, node): (&VmName, &Vm, &HostName)| {
+        let (why, next_step) = obstacle(node, vm)?;
+        let what = format!("VM {name} cannot restart if {node} fails: {why}");
+        Some(Problem { code: HealthCode::VmUnprotected, what, next_step })
+    };
+    protected.filter_map(problem).collect()
+}
+
 fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthCode, String, String)) {
     let placement = &vm.placement;
     let is_late = now.since_ms(placement.since) >= DOWN_AFTER_MS;
@@ -65,7 +81,7 @@ fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthC
         _ => None,
     };
     if let Some(code) = code {
-        let step = remedy(name, placement.waits_for.as_ref().unwrap_or(&NoPlace::Failed));
+        let step = remedy(name, vm, placement.waits_for.as_ref().unwrap_or(&NoPlace::Failed));
         return add(code, format!("VM {name}: {}", vm.describe()), step);
     }
     let (Some(node), status) = (placement.occupies(), &placement.status) else { return };
@@ -90,13 +106,14 @@ fn check_vm(name: &VmName, vm: &Vm, now: Timestamp, add: &mut impl FnMut(HealthC
     }
 }
 
-fn remedy(vm: &VmName, why: &NoPlace) -> String {
+fn remedy(vm: &VmName, Vm { spec, .. }: &Vm, why: &NoPlace) -> String {
     match why {
         NoPlace::NoMachine => "switch a machine on, end its maintenance, or add one".into(),
         NoPlace::Rule(rule) => {
             format!("add a machine that rule {rule} allows, or change the rule: `cairn rule ls`")
         }
         NoPlace::Bridge(bridge) => format!("create bridge {bridge} on more machines"),
+        NoPlace::Feature(port) if spec.ports.contains(port) => "forward another port for each VM".into(),
         NoPlace::Feature(feature) => format!("provide {feature} on more machines"),
         NoPlace::Memory(_) => "add memory or a machine, or stop or shrink VMs".into(),
         NoPlace::Flawed((node, _)) => format!("repair {node}, or add a machine"),

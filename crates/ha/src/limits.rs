@@ -18,6 +18,8 @@ pub const MAX_MACHINE_BRIDGES: usize = 256;
 pub const MAX_FEATURES: usize = 256;
 /// Guests whose faults one renewal describes. Failed and halted ones come first.
 pub const MAX_STATUSES: usize = 256;
+/// Machines with OSDs whose paths an agent probes.
+pub const MAX_PROBED: usize = 128;
 /// Length of a bridge's name: Linux allows 15 bytes.
 pub const BRIDGE_LEN_MAX: usize = 15;
 /// Memory of a VM: 64 TiB.

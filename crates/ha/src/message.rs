@@ -4,9 +4,9 @@
 
 use crate::{Capacity, End, Incarnation, Status, VmName};
 use cairn_core::Steady;
-use cairn_types::{Level, Since, VariantSince};
+use cairn_types::{Level, Since, SocketAddrs, VariantSince};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Identifies one start of a machine. The agent takes it from the kernel's `boot_id`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub struct Renewal {
     /// Version of the state in the first answer that this agent got. It tells when the agent started.
     #[serde(default, with = "Since::<2>")]
     pub first_version: u64,
+    /// Those of [`Answer::probe`] that the machine does not reach. `None` while it cannot tell.
+    #[serde(default, with = "Since::<3>")]
+    pub unreachable: Option<BTreeSet<SocketAddrs>>,
 }
 
 /// The state of a VM's process.
@@ -69,6 +72,9 @@ pub struct Answer {
     /// The machine is being shut down, and no guest waits for its monitor and its OSDs.
     #[serde(default, with = "Since::<2>")]
     pub may_stop: bool,
+    /// OSDs whose paths the machine is to probe, because a guest somewhere waits for its disks.
+    #[serde(default, with = "Since::<3>")]
+    pub probe: BTreeSet<SocketAddrs>,
 }
 
 /// An incarnation that a machine has to take care of.

@@ -1,6 +1,7 @@
 //! What a machine reports about itself and its guests, beyond memory and processes.
 
-use serde::{Deserialize, Serialize};
+use cairn_types::{Level, UnitSince};
+use serde::{Deserialize, Serialize, Serializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -65,6 +66,7 @@ impl Host {
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Status {
     /// Why its processors do not run.
+    #[serde(serialize_with = "serialize_halt")]
     pub halt: Option<Halt>,
     /// What is wrong with its network.
     pub network: Option<Note>,
@@ -72,6 +74,15 @@ pub struct Status {
     pub is_emulated: bool,
     /// Why its process failed.
     pub error: Option<Note>,
+}
+
+/// An older program gets the nearest reason that it can read.
+fn serialize_halt<S: Serializer>(halt: &Option<Halt>, serializer: S) -> Result<S::Ok, S::Error> {
+    if *halt == Some(Halt::WaitsForStorage) && !serializer.is_human_readable() && !Level(3).is_in_scope() {
+        Level(3).need()?;
+        return Some(Halt::DiskError).serialize(serializer);
+    }
+    halt.serialize(serializer)
 }
 
 /// Why a guest that was started does not run.
@@ -93,6 +104,9 @@ pub enum Halt {
     MachineSilent,
     /// The lease of its machine is over.
     MachineLost,
+    /// A request to one of its disks has had no answer for seconds.
+    #[serde(with = "UnitSince::<3>")]
+    WaitsForStorage,
 }
 
 impl Halt {
@@ -107,6 +121,7 @@ impl Halt {
             Halt::Frozen => "frozen",
             Halt::MachineSilent => "machine-silent",
             Halt::MachineLost => "machine-lost",
+            Halt::WaitsForStorage => "waits-for-storage",
         }
     }
 
@@ -114,7 +129,7 @@ impl Halt {
     pub fn effect(self) -> &'static str {
         match self {
             Halt::OutOfSpace => "cannot write",
-            Halt::DiskError => "waits for a disk",
+            Halt::DiskError | Halt::WaitsForStorage => "waits for a disk",
             _ => "does not run",
         }
     }
@@ -126,7 +141,7 @@ impl Halt {
             Halt::OutOfSpace => {
                 "free space, add a disk or raise the pool's quota; the guest resumes by itself".into()
             }
-            Halt::DiskError => {
+            Halt::DiskError | Halt::WaitsForStorage => {
                 "`cairn health` shows what the storage lacks; the guest resumes by itself".into()
             }
             Halt::Panicked => format!("read `cairn vm console {vm}`, then run `cairn vm reset {vm}`"),
@@ -150,6 +165,7 @@ impl fmt::Display for Halt {
             Halt::Frozen => "it is frozen, because its machine has no lease",
             Halt::MachineSilent => "its machine does not answer",
             Halt::MachineLost => "its machine is lost",
+            Halt::WaitsForStorage => "the storage does not answer it",
         })
     }
 }

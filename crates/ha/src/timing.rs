@@ -82,3 +82,6 @@ pub const LISTEN_MAX: Duration = Duration::from_secs(60);
 /// Longest time that a guest stands still for a move. Then it goes on where it was. On an idle machine it takes a
 /// tenth of a second.
 pub const SWITCH_MAX: Duration = Duration::from_secs(5);
+
+/// A machine that misses OSDs for so long is cut off. An OSD that has died is marked down sooner.
+pub const CUT_OFF_AFTER: Duration = Duration::from_secs(3);

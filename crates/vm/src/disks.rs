@@ -145,6 +145,11 @@ impl Disks {
         self.drives.tpm.as_ref()?.failure().cloned()
     }
 
+    /// For how many seconds a request has waited. Call it every second.
+    pub fn waited_s(&self) -> u32 {
+        self.drives.meter.tick()
+    }
+
     /// What the guest has read and written on this machine.
     pub fn traffic(&self) -> Traffic {
         self.drives.meter.read()

@@ -337,6 +337,7 @@ impl Driver {
                 Effect::Freeze => self.signal(Signal::STOP),
                 Effect::Thaw => {
                     self.signal(Signal::CONT);
+                    self.inside.held_up_at = Some(tokio::time::Instant::now());
                     self.go_on();
                 }
                 Effect::Announce => {

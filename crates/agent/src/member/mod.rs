@@ -7,6 +7,7 @@ mod addresses;
 mod backup;
 mod blink;
 mod bridges;
+mod crashes;
 mod guests;
 mod report;
 mod vms;
@@ -16,7 +17,7 @@ use anyhow::Context;
 use cairn_admin::session::{Session, block_on};
 use cairn_conf::{ClientConf, Layout, NodeConf};
 use cairn_core::Core;
-use cairn_mon_api::{DaemonNews, Need, Progress, Request, TaskCommand, TaskId};
+use cairn_mon_api::{DaemonNews, Need, Progress, Query, Reading, Request, Sites, TaskCommand, TaskId};
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
 use cairn_node::core::member::{Claimed, Effect, Event, Member};
 use cairn_types::{Epoch, HostName, SocketAddrs};
@@ -83,6 +84,7 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
         unwritten: None,
     };
     tokio::spawn(backup::keep(session.share(), driver.machine.layout.clone()));
+    tokio::spawn(crashes::report(session.mon.clone(), driver.machine.layout.clone(), driver.node.clone()));
     tokio::spawn(vms::serve(driver.machine.layout.clone(), driver.node.clone(), follows, acts, stops));
     driver.subscribe();
     driver.handle(Member::tick());
@@ -167,6 +169,9 @@ impl Driver {
                     self.carry_out(Effect::SetMonitors(addrs));
                 }
                 self.report(node);
+                if self.core.needs_sites() {
+                    self.read_sites();
+                }
             }
             Effect::Begin(duty) => {
                 let machine = self.machine.share();
@@ -245,6 +250,18 @@ impl Driver {
             let report = reporter.lock().unwrap_or_else(PoisonError::into_inner).report(&layout, &others);
             session.mon.tell(DaemonNews::Node { name, report: Box::new(report) });
             let _ = events.send(Event::Reported);
+        });
+    }
+
+    fn read_sites(&self) {
+        let (mon, events) = (self.machine.session.mon.clone(), self.events.clone());
+        tokio::spawn(async move {
+            // The next report comes with another chance.
+            if let (Ok(nodes), Ok(Reading::OsdTree(tree))) =
+                tokio::join!(mon.nodes(), mon.read(Query::OsdTree))
+            {
+                let _ = events.send(Event::Sites(Sites::of(&nodes, &tree)));
+            }
         });
     }
 

@@ -127,6 +127,11 @@ impl Machine {
                 let addr = add(session, layout, &own).await?;
                 tracing::info!(%own, addr = %addr.socket, "monitor added");
             }
+            Duty::RetireMonitor => {
+                let own = node.entity(EntityKind::Mon);
+                cairn_admin::local::mon::retire(session, layout, &own).await?;
+                tracing::info!(%own, "monitor removed, since a better placed one has joined");
+            }
             Duty::CreatePool { hosts } => create_first_pool(session, hosts as u64).await?,
         }
         Ok(())

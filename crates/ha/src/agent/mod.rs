@@ -3,14 +3,18 @@
 //! It is a core (`docs/cores.md`). Its driver exchanges messages with the leading monitor, starts processes
 //! of VMs, and passes on what these report.
 
+mod probes;
 #[cfg(test)]
 mod tests;
 
 use crate::limits::{MAX_FEATURES, MAX_MACHINE_BRIDGES, MAX_STATUSES};
 use crate::timing::{LEASE_MS_DEFAULT, LEASE_MS_MAX, RENEWALS_PER_LEASE, SHUTDOWN_ALONE_MAX, UNHANDLED_MAX};
-use crate::{Answer, BootId, Capacity, End, Guest, Incarnation, Order, Renewal, Status, VmName, canary_on};
+use crate::{
+    Answer, BootId, Capacity, End, Guest, Halt, Incarnation, Order, Renewal, Status, VmName, canary_on,
+};
 use cairn_core::{Core, Now, Steady};
-use cairn_types::Level;
+use cairn_types::{Level, PathProbe, SocketAddrs};
+use probes::Probes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -49,6 +53,8 @@ pub enum Event {
         /// All that is wrong with it.
         status: Status,
     },
+    /// The result of an [`Effect::Probe`].
+    Probed(SocketAddrs, PathProbe),
 }
 
 /// An action for the driver.
@@ -77,6 +83,8 @@ pub enum Effect {
         /// The incarnation.
         incarnation: Incarnation,
     },
+    /// Probe the network path to an OSD.
+    Probe(SocketAddrs),
 }
 
 /// The agent of one machine.
@@ -101,6 +109,7 @@ pub struct Agent {
     first_version: Option<u64>,
     /// The leader has said that no guest waits for this machine's daemons.
     is_released: bool,
+    probes: Probes,
 }
 
 impl Agent {
@@ -122,6 +131,7 @@ impl Agent {
             level: Level::FIRST,
             first_version: None,
             is_released: false,
+            probes: Probes::default(),
         }
     }
 
@@ -164,6 +174,7 @@ impl Agent {
             capacity: Capacity { memory_mib, bridges, host: None },
             guests: self.guests.clone(),
             shuts_down: self.shuts_down,
+            unreachable: self.probes.unreachable(),
             ..Renewal::default()
         };
         // A new agent renews before it knows the features.
@@ -172,6 +183,9 @@ impl Agent {
             host.bridge_faults.retain(|bridge, _| renewal.capacity.bridges.contains(bridge));
             renewal.capacity.host = Some(host);
             let mut statuses: Vec<_> = self.statuses.clone().into_iter().collect();
+            for (_, status) in statuses.iter_mut().filter(|_| self.level < Level(3)) {
+                status.halt.take_if(|halt| *halt == Halt::WaitsForStorage);
+            }
             statuses.sort_by_key(|(_, it)| (it.error.is_none(), it.halt.is_none(), it.network.is_none()));
             renewal.statuses = statuses.into_iter().take(MAX_STATUSES).collect();
             renewal.first_version = self.first_version.unwrap_or_default();
@@ -207,6 +221,7 @@ impl Agent {
             return;
         }
         self.version = answer.version;
+        self.probes.set_targets(now, &answer.probe);
         self.first_version.get_or_insert(answer.version);
         self.is_released = self.shuts_down && answer.may_stop;
         self.lease = Duration::from_millis(answer.lease_ms.min(LEASE_MS_MAX));
@@ -262,6 +277,7 @@ impl Core for Agent {
         match event {
             Event::Tick if self.needs_lease() && self.next_renewal <= now => {
                 self.kill_hanging(now, effects);
+                self.probes.begin_due(now, effects);
                 self.renew(now, effects);
             }
             Event::Tick => {}
@@ -277,6 +293,7 @@ impl Core for Agent {
                     self.renew(now, effects);
                 }
             }
+            Event::Probed(addr, probe) => self.probes.ended(now, addr, probe),
             Event::Capacity(capacity) => self.capacity = capacity,
             Event::Answer(answer) => self.answered(now, answer, effects),
             Event::Handled { incarnation } => drop(self.unhandled.remove(&incarnation)),

@@ -1,6 +1,6 @@
 //! What is due: each step is tried on a draft of the state, so that later ones see it.
 
-use super::{Manager, Node};
+use super::{Manager, Node, Reach};
 use crate::limits::MAX_STEPS;
 use crate::placement::{Planner, choose, preference, whatif};
 use crate::timing::{
@@ -58,6 +58,7 @@ impl Manager {
         for vm in &vms {
             self.follow_reports(&mut draft, vm);
         }
+        self.judge_storage(&draft.state, now.steady);
         let machines = self.machines(now.steady);
         self.plan(&draft.state, &machines, now.steady);
         if !self.are_most_silent(now.steady) {
@@ -217,7 +218,12 @@ impl Manager {
     fn are_most_silent(&self, now: Steady) -> bool {
         let counts =
             |node: &&Node| node.is_member && !node.is_to_be_left() && now < node.until + MOST_SILENT_WAIT;
-        let silent = self.nodes.values().filter(counts).filter(|node| now >= node.until).count();
+        let silent = self
+            .nodes
+            .values()
+            .filter(counts)
+            .filter(|node| now >= node.until && node.reach != Reach::Evicted)
+            .count();
         silent * 2 > self.nodes.values().filter(counts).count()
     }
 

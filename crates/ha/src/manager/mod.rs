@@ -11,19 +11,23 @@ mod decide;
 mod observe;
 mod orders;
 mod shutdown;
+mod storage;
 #[cfg(test)]
 mod tests;
 
-use crate::limits::{MAX_FEATURES, MAX_GUESTS, MAX_MACHINE_BRIDGES, MAX_STATUSES, check_bridges};
+pub use storage::Storage;
+
+use crate::limits::{MAX_FEATURES, MAX_GUESTS, MAX_MACHINE_BRIDGES, MAX_PROBED, MAX_STATUSES, check_bridges};
 use crate::timing::{PROPOSE_AGAIN, lease_end};
 use crate::{
     Answer, Batch, BootId, Capacity, Guest, Incarnation, Machines, Renewal, State, Status, Step, VmName,
     canary_on,
 };
 use cairn_core::{Core, Now, Steady};
-use cairn_types::{HostName, Level, PoolId};
+use cairn_types::{HostName, Level, PoolId, SocketAddrs};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use storage::Reach;
 
 /// An input of the manager.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,6 +49,8 @@ pub enum Event {
     },
     /// The cluster's level. It counts as the first before.
     Level(Level),
+    /// The OSDs or the pools that serve have changed.
+    Storage(Storage),
 }
 
 /// An action for the driver.
@@ -78,6 +84,7 @@ struct Node {
     heard: Option<Heard>,
     /// Where its VMs go, while they have to leave it.
     plan: Option<BTreeMap<VmName, HostName>>,
+    reach: Reach,
 }
 
 /// The newest renewal of a machine.
@@ -90,6 +97,7 @@ struct Heard {
     guests: BTreeMap<Incarnation, Guest>,
     statuses: BTreeMap<Incarnation, Status>,
     first_version: u64,
+    unreachable: Option<BTreeSet<SocketAddrs>>,
     /// Its agent has left out what level 2 added. It sends that as soon as it knows the level and the features.
     is_brief: bool,
 }
@@ -111,6 +119,9 @@ pub struct Manager {
     level: Level,
     nodes: BTreeMap<HostName, Node>,
     pools_down: BTreeSet<PoolId>,
+    storage: Storage,
+    /// Whether machines are asked to probe the OSDs.
+    wants_probes: bool,
     proposal: Option<Proposal>,
     /// Time since which each VM with failures, or that moves, is as it is.
     unsettled: BTreeMap<VmName, (Incarnation, crate::Phase, Steady)>,
@@ -134,6 +145,8 @@ impl Manager {
             level: Level::FIRST,
             nodes: BTreeMap::new(),
             pools_down: BTreeSet::new(),
+            storage: Storage::default(),
+            wants_probes: false,
             proposal: None,
             unsettled: BTreeMap::new(),
             leases_since: now,
@@ -165,7 +178,8 @@ impl Manager {
         let is_up = |node: &Node| {
             let heard = self.recent(node, now)?;
             let can_start = node.is_member && !node.is_to_be_left() && now < node.until;
-            can_start.then(|| heard.capacity.clone())
+            let is_avoided = node.is_cut_off(now) && self.has_refuge();
+            (can_start && !is_avoided).then(|| heard.capacity.clone())
         };
         self.nodes.iter().filter_map(|(name, node)| Some((name.clone(), is_up(node)?))).collect()
     }
@@ -198,6 +212,7 @@ impl Manager {
             shuts_down_since: None,
             heard: None,
             plan: None,
+            reach: Reach::Unknown,
         };
         self.nodes.entry(name).or_insert(node);
     }
@@ -247,12 +262,22 @@ impl Manager {
 
     fn renewed(&mut self, now: Steady, from: HostName, renewal: Renewal, effects: &mut Vec<Effect>) {
         let Some(node) = self.nodes.get_mut(&from).filter(|node| node.is_member) else { return };
-        let Renewal { boot, sent, mut capacity, guests, shuts_down, mut statuses, first_version } = renewal;
+        let Renewal {
+            boot,
+            sent,
+            mut capacity,
+            guests,
+            shuts_down,
+            mut statuses,
+            first_version,
+            unreachable,
+        } = renewal;
         let is_excessive = capacity.host.as_ref().is_some_and(|host| {
             host.features.len() > MAX_FEATURES
                 || host.bridge_faults.keys().any(|it| !capacity.bridges.contains(it))
         });
         if is_excessive
+            || unreachable.as_ref().is_some_and(|missed| missed.len() > MAX_PROBED)
             || statuses.len() > MAX_STATUSES
             || guests.len() > MAX_GUESTS
             || !check_bridges(&capacity.bridges, MAX_MACHINE_BRIDGES)
@@ -275,14 +300,27 @@ impl Manager {
             (capacity.host, statuses) = (heard.capacity.host.clone(), heard.statuses.clone());
         }
         let is_known = heard.is_some_and(|heard| {
-            heard.is_brief == is_brief && heard.guests == guests && heard.capacity == capacity
+            heard.is_brief == is_brief
+                && heard.guests == guests
+                && heard.capacity == capacity
+                && heard.unreachable == unreachable
         });
         if !is_known || node.shuts_down_since.is_some() != shuts_down {
             self.next_check = now;
         }
         node.plan.take_if(|_| node.shuts_down_since.is_some() != shuts_down);
         node.shuts_down_since = shuts_down.then(|| node.shuts_down_since.unwrap_or(now));
-        node.heard = Some(Heard { at: now, boot, sent, capacity, guests, statuses, first_version, is_brief });
+        node.heard = Some(Heard {
+            at: now,
+            boot,
+            sent,
+            capacity,
+            guests,
+            statuses,
+            first_version,
+            unreachable,
+            is_brief,
+        });
         self.answer(now, &from, effects);
     }
 
@@ -340,6 +378,7 @@ impl Core for Manager {
                 self.level = level;
                 self.answer_all(now.steady, effects);
             }
+            Event::Storage(storage) => (self.storage, self.next_check) = (storage, now.steady),
             Event::Applied(state) => self.applied(now.steady, state, effects),
             Event::Renewal { from, renewal } => self.renewed(now.steady, from, renewal, effects),
         }

@@ -1,6 +1,6 @@
 //! The answers to machines: the lease, and what to do with each incarnation.
 
-use super::{Effect, Manager};
+use super::{Effect, Manager, Reach};
 use crate::limits::MAX_CONFIRMATIONS;
 use crate::timing::{STARTS_AT_ONCE, lease_end};
 use crate::{Answer, Assignment, Incarnation, Order, Phase, Requested, Vm, canary_on};
@@ -26,7 +26,11 @@ impl Manager {
         } else {
             lease_end(lease_ms)
         };
-        let Some(node) = self.nodes.get_mut(name).filter(|node| node.is_member) else { return };
+        let Some(node) =
+            self.nodes.get_mut(name).filter(|node| node.is_member && node.reach != Reach::Evicted)
+        else {
+            return;
+        };
         let Some(heard) = &node.heard else { return };
         let until = heard.at + wait;
         if until <= now {
@@ -34,9 +38,12 @@ impl Manager {
         }
         node.until = node.until.max(until);
         let (boot, sent, version) = (heard.boot, heard.sent, self.state.version);
+        // A new leader must not end the probes of a machine before it has judged them.
+        let probes = self.wants_probes || heard.unreachable.as_ref().is_some_and(|missed| !missed.is_empty());
+        let probe = if probes { self.storage.osds.clone() } else { BTreeSet::new() };
         effects.push(Effect::Answer {
             to: name.clone(),
-            answer: Answer { boot, sent, lease_ms, version, orders, level, may_stop },
+            answer: Answer { boot, sent, lease_ms, version, orders, level, may_stop, probe },
         });
     }
 

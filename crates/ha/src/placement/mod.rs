@@ -249,7 +249,14 @@ fn obstacle(
     if let Some((rule, _)) = state.apart(vm).find(|(_, vms)| is_taken(vms)) {
         return Some(NoPlace::Rule(rule));
     }
-    let vm = &state.vms[vm];
+    let (name, vm) = (vm, &state.vms[vm]);
+    let uses = |port| {
+        let mut users = state.vms.iter().filter(|(other, it)| *other != name && it.spec.ports.contains(port));
+        users.any(|(other, _)| placed.contains(&other) || is_there(other))
+    };
+    if let Some(port) = vm.spec.ports.iter().find(|port| uses(*port)) {
+        return Some(NoPlace::Feature(port.clone()));
+    }
     if let Some(bridge) = vm.spec.bridges.difference(&capacity.bridges).next() {
         return Some(NoPlace::Bridge(bridge.clone()));
     }

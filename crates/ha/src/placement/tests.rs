@@ -125,3 +125,15 @@ fn the_largest_cluster_is_planned_too() {
     let problems = crate::health::problems(&state, Some(&machines), Timestamp(0));
     assert_eq!(problems.len(), 64, "one VM of each machine");
 }
+
+#[test]
+fn vms_that_forward_the_same_port_need_a_machine_each() {
+    let (mut state, machines) = (State::default(), machines(&[("n1", 64_000), ("n2", 8_000)]));
+    let port = Feature::new("a free TCP port 2222");
+    let [a, b] = ["a", "b"].map(|name| add(&mut state, name, Spec::default()));
+    for (vm, on) in [(&a, "n1"), (&b, "n2")] {
+        state.vms.get_mut(vm).unwrap().spec.ports = [port.clone()].into();
+        assert_eq!(place(&mut state, &machines, vm), Ok(node(on)));
+    }
+    assert_eq!(whatif(&state, &machines, &node("n1")), [(a, Err(NoPlace::Feature(port)))]);
+}

@@ -30,6 +30,9 @@ pub struct Spec {
     /// What its machine must have. It is neither stored nor sent: the leader derives it from the hardware.
     #[serde(skip)]
     pub needs: BTreeSet<Feature>,
+    /// What no other VM on its machine may use, such as "a free TCP port 2222". It is derived like `needs`.
+    #[serde(skip)]
+    pub ports: BTreeSet<Feature>,
 }
 
 impl Default for Spec {
@@ -45,6 +48,7 @@ impl Default for Spec {
             max_relocate: 1,
             leave: Leave::Migrate,
             needs: BTreeSet::new(),
+            ports: BTreeSet::new(),
         }
     }
 }

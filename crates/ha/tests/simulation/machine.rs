@@ -47,6 +47,8 @@ pub struct VmProcess {
     pub admitted_until: Steady,
     /// A write of the guest is not answered yet.
     pub is_writing: bool,
+    /// Seconds for which it has found no way to the disks.
+    pub waited_s: u32,
     /// It was killed, and may still be there for a while.
     pub is_killed: bool,
     pub report: Guest,

@@ -12,6 +12,7 @@ mod moves;
 mod plan;
 mod processes;
 mod promises;
+mod storage;
 mod stories;
 mod world;
 
@@ -82,7 +83,7 @@ fn the_simulation_finds_every_canary() {
     let mut missed = Vec::new();
     for &canary in Canary::ALL
         .iter()
-        .filter(|canary| !Canary::TOO_RARE.contains(canary) && !Canary::OF_HOSTS.contains(canary))
+        .filter(|canary| ![Canary::TOO_RARE, Canary::OF_HOSTS, Canary::OF_STORAGE].concat().contains(canary))
     {
         Canary::set(Some(canary));
         let found = (1..=CANARY_SEEDS).find_map(|seed| {

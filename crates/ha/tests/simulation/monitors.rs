@@ -35,7 +35,7 @@ pub struct Monitors {
     /// Batches of leaders that were replaced before the others had them.
     late: Vec<Batch>,
     pub maintenance: BTreeSet<usize>,
-    pools_down: bool,
+    pub pools_down: bool,
     /// The storage served then.
     disks_served: Steady,
     /// Time of the last change of a VM's incarnation or phase.
@@ -171,6 +171,7 @@ impl World {
         self.tell_manager(manager::Event::Level(cairn_types::Level::NEWEST));
         let pools_down = pools(self.monitors.pools_down);
         self.tell_manager(manager::Event::PoolsDown(pools_down));
+        self.tell_storage();
     }
 
     pub fn tell_manager(&mut self, event: manager::Event) {

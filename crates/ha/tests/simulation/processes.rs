@@ -36,6 +36,7 @@ impl World {
         wake(&mut self.line, &mut agent.wake, due, Pid::Agent(index));
         for effect in effects {
             match effect {
+                agent::Effect::Probe(addr) => self.probe(index, addr),
                 agent::Effect::Renew(renewal) => {
                     if let Some(leader) = self.monitors.leader() {
                         let from = name(index);
@@ -79,6 +80,7 @@ impl World {
             qemu: Qemu::Absent,
             admitted_until: Steady(0),
             is_writing: false,
+            waited_s: 0,
             is_killed: false,
             report: Guest::Starting,
             has_disks: false,
@@ -249,7 +251,10 @@ impl World {
                 let delay = self.draw(if slow { (1_000, 5_000_000) } else { (100, 2_000) });
                 self.line.after_us(delay, Event::Arrives { machine, write });
             }
-            false => self.after(1_000_000, Event::Sends { machine, write }),
+            false => {
+                self.note_wait(machine, write.incarnation, true);
+                self.after(1_000_000, Event::Sends { machine, write });
+            }
         }
     }
 
@@ -258,6 +263,7 @@ impl World {
         if let Some(process) = self.machines[machine].vms.get_mut(&write.incarnation) {
             process.is_writing = false;
         }
+        self.note_wait(machine, write.incarnation, false);
         match self.disks.write(&write, has_news, self.now()) {
             Ok(true) => {
                 let pause = self.draw((300_000, 2_000_000));

@@ -13,6 +13,10 @@ use tokio::time::{Instant, timeout};
 
 /// Time in which a kernel that has panicked may reboot by itself.
 const PANIC_GRACE: Duration = Duration::from_secs(5);
+/// Seconds after which a request counts as waiting for the storage. The loss of a machine holds it up for less.
+const WAITS_AFTER_S: u32 = 5;
+/// Time for a guest to feed its watchdog again after the cluster has held it up.
+const CATCH_UP: Duration = Duration::from_secs(30);
 const CONSOLE_TIMEOUT: Duration = Duration::from_millis(200);
 const CONSOLE_LEN_MAX: u64 = 128 << 10;
 /// Bytes of the console that the log gets after a crash.
@@ -23,6 +27,15 @@ pub(super) struct Inside {
     service: Option<Arc<Service>>,
     panicked_at: Option<Instant>,
     has_crashed: bool,
+    waited_s: u32,
+    /// The last time at which the guest waited for a disk, or was frozen.
+    pub held_up_at: Option<Instant>,
+}
+
+impl Inside {
+    pub fn halt(&self) -> Option<Halt> {
+        (self.waited_s >= WAITS_AFTER_S).then_some(Halt::WaitsForStorage)
+    }
 }
 
 impl Driver {
@@ -33,7 +46,13 @@ impl Driver {
             self.inside.service.get_or_insert_with(|| Service::start(&self.start, &self.run, qmp.clone()));
         let traffic = disks.traffic();
         service.measure(qemu.pid, [traffic.read_bytes, traffic.written_bytes], &self.start.hardware.nets);
-        if !self.observed.has_panicked || !self.start.hardware.guest.restarts_on_panic {
+        self.inside.waited_s = disks.waited_s();
+        // A restart would meet the same disk.
+        let waits = self.inside.waited_s > 0;
+        if waits || matches!(self.status().halt, Some(Halt::OutOfSpace | Halt::DiskError)) {
+            self.inside.held_up_at = Some(Instant::now());
+        }
+        if waits || !self.observed.has_panicked || !self.start.hardware.guest.restarts_on_panic {
             self.inside.panicked_at = None;
         } else if self.inside.panicked_at.get_or_insert_with(Instant::now).elapsed() >= PANIC_GRACE {
             self.crash("the guest's kernel has panicked");
@@ -45,6 +64,11 @@ impl Driver {
             // A restart would lose its memory, and meet the same disk.
             Some(Halt::OutOfSpace | Halt::DiskError) => {}
             Some(Halt::Panicked) if !self.start.hardware.guest.restarts_on_panic => {}
+            _ if self.inside.held_up_at.is_some_and(|at| at.elapsed() < CATCH_UP) => {
+                tracing::warn!(
+                    "the guest's watchdog has expired while the cluster held it up, and is ignored"
+                );
+            }
             _ => self.crash("the guest's watchdog has expired"),
         }
     }

@@ -29,6 +29,7 @@ impl Driver {
             self.disks.as_ref().and_then(Disks::halt),
             self.disks.as_ref().and_then(Disks::hold),
             *disk,
+            self.inside.halt(),
             has_panicked.then_some(Halt::Panicked),
             self.is_paused.then_some(Halt::Paused),
         ];

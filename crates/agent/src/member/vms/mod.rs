@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 pub use stop::{RunningVms, Stops};
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 /// Interval at which the machine looks at its memory.
@@ -52,6 +53,7 @@ struct Driver {
     /// VMs whose hardware is being read, with their newest orders.
     starting: BTreeMap<Incarnation, (VmName, Option<(Order, Steady)>)>,
     fetched: mpsc::UnboundedSender<Fetched>,
+    probes: JoinSet<Event>,
     known: Known,
     statuses: Statuses,
     /// The machine has been probed. Until then it asks for a lease only if it has guests.
@@ -93,6 +95,7 @@ async fn run(
         links,
         starting: BTreeMap::new(),
         fetched,
+        probes: JoinSet::new(),
         known: Known::default(),
         statuses: Statuses::default(),
         is_probed: false,
@@ -120,6 +123,7 @@ async fn run(
                 driver.forget();
             }
             Some(event) = events.recv() => driver.handle(event),
+            Some(event) = driver.probes.join_next() => driver.handle(event?),
             Ok(()) = findings.changed() => {
                 let findings = findings.borrow_and_update().clone();
                 driver.follow_host(layout, findings);
@@ -178,6 +182,9 @@ impl Driver {
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::Renew(renewal) => self.links.renew(renewal),
+            Effect::Probe(addr) => {
+                self.probes.spawn(async move { Event::Probed(addr, cairn_net::probe_path(addr).await) });
+            }
             Effect::Spawn { vm, incarnation } => {
                 tracing::info!(%vm, %incarnation, "starts a VM");
                 let (hardware, fetched) = (self.links.hardware(vm.clone()), self.fetched.clone());
