@@ -245,4 +245,7 @@ pub enum DaemonNews {
     /// The client with this session is running.
     #[serde(with = "VariantSince::<2>")]
     SessionBeacon(SessionId),
+    /// An OSD reports a fault of the network, or its end.
+    #[serde(with = "VariantSince::<3>")]
+    Path(crate::PathReport),
 }

@@ -398,7 +398,7 @@ impl VmPatch {
             os, has_secure_boot, tpm, empty_drives, guest
         } except { uuid });
         // The exceptions follow from the hardware.
-        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs });
+        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs, ports });
         Ok(now)
     }
 }

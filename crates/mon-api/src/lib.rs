@@ -34,6 +34,7 @@ pub mod provider;
 mod request;
 pub mod rights;
 pub mod schedules;
+mod sites;
 mod status;
 mod stop;
 mod tasks;
@@ -55,13 +56,14 @@ pub use node_report::{
     Content, DISK_OSDS_MAX, DISKS_MAX, Disk, NodeReport, NodeStatus, REPORT_INTERVAL, REPORT_TEXT_LEN_MAX,
     REPORTS_PER_ANSWER, SILENT_MAX,
 };
-pub use nodes::{NodeCommand, NodeId, NodeInfo, NodeMap};
+pub use nodes::{Crash, CrashRecord, NodeCommand, NodeId, NodeInfo, NodeMap};
 pub use notices::{NoticeCommand, NoticeMap};
-pub use osd::{Evidence, FailureReport, Location, OsdCommand, Readiness, TreeNode};
+pub use osd::{Evidence, FailureReport, Location, OsdCommand, PathReport, Readiness, TreeNode};
 pub use pg::{PgCommand, UpmapPlan};
 pub use pool::{NamedImage, PoolCommand, PoolSetting, ScaleStep};
 pub use request::{LeaderCommand, Once, Reply, Request};
 pub use schedules::{ScheduleCommand, ScheduleMap};
+pub use sites::Sites;
 pub use status::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Status, Usage};
 pub use stop::{LeaseCommand, StopCheck, StopLease, StopRisk};
 pub use tasks::{

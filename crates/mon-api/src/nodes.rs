@@ -1,6 +1,6 @@
 //! The machines of a cluster, and requests to change the list.
 
-use cairn_types::{Epoch, HostName, SharedMap, SocketAddrs, Timestamp};
+use cairn_types::{EntityName, Epoch, HostName, SharedMap, Since, SocketAddrs, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -40,6 +40,8 @@ pub struct NodeInfo {
 impl NodeInfo {
     /// The label of local nodes.
     pub const LOCAL_LABEL: &str = "cairn/local";
+    /// The label of machines that have joined as witnesses.
+    pub const WITNESS_LABEL: &str = "cairn/witness";
 
     /// Whether it is a node of `cairn up`. It shares its machine with the others, and has no monitor or mgr of its own.
     pub fn is_local(&self) -> bool {
@@ -56,6 +58,35 @@ pub struct NodeMap {
     pub last_id: u32,
     /// The machines by name.
     pub nodes: SharedMap<HostName, NodeInfo>,
+    /// The newest crashes of daemons, by number.
+    #[serde(default, with = "Since::<3>")]
+    pub crashes: Vec<CrashRecord>,
+}
+
+/// The crash of a daemon.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Crash {
+    /// The daemon.
+    pub daemon: EntityName,
+    /// Its machine.
+    pub node: HostName,
+    /// Time by the clock of that machine.
+    pub time: Timestamp,
+    /// Its panic, its last error, or the signal.
+    pub reason: cairn_ha::Note,
+}
+
+/// One crash, or several of one daemon.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CrashRecord {
+    /// Number of the record.
+    pub id: u64,
+    /// The newest of its crashes.
+    pub last: Crash,
+    /// Number of its crashes.
+    pub count: u32,
+    /// Whether an operator has acknowledged it.
+    pub is_archived: bool,
 }
 
 /// A change to the list of machines.
@@ -88,4 +119,10 @@ pub enum NodeCommand {
         /// Name of the machine.
         name: HostName,
     },
+    /// Records the crash of a daemon.
+    #[serde(with = "VariantSince::<3>")]
+    Crashed(Crash),
+    /// Acknowledges the crashes with these numbers.
+    #[serde(with = "VariantSince::<3>")]
+    ArchiveCrashes(Vec<u64>),
 }

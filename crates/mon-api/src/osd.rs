@@ -2,7 +2,7 @@
 
 use crate::CrushEdit;
 use bytes::Bytes;
-use cairn_types::{EntityAddr, Epoch, OsdId, OsdUuid, VariantSince, Weight};
+use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdUuid, PathFault, VariantSince, Weight};
 use serde::{Deserialize, Serialize};
 
 /// A position in the CRUSH hierarchy: type and name of each bucket above an item, such as `root=default
@@ -169,6 +169,19 @@ pub struct FailureReport {
     pub up_from: Epoch,
     /// The reporter's observation.
     pub evidence: Evidence,
+}
+
+/// What an OSD has found on the network path to the machine of another.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PathReport {
+    /// The OSD that has probed the path. It may be down.
+    pub reporter: OsdId,
+    /// An OSD at the other end.
+    pub target: OsdId,
+    /// The network of the path.
+    pub network: Network,
+    /// `None` if the path works again.
+    pub fault: Option<PathFault>,
 }
 
 /// One line of the OSD tree.

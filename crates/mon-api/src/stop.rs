@@ -55,6 +55,18 @@ pub enum StopRisk {
     Vm(String),
 }
 
+impl StopRisk {
+    /// The risk that keeps a VM with disks in these pools from starting, whichever machine has room for it.
+    pub fn against_restart<'a>(risks: &'a [StopRisk], pools: &[&str]) -> Option<&'a StopRisk> {
+        let stops_disk =
+            |risk: &&StopRisk| matches!(risk, StopRisk::Pool { pool, .. } if pools.contains(&pool.as_str()));
+        risks
+            .iter()
+            .find(|risk| matches!(risk, StopRisk::Quorum { .. }))
+            .or_else(|| risks.iter().find(stops_disk))
+    }
+}
+
 impl fmt::Display for StopRisk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -76,7 +76,11 @@ impl Solo {
                     }
                     Effect::Answer(tag, answer) => drop(self.answers.insert(tag, answer)),
                     Effect::Publish(_, publication) => self.published.push(publication),
-                    Effect::Send(..) | Effect::Dial { .. } | Effect::Inform(_) | Effect::Notice(_) => {}
+                    Effect::Send(..)
+                    | Effect::Probe(..)
+                    | Effect::Dial { .. }
+                    | Effect::Inform(_)
+                    | Effect::Notice(_) => {}
                 }
             }
         }

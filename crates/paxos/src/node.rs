@@ -278,6 +278,12 @@ impl Node {
         self.leading().or(self.following).map(|ballot| ballot.leader)
     }
 
+    /// Whether another monitor follows a leader that this one does not hear.
+    #[must_use]
+    pub fn is_bypassed(&self) -> bool {
+        self.relay.is_some() && self.leader().is_none()
+    }
+
     /// The current role.
     #[must_use]
     pub fn role(&self) -> RoleName {

@@ -3,7 +3,7 @@
 use super::REPORT_LIFETIME;
 use cairn_core::Steady;
 use cairn_types::{
-    Digest, Epoch, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, saturating_sum,
+    Digest, Epoch, Level, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, saturating_sum,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +11,8 @@ use std::sync::Arc;
 /// Largest number of placement groups listed in a digest. The counts include all of them.
 pub const PROBLEMS_MAX: usize = 100;
 
+/// Most OSDs that a digest lists as awaited by one PG.
+const BLOCKERS_MAX: usize = 16;
 /// Most PGs whose sizes a digest lists.
 const SIZES_MAX: u32 = 16_384;
 /// Most runs of PGs with the same state that a digest lists.
@@ -67,6 +69,8 @@ impl Groups {
             }
             let since = match known {
                 Some(known) if known.report.state == report.state => known.since,
+                // A PG that peers again and again has not served since the first time.
+                Some(known) if !(known.report.state | report.state).has(PgState::ACTIVE) => known.since,
                 _ => at,
             };
             self.0.insert(report.pg, Group { from, at, since, report: Arc::new(report) });
@@ -168,13 +172,21 @@ impl Groups {
                 // An OSD may report any number.
                 *sum = sum.saturating_add(more);
             }
-            if !is_well(state) {
+            let blocked_by = report.blocked_by.iter().filter(|_| map.levels.cluster >= Level(3));
+            let blocked_by: Vec<OsdId> = blocked_by.take(BLOCKERS_MAX).copied().collect();
+            if !is_well(state) || !blocked_by.is_empty() {
                 let since = match state.has(PgState::STALE) && !report.state.has(PgState::STALE) {
                     true => group.at,
                     false => group.since,
                 };
                 let for_ms = now.since(since).as_millis() as u64;
-                problems.push(PgProblem { pg: *pg, state, acting: report.acting.clone(), for_ms });
+                problems.push(PgProblem {
+                    pg: *pg,
+                    state,
+                    acting: report.acting.clone(),
+                    for_ms,
+                    blocked_by,
+                });
             }
         }
         let wanted: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num)).sum();

@@ -126,6 +126,8 @@ fn level(code: HealthCode, check: &HealthCheck) -> Level {
             | HealthCode::OsdHostDown
             | HealthCode::OsdFull
             | HealthCode::OsdSlowDisk
+            | HealthCode::NetworkFault
+            | HealthCode::RecentCrash
             | HealthCode::AuthExpires
     );
     Level { severity: check.severity, count: if is_counted { check.count } else { 1 } }

@@ -209,6 +209,7 @@ pub(crate) fn overview(health: Health) -> Overview {
             change: None,
         },
         nodes: NodeMap {
+            crashes: Vec::new(),
             epoch: Epoch(2),
             last_id: 2,
             nodes: [(host("n1"), node(1)), (host("n2"), node(2))].into_iter().collect(),

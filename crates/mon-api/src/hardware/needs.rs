@@ -1,6 +1,6 @@
 //! What a machine must have for a VM.
 
-use super::{Firmware, Hardware, MachineType};
+use super::{Firmware, Hardware, Link, MachineType};
 use cairn_ha::Feature;
 use std::collections::BTreeSet;
 
@@ -48,6 +48,19 @@ impl From<Need> for Feature {
 }
 
 impl Hardware {
+    /// The ports of its machine that it forwards, in the words in which a VM waits for one.
+    pub fn host_ports(&self) -> BTreeSet<Feature> {
+        let forwards = self.nets.iter().flat_map(|net| match &net.link {
+            Link::User { forwards } => &forwards[..],
+            _ => &[],
+        });
+        forwards
+            .map(|it| {
+                format!("a free {} port {}", it.protocol.to_string().to_uppercase(), it.host_port).into()
+            })
+            .collect()
+    }
+
     /// What its machine must have, besides memory and bridges.
     pub fn needs(&self) -> BTreeSet<Feature> {
         let mut needs = vec![Need::Qemu, Need::Machine(self.machine.clone())];

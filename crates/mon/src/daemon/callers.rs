@@ -7,7 +7,7 @@ use cairn_mon_api::{
     Answer, CallTag, Publication,
     message::{MonAnswer, MonPublication, to_frame_at},
 };
-use cairn_net::Connection;
+use cairn_net::{Connection, TrySendError};
 use cairn_types::{Level, Rights};
 use cairn_wire::{Frame, GoodbyeReason, Lane, Message};
 use std::collections::{BTreeMap, VecDeque};
@@ -125,7 +125,8 @@ fn encode<M: Message>(level: Level, message: &M) -> Option<Frame> {
 /// again.
 fn send(connection: &Connection, frame: Option<Frame>) {
     let sent = frame.map(|frame| connection.try_send(Lane::Control, frame));
-    if !matches!(sent, Some(Ok(()))) {
+    // A connection that is closing takes nothing more either.
+    if !matches!(sent, Some(Ok(()) | Err(TrySendError::Never(_)))) {
         tracing::warn!(peer = %connection.peer().name, "a connection that does not take what it asked for is ended");
         connection.abort();
     }

@@ -11,26 +11,21 @@ use super::{MonError, StorageError};
 use crate::message::MonPeer;
 use crate::monitor::{Effect, Event, Monitor, Notice, PeerMessage, Subscriber, Subscription};
 use crate::service::ClusterState;
-use cairn_core::{Core, Steady};
+use cairn_core::Core;
 use cairn_mon_api::{
     Answer, AuthList, Process,
     message::{MonCall, MonNews, MonSubscribe, ReadError, from_frame, kind_of},
 };
 use cairn_net::{Connection, Endpoint, Incoming, Peer, Receive};
 use cairn_paxos::MonId;
-use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Levels, Rights};
+use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Levels, OsdId, PathProbe, Rights};
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{ErrorCode, Frame, GoodbyeReason, Kind, LaneSet, Message, MessageError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-
-/// Time without a leader after which a monitor sends its clients to other monitors. Even a few failed
-/// elections take less than this.
-const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 /// The reason the loop ends.
 enum End {
@@ -48,6 +43,7 @@ enum Next {
     Greeted(Option<Greeted>),
     Incoming(Incoming),
     Ceph(Job),
+    Probed(OsdId, PathProbe),
 }
 
 /// A connection after its handshake. `None` if the handshake failed.
@@ -98,10 +94,10 @@ pub(super) struct Driver {
     next_conn: u64,
     greetings: JoinSet<Greeted>,
     callers: Callers,
+    probes: JoinSet<(OsdId, PathProbe)>,
     ceph: ceph::Listener,
     /// Messages to send once their batch is durable.
     after: VecDeque<(u64, Vec<(MonId, PeerMessage)>)>,
-    leaderless_since: Option<Steady>,
     storage_error: Option<StorageError>,
     end: Option<End>,
 }
@@ -112,10 +108,12 @@ impl Driver {
         own: &MonIdentity,
         endpoint: Arc<Endpoint>,
         storage: Storage,
+        mut hints: Vec<std::net::SocketAddr>,
     ) -> Result<Driver, MonError> {
         let (done_in, done) = mpsc::unbounded_channel();
         let (senders, inbox) = inbox();
-        let mut peers = Peers::new(endpoint.clone(), own.id);
+        hints.retain(|hint| monitor.mon_map().sockets().all(|known| known != *hint));
+        let mut peers = Peers::new(endpoint.clone(), own.id, hints);
         // This includes monitors that the current state no longer lists.
         peers.follow(&own.mon_map);
         Ok(Driver {
@@ -137,9 +135,9 @@ impl Driver {
             monitors: BTreeMap::new(),
             next_conn: 0,
             greetings: JoinSet::new(),
+            probes: JoinSet::new(),
             callers: Callers::default(),
             after: VecDeque::new(),
-            leaderless_since: Some(cairn_clock::now().steady),
             storage_error: None,
             end: None,
         })
@@ -153,8 +151,8 @@ impl Driver {
         let (name, host) = (self.name.clone(), cairn_net::host_name());
         self.handle(Event::Connected(Process { name, host, build: cairn_net::own_build() }));
         while self.end.is_none() {
-            let wake_at = self.wake_at();
-            let Driver { done, inbox, greetings, endpoint, ceph, .. } = &mut self;
+            let wake_at = self.monitor.next_wakeup();
+            let Driver { done, inbox, greetings, endpoint, ceph, probes, .. } = &mut self;
             // Events that keep the quorum working take precedence over client requests. Within each group the
             // order is random, so no source can starve another.
             let quorum = async {
@@ -167,6 +165,7 @@ impl Driver {
             let load = async {
                 tokio::select! {
                     Some(id) = inbox.closed.recv() => Next::Closed(id),
+                    Some(Ok((osd, probe))) = probes.join_next() => Next::Probed(osd, probe),
                     Some(greeted) = greetings.join_next() => Next::Greeted(greeted.ok()),
                     Some(incoming) = endpoint.accept() => Next::Incoming(incoming),
                     Some(inbound) = inbox.daemons.recv() => Next::Frame(inbound),
@@ -192,6 +191,7 @@ impl Driver {
                 Next::Greeted(Some((id, connection))) => self.greeted(id, connection),
                 Next::Greeted(None) => {}
                 Next::Incoming(incoming) => self.welcome(incoming),
+                Next::Probed(osd, probe) => self.handle(Event::Probed(osd, probe)),
                 Next::Ceph(Job::News(news)) => self.handle(Event::News(news)),
                 Next::Ceph(Job::Call(call, answer)) => {
                     let tag = self.callers.name_local_call(answer);
@@ -205,12 +205,6 @@ impl Driver {
         }
     }
 
-    fn wake_at(&self) -> Option<Steady> {
-        let leaderless = self.leaderless_since.map(|since| since + LEADERLESS_MAX);
-        let leaderless = leaderless.filter(|at| *at > cairn_clock::now().steady);
-        self.monitor.next_wakeup().into_iter().chain(leaderless).min()
-    }
-
     fn handle(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.monitor.handle(cairn_clock::now(), event, &mut effects);
@@ -219,8 +213,11 @@ impl Driver {
         }
         self.follow_map();
         self.follow_auth();
-        self.watch_leader();
-        self.ceph.follow(self.monitor.state().filter(|_| !self.is_leaderless()));
+        let turns_away = self.monitor.turns_callers_away();
+        if turns_away {
+            self.callers.close_all(|_| true);
+        }
+        self.ceph.follow(self.monitor.state().filter(|_| !turns_away));
     }
 
     fn carry_out(&mut self, effect: Effect) {
@@ -238,6 +235,9 @@ impl Driver {
             Effect::Publish(subscriber, publication) => self.callers.publish(subscriber, publication),
             Effect::Notice(notice) => self.take_notice(notice),
             Effect::Inform(former) => self.peers.inform(&former, self.monitor.mon_map()),
+            Effect::Probe(osd, addr) => {
+                self.probes.spawn(async move { (osd, cairn_net::probe_path(addr).await) });
+            }
             Effect::Dial { mon, addr } => self.peers.dial(mon, addr),
         }
     }
@@ -287,23 +287,6 @@ impl Driver {
         }
     }
 
-    /// Closes client connections when this monitor has lost contact with the leader.
-    fn watch_leader(&mut self) {
-        let now = cairn_clock::now().steady;
-        if self.monitor.log().leader().is_some() {
-            self.leaderless_since = None;
-        } else {
-            self.leaderless_since.get_or_insert(now);
-            if self.is_leaderless() {
-                self.callers.close_all(|_| true);
-            }
-        }
-    }
-
-    fn is_leaderless(&self) -> bool {
-        self.leaderless_since.is_some_and(|since| since + LEADERLESS_MAX <= cairn_clock::now().steady)
-    }
-
     /// Accepts or rejects a new connection.
     fn welcome(&mut self, incoming: Incoming) {
         let who = incoming.name().clone();
@@ -321,7 +304,7 @@ impl Driver {
             Some((RefusalCode::BUSY, format!("{} has {MAX_CONNECTIONS} connections already", self.name)))
         } else if self.monitor.state().is_none() && who.kind() != EntityKind::Mon {
             Some((RefusalCode::BUSY, format!("{} is joining and has no maps yet", self.name)))
-        } else if self.is_leaderless() && who.kind() != EntityKind::Mon {
+        } else if self.monitor.turns_callers_away() && who.kind() != EntityKind::Mon {
             Some((RefusalCode::BUSY, format!("{} hears no leader of the monitors", self.name)))
         } else {
             None

@@ -29,6 +29,7 @@ use cairn_paxos::{DurableState, Timing, TimingError};
 use cairn_types::{EntityKind, EntityName, Fsid, MonMap};
 use driver::Driver;
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,12 +61,20 @@ pub struct MonOptions {
     pub listen: Listen,
     /// Durations of the replicated log. They must be the same at all monitors.
     pub timing: Timing,
+    /// Addresses at which other monitors may be, if all have moved since the map was made.
+    pub hints: Vec<SocketAddr>,
 }
 
 impl MonOptions {
     /// Creates options with the default durations.
     pub fn new(identity: Identity, data_dir: impl Into<PathBuf>, listen: impl Into<Listen>) -> MonOptions {
-        MonOptions { identity, data_dir: data_dir.into(), listen: listen.into(), timing: Timing::default() }
+        MonOptions {
+            identity,
+            data_dir: data_dir.into(),
+            listen: listen.into(),
+            timing: Timing::default(),
+            hints: Vec::new(),
+        }
     }
 }
 
@@ -138,7 +147,7 @@ pub fn create(data_dir: &Path, name: &EntityName, seed: Seed) -> Result<(), MonE
 /// Runs a monitor until `stop` completes or the monitor is removed from the cluster. Dropping the future has
 /// the same effect as killing the process. Needs a single-threaded runtime.
 pub async fn run(options: MonOptions, stop: impl Future<Output = ()>) -> Result<(), MonError> {
-    let MonOptions { identity, data_dir, listen, timing } = options;
+    let MonOptions { identity, data_dir, listen, timing, hints } = options;
     timing.check()?;
     let Opened { storage, identity: own, log, checkpoint } = Storage::open(&data_dir)?;
     if (own.fsid, &own.name) != (identity.fsid(), identity.name()) {
@@ -164,7 +173,7 @@ pub async fn run(options: MonOptions, stop: impl Future<Output = ()>) -> Result<
         listen: Some(listen.published),
     };
     let monitor = Monitor::start(setup, cairn_clock::now())?;
-    let ended = Driver::new(monitor, &own, endpoint.clone(), storage)?.run(stop).await;
+    let ended = Driver::new(monitor, &own, endpoint.clone(), storage, hints)?.run(stop).await;
     // From here on another process may use the files.
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, endpoint.close()).await;
     ended

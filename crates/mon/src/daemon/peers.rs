@@ -11,6 +11,7 @@ use cairn_types::{EntityKind, EntityName, MonId, MonMap, SocketAddrs};
 use cairn_wire::{Frame, GoodbyeReason, Lane, LaneSet};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -33,6 +34,8 @@ const FORMER_MAX: usize = 9;
 pub(super) struct Peers {
     endpoint: Arc<Endpoint>,
     own: MonId,
+    /// Addresses from the configuration that the map lacked at the start.
+    hints: Vec<SocketAddr>,
     links: BTreeMap<MonId, Link>,
 }
 
@@ -57,8 +60,8 @@ impl Drop for Link {
 }
 
 impl Peers {
-    pub fn new(endpoint: Arc<Endpoint>, own: MonId) -> Peers {
-        Peers { endpoint, own, links: BTreeMap::new() }
+    pub fn new(endpoint: Arc<Endpoint>, own: MonId, hints: Vec<SocketAddr>) -> Peers {
+        Peers { endpoint, own, hints, links: BTreeMap::new() }
     }
 
     /// Opens connections to the monitors of a new map. Connections to removed monitors stay, because those
@@ -86,7 +89,11 @@ impl Peers {
             return;
         }
         let shared = Arc::new(LinkState::default());
-        let dial = keep_connected(self.endpoint.clone(), name.clone(), addr, shared.clone());
+        // A monitor that moves keeps its port, and its certificate tells it from others.
+        let is_found = self.hints.contains(&addr.first);
+        let hints = self.hints.iter().filter(|hint| !is_found && hint.port() == addr.port());
+        let addrs = hints.map(|hint| SocketAddrs::from(*hint)).chain([addr]).collect();
+        let dial = keep_connected(self.endpoint.clone(), name.clone(), addrs, shared.clone());
         let task = tokio::spawn(dial).abort_handle();
         self.links.insert(mon, Link { name, addr, shared, task });
     }
@@ -126,6 +133,7 @@ impl Peers {
             PeerMessage::Call { .. }
             | PeerMessage::Answer { .. }
             | PeerMessage::News(_)
+            | PeerMessage::LossTo(_)
             | PeerMessage::Builds(_) => Lane::Client,
         };
         let (level, message) = (connection.build().level, MonPeer { from: self.own, message });
@@ -163,9 +171,14 @@ async fn tell(endpoint: Arc<Endpoint>, name: EntityName, addr: SocketAddrs, mess
     }
 }
 
-async fn keep_connected(endpoint: Arc<Endpoint>, name: EntityName, addr: SocketAddrs, link: Arc<LinkState>) {
+async fn keep_connected(
+    endpoint: Arc<Endpoint>,
+    name: EntityName,
+    addrs: Vec<SocketAddrs>,
+    link: Arc<LinkState>,
+) {
     let mut pause = PAUSE_MIN;
-    loop {
+    for &addr in addrs.iter().cycle() {
         let expect = Expect::Entity(name.clone());
         let receive = Receive::Handler(Arc::new(OneWay));
         match endpoint.connect(addr, &expect, LaneSet::CLIENT, receive).await {

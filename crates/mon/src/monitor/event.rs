@@ -53,6 +53,9 @@ pub enum PeerMessage {
     /// For the leader: the processes that are connected to the sender.
     #[serde(with = "VariantSince::<2>")]
     Builds(BTreeSet<Process>),
+    /// The sender has lost packets on its own path to the machine of this OSD.
+    #[serde(with = "VariantSince::<3>")]
+    LossTo(cairn_types::OsdId),
 }
 
 /// A subscriber with its subscription.
@@ -118,6 +121,8 @@ pub enum Event {
     Connected(Process),
     /// A connection of [`Event::Connected`] has ended.
     Disconnected(Process),
+    /// The result of an [`Effect::Probe`].
+    Probed(cairn_types::OsdId, cairn_types::PathProbe),
 }
 
 /// A complete cluster state that must become durable. It replaces the previous one.
@@ -214,6 +219,8 @@ pub enum Effect {
     Publish(Subscriber, Publication),
     /// Send the current monitor map to monitors that this one and its peers have replaced.
     Inform(MonMap),
+    /// Probe the network path to an OSD. Answer with [`Event::Probed`].
+    Probe(cairn_types::OsdId, SocketAddrs),
     /// Connect to another monitor at this address, and not at the one in the monitor map.
     Dial {
         /// The monitor to connect to.

@@ -18,7 +18,7 @@ use crate::service::{ApplyError, ClusterState, Draft, Refusal};
 use cairn_ha::Renewal;
 use cairn_mon_api::{
     Answer, AuthCommand, Call, ClusterCommand, DaemonNews, LeaderCommand, MonCommand, NodeId, NodeStatus,
-    Once, Query, Request,
+    Once, OsdCommand, Query, Request,
 };
 use cairn_paxos::{
     Change, Event as LogEvent, Outcome, Payload, ProposalId, Request as LogRequest, Slot, Steady,
@@ -148,6 +148,11 @@ impl Lead {
     pub fn take_leases(&mut self) -> Vec<(MonId, HostName, cairn_ha::Answer)> {
         let answers = self.watch.vms.take_answers().into_iter();
         answers.filter_map(|(to, answer)| Some((*self.renewed_at.get(&to)?, to, answer))).collect()
+    }
+
+    /// What this leader knows of OSDs beyond the state.
+    pub fn osds(&self) -> &crate::service::osd::Watch {
+        &self.watch.osd
     }
 
     /// What this leader knows of VMs beyond the state.
@@ -284,7 +289,7 @@ impl Lead {
                 self.sessions.beacon(session, now.steady);
                 None
             }
-            DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } => None,
+            DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } | DaemonNews::Path(_) => None,
             DaemonNews::Node { name, report } => {
                 for request in self.watch.osd.classes(&name, &report.disks) {
                     self.want(request);
@@ -491,6 +496,7 @@ impl Monitor {
         if lead.needs_tick || lead.next_tick_ms.is_some_and(|at| at <= ms(now.steady)) {
             lead.needs_tick = false;
             let digest = digest.filter(|_| std::mem::take(&mut lead.digest_is_new));
+            lead.watch.vms.are_osds_divided = self.paths.divide_osds(state, now.steady);
             let due = lead.watch.tick(state, digest, now.steady);
             lead.next_tick_ms = due.next_ms;
             for request in due.requests {
@@ -543,6 +549,10 @@ impl Monitor {
                 }
                 if let Some((versions, session)) = versions.as_ref().zip(fences_silent(&item.request)) {
                     lead.sessions.check_silent(session, versions, self.now.steady)?;
+                }
+                if let Request::Osd(OsdCommand::Boot { osd, ready, .. }) = &item.request {
+                    let digest = fresh(&self.digest, self.now);
+                    self.paths.check_boot(state, (*osd, ready.is_needed), digest, self.now.steady)?;
                 }
                 let reply = match item.once {
                     Some(once) => draft.run_once(once, &item.request),

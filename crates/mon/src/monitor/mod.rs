@@ -9,6 +9,7 @@
 //! | tasks of the leader: draft, propose, watch, change members | `lead` |
 //! | addresses of the other monitors | `discovery` |
 //! | a new address of this monitor, or of another one | `moved` |
+//! | faults of the network; when callers are sent away | `paths` |
 //! | reads | `query` |
 //! | maps for subscribers | `publish` |
 //! | leases of machines for their VMs | `leases` |
@@ -24,6 +25,7 @@ mod format;
 mod lead;
 mod leases;
 mod moved;
+mod paths;
 mod publish;
 mod query;
 
@@ -42,6 +44,7 @@ pub use format::{
 pub use lead::{MAX_CALLS_PER_ENTRY, MAX_QUEUED};
 pub use publish::{MAX_SUBSCRIBERS, MAX_UNACKNOWLEDGED_EPOCHS};
 
+use crate::service::paths::Paths;
 use crate::service::timing::DIGEST_LIFETIME_MS;
 use crate::service::watch::ms;
 use crate::service::{ApplyError, ClusterState, Genesis};
@@ -50,13 +53,13 @@ use cairn_paxos::{
     Applied, Apply, DurableState, Event as LogEvent, Message, MonId, Node, Outcome, Params, Payload,
     ProposalId, Slot, StateError, Timing,
 };
-use cairn_types::{Digest, MonMap, SocketAddrs, Timestamp};
+use cairn_types::{Digest, MonMap, OsdId, SocketAddrs, Timestamp};
 use calls::Calls;
 use discovery::Discovery;
 use lead::Lead;
 use moved::Moved;
 use publish::Subscribers;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 /// Slots between two checkpoints of the state. At startup the log is replayed from the last checkpoint, which
@@ -167,6 +170,11 @@ pub struct Monitor {
     subscribers: Subscribers,
     discovery: Discovery,
     moved: Moved,
+    paths: Paths,
+    /// OSDs whose paths this monitor is probing.
+    probing: BTreeSet<OsdId>,
+    leaderless_since: Option<Steady>,
+    may_resign_at: Steady,
     builds: Builds,
     #[cfg(feature = "canary")]
     canary: Option<LevelCanary>,
@@ -211,6 +219,8 @@ impl Core for Monitor {
                 break;
             }
         }
+        let since = self.leaderless_since.unwrap_or(self.now.steady);
+        self.leaderless_since = self.node.leader().is_none().then_some(since);
         self.announce_map(out);
         self.announce_addr(out);
         self.send_builds(out);
@@ -225,8 +235,13 @@ impl Core for Monitor {
     }
 
     fn next_wakeup(&self) -> Option<Steady> {
-        let own =
-            [self.calls.wake_at(), self.lead_wake_at(), Some(self.discovery.wake_at()), self.moved.wake_at()];
+        let own = [
+            self.calls.wake_at(),
+            self.lead_wake_at(),
+            Some(self.discovery.wake_at()),
+            self.moved.wake_at(),
+            self.serves_until().filter(|at| *at > self.now.steady),
+        ];
         own.into_iter().chain([self.node.next_wakeup(), self.builds_due().map(|(_, at)| at)]).flatten().min()
     }
 }
@@ -264,6 +279,10 @@ impl Monitor {
             subscribers: Subscribers::default(),
             discovery: Discovery::new(mon_map, now.steady),
             moved: Moved::new(listen, now.steady),
+            paths: Paths::default(),
+            probing: BTreeSet::new(),
+            leaderless_since: Some(now.steady),
+            may_resign_at: now.steady,
             builds: Builds::default(),
             #[cfg(feature = "canary")]
             canary: None,
@@ -302,6 +321,7 @@ impl Monitor {
             Event::Subscribe { subscriber, wants } => self.subscribers.set(subscriber, wants, out),
             Event::Unsubscribe { subscriber } => self.subscribers.remove(subscriber),
             Event::MonMap(map) => self.take_mon_map(map, out),
+            Event::Probed(osd, probe) => self.take_probe(osd, probe, out),
             Event::Resign => self.tell_log(LogEvent::Resign),
             Event::Connected(process) => self.builds.connected(process),
             Event::Disconnected(process) => self.builds.disconnected(&process),
@@ -330,12 +350,13 @@ impl Monitor {
             }
             PeerMessage::News(news) => self.take_news(from, news, out),
             PeerMessage::Lease { to, answer } => self.publish_lease(&to, answer, out),
+            PeerMessage::LossTo(osd) => self.paths.witnessed_loss(osd, self.now.steady),
             PeerMessage::Builds(processes) => self.take_builds(from, processes),
         }
     }
 
-    /// Handles a notification from a daemon connected here. It goes to the leader. Statistics go to all
-    /// monitors, so that the next leader has them too.
+    /// Handles a notification from a daemon connected here. It goes to the leader. Statistics and faults
+    /// of paths go to all monitors, so that the next leader has them too.
     fn take_own_news(&mut self, mut news: DaemonNews, out: &mut Vec<Effect>) {
         // Without a state, the driver could not check who sent it.
         let Some(state) = &self.state else { return };
@@ -346,7 +367,7 @@ impl Monitor {
             report.disks.iter_mut().for_each(|disk| disk.osds.clear());
             report.interfaces.clear();
         }
-        if let DaemonNews::Digest { .. } = news {
+        if let DaemonNews::Digest { .. } | DaemonNews::Path(_) = news {
             for peer in self.peers() {
                 out.push(Effect::Send(peer, PeerMessage::News(news.clone())));
             }
@@ -372,7 +393,15 @@ impl Monitor {
                     lead.take_digest();
                 }
             }
+        } else if let DaemonNews::Path(report) = news {
+            self.probe_as_witness(report, out);
+            self.take_path_report(report);
+        } else if let DaemonNews::Failure(report) = news {
+            self.take_failure_report(report);
         } else if let Some(lead) = &mut self.lead {
+            if let DaemonNews::OsdBeacon { osd, .. } = news {
+                self.paths.heard(state, osd, self.now.steady);
+            }
             lead.take_news(news, state, self.now);
         }
     }

@@ -66,7 +66,10 @@ impl Monitor {
         let (digest, now) = (self.fresh_digest(), self.wall());
         let unreachable = self.lead.as_ref().map(|lead| lead.unreachable(self.now));
         let (machines_view, unreachable) = (machines.as_ref(), unreachable.as_ref());
-        let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, now };
+        let is_health = matches!(query, Query::Status | Query::Health);
+        let paths = is_health.then(|| self.paths.findings(state, self.now.steady));
+        let paths = paths.as_ref();
+        let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, paths, now };
         let ahead = || self.lead.as_ref().map(|lead| lead.clocks(self.now)).unwrap_or_default();
         Ok(match query {
             Query::Version => Reading::Version(state.version()),
@@ -131,6 +134,15 @@ impl Monitor {
             Query::Backup => Reading::Backup(encode_state(&state.backup()).as_slice().to_vec()),
             _ => state.services.read(query.clone())?,
         })
+    }
+
+    /// The health as this monitor would tell it now. For tests.
+    #[cfg(feature = "canary")]
+    pub fn health(&self) -> Option<cairn_types::Health> {
+        let Ok(Reading::Health(health)) = self.read(self.state.as_ref()?, &Query::Health) else {
+            return None;
+        };
+        Some(health)
     }
 
     /// The leader and the members that respond to it, as known here.

@@ -31,14 +31,32 @@ pub struct View<'a> {
     pub machines: Option<&'a Machines>,
     /// Addresses that do not answer, if the leader has the machines' reports.
     pub unreachable: Option<&'a Unreachable>,
+    /// Faults of the network between machines.
+    pub paths: Option<&'a super::paths::Findings>,
     /// Current wall-clock time.
     pub now: Timestamp,
 }
+
+impl View<'_> {
+    /// Whether a machine runs, and its OSDs are down only because of the network.
+    pub(super) fn is_isolated(&self, host: &str) -> bool {
+        self.paths.is_some_and(|paths| paths.isolated.contains(host))
+    }
+
+    /// Whether NETWORK_FAULT names a machine.
+    pub(super) fn has_network_fault(&self, host: &str) -> bool {
+        self.paths.is_some_and(|paths| paths.named.contains(host))
+    }
+}
+
+/// The next step for what follows from a fault of the network.
+pub(super) const NETWORK_FIRST: &str = "repair the network as NETWORK_FAULT says";
 
 /// Runs all health checks.
 pub fn health(view: View<'_>) -> Health {
     let mut health = Health::default();
     Services::health(view, &mut health);
+    super::paths::check(view, &mut health);
     health
 }
 

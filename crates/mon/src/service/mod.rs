@@ -43,6 +43,7 @@ mod mon;
 pub mod nodes;
 mod notices;
 pub mod osd;
+pub mod paths;
 mod provider;
 mod rebuild;
 mod references;

@@ -12,10 +12,16 @@ use std::collections::BTreeMap;
 
 /// Checks each machine by itself.
 pub fn check_nodes(view: View<'_>) -> BTreeMap<String, StopCheck> {
+    let (mut checks, mut vms) = (check_daemons(view), super::vms::health::stop_risks(view));
+    checks.iter_mut().for_each(|(name, check)| check.risks.extend(vms.remove(name).unwrap_or_default()));
+    checks
+}
+
+/// Checks what the cluster would lack without the daemons of each machine.
+pub(super) fn check_daemons(view: View<'_>) -> BTreeMap<String, StopCheck> {
     let machines = machines(view.state, view.quorum);
     let sets = machines.iter().flat_map(|(name, machine)| machine.osds.iter().map(move |osd| (*osd, name)));
     let mut pools = pool_risks(view, &sets.collect());
-    let mut vms = super::vms::health::stop_risks(view);
     let mut checks = BTreeMap::new();
     for (name, machine) in &machines {
         let mut risks = pools.remove(name).unwrap_or_default();
@@ -25,7 +31,6 @@ pub fn check_nodes(view: View<'_>) -> BTreeMap<String, StopCheck> {
         if machine.has_mgr && mgrs(view.state.mgr_map()).count() == 1 {
             risks.push(StopRisk::LastMgr);
         }
-        risks.extend(vms.remove(name).unwrap_or_default());
         checks.insert(name.clone(), StopCheck { is_down: machine.is_down(), risks });
     }
     checks

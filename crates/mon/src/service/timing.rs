@@ -91,3 +91,9 @@ pub const EPOCHS_KEPT_MIN: u32 = 500;
 /// Time within which a machine must claim a task. A machine that was off for longer must not wipe a disk that
 /// has been put to another use since.
 pub const TASK_CLAIM_TIMEOUT_MS: u64 = 600_000;
+
+/// Time for which the PGs of a running OSD must be stale before another mgr takes over: more than two beacons.
+pub const MGR_DEAF_AFTER_MS: u64 = 24_000;
+
+/// Time after which an inactive PG is an error. Peering takes a second or two.
+pub const INACTIVE_ERROR_AFTER_MS: u64 = 5_000;

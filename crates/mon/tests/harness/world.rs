@@ -417,6 +417,7 @@ impl World {
                 Effect::Notice(Notice::Stopped(fault)) => {
                     self.check.failures.push(format!("{id} stopped: {fault}"));
                 }
+                Effect::Probe(..) => {}
                 Effect::Dial { mon, addr } => drop(self.host(id).dialed.insert(mon, addr)),
                 Effect::Inform(_) | Effect::Notice(Notice::Leads | Notice::Follows { .. }) => {}
             }

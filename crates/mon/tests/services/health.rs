@@ -31,6 +31,7 @@ fn read(cluster: &Cluster, digest: Option<&Digest>) -> Health {
         digest,
         machines: None,
         unreachable: None,
+        paths: None,
         now: cluster.now,
     });
     for (code, check) in &health.checks {
@@ -71,6 +72,7 @@ fn a_monitor_that_is_not_in_the_quorum_is_named() {
         digest: Some(&digest),
         machines: None,
         unreachable: None,
+        paths: None,
         now: cluster.now,
     };
     let health = health(view);
@@ -141,11 +143,21 @@ fn groups_that_do_not_serve() {
     digest.pg_states = [(CLEAN, 30), (PgState::PEERING, 1)].into();
     let pg = PgId { pool: PoolId(1), seed: 3 };
     let acting = vec![OsdId(1), OsdId(0)];
-    digest.problems.push(PgProblem { pg, state: PgState::PEERING, acting, for_ms: 12_000 });
+    digest.problems.push(PgProblem {
+        pg,
+        state: PgState::PEERING,
+        acting,
+        for_ms: 4_000,
+        blocked_by: Vec::new(),
+    });
     let health = read(&cluster, Some(&digest));
     let check = &health.checks[&HealthCode::PgAvailability];
     assert_eq!((check.severity, check.count), (Severity::Warning, 2), "and one has not reported");
-    assert_eq!(check.detail, ["pg 1.3 is peering for 12 s, acting [1,0]"]);
+    assert_eq!(check.detail, ["pg 1.3 is peering for 4 s, acting [1,0]"]);
+    digest.problems[0].for_ms = 12_000;
+    let check = &read(&cluster, Some(&digest)).checks[&HealthCode::PgAvailability];
+    assert_eq!(check.severity, Severity::Error, "clients have waited for too long");
+    digest.problems[0].for_ms = 4_000;
     digest.pg_states = [(CLEAN, 31), (PgState::DOWN, 1)].into();
     let health = read(&cluster, Some(&digest));
     assert_eq!(health.checks[&HealthCode::PgAvailability].severity, Severity::Error);
@@ -438,6 +450,7 @@ fn the_status_sums_up_the_cluster() {
         digest: Some(&digest),
         machines: None,
         unreachable: None,
+        paths: None,
         now,
     });
     assert_eq!(status.pg.states, [(CLEAN, 30), (PgState::UNKNOWN, 2)].into());
@@ -460,6 +473,7 @@ fn a_machine_that_does_not_answer_is_one_problem() {
             digest: None,
             machines: None,
             unreachable: None,
+            paths: None,
             now: cluster.now,
         })
     };
@@ -499,7 +513,13 @@ fn a_dead_disk_in_a_machine_that_answers_is_replaced_by_one_command() {
     cluster.ok(down(2));
     let (mut digest, state) = (digest(), PgState::ACTIVE | PgState::UNDERSIZED);
     digest.pg_states = [(state, 32)].into();
-    let problem = |seed| PgProblem { pg: PgId { pool: PoolId(1), seed }, state, acting: vec![], for_ms: 0 };
+    let problem = |seed| PgProblem {
+        pg: PgId { pool: PoolId(1), seed },
+        state,
+        acting: vec![],
+        for_ms: 0,
+        blocked_by: Vec::new(),
+    };
     digest.problems = (0..32).map(problem).collect();
     let checks = read(&cluster, Some(&digest)).checks;
     assert!(checks[&HealthCode::OsdDown].next_step.ends_with("`cairn osd replace 2 --device PATH`"));

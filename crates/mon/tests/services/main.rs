@@ -10,6 +10,7 @@ mod history;
 mod large;
 mod members;
 mod osd;
+mod paths;
 mod pg;
 mod placement;
 mod pool;

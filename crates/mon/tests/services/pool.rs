@@ -59,6 +59,18 @@ fn what_cannot_be_a_pool_is_refused() {
 }
 
 #[test]
+fn a_cluster_that_has_shrunk_can_create_small_pools() {
+    let mut cluster = Cluster::with_osds(&["a", "b", "c"].repeat(4));
+    cluster.ok(create("large", None, None, Some(512)));
+    cluster
+        .ok(Request::Osd(cairn_mon_api::OsdCommand::Out { osds: (3..12).map(cairn_types::OsdId).collect() }));
+    assert!(matches!(cluster.refused(create("p", None, None, Some(33))), Refusal::TooManyPgs { .. }));
+    cluster.ok(create("chosen", None, None, None));
+    let accepted = (0..20).filter(|n| cluster.run(create(&format!("p{n}"), None, None, Some(32))).is_ok());
+    assert_eq!(accepted.count(), 7, "small pools alone keep the limit");
+}
+
+#[test]
 fn an_unknown_rule_names_those_there_are() {
     let mut cluster = Cluster::usual();
     let rule = Some("ssd".to_owned());

@@ -54,7 +54,7 @@ fn wanted(cluster: &Cluster, digest: &Digest) -> Vec<Request> {
 
 fn problem(state: PgState, acting: &[i32], for_ms: u64) -> PgProblem {
     let acting = acting.iter().copied().map(OsdId).collect();
-    PgProblem { pg: PgId { pool: PoolId(1), seed: 0 }, state, acting, for_ms }
+    PgProblem { pg: PgId { pool: PoolId(1), seed: 0 }, state, acting, for_ms, blocked_by: Vec::new() }
 }
 
 #[test]

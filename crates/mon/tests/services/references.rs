@@ -107,8 +107,15 @@ fn roles(cluster: &Cluster) -> Vec<&str> {
 
 fn missing(cluster: &Cluster) -> String {
     let (state, quorum) = (&cluster.state, &Quorum::default());
-    let mut health =
-        health(View { state, quorum, digest: None, machines: None, unreachable: None, now: START });
+    let mut health = health(View {
+        state,
+        quorum,
+        digest: None,
+        machines: None,
+        unreachable: None,
+        paths: None,
+        now: START,
+    });
     health.checks.remove(&HealthCode::ImageMissing).map(|check| check.detail.join("; ")).unwrap_or_default()
 }
 

@@ -20,8 +20,13 @@ fn clean(cluster: &Cluster) -> Digest {
 fn all(cluster: &Cluster, state: PgState, acting: &[i32]) -> Digest {
     let pgs = cluster.state.osd_map().pools[&PoolId(1)].pg_num;
     let acting: Vec<OsdId> = acting.iter().copied().map(OsdId).collect();
-    let problem =
-        |seed| PgProblem { pg: PgId { pool: PoolId(1), seed }, state, acting: acting.clone(), for_ms: 1 };
+    let problem = |seed| PgProblem {
+        pg: PgId { pool: PoolId(1), seed },
+        state,
+        acting: acting.clone(),
+        for_ms: 1,
+        blocked_by: Vec::new(),
+    };
     let pg_states = [(state, pgs.into())].into();
     Digest { pg_states, problems: (0..pgs).map(problem).collect(), ..clean(cluster) }
 }
@@ -33,6 +38,7 @@ fn view<'a>(cluster: &'a Cluster, quorum: &'a Quorum, digest: &'a Digest) -> Vie
         digest: Some(digest),
         machines: None,
         unreachable: None,
+        paths: None,
         now: cluster.now,
     }
 }
@@ -110,6 +116,7 @@ fn groups_that_nobody_has_reported_speak_against_it() {
         digest: None,
         machines: None,
         unreachable: None,
+        paths: None,
         now: cluster.now,
     };
     assert_eq!(check_nodes(view)["n1"].risks, [StopRisk::UnknownPgs { pgs: 32 }]);

@@ -133,6 +133,7 @@ fn vm(n: u64) -> VmName {
 /// A machine with a guest that the monitors may know.
 fn renewal(incarnation: u64) -> DaemonNews {
     let renewal = Renewal {
+        unreachable: None,
         boot: BootId(1),
         sent: Steady(incarnation),
         capacity: Capacity {

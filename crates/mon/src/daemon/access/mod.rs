@@ -173,6 +173,7 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
             cairn_ha::Command::Register { node, session, .. }
             | cairn_ha::Command::Listen { node, session, .. },
         )) => Required::SessionOf(node, *session),
+        Request::Node(cairn_mon_api::NodeCommand::Crashed(crash)) => Required::Machine(&crash.node),
         Request::Vm(VmCommand::Ha(cairn_ha::Command::Return { node, .. })) => Required::Machine(node),
         _ => Required::Operator,
     }
@@ -365,6 +366,7 @@ pub(super) fn peer(who: &EntityName) -> Result<(), Denied> {
 pub(super) fn news(who: &EntityName, rights: &Rights, news: &DaemonNews) -> Result<(), Denied> {
     match news {
         DaemonNews::Failure(report) => as_osd(who, report.reporter),
+        DaemonNews::Path(report) => as_osd(who, report.reporter),
         DaemonNews::SessionBeacon(session) if session.belongs_to(who) => Ok(()),
         DaemonNews::SessionBeacon(session) => {
             Err(Denied::OthersSession { who: who.clone(), session: *session })

@@ -150,7 +150,15 @@ fn health_warns_before_a_certificate_expires() {
         let (quorum, now) = (Default::default(), Timestamp(YEAR_MS - days_left * 86_400_000));
         let mut health = Health::default();
         check(
-            View { state: &state, quorum: &quorum, digest: None, machines: None, unreachable: None, now },
+            View {
+                state: &state,
+                quorum: &quorum,
+                digest: None,
+                machines: None,
+                unreachable: None,
+                paths: None,
+                now,
+            },
             &mut health,
         );
         health.checks.get(&HealthCode::AuthExpires).map(|check| check.detail.clone())
@@ -185,7 +193,10 @@ fn machines(signers: u8) -> ClusterState {
 
 fn checked(state: &ClusterState, day: u64, code: HealthCode) -> Option<cairn_types::HealthCheck> {
     let (quorum, now, mut health) = (&Default::default(), Timestamp(day * 86_400_000), Health::default());
-    check(View { state, quorum, digest: None, machines: None, unreachable: None, now }, &mut health);
+    check(
+        View { state, quorum, digest: None, machines: None, unreachable: None, paths: None, now },
+        &mut health,
+    );
     health.checks.remove(&code)
 }
 

@@ -1,7 +1,9 @@
 //! The service for the monitor map. Only one monitor can join or leave at a time. The members of the
 //! replicated log follow the map.
 
-use super::health::{View, add};
+mod placement;
+
+use super::health::{NETWORK_FIRST, View, add};
 use super::limits::{MAX_ADDRS, MAX_MONITORS};
 use super::nodes::health::reported;
 use super::services::{Command, Service, ServiceDraft};
@@ -61,6 +63,7 @@ impl Service for MonMap {
     }
 
     fn health(view: View<'_>, health: &mut Health) {
+        placement::check(view, health);
         let map = view.state.mon_map();
         let members: BTreeSet<&str> = view.quorum.members.iter().map(String::as_str).collect();
         let mut down: Vec<&str> =
@@ -79,8 +82,9 @@ impl Service for MonMap {
                 format!("mon.{name} at {} is not in the quorum", addrs.join(" "))
             })
             .collect();
-        let step = "start the monitor again or look at its log; if its host is gone for good, add another one \
-                    and remove this one with `cairn mon rm NAME`";
+        let step = "start the monitor again, or look at its log and its network to the leader; if its host is gone \
+                    for good, add another one and remove this one with `cairn mon rm NAME`";
+        let step = if down.iter().all(|name| view.has_network_fault(name)) { NETWORK_FIRST } else { step };
         add(health, HealthCode::MonDown, Severity::Warning, summary, detail, step);
     }
 }

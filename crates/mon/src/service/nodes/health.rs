@@ -25,8 +25,9 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         return;
     }
     let machines = machines(view.state, view.quorum);
-    let missing =
-        machines.iter().filter(|(_, machine)| machine.is_missing() && maintenance(machine).is_none());
+    let missing = machines.iter().filter(|(name, machine)| {
+        machine.is_missing() && maintenance(machine).is_none() && !view.is_isolated(name)
+    });
     let missing: Vec<(&String, String)> = missing.map(|(name, machine)| (name, machine.describe())).collect();
     let names = missing.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(", ");
     let summary = match &missing[..] {

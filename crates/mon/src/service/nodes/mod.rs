@@ -1,6 +1,7 @@
 //! The service for the machines of the cluster. `reports` has what they tell of themselves.
 
 pub(crate) mod clocks;
+pub(super) mod crashes;
 pub(super) mod health;
 pub mod machine;
 mod reports;
@@ -12,8 +13,8 @@ use super::health::View;
 use super::services::{Command, Service, ServiceDraft};
 use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal};
-use cairn_mon_api::{NodeCommand, NodeId, NodeInfo, NodeMap, Query, Reading, Reply};
-use cairn_types::{Health, HostName, SocketAddrs, Timestamp};
+use cairn_mon_api::{CrashRecord, NodeCommand, NodeId, NodeInfo, NodeMap, Query, Reading, Reply};
+use cairn_types::{Health, HostName, Since, SocketAddrs, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -63,6 +64,9 @@ pub struct NodesChange {
     last_id: u32,
     /// Changed nodes. `None` removes a node.
     nodes: BTreeMap<HostName, Option<NodeInfo>>,
+    /// All crashes, if they have changed.
+    #[serde(default, with = "Since::<3>")]
+    crashes: Option<Vec<CrashRecord>>,
 }
 
 impl Service for NodeMap {
@@ -83,14 +87,17 @@ impl Service for NodeMap {
     }
 
     fn changes(&self, next: NodeMap, _: Timestamp) -> Option<NodesChange> {
-        let change = NodesChange { last_id: next.last_id, nodes: changes(&self.nodes, &next.nodes) };
-        (change.last_id != self.last_id || !change.nodes.is_empty()).then_some(change)
+        let crashes = Some(next.crashes).filter(|crashes| *crashes != self.crashes);
+        let change = NodesChange { last_id: next.last_id, nodes: changes(&self.nodes, &next.nodes), crashes };
+        (change.last_id != self.last_id || !change.nodes.is_empty() || change.crashes.is_some())
+            .then_some(change)
     }
 
     fn apply(&mut self, change: &NodesChange) -> Result<(), ApplyError> {
         self.epoch = self.epoch.next();
         self.last_id = change.last_id;
         set(&mut self.nodes, &change.nodes);
+        change.crashes.iter().for_each(|crashes| self.crashes.clone_from(crashes));
         Ok(())
     }
 
@@ -100,6 +107,7 @@ impl Service for NodeMap {
 
     fn health(view: View<'_>, health: &mut Health) {
         health::check(view, health);
+        crashes::check(view, health);
     }
 }
 
@@ -118,6 +126,11 @@ impl Command<NodeMap> for NodeCommand {
                 map.nodes.insert(name.clone(), NodeInfo { maintenance_since, ..node.clone() });
                 Ok(Reply::Done)
             }
+            NodeCommand::Crashed(crash) => {
+                crashes::record(&mut map.crashes, crash);
+                Ok(Reply::Done)
+            }
+            NodeCommand::ArchiveCrashes(ids) => crashes::archive(&mut map.crashes, ids).map(|()| Reply::Done),
             NodeCommand::Remove { name } => {
                 map.nodes.remove(name).ok_or_else(|| Rejected::NoNode { name: name.clone() })?;
                 Ok(Reply::Done)

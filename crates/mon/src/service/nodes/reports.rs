@@ -178,8 +178,15 @@ mod tests {
         let check = |at: Steady| {
             let (quorum, unreachable) = (Quorum::default(), watch.unreachable(at));
             let (state, unreachable) = (&state, Some(&unreachable));
-            let view =
-                View { state, quorum: &quorum, digest: None, machines: None, unreachable, now: now.wall };
+            let view = View {
+                state,
+                quorum: &quorum,
+                digest: None,
+                machines: None,
+                unreachable,
+                paths: None,
+                now: now.wall,
+            };
             let mut found = Health::default();
             health::check(view, &mut found);
             found.checks.get(&HealthCode::NodeAddressUnreachable).map(|check| check.summary.clone())

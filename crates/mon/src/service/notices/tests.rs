@@ -117,6 +117,7 @@ fn health_names_a_target_that_cannot_be_reached() {
             digest: None,
             machines: None,
             unreachable: None,
+            paths: None,
             now,
         };
         let health = crate::service::health::health(view);

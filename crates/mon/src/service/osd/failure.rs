@@ -80,7 +80,7 @@ impl Hosts {
 
     /// Number of hosts that must report an OSD: [`REPORTER_HOSTS`], or fewer if not enough other hosts have
     /// an OSD up, but at least one.
-    fn needed(&self, target: OsdId) -> usize {
+    pub fn needed(&self, target: OsdId) -> usize {
         let own = self.up.contains_key(&*self.topology.host(target));
         (self.up.len() - usize::from(own)).clamp(1, REPORTER_HOSTS)
     }
@@ -154,6 +154,14 @@ impl Reports {
             case.reporters.insert(reporter, at_ms + REPORT_LIFETIME_MS);
         }
         self.judge(target, rules, at_ms)
+    }
+
+    /// Whether a report of `reporter` about `target` holds.
+    pub fn accuses(&self, reporter: OsdId, target: OsdId, at_ms: u64) -> bool {
+        self.cases
+            .get(&target)
+            .and_then(|case| case.reporters.get(&reporter))
+            .is_some_and(|until| *until > at_ms)
     }
 
     /// Checks a target against the stored reports.

@@ -26,6 +26,8 @@ const PG_NUM_WITHOUT_OSDS: u32 = 32;
 const PG_NUM_CHOSEN_MIN: u32 = 8;
 /// Largest number of placement groups chosen automatically. An operator may request more.
 const PG_NUM_CHOSEN_MAX: u32 = 4096;
+/// Size up to which a new pool is not refused because of larger ones.
+const PG_NUM_SMALL: u32 = 32;
 
 impl Command<OsdState> for PoolCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
@@ -105,7 +107,10 @@ fn create(
     let map = &mut draft.next.osd_map;
     let load = Load::of(map, crush_rule, None)?;
     let pg_num = pg_num.unwrap_or_else(|| choose_pg_num(load, size));
-    check_pg_num(load, pg_num, size)?;
+    // PGs do not merge, so a small new pool is the only way out of one that has too many for the OSDs that are left.
+    let mut counted = map.clone();
+    counted.pools.retain(|_, pool| pg_num > PG_NUM_SMALL || pool.pg_num <= PG_NUM_SMALL);
+    check_pg_num(Load::of(&counted, crush_rule, None)?, pg_num, size)?;
     let id = PoolId(map.pool_max.0 + 1);
     map.pool_max = id;
     let pool = Pool {

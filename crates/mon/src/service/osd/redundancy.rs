@@ -99,7 +99,7 @@ fn is_copy_complete(map: &OsdMap, digest: &Digest, problem: Option<&PgProblem>, 
 
 /// Checks whether a placement group has been inactive or missing objects for longer than peering takes. Any
 /// OSD that is down may then have the missing data.
-pub(super) fn has_inactive_pgs(digest: &Digest) -> bool {
+pub(in crate::service) fn has_inactive_pgs(digest: &Digest) -> bool {
     let lost = PgState::RECOVERY_UNFOUND | PgState::BACKFILL_UNFOUND | PgState::DOWN | PgState::INCOMPLETE;
     let lacks = |state: PgState| !state.has(PgState::ACTIVE) || state.has_any(lost);
     digest.problems.iter().any(|problem| lacks(problem.state) && problem.for_ms >= MISSED_AFTER_MS)

@@ -6,14 +6,17 @@ use super::failure::{Hosts, Reports, Rules};
 use super::limits::MAX_TRIM_PER_TRANSACTION;
 use super::slow::{SlowDisk, Spell};
 use super::timing::{
-    BEACON_GRACE_MS, EPOCHS_KEPT_MIN, QUARANTINE_AFTER_MS, REDUNDANCY_RETRY_MS, SETTLED_AFTER_MS,
-    SLOW_DISK_AFTER_MS,
+    BEACON_GRACE_MS, EPOCHS_KEPT_MIN, MGR_DEAF_AFTER_MS, QUARANTINE_AFTER_MS, REDUNDANCY_RETRY_MS,
+    SETTLED_AFTER_MS, SLOW_DISK_AFTER_MS,
 };
 use super::{Block, ClusterState, QuarantineState, Verdict, quarantine, redundancy, slow};
 use crate::service::watch::{Due, Observe, ms, note};
 use cairn_core::Steady;
-use cairn_mon_api::{Disk, FailureReport, LeaderCommand, NodeInfo, Request};
-use cairn_types::{Digest, Epoch, Fenced, HostName, OsdFlag, OsdId, OsdInfo, OsdMap, PoolFlag, SharedMap};
+use cairn_mon_api::{Disk, Evidence, FailureReport, LeaderCommand, NodeInfo, PathReport, Request};
+use cairn_types::{
+    Digest, Epoch, Fenced, HostName, Network, OsdFlag, OsdId, OsdInfo, OsdMap, PathFault, PgProblem, PgState,
+    PoolFlag, SharedMap,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Memory of the leader about OSDs.
@@ -86,6 +89,7 @@ impl Observe for Watch {
         }
         if let Some(digest) = digest {
             self.find_slow(state, digest, now, due);
+            self.find_deaf_mgr(state, digest, now, due);
             for command in fullness(state.osd_map(), digest).into_iter().chain(trim(state, digest)) {
                 due.ask(command);
             }
@@ -108,6 +112,51 @@ impl Watch {
         let verdict = self.reports.take(report, rules(state, &self.hosts), ms(now));
         let dead = LeaderCommand::OsdFailed { osd: report.target, up_from: report.up_from };
         (verdict, (verdict == Verdict::Dead).then_some(Request::Leader(dead)))
+    }
+
+    /// The host of an OSD, if the report of one other host suffices to mark the OSD down.
+    pub fn host_judged_alone(&self, osd: OsdId) -> Option<String> {
+        (self.hosts.needed(osd) == 1).then(|| self.hosts.topology.host(osd).into_owned())
+    }
+
+    /// Returns a fault of the path between two OSDs if both have reported each other for so long that third ones
+    /// would have confirmed a failure. Probes miss what only hits their link, such as a firewall's rule for one port.
+    pub fn stalled_path(
+        &self,
+        state: &ClusterState,
+        report: &FailureReport,
+        now: Steady,
+    ) -> Option<PathReport> {
+        let FailureReport { reporter, target, up_from, evidence } = *report;
+        let Rules { map, grace_ms, .. } = rules(state, &self.hosts);
+        let is_lasting = match evidence {
+            Evidence::Silence { for_ms } => for_ms >= 2 * grace_ms,
+            other => other == Evidence::Refused,
+        };
+        let is_meant = map.osds.get(&target).is_some_and(|info| info.up && info.up_from == up_from);
+        (is_lasting && is_meant && map.is_up(reporter) && self.reports.accuses(target, reporter, ms(now)))
+            .then_some(PathReport {
+                reporter,
+                target,
+                network: Network::Public,
+                fault: Some(PathFault::Stalled),
+            })
+    }
+
+    /// Has a standby take over from a mgr that gets no reports of an OSD whose beacons still arrive here.
+    fn find_deaf_mgr(&self, state: &ClusterState, digest: &Digest, now: Steady, due: &mut Due) {
+        let is_unheard = |problem: &PgProblem| {
+            let seen = problem.acting.first().and_then(|primary| self.last_seen.get(primary));
+            let is_alive = seen.is_some_and(|(_, at)| at + MGR_DEAF_AFTER_MS / 2 > ms(now));
+            is_alive && problem.state.has(PgState::STALE) && problem.for_ms >= MGR_DEAF_AFTER_MS
+        };
+        let mgrs = state.mgr_map();
+        let is_settled = self.moved.1 + MGR_DEAF_AFTER_MS <= ms(now);
+        if let Some((name, info)) = mgrs.active.as_ref().filter(|_| is_settled && !mgrs.standbys.is_empty())
+            && digest.problems.iter().any(is_unheard)
+        {
+            due.ask(LeaderCommand::MgrLost { name: name.clone(), addr: info.addr });
+        }
     }
 
     /// Returns the requests that give the OSDs of a machine the classes of their disks, where they have none.

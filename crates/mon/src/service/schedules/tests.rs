@@ -58,7 +58,15 @@ impl Cluster {
     /// What health says about schedules now.
     fn problem(&self) -> Option<String> {
         let (quorum, state) = (&Quorum::default(), &self.state);
-        let view = View { state, quorum, digest: None, machines: None, unreachable: None, now: self.now };
+        let view = View {
+            state,
+            quorum,
+            digest: None,
+            machines: None,
+            unreachable: None,
+            paths: None,
+            now: self.now,
+        };
         let mut health = Health::default();
         ScheduleMap::health(view, &mut health);
         health.checks.remove(&HealthCode::ScheduleFailed).map(|check| check.summary + "|" + &check.next_step)

@@ -3,9 +3,11 @@
 use super::images;
 use crate::service::health::{View, add};
 use crate::service::limits::MAX_DETAIL_LINES;
+use crate::service::stop::check_daemons;
 use cairn_ha::health::{self, Problem};
 use cairn_mon_api::StopRisk;
 use cairn_types::{Health, HealthCode, Level, Severity};
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 /// Each check with its summary for several problems.
@@ -18,7 +20,8 @@ const CHECKS: [(HealthCode, Severity, &str); 5] = [
 ];
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
-    let all = health::problems(&view.state.services.vms.ha, view.machines, view.now);
+    let mut all = health::problems(&view.state.services.vms.ha, view.machines, view.now);
+    all.extend(without_storage(view));
     for (code, severity, several) in CHECKS {
         let found: Vec<&Problem> = all.iter().filter(|problem| problem.code == code).collect();
         let summary = match found[..] {
@@ -30,6 +33,26 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         let detail = found.iter().map(|problem| problem.what.clone()).collect();
         add(health, code, severity, summary, detail, &found[0].next_step);
     }
+}
+
+/// Applies the risks that `node safe-to-stop` and `ha whatif` show. VMs without any other place are reported already.
+fn without_storage(view: View<'_>) -> Vec<Problem> {
+    let (state, pools) = (&view.state.services.vms.ha, &view.state.osd_map().pools);
+    // It maps all PGs.
+    let checks = LazyCell::new(|| check_daemons(view));
+    health::without_storage(state, |node, vm| {
+        view.machines?.keys().find(|other| *other != node)?;
+        let pools: Vec<&str> =
+            vm.spec.pools.iter().filter_map(|id| Some(pools.get(id)?.name.as_str())).collect();
+        let risk = StopRisk::against_restart(&checks.get(node.as_str())?.risks, &pools)?;
+        let step = match risk {
+            StopRisk::Quorum { .. } => "bring missing monitors back, or add a machine: `cairn mon ls`",
+            _ => {
+                "bring missing OSDs back and let recovery finish; a pool needs a `size` above its `min_size`"
+            }
+        };
+        Some((risk.to_string(), step.to_owned()))
+    })
 }
 
 /// Returns the risks for VMs by machine. Level 1 cannot express them.

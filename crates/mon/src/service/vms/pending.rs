@@ -148,9 +148,11 @@ pub(super) fn prune(map: &mut VmMap) {
 pub(super) fn set_needs(vm: &mut Vm, next: &Hardware, running: Option<&Running>) {
     let running = running.filter(|_| matches!(vm.placement.phase, Phase::Started | Phase::Migrate));
     vm.spec.needs = next.needs();
+    vm.spec.ports = next.host_ports();
     if let Some(Running { hardware, .. }) = running {
         vm.spec.memory_mib = vm.spec.memory_mib.max(hardware.total_memory_mib());
         vm.spec.bridges.extend(hardware.bridges());
         vm.spec.needs.extend(hardware.needs());
+        vm.spec.ports.extend(hardware.host_ports());
     }
 }

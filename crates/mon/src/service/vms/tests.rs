@@ -147,7 +147,10 @@ fn a_vm_waits_until_its_pool_serves() {
     };
     let digest = |state, for_ms| {
         let pg = PgId { pool: PoolId(3), seed: 1 };
-        Digest { problems: vec![PgProblem { pg, state, acting: vec![], for_ms }], ..Digest::default() }
+        Digest {
+            problems: vec![PgProblem { pg, state, acting: vec![], for_ms, blocked_by: Vec::new() }],
+            ..Digest::default()
+        }
     };
     let no_machine = Some(NoPlace::NoMachine);
     assert_eq!(wait(Some(&digest(PgState::PEERING, 2_000)), 0), no_machine, "it peers as usual");

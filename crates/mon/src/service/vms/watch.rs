@@ -7,7 +7,8 @@
 use crate::service::ClusterState;
 use crate::service::watch::{Due, Observe};
 use cairn_core::{Core, Now, Steady};
-use cairn_ha::manager::{Effect, Event, Manager};
+use cairn_ha::limits::MAX_PROBED;
+use cairn_ha::manager::{Effect, Event, Manager, Storage};
 use cairn_ha::{Answer, Machines, Renewal, State, Status, Vm};
 use cairn_mon_api::{LeaderCommand, VmMap};
 use cairn_types::{Digest, HostName, Level, PgState, PoolId, Timestamp};
@@ -19,6 +20,8 @@ use std::time::Duration;
 const POOL_DOWN_AFTER_MS: u64 = 10_000;
 /// Without newer statistics, no pool counts as down after this time.
 const DIGEST_LIFETIME: Duration = Duration::from_secs(30);
+/// Age up to which statistics prove that a pool serves.
+const SERVING_LIFETIME: Duration = Duration::from_secs(5);
 
 /// Whether machines have to renew leases: there are VMs, or former processes of some.
 pub fn is_used(state: &State) -> bool {
@@ -36,6 +39,9 @@ pub struct Watch {
     level: Level,
     nodes: BTreeMap<HostName, bool>,
     pools_down: BTreeSet<PoolId>,
+    storage: Storage,
+    /// Whether OSDs that are up cannot reach each other.
+    pub are_osds_divided: bool,
     /// Time of the newest statistics.
     digest_at: Steady,
     /// Answers for machines. They are sent at once.
@@ -50,6 +56,7 @@ impl Observe for Watch {
     fn tick(&mut self, state: &ClusterState, digest: Option<&Digest>, now: Steady, due: &mut Due) {
         self.follow(state, now, due);
         self.look_at_pools(digest, now, due);
+        self.look_at_storage(state, digest, now, due);
         self.handle(now, Event::Tick, due);
         if let Some(at) = self.manager.as_ref().and_then(Manager::next_wakeup) {
             due.reached(at.0.div_ceil(1_000), now);
@@ -130,6 +137,32 @@ impl Watch {
         }
     }
 
+    /// Tells the manager which OSDs a machine has to reach, and which pools then serve it.
+    fn look_at_storage(&mut self, state: &ClusterState, digest: Option<&Digest>, now: Steady, due: &mut Due) {
+        let map = state.osd_map();
+        let mut storage = self.storage.clone();
+        if let Some(digest) = digest.filter(|_| self.manager.is_some()) {
+            let up = map.osds.values().filter(|info| info.up && info.is_in()).filter_map(|info| info.public);
+            let machines: BTreeMap<_, _> = up.map(|addr| (addr.socket.ip(), addr.socket)).collect();
+            storage.osds =
+                machines.into_values().filter(|addr| !addr.ip().is_loopback()).take(MAX_PROBED).collect();
+            let is_current = map.osds.values().all(|info| info.down_at <= digest.osdmap_epoch);
+            let serves = |state: &PgState| state.has(PgState::ACTIVE) && !state.has(PgState::STALE);
+            let serving = map.pools.iter().filter(|(id, pool)| {
+                let runs = digest.state_runs.get(id).filter(|runs| is_current && runs.contains_key(&0));
+                runs.is_some_and(|runs| runs.range(..pool.pg_num).all(|(_, state)| serves(state)))
+            });
+            storage.serving = serving.map(|(id, _)| *id).collect();
+        }
+        if self.are_osds_divided || now >= self.digest_at + SERVING_LIFETIME {
+            storage.serving.clear();
+        }
+        if storage != self.storage {
+            self.storage = storage.clone();
+            self.handle(now, Event::Storage(storage), due);
+        }
+    }
+
     /// Hands the newest state to the manager.
     fn follow(&mut self, state: &ClusterState, now: Steady, due: &mut Due) {
         if !std::mem::take(&mut self.is_behind) {
@@ -149,6 +182,7 @@ impl Watch {
         if is_new {
             self.manager = Some(Manager::new(now, ha, self.nodes.clone()));
             self.handle(now, Event::Level(self.level), due);
+            self.handle(now, Event::Storage(self.storage.clone()), due);
             return self.handle(now, Event::PoolsDown(self.pools_down.clone()), due);
         }
         if are_new {

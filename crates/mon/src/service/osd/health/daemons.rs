@@ -1,6 +1,8 @@
 //! Health checks for OSDs and cluster flags.
 
 use super::{View, add, count_of};
+use crate::service::health::NETWORK_FIRST;
+use crate::service::nodes::crashes::last_crash;
 use crate::service::nodes::health::reported;
 use crate::service::nodes::machine::machines;
 use crate::service::osd::command::flapping_until;
@@ -29,7 +31,7 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
     let reported = reported(view);
     let is_down = |osd: &OsdId| {
         let is_down = map.osds.get(osd).is_some_and(|info| !info.up && info.is_in());
-        is_down && !reported.contains(&*topology.host(*osd))
+        is_down && !reported.contains(&*topology.host(*osd)) && !view.is_isolated(&topology.host(*osd))
     };
     let down: Vec<OsdId> = map.osds.keys().copied().filter(is_down).collect();
     let detail: Vec<String> = down
@@ -41,7 +43,9 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
                 false if quarantined.contains(osd) => ", kept so because its disk is slow",
                 false => "",
             };
-            format!("{osd} ({root}host={}) is down{gone}", topology.host(*osd))
+            let crash = last_crash(view.state, &(*osd).into())
+                .map(|crash| format!("; its last crash: {}", crash.reason));
+            format!("{osd} ({root}host={}) is down{gone}{}", topology.host(*osd), crash.unwrap_or_default())
         })
         .collect();
     let summary = format!("{} down", count_of(down.len() as u64, "OSD"));
@@ -182,7 +186,13 @@ fn unheard(view: View<'_>, topology: &Topology, health: &mut Health) {
             count_of((*by).into(), "OSD")
         )
     };
-    let detail: Vec<String> = digest.unheard.iter().map(line).collect();
+    // A machine with a bad port misses all others, and they are healthy.
+    let is_suspect = |(Unheard { osd, network }, _): &&(Unheard, u32)| {
+        let ports =
+            || view.paths.into_iter().flat_map(|paths| &paths.faulty_ports).filter(|(on, _)| on == network);
+        ports().next().is_none() || ports().any(|(_, host)| *host == topology.host(*osd))
+    };
+    let detail: Vec<String> = digest.unheard.iter().filter(is_suspect).map(line).collect();
     let summary = format!("{} reached on one of two networks only", count_of(detail.len() as u64, "OSD"));
     let step = "look at the interface, cable, MTU and firewall of that network, first on the host that most OSDs miss";
     add(health, HealthCode::OsdUnreachable, Severity::Warning, summary, detail, step);
@@ -248,7 +258,12 @@ fn slow_ops(view: View<'_>, health: &mut Health) {
         .iter()
         .map(|(osd, stat)| format!("{osd} has {}", count_of(stat.slow_ops.into(), "slow operation")));
     let detail = detail.collect();
-    let step = "look at the disk and the network of these OSDs; if one disk is slow, take it out with \
-                `cairn osd out ID`";
+    // The OSD that has an operation mostly waits for another one.
+    let step = &match super::data::blockers(digest) {
+        _ if view.paths.is_some_and(|paths| !paths.named.is_empty()) => NETWORK_FIRST.to_owned(),
+        Some(osds) => format!("they wait for {osds}: look at the disk, the load and the log there"),
+        None => "`cairn pg ls` shows the PGs that do not serve, and `cairn pg show PG` whom one waits for"
+            .to_owned(),
+    };
     add(health, HealthCode::SlowOps, Severity::Warning, count_of(total, "slow operation"), detail, step);
 }

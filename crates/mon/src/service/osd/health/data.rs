@@ -1,7 +1,11 @@
 //! Health checks for placement groups and objects, based on the mgr statistics.
 
 use super::{View, add_counted, count_of, pools};
-use cairn_types::{Digest, Health, HealthCode, OsdInfo, OsdMap, PgProblem, PgState, Severity};
+use crate::service::health::NETWORK_FIRST;
+use crate::service::osd::crush::Topology;
+use crate::service::timing::INACTIVE_ERROR_AFTER_MS;
+use cairn_types::{Digest, Health, HealthCode, OsdId, OsdInfo, PgProblem, PgState, Severity};
+use std::collections::BTreeSet;
 
 /// OSDs named in one suggested command, so that it fits on a screen.
 const OSDS_NAMED_MAX: usize = 20;
@@ -11,7 +15,7 @@ const EXAMPLES: usize = 3;
 pub(super) fn check(view: View<'_>, health: &mut Health) {
     availability(view, health);
     let Some(digest) = view.digest else { return };
-    degraded(digest, health);
+    degraded(view, digest, health);
     other_states(digest, health);
     objects(digest, health);
 }
@@ -34,7 +38,19 @@ fn examples(digest: &Digest, test: impl Fn(PgState) -> bool) -> Vec<String> {
 fn line(problem: &PgProblem) -> String {
     let acting: Vec<String> = problem.acting.iter().map(|osd| osd.0.to_string()).collect();
     let seconds = problem.for_ms / 1_000;
-    format!("pg {} is {} for {seconds} s, acting [{}]", problem.pg, problem.state, acting.join(","))
+    let waits = names(&problem.blocked_by).map(|osds| format!(", waits for {osds}")).unwrap_or_default();
+    format!("pg {} is {} for {seconds} s, acting [{}]{waits}", problem.pg, problem.state, acting.join(","))
+}
+
+fn names<'a>(osds: impl IntoIterator<Item = &'a OsdId>) -> Option<String> {
+    let osds: BTreeSet<_> = osds.into_iter().collect();
+    let names: Vec<String> = osds.iter().take(OSDS_NAMED_MAX).map(ToString::to_string).collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}
+
+/// The OSDs that PGs wait for.
+pub(super) fn blockers(digest: &Digest) -> Option<String> {
+    names(digest.problems.iter().flat_map(|problem| &problem.blocked_by))
 }
 
 fn is_unavailable(state: PgState) -> bool {
@@ -61,33 +77,54 @@ fn availability(view: View<'_>, health: &mut Health) {
         return;
     }
     let stuck = PgState::DOWN | PgState::INCOMPLETE | PgState::STALE;
-    let severe = digest.pgs_where(|state| state.has_any(stuck)) > 0 || !stopped.is_empty();
+    let is_late =
+        |problem: &PgProblem| is_unavailable(problem.state) && problem.for_ms >= INACTIVE_ERROR_AFTER_MS;
+    let severe = digest.problems.iter().any(is_late)
+        || digest.pgs_where(|state| state.has_any(stuck)) > 0
+        || !stopped.is_empty();
     let severity = if severe { Severity::Error } else { Severity::Warning };
     let summary = format!("Reduced data availability: {} inactive", count_of(inactive, "pg"));
     let detail = stopped.into_iter().map(|(_, why)| why).chain(examples(digest, is_unavailable)).collect();
-    let step = format!(
-        "I/O to these groups waits and goes on by itself once enough of their OSDs are up and in: {}; \
-         `cairn pg show PG` says where a group is",
-        undo(map)
-    );
+    let step = match (undo(view), blockers(digest)) {
+        (Some(steps), _) => {
+            format!(
+                "I/O to these groups waits and goes on by itself once enough of their OSDs are up and in: {steps}"
+            )
+        }
+        (None, Some(osds)) => {
+            format!("I/O to these PGs waits for {osds}: look at the disk, the load and the log there")
+        }
+        (None, None) => {
+            "I/O to these PGs waits until they have peered: look at the logs of their OSDs".to_owned()
+        }
+    };
+    let step = format!("{step}; `cairn pg show PG` says where a PG is and whom it waits for");
     add_counted(health, HealthCode::PgAvailability, severity, summary, inactive, detail, &step);
 }
 
 /// Returns the steps that restore the missing copies.
-fn undo(map: &OsdMap) -> String {
+fn undo(view: View<'_>) -> Option<String> {
+    let map = view.state.osd_map();
+    let topology = Topology::of(&map.crush);
     let osds = |test: fn(&OsdInfo) -> bool| {
         let found = map.osds.iter().filter(|(_, info)| !info.is_destroyed() && test(info));
+        let found = found.filter(|(osd, _)| !view.is_isolated(&topology.host(**osd)));
         found.map(|(osd, _)| osd.to_string()).take(OSDS_NAMED_MAX).collect::<Vec<_>>()
     };
     let (down, out) = (osds(|info| !info.up), osds(|info| !info.is_in()));
     let mut steps = Vec::new();
+    if view.paths.is_some_and(|paths| !paths.named.is_empty()) {
+        steps.push(NETWORK_FIRST.to_owned());
+    }
     if !down.is_empty() {
         steps.push(format!("start the OSDs that are down ({})", down.join(", ")));
     }
     if !out.is_empty() {
         steps.push(format!("mark in those that are out with `cairn osd in {}`", out.join(" ")));
     }
-    for pool in map.pools.values().filter(|pool| pool.size > 1 && pool.min_size == pool.size) {
+    let is_lacking = !steps.is_empty()
+        || view.digest.is_some_and(|it| it.pgs_where(|state| state.has(PgState::PEERED)) > 0);
+    for pool in map.pools.values().filter(|pool| is_lacking && pool.size > 1 && pool.min_size == pool.size) {
         let (name, fewer) = (&pool.name, pool.size - pool.size / 2);
         if fewer < pool.min_size {
             steps.push(format!(
@@ -95,13 +132,10 @@ fn undo(map: &OsdMap) -> String {
             ));
         }
     }
-    match steps.is_empty() {
-        true => "look at the logs of their OSDs".to_owned(),
-        false => steps.join("; "),
-    }
+    (!steps.is_empty()).then(|| steps.join("; "))
 }
 
-fn degraded(digest: &Digest, health: &mut Health) {
+fn degraded(view: View<'_>, digest: &Digest, health: &mut Health) {
     let test = |state: PgState| state.has_any(PgState::DEGRADED | PgState::UNDERSIZED);
     let groups = digest.pgs_where(test);
     if groups == 0 {
@@ -117,6 +151,7 @@ fn degraded(digest: &Digest, health: &mut Health) {
     );
     let step = "copies are made by themselves once there are OSDs for them; start the OSDs that are down, or \
                 replace their disks";
+    let step = if view.paths.is_some_and(|paths| !paths.isolated.is_empty()) { NETWORK_FIRST } else { step };
     let detail = examples(digest, test);
     add_counted(health, HealthCode::PgDegraded, Severity::Warning, summary, groups, detail, step);
 }

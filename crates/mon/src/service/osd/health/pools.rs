@@ -115,7 +115,8 @@ fn too_many_groups(map: &OsdMap, health: &mut Health) {
         let per_osd = copies.div_ceil(osds);
         let detail = vec![format!("{copies} copies of placement groups on {}", count_of(osds, "OSD"))];
         let summary = format!("too many placement groups per OSD ({per_osd}, more than {MAX_PGS_PER_OSD})");
-        let step = "add OSDs, or mark in those that are out";
+        let step = "add OSDs, or mark in those that are out; or create a pool with up to 32 PGs, move the disks there \
+                    with `cairn vm disk move`, and remove the large pool";
         add(health, HealthCode::TooManyPgs, Severity::Warning, summary, detail, step);
     }
 }

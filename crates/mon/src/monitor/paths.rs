@@ -1,0 +1,95 @@
+//! What a monitor does about faulty network paths: it isolates machines if it leads, and sends its callers to other
+//! monitors if it is badly placed itself.
+
+use super::{Effect, Monitor, PeerMessage, fresh};
+use cairn_core::Steady;
+use cairn_mon_api::{DaemonNews, Evidence, FailureReport, PathReport, Request};
+use cairn_paxos::Event as LogEvent;
+use cairn_types::{Level, Network, OsdId, PathFault, PathProbe};
+
+/// Time without a leader after which callers are sent away. Even a few failed elections take less.
+const LEADERLESS_MAX_MS: u64 = 5_000;
+/// The same if another monitor has a leader, so that only the path to it is at fault.
+const BYPASSED_MAX_MS: u64 = 500;
+/// Least time between two resignations.
+const RESIGN_INTERVAL_MS: u64 = 5_000;
+/// Probes that a monitor makes at once.
+const PROBES_MAX: usize = 4;
+
+impl Monitor {
+    pub(super) fn take_path_report(&mut self, report: PathReport) {
+        let (Some(state), now) = (&self.state, self.now) else { return };
+        self.paths.report(state, report, now.steady);
+        let (quorum, is_lossy) = (self.quorum(), self.is_lossy());
+        let Some(lead) = &mut self.lead else { return };
+        // With fewer than three, the others need this monitor for each decision anyway.
+        if is_lossy && state.mon_map().mons.len() > 2 && now.steady >= self.may_resign_at {
+            self.may_resign_at = now.steady.plus_ms(RESIGN_INTERVAL_MS);
+            return self.tell_log(LogEvent::Resign);
+        }
+        for command in self.paths.isolate(state, &quorum, fresh(&self.digest, now), now.steady) {
+            lead.want(Request::Leader(command));
+        }
+    }
+
+    pub(super) fn take_failure_report(&mut self, report: FailureReport) {
+        let (quorum, now) = (self.quorum(), self.now.steady);
+        let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
+        self.paths.heard(state, report.reporter, now);
+        // One report suffices between two machines, and the faulty one may be the first. Probes decide that better.
+        let target = lead.osds().host_judged_alone(report.target).filter(|_| state.level() >= Level(3));
+        let is_left_to_probes = target.is_some_and(|host| match report.evidence {
+            Evidence::Unanswered { .. } if quorum.members.contains(&host) => true,
+            Evidence::Unanswered { .. } | Evidence::Silence { .. } => self.paths.loses_packets(&host, now),
+            _ => false,
+        });
+        if !is_left_to_probes {
+            let stalled = lead.osds().stalled_path(state, &report, now);
+            lead.take_news(DaemonNews::Failure(report), state, self.now);
+            stalled.into_iter().for_each(|report| self.take_path_report(report));
+        }
+    }
+
+    /// Two machines alone cannot tell whose port loses packets. A monitor on a machine without OSDs probes both.
+    pub(super) fn probe_as_witness(&mut self, report: PathReport, out: &mut Vec<Effect>) {
+        let Some(state) =
+            self.state.as_ref().filter(|_| report.fault.is_some() && report.network == Network::Public)
+        else {
+            return;
+        };
+        if !state.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_witness(state, own)) {
+            return;
+        }
+        for osd in [report.reporter, report.target] {
+            let addr = state.osd_map().osds.get(&osd).and_then(|info| info.public);
+            if let Some(addr) = addr.filter(|_| self.probing.len() < PROBES_MAX && self.probing.insert(osd)) {
+                out.push(Effect::Probe(osd, addr.socket));
+            }
+        }
+    }
+
+    pub(super) fn take_probe(&mut self, osd: OsdId, probe: PathProbe, out: &mut Vec<Effect>) {
+        let is_loss = !matches!(probe, PathProbe::Lost(0 | 1) | PathProbe::Failed(PathFault::Refused));
+        if self.probing.remove(&osd) && is_loss {
+            self.paths.witnessed_loss(osd, self.now.steady);
+            out.extend(self.peers().into_iter().map(|peer| Effect::Send(peer, PeerMessage::LossTo(osd))));
+        }
+    }
+
+    /// A machine's monitor has its name.
+    fn is_lossy(&self) -> bool {
+        self.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_lossy(own, self.now.steady))
+    }
+
+    /// Time from which on a monitor without a leader serves no callers.
+    pub(super) fn serves_until(&self) -> Option<Steady> {
+        let wait_ms = if self.node.is_bypassed() { BYPASSED_MAX_MS } else { LEADERLESS_MAX_MS };
+        Some(self.leaderless_since?.plus_ms(wait_ms))
+    }
+
+    /// Whether the driver must close and refuse the connections of all but monitors, so that they try another one.
+    pub fn turns_callers_away(&self) -> bool {
+        self.serves_until().is_some_and(|until| until <= self.now.steady)
+            || self.lead.is_none() && self.is_lossy()
+    }
+}

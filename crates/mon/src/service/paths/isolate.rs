@@ -1,0 +1,188 @@
+//! The leader's choice of the machines whose OSDs are kept down, so that all others reach each other.
+
+use super::Paths;
+use super::cover::{self, Cost};
+use crate::service::health::Quorum;
+use crate::service::osd::redundancy::{has_inactive_pgs, needed_pgs};
+use crate::service::watch::ms;
+use crate::service::{ClusterState, Refusal};
+use cairn_core::Steady;
+use cairn_mon_api::LeaderCommand;
+use cairn_mon_api::timing::HEARTBEAT_GRACE_MS;
+use cairn_types::{Digest, Network, OsdFlag, OsdId, PathFault, PathProbe, PgState};
+use cairn_wire::ErrorCode;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time for which a fault must be reported: a whole probe after the first. Other paths have been probed by then, too.
+pub(super) const CONFIRM_MS: u64 = PathProbe::TIMEOUT_MS + 100;
+/// Further time for loss, which takes longer to show on each path.
+const LOSS_EXTRA_MS: u64 = 1_000;
+/// Further time for a machine that has not been heard. It may be looking for another monitor.
+const SILENT_EXTRA_MS: u64 = 1_900;
+/// Least time between two counts of all PGs.
+const WEIGH_INTERVAL_MS: u64 = 500;
+
+type Up = BTreeMap<String, Vec<OsdId>>;
+
+/// For each machine, the PGs that would have fewer replicas than `min_size` without it.
+fn stopped_pgs<'a>(state: &ClusterState, up: &'a Up) -> BTreeMap<&'a str, u64> {
+    let sets = up.iter().flat_map(|(host, osds)| osds.iter().map(move |osd| (*osd, host.as_str()))).collect();
+    // The fault itself spoils the statistics, so every replica that is up counts.
+    let digest = Digest { osdmap_epoch: state.osd_map().epoch, ..Digest::default() };
+    let mut stopped = BTreeMap::new();
+    for ((host, _), pgs) in needed_pgs(state.osd_map(), &digest, &sets, |pool| pool.min_size) {
+        *stopped.entry(host).or_default() += pgs;
+    }
+    stopped
+}
+
+/// Has a standby take over from a mgr that some OSDs cannot reach.
+fn replace_mgr(state: &ClusterState, culprits: &BTreeSet<String>) -> Vec<LeaderCommand> {
+    let map = state.mgr_map();
+    let has_other = map.standbys.keys().any(|name| !culprits.contains(name));
+    let Some((name, info)) = map.active.as_ref().filter(|(name, _)| has_other && culprits.contains(name))
+    else {
+        return Vec::new();
+    };
+    let lost = map.standbys.iter().filter(|(name, _)| culprits.contains(*name)).chain([(name, info)]);
+    lost.map(|(name, info)| LeaderCommand::MgrLost { name: name.clone(), addr: info.addr }).collect()
+}
+
+impl Paths {
+    /// Returns the lasting faults between machines that are both alive, and the silent machines that have to go.
+    fn disputes(&self, state: &ClusterState, up: &Up, now: u64) -> (Vec<[&str; 2]>, BTreeSet<&str>) {
+        let grace_ms: u64 = state.config().of_monitors("osd_heartbeat_grace_ms");
+        let confirm_ms = CONFIRM_MS + grace_ms.saturating_sub(HEARTBEAT_GRACE_MS);
+        let reaches_another = |host: &str| {
+            let cut = self.public().filter(|(hosts, path)| path.is_faulty(now) && hosts.contains(&host));
+            let cut = cut.filter(|(hosts, _)| hosts.iter().all(|host| up.contains_key(*host)));
+            up.contains_key(host) && cut.count() + 1 < up.len()
+        };
+        let (mut mutual, mut silent) = (Vec::new(), BTreeSet::new());
+        for (hosts, path) in self.public().filter(|(_, path)| path.is_fresh(now)) {
+            let confirm_ms = confirm_ms + if path.fault == PathFault::Lossy { LOSS_EXTRA_MS } else { 0 };
+            let unheard = usize::from(path.alive(now)[0].is_some());
+            match path.mutual_ms(now) {
+                Some(for_ms) => mutual.extend((for_ms >= confirm_ms).then_some(hosts)),
+                // A machine that reaches nobody must not take the others out.
+                None if path.reported_at - path.since >= confirm_ms + SILENT_EXTRA_MS
+                    && up.contains_key(hosts[unheard])
+                    && reaches_another(hosts[1 - unheard]) =>
+                {
+                    silent.insert(hosts[unheard]);
+                }
+                None => {}
+            }
+        }
+        mutual.retain(|hosts| !hosts.iter().any(|host| silent.contains(host)));
+        (mutual, silent)
+    }
+
+    /// Returns the commands after which no faulty path has OSDs up at both ends. Call it after each report.
+    pub fn isolate(
+        &mut self,
+        state: &ClusterState,
+        quorum: &Quorum,
+        digest: Option<&Digest>,
+        now: Steady,
+    ) -> Vec<LeaderCommand> {
+        let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
+        let (edges, silent) = self.disputes(state, &up, now);
+        let choose = |cost: &dyn Fn(&str) -> Cost| -> BTreeSet<String> {
+            cover::smallest(&edges, &cost).union(&silent).map(|host| (*host).to_owned()).collect()
+        };
+        let settled = choose(&|host| [self.standing(host, up.contains_key(host), now), 0, 0, 0, 0, 0]);
+        if !settled.iter().any(|host| up.contains_key(host)) {
+            self.culprits = settled;
+            return replace_mgr(state, &self.culprits);
+        }
+        if now < self.weigh_at || map.flags.has(OsdFlag::NoDown) {
+            return Vec::new();
+        }
+        let stopped = stopped_pgs(state, &up);
+        let recovery = PgState::RECOVERING | PgState::RECOVERY_WAIT;
+        let recovers = digest.is_some_and(|digest| digest.pgs_where(|state| state.has_any(recovery)) > 0);
+        let weigh = |host: &str, osds: &[OsdId]| -> Cost {
+            let vms = state.services.vms.ha.vms.values().filter_map(|vm| vm.placement.occupies());
+            // During recovery, the machine that came up last lacks the most.
+            let age = osds.iter().map(|osd| map.epoch.0.saturating_sub(map.osds[osd].up_from.0)).min();
+            [
+                self.standing(host, true, now),
+                stopped.get(host).copied().unwrap_or(0),
+                age.filter(|_| recovers).map_or(0, u64::from),
+                vms.filter(|node| node.as_str() == host).count() as u64,
+                quorum.members.iter().chain(&quorum.leader).filter(|name| *name == host).count() as u64,
+                osds.len() as u64,
+            ]
+        };
+        let costs: BTreeMap<&str, Cost> =
+            up.iter().map(|(host, osds)| (host.as_str(), weigh(host, osds))).collect();
+        self.culprits = choose(&|host| {
+            costs.get(host).copied().unwrap_or_else(|| [self.standing(host, false, now), 0, 0, 0, 0, 0])
+        });
+        self.weigh_at = now + WEIGH_INTERVAL_MS;
+        let is_behind =
+            |state: PgState| !state.has(PgState::ACTIVE) || state.has_any(recovery | PgState::STALE);
+        // With two replicas, the one that stays up may be the only one with the newest writes.
+        let has_recovered = up.len() > 2
+            || digest
+                .is_some_and(|digest| digest.osdmap_epoch >= map.epoch && digest.pgs_where(is_behind) == 0);
+        let mut commands = Vec::new();
+        for (host, osds) in up.iter().filter(|(host, _)| self.culprits.contains(*host)) {
+            let own = self.paths.iter_mut().filter(|((network, hosts), path)| {
+                *network == Network::Public && hosts.contains(host) && path.is_faulty(now)
+            });
+            let own: Vec<_> = own.map(|(_, path)| path).collect();
+            // PGs that serve slowly are better than PGs that do not serve.
+            let is_needed = stopped.contains_key(host.as_str())
+                || !has_recovered && own.iter().any(|path| path.has_admitted);
+            if is_needed && own.iter().any(|path| path.fault == PathFault::Lossy) {
+                continue;
+            }
+            for path in own {
+                path.isolations += u32::from(!std::mem::replace(&mut path.has_isolated, true));
+            }
+            commands.extend(
+                osds.iter().map(|&osd| LeaderCommand::OsdFailed { osd, up_from: map.osds[&osd].up_from }),
+            );
+        }
+        commands
+    }
+
+    /// Refuses the boot of an OSD whose path to a machine with OSDs that are up is faulty or on probation.
+    /// `is_needed`: the OSD has PGs with too few other replicas up.
+    pub fn check_boot(
+        &mut self,
+        state: &ClusterState,
+        (osd, is_needed): (OsdId, bool),
+        digest: Option<&Digest>,
+        now: Steady,
+    ) -> Result<(), Refusal> {
+        if self.paths.is_empty() || state.osd_map().is_up(osd) {
+            return Ok(());
+        }
+        self.heard(state, osd, now);
+        let (host, up, now) = (self.topology.host(osd), self.up(state), ms(now));
+        let is_missed = is_needed && digest.is_none_or(has_inactive_pgs);
+        for (hosts, path) in self.public().filter(|(_, path)| now < path.probation_end()) {
+            let Some(end) = hosts.iter().position(|name| *name == host).map(|own| 1 - own) else { continue };
+            let other = hosts[end];
+            let carries_data = !path.is_faulty(now) || path.fault == PathFault::Lossy;
+            // The other machine stays only until this one has taken its place.
+            let relieves = self.culprits.contains(other) && !self.culprits.contains(&*host);
+            // The map keeps dead OSDs up while too few others are.
+            if up.contains_key(other)
+                && path.alive(now)[end].is_some()
+                && !(carries_data && (is_missed || relieves))
+            {
+                let why = format!(
+                    "{osd} is kept down until the network between {host} and {other} works; see `cairn health`"
+                );
+                return Err(Refusal::OfService { code: ErrorCode::AGAIN, why });
+            }
+        }
+        let own = self.paths.iter_mut().filter(|((_, hosts), _)| hosts.iter().any(|name| *name == host));
+        own.for_each(|(_, path)| path.has_admitted = true);
+        Ok(())
+    }
+}

@@ -1,0 +1,268 @@
+//! Faults of the network paths between machines, by the reports of OSDs. `docs/network-faults.md` has the rules.
+//!
+//! Every monitor gets the reports and keeps them in memory, so that a new leader lets no machine in whose path is still
+//! faulty. Only the leader acts on them.
+//!
+//! | behaviour | module |
+//! |---|---|
+//! | what is known of each path | here |
+//! | which machines go out, and when they may return | `isolate` |
+//! | the smallest set of machines that has an end of each faulty path | `cover` |
+//! | the words for operators | `health` |
+
+mod cover;
+mod health;
+mod isolate;
+
+pub use health::Findings;
+pub(super) use health::check;
+
+use super::ClusterState;
+use super::osd::crush::Topology;
+use super::timing::REPORT_LIFETIME_MS;
+use super::watch::ms;
+use cairn_core::Steady;
+use cairn_mon_api::PathReport;
+use cairn_mon_api::timing::BEACON_INTERVAL_MS;
+use cairn_types::{Network, OsdId, PathFault, PathProbe};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most paths that are tracked: those between two rooms of 64 machines.
+const PATHS_MAX: usize = 4_096;
+/// Time for which a message shows that a machine is alive.
+const ALIVE_MS: u64 = BEACON_INTERVAL_MS + 2_000;
+/// Age up to which a report shows that a fault still exists. It covers two probes.
+const FRESH_MS: u64 = 4_000;
+/// Time after a repair within which reports may come from probes that began before it.
+const OVERTAKEN_MS: u64 = 2 * PathProbe::TIMEOUT_MS;
+/// Time for which a path must work before its machine returns. It doubles each time that the path takes one out.
+const PROBATION_MS: u64 = 5_000;
+/// The same for a fault that probes cannot see. Only the return shows whether it is over, and that stalls I/O.
+const BLIND_PROBATION_MS: u64 = 60_000;
+/// How often a probation doubles.
+const DOUBLINGS_MAX: u32 = 7;
+/// Time after its probation at which a path is forgotten.
+const FORGOTTEN_MS: u64 = 3_600_000;
+
+/// A network, and the names of two machines in order.
+type Key = (Network, [String; 2]);
+
+/// A path that has or had a fault. Times are milliseconds of this monitor's clock.
+///
+/// It is *faulty* until `until`, which each report extends and a repair cuts short. If it took a machine out, it is
+/// then *on probation*. After that only `isolations` matters, until the path is forgotten.
+#[derive(Clone, Debug)]
+struct Path {
+    fault: PathFault,
+    /// For each end, whether large packets do not reach it.
+    misses_large: [bool; 2],
+    since: u64,
+    reported_at: u64,
+    /// Until when loss explains probes without any answer.
+    lossy_until: u64,
+    until: u64,
+    /// For each end, the times of its first and last message during this fault.
+    heard: [Option<(u64, u64)>; 2],
+    /// Whether this fault took a machine out.
+    has_isolated: bool,
+    /// Number of its faults that did.
+    isolations: u32,
+    /// Whether an OSD was admitted during this fault. It needs the other end to recover.
+    has_admitted: bool,
+    /// For each end, until when a witness's own loss of packets counts against it.
+    witnessed_until: [u64; 2],
+}
+
+impl Path {
+    fn is_faulty(&self, now: u64) -> bool {
+        now < self.until
+    }
+
+    fn is_fresh(&self, now: u64) -> bool {
+        self.is_faulty(now) && now < self.reported_at + FRESH_MS
+    }
+
+    fn probation_end(&self) -> u64 {
+        let first_ms = if self.fault == PathFault::Stalled { BLIND_PROBATION_MS } else { PROBATION_MS };
+        let doublings = self.isolations.saturating_sub(1).min(DOUBLINGS_MAX);
+        self.until + if self.has_isolated { first_ms << doublings } else { 0 }
+    }
+
+    /// For each end, since when it is known to be alive.
+    fn alive(&self, now: u64) -> [Option<u64>; 2] {
+        self.heard.map(|heard| heard.filter(|(_, last)| now < last + ALIVE_MS).map(|(first, _)| first))
+    }
+
+    /// The end at which the fault is, if a witness loses packets to it and not to the other.
+    fn faulty_end(&self, now: u64) -> Option<usize> {
+        let [first, second] = self.witnessed_until.map(|until| now < until);
+        (first != second).then_some(second.into())
+    }
+
+    /// For how long the fault was reported while both machines were alive. Before that, one may have been off.
+    fn mutual_ms(&self, now: u64) -> Option<u64> {
+        let [first, second] = self.alive(now);
+        Some(self.reported_at.saturating_sub(first?.max(second?)))
+    }
+}
+
+/// What one monitor knows of faulty paths.
+#[derive(Clone, Debug, Default)]
+pub struct Paths {
+    paths: BTreeMap<Key, Path>,
+    topology: Topology,
+    crush_version: Option<u32>,
+    /// The machines that this monitor, as the leader, last chose to do without.
+    culprits: BTreeSet<String>,
+    /// Earliest time at which the PGs of machines are counted again.
+    weigh_at: u64,
+}
+
+impl Paths {
+    fn follow(&mut self, state: &ClusterState) {
+        let crush = &state.osd_map().crush;
+        if self.crush_version.replace(crush.version) != Some(crush.version) {
+            self.topology = Topology::of(crush);
+        }
+    }
+
+    /// Takes the report of an OSD, which may be down.
+    pub fn report(&mut self, state: &ClusterState, report: PathReport, now: Steady) {
+        self.follow(state);
+        let (at, osds) = (ms(now), [report.reporter, report.target]);
+        self.paths.retain(|_, path| {
+            at < path.probation_end() + if path.isolations > 0 { FORGOTTEN_MS } else { FRESH_MS }
+        });
+        let mut hosts = osds.map(|osd| self.topology.host(osd).into_owned());
+        if hosts[0] != hosts[1] && osds.iter().all(|osd| state.osd_map().osds.contains_key(osd)) {
+            let reporter = usize::from(hosts[0] > hosts[1]);
+            hosts.sort();
+            self.record((report.network, hosts), reporter, report.fault, at);
+        }
+        self.heard(state, report.reporter, now);
+    }
+
+    fn record(&mut self, key: Key, reporter: usize, fault: Option<PathFault>, at: u64) {
+        let has_room = self.paths.len() < PATHS_MAX;
+        let known = self.paths.get_mut(&key);
+        let Some(fault) = fault else {
+            return known.into_iter().for_each(|path| path.until = path.until.min(at));
+        };
+        let path = match known {
+            Some(path) if path.is_faulty(at) => path,
+            Some(path) if at < path.until + OVERTAKEN_MS => return,
+            // An OSD that has just ended refuses, too.
+            _ if fault == PathFault::Refused => return,
+            None if !has_room => return,
+            known => {
+                let path = Path {
+                    fault,
+                    misses_large: [false; 2],
+                    since: at,
+                    reported_at: at,
+                    lossy_until: 0,
+                    until: at,
+                    heard: [None; 2],
+                    has_admitted: false,
+                    witnessed_until: [0; 2],
+                    has_isolated: known.as_ref().is_some_and(|path| at < path.probation_end()),
+                    isolations: known.map_or(0, |path| path.isolations),
+                };
+                self.paths.entry(key).insert_entry(path).into_mut()
+            }
+        };
+        // A probe says more than the silence that follows from its fault.
+        match fault {
+            PathFault::Stalled => {}
+            PathFault::Unanswered if at < path.lossy_until => {}
+            PathFault::Lossy => (path.fault, path.lossy_until) = (fault, at + REPORT_LIFETIME_MS),
+            _ => path.fault = fault,
+        }
+        path.misses_large[reporter] |= fault == PathFault::LargeInbound;
+        path.misses_large[1 - reporter] |= fault == PathFault::LargeOutbound;
+        (path.reported_at, path.until) = (at, at + REPORT_LIFETIME_MS);
+    }
+
+    /// Notes that the machine of an OSD is alive.
+    pub fn heard(&mut self, state: &ClusterState, osd: OsdId, now: Steady) {
+        if self.paths.is_empty() {
+            return;
+        }
+        self.follow(state);
+        let (host, at) = (self.topology.host(osd), ms(now));
+        for ((_, hosts), path) in &mut self.paths {
+            if let Some(end) = hosts.iter().position(|name| *name == host) {
+                path.heard[end] = Some((path.alive(at)[end].unwrap_or(at), at));
+            }
+        }
+    }
+
+    /// The paths of the public network. Links leave a faulty cluster network by themselves.
+    fn public(&self) -> impl Iterator<Item = ([&str; 2], &Path)> {
+        let public = self.paths.iter().filter(|((network, _), _)| *network == Network::Public);
+        public.map(|((_, hosts), path)| (hosts.each_ref().map(String::as_str), path))
+    }
+
+    /// The OSDs that are up, by machine.
+    fn up(&self, state: &ClusterState) -> BTreeMap<String, Vec<OsdId>> {
+        let mut up: BTreeMap<String, Vec<OsdId>> = BTreeMap::new();
+        for (osd, _) in state.osd_map().osds.iter().filter(|(_, info)| info.up) {
+            up.entry(self.topology.host(*osd).into_owned()).or_default().push(*osd);
+        }
+        up
+    }
+
+    /// Whether OSDs that are up cannot reach each other. Their PGs may then look active and serve nobody.
+    pub fn divide_osds(&self, state: &ClusterState, now: Steady) -> bool {
+        let mut faulty = self.public().filter(|(_, path)| path.is_faulty(ms(now))).peekable();
+        faulty.peek().is_some() && {
+            let up = self.up(state);
+            faulty.any(|(hosts, _)| hosts.iter().all(|host| up.contains_key(*host)))
+        }
+    }
+
+    fn lossy(&self, now: Steady) -> impl Iterator<Item = ([&str; 2], &Path)> {
+        self.public().filter(move |(_, path)| path.fault == PathFault::Lossy && path.is_fresh(ms(now)))
+    }
+
+    /// Whether any path of a machine loses packets.
+    pub fn loses_packets(&self, host: &str, now: Steady) -> bool {
+        self.lossy(now).any(|(hosts, _)| hosts.contains(&host))
+    }
+
+    /// Whether a machine loses packets on its paths to several others, which do not among themselves.
+    pub fn is_lossy(&self, host: &str, now: Steady) -> bool {
+        let (own, others): (Vec<_>, Vec<_>) = self.lossy(now).partition(|(hosts, _)| hosts.contains(&host));
+        own.len() + usize::from(self.is_blamed(host, ms(now))) > 1 && others.is_empty()
+    }
+
+    /// Whether a machine is the third beside two that have all OSDs.
+    pub fn is_witness(&mut self, state: &ClusterState, host: &str) -> bool {
+        self.follow(state);
+        let hosts = self.topology.by_host();
+        hosts.len() == 2 && !hosts.contains_key(host)
+    }
+
+    /// Notes that a witness has lost packets on its path to the machine of an OSD.
+    pub fn witnessed_loss(&mut self, osd: OsdId, now: Steady) {
+        let host = self.topology.host(osd);
+        for ((_, hosts), path) in &mut self.paths {
+            if let Some(end) = hosts.iter().position(|name| *name == host) {
+                path.witnessed_until[end] = ms(now) + REPORT_LIFETIME_MS;
+            }
+        }
+    }
+
+    fn is_blamed(&self, host: &str, now: u64) -> bool {
+        self.public().any(|(hosts, path)| path.faulty_end(now).is_some_and(|end| hosts[end] == host))
+    }
+
+    /// How much speaks for keeping a machine, before anything else. A choice stays unless a witness contradicts it.
+    /// Further faults of a machine count against it even before they are confirmed.
+    fn standing(&self, host: &str, is_up: bool, now: u64) -> u64 {
+        let faults =
+            self.public().filter(|(hosts, path)| path.is_fresh(now) && hosts.contains(&host)).count();
+        let class = if self.is_blamed(host, now) { 1 } else { 2 + usize::from(is_up) };
+        (class * PATHS_MAX - faults) as u64
+    }
+}

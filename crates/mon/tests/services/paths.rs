@@ -1,0 +1,96 @@
+//! The leader's choice among machines that accuse each other. `crates/sim` has whole clusters with one fault.
+
+use super::support::{Cluster, boot, make_pool, set};
+use cairn_core::Steady;
+use cairn_mon::service::health::Quorum;
+use cairn_mon::service::paths::Paths;
+use cairn_mon_api::{OsdCommand, PathReport, Request};
+use cairn_types::PathFault::{self, Lossy, Unanswered};
+use cairn_types::{Network, OsdId};
+
+struct Net {
+    cluster: Cluster,
+    paths: Paths,
+    now: Steady,
+}
+
+impl Net {
+    fn new(machines: usize) -> Net {
+        let mut cluster = Cluster::with_osds(&["a", "b", "c", "d", "e"][..machines]);
+        cluster.ok(make_pool("vms"));
+        Net { cluster, paths: Paths::default(), now: Steady(0) }
+    }
+
+    /// Repeats reports twice a second, while OSDs that are down ask to boot. Returns those that are down at the end.
+    fn run(&mut self, seconds: u64, reports: &[(i32, i32)], fault: Option<PathFault>) -> Vec<i32> {
+        let down = |cluster: &Cluster| -> Vec<i32> {
+            cluster.state.osd_map().osds.iter().filter(|(_, info)| !info.up).map(|(osd, _)| osd.0).collect()
+        };
+        for _ in 0..2 * seconds {
+            self.now = self.now.plus_ms(500);
+            for &(from, to) in reports {
+                let report =
+                    PathReport { reporter: OsdId(from), target: OsdId(to), network: Network::Public, fault };
+                self.paths.report(&self.cluster.state, report, self.now);
+                for command in self.paths.isolate(&self.cluster.state, &Quorum::default(), None, self.now) {
+                    self.cluster.ok(Request::Leader(command));
+                }
+            }
+            for osd in
+                down(&self.cluster).into_iter().filter(|osd| reports.iter().any(|(from, _)| from == osd))
+            {
+                if self.paths.check_boot(&self.cluster.state, (OsdId(osd), false), None, self.now).is_ok() {
+                    self.cluster.ok(boot(osd, 1));
+                }
+            }
+        }
+        down(&self.cluster)
+    }
+}
+
+const PAIR: [(i32, i32); 2] = [(0, 1), (1, 0)];
+
+#[test]
+fn a_path_that_fails_again_must_work_for_twice_as_long() {
+    let mut net = Net::new(3);
+    for probation_s in [5, 10, 20] {
+        assert_eq!(net.run(2, &PAIR, Some(Unanswered)), [1]);
+        let epoch = net.cluster.epoch();
+        net.run(600, &PAIR, Some(Unanswered));
+        assert_eq!((net.run(probation_s, &PAIR, None), net.cluster.epoch()), (vec![1], epoch));
+        assert!(net.run(1, &PAIR, None).is_empty());
+    }
+}
+
+#[test]
+fn the_smaller_room_goes_out() {
+    let rooms: Vec<_> = [0, 1].into_iter().flat_map(|a| (2..5).flat_map(move |b| [(a, b), (b, a)])).collect();
+    assert_eq!(Net::new(5).run(5, &rooms, Some(Unanswered)), [0, 1]);
+}
+
+#[test]
+fn a_machine_takes_out_a_silent_one_only_if_it_reaches_a_third() {
+    assert_eq!(Net::new(3).run(5, &[(0, 1)], Some(Unanswered)), [1]);
+    assert!(Net::new(3).run(60, &[(0, 1), (0, 2)], Some(Unanswered)).is_empty());
+}
+
+#[test]
+fn loss_takes_out_no_machine_that_the_pools_need() {
+    let mut net = Net::new(3);
+    net.cluster.ok(Request::Osd(OsdCommand::Down { osds: vec![OsdId(2)] }));
+    assert_eq!(net.run(60, &PAIR, Some(Lossy)), [2]);
+}
+
+#[test]
+fn a_longer_grace_period_holds_for_paths_too() {
+    let mut net = Net::new(3);
+    net.cluster.ok(set("osd_heartbeat_grace_ms", "20000"));
+    assert!(net.run(18, &PAIR, Some(Unanswered)).is_empty());
+    assert_eq!(net.run(2, &PAIR, Some(Unanswered)), [1]);
+}
+
+/// The leader on a lossy machine hears one of the others late, and once took the other one out.
+#[test]
+fn a_fault_that_only_one_end_has_reported_breaks_the_tie() {
+    assert_eq!(Net::new(3).run(3, &[(0, 1), (0, 2), (2, 0)], Some(Lossy)), [0]);
+}
