@@ -92,6 +92,9 @@ enum Command {
     /// Inspect and configure high availability (HA) of VMs
     #[command(subcommand)]
     Ha(cmd::ha::Command),
+    /// List and acknowledge crashes of daemons
+    #[command(subcommand)]
+    Crash(cmd::crash::Command),
     /// Manage disk images
     #[command(subcommand)]
     Image(cmd::image::Command),
@@ -164,6 +167,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Vm(command) => cmd::done(cmd::vm::run(&context, command)),
         Command::Backup(command) => cmd::done(cmd::backup::run(&context, command)),
         Command::Rule(command) => cmd::done(cmd::rule::run(&context, command)),
+        Command::Crash(command) => cmd::done(cmd::crash::run(&context, command)),
         Command::Ha(command) => cmd::done(cmd::ha::run(&context, command)),
         Command::Image(command) => cmd::done(cmd::image::run(&context, command)),
         Command::Schedule(command) => cmd::done(cmd::schedule::run(&context, command)),

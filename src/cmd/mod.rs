@@ -8,6 +8,7 @@ pub mod bench;
 pub mod ceph;
 pub mod cluster;
 pub mod config;
+pub mod crash;
 pub mod crush;
 pub mod daemon;
 pub mod dev;

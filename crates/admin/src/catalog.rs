@@ -1,9 +1,10 @@
 //! All actions, for those who offer them by name.
 
 use crate::actions::{
-    auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crush,
-    image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap, transfer, trash,
-    upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule, vm_settings, vm_snap,
+    auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crash,
+    crush, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap, transfer,
+    trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule, vm_settings,
+    vm_snap,
 };
 use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
 use crate::call::{parser, schema};
@@ -86,6 +87,7 @@ pub static ALL: &[Entry] = entries! {
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
     config: Set, Remove, Ratios;
+    crash: Archive;
     crush: Class, Rack, SetWeight, Set;
     image: Create, Resize, Remove, Rename;
     mirror: Promote, Demote;

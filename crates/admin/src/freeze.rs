@@ -47,7 +47,7 @@ async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hol
     let placement = &whole.vm.placement;
     // After an election, every machine is silent for a moment.
     let runs = placement.phase == Phase::Started
-        && matches!(placement.status.halt, None | Some(Halt::MachineSilent));
+        && matches!(placement.status.halt, None | Some(Halt::MachineSilent | Halt::WaitsForStorage));
     let Some(node) = placement.occupies().filter(|_| runs && whole.current().has_guest_agent) else {
         return Ok(None);
     };

@@ -24,6 +24,8 @@ pub struct Placed {
     pub acting: Vec<OsdId>,
     /// The primary of the acting set.
     pub acting_primary: Option<OsdId>,
+    /// The OSDs whose answers it waits for, if it is among the worst PGs.
+    pub blocked_by: Vec<OsdId>,
 }
 
 /// Computes the OSDs of groups.
@@ -64,6 +66,7 @@ impl<'a> Places<'a> {
             placement.map(&rules, seed, &mut scratch, &mut found);
             let pg = PgId { pool: id, seed };
             let (state, for_ms) = self.state(pg);
+            let problem = self.digest.and_then(|digest| digest.problems.iter().find(|it| it.pg == pg));
             Placed {
                 pg,
                 state,
@@ -72,6 +75,7 @@ impl<'a> Places<'a> {
                 up_primary: found.up_primary,
                 acting: ids(&found.acting),
                 acting_primary: found.acting_primary,
+                blocked_by: problem.map(|it| it.blocked_by.clone()).unwrap_or_default(),
             }
         })
         .collect()
@@ -174,7 +178,13 @@ mod tests {
         let pg_states = BTreeMap::from([(well, 7), (PgState::PEERING, 1)]);
         let mut digest = Digest { pg_states, ..Digest::default() };
         let pg = PgId { pool: PoolId(1), seed: 5 };
-        digest.problems.push(PgProblem { pg, state: PgState::PEERING, acting: vec![OsdId(0)], for_ms: 7 });
+        digest.problems.push(PgProblem {
+            pg,
+            state: PgState::PEERING,
+            acting: vec![OsdId(0)],
+            for_ms: 7,
+            blocked_by: Vec::new(),
+        });
         let (id, pool) = map.pool_by_name("vms").unwrap();
 
         let places = Places::new(&map, Some(&digest)).unwrap();

@@ -237,6 +237,12 @@ impl Task {
                 };
                 tracing::info!("{why}");
                 let by_operator = is_held(self.launcher.layout(), &name);
+                if let Some(reason) = process.crash().filter(|_| !by_operator)
+                    && let Err(error) =
+                        crate::crashes::save(self.launcher.layout(), &name, cairn_clock::now().wall, &reason)
+                {
+                    tracing::error!(%name, %reason, %error, "cannot record a crash");
+                }
                 self.handle(Event::Ended { name, why, by_operator });
             }
         }

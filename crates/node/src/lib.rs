@@ -25,6 +25,7 @@ mod agent;
 pub mod authority;
 pub mod core;
 pub mod counters;
+pub mod crashes;
 mod directory;
 pub mod disks;
 mod error;

@@ -1,6 +1,7 @@
 //! Daemons as processes of this machine.
 
 use crate::NodeError;
+use crate::crashes::{last_panic, oom_kills};
 use crate::directory::{hold, node_pid_file, release, up_pid_file};
 use crate::service::LOOK_INTERVAL;
 use cairn_conf::{Held, Layout, running};
@@ -26,6 +27,8 @@ pub(crate) const START_INTERVAL: Duration = Duration::from_millis(5);
 const GRACE: Duration = Duration::from_millis(300);
 /// Most bytes at the end of a log that are searched for the reason of a failure.
 const LOG_TAIL_BYTES: u64 = 16 << 10;
+/// A daemon that ends with an error sooner has failed to start, which is no crash.
+const STARTED_AFTER: Duration = Duration::from_secs(2);
 
 /// Settings for mimalloc, unless the environment has them already.
 ///
@@ -86,6 +89,7 @@ impl Launcher {
             child: Some(child),
             log: self.layout.log_file(name),
             log_from,
+            since: (Instant::now(), oom_kills()),
         })
     }
 
@@ -94,7 +98,14 @@ impl Launcher {
         let Some(held) = running(&self.layout.pid_file(name))? else { return Ok(None) };
         let log = self.layout.log_file(name);
         let log_from = std::fs::metadata(&log).map_or(0, |metadata| metadata.len());
-        Ok(Some(Process { name: name.clone(), held, child: None, log, log_from }))
+        Ok(Some(Process {
+            name: name.clone(),
+            held,
+            child: None,
+            log,
+            log_from,
+            since: (Instant::now(), oom_kills()),
+        }))
     }
 }
 
@@ -108,6 +119,8 @@ pub struct Process {
     log: PathBuf,
     /// Offset in the log at which this run begins, or at which the process was found.
     log_from: u64,
+    /// When the process was started or found, and the count of [`oom_kills`] then.
+    since: (Instant, u64),
 }
 
 impl Process {
@@ -148,6 +161,25 @@ impl Process {
             None => return Ok(None),
         };
         Ok(Some(self.describe(status)))
+    }
+
+    /// Why a process that has ended has crashed. `None` if it was stopped or killed, or never got going.
+    pub(crate) fn crash(&mut self) -> Option<String> {
+        let status = self.child.as_mut().and_then(|child| child.try_wait().ok()?);
+        let signal = status.and_then(|status| status.signal());
+        let panic = log_tail(&self.log, self.log_from).and_then(|log| last_panic(&log));
+        let has_run = self.child.is_none() || self.since.0.elapsed() >= STARTED_AFTER;
+        let oom = (oom_kills() > self.since.1).then(|| "killed, probably for lack of memory".to_owned());
+        match signal.map(|number| (Signal::from_named_raw(number), number)) {
+            _ if status.is_some_and(|status| status.success()) => None,
+            _ if panic.is_some() => panic,
+            Some((Some(Signal::KILL), _)) => oom,
+            Some((Some(Signal::TERM | Signal::INT | Signal::HUP), _)) => None,
+            Some((_, number)) => Some(format!("ended by signal {number}")),
+            None => {
+                last_error(&self.log, self.log_from).filter(|_| has_run).or(oom.filter(|_| status.is_none()))
+            }
+        }
     }
 
     fn describe(&self, status: Option<ExitStatus>) -> String {
@@ -295,14 +327,16 @@ pub fn signal_one(layout: &Layout, name: &EntityName, signal: Signal) -> Result<
 
 /// The last error that `main` has written to a log, from offset `from` on.
 fn last_error(path: &Path, from: u64) -> Option<String> {
+    log_tail(path, from)?.lines().rev().find_map(|line| line.strip_prefix("cairn: ")).map(str::to_owned)
+}
+
+fn log_tail(path: &Path, from: u64) -> Option<String> {
     let mut file = File::open(path).ok()?;
     let len = file.metadata().ok()?.len();
     file.seek(SeekFrom::Start(from.max(len.saturating_sub(LOG_TAIL_BYTES)))).ok()?;
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
-    let line = text.lines().rev().find_map(|line| line.strip_prefix("cairn: "));
-    line.map(str::to_owned)
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 #[cfg(test)]

@@ -21,5 +21,6 @@ pub async fn run(
     {
         tokio::spawn(keep_renewed_here(layout));
     }
-    daemon::run(MonOptions::new(identity, &own.data, conf.at(conf.listen)), stop).await
+    let options = MonOptions::new(identity, &own.data, conf.at(conf.listen));
+    daemon::run(MonOptions { hints: conf.monitors.clone(), ..options }, stop).await
 }

@@ -53,13 +53,6 @@ async fn plan(session: &Session, node: &HostName) -> anyhow::Result<WhatIf> {
     }
 }
 
-/// The risk that keeps a VM with disks in these pools from starting, whichever machine has room for it.
-fn obstacle<'a>(risks: &'a [StopRisk], pools: &[&str]) -> Option<&'a StopRisk> {
-    let stops_disk =
-        |risk: &&StopRisk| matches!(risk, StopRisk::Pool { pool, .. } if pools.contains(&pool.as_str()));
-    lost_quorum(risks).or_else(|| risks.iter().find(stops_disk))
-}
-
 fn lost_quorum(risks: &[StopRisk]) -> Option<&StopRisk> {
     risks.iter().find(|risk| matches!(risk, StopRisk::Quorum { .. }))
 }
@@ -78,7 +71,7 @@ fn whatif(context: &Context, node: &HostName) -> anyhow::Result<()> {
     let places = plan.iter().map(|(vm, place)| {
         let pools = state.vms.get(vm).into_iter().flat_map(|vm| &vm.spec.pools);
         let pools: Vec<&str> = pools.filter_map(|pool| Some(map.pools.get(pool)?.name.as_str())).collect();
-        let place = match (place, obstacle(&risks, &pools)) {
+        let place = match (place, StopRisk::against_restart(&risks, &pools)) {
             (Err(why), _) => Err(why.to_string()),
             (Ok(_), Some(risk)) => Err(format!("cannot start: {risk}")),
             (Ok(node), None) => Ok(node),
@@ -110,8 +103,8 @@ mod tests {
     fn a_vm_needs_the_quorum_and_its_own_pools() {
         let pool = StopRisk::Pool { pool: "vms".to_owned(), pgs: 1, of: 8, min_size: 2 };
         let risks = [StopRisk::LastMgr, pool, StopRisk::Quorum { left: 1, needed: 2 }];
-        assert_eq!(obstacle(&risks, &["other"]), Some(&risks[2]));
-        assert_eq!(obstacle(&risks[..2], &["other", "vms"]), Some(&risks[1]));
-        assert_eq!(obstacle(&risks[..2], &["other"]), None);
+        assert_eq!(StopRisk::against_restart(&risks, &["other"]), Some(&risks[2]));
+        assert_eq!(StopRisk::against_restart(&risks[..2], &["other", "vms"]), Some(&risks[1]));
+        assert_eq!(StopRisk::against_restart(&risks[..2], &["other"]), None);
     }
 }

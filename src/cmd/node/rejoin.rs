@@ -10,8 +10,14 @@ use cairn_conf::{ClientConf, NodeConf};
 use cairn_node::stop_all;
 use cairn_types::IpAddrs;
 use serde_json::json;
-use std::net::{IpAddr, TcpListener};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Longest wait for the monitors with `--peer`.
+const QUORUM_WAIT: Duration = Duration::from_secs(8);
 
 /// Rejoin the cluster after the addresses of this machine have changed
 ///
@@ -30,6 +36,10 @@ pub struct Args {
     /// [default: the advertised addresses]
     #[arg(long, value_name = "IP")]
     bind: Option<IpAddr>,
+    /// New address of a machine with a monitor, if all machines have moved at once. Run the same on each machine; the
+    /// option may be repeated
+    #[arg(long, value_name = "IP")]
+    peer: Vec<IpAddr>,
     /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
@@ -62,6 +72,10 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     block_on(async {
         stop_all(&layout).await?;
         layout.set_addresses(address, cluster_address, args.bind)?;
+        if !args.peer.is_empty() {
+            let known = ClientConf::load(&layout.client_conf())?.monitors;
+            layout.set_monitors(&candidates(&known, address, &args.peer))?;
+        }
         let (conf, node) =
             (ClientConf::load(&layout.client_conf())?, NodeConf::load(&layout)?.unwrap_or(node));
         let document = json!({"name": node.name, "address": address, "cluster_address": cluster_address});
@@ -69,7 +83,22 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         if !args.detach && !is_service(layout.dir()) {
             return serve(&layout, describe).await;
         }
-        start(&layout, &conf).await?;
+        if args.peer.is_empty() {
+            start(&layout, &conf).await?;
+            return describe();
+        }
+        // The quorum may need machines whose turn has not come yet.
+        match timeout(QUORUM_WAIT, start(&layout, &conf)).await {
+            Ok(started) => drop(started?),
+            Err(_) => eprintln!("The monitors have no quorum yet: run this command on the other machines."),
+        }
         describe()
     })
+}
+
+/// Where monitors may be after all machines have moved. They keep their ports, but nothing here says who has which.
+fn candidates(known: &[SocketAddr], own: IpAddrs, peers: &[IpAddr]) -> Vec<SocketAddr> {
+    let own = known.iter().copied().filter(|addr| own.all().any(|ip| ip == addr.ip()));
+    let moved = peers.iter().flat_map(|ip| known.iter().map(|addr| SocketAddr::new(*ip, addr.port())));
+    own.chain(moved).collect::<BTreeSet<_>>().into_iter().collect()
 }

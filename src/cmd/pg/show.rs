@@ -40,6 +40,15 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         ("up", set(&placed.up, placed.up_primary)),
         ("acting", set(&placed.acting, placed.acting_primary)),
     ];
+    let awaited = placed
+        .blocked_by
+        .iter()
+        .map(|osd| format!("{osd} ({})", if map.is_up(*osd) { "up" } else { "down" }));
+    if !placed.blocked_by.is_empty() {
+        rows.push(("waits for", awaited.collect::<Vec<_>>().join(", ")));
+    } else if placed.state.is_some_and(|state| state.has(PgState::PEERED)) {
+        rows.push(("waits for", "more replicas: it has fewer than min_size".to_owned()));
+    }
     if has_unfound {
         rows.push(("unfound", format!("`cairn pg ls-unfound {pg}` lists objects without a known copy")));
     }

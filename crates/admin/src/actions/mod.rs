@@ -11,6 +11,7 @@ mod ceph_client;
 pub mod clone;
 pub mod cluster;
 pub mod config;
+pub mod crash;
 pub mod crush;
 pub mod image;
 pub mod mirror;

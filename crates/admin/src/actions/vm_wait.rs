@@ -54,7 +54,7 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
         match vm.placement.status.halt {
             None if is_started => return Ok(vm),
             // The cluster settles these by itself.
-            Some(Halt::MachineSilent | Halt::Frozen) => {}
+            Some(Halt::MachineSilent | Halt::Frozen | Halt::WaitsForStorage) => {}
             Some(Halt::MachineLost) if vm.spec.restart == cairn_ha::Restart::Always => {}
             Some(halt) if is_started => {
                 bail!("VM {name} {}: {halt}; {}", halt.effect(), halt.next_step(name))

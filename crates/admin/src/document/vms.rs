@@ -14,7 +14,8 @@ pub struct Vm {
     /// `stopped`, `starting`, `started`, `stopping`, `relocate`, `recovery`, `error` or `migrate`.
     #[schema(value_type = String)]
     pub state: Phase,
-    /// What the guest does: `running`, `starting`, `off`, `paused`, `out-of-space`, `disk-error`, `panicked`,
+    /// What the guest does: `running`, `starting`, `off`, `paused`, `out-of-space`, `disk-error`,
+    /// `waits-for-storage`, `panicked`,
     /// `unfenced`, `frozen`, `machine-silent` or `machine-lost`.
     pub condition: String,
     /// The cause of its latest failure, in the words of QEMU or of its process.

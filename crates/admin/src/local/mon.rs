@@ -97,6 +97,19 @@ async fn wait_until_it_counts(session: &Session, name: &EntityName, mon: MonId) 
     }
 }
 
+/// Takes a monitor of this machine out of the map, and removes it when the others no longer need its vote.
+pub async fn retire(session: &Session, layout: &Layout, name: &EntityName) -> anyhow::Result<()> {
+    session.mon.change(Request::Mon(MonCommand::Remove { name: name.id().to_owned() })).await?;
+    let until = Instant::now() + JOIN_TIMEOUT;
+    while session.mon.mon_map().await?.peers().any(|(known, _)| known == name.id()) {
+        if Instant::now() > until {
+            bail!("{name} is still needed for the quorum; check with `cairn mon ls`");
+        }
+        sleep(JOIN_INTERVAL).await;
+    }
+    remove(layout, name).await
+}
+
 /// Stops a monitor that is not in the monitor map, and removes its directory.
 pub async fn remove(layout: &Layout, name: &EntityName) -> anyhow::Result<()> {
     cairn_node::stop_one(layout, name).await?;

@@ -76,6 +76,8 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::TooManyPgs,
         HealthCode::PoolMixedClasses,
         HealthCode::NodeNoRack,
+        HealthCode::MonPlacement,
+        HealthCode::RecentCrash,
         HealthCode::ObjectMisplaced,
         HealthCode::PgNotScrubbed,
         HealthCode::NotifyFailed,

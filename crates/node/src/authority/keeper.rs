@@ -26,15 +26,15 @@ const ASK_INTERVAL: Duration = Duration::from_secs(300);
 pub fn registration(layout: &Layout) -> Result<NodeCommand, NodeError> {
     let node = conf(layout)?;
     let between = Some(node.cluster_address).filter(|address| *address != node.address);
+    let label = layout.local_cluster().map(|_| cairn_mon_api::NodeInfo::LOCAL_LABEL);
+    let label = label.or(node.witness.then_some(cairn_mon_api::NodeInfo::WITNESS_LABEL));
     Ok(NodeCommand::Put {
         name: node.name.parse::<HostName>().map_err(|error| NodeError::Rejected(error.to_string()))?,
         public: node.address.all().collect(),
         cluster: between.into_iter().flat_map(IpAddrs::all).collect(),
         authority: key::address(layout, &node),
         version: cairn_net::own_build().version,
-        labels: layout
-            .local_cluster()
-            .map(|_| [(cairn_mon_api::NodeInfo::LOCAL_LABEL.to_owned(), String::new())].into()),
+        labels: label.map(|label| [(label.to_owned(), String::new())].into()),
     })
 }
 

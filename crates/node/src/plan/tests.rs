@@ -299,7 +299,8 @@ fn nothing_is_given_up_that_others_may_need() {
     let digest = seen.digest.as_mut().expect("a mgr");
     digest.pg_states = [(CLEAN, 7), (PgState::DOWN, 1)].into();
     let pg = PgId { pool: PoolId(1), seed: 3 };
-    digest.problems = vec![PgProblem { pg, state: PgState::DOWN, acting: vec![], for_ms: 60_000 }];
+    digest.problems =
+        vec![PgProblem { pg, state: PgState::DOWN, acting: vec![], for_ms: 60_000, blocked_by: Vec::new() }];
     let steps = run(&mut seen, &remove("n4"), false);
     assert!(steps.len() == 1 && steps[0].contains("may need data of n4"), "{steps:?}");
 

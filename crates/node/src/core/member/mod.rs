@@ -17,9 +17,9 @@ mod tests;
 pub use tasks::Claimed;
 
 use cairn_core::{Core, Now, Steady};
-use cairn_mon_api::{Output, REPORT_INTERVAL, Task, TaskId, Work};
+use cairn_mon_api::{Output, REPORT_INTERVAL, Sites, Task, TaskId, Work};
 use cairn_types::{MgrMap, MonMap, MonStep, OsdMap, PoolId};
-use monitors::needs_monitor;
+use monitors::next_monitors;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -44,6 +44,8 @@ pub enum Duty {
         /// Machines with an OSD that is up.
         hosts: usize,
     },
+    /// Remove this machine's monitor, because a better placed one has joined.
+    RetireMonitor,
 }
 
 /// An input of this core.
@@ -57,6 +59,8 @@ pub enum Event {
     MgrMap(MgrMap),
     /// A new OSD map. Needed while [`Member::needs_osd_maps`].
     OsdMap(OsdMap),
+    /// Racks and witnesses. Needed with each report while [`Member::needs_sites`].
+    Sites(Sites),
     /// All open tasks of this machine.
     Tasks(Vec<(TaskId, Task)>),
     /// The monitors' answer to [`Effect::Claim`].
@@ -110,6 +114,7 @@ pub struct Member {
     monitors: Option<MonMap>,
     /// Machines with a mgr that runs.
     machines: BTreeSet<String>,
+    sites: Sites,
     /// Addresses in the configuration files.
     addrs: BTreeSet<SocketAddr>,
     /// Machines with an OSD that is up; `None` if there was ever a pool.
@@ -132,6 +137,7 @@ impl Member {
             is_registered: false,
             monitors: None,
             machines: BTreeSet::new(),
+            sites: Sites::default(),
             addrs: BTreeSet::new(),
             hosts: creates_pool.then_some(0),
             duty: None,
@@ -144,6 +150,11 @@ impl Member {
     /// Whether decisions depend on the OSD map.
     pub fn needs_osd_maps(&self) -> bool {
         self.creates_pool && self.hosts.is_some()
+    }
+
+    /// Whether there is a choice of machines for the monitors.
+    pub fn needs_sites(&self) -> bool {
+        self.machines.len() > 3
     }
 
     fn take_mon_map(&mut self, map: MonMap, effects: &mut Vec<Effect>) {
@@ -166,8 +177,10 @@ impl Member {
         let register = (!self.is_registered).then_some(Duty::Register);
         let monitor = self.monitors.as_ref().and_then(|map| {
             let members = map.mons.keys().cloned().collect();
+            let is_wanted = next_monitors(&self.machines, &members, &self.sites).contains(&self.name);
             match &map.change {
-                _ if !needs_monitor(&self.name, &self.machines, &members) => None,
+                _ if is_wanted == members.contains(&self.name) => None,
+                None if !is_wanted => Some(Duty::RetireMonitor),
                 None => Some(Duty::AddMonitor),
                 Some(change) => {
                     let is_own = change.step == MonStep::Joins && change.name == self.name;
@@ -208,6 +221,7 @@ impl Core for Member {
                 self.machines = active.chain(map.standbys.keys().cloned()).collect();
             }
             Event::OsdMap(map) => self.take_osd_map(&map),
+            Event::Sites(sites) => self.sites = sites,
             Event::Tasks(tasks) => self.tasks.listed(tasks, effects),
             Event::Claimed(task, claimed) => self.tasks.claimed(task, claimed, effects),
             Event::Ended(task, result) => self.tasks.ended(task, result, effects),
