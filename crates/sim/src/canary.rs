@@ -30,11 +30,13 @@ pub enum Canary {
     Placement(PlacementCanary),
     /// The balancer makes moves that gain nothing.
     NoHysteresis,
+    /// Keep-alives and probes do not fill their packets.
+    SmallPings,
 }
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 40] = [
+    pub const ALL: [(&'static str, Canary); 44] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -75,6 +77,10 @@ impl Canary {
         ("no-hysteresis", Canary::NoHysteresis),
         ("replica-outlives-lease", Canary::Pg(Group::ReplicaOutlivesLease)),
         ("replica-reads-uncommitted", Canary::Pg(Group::ReplicaReadsUncommitted)),
+        ("no-path-probes", Canary::Pg(Group::NoPathProbes)),
+        ("small-pings", Canary::SmallPings),
+        ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
+        ("forget-early-link", Canary::Pg(Group::ForgetEarlyLink)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -103,6 +109,8 @@ impl Canary {
                 | Group::ChildLacksMissing
                 | Group::ChildLacksRequests,
             ) => Profile::Growth,
+            Canary::SmallPings | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
+            Canary::Pg(Group::ForgetEarlyLink) => Profile::PartialWide,
             _ => Profile::Narrow,
         }
     }

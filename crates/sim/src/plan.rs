@@ -3,6 +3,7 @@
 
 mod growth;
 mod monitors;
+mod partial;
 
 use crate::network::{HostId, Weather};
 use crate::rng::Rng;
@@ -11,6 +12,7 @@ use crate::timeline::Instant;
 use cairn_types::OsdId;
 pub use growth::{Edit, Growth};
 pub use monitors::{Ambush, WhichMon};
+pub use partial::{Damage, Partial};
 use std::fmt;
 
 /// A process.
@@ -184,6 +186,8 @@ pub enum Step {
     Ambush(Ambush),
     /// An action of the operator.
     Operator(Deed),
+    /// A fault that lasts, and during which the cluster must serve.
+    Partial(Partial),
 }
 
 /// An action of the operator.
@@ -213,6 +217,8 @@ pub enum Deed {
     Configure(u32),
     /// Splits or moves groups.
     Grow(Growth),
+    /// Creates the OSDs that are no founders.
+    AddOsds,
 }
 
 /// A step and its time.
@@ -256,6 +262,8 @@ impl Step {
             Step::Operator(Deed::RemoveMon(_)) => "monitor removed",
             Step::Operator(Deed::Configure(_)) => "settings",
             Step::Operator(Deed::Grow(growth)) => growth.kind(),
+            Step::Operator(Deed::AddOsds) => "OSDs added",
+            Step::Partial(fault) => fault.kind(),
             Step::PauseLeader { .. } => "leader paused",
             Step::Ambush(ambush) => ambush.kind(),
         }
@@ -266,6 +274,9 @@ impl Step {
 pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
     let rng = &mut Rng::fork(seed, "plan");
     let per_minute = match profile {
+        Profile::Partial | Profile::PartialWide => {
+            return partial::draw(rng, shape, shape.osds - shape.late_osds);
+        }
         Profile::Narrow | Profile::Growth => rng.between(30, 90),
         Profile::Monitors => rng.between(60, 150),
         Profile::Light => rng.between(6, 20),
@@ -341,7 +352,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Wide => return draw_wide(rng, shape, osd, process, for_ms),
         Profile::Growth if rng.permille(550) => return growth::draw(rng, shape, osd),
         Profile::Growth => return draw_narrow(rng, shape, osd, process, for_ms),
-        Profile::Light | Profile::Heavy => {}
+        Profile::Light | Profile::Heavy | Profile::Partial | Profile::PartialWide => {}
     }
     match rng.below(if profile == Profile::Light { 90 } else { 124 }) {
         0..=17 => Step::Kill { process, down_ms: for_ms },

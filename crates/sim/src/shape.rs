@@ -37,11 +37,15 @@ pub enum Profile {
     Ageing,
     /// Two pools on unequal disks of two classes. Groups split, CRUSH is edited, and the mgr balances.
     Growth,
+    /// One lasting partial fault of the network, during which the cluster must serve.
+    Partial,
+    /// The same while the cluster grows to between 24 and 100 OSDs and splits its pool.
+    PartialWide,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 9] = [
+    pub const ALL: [Profile; 11] = [
         Profile::Narrow,
         Profile::Monitors,
         Profile::Light,
@@ -51,6 +55,8 @@ impl Profile {
         Profile::Wide,
         Profile::Ageing,
         Profile::Growth,
+        Profile::Partial,
+        Profile::PartialWide,
     ];
 }
 
@@ -68,8 +74,11 @@ impl std::str::FromStr for Profile {
             "wide" => Ok(Profile::Wide),
             "ageing" => Ok(Profile::Ageing),
             "growth" => Ok(Profile::Growth),
+            "partial" => Ok(Profile::Partial),
+            "partial-wide" => Ok(Profile::PartialWide),
             _ => Err(format!(
-                "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing or growth"
+                "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing, growth, \
+                 partial or partial-wide"
             )),
         }
     }
@@ -87,6 +96,8 @@ impl std::fmt::Display for Profile {
             Profile::Wide => "wide",
             Profile::Ageing => "ageing",
             Profile::Growth => "growth",
+            Profile::Partial => "partial",
+            Profile::PartialWide => "partial-wide",
         })
     }
 }
@@ -151,8 +162,10 @@ pub struct Shape {
     pub hosts: Vec<Host>,
     /// Number of monitors at the start: 1 to 5.
     pub mons: u16,
-    /// Number of OSDs: 3 to 12, or at least 60.
+    /// Number of OSDs: 2 to 100.
     pub osds: u16,
+    /// Number of them, counted from the last, that the plan adds later.
+    pub late_osds: u16,
     /// The pool's `size`: its number of copies.
     pub size: u32,
     /// The pool's `min_size`: copies needed to acknowledge a write.
@@ -232,6 +245,9 @@ impl Shape {
             Profile::Full | Profile::Ageing => ([1, 3][rng.below(2) as usize], 3),
             Profile::Heavy => ([1, 2, 3, 3, 3, 4, 5][rng.below(7) as usize], rng.between(3, 12)),
             Profile::Growth => ([1, 1, 3][rng.below(3) as usize], rng.between(4, 6)),
+            Profile::Partial | Profile::PartialWide => {
+                return Shape::partial(seed, profile == Profile::PartialWide);
+            }
             Profile::Wide => (3, rng.between(60, 66)),
         };
         // There are more OSDs than hosts: some hosts have two or three.
@@ -261,6 +277,7 @@ impl Shape {
                 hosts,
                 mons: mons as u16,
                 osds: osds as u16,
+                late_osds: 0,
                 size: 2,
                 min_size: 1,
                 pg_num: 1,
@@ -287,6 +304,7 @@ impl Shape {
                 hosts,
                 mons: mons as u16,
                 osds: osds as u16,
+                late_osds: 0,
                 size: 3,
                 min_size: rng.between(1, 2) as u32,
                 pg_num: 1,
@@ -315,6 +333,7 @@ impl Shape {
                 hosts,
                 mons: mons as u16,
                 osds: osds as u16,
+                late_osds: 0,
                 size: 3,
                 min_size: 2,
                 pg_num: [1, 2, 4][draw],
@@ -343,6 +362,7 @@ impl Shape {
                 hosts,
                 mons: mons as u16,
                 osds: osds as u16,
+                late_osds: 0,
                 size: 3,
                 min_size: 2,
                 pg_num: rng.between(1_000, 1_024) as u32,
@@ -370,6 +390,7 @@ impl Shape {
         let lockers = match profile {
             Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
+            Profile::Partial | Profile::PartialWide => 0,
             Profile::Images => rng.between(2, 3) as u16,
             Profile::Growth => u16::from(rng.permille(150)),
         };
@@ -381,6 +402,7 @@ impl Shape {
             hosts,
             mons: mons as u16,
             osds: osds as u16,
+            late_osds: 0,
             size,
             min_size: min_size.min(size),
             pg_num: [1, 2, 4, 8][draw],
@@ -421,6 +443,41 @@ impl Shape {
             scrubs: rng.permille(300),
             busy_ms: rng.between(8_000, 13_000),
             ..shape
+        }
+    }
+
+    /// A cluster that can do without any one host. Two hosts have a witness.
+    fn partial(seed: u64, is_wide: bool) -> Shape {
+        let rng = &mut Rng::fork(seed, "partial shape");
+        let osd_hosts =
+            if is_wide { rng.between(6, 12) } else { [2, 3, 3, 3, 4, 5][rng.below(6) as usize] } as u16;
+        let most = if seed.is_multiple_of(4) { 100 } else { 28 };
+        let osds = if is_wide { rng.between(24, most) as u16 } else { osd_hosts + rng.below(3) as u16 };
+        let mons = [3, 3, 3, if osd_hosts < 5 { 3 } else { 5 }, if osd_hosts < 3 { 3 } else { 1 }]
+            [rng.below(5) as usize];
+        let host = |at: u16| {
+            let osds = (0..osds).filter(|osd| osd % osd_hosts == at).map(|osd| OsdId(osd.into()));
+            Host { id: HostId(at), rack: 0, mon: at < mons, osds: osds.collect() }
+        };
+        let size = u32::from(osd_hosts.min(3));
+        Shape {
+            hosts: (0..osd_hosts.max(mons)).map(host).collect(),
+            mons,
+            osds,
+            late_osds: if is_wide { osds - rng.between(3, 12) as u16 } else { 0 },
+            size,
+            min_size: size - 1,
+            pg_num: if is_wide { u32::from(osds) / 2 } else { rng.between(2, 6) as u32 },
+            clients: 1,
+            readers: 0,
+            objects: if is_wide { 64 } else { 12 },
+            data_bytes: if is_wide { 1 << 30 } else { DATA_BYTES },
+            index_bytes: if is_wide { 1 << 28 } else { INDEX_BYTES },
+            mgr: true,
+            scrubs: false,
+            // Some runs outlast the time for which the monitors believe a report or a beacon.
+            busy_ms: if rng.permille(50) { 90_000 } else { 20_000 },
+            ..Shape::draw(seed, Profile::Narrow)
         }
     }
 

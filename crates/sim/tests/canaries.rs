@@ -78,4 +78,8 @@ canaries! {
     no_hysteresis: "no-hysteresis", 1;
     replica_outlives_lease: "replica-outlives-lease", 203;
     replica_reads_uncommitted: "replica-reads-uncommitted", 88;
+    no_path_probes: "no-path-probes", 1;
+    small_pings: "small-pings", 1;
+    keep_stalled_link: "keep-stalled-link", 1;
+    forget_early_link: "forget-early-link", 1;
 }

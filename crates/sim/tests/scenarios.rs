@@ -27,6 +27,7 @@ fn cluster_with(mons: u16) -> Shape {
         osds: if n < 3 { Vec::new() } else { vec![osd(n - 3)] },
     };
     Shape {
+        late_osds: 0,
         hosts: (0..7).map(host).collect(),
         mons,
         osds: 4,

@@ -141,3 +141,13 @@ fn ageing_seeds_hold_when_maps_crowd_the_index() {
     };
     assert_eq!(selected(1..=8).chain([16, 39]).filter_map(failure).collect::<Vec<_>>(), [""; 0]);
 }
+
+#[test]
+fn clusters_serve_during_partial_faults() {
+    hold(1..=40, Profile::Partial);
+}
+
+#[test]
+fn a_growing_cluster_serves_during_a_partial_fault() {
+    hold(1..=2, Profile::PartialWide);
+}

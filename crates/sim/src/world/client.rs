@@ -88,6 +88,11 @@ pub(super) struct ClientProc {
 }
 
 impl ClientProc {
+    /// When the oldest operation without an answer was sent.
+    pub fn oldest_sent(&self) -> Option<Instant> {
+        self.asked.values().map(|(_, sent)| *sent).min()
+    }
+
     pub fn submit(
         &mut self,
         object: ObjectId,

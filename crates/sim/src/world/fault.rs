@@ -79,6 +79,7 @@ impl World {
                     self.later(down_ms, Undo::Start(Proc::Osd(osd)));
                 }
             }
+            Step::Partial(fault) => self.begin_partial(fault),
             Step::Ambush(ambush) => self.lay(ambush),
             Step::Operator(Deed::Replace(osd)) => self.replace_disk(osd),
             Step::Operator(deed) => self.deed(&deed),
@@ -208,6 +209,7 @@ impl World {
         self.end_ambushes();
         let now = self.now();
         self.log.say(now, None, || "all faults are over".to_owned());
+        self.half_broken.fault = None;
         self.network.heal();
         self.links_mended();
         let hosts: Vec<HostId> = self.machines.keys().copied().collect();

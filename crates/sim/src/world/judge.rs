@@ -30,6 +30,9 @@ impl World {
         {
             return self.fail(Kind::Safety, why);
         }
+        if let Err(why) = self.check_progress() {
+            return self.fail(Kind::Liveness, format!("during a partial fault, {why}"));
+        }
         if now >= busy_until && !self.calm {
             return self.end_faults();
         }

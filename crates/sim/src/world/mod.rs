@@ -16,6 +16,7 @@
 //! | the operator: set-up, actions, clean-up | `operator` |
 //! | splits, upmaps and edits of CRUSH | `growth` |
 //! | faults from the plan | `fault` |
+//! | lasting partial faults; what must hold during them | `partial`; `progress` |
 //! | checks of the state, for verdicts | `judge` |
 
 mod ageing;
@@ -34,7 +35,9 @@ mod mon;
 mod net;
 mod operator;
 mod osd;
+mod partial;
 mod power;
+mod progress;
 mod session;
 
 use crate::canary::Canary;
@@ -177,6 +180,14 @@ enum Ev {
         osd: OsdId,
         life: u64,
     },
+    Probed {
+        who: Proc,
+        life: u64,
+        addr: SocketAddrs,
+        probe: cairn_types::PathProbe,
+    },
+    /// Connections send keep-alives over a damaged path.
+    KeepAlives,
     MgrTick,
     StorePoll {
         osd: OsdId,
@@ -257,9 +268,10 @@ impl Ev {
                 conns.process(*conn, 0)
             }
             Ev::Packet { conn, end, .. } | Ev::Dropped { conn, end, .. } => conns.process(*conn, *end),
-            Ev::SessionTick { who, .. } | Ev::SessionFinished { who, .. } | Ev::SessionUpdate { who, .. } => {
-                Some(*who)
-            }
+            Ev::Probed { who, .. }
+            | Ev::SessionTick { who, .. }
+            | Ev::SessionFinished { who, .. }
+            | Ev::SessionUpdate { who, .. } => Some(*who),
             Ev::OsdWake { osd, .. }
             | Ev::StorePoll { osd, .. }
             | Ev::StoreRest { osd, .. }
@@ -276,6 +288,7 @@ impl Ev {
             | Ev::Strike { .. }
             | Ev::OperatorAsks
             | Ev::Demand(_)
+            | Ev::KeepAlives
             | Ev::MgrTick
             | Ev::Step(_)
             | Ev::Undo(_)
@@ -323,6 +336,8 @@ pub struct World {
     /// The next leader that reaches this phase dies, for this many milliseconds.
     doom: Option<(Phase, u64)>,
     lurking: Lurking,
+    half_broken: partial::HalfBroken,
+    progress: progress::Progress,
     /// The monitors' addresses that starting processes read.
     conf: Vec<SocketAddrs>,
     /// Number of monitors created so far. Each listens at its own address.
@@ -376,6 +391,8 @@ impl World {
             calm: false,
             doom: None,
             lurking: Lurking::default(),
+            half_broken: partial::HalfBroken::new(seed),
+            progress: progress::Progress::default(),
             conf: Vec::new(),
             mons_made: 0,
             settled_at: None,
@@ -459,6 +476,8 @@ impl World {
             Ev::Strike { process, down_ms } => self.strike(process, down_ms),
             Ev::OperatorAsks => self.ask_next(),
             Ev::Demand(request) => self.demand(*request),
+            Ev::Probed { who, life, addr, probe } => self.probed(who, life, addr, probe),
+            Ev::KeepAlives => self.keep_alives(),
             Ev::MgrTick => self.mgr_tick(),
             Ev::Step(at) => self.step(at),
             Ev::Undo(undo) => self.undo(undo),

@@ -2,6 +2,7 @@
 
 use super::members::mon_name;
 use super::net::{ConnKey, Packet};
+use super::partial::Transit;
 use super::{Ev, Kind, World};
 use crate::canary::Canary;
 use crate::network::{Fate, HostId};
@@ -26,8 +27,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The cluster's id.
 pub(super) const FSID: Fsid = Fsid([7; 16]);
-/// Time without a leader after which a monitor disconnects its callers. The daemon uses the same value.
-const LEADERLESS_MAX_US: u64 = 5_000_000;
 
 /// Work of the disk that is not durable yet.
 #[derive(Default)]
@@ -55,7 +54,6 @@ pub(super) struct Mon {
     flushed_at_us: u64,
     timer: Option<Steady>,
     generation: u64,
-    leaderless_since_us: Option<u64>,
     calls: BTreeMap<CallTag, (ConnKey, CallTag)>,
     next_tag: u64,
     /// The state version that was last checked.
@@ -125,7 +123,7 @@ impl World {
         mon.life += 1;
         // A process knows the addresses of the monitors that its files name, and no others.
         mon.known = mon.made_from.peers().map(|(_, mon)| mon.id).collect();
-        (mon.timer, mon.seen, mon.leaderless_since_us) = (None, None, None);
+        (mon.timer, mon.seen) = (None, None);
         mon.calls.clear();
         let (log, checkpoint) = (mon.disk.clone(), mon.checkpoint.clone());
         let (id, mon_map) = (mon.id, mon.made_from.clone());
@@ -156,9 +154,8 @@ impl World {
         batches.iter().for_each(|work| mon.reach_disk(work));
     }
 
-    pub(super) fn is_leaderless(&self, n: u16) -> bool {
-        let since = self.mons.get(&n).and_then(|mon| mon.leaderless_since_us);
-        since.is_some_and(|since| since + LEADERLESS_MAX_US <= self.steady_us(Proc::Mon(n)))
+    pub(super) fn turns_callers_away(&self, n: u16) -> bool {
+        self.mons.get(&n).and_then(|mon| mon.monitor.as_ref()).is_some_and(Monitor::turns_callers_away)
     }
 
     pub(super) fn mon_peer(&mut self, to: u16, from: MonId, message: PeerMessage) {
@@ -284,6 +281,7 @@ impl World {
                 Effect::Inform(former) => {
                     self.fail(Kind::Safety, format!("mon.{n} takes monitors for replaced: {former:?}"));
                 }
+                Effect::Probe(_, addr) => self.begin_probe(Proc::Mon(n), addr),
                 // No simulated machine changes its address.
                 Effect::Dial { mon, addr } => {
                     self.fail(Kind::Safety, format!("mon.{n} looks for {mon} at {addr}"));
@@ -339,7 +337,12 @@ impl World {
     pub(super) fn mon_datagram(&mut self, from: u16, to: MonId, message: &PeerMessage) {
         let (to, now) = (to.0 as u16, self.now());
         let hosts = (self.host_of(Proc::Mon(from)), self.host_of(Proc::Mon(to)));
-        let Fate::Arrives(times) = self.network.datagram(now, hosts.0, hosts.1) else { return };
+        let Transit::Late(late_ms) = self.padded_transit(hosts.0, hosts.1) else { return };
+        // The keep-alives of the other end stall the connection, too.
+        let Transit::Late(_) = self.padded_transit(hosts.1, hosts.0) else { return };
+        let Fate::Arrives(times) = self.network.datagram(now.plus_ms(late_ms), hosts.0, hosts.1) else {
+            return;
+        };
         let from = MonId(from.into());
         for at in times {
             self.line.at(at, Ev::MonPeer { to, from, message: Box::new(message.clone()) });
@@ -387,17 +390,9 @@ impl World {
         self.tell_mon(n, Event::Tick);
     }
 
-    /// Disconnects the callers of a monitor that has been without a leader for too long.
+    /// Disconnects the callers of a monitor that turns them away.
     fn watch_leader(&mut self, n: u16) {
-        let steady_us = self.steady_us(Proc::Mon(n));
-        let Some(mon) = self.mons.get_mut(&n) else { return };
-        let Some(monitor) = &mon.monitor else { return };
-        if monitor.log().leader().is_some() {
-            mon.leaderless_since_us = None;
-            return;
-        }
-        mon.leaderless_since_us.get_or_insert(steady_us);
-        if self.is_leaderless(n) {
+        if self.turns_callers_away(n) {
             for conn in self.conns_to(Proc::Mon(n)) {
                 self.close(Proc::Mon(n), conn);
                 self.mon_closed_by_itself(n, conn);
@@ -447,7 +442,6 @@ impl Mon {
             flushed_at_us: 0,
             timer: None,
             generation: 0,
-            leaderless_since_us: None,
             calls: BTreeMap::new(),
             next_tag: 1,
             seen: None,

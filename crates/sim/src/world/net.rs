@@ -1,6 +1,7 @@
 //! Connections between processes, with the guarantees of the real transport: each lane delivers in order and
 //! once, or the connection ends and both ends learn of it sooner or later.
 
+use super::partial::Transit;
 use super::{Ev, Kind, World};
 use crate::network::{Fate, StreamId};
 use crate::plan::Proc;
@@ -19,7 +20,11 @@ const CONNECT_TIMEOUT_MS: u64 = 5_000;
 const UNANSWERED_MS: u64 = 1_500;
 /// Time between two keep-alive messages. After a restart, a host answers the next one for a connection it
 /// does not know, which ends the connection.
-const KEEP_ALIVE_MS: u64 = 500;
+pub(super) const KEEP_ALIVE_MS: u64 = 500;
+/// Time after which the transport ends a connection whose control lane, or whose data lane, is not acknowledged.
+const STALLED_MS: [u64; 2] = [1_200, 1_750];
+/// Round trips that a handshake needs.
+const HANDSHAKE_ROUNDS: usize = 3;
 
 /// The name of a connection; never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -74,6 +79,8 @@ struct Conn {
     /// Messages from each end that wait for a cut link.
     held: [VecDeque<(Lane, Packet)>; 2],
     cut_since: Option<Instant>,
+    /// For each end, the lanes on which nothing arrives any more.
+    stalled: [[bool; Lane::ALL.len()]; 2],
 }
 
 #[derive(Debug, Default)]
@@ -117,10 +124,18 @@ impl World {
             accepted: false,
             held: Default::default(),
             cut_since: None,
+            stalled: Default::default(),
         };
         self.conns.all.insert(key, conn);
         self.line.after_us(CONNECT_TIMEOUT_MS * 1_000, Ev::ConnectTimeout { conn: key });
-        if let Some(at) = self.passage(key, 0, Lane::Control) {
+        let mut late_ms = 0;
+        for _ in 0..HANDSHAKE_ROUNDS {
+            let Transit::Late(ms) = self.half_broken.retransmit(self.host_of(from), self.host_of(to)) else {
+                return key;
+            };
+            late_ms += ms;
+        }
+        if let Some(at) = self.late_passage(key, 0, Lane::Control, late_ms) {
             self.line.at(at, Ev::Syn { conn: key });
         }
         key
@@ -128,10 +143,14 @@ impl World {
 
     /// The arrival time of a message that `end` sends now; `None` while the link is cut.
     fn passage(&mut self, key: ConnKey, end: usize, lane: Lane) -> Option<Instant> {
+        self.late_passage(key, end, lane, 0)
+    }
+
+    fn late_passage(&mut self, key: ConnKey, end: usize, lane: Lane, late_ms: u64) -> Option<Instant> {
         let conn = self.conns.all.get(&key)?;
         let (from, to) = (self.host_of(conn.ends[end].who), self.host_of(conn.ends[1 - end].who));
         let now = self.now();
-        match self.network.stream(now, from, to, stream(key, end, lane)) {
+        match self.network.stream(now.plus_ms(late_ms), from, to, stream(key, end, lane)) {
             Fate::Arrives(times) => times.first().copied(),
             Fate::Held | Fate::Lost => None,
         }
@@ -170,7 +189,7 @@ impl World {
 
     fn takes_connections(&self, to: Proc, purpose: Purpose) -> bool {
         match (to, purpose) {
-            (Proc::Mon(n), Purpose::Monitor(_)) => !self.is_leaderless(n),
+            (Proc::Mon(n), Purpose::Monitor(_)) => !self.turns_callers_away(n),
             (Proc::Osd(_), Purpose::Peer(_) | Purpose::Objects(_)) => true,
             _ => false,
         }
@@ -183,6 +202,7 @@ impl World {
         }
         conn.stands = true;
         let (who, life, purpose) = (conn.ends[0].who, conn.ends[0].life, conn.purpose);
+        self.keep_alive(key);
         if !self.lives(who, life) {
             return;
         }
@@ -224,8 +244,16 @@ impl World {
     }
 
     fn send_from(&mut self, key: ConnKey, end: usize, lane: Lane, packet: Packet) {
-        let waits = self.conns.all.get(&key).is_some_and(|conn| !conn.held[end].is_empty());
-        let at = if waits { None } else { self.passage(key, end, lane) };
+        let Some(conn) = self.conns.all.get(&key).filter(|conn| !conn.stalled[end][lane as usize]) else {
+            return;
+        };
+        let (waits, is_link) = (!conn.held[end].is_empty(), matches!(conn.purpose, Purpose::Peer(_)));
+        let hosts = [end, 1 - end].map(|end| self.host_of(conn.ends[end].who));
+        let late_ms = match self.transit(hosts, lane, is_link) {
+            Transit::Late(ms) => ms,
+            lost => return self.stall(key, end, lane, &lost),
+        };
+        let at = if waits { None } else { self.late_passage(key, end, lane, late_ms) };
         match at {
             Some(at) => {
                 self.line.at(at, Ev::Packet { conn: key, end: 1 - end, packet });
@@ -239,6 +267,43 @@ impl World {
                     self.line.after_us(UNANSWERED_MS * 1_000, Ev::Silence { conn: key, since: now });
                 }
             }
+        }
+    }
+
+    fn stall(&mut self, key: ConnKey, end: usize, lane: Lane, how: &Transit) {
+        let Some(conn) = self.conns.all.get_mut(&key) else { return };
+        if !std::mem::replace(&mut conn.stalled[end][lane as usize], true) && matches!(how, Transit::TimesOut)
+        {
+            let (is_unanswered, ms) = (lane == Lane::Control, STALLED_MS[usize::from(lane != Lane::Control)]);
+            self.line.after_us(ms * 1_000, Ev::Dropped { conn: key, end, is_unanswered });
+            self.line.after_us(
+                (ms + KEEP_ALIVE_MS) * 1_000,
+                Ev::Dropped { conn: key, end: 1 - end, is_unanswered: false },
+            );
+        }
+    }
+
+    fn keep_alive(&mut self, key: ConnKey) {
+        let Some(conn) = self.conns.all.get(&key).filter(|conn| conn.stands) else { return };
+        let hosts = conn.ends.each_ref().map(|end| self.host_of(end.who));
+        for end in [0, 1] {
+            if let lost @ Transit::TimesOut = self.padded_transit(hosts[end], hosts[1 - end]) {
+                self.stall(key, end, Lane::Control, &lost);
+            }
+        }
+    }
+
+    /// Keep-alives matter only while a partial fault may hit them.
+    pub(super) fn keep_alives(&mut self) {
+        if self.half_broken.fault.is_some() {
+            self.conns
+                .all
+                .keys()
+                .copied()
+                .collect::<Vec<_>>()
+                .into_iter()
+                .for_each(|key| self.keep_alive(key));
+            self.line.after_us(KEEP_ALIVE_MS * 1_000, Ev::KeepAlives);
         }
     }
 
@@ -376,7 +441,7 @@ impl World {
             (_, Purpose::Monitor(attempt)) => self.session_lost(who, attempt),
             (Proc::Osd(osd), Purpose::Peer(_)) if stood => self.osd_peer_closed(osd, key, is_unanswered),
             (Proc::Osd(osd), Purpose::Peer(attempt)) => self.osd_unreachable(osd, attempt, true),
-            (Proc::Osd(osd), Purpose::Objects(_)) => self.osd_client_closed(osd, key),
+            (Proc::Osd(osd), Purpose::Objects(_)) => self.osd_client_closed(osd, key, is_unanswered),
             (Proc::Client(n), Purpose::Objects(conn)) => self.client_closed(n, conn),
             _ => {}
         }

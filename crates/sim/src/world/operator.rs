@@ -51,9 +51,7 @@ impl World {
     pub(super) fn begin_operator(&mut self) {
         let session = self.new_session(OPERATOR, 0);
         self.operator.session = Some(session);
-        for osd in self.osds.keys().copied().collect::<Vec<_>>() {
-            self.create_osd(osd);
-        }
+        self.create_osds(0..self.shape.osds - self.shape.late_osds);
         if self.shape.grows {
             let (name, application) = ("second".to_owned(), "rbd".to_owned());
             let (size, min_size, pg_num) = (Some(2), Some(2), Some(1));
@@ -76,6 +74,10 @@ impl World {
         }));
         self.number_snapshots();
         self.tell_session(OPERATOR, Event::Tick);
+    }
+
+    fn create_osds(&mut self, numbers: std::ops::Range<u16>) {
+        numbers.for_each(|number| self.create_osd(OsdId(number.into())));
     }
 
     fn create_osd(&mut self, osd: OsdId) {
@@ -256,6 +258,9 @@ impl World {
                 Request::Cluster(ClusterCommand::Block { who, addr: None, for_ms: BLOCK_MS })
             }
             Deed::Replace(osd) => return self.replace_disk(*osd),
+            Deed::AddOsds => {
+                return self.create_osds(self.shape.osds - self.shape.late_osds..self.shape.osds);
+            }
             Deed::Grow(growth) => return self.grow(growth).unwrap_or_default(),
             Deed::AddMon(host) => return self.demand_all([Demand::AddMon(*host)]),
             Deed::RemoveMon(which) => return self.demand_all([Demand::RemoveMon(*which)]),

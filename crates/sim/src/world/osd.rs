@@ -274,8 +274,12 @@ impl World {
         self.tell_osd(osd, Event::NotifyAck { conn: ConnId(conn.0), ack });
     }
 
-    pub(super) fn osd_client_closed(&mut self, osd: OsdId, conn: ConnKey) {
-        self.tell_osd(osd, Event::ClientClosed { conn: ConnId(conn.0) });
+    pub(super) fn osd_client_closed(&mut self, osd: OsdId, conn: ConnKey, is_silent: bool) {
+        let conn = ConnId(conn.0);
+        self.tell_osd(
+            osd,
+            if is_silent { Event::ClientSilent { conn } } else { Event::ClientClosed { conn } },
+        );
     }
 
     pub(super) fn osd_maps(&mut self, osd: OsdId, batch: MapBatch) {
@@ -409,6 +413,7 @@ impl World {
                 let peer = Self::listener(&addr);
                 self.connect(who, peer, Some(addr.nonce), Purpose::Peer(attempt));
             }
+            Effect::ProbePath { addr } => self.begin_probe(who, addr),
             Effect::Send { conn, lane, message } => {
                 self.send(who, ConnKey(conn.0), lane, Packet::Peer(Box::new(message)));
             }
