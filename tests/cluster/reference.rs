@@ -28,6 +28,8 @@ const COMMANDS: &str = "
     ceph status
     ceph disable
     config set mon_osd_down_out_interval_ms 30min
+    crash ls
+    crash archive --all
     config ls
     config rm mon_osd_down_out_interval_ms
     config ratios 80% 0.9 95%

@@ -7,6 +7,8 @@ part store 11 "power cuts, histories and damaged images, on fresh seeds"
 part hostile 20 "10 million damaged messages of each kind"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
+part partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
+part thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 part ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
 part guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 snapshots and a replaced disk"
 part real-guests 2 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clone, watchdog"
@@ -94,6 +96,8 @@ run_round() {
         long -E '(package(cairn-crush) and test(oracle)) or test(placement_keeps_its_promises)'
       ;;
     clusters:*) simulate "$(turn heavy wide images full growth)" ;;
+    partial:*) simulate "$(turn partial partial-wide)" ;;
+    thrasher:*) CAIRN_THRASH_SEED=$seed ignored 'test(/^thrasher::/)' --no-capture ;;
     ageing:*) simulate ageing ;;
     guest:*) SEED=$seed tests/run/guest ;;
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
@@ -115,7 +119,7 @@ run_round() {
         ignored 'test(/^upgrades::/)' --no-capture
       ;;
     processes:*)
-      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
+      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
         --cargo-profile release --no-capture
       ;;
     *) echo "the part $1 has no command" >&2 && return 1 ;;

@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script tim
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|shutdown|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
+VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -35,7 +35,7 @@ tests_of() {
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
-    rbd) echo "$CLUSTER(ceph[a-z_]*::|releases::ceph_clients)" ;;
+    rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|releases::ceph_clients)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;

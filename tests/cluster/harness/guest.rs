@@ -109,6 +109,15 @@ impl Guest {
         }
     }
 
+    /// Takes all that the script has said so far, which must have no failure.
+    #[track_caller]
+    pub fn catch_up(&mut self) {
+        self.console.extend(self.lines.try_iter());
+        if self.console.iter().any(|line| line.starts_with(&format!("{MARK}failed"))) {
+            self.fail("its script failed");
+        }
+    }
+
     #[track_caller]
     fn fail(&self, why: &str) -> ! {
         panic!("{why}; its console:\n{}", self.console.join("\n"))

@@ -267,6 +267,14 @@ impl Host {
         command.stdout(Stdio::null()).stderr(log).spawn().unwrap();
     }
 
+    /// Sends a signal to a daemon of this machine if it runs, without telling its agent.
+    pub fn signal_daemon(&self, name: &str, signal: rustix::process::Signal) {
+        let pid_file = cairn_conf::Layout::new(self.path("cluster")).pid_file(&name.parse().unwrap());
+        if let Some(held) = cairn_conf::running(&pid_file).unwrap() {
+            held.signal(signal).unwrap();
+        }
+    }
+
     /// Runs `cairn` on this machine.
     pub fn run(&self, arguments: &[&str]) -> Output {
         super::tools::output(&mut self.command(arguments)).unwrap()

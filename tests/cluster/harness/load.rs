@@ -110,6 +110,9 @@ struct Shared {
     writes: AtomicU64,
     /// The longest time without an answer.
     gap: Mutex<Gap>,
+    longest_wait_us: AtomicU64,
+    /// Pause after each answer.
+    pause: Duration,
 }
 
 struct Gap {
@@ -128,12 +131,24 @@ pub struct Ended {
 impl Load {
     /// Starts a load on blocks with the given content.
     pub fn start(socket: &Path, blocks: Blocks) -> Self {
+        Load::paced(socket, blocks, Duration::ZERO)
+    }
+
+    /// The longest time for which a request has waited since the last call, even if others were answered meanwhile.
+    pub fn longest_wait(&self) -> Duration {
+        Duration::from_micros(self.shared.longest_wait_us.swap(0, Relaxed))
+    }
+
+    /// Starts a load with a pause after each answer, which leaves the processors to others.
+    pub fn paced(socket: &Path, blocks: Blocks, pause: Duration) -> Self {
         let gap = Mutex::new(Gap { last: Instant::now(), longest: Duration::ZERO });
         let shared = Arc::new(Shared {
             stop: AtomicBool::new(false),
             answered: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             gap,
+            longest_wait_us: AtomicU64::new(0),
+            pause,
         });
         let (own, socket) = (shared.clone(), socket.to_owned());
         let thread = std::thread::Builder::new().name("load".to_owned());
@@ -230,10 +245,12 @@ impl<'a> Worker<'a> {
         let mut nbd = Nbd::connect(&self.socket)?;
         nbd.set_patience(PATIENCE);
         let mut free: VecDeque<usize> = (0..DEPTH).collect();
+        let mut sent_at = [Instant::now(); DEPTH];
         let mut data = [0; BLOCK_LEN];
         loop {
             if !self.shared.stop.load(Relaxed) {
                 while let Some(cookie) = free.pop_front() {
+                    sent_at[cookie] = Instant::now();
                     self.send(&mut nbd, cookie)?;
                 }
             }
@@ -248,9 +265,11 @@ impl<'a> Worker<'a> {
                 nbd.data(&mut data)?;
                 self.blocks.check(block, &data);
             }
+            self.shared.longest_wait_us.fetch_max(sent_at[cookie].elapsed().as_micros() as u64, Relaxed);
             self.answered(request);
             self.under_way[cookie] = None;
             free.push_back(cookie);
+            sleep(self.shared.pause);
         }
     }
 

@@ -25,6 +25,7 @@ pub mod ceph;
 pub mod cpio;
 pub mod debian;
 mod directory;
+pub mod faults;
 pub mod fio;
 pub mod guest;
 pub mod hosts;

@@ -48,6 +48,28 @@ impl Served {
         })
     }
 
+    /// The same by vhost-user-blk.
+    #[track_caller]
+    pub fn by_vhost_on(host: &Host, image: &str) -> Self {
+        Served::spawn(host.path("vhost.sock"), "socket", |arguments| {
+            host.command(&[&["vhost", "serve", image], arguments].concat())
+        })
+    }
+
+    /// The same by `qemu-nbd` and librbd, for a client whose files are in the directory of its name.
+    pub fn by_librbd_on(host: &Host, image: &str, client: &str) -> Self {
+        let socket = host.path("librbd.sock");
+        let mut command = host.program("qemu-nbd");
+        command.args(["--persistent", "--format=raw", "--cache=none", "--socket"]).arg(&socket);
+        let child = command.arg(format!("rbd:{image}:id={client}:conf={client}/ceph.conf")).spawn().unwrap();
+        super::soon("qemu-nbd listens", || socket.exists());
+        Served { child, socket }
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
     #[track_caller]
     fn spawn(socket: PathBuf, key: &str, command: impl Fn(&[&str]) -> Command) -> Self {
         let arguments = ["--format", "json", "--socket", socket.to_str().unwrap()];
