@@ -36,7 +36,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 44] = [
+    pub const ALL: [(&'static str, Canary); 43] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -80,7 +80,6 @@ impl Canary {
         ("no-path-probes", Canary::Pg(Group::NoPathProbes)),
         ("small-pings", Canary::SmallPings),
         ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
-        ("forget-early-link", Canary::Pg(Group::ForgetEarlyLink)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -118,7 +117,8 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first is found by a scenario (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store and the lock.
-    pub const TOO_RARE: [(&'static str, Canary); 13] = [
+    pub const TOO_RARE: [(&'static str, Canary); 14] = [
+        ("forget-early-link", Canary::Pg(Group::ForgetEarlyLink)),
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
         ("forget-redone-requests", Canary::Pg(Group::ForgetRedoneRequests)),

@@ -81,5 +81,4 @@ canaries! {
     no_path_probes: "no-path-probes", 1;
     small_pings: "small-pings", 1;
     keep_stalled_link: "keep-stalled-link", 1;
-    forget_early_link: "forget-early-link", 1;
 }

@@ -318,20 +318,23 @@ fn a_primary_that_comes_back_to_copies_that_are_fuller_than_itself() {
 }
 
 /// One of three disks loses data that it had confirmed.
-fn a_lie_that_comes_out() -> Story {
+fn a_lie_that_comes_out(down_ms: u64) -> Story {
     Story::of(cluster())
         .at(4_000, Step::Disk { osd: osd(0), fault: DiskFault::Lie })
-        .at(10_000, Step::PowerOff { hosts: hosts(3..4), down_ms: 1_500 })
+        .at(10_000, Step::PowerOff { hosts: hosts(3..4), down_ms })
 }
 
 #[test]
 fn a_disk_that_lies_across_a_power_cut() {
-    a_lie_that_comes_out().ends_well_of(1..=20, |_| {});
+    for down_ms in [300, 1_500] {
+        a_lie_that_comes_out(down_ms).ends_well_of(1..=20, |_| {});
+    }
 }
 
 #[test]
 fn a_group_that_follows_the_oldest_log_is_found_by_a_disk_that_lies() {
-    let Story { shape, plan } = a_lie_that_comes_out();
+    // The disk must return before the others have peered without it.
+    let Story { shape, plan } = a_lie_that_comes_out(300);
     let canary = Some(Canary::Pg(Group::TakeOldestLog));
     let fails = |seed: &u64| run_story(*seed, shape.clone(), plan.clone(), canary, None).failure.is_some();
     assert!((1..=20).any(|seed| fails(&seed)), "what has been lost is not seen");

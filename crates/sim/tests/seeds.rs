@@ -49,6 +49,9 @@ fn hold(seeds: RangeInclusive<u64>, profile: Profile) {
         operations > 100 * count,
         "{operations} operations in {count} seeds are too few to tell anything"
     );
+    if profile == Profile::Partial {
+        return assert_eq!(faults, count, "each seed has one lasting fault");
+    }
     assert!(faults > count, "{faults} faults in {count} seeds are too few to tell anything");
 }
 
