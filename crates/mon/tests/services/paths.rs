@@ -6,7 +6,7 @@ use cairn_mon::service::health::Quorum;
 use cairn_mon::service::paths::Paths;
 use cairn_mon_api::{OsdCommand, PathReport, Request};
 use cairn_types::PathFault::{self, Lossy, Unanswered};
-use cairn_types::{Network, OsdId};
+use cairn_types::{Digest, Network, OsdId, PgId, PgProblem, PgState, PoolId};
 
 struct Net {
     cluster: Cluster,
@@ -89,8 +89,39 @@ fn a_longer_grace_period_holds_for_paths_too() {
     assert_eq!(net.run(2, &PAIR, Some(Unanswered)), [1]);
 }
 
-/// The leader on a lossy machine hears one of the others late, and once took the other one out.
+/// The leader on a lossy machine hears one of the others late.
 #[test]
 fn a_fault_that_only_one_end_has_reported_breaks_the_tie() {
     assert_eq!(Net::new(3).run(3, &[(0, 1), (0, 2), (2, 0)], Some(Lossy)), [0]);
+}
+
+#[test]
+fn of_two_machines_the_one_that_booted_during_the_cut_goes_out() {
+    for osd in [0, 1] {
+        let mut net = Net::new(2);
+        net.cluster.ok(Request::Osd(OsdCommand::Down { osds: vec![OsdId(osd)] }));
+        net.cluster.ok(boot(osd, 1));
+        assert_eq!(net.run(5, &PAIR, Some(Unanswered)), [osd]);
+    }
+}
+
+#[test]
+fn a_machine_with_the_newest_writes_replaces_one_that_serves_nothing() {
+    let mut net = Net::new(2);
+    assert_eq!(net.run(5, &PAIR, Some(Unanswered)), [1]);
+    let mut digest = Digest { osdmap_epoch: net.cluster.state.osd_map().epoch, ..Digest::default() };
+    digest.problems.push(PgProblem {
+        pg: PgId { pool: PoolId(1), seed: 0 },
+        state: PgState::DOWN,
+        acting: vec![OsdId(0)],
+        for_ms: 1_000,
+        blocked_by: vec![OsdId(1)],
+    });
+    for (others, is_admitted) in [(PgState::ACTIVE, false), (PgState::PEERING, true)] {
+        digest.pg_states = [(PgState::DOWN, 1), (others, 31)].into();
+        let verdict = net.paths.check_boot(&net.cluster.state, (OsdId(1), true), Some(&digest), net.now);
+        assert_eq!(verdict.is_ok(), is_admitted);
+    }
+    net.cluster.ok(boot(1, 1));
+    assert_eq!(net.run(60, &PAIR, Some(Unanswered)), [0]);
 }

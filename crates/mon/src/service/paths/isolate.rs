@@ -4,6 +4,7 @@ use super::Paths;
 use super::cover::{self, Cost};
 use crate::service::health::Quorum;
 use crate::service::osd::redundancy::{has_inactive_pgs, needed_pgs};
+use crate::service::timing::REPORT_LIFETIME_MS;
 use crate::service::watch::ms;
 use crate::service::{ClusterState, Refusal};
 use cairn_core::Steady;
@@ -34,6 +35,13 @@ fn stopped_pgs<'a>(state: &ClusterState, up: &'a Up) -> BTreeMap<&'a str, u64> {
         *stopped.entry(host).or_default() += pgs;
     }
     stopped
+}
+
+/// Whether no PG serves, and some are down until this OSD returns.
+fn has_newest_writes(state: &ClusterState, digest: &Digest, osd: OsdId) -> bool {
+    digest.osdmap_epoch >= state.osd_map().epoch
+        && digest.pgs_where(|state| state.has(PgState::ACTIVE) && !state.has(PgState::STALE)) == 0
+        && digest.problems.iter().any(|pg| pg.state.has(PgState::DOWN) && pg.blocked_by.contains(&osd))
 }
 
 /// Has a standby take over from a mgr that some OSDs cannot reach.
@@ -102,6 +110,11 @@ impl Paths {
         let stopped = stopped_pgs(state, &up);
         let recovery = PgState::RECOVERING | PgState::RECOVERY_WAIT;
         let recovers = digest.is_some_and(|digest| digest.pgs_where(|state| state.has_any(recovery)) > 0);
+        let is_clean = digest.is_some_and(|digest| {
+            digest.osdmap_epoch >= map.epoch && digest.pgs_where(|state| !state.has(PgState::CLEAN)) == 0
+        });
+        // An OSD that booted during the fault has not even begun to recover, and no third replica makes up for it.
+        let recovers = recovers || up.len() == 2 && !is_clean;
         let weigh = |host: &str, osds: &[OsdId]| -> Cost {
             let vms = state.services.vms.ha.vms.values().filter_map(|vm| vm.placement.occupies());
             // During recovery, the machine that came up last lacks the most.
@@ -164,7 +177,8 @@ impl Paths {
         self.heard(state, osd, now);
         let (host, up, now) = (self.topology.host(osd), self.up(state), ms(now));
         let is_missed = is_needed && digest.is_none_or(has_inactive_pgs);
-        for (hosts, path) in self.public().filter(|(_, path)| now < path.probation_end()) {
+        let takes_over = up.len() == 1 && digest.is_some_and(|digest| has_newest_writes(state, digest, osd));
+        for (hosts, path) in self.public().filter(|(_, path)| !takes_over && now < path.probation_end()) {
             let Some(end) = hosts.iter().position(|name| *name == host).map(|own| 1 - own) else { continue };
             let other = hosts[end];
             let carries_data = !path.is_faulty(now) || path.fault == PathFault::Lossy;
@@ -182,7 +196,13 @@ impl Paths {
             }
         }
         let own = self.paths.iter_mut().filter(|((_, hosts), _)| hosts.iter().any(|name| *name == host));
-        own.for_each(|(_, path)| path.has_admitted = true);
+        for ((_, hosts), path) in own {
+            path.has_admitted = true;
+            if takes_over {
+                path.blamed_until =
+                    hosts.each_ref().map(|name| if *name == host { 0 } else { now + REPORT_LIFETIME_MS });
+            }
+        }
         Ok(())
     }
 }

@@ -69,8 +69,8 @@ struct Path {
     isolations: u32,
     /// Whether an OSD was admitted during this fault. It needs the other end to recover.
     has_admitted: bool,
-    /// For each end, until when a witness's own loss of packets counts against it.
-    witnessed_until: [u64; 2],
+    /// For each end, until when it must yield: a witness loses packets to it, or the other has the newest writes.
+    blamed_until: [u64; 2],
 }
 
 impl Path {
@@ -93,9 +93,9 @@ impl Path {
         self.heard.map(|heard| heard.filter(|(_, last)| now < last + ALIVE_MS).map(|(first, _)| first))
     }
 
-    /// The end at which the fault is, if a witness loses packets to it and not to the other.
+    /// The end that is blamed, if the other is not.
     fn faulty_end(&self, now: u64) -> Option<usize> {
-        let [first, second] = self.witnessed_until.map(|until| now < until);
+        let [first, second] = self.blamed_until.map(|until| now < until);
         (first != second).then_some(second.into())
     }
 
@@ -164,7 +164,7 @@ impl Paths {
                     until: at,
                     heard: [None; 2],
                     has_admitted: false,
-                    witnessed_until: [0; 2],
+                    blamed_until: [0; 2],
                     has_isolated: known.as_ref().is_some_and(|path| at < path.probation_end()),
                     isolations: known.map_or(0, |path| path.isolations),
                 };
@@ -248,7 +248,7 @@ impl Paths {
         let host = self.topology.host(osd);
         for ((_, hosts), path) in &mut self.paths {
             if let Some(end) = hosts.iter().position(|name| *name == host) {
-                path.witnessed_until[end] = ms(now) + REPORT_LIFETIME_MS;
+                path.blamed_until[end] = ms(now) + REPORT_LIFETIME_MS;
             }
         }
     }

@@ -8,7 +8,7 @@ use cairn_ha::health::{self, Problem};
 use cairn_mon_api::StopRisk;
 use cairn_types::{Health, HealthCode, Level, Severity};
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Each check with its summary for several problems.
 const CHECKS: [(HealthCode, Severity, &str); 5] = [
@@ -24,11 +24,14 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     all.extend(without_storage(view));
     for (code, severity, several) in CHECKS {
         let found: Vec<&Problem> = all.iter().filter(|problem| problem.code == code).collect();
-        let summary = match found[..] {
+        // A VM can be unprotected for several reasons, which all begin with "VM NAME".
+        let (mut counted, mut names) = (found.clone(), BTreeSet::new());
+        counted.retain(|&it| code != HealthCode::VmUnprotected || names.insert(it.what.split(' ').nth(1)));
+        let summary = match counted[..] {
             [] => continue,
             [one] if code == HealthCode::VmDown => format!("a VM does not run: {}", one.what),
             [one] => one.what.clone(),
-            _ => format!("{} {several}", found.len()),
+            _ => format!("{} {several}", counted.len()),
         };
         let detail = found.iter().map(|problem| problem.what.clone()).collect();
         add(health, code, severity, summary, detail, &found[0].next_step);
