@@ -128,14 +128,17 @@ async fn recover(
     let began = Instant::now();
     let writes = writer.done.load(Relaxed);
     let (mut first, mut last) = ((began, writes), (began, writes, before.clone()));
-    while last.0.elapsed() < QUIET || !is_well(client, osd).await? {
+    let mut is_over = false;
+    while !is_over {
+        // The counters are read after this, since recovery may go on while the monitors answer.
+        is_over = last.0.elapsed() >= QUIET && is_well(client, osd).await?;
         if began.elapsed() > PATIENCE {
             bail!("recovery of {osd} is not complete after {PATIENCE:?}; see `cairn status`");
         }
         sleep(LOOK).await;
         let (now, writes, usage) = (Instant::now(), writer.done.load(Relaxed), machines.usage().await?);
         if usage.recovered_bytes > last.2.recovered_bytes {
-            last = (now, writes, usage);
+            (last, is_over) = ((now, writes, usage), false);
         } else if last.2.recovered_bytes == before.recovered_bytes {
             first = (now, writes);
         }
