@@ -143,7 +143,9 @@ impl Osd {
                 let (now, map) = (self.now.steady, self.maps.current());
                 let is_reached =
                     map.is_none_or(|map| self.reach.is_proved(now, self.boot.cluster, map, &mut self.out));
-                if self.store_hangs() || !is_reached {
+                // Only the monitors can tell whether that machine serves anything without this OSD.
+                let may_take_over = map.is_some_and(|map| self.paths.is_cut_from_last_machine(map));
+                if self.store_hangs() || !(is_reached || may_take_over) {
                     return;
                 }
                 let ready = Readiness {

@@ -62,6 +62,14 @@ impl Paths {
         self.wake_at
     }
 
+    /// Whether only one machine has OSDs up, and the monitors have long been told that the path to it is faulty.
+    pub fn is_cut_from_last_machine(&self, map: &OsdMap) -> bool {
+        let mut up =
+            map.osds.values().filter(|info| info.up).filter_map(|info| Some(info.public?.socket.ip()));
+        let path = up.next().filter(|first| up.all(|ip| ip == *first)).and_then(|ip| self.paths.get(&ip));
+        path.is_some_and(|path| path.verdict.fault().is_some() && path.probes > QUICK_PROBES)
+    }
+
     fn reschedule(&mut self) {
         debug_assert!(self.paths.values().all(|path| !path.is_probing || path.next_at.is_none()));
         self.wake_at = self.paths.values().filter_map(|path| path.next_at).min();
