@@ -550,7 +550,8 @@ impl Monitor {
                 if let Some((versions, session)) = versions.as_ref().zip(fences_silent(&item.request)) {
                     lead.sessions.check_silent(session, versions, self.now.steady)?;
                 }
-                if let Request::Osd(OsdCommand::Boot { osd, ready, .. }) = &item.request {
+                if let Request::Osd(OsdCommand::Boot { osd, ready, public, .. }) = &item.request {
+                    self.paths.note_address(state, *osd, *public);
                     let digest = fresh(&self.digest, self.now);
                     self.paths.check_boot(state, (*osd, ready.is_needed), digest, self.now.steady)?;
                 }

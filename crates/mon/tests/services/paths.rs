@@ -125,3 +125,15 @@ fn a_machine_with_the_newest_writes_replaces_one_that_serves_nothing() {
     net.cluster.ok(boot(1, 1));
     assert_eq!(net.run(60, &PAIR, Some(Unanswered)), [0]);
 }
+
+#[test]
+fn probes_of_an_old_address_keep_no_machine_out() {
+    let mut net = Net::new(3);
+    assert_eq!(net.run(5, &PAIR, Some(Unanswered)), [1]);
+    let state = &net.cluster.state;
+    let old = state.osd_map().osds[&OsdId(1)].public.unwrap();
+    for (addr, is_admitted) in [(old, false), ("192.0.2.9:6800/7".parse().unwrap(), true)] {
+        net.paths.note_address(state, OsdId(1), addr);
+        assert_eq!(net.paths.check_boot(state, (OsdId(1), false), None, net.now).is_ok(), is_admitted);
+    }
+}

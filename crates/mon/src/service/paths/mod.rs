@@ -24,7 +24,7 @@ use super::watch::ms;
 use cairn_core::Steady;
 use cairn_mon_api::PathReport;
 use cairn_mon_api::timing::BEACON_INTERVAL_MS;
-use cairn_types::{Network, OsdId, PathFault, PathProbe};
+use cairn_types::{EntityAddr, Network, OsdId, PathFault, PathProbe};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Most paths that are tracked: those between two rooms of 64 machines.
@@ -134,12 +134,34 @@ impl Paths {
             at < path.probation_end() + if path.isolations > 0 { FORGOTTEN_MS } else { FRESH_MS }
         });
         let mut hosts = osds.map(|osd| self.topology.host(osd).into_owned());
-        if hosts[0] != hosts[1] && osds.iter().all(|osd| state.osd_map().osds.contains_key(osd)) {
+        if hosts[0] != hosts[1]
+            && osds.iter().all(|osd| state.osd_map().osds.contains_key(osd))
+            && !self.has_old_address(state, report.target)
+        {
             let reporter = usize::from(hosts[0] > hosts[1]);
             hosts.sort();
             self.record((report.network, hosts), reporter, report.fault, at);
         }
         self.heard(state, report.reporter, now);
+    }
+
+    /// Whether an OSD is down at an address that the OSDs which are up on its machine do not have.
+    fn has_old_address(&self, state: &ClusterState, osd: OsdId) -> bool {
+        let ip = |osd: &OsdId| Some(state.osd_map().osds.get(osd)?.public?.socket.ip());
+        !state.osd_map().is_up(osd)
+            && self
+                .up(state)
+                .get(&*self.topology.host(osd))
+                .is_some_and(|up| up.iter().all(|it| ip(it) != ip(&osd)))
+    }
+
+    /// Forgets the paths of a machine whose OSD boots at a new address. Its peers probe the old one until it is up.
+    pub fn note_address(&mut self, state: &ClusterState, osd: OsdId, public: EntityAddr) {
+        let known = state.osd_map().osds.get(&osd).and_then(|info| info.public);
+        if known.is_some_and(|known| known.socket.ip() != public.socket.ip()) {
+            let host = self.topology.host(osd);
+            self.paths.retain(|(_, hosts), _| hosts.iter().all(|name| *name != host));
+        }
     }
 
     fn record(&mut self, key: Key, reporter: usize, fault: Option<PathFault>, at: u64) {
