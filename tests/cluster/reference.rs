@@ -28,8 +28,6 @@ const COMMANDS: &str = "
     ceph status
     ceph disable
     config set mon_osd_down_out_interval_ms 30min
-    crash ls
-    crash archive --all
     config ls
     config rm mon_osd_down_out_interval_ms
     config ratios 80% 0.9 95%
@@ -184,6 +182,8 @@ const COMMANDS: &str = "
     osd safe-to-stop osd.0 --conf one/cairn.toml
     node maintenance on two --conf one/cairn.toml
     node maintenance off two --conf one/cairn.toml
+    crash ls --conf one/cairn.toml
+    crash archive --all --conf one/cairn.toml
     node rejoin --address 127.0.0.2 --dir two --detach
     down --dir two
     down --dir one
@@ -350,6 +350,11 @@ fn every_command_of_the_reference_runs_and_prints_what_it_says() {
             soon("both machines have reported", || {
                 [0, 1].iter().all(|node| cluster.json(&words)[node]["silent_ms"].is_number())
             });
+            cluster.json(&words)
+        } else if line.starts_with("crash ls") {
+            let file = cairn_conf::Layout::new(cluster.path("one")).pid_file(&"mgr.one".parse().unwrap());
+            cairn_conf::running(&file).unwrap().unwrap().signal(rustix::process::Signal::ABORT).unwrap();
+            soon("the crash is reported", || cluster.json(&words)[0]["daemon"] == "mgr.one");
             cluster.json(&words)
         } else if line.contains("safe-to-stop") {
             // The exit code is the answer, too.
