@@ -117,7 +117,10 @@ impl Peers {
     /// Whether the link to an OSD uses the public network because the other one has failed.
     pub fn has_fallen_back(&self, osd: OsdId) -> bool {
         let route = self.peers.get(&osd).and_then(|peer| peer.route.as_ref());
-        route.is_some_and(|route| route.has_failed) && self.network_to(osd) == Some(Network::Public)
+        // If the peer moved the link, and probes forbid a return, no attempt of this OSD ever fails.
+        let is_faulty = self.peers.get(&osd).is_some_and(|peer| self.faulty.contains(&peer.addr.socket.ip()));
+        route.is_some_and(|route| route.has_failed || is_faulty)
+            && self.network_to(osd) == Some(Network::Public)
     }
 
     /// Records whether the cluster network works up to an address. Links leave a path that does not.
