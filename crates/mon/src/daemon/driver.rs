@@ -305,7 +305,10 @@ impl Driver {
         } else if self.monitor.state().is_none() && who.kind() != EntityKind::Mon {
             Some((RefusalCode::BUSY, format!("{} is joining and has no maps yet", self.name)))
         } else if self.monitor.turns_callers_away() && who.kind() != EntityKind::Mon {
-            Some((RefusalCode::BUSY, format!("{} hears no leader of the monitors", self.name)))
+            Some((
+                RefusalCode::BUSY,
+                format!("{} hears no leader of the monitors, or is not heard", self.name),
+            ))
         } else {
             None
         };

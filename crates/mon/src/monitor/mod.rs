@@ -174,6 +174,8 @@ pub struct Monitor {
     /// OSDs whose paths this monitor is probing.
     probing: BTreeSet<OsdId>,
     leaderless_since: Option<Steady>,
+    /// The first and last time in a row at which the leader showed that it does not hear this monitor.
+    unheard: Option<(Steady, Steady)>,
     may_resign_at: Steady,
     builds: Builds,
     #[cfg(feature = "canary")]
@@ -282,6 +284,7 @@ impl Monitor {
             paths: Paths::default(),
             probing: BTreeSet::new(),
             leaderless_since: Some(now.steady),
+            unheard: None,
             may_resign_at: now.steady,
             builds: Builds::default(),
             #[cfg(feature = "canary")]
@@ -338,7 +341,10 @@ impl Monitor {
                 }
                 self.tell_log(LogEvent::Message { from, message });
             }
-            PeerMessage::MonMap(map) => self.take_mon_map(*map, out),
+            PeerMessage::MonMap(map) => {
+                self.note_missed_by(from);
+                self.take_mon_map(*map, out);
+            }
             PeerMessage::Moved(addr) => self.take_moved(from, addr, out),
             PeerMessage::Call { incarnation, tag, call } => {
                 self.take_forwarded(Origin { mon: from, incarnation, tag }, call, out);

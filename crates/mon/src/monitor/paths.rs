@@ -4,13 +4,15 @@
 use super::{Effect, Monitor, PeerMessage, fresh};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport, PathReport, Request};
-use cairn_paxos::Event as LogEvent;
+use cairn_paxos::{Event as LogEvent, MonId};
 use cairn_types::{Level, Network, OsdId, PathFault, PathProbe};
 
 /// Time without a leader after which callers are sent away. Even a few failed elections take less.
 const LEADERLESS_MAX_MS: u64 = 5_000;
 /// The same if another monitor has a leader, so that only the path to it is at fault.
 const BYPASSED_MAX_MS: u64 = 500;
+/// Time for which a leader's announcement shows that it does not hear this monitor. It sends one each second.
+const UNHEARD_MS: u64 = 1_500;
 /// Least time between two resignations.
 const RESIGN_INTERVAL_MS: u64 = 5_000;
 /// Probes that a monitor makes at once.
@@ -81,6 +83,23 @@ impl Monitor {
         self.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_lossy(own, self.now.steady))
     }
 
+    /// A leader announces its map only to the monitors that it misses. What those pass on to it is lost.
+    pub(super) fn note_missed_by(&mut self, sender: MonId) {
+        if self.node.leader() == Some(sender) {
+            let now = self.now.steady;
+            self.unheard = Some((self.unheard_span().map_or(now, |(first, _)| first), now));
+        }
+    }
+
+    fn unheard_span(&self) -> Option<(Steady, Steady)> {
+        self.unheard.filter(|(_, last)| self.now.steady < last.plus_ms(UNHEARD_MS))
+    }
+
+    /// Announcements that arrive together have only waited for this monitor.
+    fn is_unheard(&self) -> bool {
+        self.unheard_span().is_some_and(|(first, last)| last.ms_since(first) > BYPASSED_MAX_MS)
+    }
+
     /// Time from which on a monitor without a leader serves no callers.
     pub(super) fn serves_until(&self) -> Option<Steady> {
         let wait_ms = if self.node.is_bypassed() { BYPASSED_MAX_MS } else { LEADERLESS_MAX_MS };
@@ -90,6 +109,6 @@ impl Monitor {
     /// Whether the driver must close and refuse the connections of all but monitors, so that they try another one.
     pub fn turns_callers_away(&self) -> bool {
         self.serves_until().is_some_and(|until| until <= self.now.steady)
-            || self.lead.is_none() && self.is_lossy()
+            || self.lead.is_none() && (self.is_lossy() || self.is_unheard())
     }
 }
