@@ -33,6 +33,8 @@ enum Outcome {
     Clean,
     Retransmitted,
     Failed(PathFault),
+    /// This process lacks descriptors or memory, which says nothing about the path.
+    Untried,
 }
 
 struct Trial {
@@ -96,7 +98,14 @@ fn outcome_of(error: &io::Error) -> Outcome {
         | ErrorKind::NetworkDown
         | ErrorKind::PermissionDenied
         | ErrorKind::TimedOut => Outcome::Failed(PathFault::Unanswered),
-        // A reset is an answer, and a lack of descriptors here says nothing about the path.
+        _ if matches!(
+            error.raw_os_error(),
+            Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)
+        ) =>
+        {
+            Outcome::Untried
+        }
+        // A reset is an answer.
         _ => Outcome::Clean,
     }
 }
@@ -122,20 +131,27 @@ async fn run_trials(addr: SocketAddr, count: u8) -> Vec<Outcome> {
     outcomes
 }
 
-fn summarize(outcomes: &[Outcome]) -> PathProbe {
-    match outcomes {
+fn summarize(outcomes: &[Outcome]) -> Option<PathProbe> {
+    Some(match outcomes {
+        _ if outcomes.contains(&Outcome::Untried) => return None,
         // A process that starts or ends during the probe refuses only some.
         _ if outcomes.contains(&Outcome::Failed(PathFault::Refused)) => PathProbe::Failed(PathFault::Refused),
         [first @ Outcome::Failed(fault), rest @ ..] if rest.iter().all(|other| other == first) => {
             PathProbe::Failed(*fault)
         }
         _ => PathProbe::Lost(outcomes.iter().filter(|outcome| **outcome != Outcome::Clean).count() as u8),
-    }
+    })
 }
 
 /// Probes the path to the port of a daemon. Of two addresses the first counts unless it fails, as for connections.
+/// It waits while this process can open no sockets: any verdict would be false, and the other end probes too.
 pub async fn probe_path(addrs: SocketAddrs) -> PathProbe {
-    let probe = async |addr| summarize(&run_trials(addr, PathProbe::TRIALS).await);
+    let probe = async |addr| loop {
+        match summarize(&run_trials(addr, PathProbe::TRIALS).await) {
+            Some(verdict) => return verdict,
+            None => tokio::time::sleep(TIMEOUT).await,
+        }
+    };
     let Some(second) = addrs.all().nth(1) else { return probe(addrs.first).await };
     match tokio::join!(probe(addrs.first), probe(second)) {
         (PathProbe::Failed(_), second @ PathProbe::Lost(_)) => second,
@@ -199,7 +215,15 @@ mod tests {
     #[test]
     fn different_failures_count_as_loss() {
         let [cut, large] = [PathFault::Unanswered, PathFault::LargeOutbound].map(Outcome::Failed);
-        assert_eq!(summarize(&[large; 8]), PathProbe::Failed(PathFault::LargeOutbound));
-        assert_eq!(summarize(&[cut, large, Outcome::Retransmitted, Outcome::Clean]), PathProbe::Lost(3));
+        assert_eq!(summarize(&[large; 8]), Some(PathProbe::Failed(PathFault::LargeOutbound)));
+        assert_eq!(
+            summarize(&[cut, large, Outcome::Retransmitted, Outcome::Clean]),
+            Some(PathProbe::Lost(3))
+        );
+    }
+
+    #[test]
+    fn a_lack_of_descriptors_gives_no_verdict() {
+        assert_eq!(summarize(&[outcome_of(&io::Error::from_raw_os_error(libc::EMFILE)); 8]), None);
     }
 }
