@@ -74,6 +74,8 @@ fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
     );
 
     host.refused(&["vm", "disk", "detach", "web", "disk1"], "the modules of its kernel");
+    host.refused(&["vm", "disk", "set", "web", "disk0", "--bus", "sata"], "it must use virtio");
+    host.refused(&["vm", "disk", "detach", "web", "disk0"], "stop the container");
 
     let guest = || read(host, "vm top")[0].clone();
     soon("the agent reports", || guest()["addresses"][1] == "10.0.2.15");

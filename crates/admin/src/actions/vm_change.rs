@@ -5,7 +5,7 @@ use super::vm::{Placed, placed};
 use crate::task;
 use crate::whole::unclaimed;
 use cairn_ha::{NoPlace, Phase, Spec, VmName};
-use cairn_mon_api::hardware::{Change, Hold};
+use cairn_mon_api::hardware::{Bus, Change, Hold};
 use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};
 use cairn_mon_client::CallError;
 use cairn_types::Level;
@@ -38,6 +38,7 @@ pub(crate) async fn edit<T>(
             hardware.forget_slots();
         }
         check(&hardware, level)?;
+        spare_root(name, &whole, &hardware)?;
         if changes_disks(&whole.hardware, &hardware) {
             spare_held(name, &whole.hardware)?;
         }
@@ -56,6 +57,18 @@ pub(crate) async fn edit<T>(
         }
     }
     bail!("VM {name} is being changed by other requests; retry")
+}
+
+/// A container mounts its first virtio disk, and a failover applies pending changes without anybody watching.
+fn spare_root(name: &VmName, whole: &WholeVm, after: &Hardware) -> anyhow::Result<()> {
+    let root = |it: &Hardware| it.disk_slots().find(|(slot, _)| *slot == 0).map(|(_, disk)| disk.bus());
+    let remedy = match root(after) {
+        bus if !after.is_container || bus == root(&whole.hardware) => return Ok(()),
+        Some(Bus::Sata) => "it must use virtio",
+        None if whole.vm.is_wanted() => "stop the container to replace it",
+        _ => return Ok(()),
+    };
+    Err(invalid(format!("disk0 is the root file system of container {name}: {remedy}")))
 }
 
 fn changes_disks(before: &Hardware, after: &Hardware) -> bool {
