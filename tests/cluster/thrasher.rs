@@ -102,6 +102,14 @@ fn operate(rng: &mut Rng, all: &[Host]) {
         }
         rest(rng, 0, 3);
     }
+    // The faults go on at full size, through one more split.
+    for setting in ["pg_num", "pgp_num"] {
+        insist(client, &format!("pool set vms {setting} 256"), "");
+        for image in IMAGES {
+            insist(client, &format!("image snap create {image}@{setting}"), "already");
+            rest(rng, 5, 10);
+        }
+    }
 }
 
 #[test]

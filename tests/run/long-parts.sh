@@ -51,8 +51,9 @@ declare -A old_release=([upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
 prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
-    clusters | ageing) cargo build --release --locked -p sim ;;
+    clusters | partial | ageing) cargo build --release --locked -p sim ;;
     guest | ceph | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
+    thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
     *) cargo test --no-run --quiet --workspace --all-features --locked ;;
   esac
@@ -97,7 +98,10 @@ run_round() {
       ;;
     clusters:*) simulate "$(turn heavy wide images full growth)" ;;
     partial:*) simulate "$(turn partial partial-wide)" ;;
-    thrasher:*) CAIRN_THRASH_SEED=$seed ignored 'test(/^thrasher::/)' --no-capture ;;
+    thrasher:*)
+      CAIRN_THRASH_SEED=$seed CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} \
+        long --run-ignored only -E 'test(/^thrasher::/)' --no-capture
+      ;;
     ageing:*) simulate ageing ;;
     guest:*) SEED=$seed tests/run/guest ;;
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;

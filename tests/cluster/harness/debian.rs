@@ -115,6 +115,6 @@ impl Drop for Debian<'_> {
 pub fn package() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let script = root.join("package");
-    let path = tools::succeed(script.to_str().unwrap(), &["--program", env!("CARGO_BIN_EXE_cairn")]);
+    let path = tools::succeed(script.to_str().unwrap(), &["--program", super::program().to_str().unwrap()]);
     root.join(path.trim()).parent().unwrap().to_owned()
 }

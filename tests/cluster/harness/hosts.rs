@@ -62,6 +62,11 @@ impl Hosts {
         Self::at(count, |n| NETWORKS.map(|prefix| format!("{prefix}{n}")))
     }
 
+    /// Machines without a separate cluster network.
+    pub fn with_one_network(count: usize) -> Self {
+        Self::at(count, |n| [0; 2].map(|network| format!("{}{n}", NETWORKS[network])))
+    }
+
     /// Machines whose daemons use IPv6 alone.
     pub fn with_ipv6(count: usize) -> Self {
         Self::at(count, |n| NETWORKS_V6.map(|prefix| format!("{prefix}{n}")))
@@ -104,7 +109,7 @@ impl Hosts {
             let dir = dir.path().join(format!("n{n}"));
             std::fs::create_dir(&dir).unwrap();
             let (name, switch) = (format!("n{n}"), switch.clone());
-            let cairn = env!("CARGO_BIN_EXE_cairn").into();
+            let cairn = super::program().to_owned();
             Host { name, address, cluster_address, dir, cairn, namespace, switch, number: n }
         });
         Hosts { hosts: hosts.collect(), guard, dir }
@@ -186,7 +191,7 @@ impl Host {
 
     /// Replaces the machine's own `cairn` by a program on the same file system. Processes keep the one that they run.
     pub fn put_program(&self, program: &Path) {
-        assert_ne!(self.cairn, Path::new(env!("CARGO_BIN_EXE_cairn")));
+        assert_ne!(self.cairn, super::program());
         let new = self.cairn.with_extension("new");
         std::fs::hard_link(program, &new).unwrap();
         std::fs::rename(new, &self.cairn).unwrap();
@@ -214,7 +219,7 @@ impl Host {
 
     /// Runs a shell command in the machine's directory, with `cairn` in the path.
     pub fn shell(&self, script: &str) -> Output {
-        let programs = Path::new(env!("CARGO_BIN_EXE_cairn")).parent().unwrap();
+        let programs = super::program().parent().unwrap();
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
         self.program("sh").args(["-c", script]).env("PATH", path).output().unwrap()
     }

@@ -95,7 +95,7 @@ impl Cluster {
 
     /// A `cairn` command that runs in the cluster's directory.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_cairn"));
+        let mut command = Command::new(program());
         command.args(arguments).current_dir(self.dir.path()).env_remove("CAIRN_CONF");
         command.env("CAIRN_VM_ACCEL", "tcg");
         command
@@ -219,7 +219,7 @@ impl Drop for Cluster {
 /// its directory.
 fn spawn_guard(dir: &Path) -> Child {
     let script = "cat >/dev/null; for dir in \"$1\"/.cairn \"$1\"/*/; do \"$0\" down --dir \"$dir\"; done; rm -rf \"$1\"";
-    guard(Command::new("sh").args(["-c", script, env!("CARGO_BIN_EXE_cairn")]).arg(dir))
+    guard(Command::new("sh").args(["-c", script]).arg(program()).arg(dir))
 }
 
 /// Starts a command that waits for the end of its input, which comes when the test ends.
@@ -253,4 +253,14 @@ pub fn soon(what: &str, mut test: impl FnMut() -> bool) {
 /// Sleeps between two polls of a wait. Most polls start a process, so long waits poll less often.
 pub fn pause(waits_since: Instant) {
     sleep((waits_since.elapsed() / 8).clamp(Duration::from_millis(50), Duration::from_millis(400)));
+}
+
+/// The `cairn` that clusters run. `CAIRN_TESTED_PROGRAM` names that of another build or release.
+fn program() -> &'static Path {
+    static PROGRAM: std::sync::LazyLock<PathBuf> =
+        std::sync::LazyLock::new(|| match std::env::var_os("CAIRN_TESTED_PROGRAM") {
+            Some(path) => std::path::absolute(path).unwrap(),
+            None => env!("CARGO_BIN_EXE_cairn").into(),
+        });
+    &PROGRAM
 }
