@@ -35,7 +35,11 @@ fn leader(all: &[Host]) -> usize {
 /// Runs a load on one of three machines during a fault. `fault` gets the machine with the leading monitor, another
 /// one and that of the client. It returns what health must say, if a machine has to go out.
 fn serves_during(what: &str, fault: impl Fn(&Host, &Host, &Host) -> Option<String>) {
-    let hosts = Hosts::with_cluster(3, "1GiB");
+    serves_on(&Hosts::new(3), what, fault);
+}
+
+fn serves_on(hosts: &Hosts, what: &str, fault: impl Fn(&Host, &Host, &Host) -> Option<String>) {
+    hosts.make_cluster("1GiB");
     let all = hosts.all();
     let leader = leader(all);
     let [first, second, client] = [0, 1, 2].map(|at| &all[(leader + at) % 3]);
@@ -94,6 +98,25 @@ fn the_port_of_the_leader_loses_many_packets() {
     serves_during("30 % loss", |first, second, client| {
         first.damage([second, client], Damage::Loss(30));
         Some(format!("many packets are lost between {} and 2 other", first.name))
+    });
+}
+
+#[test]
+fn a_firewall_drops_new_connections() {
+    serves_on(&Hosts::with_one_network(3), "a firewall that drops new connections", |_, second, _| {
+        second.drop_packets("iif != lo tcp flags & (syn | ack) == syn");
+        Some(format!("cannot connect to the OSDs of {}", second.name))
+    });
+}
+
+#[test]
+fn a_firewall_rejects_the_clients_of_an_osd() {
+    serves_on(&Hosts::with_one_network(3), "a firewall that rejects clients", |_, second, _| {
+        let map = second.json(&["osd", "ls"]);
+        let mut addrs = map["osds"].as_array().unwrap().iter().filter_map(|osd| osd["public_addr"].as_str());
+        let addr = addrs.find(|addr| addr.starts_with(&second.address)).unwrap();
+        second.reject_port(addr.split([':', '/']).nth(1).unwrap());
+        Some(format!("cannot connect to the OSDs of {}", second.name))
     });
 }
 
@@ -177,7 +200,11 @@ fn the_watchdog_spares_a_guest_that_waits_for_storage() {
         |verb| [(n2, "osd.1"), (n3, "osd.2")].map(|(host, osd)| host.ok(&["dev", verb, osd, "--dir", "DIR"]));
     osds("stop");
     let log = || std::fs::read_to_string(host.path("cluster/log/vm.web.log")).unwrap();
-    soon("the watchdog expires", || log().contains("watchdog has expired"));
+    soon("the watchdog expires", || {
+        let shown = vm().to_string();
+        assert!(!shown.contains("watchdog has expired"), "the guest is killed: {shown}");
+        log().contains("watchdog has expired")
+    });
     assert_eq!(vm()["condition"], "waits-for-storage");
     assert!(n1.ok(&["pg", "show", "1.0"]).contains("waits for"));
     let before = last(&lines);
@@ -234,6 +261,13 @@ fn a_late_witness_votes_and_all_machines_move_to_another_subnet() {
         is_healthy(status) && status["mon"]["quorum"] == serde_json::json!(["n1", "n2", "n4"])
     });
     soon("the retired monitor is removed", || !n3.path("cluster/mon.n3").exists());
+
+    witness.damage([n1, n2, n3], Damage::DropsLarge);
+    let status =
+        n3.wait_for("health names the MTU", |status| says(status, "NETWORK_FAULT", "switch ports of n4"));
+    assert!(check(&status, "NODE_DOWN").is_null(), "{status}");
+    hosts.all().iter().for_each(Host::repair_network);
+    n3.wait_for("the witness is back", is_healthy);
 
     hosts.all().iter().for_each(Host::switch_off);
     for host in [n3, n2, witness, n1] {

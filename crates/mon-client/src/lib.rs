@@ -150,7 +150,8 @@ pub enum CallError {
     },
     /// A monitor is connected, but no answer arrived in time.
     #[error(
-        "the monitors did not agree within {waited_ms} ms: is a majority of them running? A change may still happen"
+        "the monitors did not agree within {waited_ms} ms: is a majority of them running, and does the network to them work? \
+         A change may still happen"
     )]
     TimedOut {
         /// Time waited, in milliseconds.

@@ -99,6 +99,8 @@ impl Config {
     #[cfg(feature = "canaries")]
     pub fn canary(&self, canary: Canary) -> bool {
         self.canary == Some(canary)
+            || self.canary == Some(Canary::KeepForgottenLink)
+                && matches!(canary, Canary::ForgetEarlyLink | Canary::KeepStalledLink)
     }
 
     /// Returns false: there are no deliberate bugs without the feature `canaries`.
@@ -198,6 +200,8 @@ pub enum Canary {
     ForgetEarlyLink,
     /// A link keeps its connection although nothing is acknowledged. The OSD does it.
     KeepStalledLink,
+    /// Both `ForgetEarlyLink` and `KeepStalledLink`, which stops peering for good.
+    KeepForgottenLink,
     /// Paths to other machines are never probed. The OSD does it.
     NoPathProbes,
 }

@@ -109,17 +109,17 @@ impl Canary {
                 | Group::ChildLacksRequests,
             ) => Profile::Growth,
             Canary::SmallPings | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
-            Canary::Pg(Group::ForgetEarlyLink) => Profile::PartialWide,
+            Canary::Pg(Group::KeepForgottenLink) => Profile::PartialWide,
             _ => Profile::Narrow,
         }
     }
 
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
-    /// lies. The first is found by a scenario (`tests/scenarios.rs`), the others by the tests of the group,
+    /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store and the lock.
     pub const TOO_RARE: [(&'static str, Canary); 14] = [
-        ("forget-early-link", Canary::Pg(Group::ForgetEarlyLink)),
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
+        ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
         ("forget-redone-requests", Canary::Pg(Group::ForgetRedoneRequests)),
         ("read-what-may-be-redone", Canary::Pg(Group::ReadWhatMayBeRedone)),

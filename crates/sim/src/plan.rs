@@ -219,6 +219,8 @@ pub enum Deed {
     Grow(Growth),
     /// Creates the OSDs that are no founders.
     AddOsds,
+    /// Numbers so many snapshots. Each makes an epoch, which later OSDs have to catch up with.
+    NumberSnapshots(u32),
 }
 
 /// A step and its time.
@@ -263,6 +265,7 @@ impl Step {
             Step::Operator(Deed::Configure(_)) => "settings",
             Step::Operator(Deed::Grow(growth)) => growth.kind(),
             Step::Operator(Deed::AddOsds) => "OSDs added",
+            Step::Operator(Deed::NumberSnapshots(_)) => "snapshots numbered",
             Step::Partial(fault) => fault.kind(),
             Step::PauseLeader { .. } => "leader paused",
             Step::Ambush(ambush) => ambush.kind(),

@@ -60,7 +60,7 @@ fn text(what: &str, check: &StopCheck, down: &[String]) -> String {
         let _ = writeln!(text, "  {risk}");
     }
     for name in down {
-        let _ = writeln!(text, "  {name} does not answer: switch it on first");
+        let _ = writeln!(text, "  {name} does not answer: bring it back first; `cairn health` says how");
     }
     text
 }
@@ -80,7 +80,7 @@ No: the cluster needs n2 now.
   I/O to 12 of 32 placement groups of pool 'vms' would stop: they need 2 complete copies
   the monitors would lose their quorum: 1 would be left, and 2 are needed
   it is the last mgr: there would be no statistics
-  n3 does not answer: switch it on first
+  n3 does not answer: bring it back first; `cairn health` says how
 ";
         assert_eq!(text("n2", &check, &["n3".to_owned()]), wanted);
         assert_eq!(text("n2", &StopCheck::default(), &[]), "Yes: the cluster serves without n2.\n");

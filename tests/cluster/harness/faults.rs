@@ -21,8 +21,17 @@ impl Host {
 
     /// Drops the arriving packets that match an expression of nftables.
     pub fn drop_packets(&self, which: &str) {
+        self.filter(&format!("{which} drop"));
+    }
+
+    /// Answers other machines as if nothing listened on a port.
+    pub fn reject_port(&self, port: &str) {
+        self.filter(&format!("iif != lo tcp dport {port} reject with tcp reset"));
+    }
+
+    fn filter(&self, rule: &str) {
         self.nft(&format!(
-            "table inet faults {{ chain c {{ type filter hook input priority 0; {which} drop; }}; }}"
+            "table inet faults {{ chain c {{ type filter hook input priority 0; {rule}; }}; }}"
         ));
     }
 

@@ -9,7 +9,7 @@ use super::peers::Peers;
 use super::storage::{Done, Durable, MonIdentity, Storage, Writer};
 use super::{MonError, StorageError};
 use crate::message::MonPeer;
-use crate::monitor::{Effect, Event, Monitor, Notice, PeerMessage, Subscriber, Subscription};
+use crate::monitor::{Effect, Event, Monitor, Notice, PeerMessage, ProbeTarget, Subscriber, Subscription};
 use crate::service::ClusterState;
 use cairn_core::Core;
 use cairn_mon_api::{
@@ -18,7 +18,7 @@ use cairn_mon_api::{
 };
 use cairn_net::{Connection, Endpoint, Incoming, Peer, Receive};
 use cairn_paxos::MonId;
-use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Levels, OsdId, PathProbe, Rights};
+use cairn_types::{EntityKind, EntityName, Epoch, KeyHash, Levels, PathProbe, Rights};
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{ErrorCode, Frame, GoodbyeReason, Kind, LaneSet, Message, MessageError};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -43,7 +43,7 @@ enum Next {
     Greeted(Option<Greeted>),
     Incoming(Incoming),
     Ceph(Job),
-    Probed(OsdId, PathProbe),
+    Probed(ProbeTarget, PathProbe),
 }
 
 /// A connection after its handshake. `None` if the handshake failed.
@@ -94,7 +94,7 @@ pub(super) struct Driver {
     next_conn: u64,
     greetings: JoinSet<Greeted>,
     callers: Callers,
-    probes: JoinSet<(OsdId, PathProbe)>,
+    probes: JoinSet<(ProbeTarget, PathProbe)>,
     ceph: ceph::Listener,
     /// Messages to send once their batch is durable.
     after: VecDeque<(u64, Vec<(MonId, PeerMessage)>)>,
@@ -165,7 +165,7 @@ impl Driver {
             let load = async {
                 tokio::select! {
                     Some(id) = inbox.closed.recv() => Next::Closed(id),
-                    Some(Ok((osd, probe))) = probes.join_next() => Next::Probed(osd, probe),
+                    Some(Ok((target, probe))) = probes.join_next() => Next::Probed(target, probe),
                     Some(greeted) = greetings.join_next() => Next::Greeted(greeted.ok()),
                     Some(incoming) = endpoint.accept() => Next::Incoming(incoming),
                     Some(inbound) = inbox.daemons.recv() => Next::Frame(inbound),
@@ -191,7 +191,7 @@ impl Driver {
                 Next::Greeted(Some((id, connection))) => self.greeted(id, connection),
                 Next::Greeted(None) => {}
                 Next::Incoming(incoming) => self.welcome(incoming),
-                Next::Probed(osd, probe) => self.handle(Event::Probed(osd, probe)),
+                Next::Probed(target, probe) => self.handle(Event::Probed(target, probe)),
                 Next::Ceph(Job::News(news)) => self.handle(Event::News(news)),
                 Next::Ceph(Job::Call(call, answer)) => {
                     let tag = self.callers.name_local_call(answer);
@@ -235,8 +235,8 @@ impl Driver {
             Effect::Publish(subscriber, publication) => self.callers.publish(subscriber, publication),
             Effect::Notice(notice) => self.take_notice(notice),
             Effect::Inform(former) => self.peers.inform(&former, self.monitor.mon_map()),
-            Effect::Probe(osd, addr) => {
-                self.probes.spawn(async move { (osd, cairn_net::probe_path(addr).await) });
+            Effect::Probe(target, addr) => {
+                self.probes.spawn(async move { (target, cairn_net::probe_path(addr).await) });
             }
             Effect::Dial { mon, addr } => self.peers.dial(mon, addr),
         }

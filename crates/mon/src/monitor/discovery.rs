@@ -82,6 +82,7 @@ impl Monitor {
         let map = self.mon_map().clone();
         for silent in self.peers().into_iter().filter(|peer| !responsive.contains(peer)) {
             out.push(Effect::Send(silent, PeerMessage::MonMap(Box::new(map.clone()))));
+            self.probe_silent_monitor(silent, out);
         }
     }
 

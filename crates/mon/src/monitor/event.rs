@@ -122,7 +122,16 @@ pub enum Event {
     /// A connection of [`Event::Connected`] has ended.
     Disconnected(Process),
     /// The result of an [`Effect::Probe`].
-    Probed(cairn_types::OsdId, cairn_types::PathProbe),
+    Probed(ProbeTarget, cairn_types::PathProbe),
+}
+
+/// A daemon whose network path a monitor probes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum ProbeTarget {
+    /// An OSD at one end of a faulty path.
+    Osd(cairn_types::OsdId),
+    /// A monitor outside the quorum.
+    Mon(MonId),
 }
 
 /// A complete cluster state that must become durable. It replaces the previous one.
@@ -219,8 +228,8 @@ pub enum Effect {
     Publish(Subscriber, Publication),
     /// Send the current monitor map to monitors that this one and its peers have replaced.
     Inform(MonMap),
-    /// Probe the network path to an OSD. Answer with [`Event::Probed`].
-    Probe(cairn_types::OsdId, SocketAddrs),
+    /// Probe the network path to a daemon. Answer with [`Event::Probed`].
+    Probe(ProbeTarget, SocketAddrs),
     /// Connect to another monitor at this address, and not at the one in the monitor map.
     Dial {
         /// The monitor to connect to.

@@ -35,7 +35,8 @@ use cairn_mon_api::{Answer, DaemonNews};
 pub use calls::{CALL_TIMEOUT_MS, MAX_CALLS};
 pub use canary::{LevelCanary, PlacementCanary};
 pub use event::{
-    Checkpoint, Effect, Event, Fault, Notice, PeerMessage, Save, Subscriber, Subscription, WriteBatch,
+    Checkpoint, Effect, Event, Fault, Notice, PeerMessage, ProbeTarget, Save, Subscriber, Subscription,
+    WriteBatch,
 };
 pub use format::{
     Entry, FormatError, Origin, decode_entry, decode_history, decode_state, encode_entry, encode_history,
@@ -53,7 +54,7 @@ use cairn_paxos::{
     Applied, Apply, DurableState, Event as LogEvent, Message, MonId, Node, Outcome, Params, Payload,
     ProposalId, Slot, StateError, Timing,
 };
-use cairn_types::{Digest, MonMap, OsdId, SocketAddrs, Timestamp};
+use cairn_types::{Digest, MonMap, SocketAddrs, Timestamp};
 use calls::Calls;
 use discovery::Discovery;
 use lead::Lead;
@@ -171,8 +172,8 @@ pub struct Monitor {
     discovery: Discovery,
     moved: Moved,
     paths: Paths,
-    /// OSDs whose paths this monitor is probing.
-    probing: BTreeSet<OsdId>,
+    /// Daemons whose paths this monitor is probing.
+    probing: BTreeSet<ProbeTarget>,
     leaderless_since: Option<Steady>,
     /// The first and last time in a row at which the leader showed that it does not hear this monitor.
     unheard: Option<(Steady, Steady)>,
@@ -324,7 +325,7 @@ impl Monitor {
             Event::Subscribe { subscriber, wants } => self.subscribers.set(subscriber, wants, out),
             Event::Unsubscribe { subscriber } => self.subscribers.remove(subscriber),
             Event::MonMap(map) => self.take_mon_map(map, out),
-            Event::Probed(osd, probe) => self.take_probe(osd, probe, out),
+            Event::Probed(target, probe) => self.take_probe(target, probe, out),
             Event::Resign => self.tell_log(LogEvent::Resign),
             Event::Connected(process) => self.builds.connected(process),
             Event::Disconnected(process) => self.builds.disconnected(&process),

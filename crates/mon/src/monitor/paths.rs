@@ -1,11 +1,11 @@
 //! What a monitor does about faulty network paths: it isolates machines if it leads, and sends its callers to other
 //! monitors if it is badly placed itself.
 
-use super::{Effect, Monitor, PeerMessage, fresh};
+use super::{Effect, Monitor, PeerMessage, ProbeTarget, fresh};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport, PathReport, Request};
 use cairn_paxos::{Event as LogEvent, MonId};
-use cairn_types::{Level, Network, OsdId, PathFault, PathProbe};
+use cairn_types::{EntityAddr, Level, Network, PathFault, PathProbe};
 
 /// Time without a leader after which callers are sent away. Even a few failed elections take less.
 const LEADERLESS_MAX_MS: u64 = 5_000;
@@ -16,7 +16,7 @@ const UNHEARD_MS: u64 = 1_500;
 /// Least time between two resignations.
 const RESIGN_INTERVAL_MS: u64 = 5_000;
 /// Probes that a monitor makes at once.
-const PROBES_MAX: usize = 4;
+const PROBES_MAX: usize = 8;
 
 impl Monitor {
     pub(super) fn take_path_report(&mut self, report: PathReport) {
@@ -38,11 +38,16 @@ impl Monitor {
         let (quorum, now) = (self.quorum(), self.now.steady);
         let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         self.paths.heard(state, report.reporter, now);
+        if matches!(report.evidence, Evidence::Unanswered { .. } | Evidence::Silence { .. }) {
+            self.paths.link_failed([report.reporter, report.target]);
+        }
         // One report suffices between two machines, and the faulty one may be the first. Probes decide that better.
         let target = lead.osds().host_judged_alone(report.target).filter(|_| state.level() >= Level(3));
         let is_left_to_probes = target.is_some_and(|host| match report.evidence {
-            Evidence::Unanswered { .. } if quorum.members.contains(&host) => true,
-            Evidence::Unanswered { .. } | Evidence::Silence { .. } => self.paths.loses_packets(&host, now),
+            Evidence::Unanswered { .. } => {
+                quorum.members.contains(&host) || !self.paths.is_unreachable(&host, now)
+            }
+            Evidence::Silence { .. } => self.paths.loses_packets(&host, now),
             _ => false,
         });
         if !is_left_to_probes {
@@ -62,25 +67,64 @@ impl Monitor {
         if !state.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_witness(state, own)) {
             return;
         }
-        for osd in [report.reporter, report.target] {
-            let addr = state.osd_map().osds.get(&osd).and_then(|info| info.public);
-            if let Some(addr) = addr.filter(|_| self.probing.len() < PROBES_MAX && self.probing.insert(osd)) {
-                out.push(Effect::Probe(osd, addr.socket));
-            }
+        let addr = |osd| (osd, state.osd_map().osds.get(&osd).and_then(|info| info.public));
+        for (osd, addr) in [report.reporter, report.target].map(addr) {
+            self.probe(ProbeTarget::Osd(osd), addr, out);
         }
     }
 
-    pub(super) fn take_probe(&mut self, osd: OsdId, probe: PathProbe, out: &mut Vec<Effect>) {
-        let is_loss = !matches!(probe, PathProbe::Lost(0 | 1) | PathProbe::Failed(PathFault::Refused));
-        if self.probing.remove(&osd) && is_loss {
-            self.paths.witnessed_loss(osd, self.now.steady);
-            out.extend(self.peers().into_iter().map(|peer| Effect::Send(peer, PeerMessage::LossTo(osd))));
+    /// Nobody else probes a machine without OSDs, and a wrong MTU makes it look switched off.
+    pub(super) fn probe_silent_monitor(&mut self, mon: MonId, out: &mut Vec<Effect>) {
+        if self.lead.is_some() && self.state.as_ref().is_some_and(|state| state.level() >= Level(3)) {
+            let addr = self
+                .mon_map()
+                .peers()
+                .find(|(_, info)| info.id == mon)
+                .and_then(|(_, info)| info.addrs.first().copied());
+            self.probe(ProbeTarget::Mon(mon), addr, out);
+        }
+    }
+
+    fn probe(&mut self, target: ProbeTarget, addr: Option<EntityAddr>, out: &mut Vec<Effect>) {
+        if let Some(addr) = addr.filter(|_| self.probing.len() < PROBES_MAX && self.probing.insert(target)) {
+            out.push(Effect::Probe(target, addr.socket));
+        }
+    }
+
+    pub(super) fn take_probe(&mut self, target: ProbeTarget, probe: PathProbe, out: &mut Vec<Effect>) {
+        if !self.probing.remove(&target) {
+            return;
+        }
+        match (target, probe) {
+            (_, PathProbe::Lost(0 | 1) | PathProbe::Failed(PathFault::Refused)) => {}
+            (ProbeTarget::Osd(osd), _) => {
+                self.paths.witnessed_loss(osd, self.now.steady);
+                out.extend(self.peers().into_iter().map(|peer| Effect::Send(peer, PeerMessage::LossTo(osd))));
+            }
+            (
+                ProbeTarget::Mon(mon),
+                PathProbe::Failed(PathFault::LargeInbound | PathFault::LargeOutbound),
+            ) => {
+                if let Some(host) = self.mon_map().name_of(mon).map(str::to_owned) {
+                    self.paths.monitor_misses_large(host, self.now.steady);
+                }
+            }
+            (ProbeTarget::Mon(_), _) => {}
         }
     }
 
     /// A machine's monitor has its name.
     fn is_lossy(&self) -> bool {
         self.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_lossy(own, self.now.steady))
+    }
+
+    /// Whether maps and answers reach this follower over a lossy path, while a third monitor has a better one.
+    fn follows_over_loss(&self) -> bool {
+        let (Some(state), Some(leader), map) = (&self.state, self.node.leader(), self.mon_map()) else {
+            return false;
+        };
+        let ends = map.name_of(self.node.id()).zip(map.name_of(leader)).filter(|_| map.mons.len() > 2);
+        ends.is_some_and(|ends| self.paths.is_only_loss(state, ends.into(), self.now.steady))
     }
 
     /// A leader announces its map only to the monitors that it misses. What those pass on to it is lost.
@@ -109,6 +153,6 @@ impl Monitor {
     /// Whether the driver must close and refuse the connections of all but monitors, so that they try another one.
     pub fn turns_callers_away(&self) -> bool {
         self.serves_until().is_some_and(|until| until <= self.now.steady)
-            || self.lead.is_none() && (self.is_lossy() || self.is_unheard())
+            || self.lead.is_none() && (self.is_lossy() || self.is_unheard() || self.follows_over_loss())
     }
 }

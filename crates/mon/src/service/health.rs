@@ -38,14 +38,14 @@ pub struct View<'a> {
 }
 
 impl View<'_> {
-    /// Whether a machine runs, and its OSDs are down only because of the network.
+    /// Whether a machine runs, and its daemons are down only because of the network.
     pub(super) fn is_isolated(&self, host: &str) -> bool {
-        self.paths.is_some_and(|paths| paths.isolated.contains(host))
+        self.paths.is_some_and(|paths| paths.isolated.contains(host) || paths.monitors.contains(host))
     }
 
     /// Whether NETWORK_FAULT names a machine.
     pub(super) fn has_network_fault(&self, host: &str) -> bool {
-        self.paths.is_some_and(|paths| paths.named.contains(host))
+        self.paths.is_some_and(|paths| paths.named.contains(host) || paths.monitors.contains(host))
     }
 }
 

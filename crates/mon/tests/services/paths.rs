@@ -12,13 +12,14 @@ struct Net {
     cluster: Cluster,
     paths: Paths,
     now: Steady,
+    links_work: bool,
 }
 
 impl Net {
     fn new(machines: usize) -> Net {
         let mut cluster = Cluster::with_osds(&["a", "b", "c", "d", "e"][..machines]);
         cluster.ok(make_pool("vms"));
-        Net { cluster, paths: Paths::default(), now: Steady(0) }
+        Net { cluster, paths: Paths::default(), now: Steady(0), links_work: false }
     }
 
     /// Repeats reports twice a second, while OSDs that are down ask to boot. Returns those that are down at the end.
@@ -32,6 +33,9 @@ impl Net {
                 let report =
                     PathReport { reporter: OsdId(from), target: OsdId(to), network: Network::Public, fault };
                 self.paths.report(&self.cluster.state, report, self.now);
+                if !self.links_work {
+                    self.paths.link_failed([report.reporter, report.target]);
+                }
                 for command in self.paths.isolate(&self.cluster.state, &Quorum::default(), None, self.now) {
                     self.cluster.ok(Request::Leader(command));
                 }
@@ -136,4 +140,30 @@ fn probes_of_an_old_address_keep_no_machine_out() {
         net.paths.note_address(state, OsdId(1), addr);
         assert_eq!(net.paths.check_boot(state, (OsdId(1), false), None, net.now).is_ok(), is_admitted);
     }
+}
+
+#[test]
+fn probes_of_a_down_osd_count_only_at_the_address_of_its_machine() {
+    for (sibling_at, down) in [("192.0.2.1:6801/7", vec![1, 3]), ("192.0.2.9:6801/7", vec![1])] {
+        let mut net = Net { cluster: Cluster::with_osds(&["a", "b", "c", "b"]), ..Net::new(3) };
+        for (osd, addr) in [(1, "192.0.2.1:6800/7"), (3, sibling_at)] {
+            net.cluster.ok(Request::Osd(OsdCommand::Down { osds: vec![OsdId(osd)] }));
+            let mut request = boot(osd, 7);
+            let Request::Osd(OsdCommand::Boot { public, .. }) = &mut request else { unreachable!() };
+            *public = addr.parse().unwrap();
+            net.cluster.ok(request);
+        }
+        net.cluster.ok(Request::Osd(OsdCommand::Down { osds: vec![OsdId(1)] }));
+        assert_eq!(net.run(5, &[(0, 1), (2, 1)], Some(Unanswered)), down);
+    }
+}
+
+#[test]
+fn firewalls_that_spare_open_connections_stop_no_pg() {
+    let mut net = Net { links_work: true, ..Net::new(3) };
+    let all = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
+    let [out] = net.run(30, &all, Some(Unanswered))[..] else { panic!("not one machine is out") };
+    assert!(net.paths.check_boot(&net.cluster.state, (OsdId(out), true), None, net.now).is_ok());
+    net.links_work = false;
+    assert_eq!(net.run(5, &all, Some(Unanswered)).len(), 2);
 }

@@ -20,6 +20,7 @@
 //! | comparison of all copies | `scrub` |
 //! | pings on the public network | `public` |
 //! | probes of the network to other machines | `paths` |
+//! | the ports that are probed without suspicion | `patrol` |
 //! | read leases | `lease` |
 //! | a disk that hangs | `stall` |
 //! | objects that no known copy has | `unfound` |
@@ -51,6 +52,7 @@ mod message;
 mod pace;
 mod past;
 mod paths;
+mod patrol;
 mod peers;
 mod public;
 mod reach;

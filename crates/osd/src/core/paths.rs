@@ -3,7 +3,7 @@
 //! A late answer may come from a busy peer as well as from a bad path, and only the second is a reason to take a
 //! machine out. So it only causes a probe. A faulty path is probed until it works, also while either end is down.
 
-use super::{Effect, Osd};
+use super::{Effect, Osd, patrol};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, PathReport};
 use cairn_pg::Canary;
@@ -23,12 +23,16 @@ const QUICK_PROBES: u32 = 12;
 const LASTING_MS: u64 = 1_500;
 /// Least time between probes that find nothing. An overloaded cluster always has late answers.
 const REST_MS: u64 = 2_000;
+/// Refused probes in a row that show a firewall, if the OSD answers on its link after the first of them.
+const REFUSALS_MAX: u8 = 4;
 /// Reports that a path works again. They may get lost.
 const REPAIR_REPORTS: u8 = 3;
 
 /// The reason to probe a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Suspicion {
+    /// Nothing is wrong, and it is the port's turn.
+    Routine,
     /// A ping or a message was answered late, or not yet.
     Late,
     /// A connection or an OSD has failed.
@@ -48,13 +52,20 @@ struct Path {
     /// Probes since it last rested.
     probes: u32,
     repair_reports: u8,
+    /// Whether only [`Suspicion::Routine`] has caused these probes.
+    is_routine: bool,
+    /// The time of the first of the refusals in a row by a target that is up, and their number.
+    refusals: Option<(Steady, u8)>,
 }
 
-/// The paths that were ever in doubt, by the address of the other machine.
+/// The paths that were ever probed, by the address of the other machine.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Paths {
     paths: BTreeMap<IpAddr, Path>,
     wake_at: Option<Steady>,
+    /// The next round of routine probes begins with the first tick from this time on.
+    patrol_at: Steady,
+    round: usize,
 }
 
 impl Paths {
@@ -100,7 +111,10 @@ impl Osd {
         };
         let own = self.boot.addresses();
         for network in [Network::Public, Network::Cluster] {
-            let ip = address(info, network).map(|addr| addr.ip());
+            let is_routine = suspicion == Suspicion::Routine;
+            let ip = address(info, network)
+                .map(|addr| addr.ip())
+                .filter(|_| !is_routine || network == Network::Public);
             let Some(ip) = ip.filter(|ip| !ip.is_loopback() && !own.contains(ip)) else { continue };
             let path = self.paths.paths.entry(ip).or_insert(Path {
                 network,
@@ -111,11 +125,15 @@ impl Osd {
                 started_at: None,
                 probes: 0,
                 repair_reports: 0,
+                is_routine,
+                refusals: None,
             });
             let rest_ms = if suspicion == Suspicion::Late { REST_MS } else { QUICK_MS };
-            let has_rested = path.started_at.is_none_or(|at| self.now.steady.ms_since(at) >= rest_ms);
+            let has_rested = is_routine
+                || path.is_routine
+                || path.started_at.is_none_or(|at| self.now.steady.ms_since(at) >= rest_ms);
             if has_rested && !path.is_probing && path.next_at.is_none() {
-                (path.target, path.next_at) = (osd, Some(self.now.steady));
+                (path.target, path.next_at, path.is_routine) = (osd, Some(self.now.steady), is_routine);
                 self.paths.wake_at = path.next_at;
             }
         }
@@ -137,10 +155,26 @@ impl Osd {
         }
     }
 
+    fn patrol(&mut self) {
+        let Some(map) = self.maps.current().filter(|_| self.paths.patrol_at <= self.now.steady) else {
+            return;
+        };
+        self.paths.patrol_at = self.now.steady.next_round_ms(patrol::ROUND_MS);
+        self.paths.round = self.paths.round.wrapping_add(1);
+        let up = map
+            .osds
+            .iter()
+            .filter_map(|(osd, info)| Some((info.public.filter(|_| info.up)?.socket.ip(), *osd)));
+        for osd in patrol::targets(up.collect(), self.whoami(), self.paths.round) {
+            self.suspect(osd, Suspicion::Routine);
+        }
+    }
+
     /// Begins the probes that are due.
     pub(super) fn tick_paths(&mut self) {
         let suspects = [&mut self.peers.suspects, &mut self.public_pings.suspects].map(std::mem::take);
         suspects.into_iter().flatten().for_each(|(osd, suspicion)| self.suspect(osd, suspicion));
+        self.patrol();
         let now = self.now.steady;
         let Some(map) = self.maps.current().filter(|_| self.paths.wake_at.is_some_and(|at| at <= now)) else {
             return;
@@ -153,6 +187,7 @@ impl Osd {
                 self.peers.set_cluster_path(now, *ip, true, &mut self.out);
                 return false;
             };
+            path.refusals.take_if(|_| osd != path.target);
             (path.target, path.is_probing, path.started_at) = (osd, true, Some(now));
             self.out.push(Effect::ProbePath { addr });
             true
@@ -163,10 +198,18 @@ impl Osd {
     pub(super) fn path_probed(&mut self, addr: SocketAddrs, mut probe: PathProbe) {
         let (reporter, is_up, now) = (self.whoami(), self.is_up(), self.now.steady);
         let Some(path) = self.paths.paths.get_mut(&addr.ip()).filter(|path| path.is_probing) else { return };
+        let is_target_up = self.maps.current().is_some_and(|map| map.is_up(path.target));
+        let (since, count) = path.refusals.take().unwrap_or((now, 0));
         // An OSD that has ended refuses as well. That matters only to one that is kept down while the other stays up.
-        let is_kept_out = !is_up && self.maps.current().is_some_and(|map| map.is_up(path.target));
-        if probe == PathProbe::Failed(PathFault::Refused) && !is_kept_out {
-            probe = PathProbe::CLEAN;
+        if probe == PathProbe::Failed(PathFault::Refused) && (is_up || !is_target_up) {
+            let runs = self.peers.has_answered(path.target, since.plus_ms(QUICK_MS));
+            let counts = is_target_up && path.network == Network::Public && (runs || count < REFUSALS_MAX);
+            path.refusals = counts.then_some((since, count.saturating_add(1)));
+            probe = if counts && count >= REFUSALS_MAX {
+                PathProbe::Failed(PathFault::Stalled)
+            } else {
+                PathProbe::CLEAN
+            };
         }
         let was_clean = path.verdict.is_clean();
         path.verdict.update(probe);
@@ -177,7 +220,7 @@ impl Osd {
             self.out.push(Effect::Tell(DaemonNews::Path(report)));
         }
         path.repair_reports = fault.map_or(path.repair_reports.saturating_sub(1), |_| REPAIR_REPORTS);
-        let goes_on = !path.verdict.is_clean() || path.repair_reports > 0;
+        let goes_on = !path.verdict.is_clean() || path.repair_reports > 0 || path.refusals.is_some();
         path.probes = if goes_on { path.probes.saturating_add(1) } else { 0 };
         let interval_ms =
             if path.probes <= QUICK_PROBES || probe == PathProbe::CLEAN { QUICK_MS } else { LASTING_MS };

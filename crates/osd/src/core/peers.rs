@@ -736,6 +736,11 @@ impl Peers {
         self.peers.get(&osd).map(|peer| peer.heard)
     }
 
+    /// Whether the link to an OSD is open, and has carried an answer after this time.
+    pub fn has_answered(&self, osd: OsdId, after: Steady) -> bool {
+        self.peers.get(&osd).is_some_and(|peer| peer.heard > after && peer.sender.open_conn().is_some())
+    }
+
     /// Sends the groups' lease messages. Those for unreachable OSDs wait.
     pub fn tell_leases(&mut self, out: &mut Vec<Effect>) {
         self.lease_mail.retain(|osd| {

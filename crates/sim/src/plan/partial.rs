@@ -5,6 +5,7 @@ use crate::network::HostId;
 use crate::rng::Rng;
 use crate::shape::Shape;
 use crate::timeline::Instant;
+use cairn_types::OsdId;
 
 /// What happens to packets.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,6 +32,8 @@ pub enum Partial {
         /// What happens to them.
         damage: Damage,
     },
+    /// A firewall drops what other hosts send to the public port of an OSD. Its links work.
+    Firewall(OsdId),
     /// The data lane of one connection carries nothing more, while its pings pass.
     Stall {
         /// Number of data messages that still pass anywhere. The next one picks the connection.
@@ -47,6 +50,7 @@ impl Partial {
             Partial::Path { damage: Damage::Cut, .. } => "lasting one-way cut",
             Partial::Path { damage: Damage::DropsLarge, .. } => "lasting loss of large packets",
             Partial::Path { damage: Damage::Loss(_), .. } => "lasting heavy loss",
+            Partial::Firewall(_) => "blocked public port",
             Partial::Stall { .. } => "stalled connection",
         }
     }
@@ -73,6 +77,9 @@ pub(super) fn draw(rng: &mut Rng, shape: &Shape, founders: u16) -> Vec<Planned> 
         let grows_at = at(1_000, 12_000);
         plan.push(Planned { at: grows_at, step: Step::Operator(Deed::AddOsds) });
         plan.push(Planned { at: at(1_000, 14_000).max(grows_at), step: Step::Operator(Deed::Grow(split)) });
+    }
+    if rng.permille(100) {
+        plan[0].step = Step::Partial(Partial::Firewall(OsdId(rng.below(founders.into()) as i32)));
     }
     plan.sort_by_key(|planned| planned.at);
     plan

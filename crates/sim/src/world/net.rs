@@ -159,7 +159,7 @@ impl World {
     pub(super) fn syn(&mut self, key: ConnKey) {
         let Some(conn) = self.conns.all.get(&key) else { return };
         let (to, nonce, purpose) = (conn.ends[1].who, conn.nonce, conn.purpose);
-        if !self.is_powered(self.host_of(to)) || conn.accepted {
+        if !self.is_powered(self.host_of(to)) || conn.accepted || self.is_blocked(conn) {
             return;
         }
         let life = self.life(to).filter(|life| nonce.is_none_or(|nonce| nonce == *life));
@@ -185,6 +185,10 @@ impl World {
             }
             _ => {}
         }
+    }
+
+    fn is_blocked(&self, conn: &Conn) -> bool {
+        matches!(conn.purpose, Purpose::Objects(_)) && self.is_filtered(conn.ends[0].who, conn.ends[1].who)
     }
 
     fn takes_connections(&self, to: Proc, purpose: Purpose) -> bool {
@@ -249,6 +253,9 @@ impl World {
         };
         let (waits, is_link) = (!conn.held[end].is_empty(), matches!(conn.purpose, Purpose::Peer(_)));
         let hosts = [end, 1 - end].map(|end| self.host_of(conn.ends[end].who));
+        if self.is_blocked(conn) {
+            return self.stall(key, end, lane, &Transit::TimesOut);
+        }
         let late_ms = match self.transit(hosts, lane, is_link) {
             Transit::Late(ms) => ms,
             lost => return self.stall(key, end, lane, &lost),
@@ -545,6 +552,7 @@ impl World {
     /// The OSD that listens at an address, which its port tells.
     pub(super) fn listener(addr: &EntityAddr) -> Proc {
         match addr.socket.port() {
+            port @ 3300..7000 => Proc::Mon(port - 3300),
             port @ 7000..8000 => Proc::Osd(cairn_types::OsdId(i32::from(port) - 7000)),
             port => Proc::Osd(cairn_types::OsdId(i32::from(port) - 8000)),
         }

@@ -261,6 +261,10 @@ impl World {
             Deed::AddOsds => {
                 return self.create_osds(self.shape.osds - self.shape.late_osds..self.shape.osds);
             }
+            Deed::NumberSnapshots(count) => {
+                let request = Request::Pool(PoolCommand::NextSnap { name: POOL.into() });
+                return self.demand_all((0..*count).map(|_| Demand::Change(request.clone())));
+            }
             Deed::Grow(growth) => return self.grow(growth).unwrap_or_default(),
             Deed::AddMon(host) => return self.demand_all([Demand::AddMon(*host)]),
             Deed::RemoveMon(which) => return self.demand_all([Demand::RemoveMon(*which)]),

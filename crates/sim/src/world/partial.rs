@@ -6,6 +6,8 @@ use crate::network::HostId;
 use crate::plan::{Damage, Partial, Proc};
 use crate::rng::Rng;
 use crate::timeline::Instant;
+use cairn_mon::monitor::{Event as MonEvent, ProbeTarget};
+use cairn_paxos::MonId;
 use cairn_types::{EntityAddr, PathFault, PathProbe, SocketAddrs};
 use cairn_wire::Lane;
 
@@ -76,6 +78,12 @@ impl World {
         self.line.after_us(self.half_broken.rng.below(super::net::KEEP_ALIVE_MS * 1_000), Ev::KeepAlives);
     }
 
+    /// Whether a firewall keeps a process from the public port of another.
+    pub(super) fn is_filtered(&self, from: Proc, to: Proc) -> bool {
+        matches!(self.half_broken.fault, Some((_, Partial::Firewall(osd))) if to == Proc::Osd(osd))
+            && self.host_of(from) != self.host_of(to)
+    }
+
     /// Whether keep-alives and probes, which fill their packets, are lost on a link.
     fn drops_padding(&self, from: HostId, to: HostId) -> bool {
         self.half_broken.damage(from, to) == Some(Damage::DropsLarge)
@@ -110,7 +118,7 @@ impl World {
 
     pub(super) fn begin_probe(&mut self, who: Proc, addr: SocketAddrs) {
         let peer = Self::listener(&EntityAddr { socket: addr, nonce: 0 });
-        let (probe, us) = self.probe(self.host_of(who), self.host_of(peer), self.life(peer).is_some());
+        let (probe, us) = self.probe(who, peer);
         self.line.after_us(us, Ev::Probed { who, life: self.life(who).unwrap_or_default(), addr, probe });
     }
 
@@ -118,15 +126,21 @@ impl World {
         match (who, Self::listener(&EntityAddr { socket: addr, nonce: 0 })) {
             _ if !self.lives(who, life) => {}
             (Proc::Osd(osd), _) => self.tell_osd(osd, cairn_osd::core::Event::PathProbed { addr, probe }),
-            (Proc::Mon(n), Proc::Osd(osd)) => self.tell_mon(n, cairn_mon::monitor::Event::Probed(osd, probe)),
+            (Proc::Mon(n), Proc::Osd(osd)) => {
+                self.tell_mon(n, MonEvent::Probed(ProbeTarget::Osd(osd), probe))
+            }
+            (Proc::Mon(n), Proc::Mon(other)) => {
+                self.tell_mon(n, MonEvent::Probed(ProbeTarget::Mon(MonId(other.into())), probe))
+            }
             _ => {}
         }
     }
 
     /// The result of a probe, and its duration in microseconds.
-    fn probe(&mut self, from: HostId, to: HostId, listens: bool) -> (PathProbe, u64) {
+    fn probe(&mut self, who: Proc, peer: Proc) -> (PathProbe, u64) {
+        let (from, to, listens) = (self.host_of(who), self.host_of(peer), self.life(peer).is_some());
         let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
-        let probe = if is_cut || !self.is_powered(to) {
+        let probe = if is_cut || self.is_filtered(who, peer) || !self.is_powered(to) {
             PathProbe::Failed(PathFault::Unanswered)
         } else if !listens {
             return (PathProbe::Failed(PathFault::Refused), 1_000);

@@ -52,6 +52,7 @@ impl World {
         }
         let faulty: Vec<HostId> = match fault {
             Partial::Path { host, peer, .. } => peer.into_iter().chain([host]).collect(),
+            Partial::Firewall(osd) => vec![self.host_of(Proc::Osd(osd))],
             Partial::Stall { .. } => Vec::new(),
         };
         for (osd, _) in map.osds.iter().filter(|(_, info)| !info.up && info.public.is_some()) {

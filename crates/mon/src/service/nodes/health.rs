@@ -37,8 +37,8 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         several => format!("{} machines do not answer: {names}", several.len()),
     };
     let detail = missing.iter().map(|(name, what)| format!("{name} does not answer: {what}")).collect();
-    let step = "switch it on, or look at its power and network; if it is gone for good, `cairn node rm NAME` gives its \
-                work to the others";
+    let step = "switch it on, or look at its power, network and MTU; if it is gone for good, `cairn node rm NAME` gives \
+                its work to the others";
     add(health, HealthCode::NodeDown, Severity::Warning, summary, detail, step);
 
     check_addresses(view, health);

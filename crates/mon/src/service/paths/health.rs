@@ -10,6 +10,8 @@ use cairn_core::Steady;
 use cairn_types::{Health, HealthCode, Network, PathFault, Severity};
 use std::collections::BTreeSet;
 
+const MTU_PARTS: &str = "the MTU of the interfaces and switch ports";
+
 /// What health says of faulty paths, and what other checks need not say because of them.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Findings {
@@ -17,10 +19,16 @@ pub struct Findings {
     lines: Vec<(String, String)>,
     /// Machines that run, and whose OSDs are down because of a path.
     pub isolated: BTreeSet<String>,
-    /// The machines that the problems name.
+    /// The machines that the problems of OSDs name.
     pub named: BTreeSet<String>,
+    /// Other machines that run, and whose monitor is outside the quorum because of a path.
+    pub monitors: BTreeSet<String>,
     /// Machines with faulty paths to several others on a network.
     pub faulty_ports: BTreeSet<(Network, String)>,
+}
+
+fn has_firewall(paths: &[(usize, &Path)]) -> bool {
+    paths.iter().all(|(end, path)| path.is_closed(*end) && path.heard[*end].is_some())
 }
 
 /// Describes the faults between `host` and `others`. Each path comes with the end that `host` has.
@@ -35,7 +43,9 @@ fn describe(host: &str, others: &str, paths: &[(usize, &Path)]) -> (String, &'st
         )
     } else if has(PathFault::LargeOutbound) || has(PathFault::LargeInbound) {
         let (to, from) = if misses(true) { (host, others) } else { (others, host) };
-        (format!("large packets do not reach {to} from {from}"), "the MTU of the interfaces and switch ports")
+        (format!("large packets do not reach {to} from {from}"), MTU_PARTS)
+    } else if has_firewall(paths) {
+        (format!("other machines cannot connect to the OSDs of {host}"), "the firewall rules")
     } else if has(PathFault::Unanswered) {
         (format!("{host} and {others} cannot reach each other"), "cables, switches, routes and firewalls")
     } else {
@@ -53,6 +63,13 @@ impl Paths {
         if !self.paths.is_empty() {
             self.find_on(Network::Public, state, ms(now), &mut found);
             self.find_on(Network::Cluster, state, ms(now), &mut found);
+        }
+        for (host, _) in self.monitors_missing_large.iter().filter(|(_, until)| ms(now) < **until) {
+            if !found.named.contains(host) {
+                found.monitors.insert(host.clone());
+                let what = format!("large packets are lost between {host} and the leading monitor");
+                found.lines.push((what, format!("check {MTU_PARTS} of {host}")));
+            }
         }
         found
     }
@@ -91,7 +108,7 @@ impl Paths {
                 own.iter().map(|(hosts, path)| (usize::from(hosts[1] == host), *path)).collect();
             let (others, place, peer) = match own[..] {
                 [] => continue,
-                [(hosts, _)] if !self.is_blamed(host, now) => {
+                [(hosts, _)] if !self.is_blamed(host, now) && !has_firewall(&paths) => {
                     let peer = hosts[usize::from(hosts[0] == host)];
                     (peer.to_owned(), format!("between {host} and {peer}"), Some(peer))
                 }

@@ -72,10 +72,11 @@ impl Paths {
             let unheard = usize::from(path.alive(now)[0].is_some());
             match path.mutual_ms(now) {
                 Some(for_ms) => mutual.extend((for_ms >= confirm_ms).then_some(hosts)),
-                // A machine that reaches nobody must not take the others out.
+                // A machine that reaches nobody must not take the others out. With two, the witness decides.
                 None if path.reported_at - path.since >= confirm_ms + SILENT_EXTRA_MS
                     && up.contains_key(hosts[unheard])
-                    && reaches_another(hosts[1 - unheard]) =>
+                    && (reaches_another(hosts[1 - unheard])
+                        || up.len() == 2 && path.faulty_end(now) == Some(unheard)) =>
                 {
                     silent.insert(hosts[unheard]);
                 }
@@ -146,10 +147,13 @@ impl Paths {
                 *network == Network::Public && hosts.contains(host) && path.is_faulty(now)
             });
             let own: Vec<_> = own.map(|(_, path)| path).collect();
-            // PGs that serve slowly are better than PGs that do not serve.
-            let is_needed = stopped.contains_key(host.as_str())
-                || !has_recovered && own.iter().any(|path| path.has_admitted);
-            if is_needed && own.iter().any(|path| path.fault == PathFault::Lossy) {
+            // PGs that serve slowly, or only old clients, are better than PGs that do not serve. They were counted
+            // for one machine, so a second one waits for the next count.
+            let is_needed = stopped.contains_key(host.as_str()) || !commands.is_empty();
+            let is_lossy = own.iter().any(|path| path.fault == PathFault::Lossy);
+            if is_needed && (is_lossy || own.iter().all(|path| path.spares_links()))
+                || is_lossy && !has_recovered && own.iter().any(|path| path.has_admitted)
+            {
                 continue;
             }
             for path in own {
@@ -187,7 +191,7 @@ impl Paths {
             // The map keeps dead OSDs up while too few others are.
             if up.contains_key(other)
                 && path.alive(now)[end].is_some()
-                && !(carries_data && (is_missed || relieves))
+                && !(carries_data && (is_missed || relieves) || path.spares_links() && is_missed)
             {
                 let why = format!(
                     "{osd} is kept down until the network between {host} and {other} works; see `cairn health`"

@@ -56,6 +56,10 @@ struct Path {
     fault: PathFault,
     /// For each end, whether large packets do not reach it.
     misses_large: [bool; 2],
+    /// For each end, whether it has reported this fault.
+    accuses: [bool; 2],
+    /// Whether OSDs at its ends have reported each other as failed. Only the leader knows.
+    breaks_links: bool,
     since: u64,
     reported_at: u64,
     /// Until when loss explains probes without any answer.
@@ -99,6 +103,16 @@ impl Path {
         (first != second).then_some(second.into())
     }
 
+    /// Whether an end takes no connections from the other, and has no complaint itself: it has a firewall.
+    fn is_closed(&self, end: usize) -> bool {
+        matches!(self.fault, PathFault::Unanswered | PathFault::Stalled) && !self.accuses[end]
+    }
+
+    /// Whether only new connections, or only clients, are known to suffer.
+    fn spares_links(&self) -> bool {
+        matches!(self.fault, PathFault::Unanswered | PathFault::Stalled) && !self.breaks_links
+    }
+
     /// For how long the fault was reported while both machines were alive. Before that, one may have been off.
     fn mutual_ms(&self, now: u64) -> Option<u64> {
         let [first, second] = self.alive(now);
@@ -110,6 +124,8 @@ impl Path {
 #[derive(Clone, Debug, Default)]
 pub struct Paths {
     paths: BTreeMap<Key, Path>,
+    /// Machines that only the leader probes, each with the time until which its fault is shown.
+    monitors_missing_large: BTreeMap<String, u64>,
     topology: Topology,
     crush_version: Option<u32>,
     /// The machines that this monitor, as the leader, last chose to do without.
@@ -180,6 +196,8 @@ impl Paths {
                 let path = Path {
                     fault,
                     misses_large: [false; 2],
+                    accuses: [false; 2],
+                    breaks_links: false,
                     since: at,
                     reported_at: at,
                     lossy_until: 0,
@@ -200,9 +218,17 @@ impl Paths {
             PathFault::Lossy => (path.fault, path.lossy_until) = (fault, at + REPORT_LIFETIME_MS),
             _ => path.fault = fault,
         }
+        path.accuses[reporter] = true;
         path.misses_large[reporter] |= fault == PathFault::LargeInbound;
         path.misses_large[1 - reporter] |= fault == PathFault::LargeOutbound;
         (path.reported_at, path.until) = (at, at + REPORT_LIFETIME_MS);
+    }
+
+    /// Notes that the link between two OSDs has failed.
+    pub fn link_failed(&mut self, osds: [OsdId; 2]) {
+        let mut hosts = osds.map(|osd| self.topology.host(osd).into_owned());
+        hosts.sort();
+        self.paths.entry((Network::Public, hosts)).and_modify(|path| path.breaks_links = true);
     }
 
     /// Notes that the machine of an OSD is alive.
@@ -252,6 +278,26 @@ impl Paths {
         self.lossy(now).any(|(hosts, _)| hosts.contains(&host))
     }
 
+    /// Whether no probe gets through to a machine, and no witness blames the sender.
+    pub fn is_unreachable(&self, host: &str, now: Steady) -> bool {
+        let mut own = self.public().filter(|(hosts, path)| hosts.contains(&host) && path.is_fresh(ms(now)));
+        own.any(|(hosts, path)| {
+            path.fault != PathFault::Lossy && path.faulty_end(ms(now)).is_none_or(|end| hosts[end] == host)
+        })
+    }
+
+    /// Whether the path between two machines is the only one that loses packets, and one of them is out already.
+    pub fn is_only_loss(&self, state: &ClusterState, mut ends: [&str; 2], now: Steady) -> bool {
+        ends.sort_unstable();
+        self.lossy(now).map(|(hosts, _)| hosts).eq([ends]) && !self.divide_osds(state, now)
+    }
+
+    /// Notes that large packets are lost between the leader and the monitor of a machine.
+    pub fn monitor_misses_large(&mut self, host: String, now: Steady) {
+        self.monitors_missing_large.retain(|_, until| ms(now) < *until);
+        self.monitors_missing_large.insert(host, ms(now) + FRESH_MS);
+    }
+
     /// Whether a machine loses packets on its paths to several others, which do not among themselves.
     pub fn is_lossy(&self, host: &str, now: Steady) -> bool {
         let (own, others): (Vec<_>, Vec<_>) = self.lossy(now).partition(|(hosts, _)| hosts.contains(&host));
@@ -282,9 +328,11 @@ impl Paths {
     /// How much speaks for keeping a machine, before anything else. A choice stays unless a witness contradicts it.
     /// Further faults of a machine count against it even before they are confirmed.
     fn standing(&self, host: &str, is_up: bool, now: u64) -> u64 {
-        let faults =
-            self.public().filter(|(hosts, path)| path.is_fresh(now) && hosts.contains(&host)).count();
+        let fresh = self.public().filter(|(_, path)| path.is_fresh(now));
+        let own =
+            fresh.filter_map(|(hosts, path)| Some((hosts.iter().position(|name| *name == host)?, path)));
+        let faults: usize = own.map(|(end, path)| 2 + usize::from(path.is_closed(end))).sum();
         let class = if self.is_blamed(host, now) { 1 } else { 2 + usize::from(is_up) };
-        (class * PATHS_MAX - faults) as u64
+        (class * 3 * PATHS_MAX - faults) as u64
     }
 }

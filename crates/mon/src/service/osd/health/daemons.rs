@@ -53,7 +53,10 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {}",
         replacement(view, topology, &down)
     );
-    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, &step);
+    // A link that comes and goes is as likely as a disk.
+    let all_flap = down.iter().all(|osd| flapping_until(view.state.osd_record(*osd), view.now).is_some());
+    let flapping = all_flap.then_some("see OSD_FLAPPING");
+    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, flapping.unwrap_or(&step));
 
     let hosts = topology.by_host();
     let dead: Vec<(&&str, &Vec<OsdId>)> =
@@ -70,7 +73,7 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         true => "the machine answers, but none of its OSDs: look at its disks and their controller",
         false => "look at the host's power and network, then start its daemons",
     };
-    add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, step);
+    add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, flapping.unwrap_or(step));
 }
 
 /// The commands that give these OSDs new disks. `osd replace` needs the agent of a machine.
