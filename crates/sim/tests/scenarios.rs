@@ -4,7 +4,7 @@
 use cairn_pg::Canary as Group;
 use sim::canary::Canary;
 use sim::network::{HostId, Weather};
-use sim::plan::{Ambush, Deed, DiskFault, Phase, Planned, Proc, Side, Step, WhichMon};
+use sim::plan::{Ambush, Damage, Deed, DiskFault, Partial, Phase, Planned, Proc, Side, Step, WhichMon};
 use sim::run::run_story;
 use sim::shape::{BALLAST_BYTES, DATA_BYTES, Host, INDEX_BYTES, LOG_BYTES, Shape};
 use sim::timeline::Instant;
@@ -338,6 +338,62 @@ fn a_group_that_follows_the_oldest_log_is_found_by_a_disk_that_lies() {
     let canary = Some(Canary::Pg(Group::TakeOldestLog));
     let fails = |seed: &u64| run_story(*seed, shape.clone(), plan.clone(), canary, None).failure.is_some();
     assert!((1..=20).any(|seed| fails(&seed)), "what has been lost is not seen");
+}
+
+/// The last OSD is up, and gets links from the one before it, while it still takes maps that have neither.
+fn growth_after_many_epochs() -> Story {
+    let weather = Weather { delay_min_us: 20_000, delay_max_us: 30_000, loss_permille: 0, ..SLOW };
+    Story::of(Shape {
+        late_osds: 2,
+        pg_num: 4,
+        clients: 1,
+        scrubs: false,
+        index_bytes: 16 << 20,
+        ..cluster()
+    })
+    .at(1_000, Step::Operator(Deed::NumberSnapshots(360)))
+    .at(2_000, Step::Rough { host: HostId(6), weather, for_ms: 20_000 })
+    .at(3_000, Step::Operator(Deed::AddOsds))
+    // This never happens, and demands that all PGs serve ten seconds later.
+    .at(10_000, Step::Partial(Partial::Stall { after: 1 << 40, is_acknowledged: false }))
+}
+
+#[test]
+fn new_osds_peer_while_they_catch_up_with_old_maps() {
+    let Story { shape, plan } = growth_after_many_epochs();
+    let failure =
+        |seed, bug| run_story(seed, shape.clone(), plan.clone(), Some(Canary::Pg(bug)), None).failure;
+    let seed = SEEDS.into_iter().find(|seed| failure(*seed, Group::KeepForgottenLink).is_some());
+    let seed = seed.expect("stuck peering is not seen");
+    // Keeping the link suffices, and so does its deadline.
+    for bug in [Group::KeepStalledLink, Group::ForgetEarlyLink] {
+        assert_eq!(failure(seed, bug).map(|failure| failure.to_string()), None, "{bug:?}");
+    }
+    growth_after_many_epochs().ends_well_of(seed..=seed, |_| {});
+}
+
+/// Two machines and a witness. The OSD that has missed writes is the first to boot during a cut.
+fn the_stale_osd_boots_first(mgr: bool) -> Story {
+    let host =
+        |n| Host { id: HostId(n), rack: 0, mon: true, osds: (n < 2).then(|| osd(n)).into_iter().collect() };
+    let cut =
+        Partial::Path { host: HostId(0), peer: Some(HostId(1)), directions: [true; 2], damage: Damage::Cut };
+    Story::of(Shape { hosts: (0..3).map(host).collect(), osds: 2, size: 2, min_size: 1, mgr, ..cluster() })
+        .at(3_000, kill(Proc::Osd(osd(1)), 6_000))
+        .at(8_000, kill(Proc::Osd(osd(0)), 2_500))
+        .at(10_400, Step::Partial(cut))
+}
+
+#[test]
+fn the_machine_with_the_newest_writes_takes_over_during_a_cut() {
+    the_stale_osd_boots_first(true).ends_well();
+    // The canary: without statistics, the monitors cannot tell who has the newest writes.
+    let Story { shape, plan } = the_stale_osd_boots_first(false);
+    assert!(
+        SEEDS
+            .into_iter()
+            .any(|seed| run_story(seed, shape.clone(), plan.clone(), None, None).failure.is_some())
+    );
 }
 
 #[test]
