@@ -55,7 +55,8 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
     );
     // A link that comes and goes is as likely as a disk.
     let all_flap = down.iter().all(|osd| flapping_until(view.state.osd_record(*osd), view.now).is_some());
-    let flapping = all_flap.then_some("see OSD_FLAPPING");
+    let flapping =
+        all_flap.then_some("find the cause as OSD_FLAPPING says; the OSDs then boot by themselves");
     add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, flapping.unwrap_or(&step));
 
     let hosts = topology.by_host();
