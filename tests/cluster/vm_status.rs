@@ -65,8 +65,16 @@ fn a_failure_is_told_in_the_words_of_qemu() {
     let blank = format!("{BLANK} --net user,forward=tcp:2222:22 --max-restart 0 --max-relocate 0");
     sh(host, &blank.replace("web", "first"));
     assert!(!host.shell(&blank).status.success());
+    explains(host, "a free TCP port 2222");
+    sh(host, "cairn vm stop web && cairn vm stop first");
+    // Placement cannot know the ports of other programs.
+    let mut listener = host.program("busybox").args(["nc", "-l", "-p", "2222"]).spawn().unwrap();
+    soon("the port is taken", || sh(host, "ss -ltn").contains(":2222 "));
+    assert!(!host.run(&["vm", "start", "web"]).status.success());
     explains(host, "Could not set up host forwarding rule");
-    sh(host, "cairn vm stop first && cairn vm start web");
+    listener.kill().unwrap();
+    listener.wait().unwrap();
+    sh(host, "cairn vm start web");
     signal(host, "guest=web", "-KILL");
     explains(host, "QEMU was killed (SIGKILL)");
 }
