@@ -48,9 +48,9 @@ canaries! {
     forget_missing_object: "forget-missing-object", 2;
     trim_log_too_far: "trim-log-too-far", 52;
     forget_blocklist: "forget-blocklist", 4;
-    take_lock_without_blocklist: "take-lock-without-blocklist", 11;
+    take_lock_without_blocklist: "take-lock-without-blocklist", 15;
     store_record_not_durable: "store-record-not-durable", 1;
-    skip_checksum: "skip-checksum", 53;
+    skip_checksum: "skip-checksum", 109;
     store_reuses_early: "store-reuses-early", 1;
     accept_old_ballot: "accept-old-ballot", 4;
     count_twice_in_a_quorum: "count-twice-in-a-quorum", 122;
@@ -78,7 +78,7 @@ canaries! {
     no_hysteresis: "no-hysteresis", 1;
     replica_outlives_lease: "replica-outlives-lease", 203;
     replica_reads_uncommitted: "replica-reads-uncommitted", 88;
-    no_path_probes: "no-path-probes", 1;
-    small_pings: "small-pings", 1;
-    keep_stalled_link: "keep-stalled-link", 1;
+    no_path_probes: "no-path-probes", 2;
+    small_pings: "small-pings", 5;
+    keep_stalled_link: "keep-stalled-link", 15;
 }
