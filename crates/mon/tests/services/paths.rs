@@ -163,7 +163,18 @@ fn firewalls_that_spare_open_connections_stop_no_pg() {
     let mut net = Net { links_work: true, ..Net::new(3) };
     let all = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
     let [out] = net.run(30, &all, Some(Unanswered))[..] else { panic!("not one machine is out") };
-    assert!(net.paths.check_boot(&net.cluster.state, (OsdId(out), true), None, net.now).is_ok());
+    let waiting = |state| {
+        let pg = PgId { pool: PoolId(1), seed: 0 };
+        let problems =
+            vec![PgProblem { pg, state, acting: Vec::new(), for_ms: 60_000, blocked_by: Vec::new() }];
+        Digest { pg_states: [(state, 1)].into(), problems, ..Digest::default() }
+    };
+    // It returns only where it would also stay.
+    for (state, returns) in [(None, false), (Some(PgState::PEERING), false), (Some(PgState::PEERED), true)] {
+        let digest = state.map(waiting);
+        let verdict = net.paths.check_boot(&net.cluster.state, (OsdId(out), true), digest.as_ref(), net.now);
+        assert_eq!(verdict.is_ok(), returns, "{state:?}");
+    }
     net.links_work = false;
     assert_eq!(net.run(5, &all, Some(Unanswered)).len(), 2);
 }

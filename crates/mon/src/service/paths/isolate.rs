@@ -44,6 +44,11 @@ fn has_newest_writes(state: &ClusterState, digest: &Digest, osd: OsdId) -> bool 
         && digest.problems.iter().any(|pg| pg.state.has(PgState::DOWN) && pg.blocked_by.contains(&osd))
 }
 
+/// Whether PGs wait for replicas to reach `min_size`. Admission and isolation both ask, so that they do not take turns.
+fn lacks_replicas(digest: Option<&Digest>) -> bool {
+    digest.is_some_and(|digest| digest.pgs_where(|state| state.has(PgState::PEERED)) > 0)
+}
+
 /// Has a standby take over from a mgr that some OSDs cannot reach.
 fn replace_mgr(state: &ClusterState, culprits: &BTreeSet<String>) -> Vec<LeaderCommand> {
     let map = state.mgr_map();
@@ -151,7 +156,8 @@ impl Paths {
             // for one machine, so a second one waits for the next count.
             let is_needed = stopped.contains_key(host.as_str()) || !commands.is_empty();
             let is_lossy = own.iter().any(|path| path.fault == PathFault::Lossy);
-            if is_needed && (is_lossy || own.iter().all(|path| path.spares_links()))
+            if is_needed && is_lossy
+                || (is_needed || lacks_replicas(digest)) && own.iter().all(|path| path.spares_links())
                 || is_lossy && !has_recovered && own.iter().any(|path| path.has_admitted)
             {
                 continue;
@@ -191,7 +197,8 @@ impl Paths {
             // The map keeps dead OSDs up while too few others are.
             if up.contains_key(other)
                 && path.alive(now)[end].is_some()
-                && !(carries_data && (is_missed || relieves) || path.spares_links() && is_missed)
+                && !(carries_data && (is_missed || relieves)
+                    || path.spares_links() && is_missed && lacks_replicas(digest))
             {
                 let why = format!(
                     "{osd} is kept down until the network between {host} and {other} works; see `cairn health`"
