@@ -1,0 +1,112 @@
+//! Objects that are damaged on all copies.
+
+use super::*;
+
+#[test]
+fn copies_that_are_damaged_in_different_places_repair_each_other() {
+    for seed in 0..10 {
+        let mut world = cluster_from(seed, 3, 3, sim_config());
+        for value in 0..24 {
+            done(&mut world, value as usize % 8, Action::Append(value));
+        }
+        assert_eq!(world.scrub_damage(), Ok(()), "{seed}");
+        assert_eq!(world.check_copies(), Ok(()), "{seed}");
+        // The damage is also found by reading.
+        for (block, osd) in [primary(&world)].into_iter().chain(replicas(&world)).enumerate() {
+            world.rot_block(osd, 0, block);
+        }
+        done(&mut world, 0, Action::Read);
+        becomes_clean(&mut world);
+        assert_eq!(world.check_copies(), Ok(()), "{seed}");
+    }
+}
+
+#[test]
+fn what_no_copy_has_is_reported_and_left_out() {
+    let mut world = cluster(3, sim_config());
+    done(&mut world, 0, Action::Append(7));
+    done(&mut world, 1, Action::Append(7));
+    for osd in [primary(&world)].into_iter().chain(replicas(&world)) {
+        world.rot(osd, 0);
+    }
+    let first = primary(&world);
+    while world.scrubs == 0 {
+        world.drive(first, Event::Scrub { begins: false });
+        world.run_until(world.now + MS);
+    }
+    becomes_clean(&mut world);
+    let stats = world.nodes[&first].stats.clone().expect("it reports");
+    assert!(stats.state.inconsistent, "{}", stats.state);
+    assert!(world.nodes.values().all(|node| node.store.rotten.is_empty()), "every copy is replaced");
+}
+
+#[test]
+fn the_next_primary_reports_lost_data() {
+    for canary in [None, Some(Canary::ForgetLostData)] {
+        let mut world = cluster(3, Config { canary, ..sim_config() });
+        done(&mut world, 0, Action::Append(7));
+        // The cluster's level rises meanwhile.
+        world.run_until(world.now + 1_000 * MS);
+        let first = primary(&world);
+        for osd in [first].into_iter().chain(replicas(&world)) {
+            world.rot(osd, 0);
+        }
+        while world.scrubs == 0 {
+            world.drive(first, Event::Scrub { begins: false });
+            world.run_until(world.now + MS);
+        }
+        becomes_clean(&mut world);
+        world.crash(first, 10);
+        world.run_until(world.now + 5_000 * MS);
+        assert_ne!(primary(&world), first);
+        let stats = world.nodes[&primary(&world)].stats.clone().expect("it reports");
+        assert_eq!(stats.state.inconsistent, canary.is_none(), "{}", stats.state);
+    }
+}
+
+/// Clients read the damage before any scrub finds it.
+#[test]
+fn an_object_that_all_copies_have_lost_in_part_is_salvaged() {
+    let mut world = cluster(3, sim_config());
+    done(&mut world, 0, Action::Append(7));
+    done(&mut world, 0, Action::Append(8));
+    for osd in [primary(&world)].into_iter().chain(replicas(&world)) {
+        world.rot(osd, 0);
+    }
+    let first = primary(&world);
+    world.request(0, 0, Action::Read);
+    let is_unfound =
+        |world: &World| world.nodes[&first].pg.as_ref().is_some_and(|pg| pg.unfound_count() == 1);
+    assert!(world.run_while(20 * SECOND, is_unfound), "{}", world.state());
+    world.drive(first, Event::SalvageUnfound);
+    becomes_clean(&mut world);
+    assert!(!is_unfound(&world) && world.open_requests() == 0);
+    assert_eq!(world.check_copies(), Ok(()));
+}
+
+/// What was lost once is not lost in a later life of the object.
+#[test]
+fn a_salvage_that_fails_leaves_nothing_out_of_a_later_repair() {
+    let mut world = cluster(3, sim_config());
+    done(&mut world, 0, Action::Append(7));
+    done(&mut world, 0, Action::Append(8));
+    let first = primary(&world);
+    let copies: Vec<OsdId> = [first].into_iter().chain(replicas(&world)).collect();
+    let unfound = |world: &World| world.nodes[&first].pg.as_ref().map_or(0, |pg| pg.unfound_count());
+    copies.iter().for_each(|osd| world.rot_block(*osd, 0, 0));
+    let read = world.request(0, 0, Action::Read);
+    assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "{}", world.state());
+    world.drive(first, Event::SalvageUnfound);
+    // Other blocks fail after the copies were compared.
+    assert!(world.run_while(SECOND, |world| unfound(world) == 0), "{}", world.state());
+    copies.iter().for_each(|osd| world.rot_block(*osd, 0, 1));
+    assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "{}", world.state());
+
+    world.give_up_unfound();
+    assert!(world.run_while(5 * SECOND, |world| world.answer(read).is_some()), "{}", world.state());
+    done(&mut world, 0, Action::Append(9));
+    becomes_clean(&mut world);
+    copies.iter().for_each(|osd| world.rot_block(*osd, 0, 0));
+    world.request(0, 0, Action::Read);
+    assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "the damage is not left out");
+}
