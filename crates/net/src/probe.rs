@@ -146,10 +146,16 @@ fn summarize(outcomes: &[Outcome]) -> Option<PathProbe> {
 /// Probes the path to the port of a daemon. Of two addresses the first counts unless it fails, as for connections.
 /// It waits while this process can open no sockets: any verdict would be false, and the other end probes too.
 pub async fn probe_path(addrs: SocketAddrs) -> PathProbe {
-    let probe = async |addr| loop {
-        match summarize(&run_trials(addr, PathProbe::TRIALS).await) {
-            Some(verdict) => return verdict,
-            None => tokio::time::sleep(TIMEOUT).await,
+    let probe = async |addr: SocketAddr| {
+        let mut has_warned = false;
+        loop {
+            if let Some(verdict) = summarize(&run_trials(addr, PathProbe::TRIALS).await) {
+                return verdict;
+            }
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!("cannot probe {addr}: no file descriptors or memory are left; trying again");
+            }
+            tokio::time::sleep(TIMEOUT).await;
         }
     };
     let Some(second) = addrs.all().nth(1) else { return probe(addrs.first).await };
