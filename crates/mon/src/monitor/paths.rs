@@ -38,9 +38,7 @@ impl Monitor {
         let (quorum, now) = (self.quorum(), self.now.steady);
         let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         self.paths.heard(state, report.reporter, now);
-        if matches!(report.evidence, Evidence::Unanswered { .. } | Evidence::Silence { .. }) {
-            self.paths.link_failed([report.reporter, report.target]);
-        }
+        self.paths.note_failure(state, &report);
         // One report suffices between two machines, and the faulty one may be the first. Probes decide that better.
         let target = lead.osds().host_judged_alone(report.target).filter(|_| state.level() >= Level(3));
         let is_left_to_probes = target.is_some_and(|host| match report.evidence {

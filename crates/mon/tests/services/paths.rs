@@ -4,7 +4,7 @@ use super::support::{Cluster, boot, make_pool, set};
 use cairn_core::Steady;
 use cairn_mon::service::health::Quorum;
 use cairn_mon::service::paths::Paths;
-use cairn_mon_api::{OsdCommand, PathReport, Request};
+use cairn_mon_api::{Evidence, FailureReport, OsdCommand, PathReport, Request};
 use cairn_types::PathFault::{self, Lossy, Unanswered};
 use cairn_types::{Digest, Network, OsdId, PgId, PgProblem, PgState, PoolId};
 
@@ -12,14 +12,17 @@ struct Net {
     cluster: Cluster,
     paths: Paths,
     now: Steady,
-    links_work: bool,
+    /// What the OSDs report of their links.
+    links: Evidence,
 }
+
+const BROKEN: Evidence = Evidence::Unanswered { for_ms: 1_000 };
 
 impl Net {
     fn new(machines: usize) -> Net {
         let mut cluster = Cluster::with_osds(&["a", "b", "c", "d", "e"][..machines]);
         cluster.ok(make_pool("vms"));
-        Net { cluster, paths: Paths::default(), now: Steady(0), links_work: false }
+        Net { cluster, paths: Paths::default(), now: Steady(0), links: BROKEN }
     }
 
     /// Repeats reports twice a second, while OSDs that are down ask to boot. Returns those that are down at the end.
@@ -33,9 +36,10 @@ impl Net {
                 let report =
                     PathReport { reporter: OsdId(from), target: OsdId(to), network: Network::Public, fault };
                 self.paths.report(&self.cluster.state, report, self.now);
-                if !self.links_work {
-                    self.paths.link_failed([report.reporter, report.target]);
-                }
+                let PathReport { reporter, target, .. } = report;
+                let failure =
+                    FailureReport { reporter, target, up_from: Default::default(), evidence: self.links };
+                self.paths.note_failure(&self.cluster.state, &failure);
                 for command in self.paths.isolate(&self.cluster.state, &Quorum::default(), None, self.now) {
                     self.cluster.ok(Request::Leader(command));
                 }
@@ -160,7 +164,7 @@ fn probes_of_a_down_osd_count_only_at_the_address_of_its_machine() {
 
 #[test]
 fn firewalls_that_spare_open_connections_stop_no_pg() {
-    let mut net = Net { links_work: true, ..Net::new(3) };
+    let mut net = Net { links: Evidence::Alive, ..Net::new(3) };
     let all = [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)];
     let [out] = net.run(30, &all, Some(Unanswered))[..] else { panic!("not one machine is out") };
     let waiting = |state| {
@@ -175,6 +179,8 @@ fn firewalls_that_spare_open_connections_stop_no_pg() {
         let verdict = net.paths.check_boot(&net.cluster.state, (OsdId(out), true), digest.as_ref(), net.now);
         assert_eq!(verdict.is_ok(), returns, "{state:?}");
     }
-    net.links_work = false;
+    net.links = Evidence::Silence { for_ms: cairn_mon_api::timing::HEARTBEAT_GRACE_MS };
+    assert_eq!(net.run(1, &all, Some(Unanswered)).len(), 1, "an OSD has only paused");
+    net.links = BROKEN;
     assert_eq!(net.run(5, &all, Some(Unanswered)).len(), 2);
 }

@@ -22,8 +22,8 @@ use super::osd::crush::Topology;
 use super::timing::REPORT_LIFETIME_MS;
 use super::watch::ms;
 use cairn_core::Steady;
-use cairn_mon_api::PathReport;
 use cairn_mon_api::timing::BEACON_INTERVAL_MS;
+use cairn_mon_api::{Evidence, FailureReport, PathReport};
 use cairn_types::{EntityAddr, Network, OsdId, PathFault, PathProbe};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -224,9 +224,17 @@ impl Paths {
         (path.reported_at, path.until) = (at, at + REPORT_LIFETIME_MS);
     }
 
-    /// Notes that the link between two OSDs has failed.
-    pub fn link_failed(&mut self, osds: [OsdId; 2]) {
-        let mut hosts = osds.map(|osd| self.topology.host(osd).into_owned());
+    /// Notes whether the report of one OSD about another shows that the path breaks their link.
+    pub fn note_failure(&mut self, state: &ClusterState, report: &FailureReport) {
+        let grace_ms: u64 = state.config().of_monitors("osd_heartbeat_grace_ms");
+        match report.evidence {
+            Evidence::Unanswered { .. } => {}
+            // An OSD that only pauses is silent to all, and down by then.
+            Evidence::Silence { for_ms }
+                if for_ms >= 2 * grace_ms && state.osd_map().is_up(report.target) => {}
+            _ => return,
+        }
+        let mut hosts = [report.reporter, report.target].map(|osd| self.topology.host(osd).into_owned());
         hosts.sort();
         self.paths.entry((Network::Public, hosts)).and_modify(|path| path.breaks_links = true);
     }
