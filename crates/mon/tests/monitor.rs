@@ -522,3 +522,18 @@ fn machines_renew_leases_while_there_are_vms() {
     assert_eq!(state.vms[&vm].placement.incarnation, incarnation);
     assert_eq!(state.vms[&vm].placement.status.halt, Some(cairn_ha::Halt::MachineLost));
 }
+
+#[test]
+fn a_container_without_its_root_is_not_started() {
+    let mut solo = Solo::new();
+    let vm: VmName = "box".parse().expect("a name");
+    let hardware = Hardware { is_container: true, ..Hardware::new(1) };
+    solo.ok(Request::Vm(VmCommand::Create {
+        vm: vm.clone(),
+        hardware: hardware.into(),
+        spec: Spec::default(),
+    }));
+    let answer = solo.ask(Request::Vm(VmCommand::Ha(Command::Start { vm })));
+    let why = "container box has no root file system: attach one as disk0".to_owned();
+    assert_eq!(answer, Answer::Refused { code: ErrorCode::INVAL, why });
+}

@@ -215,9 +215,8 @@ impl Command<VmMap> for VmCommand {
             VmCommand::Ha(HaCommand::Create { .. } | HaCommand::Set { .. }) => return Err(Refusal::NotYours),
             VmCommand::Ha(command) => {
                 if let HaCommand::Start { vm } = command
-                    && let Some(hold) = draft.next.hardware.get(vm).and_then(|it| it.hold.as_ref())
+                    && let Some(why) = draft.next.hardware.get(vm).and_then(|it| why_not_start(vm, it))
                 {
-                    let why = hold.explain(vm);
                     return Err(Refusal::OfService { code: ErrorCode::INVAL, why });
                 }
                 if let Done::Rule(rule) = run(command)? {
@@ -230,6 +229,12 @@ impl Command<VmMap> for VmCommand {
         images::prune(draft.next);
         Ok(Reply::Done)
     }
+}
+
+fn why_not_start(vm: &VmName, hardware: &Hardware) -> Option<String> {
+    let lacks_root = hardware.is_container && hardware.disk_slots().all(|(slot, _)| slot != 0);
+    let no_root = || format!("container {vm} has no root file system: attach one as disk0");
+    hardware.hold.as_ref().map(|hold| hold.explain(vm)).or_else(|| lacks_root.then(no_root))
 }
 
 fn patched(map: &VmMap, patch: &VmPatch) -> Result<(Hardware, Spec), Refusal> {
