@@ -6,6 +6,8 @@
 mod hostile;
 #[path = "simulation/levels.rs"]
 mod levels;
+#[path = "simulation/slow.rs"]
+mod slow;
 
 use crate::harness::{Client, Habit, MS, Weather, World, addr};
 use cairn_mon_api::{

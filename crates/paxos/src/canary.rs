@@ -46,6 +46,8 @@ pub enum Canary {
     PromiseSpeaksForDecided,
     /// Keeps leading after learning that a newer ballot decided a slot.
     LeadPastNewerDecision,
+    /// Keeps its election timeout when answers arrive after it. A scenario with slow links finds it.
+    NoBackoff,
 }
 
 impl Canary {

@@ -38,7 +38,8 @@ impl Node {
         let next = self.state.decided.next();
         let rank = self.ledger.configs.at(next).and_then(|config| config.rank(self.id)).unwrap_or(0);
         let jitter = self.rng.below(self.timing.jitter);
-        self.election_at = self.now + self.timing.election + self.timing.rank_step * rank + jitter;
+        self.election_at =
+            self.now + (self.timing.election + self.timing.rank_step * rank + jitter) * self.backoff_factor();
     }
 
     /// Ends the current role and follows the leader of `following`, if any.
@@ -66,6 +67,7 @@ impl Node {
 
     /// Handles the expiry of the election timer.
     pub(crate) fn election_tick(&mut self) {
+        self.note_timeout();
         if self.following.is_some() || !matches!(self.role, Role::Follower) {
             self.step_down(None);
         }

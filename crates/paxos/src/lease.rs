@@ -89,6 +89,14 @@ impl Node {
     pub fn can_read(&self, now: Steady) -> bool {
         self.lease_until().is_some_and(|until| now.max(self.now) < until)
     }
+
+    /// Reads that were received before the returned time may be answered at `now`, also if the lease has ended since:
+    /// no other leader had decided anything by then. A round trip that is longer than the lease only delays them.
+    #[must_use]
+    pub fn confirmed_until(&self, now: Steady) -> Option<Steady> {
+        let lag_max = self.election_timeout().saturating_sub(self.timing.leader_lease());
+        self.lease_until().filter(|until| now.max(self.now).since(*until) <= lag_max)
+    }
 }
 
 #[cfg(test)]

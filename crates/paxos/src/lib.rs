@@ -14,12 +14,14 @@
 //! | durable state, records, effect of a decided slot | `state` |
 //! | voters of each slot | `membership` |
 //! | pre-vote, prepare, promise | `election` |
+//! | longer timeouts while answers are slow | `backoff` |
 //! | accept, votes, deciding | `replicate` |
 //! | entries for a monitor that lags | `learn` |
 //! | full state for a monitor that lags far behind | `catchup` |
 //! | reads without a round trip | `lease` |
 //! | proposals from request to outcome | `proposals` |
 
+mod backoff;
 mod ballot;
 #[cfg(any(test, feature = "canary"))]
 mod canary;

@@ -6,6 +6,7 @@ use std::mem;
 use cairn_core::Steady;
 use cairn_types::MonId;
 
+use crate::backoff::Backoff;
 use crate::ballot::{Ballot, Slot};
 #[cfg(any(test, feature = "canary"))]
 use crate::canary::Canary;
@@ -76,6 +77,7 @@ pub struct Node {
     /// new entries.
     pub(crate) election_at: Steady,
     pub(crate) attempt: u64,
+    pub(crate) backoff: Backoff,
     /// The highest round seen in any message.
     pub(crate) round_seen: u64,
     pub(crate) pending: Pending,
@@ -131,6 +133,7 @@ impl Node {
             grants: Grants::blocked_until(boot_until),
             election_at: now,
             attempt: 0,
+            backoff: Backoff::default(),
             round_seen,
             pending: Pending::default(),
             asked: None,
@@ -299,7 +302,7 @@ impl Node {
     #[must_use]
     pub fn responsive(&self) -> BTreeSet<MonId> {
         let Role::Leader(lead) = &self.role else { return BTreeSet::new() };
-        let recent = |stamp: &Steady| self.now.since(*stamp) <= self.timing.election;
+        let recent = |stamp: &Steady| self.now.since(*stamp) <= self.election_timeout();
         lead.heard.iter().filter(|(_, stamp)| recent(stamp)).map(|(mon, _)| *mon).collect()
     }
 
@@ -334,6 +337,7 @@ impl Node {
     }
 
     fn on_message(&mut self, from: MonId, message: Message) {
+        self.note_arrival(&message);
         match message {
             Message::PreVote { attempt, decided } => self.on_pre_vote(from, attempt, decided),
             Message::PreVoteReply { attempt, granted, promised, decided, leader } => {
@@ -395,7 +399,10 @@ impl Node {
     fn on_persisted(&mut self, batch: u64) {
         while let Some((_, vote)) = self.own_votes.pop_front_if(|(at, _)| *at <= batch) {
             match vote {
-                OwnVote::Promise(ballot, decided) => self.count_promise(self.id, ballot, decided, Vec::new()),
+                OwnVote::Promise(ballot, decided) => {
+                    self.note_progress(ballot);
+                    self.count_promise(self.id, ballot, decided, Vec::new());
+                }
                 OwnVote::Accept(ballot, slot) => self.count_votes(self.id, ballot, &[slot]),
             }
         }

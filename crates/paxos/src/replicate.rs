@@ -157,22 +157,25 @@ impl Node {
     }
 
     pub(crate) fn leader_tick(&mut self) {
-        let election = self.timing.election;
+        let election = self.election_timeout();
         let config = self.ledger.configs.at(self.state.decided.next());
         let Role::Leader(lead) = &mut self.role else { return };
         if self.now < lead.beat_at {
             return;
         }
         let heard = config.and_then(|config| config.reached_by_majority(|mon| lead.heard.get(&mon).copied()));
-        if self.now.since(heard.unwrap_or_default().max(lead.since)) > election {
+        let waited = self.now.since(heard.unwrap_or_default().max(lead.since));
+        if waited > election {
             // No majority confirms this leader any more. Let the others elect a leader they can reach.
             let alone = config.is_some_and(|config| config.members.len() == 1);
             if !alone {
+                self.note_timeout();
                 self.step_down(None);
                 self.wait_for_leader();
                 return;
             }
         }
+        self.note_wait(waited);
         let Role::Leader(lead) = &mut self.role else { return };
         lead.beat_at = self.now + self.timing.heartbeat;
         lead.beat_due = true;
@@ -249,6 +252,7 @@ impl Node {
         if self.following != Some(ballot) || !matches!(self.role, Role::Follower) {
             self.step_down(Some(ballot));
         }
+        self.note_wait(self.now.since(self.heard_at));
         self.heard_at = self.now;
         self.wait_for_leader();
         self.grants.grant(self.now, ballot, self.now + self.timing.lease);

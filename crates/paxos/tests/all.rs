@@ -11,3 +11,5 @@ mod model;
 mod scenarios;
 #[path = "sim.rs"]
 mod sim;
+#[path = "slow.rs"]
+mod slow;

@@ -4,8 +4,8 @@
 //! the monitors agree on, and it acts on nothing that they have not. A monitor that becomes the leader makes
 //! a new one, and drops it when it leads no more.
 //!
-//! **The driver hands in events only while the monitor holds the lease of its leadership**, and an answer is
-//! sent at once or not at all.
+//! **The driver hands in only times that the lease of the monitor's leadership covers**, and a renewal with no
+//! earlier time than that of its arrival.
 
 mod decide;
 mod observe;

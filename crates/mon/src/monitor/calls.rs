@@ -98,7 +98,7 @@ impl Monitor {
             if let Some(lead) = lead {
                 // If the queue is full, the next attempt may succeed. Rejections of local calls are already
                 // reported.
-                let _ = lead.enqueue(Origin { mon: node.id(), incarnation, tag }, call);
+                let _ = lead.enqueue(Origin { mon: node.id(), incarnation, tag }, call, now);
             } else if let Some(leader) = node.leader() {
                 out.push(Effect::Send(leader, PeerMessage::Call { incarnation, tag, call }));
             }
@@ -112,7 +112,7 @@ impl Monitor {
         }
         // A monitor that does not lead stays silent. The origin retries when it learns of a leader.
         if let Some(lead) = &mut self.lead
-            && let Some(answer) = lead.enqueue(origin, call)
+            && let Some(answer) = lead.enqueue(origin, call, self.now.steady)
         {
             self.deliver(origin, answer, out);
         }

@@ -2,11 +2,12 @@
 //! the log consistent with the monitor map.
 //!
 //! Only one entry is in progress at a time. Requests that arrive meanwhile wait and share the next entry, so
-//! a burst costs two round trips instead of one per request. Requests are checked while the lease is valid,
-//! against everything decided so far. A rejection, or the answer that nothing needs to change, is therefore
-//! as reliable as a read.
+//! a burst costs two round trips instead of one per request. A request is checked once the lease covers its
+//! arrival, against everything decided so far. A rejection, or the answer that nothing needs to change, is
+//! therefore as reliable as a read.
 
 use super::format::encode_entry_from;
+use super::inbox::{Inbox, Input};
 use super::{Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
 use crate::service::nodes::Unreachable;
 use crate::service::sessions::Sessions;
@@ -83,6 +84,7 @@ pub(super) struct Lead {
     next_tick_ms: Option<u64>,
     /// Whether new mgr statistics have arrived that `watch` has not seen.
     digest_is_new: bool,
+    pub inbox: Inbox,
     queue: VecDeque<Item>,
     reads: Vec<(Origin, Query)>,
     /// Calls that are queued or in progress.
@@ -114,6 +116,7 @@ impl Lead {
             needs_tick: true,
             next_tick_ms: None,
             digest_is_new: true,
+            inbox: Inbox::default(),
             queue: VecDeque::new(),
             reads: Vec::new(),
             known: BTreeSet::new(),
@@ -130,14 +133,28 @@ impl Lead {
         }
     }
 
+    /// Takes up what has arrived before `confirmed`, up to which this monitor is known to have led.
+    fn admit(&mut self, state: &ClusterState, confirmed: Steady, now: Steady) {
+        self.needs_tick |= self.watch.vms.confirm(confirmed, now);
+        while let Some((at, input)) = self.inbox.pop(confirmed) {
+            match input {
+                Input::Call(origin, Call::Read(query)) => self.reads.push((origin, query)),
+                Input::Call(origin, Call::Change { once, request }) => {
+                    self.queue.push_back(Item { origin: Some(origin), once, request });
+                }
+                Input::Renewal { via, node, renewal } => self.renew(state, via, node, *renewal, at),
+            }
+        }
+    }
+
     /// Takes the renewal of a machine's lease, which arrived at the monitor `via`.
-    pub fn renew(&mut self, state: &ClusterState, via: MonId, node: HostName, renewal: Renewal, now: Now) {
+    fn renew(&mut self, state: &ClusterState, via: MonId, node: HostName, renewal: Renewal, at: Steady) {
         if !state.services.nodes.nodes.contains_key(&node) {
             return;
         }
         self.renewed_at.insert(node.clone(), via);
         let mut due = Due::default();
-        self.watch.vms.renew(state, node, renewal, now.steady, &mut due);
+        self.watch.vms.renew(state, node, renewal, at, &mut due);
         self.next_tick_ms = self.next_tick_ms.into_iter().chain(due.next_ms).min();
         for request in due.requests {
             self.want(request);
@@ -218,7 +235,7 @@ impl Lead {
 
     /// Queues a call unless it is known already. Returns an answer if the call was rejected before or the
     /// queue is full.
-    pub fn enqueue(&mut self, origin: Origin, call: Call) -> Option<Answer> {
+    pub fn enqueue(&mut self, origin: Origin, call: Call, now: Steady) -> Option<Answer> {
         if let Some(answer) = self.rejected.get(&origin) {
             return Some(answer.clone());
         }
@@ -229,12 +246,7 @@ impl Lead {
             return Some(Answer::Busy);
         }
         self.known.insert(origin);
-        match call {
-            Call::Read(query) => self.reads.push((origin, query)),
-            Call::Change { once, request } => {
-                self.queue.push_back(Item { origin: Some(origin), once, request });
-            }
-        }
+        self.inbox.push(now, Input::Call(origin, call));
         None
     }
 
@@ -475,24 +487,24 @@ fn encode_within_level(
 }
 
 impl Monitor {
-    /// Checks whether this monitor leads and may answer from its own state.
-    pub(super) fn may_lead(&self) -> bool {
-        self.fault.is_none() && self.node.can_read(self.now.steady) && self.applied == self.node.decided()
+    /// If this monitor leads and may act: what arrived before this time may be answered from its own state.
+    fn confirmed_until(&self) -> Option<Steady> {
+        let is_current = self.fault.is_none() && self.applied == self.node.decided();
+        self.node.confirmed_until(self.now.steady).filter(|_| is_current)
     }
 
     /// The time of the leader's next task. While it may not act, the log's timer wakes it.
     pub(super) fn lead_wake_at(&self) -> Option<Steady> {
-        self.lead.as_ref().filter(|_| self.may_lead()).and_then(|lead| lead.wake_at(self.now.steady))
+        self.confirmed_until().and(self.lead.as_ref())?.wake_at(self.now.steady)
     }
 
     /// Performs the leader's tasks, if this monitor leads and may act.
     pub(super) fn lead_on(&mut self, out: &mut Vec<Effect>) {
-        if !self.may_lead() {
-            return;
-        }
+        let Some(confirmed) = self.confirmed_until() else { return };
         let now = self.now;
         let digest = fresh(&self.digest, now);
         let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
+        lead.admit(state, confirmed, now.steady);
         if lead.needs_tick || lead.next_tick_ms.is_some_and(|at| at <= ms(now.steady)) {
             lead.needs_tick = false;
             let digest = digest.filter(|_| std::mem::take(&mut lead.digest_is_new));
@@ -502,8 +514,8 @@ impl Monitor {
             for request in due.requests {
                 lead.want(request);
             }
-            self.send_leases(out);
         }
+        self.send_leases(out);
         let (Some(lead), Some(state)) = (&mut self.lead, &self.state) else { return };
         lead.record_history(state, now);
         let reads = std::mem::take(&mut lead.reads);

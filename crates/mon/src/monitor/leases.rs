@@ -2,28 +2,18 @@
 //! the leader, and the answers back. Nobody waits for them, and lost ones are not repeated: the next renewal
 //! follows within half a second.
 
+use super::inbox::Input;
 use super::{Effect, Monitor, PeerMessage};
 use cairn_ha::Renewal;
 use cairn_mon_api::Publication;
 use cairn_types::{HostName, MonId};
 
 impl Monitor {
-    /// Takes a renewal, which arrived at the monitor `via`. Only a leader that may read answers: what it grants
-    /// must hold also if it is being replaced.
-    pub(super) fn take_renewal(
-        &mut self,
-        via: MonId,
-        node: HostName,
-        renewal: Renewal,
-        out: &mut Vec<Effect>,
-    ) {
-        if !self.may_lead() {
-            return;
-        }
-        let now = self.now;
-        if let (Some(lead), Some(state)) = (&mut self.lead, &self.state) {
-            lead.renew(state, via, node, renewal, now);
-            self.send_leases(out);
+    /// Takes a renewal, which arrived at the monitor `via`. It waits like a read: what a leader grants must hold also
+    /// if it is being replaced.
+    pub(super) fn take_renewal(&mut self, via: MonId, node: HostName, renewal: Box<Renewal>) {
+        if let Some(lead) = &mut self.lead {
+            lead.inbox.push(self.now.steady, Input::Renewal { via, node, renewal });
         }
     }
 

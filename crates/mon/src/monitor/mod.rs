@@ -7,6 +7,7 @@
 //! | order of the steps within one event | here |
 //! | client calls from arrival to answer | `calls` |
 //! | tasks of the leader: draft, propose, watch, change members | `lead` |
+//! | what waits for the leader's lease | `inbox` |
 //! | addresses of the other monitors | `discovery` |
 //! | a new address of this monitor, or of another one | `moved` |
 //! | faults of the network; when callers are sent away | `paths` |
@@ -22,6 +23,7 @@ mod canary;
 mod discovery;
 mod event;
 mod format;
+mod inbox;
 mod lead;
 mod leases;
 mod moved;
@@ -390,7 +392,7 @@ impl Monitor {
     /// Handles a notification that arrived at the monitor `via`.
     fn take_news(&mut self, via: MonId, news: DaemonNews, out: &mut Vec<Effect>) {
         if let DaemonNews::Renewal { node, renewal } = news {
-            return self.take_renewal(via, node, *renewal, out);
+            return self.take_renewal(via, node, renewal);
         }
         let Some(state) = &self.state else { return };
         if let DaemonNews::Digest { mgr, digest } = news {

@@ -16,8 +16,8 @@ const QUERIES_PER_TURN_MAX: usize = 4;
 
 impl Monitor {
     /// Answers waiting queries. Each distinct query is computed once for all its callers. Returns the queries
-    /// left for the next turn. Must be called only while [`cairn_paxos::Node::can_read`] holds and everything
-    /// decided is applied.
+    /// left for the next turn. They must have arrived before [`cairn_paxos::Node::confirmed_until`], and
+    /// everything decided must be applied.
     pub(super) fn answer_reads(
         &mut self,
         reads: Vec<(Origin, Query)>,

@@ -134,6 +134,8 @@ pub struct World {
     pub hosts: BTreeMap<MonId, Host>,
     pub cut: BTreeSet<(MonId, MonId)>,
     pub weather: Weather,
+    /// Added to the delay of every message.
+    pub latency_us: u64,
     pub check: Checker,
     pub clients: Vec<Client>,
     /// For each tag: the client that made the call (`None` for the test itself) and the monitor it was sent
@@ -172,6 +174,7 @@ impl World {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
+            latency_us: 0,
             check: Checker::default(),
             clients: Vec::new(),
             tags: BTreeMap::new(),
@@ -513,7 +516,10 @@ impl World {
             } else {
                 100 + self.rng.below(1500)
             };
-            self.schedule(self.now_us + delay, What::Deliver { from, to, message: message.clone() });
+            self.schedule(
+                self.now_us + self.latency_us + delay,
+                What::Deliver { from, to, message: message.clone() },
+            );
         }
     }
 

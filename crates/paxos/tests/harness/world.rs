@@ -117,6 +117,8 @@ pub struct World {
     pub hosts: BTreeMap<MonId, Host>,
     pub cut: BTreeSet<(MonId, MonId)>,
     pub weather: Weather,
+    /// Added to the delay of every message.
+    pub latency_us: u64,
     pub check: Checker,
     pub failure: Option<String>,
     next_seq: u64,
@@ -138,6 +140,7 @@ impl World {
             hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             weather: Weather::default(),
+            latency_us: 0,
             check: Checker::new(founders.clone()),
             failure: None,
             next_seq: 0,
@@ -483,7 +486,10 @@ impl World {
             } else {
                 100 + self.rng.below(1500)
             };
-            self.schedule(self.now_us + delay, What::Deliver { from, to, message: message.clone() });
+            self.schedule(
+                self.now_us + self.latency_us + delay,
+                What::Deliver { from, to, message: message.clone() },
+            );
         }
     }
 

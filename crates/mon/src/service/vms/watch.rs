@@ -46,6 +46,11 @@ pub struct Watch {
     digest_at: Steady,
     /// Answers for machines. They are sent at once.
     answers: Vec<(HostName, Answer)>,
+    /// The range of the manager's clock. Before it, another leader may have granted leases. Renewals after it have not
+    /// reached the manager, and their machines would seem silent.
+    confirmed: Option<(Steady, Steady)>,
+    /// The time that the manager saw last.
+    seen_at: Steady,
 }
 
 impl Observe for Watch {
@@ -53,18 +58,31 @@ impl Observe for Watch {
         self.is_behind = true;
     }
 
-    fn tick(&mut self, state: &ClusterState, digest: Option<&Digest>, now: Steady, due: &mut Due) {
+    fn tick(&mut self, state: &ClusterState, digest: Option<&Digest>, present: Steady, due: &mut Due) {
+        let now = self.clock(present);
         self.follow(state, now, due);
         self.look_at_pools(digest, now, due);
         self.look_at_storage(state, digest, now, due);
         self.handle(now, Event::Tick, due);
         if let Some(at) = self.manager.as_ref().and_then(Manager::next_wakeup) {
-            due.reached(at.0.div_ceil(1_000), now);
+            due.reached(at.0.div_ceil(1_000), present);
         }
     }
 }
 
 impl Watch {
+    /// Notes that the renewals which arrive before `until` are passed on. Returns whether a stopped clock goes on.
+    pub fn confirm(&mut self, until: Steady, now: Steady) -> bool {
+        let before = self.clock(now);
+        let (_, end) = self.confirmed.get_or_insert((now, now));
+        *end = until.max(*end);
+        before < self.clock(now)
+    }
+
+    fn clock(&self, now: Steady) -> Steady {
+        self.confirmed.map_or(now, |(start, end)| now.clamp(start, end))
+    }
+
     /// Takes the renewal of a machine's lease.
     pub fn renew(
         &mut self,
@@ -74,6 +92,7 @@ impl Watch {
         now: Steady,
         due: &mut Due,
     ) {
+        let now = self.clock(now);
         self.follow(state, now, due);
         self.handle(now, Event::Renewal { from, renewal }, due);
     }
@@ -85,17 +104,18 @@ impl Watch {
 
     /// The machines on which VMs can be started now. A new leader does not know them yet.
     pub fn machines(&self, now: Steady) -> Option<Machines> {
+        let now = self.clock(now);
         self.manager.as_ref().filter(|manager| manager.is_settled(now)).map(|manager| manager.machines(now))
     }
 
     /// The VMs with their needs and the status of their guests.
     pub fn observed(&self, map: &VmMap, now: Steady) -> Option<State> {
-        Some(self.manager.as_ref()?.observe(&self.with_needs(map), now))
+        Some(self.manager.as_ref()?.observe(&self.with_needs(map), self.clock(now)))
     }
 
     /// What is wrong with the guest of a VM.
     pub fn status(&self, vm: &Vm, now: Steady) -> Status {
-        self.manager.as_ref().map(|manager| manager.status(vm, now)).unwrap_or_default()
+        self.manager.as_ref().map(|manager| manager.status(vm, self.clock(now))).unwrap_or_default()
     }
 
     /// Needs are not stored, so VMs of older releases have them too. Only those of changed VMs are derived anew.
@@ -165,6 +185,9 @@ impl Watch {
 
     /// Hands the newest state to the manager.
     fn follow(&mut self, state: &ClusterState, now: Steady, due: &mut Due) {
+        // The manager wakes each second, so this monitor was stalled, and could not have heard the machines.
+        let gap_ms = now.ms_since(std::mem::replace(&mut self.seen_at, now));
+        self.is_behind |= self.manager.take_if(|_| 3 * gap_ms > 2 * self.known.1.lease_ms).is_some();
         if !std::mem::take(&mut self.is_behind) {
             return;
         }
