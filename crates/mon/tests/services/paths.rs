@@ -14,6 +14,7 @@ struct Net {
     now: Steady,
     /// What the OSDs report of their links.
     links: Evidence,
+    quorum: Quorum,
 }
 
 const BROKEN: Evidence = Evidence::Unanswered { for_ms: 1_000 };
@@ -22,7 +23,7 @@ impl Net {
     fn new(machines: usize) -> Net {
         let mut cluster = Cluster::with_osds(&["a", "b", "c", "d", "e"][..machines]);
         cluster.ok(make_pool("vms"));
-        Net { cluster, paths: Paths::default(), now: Steady(0), links: BROKEN }
+        Net { cluster, paths: Paths::default(), now: Steady(0), links: BROKEN, quorum: Quorum::default() }
     }
 
     /// Repeats reports twice a second, while OSDs that are down ask to boot. Returns those that are down at the end.
@@ -40,7 +41,7 @@ impl Net {
                 let failure =
                     FailureReport { reporter, target, up_from: Default::default(), evidence: self.links };
                 self.paths.note_failure(&self.cluster.state, &failure);
-                for command in self.paths.isolate(&self.cluster.state, &Quorum::default(), None, self.now) {
+                for command in self.paths.isolate(&self.cluster.state, &self.quorum, None, self.now) {
                     self.cluster.ok(Request::Leader(command));
                 }
             }
@@ -183,4 +184,29 @@ fn firewalls_that_spare_open_connections_stop_no_pg() {
     assert_eq!(net.run(1, &all, Some(Unanswered)).len(), 1, "an OSD has only paused");
     net.links = BROKEN;
     assert_eq!(net.run(5, &all, Some(Unanswered)).len(), 2);
+}
+
+/// Two machines with a pool that either serves alone. The first has the leader.
+fn pair() -> Net {
+    let mut net = Net::new(2);
+    let setting = cairn_mon_api::PoolSetting::MinSize(1);
+    net.cluster.ok(Request::Pool(cairn_mon_api::PoolCommand::Set { name: "vms".into(), setting }));
+    net.quorum.leader = Some("a".into());
+    net
+}
+
+#[test]
+fn a_leader_behind_loss_waits_for_the_witness() {
+    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(PathFault::Lossy));
+    assert_eq!(net.run(3, &both, loss), [0; 0]);
+    net.paths.witnessed_loss(OsdId(0), net.now);
+    assert_eq!(net.run(1, &both, loss), [0]);
+}
+
+#[test]
+fn a_wrong_choice_under_which_nothing_was_written_is_undone_without_recovery() {
+    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(PathFault::Lossy));
+    assert_eq!(net.run(4, &both, loss), [1]);
+    net.paths.witnessed_loss(OsdId(0), net.now);
+    assert_eq!(net.run(2, &both, loss), [0]);
 }

@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const CONFIRM_MS: u64 = PathProbe::TIMEOUT_MS + 100;
 /// Further time for loss, which takes longer to show on each path.
 const LOSS_EXTRA_MS: u64 = 1_000;
+/// Further time for a witness to say which of two machines loses packets. If it is the leader's, that gets lost too.
+const WITNESS_EXTRA_MS: u64 = 1_000;
 /// Further time for a machine that has not been heard. It may be looking for another monitor.
 const SILENT_EXTRA_MS: u64 = 1_900;
 /// Least time between two counts of all PGs.
@@ -63,7 +65,13 @@ fn replace_mgr(state: &ClusterState, culprits: &BTreeSet<String>) -> Vec<LeaderC
 
 impl Paths {
     /// Returns the lasting faults between machines that are both alive, and the silent machines that have to go.
-    fn disputes(&self, state: &ClusterState, up: &Up, now: u64) -> (Vec<[&str; 2]>, BTreeSet<&str>) {
+    fn disputes(
+        &self,
+        state: &ClusterState,
+        up: &Up,
+        leader: Option<&str>,
+        now: u64,
+    ) -> (Vec<[&str; 2]>, BTreeSet<&str>) {
         let grace_ms: u64 = state.config().of_monitors("osd_heartbeat_grace_ms");
         let confirm_ms = CONFIRM_MS + grace_ms.saturating_sub(HEARTBEAT_GRACE_MS);
         let reaches_another = |host: &str| {
@@ -73,7 +81,15 @@ impl Paths {
         };
         let (mut mutual, mut silent) = (Vec::new(), BTreeSet::new());
         for (hosts, path) in self.public().filter(|(_, path)| path.is_fresh(now)) {
-            let confirm_ms = confirm_ms + if path.fault == PathFault::Lossy { LOSS_EXTRA_MS } else { 0 };
+            let awaits_witness = up.len() == 2
+                && hosts.iter().all(|host| up.contains_key(*host))
+                && path.faulty_end(now).is_none()
+                && leader.is_some_and(|own| hosts.contains(&own));
+            let confirm_ms = match path.fault {
+                PathFault::Lossy if awaits_witness => confirm_ms + LOSS_EXTRA_MS + WITNESS_EXTRA_MS,
+                PathFault::Lossy => confirm_ms + LOSS_EXTRA_MS,
+                _ => confirm_ms,
+            };
             let unheard = usize::from(path.alive(now)[0].is_some());
             match path.mutual_ms(now) {
                 Some(for_ms) => mutual.extend((for_ms >= confirm_ms).then_some(hosts)),
@@ -101,7 +117,7 @@ impl Paths {
         now: Steady,
     ) -> Vec<LeaderCommand> {
         let (map, up, now) = (state.osd_map(), self.up(state), ms(now));
-        let (edges, silent) = self.disputes(state, &up, now);
+        let (edges, silent) = self.disputes(state, &up, quorum.leader.as_deref(), now);
         let choose = |cost: &dyn Fn(&str) -> Cost| -> BTreeSet<String> {
             cover::smallest(&edges, &cost).union(&silent).map(|host| (*host).to_owned()).collect()
         };
@@ -206,9 +222,12 @@ impl Paths {
                 return Err(Refusal::OfService { code: ErrorCode::AGAIN, why });
             }
         }
+        // No PG serves in a new interval before the map has its primary's `up_thru`.
+        let osds = &state.osd_map().osds;
+        let is_behind = osds.get(&osd).is_none_or(|own| osds.values().any(|it| it.up_thru >= own.down_at));
         let own = self.paths.iter_mut().filter(|((_, hosts), _)| hosts.iter().any(|name| *name == host));
         for ((_, hosts), path) in own {
-            path.has_admitted = true;
+            path.has_admitted |= is_behind;
             if takes_over {
                 path.blamed_until =
                     hosts.each_ref().map(|name| if *name == host { 0 } else { now + REPORT_LIFETIME_MS });

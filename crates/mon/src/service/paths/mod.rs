@@ -71,7 +71,7 @@ struct Path {
     has_isolated: bool,
     /// Number of its faults that did.
     isolations: u32,
-    /// Whether an OSD was admitted during this fault. It needs the other end to recover.
+    /// Whether an OSD that may have missed writes was admitted during this fault. It needs the other end to recover.
     has_admitted: bool,
     /// For each end, until when it must yield: a witness loses packets to it, or the other has the newest writes.
     blamed_until: [u64; 2],
