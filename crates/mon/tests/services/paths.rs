@@ -197,7 +197,7 @@ fn pair() -> Net {
 
 #[test]
 fn a_leader_behind_loss_waits_for_the_witness() {
-    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(PathFault::Lossy));
+    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(Lossy));
     assert_eq!(net.run(3, &both, loss), [0; 0]);
     net.paths.witnessed_loss(OsdId(0), net.now);
     assert_eq!(net.run(1, &both, loss), [0]);
@@ -205,7 +205,7 @@ fn a_leader_behind_loss_waits_for_the_witness() {
 
 #[test]
 fn a_wrong_choice_under_which_nothing_was_written_is_undone_without_recovery() {
-    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(PathFault::Lossy));
+    let (mut net, both, loss) = (pair(), [(0, 1), (1, 0)], Some(Lossy));
     assert_eq!(net.run(4, &both, loss), [1]);
     net.paths.witnessed_loss(OsdId(0), net.now);
     assert_eq!(net.run(2, &both, loss), [0]);
