@@ -131,8 +131,15 @@ impl Client {
 
     /// As [`Client::pool`], but also takes `POOL/NAMESPACE` for a namespace of images.
     pub async fn pool_or_namespace(&self, name: &str) -> Result<Pool, ClientError> {
-        let Some((pool, _)) = name.split_once('/') else { return self.pool(name).await };
-        let all = crate::image::namespaces(&self.pool(pool).await?.with_timeout(LOOKUP_TIMEOUT)).await?;
+        let Some((pool, namespace)) = name.split_once('/') else { return self.pool(name).await };
+        let pool = self.pool(pool).await?;
+        let all = match crate::image::namespaces(&pool.clone().with_timeout(LOOKUP_TIMEOUT)).await {
+            // A key for one namespace may not list the others.
+            Err(error) if error.code() == Some(ErrorCode::PERM) => {
+                return Ok(pool.in_namespace(namespace)?);
+            }
+            all => all?,
+        };
         match all.iter().find(|known| known.pool_name() == name) {
             Some(found) => Ok(Pool { timeout: None, ..found.clone() }),
             None => {

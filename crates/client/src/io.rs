@@ -383,6 +383,9 @@ fn describe(object: &str, code: ErrorCode) -> String {
                              `cairn health` says what is full"
                 .to_owned()
         }
+        ErrorCode::PERM => {
+            format!("object '{object}': {code}: this key lacks the right; see `cairn auth ls`")
+        }
         _ => format!("object '{object}': {code}"),
     }
 }

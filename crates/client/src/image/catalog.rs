@@ -258,6 +258,7 @@ async fn remove_if<I: ObjectIo>(
             if !header.is_unfinished {
                 check_listed(io, name, &id).await?;
             }
+            check_ungrouped(io, name, &id).await?;
             check_snapshots(io, name, &header)?;
             if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
                 return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
@@ -281,6 +282,20 @@ pub(super) async fn check_listed(io: &impl ObjectIo, name: &str, id: &str) -> Re
         listed if listed == name || listed == id => Ok(()),
         listed => Err(ImageError::SecondName { image: full_name(io, name), listed: full_name(io, &listed) }),
     }
+}
+
+/// Fails for a member of an RBD group, whose next snapshot would fail without it.
+pub(super) async fn check_ungrouped(io: &impl ObjectIo, name: &str, id: &str) -> Result<(), ImageError> {
+    if !io.has_rbd_clients() {
+        return Ok(());
+    }
+    let (header, keys) = (header_object(id), vec![super::names::GROUP_REF.into()].into());
+    let answer = call::run(io, &header, vec![OpKind::OmapGetValsByKeys { keys }.into()]).await?;
+    if well_formed(call::entries(&answer, 0), name, "group", &header)?.is_empty() {
+        return Ok(());
+    }
+    let why = format!("image {} is in an RBD group: first run `rbd group image rm`", full_name(io, name));
+    Err(ImageError::Refused { code: ErrorCode::BUSY, why })
 }
 
 fn exists(io: &impl ObjectIo, name: &str) -> ImageError {

@@ -356,7 +356,7 @@ pub async fn snaps_with_parent<I: ObjectIo>(io: &I, clone: &Child) -> Result<Vec
 }
 
 /// Returns the clones of a snapshot with their entries, and entries of clones that no longer exist.
-async fn clones<I: ObjectIo>(
+pub(super) async fn clones<I: ObjectIo>(
     io: &I,
     name: &str,
     id: &str,

@@ -2,6 +2,7 @@
 //! lock also does work for others: see [`Task`].
 
 use super::error::ImageError;
+use super::names::GROUP_SNAP;
 use bytes::Bytes;
 use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
@@ -125,11 +126,13 @@ impl Notice {
     }
 
     fn read(kind: u32, mut from: Reader<'_>) -> Result<Notice, Malformed> {
-        // Only snapshots of users are made on request, not those of groups.
+        // Only snapshots of users are made on request, not those of groups. Those are removed, too: after a refusal
+        // librbd would keep a group's snapshot that only some of its images have.
         let name = |from: &mut Reader<'_>| {
             let name = from.string()?.to_owned();
             let (_, namespace) = from.section(1)?;
-            let is_purge = kind == 9 && namespace.rest().starts_with(&TRASH_NAMESPACE);
+            let is_purge = kind == 9
+                && [TRASH_NAMESPACE, GROUP_SNAP.0].iter().any(|it| namespace.rest().starts_with(it));
             if namespace.rest() == USER_NAMESPACE || is_purge { Ok(name) } else { Err(Malformed) }
         };
         let id = |from: &mut Reader<'_>| -> Result<AskId, Malformed> {

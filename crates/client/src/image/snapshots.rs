@@ -64,7 +64,9 @@ pub async fn all(io: &impl ObjectIo, name: &str, id: &str) -> Result<Vec<Snapsho
 
 /// Returns the snapshot with a name.
 pub async fn find(io: &impl ObjectIo, name: &str, id: &str, snap: &str) -> Result<Snapshot, ImageError> {
-    let is_it = |found: &Snapshot| found.name == snap && (found.is_users() || found.is_in_trash());
+    let is_of_group = snap.starts_with(super::names::GROUP_SNAP.1);
+    let is_it =
+        |found: &Snapshot| found.name == snap && (found.is_users() || found.is_in_trash() || is_of_group);
     let missing = || ImageError::NoSnap { image: full_name(io, name), snap: snap.into() };
     // An image may have thousands.
     let object = header_object(id);
@@ -77,7 +79,7 @@ pub async fn find(io: &impl ObjectIo, name: &str, id: &str, snap: &str) -> Resul
         Reader::new(value).u64().ok()
     };
     let [by_name, names, seq] = keys.each_ref().map(number);
-    if names.unwrap_or(0) == seq.unwrap_or(0) && !is_trash_name(snap) {
+    if names.unwrap_or(0) == seq.unwrap_or(0) && !is_trash_name(snap) && !is_of_group {
         let Some(by_name) = by_name else { return Err(missing()) };
         match by_id(io, name, id, SnapId(by_name)).await {
             Ok(found) if is_it(&found) => return Ok(found),

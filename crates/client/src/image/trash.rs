@@ -160,6 +160,7 @@ async fn move_found<I: ObjectIo>(
         Err(error) => return Err(error),
     };
     catalog::check_listed(io, name, &id).await?;
+    catalog::check_ungrouped(io, name, &id).await?;
     if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
         return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
     }
@@ -261,6 +262,14 @@ impl InTrash {
     /// If its header cannot be read.
     pub async fn snapshots(&self, io: &impl ObjectIo) -> Result<Vec<Snapshot>, ImageError> {
         snapshots::all(io, &self.image.name, &self.id).await
+    }
+
+    /// Returns whether one of its snapshots has clones. It takes no lock, and so hinders nobody who removes them.
+    ///
+    /// # Errors
+    /// If a header cannot be read.
+    pub async fn is_cloned(&self, io: &impl ObjectIo, snap: &Snapshot) -> Result<bool, ImageError> {
+        Ok(snap.children > 0 && !clones::clones(io, &self.image.name, &self.id, snap).await?.0.is_empty())
     }
 
     /// Returns whether the image is in the pool's directory, because a move was interrupted or is in progress.
@@ -462,6 +471,14 @@ impl InTrash {
         is_forced: bool,
     ) -> Result<InTrash, ImageError> {
         let snaps = snapshots::all(io, &self.image.name, &self.id).await?;
+        catalog::check_ungrouped(io, &self.image.name, &self.id).await?;
+        if snaps.iter().any(|snap| !snap.is_users() && !snap.is_in_trash()) {
+            let why = format!(
+                "image {} is in a group's snapshot: first run `rbd group snap rm`",
+                image.inner.full_name()
+            );
+            return Err(ImageError::Refused { code: ErrorCode::BUSY, why });
+        }
         for snap in snaps.iter().filter(|snap| snap.children > 0) {
             if let Some(error) = image.inner.cloned(snap).await? {
                 return Err(error);

@@ -7,7 +7,7 @@ use cairn_wire::Segment;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 
 /// EBADF: the id belongs to another name.
-const BADF: ErrorCode = ErrorCode(-9);
+pub const BADF: ErrorCode = ErrorCode(-9);
 /// Longest stored id, including its length field, bytes.
 const ID_LEN_MAX: u64 = 1024;
 

@@ -4,6 +4,7 @@ mod children;
 mod clones;
 mod data;
 mod directory;
+mod groups;
 mod header;
 mod metadata;
 mod migration;
@@ -75,6 +76,20 @@ pub const METHODS: &[Method] = &[
     writes("dir_state_set", namespaces::state_set),
     reads("get_all_features", header::get_all_features),
     reads("image_group_get", header::image_group_get),
+    writes("image_group_add", groups::join),
+    writes("image_group_remove", groups::leave),
+    reads("group_dir_list", directory::dir_list),
+    writes("group_dir_add", directory::dir_add_image),
+    writes("group_dir_rename", directory::dir_rename_image),
+    writes("group_dir_remove", directory::dir_remove_image),
+    writes("group_image_set", groups::image_set),
+    writes("group_image_remove", groups::image_remove),
+    reads("group_image_list", groups::image_list),
+    writes("group_snap_set", groups::snap_set),
+    writes("group_snap_remove", groups::snap_remove),
+    reads("group_snap_get_by_id", groups::snap_get),
+    reads("group_snap_list", groups::snap_list),
+    reads("group_snap_list_order", groups::snap_list_order),
     reads("get_id", directory::get_id),
     writes("set_id", directory::set_id),
     reads("dir_get_id", directory::dir_get_id),
