@@ -164,6 +164,7 @@ export function sample(size, note = 'Debian 13') {
     users: [{ name: 'anna', roles: [{ path: '/', role: 'admin' }], groups: [], created_ms: now - 9 * DAY }],
     groups: [],
     tokens: [],
+    clients: [{ name: 'client.cinder', kind: 'hypervisor', state: 'allowed', pools: { images: 'read', vms: 'write' } }],
     history: events,
     'nodes/n1/history': history,
     'vms/web-1/history': history,

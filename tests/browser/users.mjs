@@ -1,5 +1,6 @@
 // @ts-check
 import assert from 'node:assert/strict';
+import { dirname, join } from 'node:path';
 import { test } from 'node:test';
 import { answer, browser, cairn, change, json, row, SOON_MS, visit } from './kit.mjs';
 
@@ -76,4 +77,16 @@ test('an admin lets somebody in, who sees only what their role says', async () =
     cairn('user', 'rm', 'ben');
     for (const pool of ['open', 'closed']) cairn('pool', 'rm', pool, '--confirm', pool);
   }
+});
+
+test('a hypervisor gets another pool', async () => {
+  for (const pool of ['open', 'closed']) cairn('pool', 'create', pool, '--size', '1');
+  const dir = dirname(process.env.CAIRN_CONF ?? '');
+  cairn('auth', 'create', 'hv', '--kind', 'hypervisor', '--pool', 'open', '--dir', dir, '--out', join(dir, '../hv'));
+  await visit('/users', async (page) => {
+    await change(page, 'Change pools client.hv', { 'Only read': 'closed/a' });
+    await row(page, 'client.hv').getByRole('cell', { name: 'closed/a' }).waitFor();
+  });
+  assert.deepEqual(json('auth', 'ls').find((/** @type {any} */ { name }) => name === 'client.hv').pools, { open: 'write', 'closed/a': 'read' });
+  for (const pool of ['open', 'closed']) cairn('pool', 'rm', pool, '--confirm', pool);
 });

@@ -48,6 +48,8 @@ const COMMANDS: &str = "
     auth ls
     auth revoke gone
     auth rm gone
+    auth create tenant --kind hypervisor --pool vms/a
+    auth set tenant --pool vms
     group set ops --role viewer
     user create anna --group ops
     user ls

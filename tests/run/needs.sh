@@ -28,13 +28,13 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
-    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real)" ;;
+    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     time) echo 'whole_vms::backups::a_huge' ;;
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest)" ;;
+    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains)" ;;
     rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|releases::ceph_clients)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
@@ -65,7 +65,7 @@ programs_of() {
     guests) echo qemu-system-x86_64:qemu-system-x86 busybox:busybox-static swtpm:swtpm ldd:libc-bin xz:xz-utils ;;
     rbd) echo rbd:ceph-common qemu-io:qemu-utils fio:fio ;;
     ceph-daemons) echo ceph-mon:ceph-mon ceph-osd:ceph-osd monmaptool:ceph-base ;;
-    ceph-clients) echo mmdebstrap:mmdebstrap ;;
+    ceph-clients | openstack) echo mmdebstrap:mmdebstrap ;;
     ceph-tests) echo xz:xz-utils ;;
     browser) echo chromium:chromium node:nodejs npm:npm ;;
     installer) echo xorriso:xorriso ;;
@@ -97,6 +97,7 @@ debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
+openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
 
 # Says what a need is, and how to get it.
@@ -121,6 +122,7 @@ advice() {
       browser) echo "playwright-core and axe-core: \`npm ci\` of tests/browser/package.json has failed" ;;
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
       ceph-clients) echo "a Debian 13 with Ceph's clients in $ceph_clients: run this as root on Debian" ;;
+      openstack) echo "a Debian 13 with Glance's and Cinder's drivers in $openstack: run this as root on Debian" ;;
       ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
       cloud) echo "a Debian 12 with cloud-init in $cloud: run this as root on Debian" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
@@ -219,6 +221,14 @@ make_ceph_clients() {
     --include=linux-image-cloud-amd64,tiny-initramfs,udev,busybox,e2fsprogs trixie result "deb $(debian_mirror) trixie main"
 }
 
+# The packages are only unpacked: their scripts would set up services, and compile Python for minutes.
+make_openstack() {
+  mmdebstrap --quiet --variant=extract --include=base-files,coreutils,dash,grep,ceph-common \
+    --include=python3-pytest,python3-cinder,python3-glance-store trixie result "deb $(debian_mirror) trixie main" &&
+    cat result/usr/share/ca-certificates/mozilla/* >result/etc/ssl/certs/ca-certificates.crt &&
+    echo root:x:0:0::/root:/bin/sh >result/etc/passwd && rm -rf result/var/cache/apt
+}
+
 # Ceph's tests have another licence, so they are not in this repository.
 make_ceph_tests() {
   /usr/lib/apt/apt-helper -qq -o APT::Sandbox::User="$(id -un)" download-file \
@@ -255,6 +265,7 @@ provide() {
     server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
+    openstack) [ -e "$openstack" ] || { is_root && fetch_from_apt "$openstack" make_openstack; } ;;
     ceph-tests) [ -e "$ceph_tests" ] || fetch_from_apt "$ceph_tests" make_ceph_tests ;;
   esac
 }

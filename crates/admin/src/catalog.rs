@@ -77,7 +77,7 @@ macro_rules! entries {
 
 /// Every action of this library.
 pub static ALL: &[Entry] = entries! {
-    auth: Create, Rotate, Revoke, Remove;
+    auth: Create, Set, Rotate, Revoke, Remove;
     backup: Create, Verify, Remove;
     backup_restore: Restore;
     backup_target: Add, Remove;

@@ -25,7 +25,10 @@ pub fn connection(bytes: &[u8]) {
             let (preamble, rest) = rest.split_at(rest.len().min(28));
             receive(None, [preamble, &crc(0, preamble).to_le_bytes(), rest].concat()[..].into());
         }
-        4 => _ = Ask::decode(&Message::new((*kind).into(), 2, 1, |out| _ = out.put(rest))),
+        4 => {
+            let message = Message::new((*kind).into(), 2, 1, |out| _ = out.put(rest));
+            _ = (Ask::decode(&message), crate::monitor::mgr_command(&message));
+        }
         5 => _ = addr::skip_list(&mut Reader::new(rest)),
         _ => _ = cephx::decrypt(&KEY, rest),
     }

@@ -22,6 +22,7 @@ pub mod fuzzing;
 pub mod handshake;
 pub mod maps;
 pub mod monitor;
+pub mod namespaces;
 pub mod osd;
 #[cfg(test)]
 mod tests;

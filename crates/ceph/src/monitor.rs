@@ -131,6 +131,20 @@ pub fn refuse_command(message: &Message) -> Option<Message> {
     })
 }
 
+/// Returns the JSON of a command for a mgr.
+pub fn mgr_command(message: &Message) -> Option<String> {
+    let words = message.front.get(FSID_LEN..).filter(|_| matches!(message.kind, COMMAND | MGR_COMMAND))?;
+    Some(strings(&mut Reader::new(words)).ok()?.concat())
+}
+
+/// Replies to a command for a mgr, with its output or its error.
+pub fn mgr_reply(command: &Message, outcome: Result<String, (ErrorCode, String)>) -> Message {
+    let (code, remark) = outcome.as_ref().err().map_or((ErrorCode::OK, ""), |(code, why)| (*code, why));
+    let message =
+        Message::new(command.kind + 1, 1, command.tid, |out| _ = out.u32(code.0 as u32).string(remark));
+    Message { data: outcome.into_iter().map(Into::into).collect(), ..message }
+}
+
 /// Settings for the client. Its own configuration overrides them.
 pub fn config(settings: &[(&str, &str)]) -> Message {
     Message::new(CONFIG, 1, 0, |out| {

@@ -95,6 +95,15 @@ pub enum MgrError {
 
 /// Runs a mgr until `stop` completes. Needs a single-threaded runtime.
 pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<(), MgrError> {
+    run_with_trash(options, mpsc::channel(1).0, stop).await
+}
+
+/// As [`run`], but hands the commands of Ceph's clients about the trash to `calls` instead of refusing them.
+pub async fn run_with_trash(
+    options: MgrOptions,
+    calls: mpsc::Sender<crate::TrashCall>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), MgrError> {
     let (name, fsid) = (options.identity.name().clone(), options.identity.fsid());
     if name.kind() != EntityKind::Mgr {
         return Err(MgrError::NotAMgr { name });
@@ -127,7 +136,7 @@ pub async fn run(options: MgrOptions, stop: impl Future<Output = ()>) -> Result<
     let (questions, asked) = mpsc::channel(QUESTIONS);
     let recorder = tokio::spawn(recorder::run(monitors.clone(), options.figures, asked));
     let (ceph_since, mut ceph) = (watch::Sender::new(None), JoinSet::new());
-    ceph.spawn(crate::ceph::run(endpoint.clone(), monitors.clone(), ceph_since.subscribe()));
+    ceph.spawn(crate::ceph::run(endpoint.clone(), monitors.clone(), ceph_since.subscribe(), calls));
     let read_report = options.read_report;
     let (osds, consoles) = (BTreeMap::new(), Consoles::new(options.consoles));
     let driver = Driver {

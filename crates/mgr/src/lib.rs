@@ -31,4 +31,5 @@ pub mod metrics;
 mod notices;
 mod recorder;
 
+pub use ceph::TrashCall;
 pub use consoles::Sockets;

@@ -1,6 +1,9 @@
 //! Requests to change who may connect. The list itself is part of the OSD map, because OSDs enforce it too.
 
-use cairn_types::{AuthEntity, AuthKey, EntityName, Rights, SharedMap};
+use crate::ceph::Key;
+use cairn_types::{
+    AuthEntity, AuthKey, EntityName, OsdMap, PoolAccess, PoolId, Rights, SharedMap, VariantSince,
+};
 use serde::{Deserialize, Serialize};
 
 /// The entities that may connect, by name.
@@ -42,4 +45,42 @@ pub enum AuthCommand {
         /// The entity to remove.
         name: EntityName,
     },
+    /// Creates a hypervisor, or replaces the pools of one.
+    #[serde(with = "VariantSince::<3>")]
+    Put(Hypervisor),
+}
+
+/// A client that uses some pools or namespaces.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Hypervisor {
+    /// Its name.
+    pub name: EntityName,
+    /// All that it may use.
+    pub grants: Vec<PoolGrant>,
+    /// The key of a new client. Without one the client must exist, and keeps its keys.
+    pub key: Option<AuthKey>,
+    /// A cephx key beside that key.
+    pub cephx_key: Option<Key>,
+}
+
+/// A right on a pool, or on one of its namespaces.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct PoolGrant {
+    /// The pool.
+    pub pool: PoolId,
+    /// `None` for all namespaces.
+    pub namespace: Option<String>,
+    /// What the client may do there.
+    pub access: PoolAccess,
+}
+
+/// The rights of clients on namespaces. The OSD map has them without their names.
+pub type NamespaceGrants = SharedMap<EntityName, Vec<PoolGrant>>;
+
+impl PoolGrant {
+    /// `POOL` or `POOL/NAMESPACE`; `None` if the pool was removed.
+    pub fn place(&self, map: &OsdMap) -> Option<String> {
+        let pool = &map.pools.get(&self.pool)?.name;
+        Some(self.namespace.as_ref().map_or_else(|| pool.clone(), |name| format!("{pool}/{name}")))
+    }
 }

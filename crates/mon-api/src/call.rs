@@ -156,6 +156,9 @@ pub enum Query {
     /// The availability and the events of one VM or machine, or of all with only the newest events.
     #[serde(with = "VariantSince::<2>")]
     History(Option<crate::history::Subject>),
+    /// The rights of clients on namespaces.
+    #[serde(with = "UnitSince::<3>")]
+    NamespaceGrants,
 }
 
 /// The result of a query.
@@ -200,6 +203,8 @@ pub enum Reading {
     VmOutlines(Vec<VmOutline>),
     #[serde(with = "VariantSince::<2>")]
     History(Vec<crate::history::Record>),
+    #[serde(with = "VariantSince::<3>")]
+    NamespaceGrants(crate::NamespaceGrants),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

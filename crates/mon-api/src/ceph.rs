@@ -1,6 +1,6 @@
 //! Requests about the Ceph protocol, and its secrets.
 
-use cairn_types::{EntityName, KeyHash};
+use cairn_types::{EntityName, KeyHash, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -43,4 +43,10 @@ pub enum CephCommand {
         /// The cephx key.
         key: Key,
     },
+    /// Has librbd read the settings of pools again, also for open images.
+    #[serde(with = "UnitSince::<3>")]
+    RefreshPoolSettings,
+    /// Records whether the monitor with this name listens on Ceph's usual port.
+    #[serde(with = "VariantSince::<3>")]
+    UsualPort((String, bool)),
 }

@@ -44,7 +44,7 @@ mod versions;
 pub mod vm_schedules;
 mod vms;
 
-pub use auth::{AuthCommand, AuthList};
+pub use auth::{AuthCommand, AuthList, Hypervisor, NamespaceGrants, PoolGrant};
 pub use call::{Answer, Call, CallTag, DaemonNews, Query, Reading};
 pub use cluster::{ClusterCommand, LockOwner};
 pub use config::{Config, ConfigCommand, ConfigSection, OPTIONS, OptionKind, OptionSpec};

@@ -68,7 +68,7 @@ impl Request {
                 )
             }
             Request::Pg(command) => matches!(command, PgCommand::Temp { .. } | PgCommand::UpThru { .. }),
-            Request::Session | Request::Leader(_) => true,
+            Request::Session | Request::Leader(_) | Request::Ceph(CephCommand::UsualPort(_)) => true,
             _ => false,
         }
     }

@@ -16,6 +16,7 @@ pub enum Command {
     /// List clients and daemons with their permissions
     Ls,
     Create(Call<auth::Create>),
+    Set(Call<auth::Set>),
     Rotate(Call<auth::Rotate>),
     Revoke(Call<auth::Revoke>),
     Rm(Call<auth::Remove>),
@@ -30,6 +31,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ls => ls::run(context),
         Command::Create(call) => act(context, &call),
+        Command::Set(call) => act(context, &call),
         Command::Rotate(call) => act(context, &call),
         Command::Revoke(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),

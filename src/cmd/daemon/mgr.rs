@@ -2,8 +2,8 @@
 
 use cairn_conf::{DaemonConf, Layout, MgrConf};
 use cairn_ha::Incarnation;
-use cairn_mgr::Sockets;
 use cairn_mgr::daemon::{self, MgrError, MgrOptions};
+use cairn_mgr::{Sockets, TrashCall};
 use cairn_net::Identity;
 use cairn_osd::message::Report;
 use cairn_vm::console;
@@ -15,6 +15,7 @@ pub async fn run(
     conf: &DaemonConf,
     own: &MgrConf,
     identity: Identity,
+    calls: tokio::sync::mpsc::Sender<TrashCall>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), MgrError> {
     let options = MgrOptions {
@@ -36,5 +37,5 @@ pub async fn run(
             },
         }),
     };
-    daemon::run(options, stop).await
+    daemon::run_with_trash(options, calls, stop).await
 }

@@ -78,9 +78,9 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
             (Kind::Mon, Role::Mon(own)) => mon::run(&conf, own, identity, stop).await?,
             (Kind::Osd, Role::Osd(own)) => osd::run(&conf, own, identity, stop).await?,
             (Kind::Mgr, Role::Mgr(own)) => {
-                schedules::start(&conf)?;
+                let calls = schedules::start(&conf)?;
                 web::start(&conf, own)?;
-                mgr::run(&conf, own, identity, stop).await?;
+                mgr::run(&conf, own, identity, calls, stop).await?;
             }
             _ => bail!("{} is the configuration of another daemon, {}", conf.path.display(), conf.name),
         }

@@ -84,13 +84,16 @@ fn listen(context: &Context, args: &Serve) -> anyhow::Result<(Listener, String)>
 struct PoolRights {
     client: Client,
     pool: PoolId,
+    namespace: String,
     wanted: PoolAccess,
 }
 
 impl Admission for PoolRights {
     fn rejected<'a>(&'a self, guest: &'a PeerId) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
         Box::pin(async {
-            let may = |rights: &Rights| rights.on_pool(self.pool) >= Some(self.wanted);
+            let may = |rights: &Rights| {
+                cairn_ceph::namespaces::access(rights, self.pool, &self.namespace) >= Some(self.wanted)
+            };
             let is_rejected = |map: &OsdMap| !map.rights(&guest.name, &guest.key).is_some_and(may);
             // An error means that the client has stopped, which ends everything.
             let _ = self.client.wait_for_map(is_rejected).await;
@@ -119,7 +122,12 @@ async fn serve_image(
         }
     }
     let wanted = if image.is_read_only() { PoolAccess::Read } else { PoolAccess::Write };
-    let rights = PoolRights { client: pool.client().clone(), pool: pool.pool_id(), wanted };
+    let rights = PoolRights {
+        client: pool.client().clone(),
+        pool: pool.pool_id(),
+        namespace: pool.namespace().to_owned(),
+        wanted,
+    };
     let listener = listener.with_admission(Arc::new(rights));
     server.serve(listener, stop).await;
     Ok(())

@@ -29,7 +29,8 @@ impl CephClient {
         Self::create(cluster, name, &["--kind", "operator"])
     }
 
-    fn create(cluster: &Cluster, name: &str, rights: &[&str]) -> Self {
+    /// Creates `client.NAME` with these options of `cairn auth create`.
+    pub fn create(cluster: &Cluster, name: &str, rights: &[&str]) -> Self {
         cluster.ok(&[&["auth", "create", name, "--ceph", "--out", name], rights].concat());
         CephClient { name: name.to_owned(), dir: cluster.path(name) }
     }
@@ -72,6 +73,11 @@ impl CephClient {
             output.status
         );
         printed.into_owned()
+    }
+
+    #[track_caller]
+    pub fn json(&self, line: &str) -> serde_json::Value {
+        serde_json::from_str(&self.ok(&format!("{line} --format json"))).unwrap()
     }
 
     /// Runs a line that must fail with these words.

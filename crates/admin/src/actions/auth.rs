@@ -3,14 +3,15 @@
 use super::ceph_client;
 use super::prelude::*;
 use crate::document::ceph::CephStatus;
+use crate::document::clients::KeyOwner;
 use crate::local::DEFAULT_DIR;
+use cairn_ceph::namespaces::{access, rights_of};
 use cairn_conf::{ClientConf, CreateError, stage_client};
-use cairn_mon_api::AuthCommand;
 use cairn_mon_api::ceph::{CephCommand, Key};
+use cairn_mon_api::{AuthCommand, Hypervisor, PoolGrant};
 use cairn_net::Identity;
 use cairn_node::authority::credentials;
-use cairn_types::{AuthKey, EntityKind, EntityName, HostName, Level, OsdMap, PoolAccess, PoolId, Rights};
-use std::collections::BTreeMap;
+use cairn_types::{AuthKey, EntityKind, EntityName, HostName, Level, OsdMap, PoolAccess, Rights};
 use std::path::{Path, PathBuf};
 
 const WRITES_KEY: &str = "writes a private key to the caller's machine";
@@ -18,6 +19,8 @@ const WRITES_KEY: &str = "writes a private key to the caller's machine";
 outputs! {
     /// A client, and the directory with its key.
     Keyed { name: String, dir: String }
+    /// A hypervisor, and the pools or namespaces that it may write, and only read.
+    Granted { name: String, pools: Vec<String>, read_pools: Vec<String> }
     /// A client or daemon that is `allowed` or `revoked`.
     Revoked { name: String, state: String }
 }
@@ -121,11 +124,17 @@ impl Target {
             let set = CephCommand::SetKey { name: name.clone(), beside: own.hash, key };
             admin.change(Request::Ceph(set)).await.with_context(retry)?;
             let map = admin.mon().osd_map().await.with_context(retry)?;
-            let access = |pool| map.rights(name, &own.hash)?.on_pool(pool);
-            if let Some((_, pool)) = map.pools.iter().rev().max_by_key(|(id, _)| access(**id)) {
+            let owners = KeyOwner::all(admin.mon()).await.with_context(retry)?;
+            let mut places = Vec::from_iter(
+                owners.into_iter().filter(|it| it.name == name.to_string()).flat_map(|it| it.pools),
+            );
+            places.sort_by_key(|(place, access)| {
+                (*access != PoolAccess::Write, grant(&map, place, *access).ok())
+            });
+            let any = map.pools.values().map(|pool| &pool.name);
+            if let Some(pool) = places.iter().map(|(place, _)| place).chain(any).next().cloned() {
                 let usual = ceph_client::at_usual_port(&conf, ceph).await;
-                instructions =
-                    ceph_client::instructions(&dir, usual.as_ref().unwrap_or(ceph), name, &pool.name);
+                instructions = ceph_client::instructions(&dir, usual.as_ref().unwrap_or(ceph), name, &pool);
             }
         }
         staging.finish()?;
@@ -144,12 +153,8 @@ pub struct Create {
     /// Type of client
     #[arg(long, value_enum)]
     kind: Kind,
-    /// Pool whose images a hypervisor may use; more than one can be given
-    #[arg(long, value_name = "POOL")]
-    pool: Vec<String>,
-    /// Pool whose images a hypervisor may only read
-    #[arg(long, value_name = "POOL")]
-    read_pool: Vec<String>,
+    #[command(flatten)]
+    pools: Pools,
     #[command(flatten)]
     to: Target,
 }
@@ -165,16 +170,47 @@ enum Kind {
     Operator,
 }
 
-fn pools(map: &OsdMap, args: &Create) -> anyhow::Result<BTreeMap<PoolId, PoolAccess>> {
-    let read = args.read_pool.iter().map(|name| (name, PoolAccess::Read));
-    let mut pools = BTreeMap::new();
-    for (name, access) in read.chain(args.pool.iter().map(|name| (name, PoolAccess::Write))) {
-        match map.pool_by_name(name) {
-            Some((pool, _)) => pools.insert(pool, access),
-            None => bail!("there is no pool '{name}': `cairn pool ls` lists them"),
-        };
+/// What a hypervisor may use.
+#[derive(clap::Args)]
+struct Pools {
+    /// Pool, or POOL/NAMESPACE, whose images a hypervisor may use; more than one can be given
+    #[arg(long, value_name = "POOL")]
+    pool: Vec<String>,
+    /// Pool, or POOL/NAMESPACE, whose images a hypervisor may only read
+    #[arg(long, value_name = "POOL")]
+    read_pool: Vec<String>,
+}
+
+fn grant(map: &OsdMap, place: &str, access: PoolAccess) -> anyhow::Result<PoolGrant> {
+    let (name, namespace) =
+        place.split_once('/').map_or((place, None), |(pool, rest)| (pool, Some(rest.into())));
+    match map.pool_by_name(name) {
+        Some((pool, _)) => Ok(PoolGrant { pool, namespace, access }),
+        None => bail!("there is no pool '{name}': `cairn pool ls` lists them"),
     }
-    Ok(pools)
+}
+
+impl Pools {
+    /// A sentence for each. It is no error, because a key may come before its namespace.
+    async fn missing_namespaces(&self, admin: &Admin) -> String {
+        let mut text = String::new();
+        for place in self.pool.iter().chain(&self.read_pool) {
+            if place.contains('/')
+                && let Ok(client) = admin.client().await
+                && let Err(cairn_client::ClientError::NoPool { .. }) = client.pool_or_namespace(place).await
+            {
+                text += &format!(
+                    "\nThe namespace {place} does not exist yet: `rbd namespace create {place}` makes it."
+                );
+            }
+        }
+        text
+    }
+
+    fn grants(&self, map: &OsdMap) -> anyhow::Result<Vec<PoolGrant>> {
+        let read = self.read_pool.iter().map(|place| grant(map, place, PoolAccess::Read));
+        self.pool.iter().map(|place| grant(map, place, PoolAccess::Write)).chain(read).collect()
+    }
 }
 
 impl Action for Create {
@@ -188,21 +224,85 @@ impl Action for Create {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let has_pools = !self.pool.is_empty() || !self.read_pool.is_empty();
-        if has_pools != (self.kind == Kind::Hypervisor) {
+        let grants = self.pools.grants(&admin.mon().osd_map().await?)?;
+        if grants.is_empty() == (self.kind == Kind::Hypervisor) {
             bail!("a hypervisor needs --pool or --read-pool, and other kinds have none");
         }
         let rights = match self.kind {
             Kind::Operator => Rights::Operator,
             Kind::Monitoring => Rights::Monitoring,
-            Kind::Hypervisor => Rights::Hypervisor { pools: pools(&admin.mon().osd_map().await?, self)? },
+            Kind::Hypervisor => rights_of(&grants),
         };
         let name = &self.entity.name;
-        let (keyed, ceph) =
-            self.to.write(admin, name, |key| AuthCommand::Create { name: name.clone(), key, rights }).await?;
+        // Only namespaces need level 3.
+        let command = |key| match grants.iter().any(|grant| grant.namespace.is_some()) {
+            true => {
+                AuthCommand::Put(Hypervisor { name: name.clone(), grants, key: Some(key), cephx_key: None })
+            }
+            false => AuthCommand::Create { name: name.clone(), key, rights },
+        };
+        let (keyed, ceph) = self.to.write(admin, name, command).await?;
+        let missing = self.pools.missing_namespaces(admin).await;
         done(
-            format!("{name} may connect: `cairn --conf {}/cairn.toml` uses its key.{ceph}", keyed.dir),
+            format!(
+                "{name} may connect: `cairn --conf {}/cairn.toml` uses its key.{missing}{ceph}",
+                keyed.dir
+            ),
             keyed,
+        )
+    }
+}
+
+/// Set the pools and namespaces of a hypervisor, which keeps its keys
+///
+/// Give all that it may use from now on. Running clients need no restart.
+#[derive(clap::Args)]
+pub struct Set {
+    /// Its name, such as hv1
+    #[arg(value_parser = parse_name)]
+    name: EntityName,
+    #[command(flatten)]
+    pools: Pools,
+    /// Also take rights away; disks that it has open there get errors
+    #[arg(long)]
+    force: bool,
+}
+
+impl Action for Set {
+    const COMMAND: &str = "auth set";
+    const RIGHT: &str = USERS;
+    type Output = Granted;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, map) = (&self.name, admin.mon().osd_map().await?);
+        let grants = self.pools.grants(&map)?;
+        if grants.is_empty() {
+            bail!("give --pool or --read-pool; `cairn auth revoke` takes all rights away");
+        }
+        if let Some(both) = self.pools.pool.iter().find(|place| self.pools.read_pool.contains(place)) {
+            bail!("'{both}' is given with --pool and with --read-pool: choose one");
+        }
+        let (rights, owners) = (rights_of(&grants), KeyOwner::all(admin.mon()).await?);
+        let is_meant = |owner: &KeyOwner| owner.name == name.to_string() && !owner.keys.is_empty();
+        if let Some(mut lost) = owners.into_iter().find(is_meant).filter(|_| !self.force) {
+            lost.pools.retain(|place, had| {
+                grant(&map, place, *had)
+                    .is_ok_and(|it| access(&rights, it.pool, &it.namespace.unwrap_or_default()) < Some(*had))
+            });
+            if !lost.pools.is_empty() {
+                bail!(
+                    "{name} would lose its rights on {}, and its disks there would fail: list them too, or add --force",
+                    lost.places()
+                );
+            }
+        }
+        let hypervisor = Hypervisor { name: name.clone(), grants, key: None, cephx_key: None };
+        admin.change(Request::Auth(AuthCommand::Put(hypervisor))).await?;
+        let (pools, read_pools) = (self.pools.pool.clone(), self.pools.read_pool.clone());
+        let missing = self.pools.missing_namespaces(admin).await;
+        done(
+            format!("The pools of {name} are set. Its keys stay the same.{missing}"),
+            Granted { name: name.to_string(), pools, read_pools },
         )
     }
 }

@@ -58,7 +58,7 @@ pub async fn at_usual_port(conf: &ClientConf, ceph: &CephStatus) -> Option<CephS
     Some(CephStatus { monitors, ..ceph.clone() })
 }
 
-/// Tells how `rbd`, Proxmox and libvirt use these files for a pool.
+/// Tells how `rbd`, Proxmox and libvirt use these files for `POOL` or `POOL/NAMESPACE`.
 pub fn instructions(dir: &str, ceph: &CephStatus, name: &EntityName, pool: &str) -> String {
     let (conf, keyring) = (format!("{dir}/ceph.conf"), format!("{dir}/{}", keyring_file(name)));
     let (conf, keyring, id, monitors) =
@@ -69,6 +69,16 @@ pub fn instructions(dir: &str, ceph: &CephStatus, name: &EntityName, pool: &str)
     let (hosts, uuid) = (String::from_iter(hosts), Fsid(cairn_net::random_bytes()));
     let enable =
         if ceph.enabled { "" } else { "\n\nThe Ceph protocol is off: `cairn ceph enable` turns it on." };
+    let (storage, options) = (pool.replace('/', "-"), pool.replace('/', " --namespace "));
+    // libvirt's storage pools have no namespace, but its disks do.
+    let define_pool = match pool.contains('/') {
+        true => format!("# The disks of guests are named {pool}/IMAGE."),
+        false => format!(
+            "echo \"<pool type='rbd'><name>cairn-{pool}</name><source><name>{pool}</name>
+{hosts}      <auth type='ceph' username='{id}'><secret uuid='{uuid}'/></auth></source></pool>\" | virsh pool-define /dev/stdin
+    virsh pool-start cairn-{pool} && virsh pool-autostart cairn-{pool}"
+        ),
+    };
     format!(
         "
 
@@ -78,14 +88,12 @@ Try it:
 
 Proxmox VE:
 
-    pvesm add rbd cairn-{pool} --monhost '{monitors}' --pool {pool} --username {id} --keyring {keyring} --content images,rootdir
+    pvesm add rbd cairn-{storage} --monhost '{monitors}' --pool {options} --username {id} --keyring {keyring} --content images,rootdir
 
 libvirt:
 
     echo \"<secret><uuid>{uuid}</uuid><usage type='ceph'><name>cairn {id}</name></usage></secret>\" | virsh secret-define /dev/stdin
     awk '$1 == \"key\" {{ printf \"%s\", $3 }}' {keyring} | virsh secret-set-value {uuid} --file /dev/stdin
-    echo \"<pool type='rbd'><name>cairn-{pool}</name><source><name>{pool}</name>
-{hosts}      <auth type='ceph' username='{id}'><secret uuid='{uuid}'/></auth></source></pool>\" | virsh pool-define /dev/stdin
-    virsh pool-start cairn-{pool} && virsh pool-autostart cairn-{pool}{enable}"
+    {define_pool}{enable}"
     )
 }

@@ -129,8 +129,14 @@ pub struct Remove {
 
 /// Returns all snapshots of an image, if all can be removed.
 async fn all_removable(Target { pool, name, .. }: &Target<'_>) -> anyhow::Result<Vec<String>> {
-    let all: Vec<Snapshot> =
-        image::snapshots(pool, &name.image).await?.into_iter().filter(Snapshot::is_users).collect();
+    // One in the trash stays behind if its last clone was removed with a key that only reads here.
+    let (all, of_groups): (Vec<Snapshot>, Vec<_>) = image::snapshots(pool, &name.image)
+        .await?
+        .into_iter()
+        .partition(|it| it.is_users() || it.is_in_trash());
+    if all.is_empty() && !of_groups.is_empty() {
+        bail!("the snapshots of {name} belong to an RBD group: use `rbd group snap rm`");
+    }
     if let Some(snap) = all.iter().find(|snap| snap.protection == PROTECTED) {
         bail!(
             "no snapshot was removed: {}",

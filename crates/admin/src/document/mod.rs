@@ -4,6 +4,7 @@ pub mod activity;
 pub mod backups;
 pub mod balancer;
 pub mod ceph;
+pub mod clients;
 pub mod crush;
 pub mod disks;
 pub mod guests;

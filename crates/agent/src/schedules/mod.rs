@@ -18,6 +18,7 @@ use cairn_admin::session::options_of;
 use cairn_admin::session::{Session, block_on, unexpected};
 use cairn_conf::{DaemonConf, Layout};
 use cairn_core::Core;
+use cairn_mgr::TrashCall;
 use cairn_mgr::core::schedules::{Effect, Event, Scheduler};
 use cairn_mon_api::schedules::ImagePath;
 use cairn_mon_api::{Query, Reading, Request, ScheduleCommand};
@@ -28,20 +29,21 @@ use std::path::Path;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// Starts a thread that does the work until the process ends.
-pub fn start(mgr: &DaemonConf) -> anyhow::Result<()> {
+/// Starts a thread that does the work until the process ends. Returns where it takes commands about the trash.
+pub fn start(mgr: &DaemonConf) -> anyhow::Result<mpsc::Sender<TrashCall>> {
+    let (caller, calls) = mpsc::channel(1);
     let dir = mgr.path.parent().and_then(Path::parent).context("a mgr is in the directory of a cluster")?;
     let (conf, name) = (Layout::new(dir).client_conf(), mgr.name.id().to_owned());
     let work = move || {
-        if let Err(error) = block_on(serve(&conf, &name)) {
+        if let Err(error) = block_on(serve(&conf, &name, calls)) {
             tracing::error!("this mgr makes no scheduled snapshots: {error:#}");
         }
     };
     std::thread::Builder::new().name("schedules".to_owned()).spawn(work).context("cannot start a thread")?;
-    Ok(())
+    Ok(caller)
 }
 
-async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
+async fn serve(conf: &Path, mgr: &str, calls: mpsc::Receiver<TrashCall>) -> anyhow::Result<()> {
     let (conf, mut session) = Session::until_started(conf).await;
     let (options, fsid) = (options_of(&conf)?, conf.fsid.to_string());
     session.mon.subscribe(Wants { mgr_map: true, schedules: true, ..Wants::default() });
@@ -49,7 +51,7 @@ async fn serve(conf: &Path, mgr: &str) -> anyhow::Result<()> {
     let (is_active, follows) = watch::channel(false);
     tokio::spawn(dangling::check(options.clone(), follows.clone()));
     tokio::spawn(peers::keep_current(session.mon.clone(), follows.clone()));
-    tokio::spawn(trash::empty(options.clone(), follows));
+    tokio::spawn(trash::empty(options.clone(), follows, calls));
     let (of_vms, receiver) = watch::channel(SharedMap::new());
     tokio::spawn(vms::serve(session.mon.clone(), options.clone(), receiver));
     let mut driver = Driver {

@@ -85,6 +85,7 @@ fn script(name: &str) -> Option<&'static str> {
         "action" "api" "chart" "dialog" "draw" "events" "history" "keys" "layout" "login" "main" "own"
         "parts" "rfb" "screens" "status" "tree" "watch" "screens/activity" "screens/backups"
         "screens/figures" "screens/image" "screens/machine" "screens/machines" "screens/network"
+        "screens/clients"
         "screens/overview" "screens/rules" "screens/screen" "screens/storage" "screens/users" "screens/vm"
         "screens/vms" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
         "vm/snapshots" "vm/summary"

@@ -10,6 +10,7 @@ mod overview;
 pub mod quorum;
 mod rates;
 pub mod schedules;
+pub mod trash;
 
 use balancing::Balancer;
 pub use balancing::{Balancing, Planned, Round};

@@ -7,15 +7,21 @@
 //! | messages other than commands | here |
 //! | the table of commands, and their arguments | `commands` |
 //! | commands that read; that concern pools; the blocklist | `reports`; `pools`; `blocklist` |
+//! | commands about keys; about OSDs and PGs | `auth`; `osds` |
+//! | commands that cairn lacks; output as XML | `hints`; `xml` |
 //! | maps for a subscriber | `subscription` |
 
+mod auth;
 mod blocklist;
 mod commands;
+mod hints;
+mod osds;
 mod pools;
 mod reports;
 mod subscription;
 #[cfg(test)]
 mod tests;
+mod xml;
 
 pub use subscription::Subscription;
 
@@ -23,8 +29,10 @@ use crate::service::Services;
 use cairn_ceph::Message;
 use cairn_ceph::handshake::Peer;
 use cairn_ceph::monitor::{self as reply, Ask, PoolOp};
-use cairn_mon_api::{PoolCommand, Reply, Request, Status};
-use cairn_types::{Digest, HostName, OsdMap, Pool, PoolId, PoolStat, Rights};
+use cairn_ceph::namespaces::widest_access;
+use cairn_mon_api::ceph::Key;
+use cairn_mon_api::{PoolCommand, Reply, Request, Status, Versions};
+use cairn_types::{Digest, HostName, OsdId, OsdMap, OsdStat, Pool, PoolId, PoolStat, Rights};
 use cairn_wire::ErrorCode;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,21 +41,29 @@ use std::net::IpAddr;
 #[derive(Clone, Debug)]
 pub struct Figures {
     pub status: Status,
+    versions: Versions,
+    osds: BTreeMap<OsdId, OsdStat>,
     pools: BTreeMap<PoolId, PoolStat>,
     writable_bytes: BTreeMap<PoolId, u64>,
 }
 
 impl Figures {
     /// Without a mgr the `last` sizes stay: a storage that seems full would stop hypervisors from creating disks.
-    pub fn new(map: &OsdMap, mut status: Status, digest: Option<Digest>, last: Option<&Figures>) -> Figures {
+    pub fn new(
+        map: &OsdMap,
+        mut status: Status,
+        versions: Versions,
+        digest: Option<Digest>,
+        last: Option<&Figures>,
+    ) -> Figures {
         if let (None, Some(last)) = (&digest, last) {
             status.usage = last.status.usage.clone();
-            return Figures { status, ..last.clone() };
+            return Figures { status, versions, ..last.clone() };
         }
         let digest = digest.unwrap_or_default();
         let spaces = cairn_balance::space::of_pools(map, &digest).unwrap_or_default();
         let writable_bytes = spaces.into_iter().map(|(pool, space)| (pool, space.writable_bytes)).collect();
-        Figures { status, pools: digest.pools, writable_bytes }
+        Figures { status, versions, osds: digest.osds, pools: digest.pools, writable_bytes }
     }
 
     /// The statistics of a pool, and the bytes that can still be written to it.
@@ -67,6 +83,8 @@ pub struct Facts<'a> {
     pub peer: &'a Peer,
     pub rights: &'a Rights,
     pub figures: Option<&'a Figures>,
+    /// Random values for a new client: the name of its key, and its secret.
+    pub entropy: ([u8; 32], Key),
 }
 
 impl<'a> Facts<'a> {
@@ -85,7 +103,16 @@ impl<'a> Facts<'a> {
 
     /// Whether the client may see the statistics of a pool.
     fn sees(&self, pool: PoolId) -> bool {
-        *self.rights == Rights::Monitoring || self.rights.on_pool(pool).is_some()
+        *self.rights == Rights::Monitoring || widest_access(self.rights, pool).is_some()
+    }
+
+    fn may_read_statistics(&self) -> Result<(), Stop> {
+        match self.rights {
+            Rights::Hypervisor { .. } => {
+                Err(refuse(ErrorCode::ACCES, "this needs a key of the kind monitoring or operator"))
+            }
+            _ => Ok(()),
+        }
     }
 }
 
@@ -96,6 +123,8 @@ pub enum Plan {
     Send(Message),
     /// By making these changes in order until one is refused, and then with [`conclude`].
     Change(Vec<Request>),
+    /// By making these changes, and then a new plan.
+    Prepare(Vec<Request>),
 }
 
 /// The reason for which there is no plan.

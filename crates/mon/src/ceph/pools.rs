@@ -1,9 +1,11 @@
 //! Commands about pools.
 
 use super::commands::{Arguments, Outcome, Output};
+use super::subscription::POOL_SETTINGS_CHANGED;
 use super::{Facts, Stop, refuse};
 use crate::service::Service;
 use cairn_mon_api::activity::ActivityCommand;
+use cairn_mon_api::ceph::CephCommand;
 use cairn_mon_api::{PoolCommand, PoolSetting, Query, Reading, Request};
 use cairn_types::{Pool, PoolId, ShellWord};
 use cairn_wire::ErrorCode;
@@ -35,7 +37,8 @@ pub fn creation(facts: Facts<'_>, name: &str, pg_num: Option<u32>) -> Vec<Reques
 pub fn removal(facts: Facts<'_>, id: PoolId) -> Result<Vec<Request>, Stop> {
     let Some(Pool { name, .. }) = facts.map().pools.get(&id) else { return Ok(Vec::new()) };
     if let Some(Ok(Reading::VmImages(images))) = facts.services.vms.read(Query::VmImages)
-        && let Some((vm, _)) = images.iter().find(|(_, image)| image.pool == id && facts.sees(id))
+        && let Some((vm, _)) =
+            images.iter().find(|(_, image)| image.pool == id && facts.rights.on_pool(id).is_some())
     {
         return Err(refuse(
             ErrorCode::BUSY,
@@ -91,13 +94,43 @@ pub fn document((id, pool): (&PoolId, &Pool)) -> Value {
     json!({
         "pool": id.0, "pool_name": pool.name, "type": 1, "size": pool.size, "min_size": pool.min_size,
         "pg_num": pool.pg_num, "pgp_num": pool.pgp_num, "crush_rule": pool.crush_rule,
+        "pool_id": id.0, "pg_placement_num": pool.pgp_num, "pg_autoscale_mode": autoscale_mode(pool),
+        "quota_max_bytes": pool.quota_bytes, "quota_max_objects": pool.quota_objects,
+        "application_metadata": if pool.application.is_empty() { json!({}) } else { json!({ &pool.application: {} }) },
     })
+}
+
+fn autoscale_mode(pool: &Pool) -> &'static str {
+    if pool.autoscale { "on" } else { "off" }
+}
+
+pub fn line((id, pool): (&PoolId, &Pool)) -> String {
+    let (Pool { name, size, min_size, crush_rule, pg_num, pgp_num, application, .. }, mode) =
+        (pool, autoscale_mode(pool));
+    format!(
+        "pool {id} '{name}' replicated size {size} min_size {min_size} crush_rule {crush_rule} object_hash rjenkins \
+         pg_num {pg_num} pgp_num {pgp_num} autoscale_mode {mode} application {application}\n"
+    )
+}
+
+/// librbd sets one value of Ceph's central configuration to make all open images read the settings of their pools.
+pub fn refresh_settings(_: Facts<'_>, arguments: &Arguments) -> Outcome {
+    match arguments.text("name")? {
+        POOL_SETTINGS_CHANGED => Ok(Output::Change(vec![Request::Ceph(CephCommand::RefreshPoolSettings)])),
+        _ => Err(refuse(
+            ErrorCode::INVAL,
+            "cairn has no central settings of Ceph: use `cairn config set` or `rbd config pool set`",
+        )),
+    }
 }
 
 pub fn get(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
     let ((id, pool), name) = (facts.pool(arguments.text("pool")?)?, arguments.text("var")?);
     if !matches!(name, "size" | "min_size" | "pg_num" | "pgp_num") {
-        return Err(refuse(ErrorCode::INVAL, "the setting must be size, min_size, pg_num or pgp_num"));
+        return Err(refuse(
+            ErrorCode::INVAL,
+            "the setting must be size, min_size, pg_num or pgp_num: see `cairn pool show`",
+        ));
     }
     let value = &document((&id, pool))[name];
     Ok(Output::Print(
@@ -116,7 +149,11 @@ pub fn quota(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
     ))
 }
 
-pub fn names(facts: Facts<'_>, _: &Arguments) -> Outcome {
+pub fn names(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
+    if arguments.get("detail") == "detail" {
+        let pools = &facts.map().pools;
+        return Ok(Output::Print(pools.iter().map(line).collect(), pools.iter().map(document).collect()));
+    }
     let names = facts.map().pools.values().map(|pool| pool.name.as_str());
     Ok(Output::Print(names.clone().map(|name| format!("{name}\n")).collect(), names.collect()))
 }

@@ -4,28 +4,36 @@ use super::commands::{Arguments, Outcome, Output};
 use super::{Facts, pools, refuse};
 use crate::service::osd::DEFAULT_SIZE;
 use cairn_mon_api::{Status, Usage};
-use cairn_types::{Health, HealthStatus};
+use cairn_types::{EntityKind, Health, HealthStatus};
 use cairn_wire::ErrorCode;
 use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
 
 pub fn fsid(facts: Facts<'_>, _: &Arguments) -> Outcome {
     let fsid = facts.map().fsid;
     Ok(Output::Print(format!("{fsid}\n"), json!({ "fsid": fsid })))
 }
 
+fn version_text(own: &str) -> String {
+    format!("ceph version 16.2.15 (cairn-{own}) pacific (stable)")
+}
+
 pub fn version(_: Facts<'_>, _: &Arguments) -> Outcome {
-    let version = concat!("ceph version 16.2.15 (cairn-", env!("CARGO_PKG_VERSION"), ") pacific (stable)");
+    let version = version_text(env!("CARGO_PKG_VERSION"));
     Ok(Output::Print(format!("{version}\n"), json!({ "version": version })))
 }
 
-pub fn key(facts: Facts<'_>, arguments: &Arguments) -> Outcome {
-    let client = &facts.peer.client;
-    let is_allowed = arguments.text("entity")? == client.name.to_string() && facts.peer.is_secure;
-    let key = facts.services.osd.cephx_keys.get(&client.key).filter(|_| is_allowed);
-    let key = key
-        .ok_or_else(|| refuse(ErrorCode::ACCES, "a client gets only its own key, and only in secure mode"))?;
-    let key = cairn_ceph::cephx::key_text(key);
-    Ok(Output::Print(key.clone(), json!({ "key": key })))
+pub fn versions(facts: Facts<'_>, _: &Arguments) -> Outcome {
+    let mut json = json!({ "mon": {}, "mgr": {}, "osd": {}, "overall": {} });
+    let processes = facts.figures()?.versions.processes.iter();
+    let daemons: BTreeMap<_, _> = processes.map(|it| (&it.name, &it.build.version)).collect();
+    for (name, version) in daemons.into_iter().filter(|(name, _)| name.kind() != EntityKind::Client) {
+        for group in [name.kind().as_str(), "overall"] {
+            let count = &mut json[group][version_text(version)];
+            *count = (count.as_u64().unwrap_or(0) + 1).into();
+        }
+    }
+    Ok(Output::Print(format!("{json:#}\n"), json))
 }
 
 pub fn settings(_: Facts<'_>, _: &Arguments) -> Outcome {
@@ -39,11 +47,11 @@ pub fn setting(_: Facts<'_>, arguments: &Arguments) -> Outcome {
     }
 }
 
-fn gib(bytes: u64) -> String {
+pub fn gib(bytes: u64) -> String {
     format!("{:.1} GiB", bytes as f64 / f64::from(1 << 30))
 }
 
-fn usage_text(usage: &Usage) -> String {
+pub fn usage_text(usage: &Usage) -> String {
     format!("{} used, {} / {} avail", gib(usage.used_bytes), gib(usage.avail_bytes), gib(usage.total_bytes))
 }
 
@@ -114,7 +122,11 @@ pub fn status(facts: Facts<'_>, _: &Arguments) -> Outcome {
 pub fn monitors(facts: Facts<'_>, _: &Arguments) -> Outcome {
     let map = &facts.services.mon;
     let shown = map.mons.iter().enumerate().filter_map(|(rank, (name, mon))| {
-        let socket = mon.addrs.first()?.socket.first;
+        let mut socket = mon.addrs.first()?.socket.first;
+        // OpenStack hands these to its clients, which also try msgr1 at any other port.
+        if facts.services.osd.announced.on_usual_port.contains(name) {
+            socket.set_port(cairn_ceph::USUAL_PORT);
+        }
         let (addr, addrs) =
             (format!("{socket}/0"), json!({ "addrvec": [{ "type": "v2", "addr": socket, "nonce": 0 }] }));
         let json =
@@ -132,9 +144,7 @@ pub fn monitors(facts: Facts<'_>, _: &Arguments) -> Outcome {
 pub fn osd_map(facts: Facts<'_>, _: &Arguments) -> Outcome {
     let map = facts.map();
     let mut text = format!("epoch {}\nfsid {}\n", map.epoch.0, map.fsid);
-    for (id, pool) in &map.pools {
-        text += &format!("pool {id} '{}' replicated size {} pg_num {}\n", pool.name, pool.size, pool.pg_num);
-    }
+    text.extend(map.pools.iter().map(pools::line));
     let osds = map
         .osds
         .iter()

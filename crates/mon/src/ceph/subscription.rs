@@ -8,6 +8,8 @@ use cairn_types::Epoch;
 /// Connections are encrypted, as cairn's own are. Without `ms_mode` Linux would speak msgr1.
 const SETTINGS: [(&str, &str); 2] =
     [("ms_client_mode", "secure crc"), ("rbd_default_map_options", "ms_mode=prefer-secure")];
+/// librbd reads the settings of pools again when the value of this one changes.
+pub const POOL_SETTINGS_CHANGED: &str = "rbd_config_pool_override_update_timestamp";
 /// Most epochs that are turned into increments at once. After more, clients get the whole map.
 const STEPS_MAX: u32 = 256;
 
@@ -18,7 +20,8 @@ pub struct Subscription {
     mon_map: Option<Epoch>,
     mgr_map: Option<Epoch>,
     osd_map: Option<Epoch>,
-    lacks_settings: bool,
+    wants_settings: bool,
+    settings_version: Option<u64>,
 }
 
 impl Subscription {
@@ -29,7 +32,7 @@ impl Subscription {
             "monmap" => self.mon_map = have,
             "mgrmap" => self.mgr_map = have,
             "osdmap" => self.osd_map = have,
-            "config" => self.lacks_settings = true,
+            "config" => (self.wants_settings, self.settings_version) = (true, None),
             _ => {}
         }
     }
@@ -40,9 +43,13 @@ impl Subscription {
             have.as_mut().filter(|have| **have < newest).map(|have| std::mem::replace(have, newest))
         };
         let newest = catch_up(history, services);
+        let version = services.osd.announced.settings_version;
+        let lacks_settings = self.wants_settings && self.settings_version.replace(version) != Some(version);
         let due = [
             advance(&mut self.mon_map, services.mon.epoch).map(|_| maps::mon_map(&services.mon)),
-            std::mem::take(&mut self.lacks_settings).then(|| monitor::config(&SETTINGS)),
+            lacks_settings.then(|| {
+                monitor::config(&[&SETTINGS[..], &[(POOL_SETTINGS_CHANGED, &version.to_string())]].concat())
+            }),
             advance(&mut self.mgr_map, services.mgr.epoch).map(|_| maps::mgr_map(&services.mgr)),
             advance(&mut self.osd_map, newest).and_then(|have| history.since(have)),
         ];

@@ -4,8 +4,10 @@ use cairn_ceph::Client;
 use cairn_ceph::maps::History;
 use cairn_core::kit::Rng;
 use cairn_mon_api::ceph::{CephCommand, Key};
-use cairn_mon_api::{AuthCommand, ClusterCommand};
-use cairn_types::{AuthEntity, AuthKey, EntityName, Fsid, KeyHash, Level, OsdFlag, SessionId, Timestamp};
+use cairn_mon_api::{AuthCommand, ClusterCommand, Hypervisor, PoolGrant};
+use cairn_types::{
+    AuthEntity, AuthKey, EntityName, Fsid, KeyHash, Level, OsdFlag, PoolAccess, SessionId, Timestamp,
+};
 use cairn_wire::ceph::Reader;
 use serde_json::{Value, json};
 
@@ -36,10 +38,16 @@ fn change(state: &mut ClusterState, request: Request) -> Result<(), ErrorCode> {
 fn run(state: &mut ClusterState, command: Value) -> Result<Vec<u8>, ErrorCode> {
     let client = Client { name: name(), key: key(1).hash, session: SessionId::new(1, &name()), host: None };
     let peer = Peer { client, session_key: Key([0; 16]), is_secure: false };
-    let facts = Facts { services: &state.services, peer: &peer, rights: &Rights::Operator, figures: None };
+    let facts = Facts {
+        services: &state.services,
+        peer: &peer,
+        rights: &Rights::Operator,
+        figures: None,
+        entropy: ([9; 32], Key([9; 16])),
+    };
     match plan(facts, 1, &Ask::Command(command.to_string())) {
         Ok(Plan::Send(message)) => Ok(message.data.concat()),
-        Ok(Plan::Change(requests)) => {
+        Ok(Plan::Change(requests) | Plan::Prepare(requests)) => {
             requests.into_iter().try_for_each(|one| change(state, one)).map(|()| Vec::new())
         }
         Err(Stop::Refused(code, _)) => Err(code),
@@ -173,4 +181,54 @@ fn every_command_survives_any_arguments() {
     }
     assert!(accepted > 2_000, "{accepted}");
     values.iter().for_each(|value| assert_eq!(run(&mut state, value.clone()), Err(ErrorCode::INVAL)));
+}
+
+#[test]
+fn a_right_on_a_namespace_is_in_the_backup_until_it_is_replaced() {
+    let mut state = cluster(Level(3));
+    run(&mut state, json!({ "prefix": "osd pool create", "pool": "p", "pg_num": 1 })).unwrap();
+    let pool = state.osd_map().pool_by_name("p").unwrap().0;
+    let grants = vec![PoolGrant { pool, namespace: Some("a".into()), access: PoolAccess::Write }];
+    let new = Hypervisor {
+        name: "client.t".parse().unwrap(),
+        grants: grants.clone(),
+        key: Some(key(2)),
+        cephx_key: None,
+    };
+    change(&mut state, Request::Auth(AuthCommand::Put(new))).unwrap();
+    assert_eq!(Vec::from_iter(state.backup().services.osd.namespace_grants.values()), [&grants]);
+    let caps = |osd: &str| json!({ "prefix": "auth caps", "entity": "client.t", "caps": ["osd", osd] });
+    // The first is how Ceph's clients list all namespaces. None may become a right on the whole pool.
+    for namespace in ["\u{1}", "", "''", "a b", "a/b", "*"] {
+        assert_eq!(
+            run(&mut state, caps(&format!("profile rbd pool=p namespace={namespace}"))),
+            Err(ErrorCode::INVAL)
+        );
+    }
+    run(&mut state, caps("profile rbd pool=p")).unwrap();
+    assert!(state.services.osd.namespace_grants.is_empty());
+}
+
+#[test]
+fn a_monitor_is_shown_at_the_usual_port_only_while_it_listens_there() {
+    let mons = [("a".to_owned(), vec!["192.0.2.1:10000/0".parse().unwrap()])].into();
+    let genesis = Genesis { fsid: Fsid([3; 16]), now: Timestamp(0), mons, auth: Default::default() };
+    let mut state = ClusterState::at_level(genesis, Level(3));
+    for (listens, port) in [(true, 3300), (false, 10000)] {
+        change(&mut state, Request::Ceph(CephCommand::UsualPort(("a".into(), listens)))).unwrap();
+        let dump = run(&mut state, json!({ "prefix": "mon dump", "format": "json" })).unwrap();
+        assert_eq!(
+            serde_json::from_slice::<Value>(&dump).unwrap()["mons"][0]["addr"],
+            format!("192.0.2.1:{port}/0")
+        );
+    }
+}
+
+#[test]
+fn text_stays_text_in_xml() {
+    let json = json!({ "pools": [{ "1 <a>": "</b>&\u{1}" }] });
+    assert_eq!(
+        xml::document("df", &json),
+        "<stats><pools><pool><_1__a_>&lt;/b&gt;&amp; </_1__a_></pool></pools></stats>"
+    );
 }

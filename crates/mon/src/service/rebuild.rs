@@ -82,6 +82,7 @@ impl ClusterState {
             records: slow.collect(),
             ticket_secret: services.osd.ticket_secret,
             cephx_keys: services.osd.cephx_keys.clone(),
+            namespace_grants: services.osd.namespace_grants.clone(),
             ..empty.services.osd.clone()
         };
         services.mgr = MgrMap::default();

@@ -1,6 +1,6 @@
 //! Clients: admission of their requests, and replies.
 
-use super::ceph_rights::is_link_of_own_clone;
+use super::ceph_rights::{access_for, forms_group, is_link_of_own_clone};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
@@ -49,6 +49,11 @@ impl Clients {
         self.connected.get(&conn).map(|client| &client.sender)
     }
 
+    /// Whether a client may read all namespaces of a pool.
+    pub fn reads_pool(&self, conn: ConnId, pool: cairn_types::PoolId) -> bool {
+        self.connected.get(&conn).and_then(|client| client.rights.as_ref()?.on_pool(pool)).is_some()
+    }
+
     fn load_mut(&mut self, conn: Option<ConnId>) -> Option<&mut Load> {
         self.connected.get_mut(&conn?).map(|client| &mut client.load)
     }
@@ -74,8 +79,8 @@ impl Client {
         // Watchers carry out what a notification asks for, such as the removal of a snapshot.
         let notifies = request.ops.iter().any(|op| matches!(op.kind, OpKind::Notify { .. }));
         let wanted = if kind == Kind::Read && !notifies { PoolAccess::Read } else { PoolAccess::Write };
-        rights.on_pool(request.pg.pool).is_some_and(|access| access >= wanted)
-            || self.sender.is_ceph && is_link_of_own_clone(rights, request)
+        access_for(rights, request).is_some_and(|access| access >= wanted)
+            || is_link_of_own_clone(rights, request)
     }
 }
 
@@ -302,6 +307,9 @@ impl Osd {
         let kind = kind_of(request).map_err(|code| (code, epoch))?;
         if !client.may(request, kind) {
             return no(ErrorCode::PERM);
+        }
+        if map.levels.cluster < cairn_types::Level(3) && forms_group(request) {
+            return no(ErrorCode::OPNOTSUPP);
         }
         let object = &request.object;
         if !map.pools.contains_key(&request.pg.pool) {

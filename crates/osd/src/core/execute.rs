@@ -409,9 +409,7 @@ impl Osd {
     }
 
     fn listed(&mut self, id: OpId, max: usize, missing: Vec<ObjectKey>, answer: QueryAnswer) {
-        if !self.ops.contains_key(&id) {
-            return;
-        }
+        let Some(op) = self.ops.get(&id) else { return };
         let QueryAnswer::Listed(objects) = answer else {
             return self.executed_without_change(id, ErrorCode::IO, vec![no_output(ErrorCode::IO)]);
         };
@@ -423,7 +421,12 @@ impl Osd {
         all.dedup();
         let more = !is_all || all.len() > max;
         all.truncate(max);
-        let next = all.last().filter(|_| more).map(|object| Box::new((**object).clone()));
+        let mut next = all.last().filter(|_| more).map(|object| Box::new((**object).clone()));
+        if !op.conn.is_some_and(|conn| self.clients.reads_pool(conn, op.pgid.pool)) {
+            let namespace = &op.request.object.namespace;
+            all.retain(|object| object.namespace == *namespace);
+            next.iter_mut().for_each(|next| super::ceph_rights::hide_position(next, namespace));
+        }
         // Clones belong to their heads, which may be gone.
         all.retain(|object| object.snap == SnapId::HEAD);
         let objects: Vec<_> = all.iter().map(|object| (**object).clone()).collect();

@@ -44,5 +44,5 @@ export const SCREENS = [
   { path: '/rules', name: 'HA', sees: '/vms', needs: CLUSTER, view: later('rules') },
   { path: '/figures', name: 'Metrics', sees: '/', needs: ['status'], view: later('figures') },
   { path: '/activity', name: 'Activity', sees: '/tasks', needs: ['status', 'tasks', 'activity'], view: later('activity') },
-  { path: '/users', name: 'Users', sees: '/users', needs: ['users', 'groups', 'tokens'], view: later('users') },
+  { path: '/users', name: 'Users', sees: '/users', needs: ['users', 'groups', 'tokens', 'clients'], view: later('users') },
 ];

@@ -16,9 +16,10 @@
 
 use crate::service::Refusal;
 use crate::service::sessions::UNLOCK_ADVICE;
+use cairn_ceph::namespaces::{is_tenant, shares_objects, widest_access};
 use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
-use cairn_mon_api::ceph::Service;
+use cairn_mon_api::ceph::{CephCommand, Service};
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
     OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
@@ -103,6 +104,10 @@ enum Required<'a> {
     Pool(&'a str),
     /// It may write the pool with this number.
     PoolWithId(PoolId),
+    /// It may write a namespace of this pool.
+    Namespace(PoolId),
+    /// It may fence this session once that is silent.
+    FenceSilent(SessionId),
     /// It may write some pool.
     Writer,
     /// It may write some pool, and has this name. Operators also act for the users of the API.
@@ -148,12 +153,12 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         {
             Required::Fence(*session)
         }
-        Request::Pool(
-            PoolCommand::NextSnapIn(pool)
-            | PoolCommand::RemoveSnapIn((pool, _))
-            | PoolCommand::NameImage(NamedImage { pool, .. }),
-        ) => Required::PoolWithId(*pool),
-        Request::Cluster(ClusterCommand::BlockSilent(_)) => Required::Writer,
+        Request::Pool(PoolCommand::NextSnapIn(pool) | PoolCommand::RemoveSnapIn((pool, _))) => {
+            Required::Namespace(*pool)
+        }
+        Request::Pool(PoolCommand::NameImage(NamedImage { pool, .. })) => Required::PoolWithId(*pool),
+        Request::Cluster(ClusterCommand::BlockSilent(owner)) => Required::FenceSilent(owner.session),
+        Request::Ceph(CephCommand::RefreshPoolSettings) => Required::Writer,
         Request::Activity(ActivityCommand::Record { who, .. }) => Required::WriterNamed(who),
         Request::Task(
             TaskCommand::Create { asked_by, .. } | TaskCommand::Lease(LeaseCommand::Take { asked_by, .. }),
@@ -249,17 +254,23 @@ pub(super) fn call(map: &OsdMap, who: &EntityName, rights: &Rights, call: &Call)
             _ => no_right(format!("write pool '{}'", name.escape_debug())),
         },
         Required::PoolWithId(pool) if rights.on_pool(pool) == Some(PoolAccess::Write) => Ok(()),
-        Required::PoolWithId(pool) => match map.pools.get(&pool) {
+        Required::Namespace(pool) if widest_access(rights, pool) == Some(PoolAccess::Write) => Ok(()),
+        Required::PoolWithId(pool) | Required::Namespace(pool) => match map.pools.get(&pool) {
             Some(pool) => no_right(format!("write pool '{}'", pool.name)),
             None => no_right(format!("write pool {pool}")),
         },
-        Required::Writer | Required::WriterNamed(_) if !is_writing_hypervisor(rights) => {
+        Required::Writer | Required::WriterNamed(_) | Required::FenceSilent(_)
+            if !is_writing_hypervisor(rights) =>
+        {
             no_right(what.to_owned())
         }
         Required::WriterNamed(name) if name != who.to_string() => {
             Err(Denied::InOthersName { who: who.clone(), whom: name.escape_debug().take(64).collect() })
         }
-        Required::Writer | Required::WriterNamed(_) => Ok(()),
+        Required::Fence(session) | Required::FenceSilent(session) if is_stranger(map, rights, session) => {
+            no_right(format!("fence session {session}, which writes none of its namespaces"))
+        }
+        Required::Writer | Required::WriterNamed(_) | Required::FenceSilent(_) => Ok(()),
         Required::Fence(session) => match may_fence(map, rights, session) {
             true => Ok(()),
             false => Err(Denied::NoFence { who: who.clone(), session }),
@@ -343,6 +354,15 @@ fn may_fence(map: &OsdMap, rights: &Rights, session: SessionId) -> bool {
             Rights::Hypervisor { pools } => writable(pools).iter().all(|pool| own.contains(pool)),
             _ => false,
         })
+}
+
+/// Whether a client with rights on namespaces has no business with a session, even a dead one.
+fn is_stranger(map: &OsdMap, rights: &Rights, session: SessionId) -> bool {
+    let mut owners =
+        map.auth.iter().filter(|(name, entity)| session.belongs_to(name) && !entity.is_revoked()).peekable();
+    is_tenant(rights)
+        && owners.peek().is_some()
+        && !owners.any(|(_, owner)| shares_objects(rights, &owner.rights))
 }
 
 /// Adapts an answer for `who`. The log only counts sessions; the owner is added to the session id here.

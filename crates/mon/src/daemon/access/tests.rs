@@ -440,3 +440,37 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
         assert!(!fits(&reading) && fits(&given("client.admin", 1, reading)));
     }
 }
+
+#[test]
+fn a_tenant_fences_only_who_writes_its_namespace_even_if_others_are_silent() {
+    let mut map = map();
+    for (who, namespace) in [("client.a", "a"), ("client.a2", "a"), ("client.b", "b")] {
+        let grant = cairn_mon_api::PoolGrant {
+            pool: PoolId(1),
+            namespace: Some(namespace.into()),
+            access: PoolAccess::Write,
+        };
+        let key = AuthKey { hash: KEY, expires: Timestamp(9) };
+        map.auth.insert(name(who), AuthEntity::new(key, cairn_ceph::namespaces::rights_of(&[grant])));
+    }
+    let who = name("client.a");
+    for (owner, at_once, if_silent) in [
+        ("client.a2", true, true),
+        ("client.hv2", false, true),
+        ("client.admin", false, true),
+        ("client.b", false, false),
+        ("client.grafana", false, false),
+    ] {
+        let session = SessionId::new(5, &name(owner));
+        let commands = [
+            ClusterCommand::Block { who: Fenced::Session(session), addr: None, for_ms: 1 },
+            ClusterCommand::BlockSilent(LockOwner { session, addr: None }),
+        ];
+        let asked = commands.map(|command| Call::Change { once: None, request: Request::Cluster(command) });
+        assert_eq!(
+            asked.map(|it| call(&map, &who, &map.auth[&who].rights, &it).is_ok()),
+            [at_once, if_silent],
+            "{owner}"
+        );
+    }
+}

@@ -11,6 +11,7 @@ use cairn_mon_api::ceph::Key;
 use cairn_mon_api::timing::SESSION_BEACON_MS;
 use cairn_mon_api::{Answer, Call, DaemonNews, Once, Reply, Request};
 use cairn_msgr::{Inbound, Outbound};
+use cairn_net::random_bytes;
 use cairn_types::Rights;
 use cairn_wire::{ErrorCode, RequestId};
 use std::sync::Arc;
@@ -89,14 +90,22 @@ impl Connection {
     }
 
     async fn answer(&self, message: &Message, ask: &Ask) -> Option<Message> {
-        let (view, mut figures) = (self.shared.newest_view().await?, None);
-        let (services, rights) = (&view.services, self.rights(&view)?);
+        let (mut view, mut figures, mut is_prepared) = (self.shared.newest_view().await?, None, false);
+        let entropy = (random_bytes(), Key(random_bytes()));
         let outcome = loop {
-            match plan(
-                Facts { services, peer: &self.peer, rights, figures: figures.as_deref() },
-                message.tid,
-                ask,
-            ) {
+            let (services, rights) = (&view.services, self.rights(&view)?);
+            let facts = Facts { services, peer: &self.peer, rights, figures: figures.as_deref(), entropy };
+            match plan(facts, message.tid, ask) {
+                Ok(Plan::Prepare(_)) if is_prepared => {
+                    break Err((ErrorCode::AGAIN, "another request has undone this one".to_owned()));
+                }
+                Ok(Plan::Prepare(requests)) => match self.change(&view, message, requests).await? {
+                    // Another client may have asked for the same.
+                    Ok(_) | Err((ErrorCode::EXIST, _)) => {
+                        (view, is_prepared) = (self.shared.newest_view().await?, true)
+                    }
+                    refused => break refused,
+                },
                 Ok(Plan::Send(answer)) => return Some(answer),
                 Ok(Plan::Change(requests)) => break self.change(&view, message, requests).await?,
                 Err(Stop::Refused(code, why)) => break Err((code, why)),

@@ -10,10 +10,11 @@ use cairn_ceph::handshake::{Need, Role};
 use cairn_ceph::maps::History;
 use cairn_ceph::ticket::Grant;
 use cairn_ceph::{Client, USUAL_PORT};
+use cairn_mon_api::ceph::CephCommand;
 use cairn_mon_api::{Answer, Call, DaemonNews, Query, Reading, Reply, Request};
 use cairn_msgr::Greeting;
 use cairn_net::{Carrier, Config, Endpoint, random_bytes};
-use cairn_types::{EntityName, SessionId};
+use cairn_types::{EntityName, Level, SessionId};
 use cairn_wire::handshake::RefusalCode;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -85,7 +86,9 @@ impl Listener {
         });
         shared.clone().attach(endpoint);
         let mut tasks = JoinSet::new();
-        tasks.spawn(shared.listen_on_usual_port(endpoint.config().clone()));
+        tasks.spawn(
+            shared.listen_on_usual_port(endpoint.config().clone(), endpoint.identity().name().clone()),
+        );
         Listener { state, jobs, _tasks: tasks }
     }
 
@@ -119,7 +122,7 @@ impl Shared {
 
     /// Clients that come there learn the monitors' own ports from the map. So nothing breaks if the port is taken, as by
     /// a Ceph that is being replaced.
-    async fn listen_on_usual_port(self: Arc<Self>, own: Config) {
+    async fn listen_on_usual_port(self: Arc<Self>, own: Config, name: EntityName) {
         let listen = own.listen.map(|addrs| addrs.ips().at(USUAL_PORT));
         let (config, mut state) = (Config { listen, carrier: Carrier::Tcp, ..own }, self.state.clone());
         let mut is_told = false;
@@ -133,7 +136,14 @@ impl Shared {
                             incoming.refuse(RefusalCode::LANES, "this port is for Ceph's clients").await;
                         }
                     };
+                    let announce = async {
+                        loop {
+                            self.announce_port(&name, true).await;
+                            tokio::time::sleep(BIND_RETRY).await;
+                        }
+                    };
                     tokio::select! {
+                        () = announce => {}
                         () = refuse => {}
                         _ = state.wait_for(|state| matches!(state, State::Off { .. })) => {}
                     }
@@ -142,9 +152,23 @@ impl Shared {
                     if !std::mem::replace(&mut is_told, true) {
                         tracing::info!(%error, "Ceph's clients must be given the port of this monitor");
                     }
+                    self.announce_port(&name, false).await;
                     tokio::time::sleep(BIND_RETRY).await;
                 }
             }
+        }
+    }
+
+    /// Has all monitors show in `ceph mon dump` whether this one listens on the usual port.
+    async fn announce_port(&self, name: &EntityName, listens: bool) {
+        let is_news = self.view().is_some_and(|view| {
+            let osd = &view.services.osd;
+            osd.maps.current().levels.cluster >= Level(3)
+                && osd.announced.on_usual_port.contains(name.id()) != listens
+        });
+        if is_news {
+            let request = Request::Ceph(CephCommand::UsualPort((name.id().to_owned(), listens)));
+            self.call(Call::Change { once: None, request }).await;
         }
     }
 
@@ -186,8 +210,10 @@ impl Shared {
         };
         let Reading::Status(status) = self.read(Query::Status).await? else { return None };
         let Reading::Digest(digest) = self.read(Query::Digest).await? else { return None };
+        let Reading::Versions(versions) = self.read(Query::Versions).await? else { return None };
         // It places every group.
-        let compute = move || Figures::new(view.services.osd.maps.current(), status, digest, last.as_deref());
+        let compute =
+            move || Figures::new(view.services.osd.maps.current(), status, versions, digest, last.as_deref());
         let figures = Arc::new(tokio::task::spawn_blocking(compute).await.ok()?);
         Some(kept.insert((Instant::now(), figures)).1.clone())
     }

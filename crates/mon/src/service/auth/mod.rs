@@ -9,13 +9,15 @@ pub(super) use health::check;
 use super::osd::{Draft, OsdState, mark_down};
 use super::services::Command;
 use super::{Refusal, limits::MAX_ENTITIES};
-use cairn_mon_api::{AuthCommand, AuthList, Reply};
-use cairn_types::{AuthEntity, AuthKey, EntityKind, EntityName, OsdId, OsdMap, Rights};
+use cairn_ceph::namespaces::rights_of;
+use cairn_mon_api::{AuthCommand, AuthList, Hypervisor, Reply};
+use cairn_types::{AuthEntity, AuthKey, EntityKind, EntityName, OsdId, OsdMap, PoolId, Rights};
 use cairn_wire::ErrorCode;
 use thiserror::Error;
 
 /// Pools in the rights of one entity.
 const MAX_POOLS: usize = 64;
+const NAMESPACE_LEN_MAX: usize = 255;
 /// Keys of one client that work at the same time.
 const MAX_KEYS: usize = 8;
 
@@ -32,6 +34,10 @@ enum Rejected {
     WrongKind { name: EntityName },
     #[error("give 1 to {MAX_POOLS} pools that exist; `cairn pool ls` lists them")]
     BadPools,
+    #[error("a namespace has 1 to {NAMESPACE_LEN_MAX} letters, digits, dots, hyphens and underscores")]
+    BadNamespace,
+    #[error("{name} is no hypervisor, and only those have pools: `cairn auth ls` lists the kinds")]
+    NoHypervisor { name: EntityName },
     #[error(
         "{name} has {MAX_KEYS} keys that work: refuse all but the newest with `cairn auth revoke {name} --old-key`"
     )]
@@ -45,7 +51,10 @@ impl From<Rejected> for Refusal {
         let code = match rejected {
             Rejected::Exists { .. } => ErrorCode::EXIST,
             Rejected::Revoked { .. } | Rejected::NotRevoked { .. } => ErrorCode::BUSY,
-            Rejected::WrongKind { .. } | Rejected::BadPools => ErrorCode::INVAL,
+            Rejected::WrongKind { .. }
+            | Rejected::BadPools
+            | Rejected::BadNamespace
+            | Rejected::NoHypervisor { .. } => ErrorCode::INVAL,
             Rejected::TooManyKeys { .. } => ErrorCode::RANGE,
             Rejected::LastOperator { .. } => ErrorCode::PERM,
         };
@@ -56,7 +65,13 @@ impl From<Rejected> for Refusal {
 impl Command<OsdState> for AuthCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
         match self {
-            AuthCommand::Create { name, key, rights } => create(draft, name, *key, rights)?,
+            AuthCommand::Create { name, key, rights } => {
+                if let Rights::Hypervisor { pools } = rights {
+                    check_pools(draft, pools.keys())?;
+                }
+                create(draft, name, *key, rights)?;
+            }
+            AuthCommand::Put(hypervisor) => put(draft, hypervisor)?,
             AuthCommand::AddKey { name, key } => add_key(draft, name, *key)?,
             AuthCommand::RevokeOldKeys { name } => {
                 let entity = entity(draft.auth(), name)?;
@@ -68,6 +83,7 @@ impl Command<OsdState> for AuthCommand {
                     return Err(Rejected::NotRevoked { name: name.clone() }.into());
                 }
                 draft.auth().remove(name);
+                draft.next.namespace_grants.remove(name);
             }
         }
         Ok(Reply::Done)
@@ -82,12 +98,6 @@ fn create(draft: &mut Draft<'_>, name: &EntityName, key: AuthKey, rights: &Right
     if matches!(rights, Rights::Daemon { .. }) == (name.kind() == EntityKind::Client) {
         return Err(Rejected::WrongKind { name: name.clone() }.into());
     }
-    if let Rights::Hypervisor { pools } = rights {
-        let exists = |pool| draft.map().pools.contains_key(pool);
-        if pools.is_empty() || pools.len() > MAX_POOLS || !pools.keys().all(exists) {
-            return Err(Rejected::BadPools.into());
-        }
-    }
     let entity = AuthEntity::new(key, rights.clone());
     let auth = draft.auth();
     match auth.get(name) {
@@ -100,6 +110,46 @@ fn create(draft: &mut Draft<'_>, name: &EntityName, key: AuthKey, rights: &Right
         Some(_) | None => {}
     }
     auth.insert(name.clone(), entity);
+    draft.next.namespace_grants.remove(name);
+    Ok(())
+}
+
+fn check_pools<'a>(
+    draft: &Draft<'_>,
+    mut pools: impl ExactSizeIterator<Item = &'a PoolId>,
+) -> Result<(), Rejected> {
+    let are_good =
+        (1..=MAX_POOLS).contains(&pools.len()) && pools.all(|pool| draft.map().pools.contains_key(pool));
+    are_good.then_some(()).ok_or(Rejected::BadPools)
+}
+
+fn put(
+    draft: &mut Draft<'_>,
+    Hypervisor { name, grants, key, cephx_key }: &Hypervisor,
+) -> Result<(), Refusal> {
+    check_pools(draft, grants.iter().map(|grant| &grant.pool))?;
+    // Other characters have a meaning in capabilities, in names of images or in listings.
+    let is_plain = |text: &String| {
+        (1..=NAMESPACE_LEN_MAX).contains(&text.len())
+            && text.chars().all(|it| it.is_alphanumeric() || ".-_".contains(it))
+    };
+    if !grants.iter().flat_map(|grant| &grant.namespace).all(is_plain) {
+        return Err(Rejected::BadNamespace.into());
+    }
+    let rights = rights_of(grants);
+    if let Some(key) = key {
+        create(draft, name, *key, &rights)?;
+        cephx_key.iter().for_each(|cephx| _ = draft.next.cephx_keys.insert(key.hash, *cephx));
+    }
+    match entity(draft.auth(), name)? {
+        entity if entity.is_revoked() => return Err(Rejected::Revoked { name: name.clone() }.into()),
+        AuthEntity { rights: old @ Rights::Hypervisor { .. }, .. } => *old = rights,
+        _ => return Err(Rejected::NoHypervisor { name: name.clone() }.into()),
+    }
+    match Vec::from_iter(grants.iter().filter(|grant| grant.namespace.is_some()).cloned()) {
+        named if named.is_empty() => draft.next.namespace_grants.remove(name),
+        named => draft.next.namespace_grants.insert(name.clone(), named),
+    };
     Ok(())
 }
 

@@ -5,6 +5,17 @@ use cairn_mon_api::Reply;
 use cairn_mon_api::ceph::{CephCommand, Key};
 use cairn_types::{EntityKind, EntityName, Fenced, KeyHash, Level, OsdMap};
 use cairn_wire::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// What Ceph's clients are told besides the maps.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Announced {
+    /// Rises whenever librbd has to read the settings of pools again.
+    pub settings_version: u64,
+    /// The monitors that also listen on Ceph's usual port.
+    pub on_usual_port: BTreeSet<String>,
+}
 
 impl Command<OsdState> for CephCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
@@ -21,6 +32,14 @@ impl Command<OsdState> for CephCommand {
                 (next.osd_map.ceph_since, next.ticket_secret) = (Some(next.osd_map.epoch), Some(*secret));
             }
             CephCommand::Disable => (next.osd_map.ceph_since, next.ticket_secret) = (None, None),
+            CephCommand::RefreshPoolSettings => {
+                next.announced.settings_version = draft.now.0.max(next.announced.settings_version + 1)
+            }
+            CephCommand::UsualPort((name, listens)) => {
+                let (names, map) = (&mut next.announced.on_usual_port, draft.base.mon_map());
+                names.insert(name.clone());
+                names.retain(|known| map.mons.contains_key(known) && (known != name || *listens));
+            }
             CephCommand::SetKey { name, beside, key } => {
                 if name.kind() != EntityKind::Client || next.osd_map.rights(name, beside).is_none() {
                     return Err(Refusal::NoEntity { name: name.clone() });

@@ -39,6 +39,7 @@ pub mod subscription;
 mod upmap;
 mod watch;
 
+pub use ceph::Announced;
 pub(super) use command::mark_down;
 pub use counts::OsdCounts;
 pub use failure::Verdict;
@@ -55,10 +56,10 @@ use super::transaction::{changes, set};
 use super::{ApplyError, ClusterState, Genesis, Refusal, clip, limits, timing};
 use crate::monitor::PlacementCanary;
 use cairn_mon_api::ceph::Key;
-use cairn_mon_api::{LeaderCommand, Query, Reading, Reply};
+use cairn_mon_api::{LeaderCommand, NamespaceGrants, PoolGrant, Query, Reading, Reply};
 use cairn_types::{
-    Epoch, Fenced, Health, KeyHash, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since, Timestamp,
-    Weight,
+    EntityName, Epoch, Fenced, Health, KeyHash, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since,
+    Timestamp, Weight,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -106,6 +107,12 @@ pub struct OsdState {
     /// The cephx keys of clients, by the key of the certificate beside which each was made.
     #[serde(default, with = "Since::<2>")]
     pub cephx_keys: SharedMap<KeyHash, Key>,
+    /// The names of the namespaces on which clients have rights.
+    #[serde(default, with = "Since::<3>")]
+    pub namespace_grants: NamespaceGrants,
+    /// What Ceph's clients are told besides the maps.
+    #[serde(default, with = "Since::<3>")]
+    pub announced: Announced,
 }
 
 /// The state while a transaction is built.
@@ -121,7 +128,9 @@ pub struct Working {
     counts: OsdCounts,
     former_names: SharedMap<String, FormerName>,
     ticket_secret: Option<Key>,
-    cephx_keys: SharedMap<KeyHash, Key>,
+    pub(super) cephx_keys: SharedMap<KeyHash, Key>,
+    pub(super) namespace_grants: NamespaceGrants,
+    announced: Announced,
     pub(super) canary: Option<PlacementCanary>,
 }
 
@@ -151,6 +160,12 @@ pub struct OsdChange {
     /// Changed cephx keys. `None` removes one.
     #[serde(default, with = "Since::<2>")]
     pub cephx_keys: BTreeMap<KeyHash, Option<Key>>,
+    /// Changed rights on namespaces. `None` removes those of a client.
+    #[serde(default, with = "Since::<3>")]
+    pub namespace_grants: BTreeMap<EntityName, Option<Vec<PoolGrant>>>,
+    /// New [`OsdState::announced`]; `None` keeps it.
+    #[serde(default, with = "Since::<3>")]
+    pub announced: Option<Announced>,
 }
 
 impl OsdState {
@@ -165,6 +180,8 @@ impl OsdState {
             former_names: SharedMap::new(),
             ticket_secret: None,
             cephx_keys: SharedMap::new(),
+            namespace_grants: SharedMap::new(),
+            announced: Announced::default(),
         }
     }
 }
@@ -188,6 +205,8 @@ impl Service for OsdState {
             former_names: self.former_names.clone(),
             ticket_secret: self.ticket_secret,
             cephx_keys: self.cephx_keys.clone(),
+            namespace_grants: self.namespace_grants.clone(),
+            announced: self.announced.clone(),
             trim_to: None,
             canary: None,
             counts: self.maps.counts(),
@@ -249,6 +268,8 @@ impl Service for OsdState {
             former_names: changes(&self.former_names, &next.former_names),
             ticket_secret: (self.ticket_secret != next.ticket_secret).then_some(next.ticket_secret),
             cephx_keys: changes(&self.cephx_keys, &next.cephx_keys),
+            namespace_grants: changes(&self.namespace_grants, &next.namespace_grants),
+            announced: (self.announced != next.announced).then_some(next.announced),
             trim_to: next.trim_to,
         };
         (change != OsdChange::default()).then_some(change)
@@ -266,6 +287,10 @@ impl Service for OsdState {
         set(&mut self.former_names, &change.former_names);
         self.ticket_secret = change.ticket_secret.unwrap_or(self.ticket_secret);
         set(&mut self.cephx_keys, &change.cephx_keys);
+        set(&mut self.namespace_grants, &change.namespace_grants);
+        if let Some(announced) = &change.announced {
+            self.announced.clone_from(announced);
+        }
         Ok(())
     }
 
@@ -273,6 +298,7 @@ impl Service for OsdState {
         let map = self.maps.current();
         match query {
             Query::Auth => Some(Ok(Reading::Auth(map.auth.clone()))),
+            Query::NamespaceGrants => Some(Ok(Reading::NamespaceGrants(self.namespace_grants.clone()))),
             Query::CephClients => {
                 let names = map.auth.keys().filter(|name| !self.cephx_keys_of(name).is_empty());
                 Some(Ok(Reading::CephClients(names.cloned().collect())))

@@ -4,6 +4,7 @@ import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { age, button, table } from '../parts.js';
+import { hypervisors } from './clients.js';
 
 /** @type {[string, string][]} */
 const ROLES = [
@@ -34,7 +35,7 @@ const show = (title, secret, text) => ({ title, verb: 'Close', text: () => [h('p
 const showPassword = (/** @type {any} */ { name, password }) => show(`Password of ${name}`, password, `${name} signs in with it, and can change it then.`);
 
 /** @param {any} data */
-export function users({ users: all, groups, tokens }) {
+export function users({ users: all, groups, tokens, clients }) {
   const now_ms = Date.now();
   return [
     h('div', { class: 'heading' }, h('h1', null, 'Users'),
@@ -56,6 +57,7 @@ export function users({ users: all, groups, tokens }) {
       tokens.map((/** @type {any} */ token) => [token.name, words(token.roles), expiry(token.expires_ms, now_ms), age(token.created_ms, now_ms),
         button('Remove', () => remove('token', 'Programs that send it are refused.', token), token.name)]),
       'There are none.'),
+    hypervisors(clients),
   ];
 }
 
