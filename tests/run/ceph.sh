@@ -73,7 +73,7 @@ are_ceph_osds_up() { ceph --id test osd stat --format json | jq -e '.num_up_osds
 # Prepares `in_debian_13`. The mounts end with the script's namespace, and keep the cached system unchanged.
 mount_clients() {
   local dir
-  for dir in run tmp var/{cache,lib,log} etc/libvirt; do mount -t tmpfs none "$ceph_clients/$dir"; done
+  for dir in run tmp var/{cache,lib,log} etc/libvirt; do mount --mkdir -t tmpfs none "$ceph_clients/$dir"; done
   for dir in dev proc sys; do mount --rbind "/$dir" "$ceph_clients/$dir"; done
   mkdir "$ceph_clients"/{run/work,var/log/libvirt}
   mount --bind "$work" "$ceph_clients/run/work"

@@ -14,6 +14,7 @@ part guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 sn
 part real-guests 2 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clone, watchdog"
 part growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
 part ceph 5 "Ceph's own tests of RBD, and a storage pool of libvirt, over the Ceph protocol"
+part openstack 1 "the RBD drivers of Glance and Cinder, with the keys of Ceph's guide"
 part ceph-faults 1 "fio verifies through librbd while daemons are killed, OSDs are overloaded and a pool splits"
 part ceph-mixed 1 "librbd and the native client work on the same images at random, on fresh seeds"
 part rbd-guests 3 "guests on the Ceph protocol: live migration, a disk that moves from Ceph, and rbd map"
@@ -52,7 +53,7 @@ prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
     clusters | partial | ageing) cargo build --release --locked -p sim ;;
-    guest | ceph | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
+    guest | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
     *) cargo test --no-run --quiet --workspace --all-features --locked ;;
@@ -107,6 +108,7 @@ run_round() {
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;
     ceph:*) tests/run/ceph "$(turn python import_export diff test_lock_fence libvirt)" ;;
+    openstack:*) tests/run/openstack ;;
     ceph-faults:*) ignored 'test(/^ceph_failures::/)' --no-capture ;;
     ceph-mixed:*) CAIRN_MIXED_SEED=$seed CAIRN_MIXED_SEEDS=10 ignored 'test(/^ceph_mixed::/)' ;;
     rbd-guests:*) tests/run/rbd-guests "$(turn migration mirror kernel)" ;;
