@@ -88,5 +88,6 @@ test('a hypervisor gets another pool', async () => {
     await row(page, 'client.hv').getByRole('cell', { name: 'closed/a' }).waitFor();
   });
   assert.deepEqual(json('auth', 'ls').find((/** @type {any} */ { name }) => name === 'client.hv').pools, { open: 'write', 'closed/a': 'read' });
+  cairn('auth', 'revoke', 'hv');
   for (const pool of ['open', 'closed']) cairn('pool', 'rm', pool, '--confirm', pool);
 });
