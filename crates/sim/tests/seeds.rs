@@ -129,7 +129,7 @@ once_failed! {
     heavy_seeds_that_once_failed_hold: Heavy, [11, 33, 100, 162, 391, 487, 100_261];
     ageing_seeds_that_once_failed_hold: Ageing, [7, 16, 22, 33, 38, 39, 94, 111];
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
-    partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014];
+    partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];
     wide_partial_seeds_that_once_failed_hold: PartialWide, [810_010];
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307, 553_012_764];

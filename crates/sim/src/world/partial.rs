@@ -97,13 +97,18 @@ impl World {
 
     /// The fate of a message. Those on data lanes count as large.
     pub(super) fn transit(&mut self, [from, to]: [HostId; 2], lane: Lane, is_link: bool) -> Transit {
-        let state = &mut self.half_broken;
+        let (now, state) = (self.now(), &mut self.half_broken);
         match state.fault {
             None => Transit::Late(0),
             Some((_, Partial::Stall { after, is_acknowledged })) => {
                 let counts = lane == Lane::Client && from != to && (is_link || !is_acknowledged);
                 state.counted += u64::from(counts);
-                match counts && state.counted == after + 1 {
+                let stalls = counts && state.counted == after + 1;
+                if stalls {
+                    // Until this message nothing was broken.
+                    state.fault = Some((now, Partial::Stall { after, is_acknowledged }));
+                }
+                match stalls {
                     true if is_acknowledged => Transit::Vanishes,
                     true => Transit::TimesOut,
                     false => Transit::Late(0),
