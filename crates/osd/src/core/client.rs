@@ -1,6 +1,6 @@
 //! Clients: admission of their requests, and replies.
 
-use super::ceph_rights::{access_for, forms_group, is_link_of_own_clone};
+use super::rights::{access_for, forms_group, is_link_of_own_clone};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};

@@ -425,7 +425,7 @@ impl Osd {
         if !op.conn.is_some_and(|conn| self.clients.reads_pool(conn, op.pgid.pool)) {
             let namespace = &op.request.object.namespace;
             all.retain(|object| object.namespace == *namespace);
-            next.iter_mut().for_each(|next| super::ceph_rights::hide_position(next, namespace));
+            next.iter_mut().for_each(|next| super::rights::hide_position(next, namespace));
         }
         // Clones belong to their heads, which may be gone.
         all.retain(|object| object.snap == SnapId::HEAD);

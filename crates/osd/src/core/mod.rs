@@ -10,7 +10,7 @@
 //! | creation, loading and removal of groups; their effects | `groups`, `group` |
 //! | splits of groups | `split` |
 //! | clients' operations: admission and replies | `client` |
-//! | clients of the Ceph protocol | `ceph`, `ceph_rights` |
+//! | clients of the Ceph protocol | `ceph`, `rights` |
 //! | clients that wait until a group can take more | `backoff` |
 //! | execution of operations, and the data it needs from the store | `execute`, `cache` |
 //! | watches and notifications | `watch` |
@@ -33,7 +33,7 @@ mod backoff;
 mod boot;
 mod cache;
 mod ceph;
-mod ceph_rights;
+mod rights;
 mod client;
 mod clones;
 mod config;
