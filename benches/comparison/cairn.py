@@ -4,15 +4,18 @@ import contextlib
 import json
 import os
 
-from machine import WORK, Failure, background, run, wait_for
+from machine import WORK, Failure, background, fill_holes, run, wait_for
 
 
 class Cairn:
     """On loopback. Recoveries concern osd.2."""
 
-    def __init__(self, name, program, osd_mib):
+    def __init__(self, name, program, osd_mib, has_read_cache):
         self.name, self.program, self.osd_size = name, program, f"{osd_mib}MiB"
+        self.has_read_cache = has_read_cache
         self.start()
+        for osd in range(3):
+            self.prepare(osd)
         self.run("pool", "rm", "vms", "--confirm", "vms")
         self.run("pool", "create", "p", "--pg-num", 32)
         self.flag("noscrub", True)
@@ -24,6 +27,16 @@ class Cairn:
 
     def start(self):
         self.local(0, "up", "--detach", "--mons", 1, "--osd-size", self.osd_size)
+
+    def prepare(self, osd: int) -> None:
+        """Restarts an OSD with the chosen settings, on a file that is written in full like those of the peers."""
+        self.local(osd, "dev", "stop", f"osd.{osd}")
+        directory = self.directory(osd) / f"osd.{osd}"
+        fill_holes(directory / "store")
+        if not self.has_read_cache:
+            settings = directory / "daemon.toml"
+            settings.write_text(settings.read_text().replace("[osd]\n", "[osd]\nread_cache_bytes = 0\n"))
+        self.local(osd, "dev", "start", f"osd.{osd}")
 
     def directory(self, host):
         return WORK / self.name
@@ -83,6 +96,7 @@ class Cairn:
         self.run("osd", "destroy", 2, "--yes")
         (self.directory(2) / "osd.2/store").unlink(missing_ok=True)
         self.local(2, "osd", "create", "--id", 2, "--size", self.osd_size)
+        self.prepare(2)
 
     @contextlib.contextmanager
     def progress(self):

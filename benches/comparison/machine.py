@@ -1,6 +1,8 @@
 """Processes and counters of this machine."""
 
 import contextlib
+import errno
+import mmap
 import os
 import signal
 import subprocess
@@ -48,6 +50,22 @@ def wait_for(what, holds, every=0.25):
         if time.monotonic() > deadline:
             raise Failure(f"waited {PATIENCE:.0f} s for {what}")
         time.sleep(every)
+
+
+def fill_holes(file: Path) -> None:
+    """A first write to a hole also costs a commit of the file system's journal."""
+    size, zeros, at = file.stat().st_size, memoryview(mmap.mmap(-1, 4 << 20)), 0
+    with open(os.open(file, os.O_WRONLY | os.O_DIRECT), "wb", buffering=0) as out:
+        while at < size and (at := out.seek(at, os.SEEK_HOLE)) < size:
+            try:
+                end = out.seek(at, os.SEEK_DATA)
+            except OSError as error:
+                if error.errno != errno.ENXIO:
+                    raise
+                end = size
+            while at < end:
+                at += os.pwrite(out.fileno(), zeros[:end - at], at)
+        os.fsync(out)
 
 
 def network_bytes():

@@ -12,6 +12,7 @@ from cairn import Cairn, CairnOnHosts
 from ceph import Ceph
 from machine import Failure, run
 from options import LOADS, MIB, RECOVERIES, parse
+from vitastor import Vitastor
 
 # Seconds after writes. A store then finishes its work, which would slow the next system.
 SETTLE = 0.4
@@ -23,10 +24,12 @@ def cluster_of(system):
 
 def start(name, options):
     if program := {"cairn": os.environ["CAIRN_PROGRAM"], "other": options.other}.get(name):
-        cluster = (CairnOnHosts if options.hosts else Cairn)(name, program, options.osd_mib)
+        cluster = (CairnOnHosts if options.hosts else Cairn)(name, program, options.osd_mib, not options.no_read_cache)
+    elif name == "vitastor":
+        cluster = Vitastor(options.vitastor, options.osd_mib)
     else:
         cluster, program = (Ceph(), "ceph-osd") if name == "ceph" else (loads.RawDisk(), "fio")
-    print(f"- {name}: {run(program, '--version').strip()}")
+    print(f"- {name}: {run(program, '--version').strip() if program else cluster.version()}")
     cluster.create("load", options.image_mib)
     loads.write_strided(cluster, "load", options.image_mib, MIB, MIB)
     return cluster
@@ -36,10 +39,11 @@ def turns(options, clusters):
     """Yields the load, the round and the system of each run. Another system begins each round."""
     for load in options.loads:
         systems = [name for name in clusters if name != "raw"] if load in RECOVERIES else options.systems
+        systems = [name for name in systems if name != "vitastor" or load in (*LOADS, "rebuild")]
         for turn in range(max(options.rounds, options.long_rounds)):
             for at in range(len(systems)):
                 system = systems[(turn + at) % len(systems)]
-                is_long = load in ("sustained", "missed", "backfill") or (load, system) == ("log", "ceph")
+                is_long = load in ("sustained", "missed", "backfill", "rebuild") or (load, system) == ("log", "ceph")
                 if turn < (options.long_rounds if is_long else options.rounds):
                     yield load, turn, system
 
@@ -47,7 +51,11 @@ def turns(options, clusters):
 def measure(load, system, cluster, options):
     if load in RECOVERIES:
         return getattr(recovery, load)(cluster, options.image_mib)
-    seconds = options.sustained_seconds if load == "sustained" else options.seconds
+    seconds = options.seconds
+    if load == "sustained":
+        with loads.temporary_image(cluster, options.sustained_mib) as image:
+            loads.write_strided(cluster, image, options.sustained_mib, MIB, MIB)
+            return loads.measure(system, cluster, image, LOADS[load], options.sustained_seconds)
     if load == "first":
         with loads.temporary_image(cluster, options.image_mib) as image:
             return loads.measure(system, cluster, image, LOADS[load], seconds)

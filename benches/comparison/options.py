@@ -2,6 +2,7 @@
 
 import argparse
 import os
+from pathlib import Path
 from typing import NamedTuple
 
 KIB, MIB = 1 << 10, 1 << 20
@@ -24,16 +25,23 @@ SIX_LOADS = {
 }
 LOADS = {
     **SIX_LOADS,
+    "write64k": Load("64 KiB write, depth 8", "randwrite", 64 * KIB, 8),
     "first": Load("first 4 KiB write, depth 1", "randwrite", 4 * KIB, 1),
     "sustained": Load("sustained 4 KiB write, depth 32", "randwrite", 4 * KIB, 32),
 }
-RECOVERIES = {"log": "by log", "missed": "1,000 missed writes", "backfill": "emptied OSD"}
+RECOVERIES = {
+    "log": "by log",
+    "missed": "1,000 missed writes",
+    "backfill": "emptied OSD",
+    "rebuild": "emptied OSD without a client",
+}
 SYSTEMS = {
     "library": "cairn, library",
     "vhost": "vhost-user-blk",
     "nbd": "NBD",
     "other": "other build",
     "ceph": "Ceph",
+    "vitastor": "Vitastor",
     "raw": "raw disk",
 }
 
@@ -62,24 +70,33 @@ def program(path):
     return path
 
 
+def prefix(path: str) -> Path:
+    return Path(program(f"{path}/bin/vitastor-osd")).parents[1]
+
+
 def parse():
     parser = argparse.ArgumentParser("benches/compare", epilog="Ctrl-C prints what is measured so far.")
     add = parser.add_argument
     add("--systems", **some_of(SYSTEMS))
     add("--loads", default=[*LOADS, *RECOVERIES], **some_of([*LOADS, *RECOVERIES]))
     add("--rounds", **at_least(1, 5, "runs of each load on each system"))
-    add("--long-rounds", **at_least(1, 1, "the same for sustained, missed, backfill, and log on Ceph"))
+    add("--long-rounds", **at_least(1, 1, "the same for sustained, missed, backfill, rebuild, and log on Ceph"))
     add("--seconds", **at_least(1.0, 4, "length of a run"))
     add("--sustained-seconds", **at_least(1.0, 60, "length of a run of sustained writes"))
     add("--image-mib", **at_least(16, 1024, "size of the image"))
+    add("--sustained-mib", **at_least(16, 3840, "size of the image for sustained writes"))
+    add("--no-read-cache", action="store_true", help="turn off the read cache of cairn's OSDs; Vitastor has none")
+    add("--vitastor", type=prefix, metavar="PREFIX", help="where Vitastor is installed, such as /usr")
     add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")
-    add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without Ceph")
+    add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without peers")
     options = parser.parse_args()
     absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
+    absent["vitastor"] = absent["ceph"] or not options.vitastor and "needs --vitastor"
     options.systems = options.systems or [name for name in SYSTEMS if not absent.get(name)]
     for name in filter(absent.get, options.systems):
         parser.error(f"the system '{name}' {absent[name]}")
-    options.osd_mib = options.image_mib * 5 // 4 + 1792
+    sustained_mib = options.sustained_mib if "sustained" in options.loads else 0
+    options.osd_mib = (options.image_mib + sustained_mib) * 5 // 4 + (768 if sustained_mib > 1024 else 1792)
     return options
 
 

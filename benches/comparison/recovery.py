@@ -2,6 +2,8 @@
 
 import contextlib
 import time
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 from loads import fio, temporary_image, write_strided
 from machine import PATIENCE, WORK, Failure, background, network_bytes, wait_for
@@ -103,3 +105,17 @@ def backfill(cluster, image_mib):
             seen, released = progress(), time.time()
         _, end = follow(cluster, progress, seen)
     return {**beside_writer(writes, usual, released, end), "mib_per_s": image_mib / (end - released)}
+
+
+def rebuild(cluster: Any, image_mib: int) -> dict[str, float]:
+    """Follows the bytes on the network, which all systems show alike."""
+    with flags(cluster, "norecover", "nobackfill"):
+        cluster.empty_osd()
+        wait_for("the new OSD", cluster.is_up)
+        time.sleep(PHASE)
+        before = network_bytes()
+        step = image_mib * MIB // 100
+        # Data may flow before the second flag is cleared.
+        following = ThreadPoolExecutor().submit(follow, cluster, lambda: (network_bytes() - before) // step, 0)
+    start, end = following.result()
+    return {"seconds": end - start, "mib_per_s": image_mib / (end - start)}
