@@ -133,8 +133,9 @@ pub fn refuse_command(message: &Message) -> Option<Message> {
 
 /// Returns the JSON of a command for a mgr.
 pub fn mgr_command(message: &Message) -> Option<String> {
-    let words = message.front.get(FSID_LEN..).filter(|_| matches!(message.kind, COMMAND | MGR_COMMAND))?;
-    Some(strings(&mut Reader::new(words)).ok()?.concat())
+    // One that does not decode counts as empty, so that it is answered, too.
+    let words = || strings(&mut Reader::new(message.front.get(FSID_LEN..)?)).ok();
+    matches!(message.kind, COMMAND | MGR_COMMAND).then(|| words().unwrap_or_default().concat())
 }
 
 /// Replies to a command for a mgr, with its output or its error.
