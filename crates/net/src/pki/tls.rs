@@ -58,6 +58,7 @@ pub(crate) fn client_with(
     let verifier = PeerVerifier::new(identity.roots(), identity.fsid, expect);
     let mut config = client_of_any_protocol(provider, Some(identity), verifier.clone());
     config.alpn_protocols = vec![ALPN.to_vec()];
+    config.enable_secret_extraction = true;
     (config, verifier)
 }
 
@@ -85,6 +86,7 @@ pub(super) fn client_of_any_protocol(
 pub(crate) fn server(identity: &Identity) -> (ServerConfig, Arc<PeerVerifier>) {
     let (mut config, verifier) = server_of_any_protocol(identity, Expect::Member);
     config.alpn_protocols = vec![ALPN.to_vec()];
+    config.enable_secret_extraction = true;
     (config, verifier)
 }
 

@@ -13,8 +13,8 @@ const PAGE_LEN: usize = 4096;
 /// A buffer that starts 256 bytes into a page.
 ///
 /// On some AMD processors, `memcpy` of glibc before 2.40 is up to thirty times slower from 2 KiB on if the
-/// destination starts less than 64 bytes after the source, counted within their pages. rustls copies records
-/// to and from allocations of its own. Those start at a multiple of 512 bytes, with a header of 5.
+/// destination starts less than 64 bytes after the source, counted within their pages. The memory that records
+/// are copied to and from often starts at a page.
 pub(super) struct Buffer {
     bytes: Box<[u8]>,
     start: usize,
@@ -35,7 +35,7 @@ impl Buffer {
 
 /// The buffers of a thread. They hold nothing between two polls.
 pub(super) struct Buffers {
-    /// Received records, which are decrypted in place.
+    /// Received records.
     pub(super) received: Buffer,
     /// Data of one record, collected from several chunks.
     pub(super) data: Buffer,

@@ -1,34 +1,33 @@
-//! TLS 1.3 over a socket, with rustls' unbuffered interface.
+//! TLS 1.3 over a socket.
 //!
-//! Records are read into a buffer of the thread and decrypted there. What is sent is encrypted into another
-//! buffer of the thread and written with one system call. A stream itself keeps only what is incomplete
-//! (`docs/decisions/tls-records.md`).
+//! Records are read into a buffer of the thread, and decrypted from there into the reader's memory. What is sent is
+//! encrypted into another buffer of the thread and written with one system call. A stream itself keeps only what is
+//! incomplete (`docs/decisions/tls-records.md`).
 
 mod buffer;
+mod records;
 mod session;
 #[cfg(test)]
 mod tests;
 
 pub(super) use session::Session;
 
-use super::READ_LEN;
-use buffer::{BUFFERS, Buffers};
+use super::{READ_LEN, consume};
+use buffer::{BUFFERS, Buffers, DATA_LEN_MAX};
 use bytes::{Buf, Bytes, BytesMut};
-use session::{Job, Outputs};
+use records::{OVERHEAD_MAX, Records, alert_for, first_record};
+use rustls::AlertDescription;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Maximum number of received bytes that rustls cannot process yet. Handshake messages have up to 64 KiB.
-const PARTIAL_LEN_MAX: usize = 96 << 10;
-
 /// A stream of data over the socket `S`.
 pub(super) struct TlsStream<S> {
     socket: S,
-    session: Session,
-    /// Received bytes that rustls cannot process before more arrive.
+    records: Records,
+    /// Beginning of a record whose rest has not arrived.
     partial: Vec<u8>,
     /// Decrypted data for which the reader had no space.
     unread: BytesMut,
@@ -36,8 +35,7 @@ pub(super) struct TlsStream<S> {
     unsent: BytesMut,
     /// Error of TLS. Nothing can be received or sent after it.
     error: Option<rustls::Error>,
-    /// Whether the peer has sent a close_notify.
-    read_closed: bool,
+    /// Whether this side has sent an alert, which is its last record.
     write_closed: bool,
 }
 
@@ -47,39 +45,16 @@ fn invalid(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Er
 
 impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
     /// Runs the handshake. On failure it returns the socket, to which the alert for the peer was written.
-    pub(super) async fn handshake(socket: S, session: Session) -> Result<Self, (io::Error, S)> {
-        let mut stream = TlsStream {
-            socket,
-            session,
-            partial: Vec::new(),
-            unread: BytesMut::new(),
-            unsent: BytesMut::new(),
-            error: None,
-            read_closed: false,
-            write_closed: false,
+    pub(super) async fn handshake(mut socket: S, session: Session) -> Result<Self, (io::Error, S)> {
+        let (records, rest) = match session.handshake(&mut socket).await {
+            Ok(done) => done,
+            Err(error) => return Err((error, socket)),
         };
-        // A client begins.
-        stream.process(&mut [], None, &mut Job::Receive);
-        match std::future::poll_fn(|cx| stream.poll_handshake(cx)).await {
-            Ok(()) => Ok(stream),
-            Err(error) => Err((error, stream.socket)),
-        }
-    }
-
-    fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        loop {
-            let flushed = self.poll_flush(cx);
-            if let Some(error) = self.error.clone() {
-                return Poll::Ready(Err(invalid(error)));
-            }
-            if !self.session.is_handshaking() {
-                return flushed;
-            }
-            if let Poll::Ready(flushed) = flushed {
-                flushed?;
-            }
-            ready!(self.receive(cx, None))?;
-        }
+        let (partial, unread, unsent) = Default::default();
+        let mut stream =
+            TlsStream { socket, records, partial, unread, unsent, error: None, write_closed: false };
+        stream.process(&rest, &mut BytesMut::new());
+        Ok(stream)
     }
 
     pub(super) fn socket_mut(&mut self) -> &mut S {
@@ -105,26 +80,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
                 self.unread.advance(len);
                 continue;
             }
-            if self.read_closed {
+            if self.records.is_closed {
                 return Poll::Ready(Ok(0));
             }
             if let Some(error) = self.error.clone() {
                 let _ = self.poll_flush(cx); // the alert
                 return Poll::Ready(Err(invalid(error)));
             }
-            ready!(self.receive(cx, Some(inbox)))?;
+            ready!(self.receive(cx, inbox))?;
         }
     }
 
     /// Reads once from the socket and decrypts all complete records.
-    fn receive(&mut self, cx: &mut Context<'_>, mut inbox: Option<&mut BytesMut>) -> Poll<io::Result<()>> {
+    fn receive(&mut self, cx: &mut Context<'_>, inbox: &mut BytesMut) -> Poll<io::Result<()>> {
         BUFFERS.with_borrow_mut(|Buffers { received, .. }| {
             let received = received.get();
             let start = self.partial.len();
-            if start > PARTIAL_LEN_MAX {
-                return Poll::Ready(Err(invalid("a TLS message is too long")));
-            }
-            let space = inbox.as_ref().map_or(0, |inbox| inbox.capacity() - inbox.len());
+            let space = inbox.capacity() - inbox.len();
             let end = (start + space.max(READ_LEN)).min(received.len());
             let mut buf = ReadBuf::new(&mut received[start..end]);
             ready!(Pin::new(&mut self.socket).poll_read(cx, &mut buf))?;
@@ -134,36 +106,51 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
             }
             received[..start].copy_from_slice(&self.partial);
             // Growing the inbox can copy it. That is not worth it if it has the first part of a large frame.
-            if let Some(inbox) = &mut inbox
-                && inbox.len() <= READ_LEN
-            {
+            if inbox.len() <= READ_LEN {
                 inbox.reserve(len);
             }
-            let processed = self.process(&mut received[..len], inbox, &mut Job::Receive);
-            self.partial.clear();
-            self.partial.extend_from_slice(&received[processed..len]);
+            self.process(&received[..len], inbox);
             Poll::Ready(Ok(()))
         })
     }
 
-    /// Calls rustls and keeps its error. Returns the number of processed bytes.
-    fn process(&mut self, received: &mut [u8], inbox: Option<&mut BytesMut>, job: &mut Job<'_>) -> usize {
-        let TlsStream { session, unread, unsent, read_closed, .. } = self;
-        let mut outputs = Outputs { inbox, unread, unsent, read_closed };
-        let (processed, result) = session.process(received, &mut outputs, job);
-        self.error = result.err();
-        processed
+    /// Decrypts the complete records, and keeps the rest or the error.
+    fn process(&mut self, received: &[u8], inbox: &mut BytesMut) {
+        self.partial.clear();
+        if let Err(error) = self.decrypt(received, inbox) {
+            alert_for(&error).into_iter().for_each(|alert| self.send_alert(alert));
+            self.error = Some(error);
+        }
     }
 
-    /// Does a job that needs no received records.
-    fn run(&mut self, job: &mut Job<'_>) -> io::Result<()> {
-        if self.error.is_none() {
-            let mut partial = std::mem::take(&mut self.partial);
-            let processed = self.process(&mut partial, None, job);
-            partial.drain(..processed);
-            self.partial = partial;
+    fn decrypt(&mut self, mut received: &[u8], inbox: &mut BytesMut) -> Result<(), rustls::Error> {
+        while !self.records.is_closed
+            && let Some((record, space)) = first_record(received)?
+        {
+            let fits = self.unread.is_empty() && space <= inbox.capacity() - inbox.len();
+            let target = if fits { &mut *inbox } else { &mut self.unread };
+            target.reserve(space);
+            // SAFETY: the memory was just reserved. The cipher fills all of it before any of it is read.
+            let out = unsafe {
+                std::slice::from_raw_parts_mut(target.spare_capacity_mut().as_mut_ptr().cast(), space)
+            };
+            let len = self.records.open(record, out)?;
+            // SAFETY: these bytes are the front of `out`.
+            unsafe { target.set_len(target.len() + len) };
+            received = &received[record.len()..];
         }
-        self.error.clone().map_or(Ok(()), |error| Err(invalid(error)))
+        self.partial.extend_from_slice(received);
+        Ok(())
+    }
+
+    fn send_alert(&mut self, alert: AlertDescription) {
+        let mut record = [0; OVERHEAD_MAX];
+        if !std::mem::replace(&mut self.write_closed, true)
+            && self.error.is_none()
+            && let Ok(len) = self.records.seal_alert(alert, &mut record)
+        {
+            self.unsent.extend_from_slice(&record[..len]);
+        }
     }
 
     /// Encrypts data from the front of `chunks`, removes it there and sends it. What the socket does not
@@ -174,19 +161,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
         chunks: &mut VecDeque<Bytes>,
     ) -> Poll<io::Result<()>> {
         ready!(self.poll_flush(cx))?;
+        if let Some(error) = &self.error {
+            return Poll::Ready(Err(invalid(error.clone())));
+        }
+        if self.write_closed {
+            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+        }
         BUFFERS.with_borrow_mut(|Buffers { data, encrypted, .. }| {
-            let mut len = 0;
-            self.run(&mut Job::Send {
-                chunks: &mut *chunks,
-                data: data.get(),
-                encrypted: encrypted.get(),
-                len: &mut len,
-            })?;
-            if len == 0 && !chunks.is_empty() {
-                // Both sides have sent a close_notify.
-                return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+            let (encrypted, mut len) = (encrypted.get(), 0);
+            while encrypted.len() - len >= DATA_LEN_MAX + OVERHEAD_MAX
+                && let Some(data) = next_data(chunks, data.get())
+            {
+                let (sealed, data_len) = (self.records.seal(data, &mut encrypted[len..]), data.len());
+                len += sealed.map_err(|error| invalid(self.error.insert(error).clone()))?;
+                consume(chunks, data_len);
             }
-            let mut records = &encrypted.get()[..len];
+            let mut records = &encrypted[..len];
             if self.unsent.is_empty()
                 && !records.is_empty()
                 && let Poll::Ready(sent) = Pin::new(&mut self.socket).poll_write(cx, records)
@@ -215,11 +205,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
 
     /// Sends a close_notify and closes the sending direction of the socket.
     pub(super) fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if !self.write_closed {
-            self.write_closed = true;
-            // After an error, the peer has an alert instead.
-            let _ = self.run(&mut Job::Close);
-        }
+        self.send_alert(AlertDescription::CloseNotify);
         ready!(self.poll_flush(cx))?;
         match ready!(Pin::new(&mut self.socket).poll_shutdown(cx)) {
             // The peer has closed the connection already.
@@ -227,4 +213,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> TlsStream<S> {
             result => Poll::Ready(result),
         }
     }
+}
+
+/// Returns the data for the next record. It is collected in `data` if it comes from several chunks.
+fn next_data<'a>(chunks: &'a VecDeque<Bytes>, data: &'a mut [u8]) -> Option<&'a [u8]> {
+    let front = chunks.front()?;
+    // A record of its own for a frame's header lets each record of the payload be encrypted from where it is.
+    if front.len() >= data.len() || chunks.get(1).is_none_or(|next| next.len() >= data.len()) {
+        return Some(&front[..front.len().min(data.len())]);
+    }
+    let mut record_len = 0;
+    for chunk in chunks {
+        let len = chunk.len().min(data.len() - record_len);
+        data[record_len..][..len].copy_from_slice(&chunk[..len]);
+        record_len += len;
+        if record_len == data.len() {
+            break;
+        }
+    }
+    Some(&data[..record_len])
 }

@@ -427,3 +427,86 @@ fn a_full_socket_delays_the_sender_and_loses_no_data() {
     received.extend(pair.received_by_peer());
     assert!(received == data);
 }
+
+#[test]
+fn each_cipher_agrees_with_rustls_across_key_updates() {
+    for suite in aws_lc_rs::ALL_CIPHER_SUITES.iter().filter(|suite| suite.tls13().is_some()) {
+        let provider = CryptoProvider { cipher_suites: vec![*suite], ..aws_lc_rs::default_provider() };
+        let mut pair = Pair::client_with(Some(provider));
+        for len in (1..130).chain([4_096, DATA_LEN_MAX - 1, DATA_LEN_MAX, DATA_LEN_MAX + 1]) {
+            // Zeros at the end of the data are no padding.
+            let data = if len % 3 == 0 { vec![0; len] } else { sample(len) };
+            if len % 10 == 0 {
+                pair.peer.refresh_traffic_keys().unwrap();
+            }
+            let records = pair.encrypt(&data);
+            pair.arrives(records);
+            assert!(matches!(pair.read(), Poll::Ready(Ok(_))));
+            assert_eq!(pair.inbox.split(), data, "{suite:?}");
+            assert_eq!(pair.send(&[&data]), data, "{suite:?}");
+        }
+    }
+}
+
+#[test]
+fn a_replayed_or_dropped_record_is_an_error() {
+    for second in [0, 2] {
+        let mut pair = Pair::server();
+        let records = [(); 3].map(|()| pair.encrypt(b"same"));
+        pair.arrives([&records[0][..], &records[second]].concat());
+        assert!(matches!(pair.read(), Poll::Ready(Ok(4))));
+        assert_eq!(tls_error_of(pair.read()), rustls::Error::DecryptError);
+    }
+}
+
+#[test]
+fn no_bit_of_a_record_can_change_unnoticed() {
+    for bit in 0..8 * (1 + OVERHEAD) {
+        let mut pair = Pair::server();
+        let mut record = pair.encrypt(b"x");
+        record[bit / 8] ^= 1 << (bit % 8);
+        pair.arrives(record);
+        pair.wire.lock().ended = true;
+        error_of(pair.read());
+        assert!(pair.inbox.is_empty(), "bit {bit}");
+    }
+}
+
+/// What a server reads from a client that seals these records, each with its content type.
+async fn read_raw(records: &[(u8, &[u8])]) -> io::Result<BytesMut> {
+    use tokio::io::AsyncWriteExt;
+    let ((client, server), (one, other)) = (configs(None), tokio::io::duplex(1 << 20));
+    let client =
+        Session::Client(UnbufferedClientConnection::new(client, "cairn".try_into().unwrap()).unwrap());
+    let server = Session::Server(UnbufferedServerConnection::new(server).unwrap());
+    let (mut client, mut server) =
+        tokio::try_join!(TlsStream::handshake(one, client), TlsStream::handshake(other, server)).unwrap();
+    for (kind, data) in records {
+        client.socket.write_all(&client.records.seal_raw(*kind, data)).await.unwrap();
+    }
+    client.socket.shutdown().await.unwrap();
+    let mut inbox = BytesMut::new();
+    std::future::poll_fn(|cx| server.poll_read(cx, &mut inbox)).await.map(|_| inbox)
+}
+
+#[tokio::test]
+async fn padding_is_removed_and_unexpected_content_is_refused() {
+    assert_eq!(read_raw(&[(23, b""), (0, b"data\x17\0\0")]).await.unwrap(), b"data"[..]);
+    assert_eq!(read_raw(&[(21, &[1, 0]), (23, b"after the end")]).await.unwrap(), b""[..]);
+    let wrong: [(u8, &[u8]); 8] = [
+        (0, &[0, 0]),
+        (20, &[1]),
+        (21, &[2]),
+        (22, &[]),
+        (22, &[24, 0]),
+        (22, &[24, 0, 0, 1, 2]),
+        (22, &[24, 0, 0, 1, 0, 24]),
+        (22, &[1, 0, 0, 0]),
+    ];
+    for record in wrong {
+        let error = tls_error_of(Poll::Ready(read_raw(&[record, (23, b"data")]).await.map(|_| 0)));
+        assert!(matches!(error, rustls::Error::InvalidMessage(_)), "{record:?}: {error}");
+    }
+    let old_key = read_raw(&[(22, &[24, 0]), (22, &[0, 1, 0]), (23, b"data")]).await;
+    assert_eq!(tls_error_of(Poll::Ready(old_key.map(|_| 0))), rustls::Error::DecryptError);
+}
