@@ -105,3 +105,48 @@ fn machines_and_disks_are_serviced_replaced_and_removed_under_load() {
     gateway.kill().unwrap();
     gateway.wait().unwrap();
 }
+
+#[test]
+fn osds_that_share_a_disk_are_created_reported_and_replaced_together() {
+    let hosts = Hosts::new(3);
+    let [first, second, third] = hosts.all() else { panic!() };
+    cluster(hosts.all());
+    // All machines see both.
+    let (old, new) = (second.attach_disk("data", 1 << 30), third.attach_disk("", 1 << 30));
+    let create = |count| vec!["osd", "create", "--node", "n3", "--device", &old, "--osds-per-device", count];
+    first.refused(&create("2"), "is not empty");
+    first.refused(&[create("4"), vec!["--wipe"]].concat(), "too small for 4 OSDs");
+    assert!(first.ok(&[create("2"), vec!["--wipe"]].concat()).contains("2 OSDs are made"));
+    for count in ["2", "3"] {
+        first.refused(&[create(count), vec!["--wipe"]].concat(), "is in use");
+    }
+    let health = || first.status().map(|status| status["health"]["checks"].to_string()).unwrap_or_default();
+
+    first.ok(&["pool", "create", "close", "--failure-domain", "osd", "--pg-num", "4"]);
+    soon("health warns", || health().contains("pool 'close' may have replicas on both osd.3 and osd.4"));
+    let replace = ["osd", "replace", "3", "--with", "4", "--device", &new];
+    first.refused(&replace, "pool 'close' has the failure domain osd");
+    first.ok(&["pool", "rm", "close", "--confirm", "close"]);
+    first.refused(&["osd", "replace", "3", "--with", "1"], "cannot share a disk");
+    first.wait_for("it is clean", is_clean);
+
+    for osd in ["osd.3", "osd.4"] {
+        third.ok(&["dev", "stop", osd, "--dir", "DIR"]);
+    }
+    soon("health names the disk", || {
+        ["is down; it shares its disk with osd.3", "cairn osd replace 3 --with 4 --device"]
+            .iter()
+            .all(|text| health().contains(text))
+    });
+    for _ in 0..2 {
+        assert!(first.ok(&["osd", "replace", "3"]).contains("must stay: it still has osd.4"));
+    }
+    let stores = || [3, 4].map(|osd| first.json(&["osd", "ls"])["osds"][osd]["uuid"].clone());
+    let [replaced, repeated] = [(); 2].map(|()| {
+        assert!(first.ok(&replace).contains("osd.3, osd.4 have a new disk"));
+        stores()
+    });
+    assert_eq!(replaced, repeated);
+    assert!(first.ok(&["osd", "ls", "--format", "json"]).contains(&format!("{new}p2")));
+    assert!(first.ok(&replace[..5]).contains("The disk of osd.3, osd.4 may be taken out"));
+}

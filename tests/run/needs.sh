@@ -48,10 +48,11 @@ tests_of() {
 # Prints `program:package` for the programs of a need.
 programs_of() {
   case $1 in
-    root) echo ip:iproute2 losetup:mount unshare:util-linux hostname:hostname kill:procps ;;
+    root) echo ip:iproute2 losetup:mount sfdisk:fdisk unshare:util-linux hostname:hostname kill:procps ;;
     namespace) echo ip:iproute2 unshare:util-linux xz:xz-utils ;;
     ceph) echo crushtool:ceph-base osdmaptool:ceph-base ;;
     fio) echo fio:fio ;;
+    valgrind) echo valgrind:valgrind ;;
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
     archives) echo qemu-img:qemu-utils xz:xz-utils zip:zip zstd:zstd ;;

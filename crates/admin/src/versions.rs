@@ -210,6 +210,7 @@ mod tests {
             kind: kind.into(),
             class: None,
             weight: Weight::ONE,
+            same_disk: Vec::new(),
         };
         let machine = |(n, version): (u8, &&str)| (format!("n{n}").parse().unwrap(), (*version).to_owned());
         Listing {

@@ -2,7 +2,7 @@
 
 use crate::CrushEdit;
 use bytes::Bytes;
-use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdUuid, PathFault, VariantSince, Weight};
+use cairn_types::{EntityAddr, Epoch, Network, OsdId, OsdUuid, PathFault, Since, VariantSince, Weight};
 use serde::{Deserialize, Serialize};
 
 /// A position in the CRUSH hierarchy: type and name of each bucket above an item, such as `root=default
@@ -199,4 +199,7 @@ pub struct TreeNode {
     pub class: Option<String>,
     /// CRUSH weight.
     pub weight: Weight,
+    /// The other OSDs on the disk of an OSD.
+    #[serde(default, with = "Since::<3>")]
+    pub same_disk: Vec<OsdId>,
 }

@@ -212,6 +212,9 @@ pub enum LeaderCommand {
     /// Records when VMs and machines were up and down.
     #[serde(with = "VariantSince::<2>")]
     History(crate::history::Update),
+    /// Records the disk of which an OSD has a partition.
+    #[serde(with = "VariantSince::<3>")]
+    OsdDisk((OsdId, Option<String>)),
 }
 
 /// The result of an accepted request.

@@ -65,6 +65,9 @@ pub enum Work {
     /// Creates or removes a bridge.
     #[serde(with = "VariantSince::<2>")]
     ChangeBridge(BridgeChange),
+    /// As `ReplaceOsd`, for OSDs that share the old disk and the new one.
+    #[serde(with = "VariantSince::<3>")]
+    ReplaceOsds((Vec<OsdId>, Option<NewDisk>)),
 }
 
 /// A disk that somebody looks for.
@@ -127,6 +130,29 @@ pub enum NewDisk {
         /// Whether to lose what is on the disk.
         wipe: bool,
     },
+    /// Partitions of a disk.
+    #[serde(with = "VariantSince::<3>")]
+    Shared(SharedDisk),
+}
+
+/// A disk that is divided equally among OSDs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SharedDisk {
+    /// As in [`NewDisk::Device`].
+    pub path: String,
+    /// As in [`NewDisk::Device`].
+    pub serial: Option<String>,
+    /// As in [`NewDisk::Device`].
+    pub wipe: bool,
+    /// Number of partitions.
+    pub count: u8,
+    /// The partition that gets an OSD, from 1; all if `None`.
+    pub only: Option<u8>,
+}
+
+impl SharedDisk {
+    /// Most OSDs on one disk.
+    pub const COUNT_MAX: u8 = 16;
 }
 
 impl NewDisk {
@@ -134,6 +160,10 @@ impl NewDisk {
     fn is_valid(&self) -> bool {
         match self {
             NewDisk::File { .. } => true,
+            NewDisk::Shared(disk) => {
+                is_disk(&disk.path, disk.serial.as_deref())
+                    && (2..=SharedDisk::COUNT_MAX).contains(&disk.count)
+            }
             NewDisk::Device { path, serial, .. } => is_disk(path, serial.as_deref()),
         }
     }
@@ -142,7 +172,8 @@ impl NewDisk {
     pub fn options(&self) -> String {
         match self {
             NewDisk::File { size_bytes } => format!(" --size {size_bytes}"),
-            NewDisk::Device { path, serial, wipe } => {
+            NewDisk::Device { path, serial, wipe }
+            | NewDisk::Shared(SharedDisk { path, serial, wipe, .. }) => {
                 let mut options = format!(" --device {}", ShellWord(path));
                 if *wipe {
                     options += " --wipe";
@@ -182,6 +213,7 @@ impl Work {
             Work::ActOnVm { .. }
             | Work::RestartNode(_)
             | Work::ReplaceOsd { .. }
+            | Work::ReplaceOsds(_)
             | Work::BlinkDisk(_)
             | Work::ChangeBridge(_) => None,
         }
@@ -197,7 +229,7 @@ impl Work {
 
     /// Whether it has other tasks done.
     fn is_job(&self) -> bool {
-        matches!(self, Work::RestartNode(_) | Work::ReplaceOsd { .. })
+        matches!(self, Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::ReplaceOsds(_))
     }
 
     /// Whether one has to wait until the other has ended. OSDs are created one after the other, because each takes
@@ -217,6 +249,9 @@ impl Work {
                 name.kind() != EntityKind::Client
             }
             Work::ChangeBridge(change) => change.is_valid(),
+            Work::ReplaceOsds((osds, disk)) => {
+                (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
+            }
             Work::BlinkDisk(Blink { path, serial, seconds }) => {
                 is_disk(path, serial.as_deref()) && (1..=BLINK_MAX_S).contains(seconds)
             }
@@ -241,6 +276,12 @@ impl fmt::Display for Work {
                 match disk {
                     NewDisk::File { .. } => f.write_str("a new file"),
                     NewDisk::Device { path, .. } => f.write_str(path),
+                    NewDisk::Shared(SharedDisk { path, only: Some(number), .. }) => {
+                        write!(f, "partition {number} of {path}")
+                    }
+                    NewDisk::Shared(SharedDisk { path, count, .. }) => {
+                        write!(f, "each of {count} partitions of {path}")
+                    }
                 }
             }
             Work::StartDaemon(name) => write!(f, "start {name}"),
@@ -262,6 +303,11 @@ impl fmt::Display for Work {
             Work::ReplaceOsd { osd, .. } => write!(f, "replace the disk of {osd}"),
             Work::BlinkDisk(Blink { path, .. }) => write!(f, "blink {path}"),
             Work::ChangeBridge(change) => change.fmt(f),
+            Work::ReplaceOsds((osds, _)) => write!(
+                f,
+                "replace the disk of {}",
+                osds.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", ")
+            ),
         }
     }
 }

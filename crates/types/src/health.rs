@@ -170,6 +170,8 @@ codes! {
     RecentCrash = "RECENT_CRASH",
     /// The loss of one rack would end the quorum, or a witness has no vote.
     MonPlacement = "MON_PLACEMENT",
+    /// The rule of a pool may choose two OSDs of one disk.
+    PoolSharedDisk = "POOL_SHARED_DISK",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

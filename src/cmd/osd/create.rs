@@ -46,7 +46,7 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
     // All machines work at the same time.
     let created = join_all(disks.iter().map(async |(node, disk)| {
         let call = Call::<Create>::from_json(
-            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class}),
+            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device}),
         )?;
         context.admin(None).await?.carry_out(&call).await?.output.osd.context("no OSD was made")
     }));
@@ -55,7 +55,11 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
         match created {
             Ok(osd) => {
                 if context.format == Format::Text {
-                    print(&format!("osd.{osd} is made on {}, {node}.\n", disk.path))?;
+                    let what = match like.osds_per_device {
+                        Some(count @ 2..) => format!("{count} OSDs are"),
+                        _ => format!("osd.{osd} is"),
+                    };
+                    print(&format!("{what} made on {}, {node}.\n", disk.path))?;
                 }
                 made.push(json!({"osd": osd, "node": node, "device": disk.path}));
             }

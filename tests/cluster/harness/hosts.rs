@@ -331,7 +331,8 @@ impl Host {
         let file = self.path("disk");
         std::fs::write(&file, content).unwrap();
         std::fs::File::options().write(true).open(&file).unwrap().set_len(len).unwrap();
-        let output = Command::new("losetup").args(["--find", "--show"]).arg(&file).output().unwrap();
+        let output =
+            Command::new("losetup").args(["--find", "--show", "--partscan"]).arg(&file).output().unwrap();
         assert!(output.status.success(), "losetup: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }

@@ -7,8 +7,9 @@ use super::prelude::*;
 use crate::document::machines::machines;
 use crate::local::DEFAULT_DIR;
 use crate::local::osd::{NewOsd, create};
+use crate::local::shared_disk;
 use crate::{Refused, job, task};
-use cairn_mon_api::{NewDisk, Output, Work};
+use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
 use std::path::{Path, PathBuf};
@@ -72,6 +73,9 @@ pub struct Create {
     /// Serial number that the disk must have, as `cairn node disks` shows it
     #[arg(long, requires = "device")]
     serial: Option<String>,
+    /// Partition the disk for this many OSDs; one OSD uses one processor, too little for a fast NVMe disk [default: 1]
+    #[arg(long, value_name = "N", conflicts_with_all = ["id", "size"], value_parser = clap::value_parser!(u8).range(1..=i64::from(SharedDisk::COUNT_MAX)))]
+    pub osds_per_device: Option<u8>,
     /// CRUSH host [default: this machine; with `cairn up` n1 for osd.0, and so on]
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
@@ -94,14 +98,30 @@ impl Action for Create {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Create { id, size, wipe, .. } = *self;
+        let shared = match (self.osds_per_device, self.device.clone()) {
+            (Some(count @ 2..), Some(path)) => {
+                Some(SharedDisk { path, serial: self.serial.clone(), wipe, count, only: None })
+            }
+            (Some(2..), None) => return Err(invalid("--osds-per-device needs a disk: add --device")),
+            _ => None,
+        };
         let made = |osd: OsdId| {
-            done(format!("{osd} is made, and running."), CreatedOsd { osd: Some(osd.0), task: None })
+            let text = match &shared {
+                Some(SharedDisk { path, count, .. }) => {
+                    format!("{count} OSDs are made on {path}, and running. The first is {osd}.")
+                }
+                None => format!("{osd} is made, and running."),
+            };
+            done(text, CreatedOsd { osd: Some(osd.0), task: None })
         };
         let Some(node) = &self.node else {
             let (device, serial, host) =
                 (self.device.as_ref().map(PathBuf::from), self.serial.clone(), self.host.clone());
             let new = NewOsd { id, size_bytes: size, device, wipe, serial, host, class: self.class.clone() };
-            return made(create(&admin.session, &admin.layout()?, &new).await?);
+            return made(match &shared {
+                Some(disk) => shared_disk::create(&admin.session, &admin.layout()?, disk, new).await?,
+                None => create(&admin.session, &admin.layout()?, &new).await?,
+            });
         };
         check_is_disk(admin, node, self.device.as_ref()).await?;
         let disk = match (&self.device, size) {
@@ -120,6 +140,7 @@ impl Action for Create {
                 )));
             }
         };
+        let disk = shared.clone().map_or(disk, NewDisk::Shared);
         let task = begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone() }).await?;
         if !admin.waits() {
             return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
@@ -141,6 +162,9 @@ pub struct Replace {
     /// OSD id, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     osd: OsdId,
+    /// Other OSDs on the same disk; the new one is partitioned for all of them
+    #[arg(long, value_name = "OSD", value_parser = parse_osd, value_delimiter = ',')]
+    with: Vec<OsdId>,
     /// Path of the new disk on the OSD's machine, such as /dev/sdb
     #[arg(long, value_name = "PATH")]
     device: Option<String>,
@@ -155,6 +179,26 @@ pub struct Replace {
     size: Option<u64>,
 }
 
+impl Replace {
+    /// All named OSDs, in an order that a repeated command finds again. Fails if they cannot share the new disk.
+    async fn osds(&self, admin: &Admin) -> anyhow::Result<Vec<OsdId>> {
+        let osds: std::collections::BTreeSet<OsdId> = self.with.iter().copied().chain([self.osd]).collect();
+        if osds.len() > SharedDisk::COUNT_MAX.into() {
+            return Err(invalid(format!("at most {} OSDs can share a disk", SharedDisk::COUNT_MAX)));
+        }
+        if osds.len() > 1 && self.device.is_some() {
+            let map = admin.mon().osd_map().await?;
+            if map.levels.cluster < cairn_types::Level(3) {
+                return Err(invalid(
+                    "--with needs level 3: finish the upgrade first, as `cairn versions` says",
+                ));
+            }
+            shared_disk::check_placement(&map)?;
+        }
+        Ok(osds.into_iter().collect())
+    }
+}
+
 impl Action for Replace {
     const COMMAND: &str = "osd replace";
     const RIGHT: &str = OSDS;
@@ -167,8 +211,14 @@ impl Action for Replace {
             None => size.map(|size_bytes| NewDisk::File { size_bytes }),
         };
         let filled = disk.is_some();
+        let osds = self.osds(admin).await?;
+        let tree = admin.mon().osd_tree().await?;
+        let neighbours = tree.iter().find(|node| node.id == osd.0).map_or(&[][..], |node| &node.same_disk);
+        let staying: Vec<OsdId> = neighbours.iter().copied().filter(|other| !osds.contains(other)).collect();
         if admin.is_local() {
-            job::carry_out(&admin.session, &mut ReplaceOsd::new(osd, disk), &admin.command()).await?;
+            for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
+                job::carry_out(&admin.session, &mut plan, &admin.command()).await?;
+            }
         } else {
             let machine =
                 machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.osds.contains(&osd));
@@ -176,18 +226,30 @@ impl Action for Replace {
             let node =
                 node.ok_or_else(|| missing(format!("there is no {osd}: `cairn osd tree` lists all")))?;
             check_is_disk(admin, &node, self.device.as_ref()).await?;
-            if let Some(task) = job_on(admin, &node, Work::ReplaceOsd { osd, disk }).await? {
+            let work = if osds.len() > 1 {
+                Work::ReplaceOsds((osds.clone(), disk))
+            } else {
+                Work::ReplaceOsd { osd, disk }
+            };
+            if let Some(task) = job_on(admin, &node, work).await? {
                 return done(
                     format!("Task {task} replaces {osd}."),
                     Replaced { osd: osd.0, filled: false, task: Some(task) },
                 );
             }
         }
+        let [names, others] =
+            [&osds, &staying].map(|osds| osds.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", "));
         let text = match filled {
+            _ if !staying.is_empty() => format!(
+                "The old disk of {names} must stay: it still has {others}. To free it: `{}`.",
+                ReplaceOsd::command(&staying)
+            ),
+            true if osds.len() > 1 => format!("{names} have a new disk, and all their data."),
             true => format!("{osd} has a new disk, and all its data."),
             false => format!(
-                "The disk of {osd} may be taken out. When the new one is in: `cairn osd replace {} --device /dev/sdb`, with its path.",
-                osd.0
+                "The disk of {names} may be taken out. When the new one is in: `{} --device /dev/sdb`, with its path.",
+                ReplaceOsd::command(&osds)
             ),
         };
         done(text, Replaced { osd: osd.0, filled, task: None })

@@ -14,6 +14,7 @@ pub mod nodes;
 pub mod osd;
 pub mod rebuild;
 pub mod settle;
+pub mod shared_disk;
 pub mod store;
 
 use anyhow::bail;

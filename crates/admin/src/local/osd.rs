@@ -184,9 +184,14 @@ fn plan(layout: &Layout, osd: OsdId, new: &NewOsd, disk: Option<&Disk>) -> anyho
         name: osd.into(),
         monitors: ClientConf::load(&layout.client_conf())?.monitors,
         listen: machine.listen(EntityKind::Osd)?,
-        host: new.host.clone().or(machine.name).unwrap_or_else(|| format!("n{}", osd.0 + 1)),
+        host: new.host.clone().or(machine.name).unwrap_or_else(|| made_up_host(osd)),
         store_bytes: disk.map(|disk| disk.len_bytes).or(new.size_bytes).unwrap_or(SIZE_DEFAULT_BYTES),
     })
+}
+
+/// The CRUSH host of an OSD in a cluster of `cairn up`.
+pub(super) fn made_up_host(osd: OsdId) -> String {
+    format!("n{}", osd.0 + 1)
 }
 
 /// Checks that an OSD with a directory has no store, and is configured as wanted.

@@ -9,6 +9,7 @@ use cairn_admin::local::bring_up::create_first_pool;
 use cairn_admin::local::check_known;
 use cairn_admin::local::mon::{add, remove};
 use cairn_admin::local::osd::{self, NewOsd};
+use cairn_admin::local::shared_disk;
 use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
 use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
@@ -42,7 +43,12 @@ impl Machine {
         let layout = cluster.as_ref().unwrap_or(&self.layout);
         match work {
             Work::CreateOsd { id, disk, class } => {
+                let host = cluster.is_some().then(|| self.node.name.clone());
                 let new = match disk {
+                    NewDisk::Shared(disk) => {
+                        let like = NewOsd { id, class, host, ..NewOsd::default() };
+                        return shared_disk::create(session, layout, &disk, like).await.map(Output::Osd);
+                    }
                     NewDisk::File { size_bytes } => {
                         NewOsd { size_bytes: Some(size_bytes), ..NewOsd::default() }
                     }
@@ -50,7 +56,7 @@ impl Machine {
                         NewOsd { device: Some(path.into()), serial, wipe, ..NewOsd::default() }
                     }
                 };
-                let host = cluster.is_some().then(|| self.node.name.clone());
+
                 return Ok(Output::Osd(
                     osd::create(session, layout, &NewOsd { id, class, host, ..new }).await?,
                 ));
@@ -92,6 +98,13 @@ impl Machine {
             }
             Work::ChangeBridge(change) => super::bridges::change(self, &change, told).await?,
             Work::BlinkDisk(disk) => return Ok(Output::Note(blink(&disk, told).await?)),
+            Work::ReplaceOsds((osds, disk)) => {
+                let command =
+                    ReplaceOsd::command(&osds) + &disk.as_ref().map(NewDisk::options).unwrap_or_default();
+                for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
+                    job::steps(session, &mut plan, &command, told).await?;
+                }
+            }
             Work::ReplaceOsd { osd, disk } => {
                 let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();
                 let command = format!("cairn osd replace {}{options}", osd.0);

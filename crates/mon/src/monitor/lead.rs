@@ -303,7 +303,8 @@ impl Lead {
             }
             DaemonNews::Digest { .. } | DaemonNews::Renewal { .. } | DaemonNews::Path(_) => None,
             DaemonNews::Node { name, report } => {
-                for request in self.watch.osd.classes(&name, &report.disks) {
+                let shared = self.watch.osd.shared_disks(state, &name, &report.disks);
+                for request in self.watch.osd.classes(&name, &report.disks).into_iter().chain(shared) {
                     self.want(request);
                 }
                 self.watch.nodes.report(state, &name, *report, now);

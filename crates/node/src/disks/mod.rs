@@ -4,10 +4,12 @@
 //! |---|---|
 //! | which disks there are and what is on them, by `lsblk`; without I/O | `lsblk` |
 //! | lights by which somebody finds a disk | `light` |
+//! | partitions for several OSDs on one disk | `partitions` |
 //! | asks `lsblk`; whether an OSD may have a disk | here |
 
 pub mod light;
 mod lsblk;
+pub mod partitions;
 
 use crate::NodeError;
 use cairn_mon_api::{Content, Disk};

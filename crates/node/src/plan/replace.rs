@@ -2,6 +2,8 @@
 
 use super::{Plan, Seen, Step};
 use crate::disks::check;
+use crate::disks::partitions;
+use cairn_mon_api::SharedDisk;
 use cairn_mon_api::{Content, NewDisk, NodeReport, OsdCommand, Request, SILENT_MAX, Work};
 use cairn_types::{HostName, OsdId, OsdInfo, OsdUuid, Timestamp};
 use std::collections::BTreeMap;
@@ -14,6 +16,8 @@ const DISK_BYTES_MIN: u64 = 16 * MIB;
 #[derive(Clone, Debug)]
 pub struct ReplaceOsd {
     osd: OsdId,
+    /// All OSDs that leave the old disk, in the order of their jobs.
+    all: Vec<OsdId>,
     /// The new disk. Without one, the job ends when the old disk may be taken out.
     disk: Option<NewDisk>,
     /// Time of each machine's report before the job, or before it last waited.
@@ -29,12 +33,44 @@ impl ReplaceOsd {
     pub fn new(osd: OsdId, disk: Option<NewDisk>) -> Self {
         ReplaceOsd {
             osd,
+            all: vec![osd],
             disk,
             last_reports: BTreeMap::new(),
             has_marked_out: false,
             old: None,
             is_old_removed: false,
         }
+    }
+
+    /// The jobs for OSDs that share their disks, to be done one after the other. Each gets a partition of the new one.
+    pub fn together(osds: &[OsdId], disk: Option<&NewDisk>) -> Vec<Self> {
+        let part = |number| match disk.cloned() {
+            Some(NewDisk::Device { path, serial, wipe }) if osds.len() > 1 => {
+                Some(NewDisk::Shared(SharedDisk {
+                    path,
+                    serial,
+                    wipe,
+                    count: osds.len() as u8,
+                    only: Some(number),
+                }))
+            }
+            whole => whole,
+        };
+        osds.iter()
+            .zip(1..)
+            .map(|(osd, number)| ReplaceOsd { all: osds.into(), ..ReplaceOsd::new(*osd, part(number)) })
+            .collect()
+    }
+
+    /// The command for these OSDs, without the new disk.
+    pub fn command(osds: &[OsdId]) -> String {
+        let ids: Vec<String> = osds.iter().map(|osd| osd.0.to_string()).collect();
+        format!("cairn osd replace {}", ids.join(",").replacen(',', " --with ", 1))
+    }
+
+    /// This OSD and those after it. They are drained together, or data would move within the old disk.
+    fn leaving(&self) -> Vec<OsdId> {
+        self.all.iter().copied().skip_while(|osd| *osd != self.osd).collect()
     }
 
     /// Checks the new disk before anything is given up. Returns the store to give up; `None` if the new disk is in use
@@ -52,7 +88,10 @@ impl ReplaceOsd {
                 )))
             }
             Some(NewDisk::File { size_bytes }) => self.check_size(seen, *size_bytes).map(|()| info.uuid),
-            Some(NewDisk::Device { path, serial, wipe }) => {
+            Some(
+                new @ (NewDisk::Device { path, serial, wipe }
+                | NewDisk::Shared(SharedDisk { path, serial, wipe, .. })),
+            ) => {
                 // The last report may be older than the disk, or than the store on it.
                 let report = self.new_report(seen, node, "reports its disks")?;
                 let Some(disk) = report.disks.iter().find(|disk| disk.path == *path) else {
@@ -62,6 +101,19 @@ impl ReplaceOsd {
                         osd.0
                     )));
                 };
+                if let NewDisk::Shared(shared) = new {
+                    let has = |osd| disk.osds.iter().any(|(own, device)| *own == osd && device != path);
+                    if has(osd) {
+                        return Ok(None);
+                    }
+                    // The first job has checked the disk, and divided it.
+                    if shared.only == Some(1) {
+                        check(disk, serial.as_deref(), *wipe).map_err(Step::Blocked)?;
+                    }
+                    let size_bytes =
+                        partitions::size_bytes(disk.size_bytes, shared.count).map_err(Step::Blocked)?;
+                    return self.check_size(seen, size_bytes).map(|()| info.uuid);
+                }
                 if disk.content == Content::InUse(osd.to_string()) {
                     return Ok(None);
                 }
@@ -81,7 +133,7 @@ impl ReplaceOsd {
             )));
         }
         // Any disk is better than a dead one.
-        if !seen.is_up(osd) || seen.pool_without_room(&[osd]).is_none() {
+        if !seen.is_up(osd) || seen.pool_without_room(&self.all).is_none() {
             return Ok(());
         }
         let Some(stat) = seen.digest.as_ref().and_then(|digest| digest.osds.get(&osd)) else {
@@ -162,10 +214,10 @@ impl ReplaceOsd {
         let is_in = seen.osd_map.osds.get(&osd).is_some_and(|info| info.is_in());
         if seen.is_up(osd) {
             // With as many copies as machines, the data has no other place, and the new disk gets it.
-            if seen.pool_without_room(&osds).is_none() {
+            if seen.pool_without_room(&self.all).is_none() {
                 match seen.pgs_on(&osds) {
                     _ if is_in => {
-                        return Step::Change(vec![Request::Osd(OsdCommand::Out { osds: osds.into() })]);
+                        return Step::Change(vec![Request::Osd(OsdCommand::Out { osds: self.leaving() })]);
                     }
                     Some(0) => {}
                     Some(pgs) => {
@@ -196,7 +248,7 @@ impl Plan for ReplaceOsd {
     }
 
     fn undo(&self, seen: &Seen) -> Vec<Request> {
-        seen.back_in(&[self.osd]).filter(|_| self.has_marked_out).into_iter().collect()
+        seen.back_in(&self.leaving()).filter(|_| self.has_marked_out).into_iter().collect()
     }
 
     fn next(&mut self, seen: &Seen) -> Step {
@@ -210,6 +262,10 @@ impl Plan for ReplaceOsd {
                 "{osd} is on no machine of `cairn node ls`: replace it on its machine"
             ));
         };
+        if let Some(other) = self.all.iter().find(|other| seen.hosts().get(*other) != seen.hosts().get(&osd))
+        {
+            return Step::Blocked(format!("{other} is not on {node}, so it cannot share a disk with {osd}"));
+        }
         let old = match self.old {
             Some(old) => old,
             None => match self.old_store(seen, &node, info) {
@@ -219,7 +275,8 @@ impl Plan for ReplaceOsd {
         };
         match info.uuid {
             Some(_) if info.uuid == old => self.retire_checked(seen, &node),
-            Some(_) if seen.is_up(osd) && seen.is_clean() => Step::Done,
+            // The others of a dead disk would keep the cluster from becoming clean.
+            Some(_) if seen.is_up(osd) && (seen.is_clean() || self.all.last() != Some(&osd)) => Step::Done,
             Some(_) if !seen.is_up(osd) => Step::Wait(format!(
                 "waiting until {osd} is up on its new disk; `cairn osd replace {}` would give that one up, too",
                 osd.0

@@ -54,6 +54,7 @@ fn cluster(hosts: usize) -> Seen {
         kind: kind.to_owned(),
         class: None,
         weight: Weight::ONE,
+        same_disk: Vec::new(),
     };
     let mut osd_tree = vec![item(-1, 0, "default", "root")];
     for (n, name) in names.iter().enumerate() {

@@ -120,6 +120,7 @@ fn create(
     }
     let lost_at = before.map_or(Epoch(0), |before| before.lost_at);
     let down_at = before.map_or(Epoch(0), |before| before.down_at);
+    draft.next.osd_records.remove(&osd);
     let no_in = draft.next.osd_map.flags.has(OsdFlag::NoIn);
     let weight_in = if no_in { Weight::ZERO } else { Weight::ONE };
     let info = OsdInfo { lost_at, down_at, weight: weight_in, ..OsdInfo::new(uuid) };
@@ -317,7 +318,11 @@ fn destroy(draft: &mut Draft<'_>, osd: OsdId, confirmed: bool) -> Result<Reply, 
     info.public = None;
     info.cluster = None;
     info.primary_affinity = Weight::ONE;
+    let disk = draft.next.osd_records.get(&osd).and_then(|record| record.disk.clone());
     draft.next.osd_records.remove(&osd);
+    if disk.is_some() {
+        super::shared_disks::record(draft, osd, disk)?;
+    }
     release_osd(&mut draft.next.osd_map, osd);
     Ok(Reply::Done)
 }

@@ -256,6 +256,7 @@ fn push_subtree(map: &CrushMap, id: i32, weight: Weight, depth: usize, nodes: &m
         kind: map.type_names.get(&kind).cloned().unwrap_or_else(|| kind.to_string()),
         class: class.cloned(),
         weight,
+        same_disk: Vec::new(),
     });
     let Some(bucket) = bucket else { return };
     for (position, &item) in bucket.items.iter().enumerate() {

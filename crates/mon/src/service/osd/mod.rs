@@ -33,6 +33,7 @@ mod quarantine;
 mod racks;
 pub(super) mod redundancy;
 pub mod rules;
+mod shared_disks;
 mod slow;
 mod split;
 pub mod subscription;
@@ -77,6 +78,9 @@ pub struct OsdRecord {
     pub affinity_before_slow: Option<Weight>,
     /// The most recent time the OSD was quarantined because of its slow disk.
     pub quarantine: Option<Quarantine>,
+    /// Serial number or path of the disk of which it has a partition, or had one when it was destroyed.
+    #[serde(default, with = "Since::<3>")]
+    pub disk: Option<String>,
 }
 
 /// Duration of a blocklist entry. The OSD map contains the end time by the clock of the leader that created
@@ -218,6 +222,7 @@ impl Service for OsdState {
             LeaderCommand::OsdFailed { osd, up_from } => command::failed(draft, *osd, *up_from),
             LeaderCommand::OsdAutoOut { osd } => command::auto_out(draft, *osd),
             LeaderCommand::OsdClass((osd, class)) => command::adopt_class(draft, *osd, class),
+            LeaderCommand::OsdDisk((osd, disk)) => shared_disks::record(draft, *osd, disk.clone()),
             LeaderCommand::OsdSlow { osd, is_slow } => slow::set(draft, *osd, *is_slow),
             LeaderCommand::OsdQuarantine { osd, up_from, own_us, others_us } => {
                 quarantine::begin(draft, *osd, *up_from, (*own_us, *others_us))
@@ -303,7 +308,9 @@ impl Service for OsdState {
                 let names = map.auth.keys().filter(|name| !self.cephx_keys_of(name).is_empty());
                 Some(Ok(Reading::CephClients(names.cloned().collect())))
             }
-            Query::OsdTree => Some(crush::tree(map).map(Reading::OsdTree)),
+            Query::OsdTree => {
+                Some(crush::tree(map).map(|tree| Reading::OsdTree(shared_disks::add_to_tree(self, tree))))
+            }
             Query::OsdMap(None) => Some(Ok(Reading::OsdMap(map.clone()))),
             Query::OsdMap(Some(epoch)) => {
                 let (first, last) = (self.maps.first(), map.epoch);

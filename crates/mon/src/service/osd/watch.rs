@@ -170,6 +170,11 @@ impl Watch {
             .collect()
     }
 
+    /// Returns the requests that record which OSDs of a machine share a disk.
+    pub fn shared_disks(&self, state: &ClusterState, host: &HostName, disks: &[Disk]) -> Vec<Request> {
+        super::shared_disks::news(&state.services.osd, &self.hosts.topology, host, disks)
+    }
+
     /// Records a beacon of an OSD incarnation.
     pub fn beacon(&mut self, osd: OsdId, up_from: Epoch, now: Steady) {
         if let Some((run, last_seen)) = self.last_seen.get_mut(&osd)

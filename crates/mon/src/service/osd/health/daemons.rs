@@ -8,7 +8,7 @@ use crate::service::nodes::machine::machines;
 use crate::service::osd::command::flapping_until;
 use crate::service::osd::crush::Topology;
 use crate::service::osd::slow::{self, SlowDisk};
-use crate::service::osd::{QuarantineState, quarantine};
+use crate::service::osd::{QuarantineState, quarantine, shared_disks};
 use cairn_types::{Health, HealthCode, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Ratios, Severity, Unheard};
 use std::collections::BTreeSet;
 
@@ -23,6 +23,7 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     damage(view, health);
     slow_disks(view, &topology, health);
     unheard(view, &topology, health);
+    shared_disks::check(view, &topology, health);
 }
 
 fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
@@ -45,7 +46,20 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
             };
             let crash = last_crash(view.state, &(*osd).into())
                 .map(|crash| format!("; its last crash: {}", crash.reason));
-            format!("{osd} ({root}host={}) is down{gone}{}", topology.host(*osd), crash.unwrap_or_default())
+            let others: Vec<String> = shared_disks::neighbours(&view.state.services.osd, topology, *osd)
+                .iter()
+                .map(OsdId::to_string)
+                .collect();
+            let shared = if others.is_empty() {
+                String::new()
+            } else {
+                format!("; it shares its disk with {}", others.join(", "))
+            };
+            format!(
+                "{osd} ({root}host={}) is down{gone}{shared}{}",
+                topology.host(*osd),
+                crash.unwrap_or_default()
+            )
         })
         .collect();
     let summary = format!("{} down", count_of(down.len() as u64, "OSD"));
@@ -82,7 +96,15 @@ fn replacement(view: View<'_>, topology: &Topology, osds: &[OsdId]) -> String {
     let id = if let [osd] = osds { osd.0.to_string() } else { "ID".to_owned() };
     let nodes: BTreeSet<String> =
         view.state.services.nodes.nodes.iter().map(|(name, _)| name.to_string()).collect();
+    let others = osds
+        .first()
+        .map(|osd| shared_disks::neighbours(&view.state.services.osd, topology, *osd))
+        .unwrap_or_default();
     match osds.iter().all(|osd| nodes.contains(&*topology.host(*osd))) {
+        true if !others.is_empty() && osds[1..].iter().all(|osd| others.contains(osd)) => {
+            let with: Vec<String> = others.iter().map(|osd| osd.0.to_string()).collect();
+            format!("`cairn osd replace {} --with {} --device PATH`", osds[0].0, with.join(","))
+        }
         true => format!("`cairn osd replace {id} --device PATH`"),
         false => format!("`cairn osd destroy {id} --yes`, then `cairn osd create --id {id}`"),
     }
