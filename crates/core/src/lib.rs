@@ -9,11 +9,13 @@
 //! A *driver* owns a core. It reads the clocks, passes events in, carries out the effects in their order, and
 //! wakes the core at [`Core::next_wakeup`]. It decides nothing. `docs/cores.md` has an example of both.
 
+mod ring_map;
 mod time;
 
 #[cfg(feature = "kit")]
 pub mod kit;
 
+pub use ring_map::RingMap;
 pub use time::{Now, Steady};
 
 /// A state machine without I/O.

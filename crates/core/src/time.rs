@@ -19,6 +19,7 @@ pub struct Steady(pub u64);
 impl Steady {
     /// Returns the time since `earlier`; zero if `earlier` is later.
     #[must_use]
+    #[inline]
     pub fn since(self, earlier: Steady) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
@@ -31,6 +32,7 @@ impl Steady {
 
     /// Returns the time `ms` milliseconds later, at most the end of time.
     #[must_use]
+    #[inline]
     pub fn plus_ms(self, ms: u64) -> Steady {
         self + Duration::from_millis(ms)
     }

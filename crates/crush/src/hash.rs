@@ -90,7 +90,13 @@ pub fn hash_bytes(parts: &[&[u8]]) -> u32 {
     let mut block = [0_u8; 12];
     let mut filled = 0;
     for part in parts {
-        for &byte in *part {
+        // Only what does not fill a block of its own goes byte by byte.
+        let (whole, rest) = if filled == 0 { part.as_chunks() } else { (&[][..], *part) };
+        for block in whole {
+            add_block(block, &mut a, &mut b, &mut c, 0);
+            mix(&mut a, &mut b, &mut c);
+        }
+        for &byte in rest {
             block[filled] = byte;
             filled += 1;
             if filled == block.len() {

@@ -10,7 +10,7 @@ use crate::error::CloseReason;
 use crate::queue::{SendQueue, Taken};
 use crate::receive::Sink;
 use crate::stall::StallWatch;
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use cairn_wire::{
     Frame, FrameDecoder, FrameError, Goodbye, GoodbyeReason, KeepAlive, Lane, Message, Payload,
 };
@@ -165,38 +165,39 @@ impl LaneTask {
     /// waits.
     fn hand_over(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
         loop {
-            if self.held.is_none() {
-                if !self.admit(cx)? {
-                    return Ok(false);
-                }
-                self.held = self.decoder.next(&mut self.inbox).map_err(|error| self.bad_frame(error))?;
-                self.admitted &= self.held.is_none();
-                self.connection.shared().set_unfinished(self.lane, self.admitted);
-            }
-            let Some(kind) = self.held.as_ref().map(Frame::kind) else { return Ok(true) };
-            if kind == KeepAlive::KIND {
-                self.held = None;
+            let frame = match self.held.take() {
+                Some(frame) => frame,
+                None if self.decoder.at_boundary(&self.inbox) => return Ok(true),
+                None if !self.admit(cx)? => return Ok(false),
+                None => match self.decoder.next(&mut self.inbox) {
+                    Ok(Some(frame)) => frame,
+                    Ok(None) => {
+                        self.connection.shared().set_unfinished(self.lane, self.admitted);
+                        return Ok(true);
+                    }
+                    Err(error) => return Err(self.bad_frame(error)),
+                },
+            };
+            let shared = self.connection.shared();
+            self.admitted = false;
+            shared.set_unfinished(self.lane, false);
+            if frame.kind() == KeepAlive::KIND {
                 continue;
             }
-            if kind == Goodbye::KIND {
-                let reason = self.held.take().and_then(|frame| frame.message::<Goodbye>().ok());
+            if frame.kind() == Goodbye::KIND {
                 self.peer_goodbye = true;
                 // The reason may come from a newer release and be unreadable; the goodbye is valid anyway.
-                self.connection.shared().peer_goodbye(reason.map_or(GoodbyeReason::Done, |g| g.reason));
+                shared.peer_goodbye(frame.message::<Goodbye>().map_or(GoodbyeReason::Done, |g| g.reason));
                 continue;
             }
-            match self.sink.poll_ready(self.lane, cx) {
-                Poll::Pending => {
-                    self.connection.shared().set_blocked(self.lane, true);
-                    return Ok(false);
-                }
-                Poll::Ready(ready) => {
-                    self.connection.shared().set_blocked(self.lane, false);
-                    let frame = self.held.take().expect("looked at above");
-                    ready
-                        .and_then(|()| self.sink.deliver(&self.connection, self.lane, frame))
-                        .map_err(|_gone| CloseReason::ReceiverGone)?;
-                }
+            let ready = self.sink.poll_ready(self.lane, cx);
+            shared.set_blocked(self.lane, ready.is_pending());
+            let Poll::Ready(ready) = ready else {
+                self.held = Some(frame);
+                return Ok(false);
+            };
+            if ready.is_err() || self.sink.deliver(&self.connection, self.lane, frame).is_err() {
+                return Err(CloseReason::ReceiverGone);
             }
         }
     }
@@ -276,9 +277,8 @@ impl LaneTask {
     fn fill(&mut self, cx: &mut Context<'_>) {
         let mut batch = std::mem::take(&mut self.batch);
         let taken = self.queue().take(cx, &mut batch, WRITE_BATCH_LEN);
-        for frame in batch.drain(..) {
-            self.encode(&frame);
-        }
+        batch.iter().for_each(|frame| self.encode(frame));
+        batch.clear();
         self.batch = batch;
         match taken {
             Taken::Frames { cost } => {
@@ -302,7 +302,7 @@ impl LaneTask {
         self.sequence += 1;
         for segment in frame.payload().segments() {
             if segment.data().len() <= COPY_LEN_MAX {
-                self.scratch.put_slice(segment.data());
+                self.scratch.extend_from_slice(segment.data());
             } else {
                 self.out.push_back(self.scratch.split().freeze());
                 self.out.push_back(segment.data().clone());

@@ -5,6 +5,7 @@
 //! may rely on it.
 
 use crate::core::{Amount, Credit, Lease, PeerMessage, Received};
+use crate::core::{Durable, Inline, WriteHeader};
 use crate::object::{self, ANSWER_LEN_MAX, BadChange};
 use cairn_pg::{
     Activation, Body, CopyState, EntryKind, LogEntry, Message, MissingItem, Piece, Progress, RefusedDelta,
@@ -87,6 +88,61 @@ pub struct PeerLeases {
     pub grants: Vec<Lease>,
 }
 
+/// A plain write for a replica. Its data is the frame's payload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PeerWrite {
+    /// Number of the message on the client lane of this link.
+    pub seq: u64,
+    /// Description of the write.
+    pub header: WriteHeader,
+}
+
+cairn_wire::flat! {
+    PeerWrite { seq, header }
+    PeerDurable { seq, writes }
+    Durable { pgid, epoch, version }
+}
+
+impl PeerWrite {
+    fn from_frame(frame: &Frame) -> Result<PeerMessage, PeerMessageError> {
+        let PeerWrite { seq, header } = frame.flat_message()?;
+        let is_text = |name: &[u8]| name.is_ascii() || str::from_utf8(name).is_ok();
+        let why = match frame.payload().segments() {
+            _ if header.order.version <= header.order.follows => "its entries are not in order",
+            _ if !is_text(&header.namespace) || !is_text(&header.name) => {
+                "it names an object that the group cannot have"
+            }
+            [data] if header.fits(data, RECORD_BYTES_MAX) => {
+                return Ok(PeerMessage::Write { seq, header, data: data.clone() });
+            }
+            _ => "its data is not one range of an object",
+        };
+        Err(PeerMessageError::Nonsense { pgid: header.pgid, why })
+    }
+}
+
+/// Replies of a replica to writes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PeerDurable {
+    /// Number of the message on the client lane of this link.
+    pub seq: u64,
+    /// At most [`Durable::COUNT_MAX`].
+    pub writes: Vec<Durable>,
+}
+
+impl PeerDurable {
+    fn from_frame(frame: &Frame) -> Result<PeerMessage, PeerMessageError> {
+        no_payload(frame.payload())?;
+        let PeerDurable { seq, writes } = frame.flat_message()?;
+        match writes.get(Durable::COUNT_MAX) {
+            Some(write) => {
+                Err(PeerMessageError::Nonsense { pgid: write.pgid, why: "it has too many replies" })
+            }
+            None => Ok(PeerMessage::Durable { seq, writes }),
+        }
+    }
+}
+
 /// Report to the active mgr.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Report(pub OsdReport);
@@ -149,7 +205,7 @@ pub enum PeerMessageError {
 /// # Errors
 /// Fails if even the error does not fit into a frame, which is not known to happen.
 pub fn reply_frame(reply: &OpReply, payload: Payload) -> Result<Frame, FrameError> {
-    Frame::new(reply, payload).or_else(|_| {
+    Frame::flat(reply, payload).or_else(|_| {
         let code = ErrorCode::MSGSIZE;
         let results = vec![OpResult { code, output: OpOutput::None }].into();
         Frame::new(&OpReply { code, results, ..*reply }, Payload::none())
@@ -176,6 +232,8 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
         PeerMessage::Leases { requests, grants } => {
             Frame::new(&PeerLeases { requests, grants }, Payload::none())
         }
+        PeerMessage::Write { seq, header, data } => Frame::flat(&PeerWrite { seq, header }, data.into()),
+        PeerMessage::Durable { seq, writes } => Frame::flat(&PeerDurable { seq, writes }, Payload::none()),
         PeerMessage::Ping(ping) => Frame::new(&ping, Payload::none()),
         PeerMessage::Pong(pong) => Frame::new(&pong, Payload::none()),
     }
@@ -187,6 +245,12 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
 /// Fails if the frame is not for OSDs, does not decode, came on the wrong lane, or has invalid contents.
 pub fn from_frame(lane: Lane, frame: Frame) -> Result<PeerMessage, PeerMessageError> {
     let kind = frame.kind();
+    match (kind, lane) {
+        (PeerWrite::KIND, Lane::Client) => return PeerWrite::from_frame(&frame),
+        (PeerDurable::KIND, Lane::Client) => return PeerDurable::from_frame(&frame),
+        (PeerWrite::KIND | PeerDurable::KIND, _) => return Err(PeerMessageError::Lane { kind, lane }),
+        _ => {}
+    }
     if kind == GroupMessage::KIND {
         let GroupMessage { seq, pgid, message, .. } = GroupMessage::from_frame(frame)?;
         if message.body.lane() != lane {
@@ -485,6 +549,25 @@ fn sample_group_message() -> GroupMessage {
     GroupMessage::new(17, pgid, Message { epoch: Epoch(9), body })
 }
 
+fn sample_write() -> WriteHeader {
+    let [follows, version, prior_version, trim_to, committed_to] =
+        [7, 8, 5, 2, 6].map(|version| Version { epoch: Epoch(9), version });
+    let inline = |text: &str| Inline::of(text.as_bytes()).expect("it is short");
+    WriteHeader {
+        pgid: PgId { pool: cairn_types::PoolId(3), seed: 0x18 },
+        order: cairn_pg::Order { epoch: Epoch(9), follows, version, prior_version, trim_to, committed_to },
+        request: cairn_pg::RequestId { client: 0x1122_3344, incarnation: 5, tid: 6 },
+        answered_below: 4,
+        offset: 4096,
+        size_before: 8192,
+        info: object::Info { user_version: 8, snap_seq: 3, ..Default::default() },
+        hash: 0x1234_5678,
+        namespace: inline("ns"),
+        name: inline("rbd_data.1f.0000000000000000"),
+        result: inline("ok"),
+    }
+}
+
 fn sample_report() -> OsdReport {
     let pg = cairn_types::PgReport {
         pg: PgId { pool: cairn_types::PoolId(3), seed: 0x18 },
@@ -542,6 +625,11 @@ cairn_wire::kinds! {
     101 PeerLeases, version 1, oldest 1, "peer-leases", sample PeerLeases {
         requests: vec![sample_lease(4)],
         grants: vec![sample_lease(5), sample_lease(6)],
+    };
+    102 PeerWrite, version 1, oldest 1, "peer-write", sample PeerWrite { seq: 18, header: sample_write() };
+    103 PeerDurable, version 1, oldest 1, "peer-durable", sample PeerDurable {
+        seq: 19,
+        writes: vec![Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }],
     };
     120 Report, version 4, oldest 4, "osd-report", sample Report(sample_report());
 }

@@ -187,3 +187,48 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_plain_write_is_checked_like_its_general_form() {
+    use cairn_osd::core::{Durable, Inline, WriteHeader};
+    let text = |bytes: &[u8]| Inline::of(bytes).unwrap();
+    let (epoch, version, zero) = (Epoch(4), v(2), v(0));
+    let order = cairn_pg::Order {
+        epoch,
+        follows: v(1),
+        version,
+        prior_version: zero,
+        trim_to: zero,
+        committed_to: zero,
+    };
+    let good = WriteHeader {
+        pgid: PG,
+        order,
+        request: cairn_wire::RequestId { client: 1, incarnation: 0, tid: 1 },
+        answered_below: 0,
+        offset: 0,
+        size_before: 0,
+        info: Default::default(),
+        hash: 7,
+        namespace: text(b""),
+        name: text("ä".as_bytes()),
+        result: text(b"answer"),
+    };
+    let data = Payload::of(0, vec![5; 4096].into()).segments()[0].clone();
+    let write = |header| PeerMessage::Write { seq: 9, header, data: data.clone() };
+    let durable =
+        |count| PeerMessage::Durable { seq: 9, writes: vec![Durable { pgid: PG, epoch, version }; count] };
+    for message in [write(good), group(good.to_message(data.clone()).body), durable(Durable::COUNT_MAX)] {
+        assert_eq!(from_frame(Lane::Client, to_frame(message.clone()).unwrap()).unwrap(), message);
+        assert!(refusal(Lane::Recovery, message).contains("lane"));
+    }
+    for (message, why) in [
+        (write(WriteHeader { order: cairn_pg::Order { follows: version, ..order }, ..good }), "not in order"),
+        (write(WriteHeader { name: text(&[0xff]), ..good }), "an object that the group cannot have"),
+        (write(WriteHeader { offset: u64::MAX, ..good }), "not one range of an object"),
+        (write(WriteHeader { size_before: u64::MAX, ..good }), "not one range of an object"),
+        (durable(Durable::COUNT_MAX + 1), "too many replies"),
+    ] {
+        assert!(refusal(Lane::Client, message).contains(why), "{why}");
+    }
+}

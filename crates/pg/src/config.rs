@@ -204,4 +204,6 @@ pub enum Canary {
     KeepForgottenLink,
     /// Paths to other machines are never probed. The OSD does it.
     NoPathProbes,
+    /// A write on the short path leaves the cached state of its object as it was. The OSD does it.
+    StaleHandle,
 }

@@ -77,6 +77,10 @@ struct Check {
 }
 
 impl Deltas {
+    pub fn is_idle(&self) -> bool {
+        self.checks.is_empty()
+    }
+
     /// Invalidates the checks of bases that a transaction changes.
     pub fn will_change(&mut self, changes: &[StoreChange]) {
         for check in self.checks.values_mut() {

@@ -310,3 +310,10 @@ pub struct ListRange {
     /// Limit of the number of objects.
     pub limit: usize,
 }
+
+impl From<OpId> for u64 {
+    #[inline]
+    fn from(id: OpId) -> u64 {
+        id.0
+    }
+}

@@ -21,6 +21,7 @@ mod order;
 mod patch;
 mod peering;
 mod piece;
+mod plain;
 mod read_lease;
 mod recount;
 mod recovery;
@@ -30,6 +31,7 @@ mod replica_reads;
 mod replicate;
 mod requests;
 mod scrub;
+mod sessions;
 mod slots;
 mod split;
 mod state;
@@ -57,6 +59,7 @@ pub use message::{Activation, Body, LeaseBound, Message};
 pub use missing::{MissingItem, MissingSet};
 pub use patch::{DirtyRange, Patch};
 pub use piece::{Piece, Progress};
+pub use plain::{Order, Stored};
 pub use recount::{ObjectSize, SizePage};
 pub use replica_reads::Confirmation;
 pub use requests::{
@@ -135,6 +138,8 @@ pub struct Pg {
     /// Actions that wait for transactions, in the order of these.
     after_persist: VecDeque<(PersistToken, After)>,
     told: Option<Told>,
+    /// Whether operations may take the short path. Each event of the general path computes it.
+    is_plain: bool,
     out: Vec<Effect>,
 }
 
@@ -152,7 +157,7 @@ struct Told {
 #[derive(Clone, Debug, Default)]
 struct After {
     interval: Epoch,
-    then: SmallVec<[Then; 2]>,
+    then: SmallVec<[Then; 1]>,
 }
 
 /// Action to take when a transaction is durable.
@@ -179,7 +184,7 @@ struct Draft {
     log: LogChange,
     requests: RequestsChange,
     missing: Vec<(ObjectKey, Option<MissingItem>)>,
-    then: SmallVec<[Then; 2]>,
+    then: SmallVec<[Then; 1]>,
 }
 
 impl Core for Pg {
@@ -197,6 +202,7 @@ impl Core for Pg {
             return;
         }
         std::mem::swap(&mut self.out, effects);
+        self.ops.adopt_plain_reads();
         match event {
             Event::Map(map) => self.on_map(map),
             Event::ActOnMap => self.on_act_on_map(),
@@ -232,9 +238,11 @@ impl Core for Pg {
             }
         }
         self.report();
+        self.is_plain = self.has_only_ops();
         std::mem::swap(&mut self.out, effects);
     }
 
+    #[inline]
     fn next_wakeup(&self) -> Option<Steady> {
         self.timers.values().min().copied().filter(|_| self.state != State::Removed)
     }
@@ -296,6 +304,7 @@ impl Pg {
             next_token: 0,
             after_persist: VecDeque::new(),
             told: None,
+            is_plain: false,
             out: Vec::new(),
         };
         pg.disown_children();
@@ -435,17 +444,8 @@ impl Pg {
     fn persist(&mut self, draft: Draft) {
         let Draft { objects, log, requests, missing, then } = draft;
         self.recovery.deltas.will_change(&objects);
-        self.info.last_update = self.log.head();
-        self.info.log_tail = self.log.tail();
-        self.info.tally = self.log.tally();
-        self.info.last_complete = match self.missing.oldest_need() {
-            None => self.log.head(),
-            Some(need) => self.log.before(need),
-        };
-        self.next_token += 1;
-        let token = PersistToken(self.next_token);
+        let token = self.begin_transaction(then);
         self.void_replica_reads(token, &objects, !missing.is_empty());
-        self.after_persist.push_back((token, After { interval: self.interval(), then }));
         let past_intervals = std::mem::take(&mut self.past_dirty).then(|| self.past.clone());
         let info = self.info.clone();
         self.out.push(Effect::Persist(PgTransaction {
@@ -459,7 +459,27 @@ impl Pg {
         }));
     }
 
+    /// Brings the info up to date for a new transaction.
+    fn begin_transaction(&mut self, then: SmallVec<[Then; 1]>) -> PersistToken {
+        self.info.last_update = self.log.head();
+        self.info.log_tail = self.log.tail();
+        self.info.tally = self.log.tally();
+        self.info.last_complete = match self.missing.oldest_need() {
+            None => self.log.head(),
+            Some(need) => self.log.before(need),
+        };
+        self.next_token += 1;
+        let token = PersistToken(self.next_token);
+        self.after_persist.push_back((token, After { interval: self.interval(), then }));
+        token
+    }
+
     fn on_persisted(&mut self, token: PersistToken) {
+        self.end_transactions(token);
+        self.work();
+    }
+
+    fn end_transactions(&mut self, token: PersistToken) {
         // Otherwise writes would be acknowledged that no store has.
         assert!(token.0 <= self.next_token, "{}: {token:?} is durable before it exists", self.info.pgid);
         // Transactions become durable in order, so all older ones are durable, too.
@@ -471,7 +491,6 @@ impl Pg {
             }
             then.into_iter().for_each(|then| self.act(then));
         }
-        self.work();
     }
 
     /// Remembers on all copies that removed snapshots have left nothing behind.

@@ -3,6 +3,7 @@
 use crate::info::Tally;
 use crate::missing::{MissingItem, MissingSet};
 use crate::patch::DirtyRange;
+use crate::sessions::Sessions;
 use crate::steps::{in_steps, merge_bytes};
 use crate::version::{Position, Version};
 use bytes::Bytes;
@@ -136,10 +137,9 @@ pub struct PgLog {
     tail: Version,
     head: Version,
     entries: VecDeque<LogEntry>,
-    /// Newest entry that changed each object. The hash, which begins the order of objects, is beside the name, so
-    /// that a search looks at few names.
-    objects: BTreeMap<(u32, ObjectKey), Version>,
-    requests: BTreeMap<RequestId, Version>,
+    /// Newest entry that changed each object.
+    objects: BTreeMap<ObjectKey, Version>,
+    requests: Sessions,
     /// Total of [`LogEntry::weight_bytes`].
     weight_bytes: usize,
     /// Size of the group after the last entry.
@@ -195,15 +195,15 @@ impl Merge {
     }
 }
 
-fn place(object: &ObjectKey) -> (u32, ObjectKey) {
-    (object.hash.reverse_bits(), object.clone())
-}
-
 impl PgLog {
     /// Creates a log from stored entries. Call [`PgLog::set_tally`] afterwards.
     pub fn from_parts(tail: Version, entries: impl IntoIterator<Item = LogEntry>) -> PgLog {
         let mut log = PgLog { tail, head: tail, ..PgLog::default() };
-        for entry in entries {
+        for mut entry in entries {
+            // Shared names take less memory, and compare faster.
+            if let Some((known, _)) = log.objects.get_key_value(&entry.object) {
+                entry.object = known.clone();
+            }
             log.append(entry);
         }
         log
@@ -270,19 +270,17 @@ impl PgLog {
 
     /// Entry of a request.
     pub fn find_request(&self, request: &RequestId) -> Option<&LogEntry> {
-        self.get(*self.requests.get(request)?)
+        self.get(self.requests.get(request)?)
     }
 
     /// Tid below which the session of `of` has confirmed its answers, according to the log.
     pub(crate) fn answered_below(&self, of: &RequestId) -> u64 {
-        let session = |tid| RequestId { tid, ..*of };
-        let newest = self.requests.range(session(0)..=session(u64::MAX)).next_back();
-        newest.and_then(|(_, version)| self.get(*version)).map_or(0, |entry| entry.answered_below)
+        self.requests.newest(of).and_then(|version| self.get(version)).map_or(0, |entry| entry.answered_below)
     }
 
     /// Newest entry that changed `object`, if the log still has one.
     pub fn newest_of(&self, object: &ObjectKey) -> Option<&LogEntry> {
-        self.get(*self.objects.get(&place(object))?)
+        self.get(*self.objects.get(object)?)
     }
 
     /// Version of `object` according to the log: `None` if the log does not have it, [`Version::ZERO`] if it
@@ -327,7 +325,10 @@ impl PgLog {
 
     fn index(&mut self, entry: &LogEntry) {
         if entry.kind != EntryKind::Error {
-            self.objects.insert(place(&entry.object), entry.version);
+            match self.objects.get_mut(&entry.object) {
+                Some(version) => *version = entry.version,
+                None => _ = self.objects.insert(entry.object.clone(), entry.version),
+            }
         }
         if let Some(request) = entry.request {
             self.requests.insert(request, entry.version);
@@ -336,20 +337,18 @@ impl PgLog {
 
     /// Drops entries up to and including `to`.
     pub fn trim(&mut self, to: Version) {
-        while self.entries.front().is_some_and(|entry| entry.version <= to) {
-            let Some(entry) = self.entries.pop_front() else { break };
+        let count = self.entries.partition_point(|entry| entry.version <= to);
+        for entry in self.entries.range(..count) {
             self.tail = entry.version;
             self.weight_bytes -= entry.weight_bytes();
-            let place = place(&entry.object);
-            if self.objects.get(&place) == Some(&entry.version) {
-                self.objects.remove(&place);
+            if self.objects.get(&entry.object) == Some(&entry.version) {
+                self.objects.remove(&entry.object);
             }
-            if let Some(request) = entry.request
-                && self.requests.get(&request) == Some(&entry.version)
-            {
-                self.requests.remove(&request);
+            if let Some(request) = entry.request {
+                self.requests.remove(&request, entry.version);
             }
         }
+        self.entries.drain(..count);
     }
 
     /// Removes all entries after `to` and returns them, oldest first.
@@ -381,7 +380,7 @@ impl PgLog {
 
     fn reindex(&mut self) {
         self.objects.clear();
-        self.requests.clear();
+        self.requests = Sessions::default();
         let entries = std::mem::take(&mut self.entries);
         for entry in &entries {
             self.index(entry);

@@ -10,16 +10,22 @@ use crate::state::State;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg};
 use bytes::Bytes;
-use cairn_core::Steady;
+use cairn_core::{RingMap, Steady};
 use cairn_types::{ObjectKey, OsdId};
 use cairn_wire::RequestId;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Most reads that are searched without an index.
+const PLAIN_READS_MAX: usize = 32;
 
 /// Operations on all objects.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ops {
     objects: BTreeMap<ObjectKey, Queue>,
-    executing: BTreeMap<OpId, ClientOp>,
+    executing: RingMap<OpId, ClientOp>,
+    /// Reads of the short path. They enter `objects` and `executing` only if an event comes before their end.
+    plain_reads: VecDeque<ClientOp>,
     /// Objects whose first operation may be able to run.
     ready: BTreeSet<ObjectKey>,
     /// Versions of objects for which operations wait besides the head.
@@ -74,10 +80,64 @@ impl Ops {
     }
 
     pub fn ended_write(&mut self, object: &ObjectKey) {
-        if let Some(queue) = self.objects.get_mut(object) {
-            queue.in_flight -= 1;
+        if let Entry::Occupied(mut queue) = self.objects.entry(object.clone()) {
+            queue.get_mut().in_flight -= 1;
+            if queue.get().waiting.is_empty() && object.snap == cairn_types::SnapId::HEAD {
+                if queue.get().is_idle() {
+                    queue.remove();
+                }
+                return;
+            }
         }
         self.mark_ready(object);
+    }
+
+    /// Whether no other operation on its object would make a new one wait.
+    pub fn is_free_for(&self, op: &ClientOp) -> bool {
+        if op.kind != OpKind::Read && self.plain_reads.iter().any(|read| read.object == op.object) {
+            return false;
+        }
+        self.objects.get(&op.object).is_none_or(|queue| {
+            queue.waiting.is_empty()
+                && !queue.writing
+                && (op.kind == OpKind::Read || queue.reading == 0)
+                && (op.kind == OpKind::Write || queue.in_flight == 0)
+        })
+    }
+
+    pub fn begin_read(&mut self, op: &ClientOp) {
+        if self.plain_reads.len() == PLAIN_READS_MAX {
+            self.adopt_plain_reads();
+        }
+        self.plain_reads.push_back(op.clone());
+    }
+
+    pub fn adopt_plain_reads(&mut self) {
+        while let Some(op) = self.plain_reads.pop_front() {
+            self.objects.entry(op.object.clone()).or_default().reading += 1;
+            self.executing.insert(op.id, op);
+        }
+    }
+
+    /// Ends a read, unless other operations wait for its object. Returns whether it did.
+    pub fn end_lone_read(&mut self, id: OpId) -> bool {
+        if self.plain_reads.pop_front_if(|op| op.id == id).is_some() {
+            return true;
+        }
+        if let Some(at) = self.plain_reads.iter().position(|op| op.id == id) {
+            return self.plain_reads.remove(at).is_some();
+        }
+        let Some(op) = self.executing.get(&id) else { return false };
+        let Entry::Occupied(mut queue) = self.objects.entry(op.object.clone()) else { return false };
+        if op.kind != OpKind::Read || !queue.get().waiting.is_empty() {
+            return false;
+        }
+        self.executing.remove(&id);
+        queue.get_mut().reading -= 1;
+        if queue.get().is_idle() {
+            queue.remove();
+        }
+        true
     }
 
     /// Marks the operations on an object as perhaps able to run, since one of its versions has changed.
@@ -118,12 +178,17 @@ impl Pg {
         (op.epoch < self.interval()).then(|| Reply::Again(self.interval()))
     }
 
+    pub(crate) fn is_overloaded(&self) -> bool {
+        self.ops.waiting + self.ops.executing.len() + self.ops.plain_reads.len() + self.replication.arrivals()
+            >= self.config.max_ops
+    }
+
     pub(crate) fn on_op(&mut self, op: ClientOp) {
         if let Some(reply) = self.turn_away(&op) {
             self.out.push(Effect::Reply { op: op.id, reply });
             return;
         }
-        if self.ops.waiting + self.ops.executing.len() + self.replication.arrivals() >= self.config.max_ops {
+        if self.is_overloaded() {
             self.out.push(Effect::Reply { op: op.id, reply: Reply::Busy });
             return;
         }
@@ -171,11 +236,12 @@ impl Pg {
 
     /// Replies to all pending operations when the interval changes.
     pub(crate) fn reset_ops(&mut self) {
+        self.ops.adopt_plain_reads();
         let Ops { objects, executing, .. } = std::mem::take(&mut self.ops);
         let reply = Reply::Again(self.interval());
         let waiting = objects.into_values().flat_map(|queue| queue.waiting).map(|op| op.id);
         let under_way = self.replication.take_ops();
-        for op in waiting.chain(executing.into_keys()).chain(under_way) {
+        for op in waiting.chain(executing.values().map(|op| op.id)).chain(under_way) {
             self.out.push(Effect::Reply { op, reply: reply.clone() });
         }
     }
@@ -193,7 +259,7 @@ impl Pg {
         self.state == State::Active && self.has_min_size() && self.now >= self.peering.serve_after
     }
 
-    fn may_read(&self) -> bool {
+    pub(crate) fn may_read(&self) -> bool {
         self.leases.is_readable(self.now) || self.config.canary(Bug::ReadWithoutLease)
     }
 

@@ -44,6 +44,22 @@ pub(crate) struct ReplicaReads {
     wanted: BTreeMap<OsdId, Confirmation>,
 }
 
+impl ReplicaReads {
+    /// Whether a read or a replica waits for this copy's progress.
+    pub fn has_waiters(&self) -> bool {
+        !self.waiting.is_empty() || !self.wanted.is_empty()
+    }
+
+    pub fn is_reading(&self, object: &crate::ObjectKey) -> bool {
+        !self.executing.is_empty() && self.executing.values().any(|op| op.object == *object)
+    }
+
+    /// Ends an execution. Returns false if it has become void.
+    pub fn end(&mut self, id: OpId) -> bool {
+        self.executing.remove(&id).is_some()
+    }
+}
+
 impl Pg {
     /// Returns whether this replica has all objects of its log. In a group that has been clean, no copy can apply
     /// rolled-back changes again.
@@ -65,9 +81,7 @@ impl Pg {
         if self.is_primary() || op.kind != OpKind::Read {
             return self.on_op(op);
         }
-        let count = self.replica_reads.waiting.len() + self.replica_reads.executing.len();
-        let is_current = (self.interval()..=self.epoch()).contains(&op.epoch);
-        if self.level < LEVEL || !is_current || !self.is_complete_replica() || count >= self.config.max_ops {
+        if !self.takes_replica_read(&op) {
             return self.send_to_primary(op.id);
         }
         self.leases.wanted = true;
@@ -75,6 +89,27 @@ impl Pg {
             self.ask_for_lease();
         }
         self.try_replica_read(op, self.now.plus_ms(self.config.lease_ms / WAIT_PART));
+    }
+
+    fn takes_replica_read(&self, op: &ClientOp) -> bool {
+        let count = self.replica_reads.waiting.len() + self.replica_reads.executing.len();
+        let is_current = (self.interval()..=self.epoch()).contains(&op.epoch);
+        self.level >= LEVEL && is_current && self.is_complete_replica() && count < self.config.max_ops
+    }
+
+    /// Begins the execution of a read if it needs no message and no waiting. Returns whether it did.
+    pub(crate) fn begin_replica_read_now(&mut self, op: &ClientOp) -> bool {
+        let begins = self.takes_replica_read(op)
+            && self.leases.is_readable(self.now)
+            && self.timers.contains_key(&Timer::Lease)
+            && self.log.newest_of(&op.object).is_none_or(|entry| entry.version <= self.info.committed_to)
+            && op.epoch <= self.replica_reads.confirmed
+            && self.log.head().epoch <= self.epoch();
+        if begins {
+            self.leases.wanted = true;
+            self.replica_reads.executing.insert(op.id, op.clone());
+        }
+        begins
     }
 
     fn try_replica_read(&mut self, op: ClientOp, until: Steady) {
@@ -110,7 +145,7 @@ impl Pg {
     }
 
     pub(crate) fn on_replica_read_executed(&mut self, id: OpId, outcome: Outcome) {
-        if self.replica_reads.executing.remove(&id).is_none() {
+        if !self.replica_reads.end(id) {
             return;
         }
         match (outcome, self.primary()) {

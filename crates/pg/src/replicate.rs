@@ -14,13 +14,14 @@ use crate::{Draft, Pg, StoreChange, Then};
 use bytes::Bytes;
 use cairn_types::{ObjectKey, OsdId};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 /// Changes that are not durable everywhere yet.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Replication {
-    /// Changes by the version of their last entry.
-    in_flight: BTreeMap<Version, InFlight>,
+    /// Changes in the order of their versions.
+    in_flight: VecDeque<InFlight>,
     /// Number of operations to be answered.
     arrivals: usize,
     /// Changes among `in_flight` that were sent as `Redo`. Until they are durable, only one copy may have their
@@ -30,8 +31,9 @@ pub(crate) struct Replication {
 
 #[derive(Clone, Debug)]
 struct InFlight {
-    /// Version of the first entry.
+    /// Versions of the first and the last entry.
     first: Version,
+    last: Version,
     object: ObjectKey,
     waiting: SmallVec<[OsdId; 4]>,
     /// Operations to be answered: the first arrival, and resends that came meanwhile.
@@ -42,15 +44,16 @@ struct InFlight {
 impl Pg {
     /// The OSDs on which the oldest change is not durable yet.
     pub fn unconfirmed_by(&self) -> &[OsdId] {
-        self.replication.in_flight.values().next().map_or(&[], |change| &change.waiting)
+        self.replication.in_flight.front().map_or(&[], |change| &change.waiting)
     }
 }
 
 impl Replication {
     /// Adds a resend to the change with this version, if that is still in flight. Returns whether it was.
     pub fn attach(&mut self, version: Version, op: OpId) -> bool {
-        let next = self.in_flight.range_mut(version..).next();
-        let Some((_, in_flight)) = next.filter(|(_, in_flight)| in_flight.first <= version) else {
+        let at = self.in_flight.partition_point(|in_flight| in_flight.last < version);
+        let Some(in_flight) = self.in_flight.get_mut(at).filter(|in_flight| in_flight.first <= version)
+        else {
             return false;
         };
         in_flight.ops.push(op);
@@ -70,12 +73,12 @@ impl Replication {
 
     /// Version before which all changes are durable on all copies; `None` if none is in flight.
     fn all_committed_before(&self) -> Option<Version> {
-        self.in_flight.values().next().map(|in_flight| in_flight.first)
+        self.in_flight.front().map(|in_flight| in_flight.first)
     }
 
     pub fn take_ops(&mut self) -> impl Iterator<Item = OpId> + use<> {
         self.redone.clear();
-        std::mem::take(&mut self.in_flight).into_values().flat_map(|in_flight| in_flight.ops)
+        std::mem::take(&mut self.in_flight).into_iter().flat_map(|in_flight| in_flight.ops)
     }
 }
 
@@ -160,16 +163,28 @@ impl Pg {
             let payload = payload.clone().filter(|_| within);
             self.send(osd, Body::RepOp { follows, entries, payload, trim_to, committed_to });
         }
+        self.await_copies(id, object, first..=last, waiting, result);
+        let mut draft = Draft::default();
+        draft.then.push(Then::Committed(last));
+        self.append(entries, payload, trim_to, draft);
+    }
+
+    /// Lets an operation be answered when its entries are durable on the copies in `waiting`.
+    pub(crate) fn await_copies(
+        &mut self,
+        id: OpId,
+        object: &ObjectKey,
+        entries: RangeInclusive<Version>,
+        mut waiting: SmallVec<[OsdId; 4]>,
+        result: Bytes,
+    ) {
         if self.config.canary(Bug::AckWithOneReplicaNotDurable) && waiting.len() > 1 {
             waiting.pop();
         }
         self.ops.began_write(object);
-        let (ops, object) = (SmallVec::from_iter([id]), object.clone());
+        let ((first, last), ops, object) = (entries.into_inner(), SmallVec::from_buf([id]), object.clone());
         self.replication.arrivals += 1;
-        self.replication.in_flight.insert(last, InFlight { first, object, waiting, ops, result });
-        let mut draft = Draft::default();
-        draft.then.push(Then::Committed(last));
-        self.append(entries, payload, trim_to, draft);
+        self.replication.in_flight.push_back(InFlight { first, last, object, waiting, ops, result });
     }
 
     /// Other copies that receive changes of the object with their payload.
@@ -225,9 +240,15 @@ impl Pg {
         for entry in &entries {
             self.ops.began_write(&object);
             let (first, object, waiting) = (entry.version, object.clone(), waiting.clone());
-            let in_flight =
-                InFlight { first, object, waiting, ops: SmallVec::new(), result: entry.result.clone() };
-            self.replication.in_flight.insert(entry.version, in_flight);
+            let in_flight = InFlight {
+                first,
+                last: first,
+                object,
+                waiting,
+                ops: SmallVec::new(),
+                result: entry.result.clone(),
+            };
+            self.replication.in_flight.push_back(in_flight);
             self.replication.redone.insert(entry.version);
         }
         self.ops.mark_ready(&object);
@@ -323,13 +344,17 @@ impl Pg {
 
     /// Version up to which the log may be trimmed. Copies that are absent or behind recover by log. So it is
     /// trimmed only when it is long, less if a copy needs it, and never beyond what all copies have durably.
-    fn trim_point(&self) -> Version {
+    pub(crate) fn trim_point(&self) -> Version {
         if self.config.canary(Bug::TrimLogTooFar) {
             let excess = self.log.len().saturating_sub(2);
             return excess
                 .checked_sub(1)
                 .and_then(|at| self.log.iter().nth(at))
                 .map_or(self.log.tail(), |e| e.version);
+        }
+        let shortest = self.config.log_min_entries.min(self.config.log_max_entries);
+        if self.log.trim_point(shortest, self.config.log_bytes_max).is_none() {
+            return self.log.tail();
         }
         let behind = self.degraded_copies() > 0
             || !self.missing.is_empty()
@@ -380,31 +405,31 @@ impl Pg {
         if self.state != State::Active {
             return;
         }
-        let mut done: SmallVec<[Version; 4]> = SmallVec::new();
-        for (last, in_flight) in self.replication.in_flight.range_mut(..=version) {
-            in_flight.waiting.retain(|waiting| *waiting != osd);
-            if in_flight.waiting.is_empty() {
-                done.push(*last);
+        let (mut at, before) = (0, self.replication.in_flight.len());
+        while let Some(change) =
+            self.replication.in_flight.get_mut(at).filter(|change| change.last <= version)
+        {
+            if let Some(place) = change.waiting.iter().position(|waiting| *waiting == osd) {
+                change.waiting.swap_remove(place);
+            }
+            if !change.waiting.is_empty() {
+                at += 1;
+            } else if let Some(InFlight { last, object, ops, result, .. }) = if at == 0 {
+                self.replication.in_flight.pop_front()
+            } else {
+                self.replication.in_flight.remove(at)
+            } {
+                self.replication.arrivals -= ops.len();
+                ops.iter().for_each(|op| self.reply_done(*op, result.clone()));
+                self.ops.ended_write(&object);
+                if self.replication.redone.remove(&last) {
+                    self.recovery.end_redone(&object);
+                }
             }
         }
-        if done.is_empty() {
+        if self.replication.in_flight.len() == before {
             return;
         }
-        let mut redone: SmallVec<[ObjectKey; 1]> = SmallVec::new();
-        for last in done {
-            let Some(InFlight { object, ops, result, .. }) = self.replication.in_flight.remove(&last) else {
-                continue;
-            };
-            if self.replication.redone.remove(&last) {
-                redone.push(object.clone());
-            }
-            self.replication.arrivals -= ops.len();
-            for op in ops {
-                self.reply_done(op, result.clone());
-            }
-            self.ops.ended_write(&object);
-        }
-        redone.iter().for_each(|object| self.recovery.end_redone(object));
         // With fewer copies than `min_size`, their agreement commits nothing.
         if self.peering.is_started() {
             self.info.committed_to = match self.replication.all_committed_before() {

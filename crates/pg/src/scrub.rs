@@ -135,6 +135,11 @@ enum Stage {
 }
 
 impl Scrub {
+    /// Whether copies are being compared, or are to be as soon as possible.
+    pub fn has_work(&self) -> bool {
+        self.comparison.is_some() || !self.suspects.is_empty() || !self.to_salvage.is_empty()
+    }
+
     /// Starts anew in a new interval. Rounds continue to count.
     pub fn reset(&mut self) {
         *self = Scrub { round: self.round, ..Scrub::default() };

@@ -99,7 +99,7 @@ impl Slots {
         &mut self.for_primary[kind as usize]
     }
 
-    fn is_idle(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let wishes = [&self.recovery, &self.backfill];
         wishes.iter().all(|wish| wish.stage == Stage::None) && self.for_primary.iter().all(Option::is_none)
     }

@@ -36,7 +36,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 43] = [
+    pub const ALL: [(&'static str, Canary); 44] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -80,6 +80,7 @@ impl Canary {
         ("no-path-probes", Canary::Pg(Group::NoPathProbes)),
         ("small-pings", Canary::SmallPings),
         ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
+        ("stale-handle", Canary::Pg(Group::StaleHandle)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -117,7 +118,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store and the lock.
-    pub const TOO_RARE: [(&'static str, Canary); 14] = [
+    pub const TOO_RARE: [(&'static str, Canary); 15] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
@@ -131,6 +132,7 @@ impl Canary {
         ("patch-last-change-only", Canary::Pg(Group::PatchLastChangeOnly)),
         ("replica-reads-before-fence", Canary::Pg(Group::ReplicaReadsBeforeFence)),
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
+        ("trust-last-record", Canary::Store(Store::TrustLastRecord)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),
     ];
 }

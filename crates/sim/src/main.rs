@@ -3,7 +3,7 @@
 use clap::Parser;
 use sim::canary::Canary;
 use sim::report::{COMMIT, Report, Totals};
-use sim::run::{Options, plan_of, run, run_plan};
+use sim::run::{Options, compare_paths, plan_of, run, run_plan};
 use sim::shape::Profile;
 use sim::world::Failure;
 use std::io::{IsTerminal, Write};
@@ -43,6 +43,9 @@ struct Args {
     /// Switches a deliberate bug on, to see in how many seeds it is found.
     #[arg(long)]
     canary: Option<Canary>,
+    /// Runs each seed with the short path on, off and at random, and compares answers, messages and disks.
+    #[arg(long, requires = "keep_going")]
+    compare_paths: bool,
 }
 
 /// Time between two progress updates on a terminal.
@@ -73,7 +76,8 @@ fn main() -> ExitCode {
     let threads =
         args.threads.or_else(|| Some(std::thread::available_parallelism().ok()?.get())).unwrap_or(1);
     let deadline = args.minutes.map(|minutes| start + Duration::from_secs(60 * minutes));
-    let shared = Shared { seeds: Mutex::new(seeds), progress: Mutex::default() };
+    let shared =
+        Shared { seeds: Mutex::new(seeds), progress: Mutex::default(), compares_paths: args.compare_paths };
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| shared.work(options, args.keep_going, deadline, start));
@@ -95,6 +99,7 @@ fn main() -> ExitCode {
 struct Shared {
     seeds: Mutex<RangeInclusive<u64>>,
     progress: Mutex<Progress>,
+    compares_paths: bool,
 }
 
 #[derive(Default)]
@@ -118,7 +123,8 @@ impl Shared {
                 return;
             }
             let Some(seed) = lock(&self.seeds).next() else { return };
-            let outcome = run(seed, options);
+            let outcome =
+                if self.compares_paths { compare_paths(seed, options).0 } else { run(seed, options) };
             if let Some(failure) = &outcome.failure {
                 eprintln!("\nseed {seed} of profile {} at commit {}: {failure}", options.profile, COMMIT);
             }

@@ -81,4 +81,5 @@ canaries! {
     no_path_probes: "no-path-probes", 2;
     small_pings: "small-pings", 5;
     keep_stalled_link: "keep-stalled-link", 15;
+    stale_handle: "stale-handle", 1;
 }

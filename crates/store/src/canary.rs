@@ -29,4 +29,6 @@ pub enum Canary {
     WrongOverlap,
     /// Blocks are moved to a copy that was made before their last change.
     StaleMove,
+    /// The last record is replayed without a check of the data that was written with it.
+    TrustLastRecord,
 }

@@ -424,6 +424,7 @@ fn step(mutation: &Mutation) -> String {
     };
     match mutation {
         Mutation::PutCollection(pg) => format!("create collection {pg}"),
+        Mutation::Unflushed => "data is flushed with the record".to_owned(),
         Mutation::PutSpan(pg, span) => {
             format!("split collection {pg}: {} bits, keys of seed {:x}", span.bits, span.key_seed)
         }

@@ -21,6 +21,7 @@ mod index;
 mod key;
 pub mod limits;
 mod pace;
+mod plain;
 mod raw;
 mod reader;
 mod size;
@@ -35,10 +36,13 @@ pub use engine::{
     Usage,
 };
 pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
+pub use plain::{Change, PlainWrite};
 pub use raw::{RawError, RawSpeed};
+#[allow(deprecated)]
 pub use reader::Reader;
 pub use size::RecordSize;
 pub use store::Store;
 #[allow(deprecated)]
 pub use store::bounded::Rejected;
+pub use store::local::LocalStore;
 pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction, block_copy_bytes, shard_copy_bytes};

@@ -37,9 +37,8 @@ pub const OMAP_VALUE_BYTES_MAX: usize = 1 << 20;
 /// Maximum length of a journal's entry or header, in bytes.
 pub const JOURNAL_ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// Minimum length of an aligned range that is written to newly allocated blocks before its record; shorter
-/// ones are part of the record. At 64 KiB the second flush that new blocks need (40-95 µs) costs about as
-/// much as writing the payload twice.
+/// Minimum length of an aligned range that is written to newly allocated blocks; shorter ones are part of the
+/// record. Those are written twice, but keep their object contiguous.
 pub const DIRECT_BYTES_MIN: usize = 64 << 10;
 
 /// Maximum length of a write to the device, in bytes. It keeps the queue fair.

@@ -21,7 +21,7 @@ const PUT_HEAD: usize = 96;
 const DROP: usize = 16;
 /// `PutOmap` without its key and value.
 const PUT_OMAP: usize = 24;
-/// `Map` without its checksums and payload.
+/// `Map` without its checksums and payload, and the `Unflushed` that it may need.
 const MAP: usize = 32;
 /// Checksum of one block.
 const CHECKSUM: usize = 4;
@@ -64,6 +64,11 @@ pub(crate) fn is_direct(len: usize, logged: usize, record_bytes_max: usize) -> b
 /// Upper bound of the bytes that a transaction's mutations take in a record.
 pub(crate) fn record_bytes(mutations: &[Mutation]) -> usize {
     LEN + mutations.iter().map(encoded_bytes).sum::<usize>()
+}
+
+/// The same for the head and the journal of a plain write.
+pub(crate) fn plain_bytes(key: &[u8], head: &Head, journal: &crate::JournalChange) -> usize {
+    PUT_HEAD + key.len() + head_bytes(head) + OTHER + journal.bytes()
 }
 
 fn encoded_bytes(mutation: &Mutation) -> usize {

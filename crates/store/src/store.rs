@@ -5,15 +5,16 @@
 //! sleeps in the device's queue until an operation completes or a handle wakes it.
 
 pub(crate) mod bounded;
+pub(crate) mod local;
 
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::{Device, Wait, Waker};
-use crate::engine::loan::Loan;
 use crate::engine::runner::Threaded;
 use crate::engine::{Attempts, Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
 use crate::pace::TURN_EVERY;
+use crate::plain::Change;
 use crate::txn::Transaction;
 use bytes::Bytes;
 use cairn_types::{ObjectId, PgId};
@@ -22,7 +23,7 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{JoinHandle, ThreadId};
 use std::time::{Duration, Instant};
 
@@ -108,8 +109,6 @@ struct Queue {
     /// Waker of the thread's device, while the thread runs. It is removed at the end, because it may keep the
     /// device open.
     waker: Option<Arc<dyn Waker>>,
-    /// For the one [`crate::Reader`], with the medium if it may use io_uring.
-    loan: Option<(Arc<Loan>, Weak<FileMedium>)>,
     /// Reason why the thread ended.
     end: Option<StoreError>,
 }
@@ -137,7 +136,11 @@ impl Load {
     }
 }
 
+#[allow(clippy::large_enum_variant, reason = "a box would be an allocation per write")]
 enum Request {
+    /// From the owner of a [`local::LocalStore`], with its token.
+    LocalSubmit(Change, u64),
+    LocalRead(ReadRequest, u64),
     Submit(Transaction, OnCommit),
     Read(ReadRequest, OnRead),
     Ask(Question),
@@ -148,6 +151,7 @@ impl Request {
     fn bytes(&self) -> usize {
         match self {
             Request::Submit(transaction, _) => transaction.payload_bytes(),
+            Request::LocalSubmit(change, _) => change.payload_bytes(),
             _ => 0,
         }
     }
@@ -409,10 +413,6 @@ impl Store {
         self.handle.close()
     }
 
-    pub(crate) fn take_loan(&self) -> Option<(Arc<Loan>, Weak<FileMedium>)> {
-        self.handle.shared.lock().loan.take()
-    }
-
     /// As [`Self::read`], but `done` also learns that the store has stopped.
     pub(crate) fn read_or_refuse(&self, request: ReadRequest, done: OnRead) {
         let mut queue = self.handle.shared.lock();
@@ -541,10 +541,8 @@ fn open(
     let device = FileDevice::new(medium, queue).map_err(Arc::new)?;
     let waker = device.waker();
     let runner = Threaded::new(device.waker()).map_err(thread_error)?;
-    let medium = if device.is_uring() { Arc::downgrade(device.medium()) } else { Weak::new() };
     let engine = Engine::open(device, options, Box::new(runner))?;
-    let queue =
-        Mutex::new(Queue { waker: Some(waker), loan: Some((engine.loan(), medium)), ..Queue::default() });
+    let queue = Mutex::new(Queue { waker: Some(waker), ..Queue::default() });
     Ok((Arc::new(Shared { path: path.to_owned(), queue }), engine))
 }
 
@@ -559,15 +557,33 @@ struct Completions {
 enum Completion {
     Commit(OnCommit, usize),
     Read(OnRead),
+    /// Token of a local request, and its payload bytes.
+    Local(u64, usize),
 }
 
 impl Completion {
     fn bytes(&self) -> usize {
-        if let Completion::Commit(_, bytes) = self { *bytes } else { 0 }
+        if let Completion::Commit(_, bytes) | Completion::Local(_, bytes) = self { *bytes } else { 0 }
     }
 }
 
 impl Completions {
+    /// Calls the completion of an event. Returns the event if it is for a local request.
+    fn answer(&mut self, mut event: Event) -> Option<Event> {
+        let (Event::Committed { token, .. } | Event::Read { token, .. }) = &mut event;
+        let completion = self.remove(*token)?;
+        if let Completion::Local(own, _) = completion {
+            *token = own;
+            return Some(event);
+        }
+        match (event, completion) {
+            (Event::Committed { result, .. }, Completion::Commit(done, _)) => done(result),
+            (Event::Read { result, .. }, Completion::Read(done)) => done(result),
+            _ => unreachable!("an event has the token of its request"),
+        }
+        None
+    }
+
     fn insert(&mut self, completion: Completion) -> u64 {
         self.load.add(completion.bytes());
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -615,27 +631,53 @@ fn serve(shared: &Shared, mut engine: Engine<FileDevice>) {
             StoreError::Poisoned(Arc::new(error))
         }
     };
-    let left = {
-        let mut queue = shared.lock();
-        queue.end = Some(end.clone());
-        queue.waker = None;
-        std::mem::take(&mut queue.follow_ups).into_iter().chain(std::mem::take(&mut queue.requests))
-    };
-    // A panic in one completion must not prevent the others from being called.
-    let refuse_commit =
-        |done: OnCommit| drop(catch_unwind(AssertUnwindSafe(|| done(Err(end.clone().into())))));
-    let refuse_read = |done: OnRead| drop(catch_unwind(AssertUnwindSafe(|| done(Err(end.clone().into())))));
-    for completion in held.completions.slots.into_iter().flatten() {
-        match completion {
-            Completion::Commit(done, _) => refuse_commit(done),
-            Completion::Read(done) => refuse_read(done),
-        }
+    held.refuse_all(shared, &end);
+}
+
+impl Held {
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.lookups.is_empty()
     }
-    for request in held.waiting.into_iter().chain(left) {
-        match request {
-            Request::Submit(_, done) => refuse_commit(done),
-            Request::Read(_, done) => refuse_read(done),
-            Request::Ask(_) | Request::LookUp(_) => {}
+
+    /// Takes the requests of the handles. Returns whether the store is being closed.
+    fn fetch(&mut self, shared: &Shared) -> bool {
+        let mut queue = shared.lock();
+        while let Some(request) = queue.follow_ups.pop() {
+            self.waiting.push_front(request);
+        }
+        while let Some(request) = queue.requests.pop_front() {
+            self.waiting.push_back(request);
+        }
+        queue.is_woken = false;
+        queue.closed
+    }
+
+    /// Answers all requests, present and future, with the reason why the store has stopped.
+    fn refuse_all(self, shared: &Shared, end: &StoreError) {
+        let left = {
+            let mut queue = shared.lock();
+            queue.end = Some(end.clone());
+            queue.waker = None;
+            std::mem::take(&mut queue.follow_ups).into_iter().chain(std::mem::take(&mut queue.requests))
+        };
+        // A panic in one completion must not prevent the others from being called.
+        let refuse_commit =
+            |done: OnCommit| drop(catch_unwind(AssertUnwindSafe(|| done(Err(end.clone().into())))));
+        let refuse_read =
+            |done: OnRead| drop(catch_unwind(AssertUnwindSafe(|| done(Err(end.clone().into())))));
+        for completion in self.completions.slots.into_iter().flatten() {
+            match completion {
+                Completion::Commit(done, _) => refuse_commit(done),
+                Completion::Read(done) => refuse_read(done),
+                Completion::Local(..) => {}
+            }
+        }
+        for request in self.waiting.into_iter().chain(left) {
+            match request {
+                Request::Submit(_, done) => refuse_commit(done),
+                Request::Read(_, done) => refuse_read(done),
+                Request::Ask(_) | Request::LookUp(_) | Request::LocalSubmit(..) | Request::LocalRead(..) => {}
+            }
         }
     }
 }
@@ -650,20 +692,9 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
             turn_began = Instant::now();
             engine.begin_turn();
         }
-        let closed = {
-            let mut queue = shared.lock();
-            queue.follow_ups.drain(..).rev().for_each(|request| held.waiting.push_front(request));
-            held.waiting.append(&mut queue.requests);
-            queue.is_woken = false;
-            queue.closed
-        };
+        let closed = held.fetch(shared);
         take_in(engine, held)?;
-        if closed
-            && held.waiting.is_empty()
-            && held.lookups.is_empty()
-            && engine.unfinished() == 0
-            && !is_last_checkpoint
-        {
+        if closed && held.is_empty() && engine.unfinished() == 0 && !is_last_checkpoint {
             engine.request_checkpoint();
             is_last_checkpoint = true;
         }
@@ -683,7 +714,7 @@ fn run(shared: &Shared, engine: &mut Engine<FileDevice>, held: &mut Held) -> Res
         } else {
             engine.poll_or_sleep(Wait::Event, &mut events)
         };
-        events.drain(..).for_each(|event| answer(event, &mut held.completions));
+        events.drain(..).for_each(|event| drop(held.completions.answer(event)));
         result?;
     }
 }
@@ -706,6 +737,12 @@ fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), Store
                 let token = held.completions.insert(Completion::Read(done));
                 engine.read(token, request)
             }
+            Some(Request::LocalSubmit(change, token)) => {
+                engine.submit_change(held.completions.insert(Completion::Local(token, bytes)), change)
+            }
+            Some(Request::LocalRead(request, token)) => {
+                engine.read(held.completions.insert(Completion::Local(token, 0)), request)
+            }
             Some(Request::LookUp(mut lookup)) => {
                 if !lookup(engine) {
                     held.lookups.push(lookup);
@@ -724,17 +761,6 @@ fn take_in(engine: &mut Engine<FileDevice>, held: &mut Held) -> Result<(), Store
         }
     }
     Ok(())
-}
-
-/// Calls the completion of an event.
-fn answer(event: Event, completions: &mut Completions) {
-    let (Event::Committed { token, .. } | Event::Read { token, .. }) = &event;
-    let Some(completion) = completions.remove(*token) else { return };
-    match (event, completion) {
-        (Event::Committed { result, .. }, Completion::Commit(done, _)) => done(result),
-        (Event::Read { result, .. }, Completion::Read(done)) => done(result),
-        _ => unreachable!("an event has the token of its request"),
-    }
 }
 
 impl fmt::Debug for Handle {

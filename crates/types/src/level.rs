@@ -83,6 +83,7 @@ impl Level {
     }
 
     /// Whether the value that is being encoded or decoded has what this level added.
+    #[inline]
     pub fn is_in_scope(self) -> bool {
         self <= SCOPE.get().map_or(Level::FIRST, |scope| scope.level)
     }

@@ -62,12 +62,24 @@ impl ObjectKey {
         ObjectKey { order: object.hash.reverse_bits(), id: Arc::new(object) }
     }
 
+    /// Whether this is the key of an object.
+    #[inline]
+    pub fn is_of(&self, object: &ObjectId) -> bool {
+        let same = |a: &str, b: &str| a.len() == b.len() && (a.is_empty() || a == b);
+        (self.hash, self.pool, self.snap) == (object.hash, object.pool, object.snap)
+            && same(&self.namespace, &object.namespace)
+            && same(&self.key, &object.key)
+            && self.name == object.name
+    }
+
     /// Length of the parts of variable length, bytes.
+    #[inline]
     pub fn names_len(&self) -> usize {
         self.namespace.len() + self.key.len() + self.name.len()
     }
 
     /// Head with the same name. It comes after all its clones.
+    #[inline]
     pub fn head(&self) -> ObjectKey {
         if self.snap == SnapId::HEAD {
             return self.clone();
@@ -91,27 +103,27 @@ impl Serialize for ObjectKey {
 impl Deref for ObjectKey {
     type Target = ObjectId;
 
+    #[inline]
     fn deref(&self) -> &ObjectId {
         &self.id
     }
 }
 
 impl Ord for ObjectKey {
+    #[inline]
     fn cmp(&self, other: &ObjectKey) -> Ordering {
-        self.order.cmp(&other.order).then_with(|| {
-            if Arc::ptr_eq(&self.id, &other.id) {
-                return Ordering::Equal;
-            }
-            let (a, b) = (&*self.id, &*other.id);
-            (&a.namespace, &a.key, &a.name, a.snap.0, a.pool.0).cmp(&(
-                &b.namespace,
-                &b.key,
-                &b.name,
-                b.snap.0,
-                b.pool.0,
-            ))
-        })
+        let by_name =
+            || if Arc::ptr_eq(&self.id, &other.id) { Ordering::Equal } else { compare_names(self, other) };
+        self.order.cmp(&other.order).then_with(by_name)
     }
+}
+
+fn compare_names(a: &ObjectId, b: &ObjectId) -> Ordering {
+    // `memcmp` takes 100 ns for the dangling pointers of empty strings on some processors.
+    let text = |a: &str, b: &str| if a.is_empty() || b.is_empty() { a.len().cmp(&b.len()) } else { a.cmp(b) };
+    text(&a.namespace, &b.namespace)
+        .then_with(|| text(&a.key, &b.key))
+        .then_with(|| (&a.name, a.snap.0, a.pool.0).cmp(&(&b.name, b.snap.0, b.pool.0)))
 }
 
 impl PartialOrd for ObjectKey {

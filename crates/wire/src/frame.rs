@@ -1,8 +1,10 @@
 //! Frames, the units of transmission on a lane: a fixed header, a body, and a payload that is never copied.
 
 use crate::codec::{CodecError, VALUE_LEN_MAX};
+use crate::flat::Flat;
 use crate::lane::Lane;
 use crate::message::{self, Kind, Message, MessageError};
+use crate::payload::crc32;
 use crate::payload::{BLOCK_LEN, Payload, PayloadError, Segment, block_count};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use cairn_types::Level;
@@ -36,6 +38,8 @@ pub struct Frame {
     kind: Kind,
     message: Bytes,
     payload: Payload,
+    body_len: usize,
+    payload_len: usize,
 }
 
 /// Error from decoding or building a frame.
@@ -133,23 +137,35 @@ impl Frame {
         Frame::checked(M::KIND, message::encode(message)?, payload)
     }
 
+    /// Like [`Frame::new`], and faster for a usual message.
+    #[inline]
+    pub fn flat<M: Message + Flat>(message: &M, payload: Payload) -> Result<Self, FrameError> {
+        match message::encode_flat(message) {
+            Some(message) => Frame::checked(M::KIND, message, payload),
+            None => Frame::new(message, payload),
+        }
+    }
+
     /// Like [`Frame::new`], for a peer with this level: newer fields are left out. A newer variant is an error.
     pub fn at<M: Message>(level: Level, message: &M, payload: Payload) -> Result<Self, FrameError> {
         let level = level.clamp(Level::FIRST, Level::NEWEST);
         Frame::checked(M::KIND, message::encode_at(message, level)?, payload)
     }
 
+    #[inline]
     fn checked(kind: Kind, message: Bytes, payload: Payload) -> Result<Self, FrameError> {
-        let frame = Frame { kind, message, payload };
-        let (body_len, payload_len) = (frame.body_len(), frame.payload.len());
-        if frame.payload.segments().len() > SEGMENTS_MAX {
-            return Err(FrameError::TooManySegments { count: frame.payload.segments().len() });
+        let segments = payload.segments();
+        if segments.len() > SEGMENTS_MAX {
+            return Err(FrameError::TooManySegments { count: segments.len() });
         }
+        let table: usize = segments.iter().map(|s| SEGMENT_ENTRY_LEN + s.sum_bytes().len()).sum();
+        let (body_len, payload_len) = (table + message.len(), payload.len());
         check_lengths(body_len, payload_len)?;
-        Ok(frame)
+        Ok(Frame { kind, message, payload, body_len, payload_len })
     }
 
     /// Kind of the message.
+    #[inline]
     pub fn kind(&self) -> Kind {
         self.kind
     }
@@ -172,63 +188,68 @@ impl Frame {
         message::decode(&self.message)
     }
 
+    /// Like [`Frame::message`], and faster for a usual message.
+    #[inline]
+    pub fn flat_message<M: Message + Flat>(&self) -> Result<M, MessageError> {
+        if self.kind == M::KIND
+            && let Some(message) = message::decode_flat(&self.message)
+        {
+            return Ok(message);
+        }
+        self.message()
+    }
+
     /// The encoded message, including its header.
     pub fn message_bytes(&self) -> &Bytes {
         &self.message
     }
 
     /// The data sent after the message.
+    #[inline]
     pub fn payload(&self) -> &Payload {
         &self.payload
     }
 
     /// Returns the data sent after the message.
+    #[inline]
     pub fn into_payload(self) -> Payload {
         self.payload
     }
 
     /// Length of the whole frame on the wire, in bytes.
+    #[inline]
     pub fn wire_len(&self) -> usize {
-        FRAME_HEADER_LEN + self.body_len() + self.payload.len()
-    }
-
-    fn body_len(&self) -> usize {
-        let table: usize =
-            self.payload.segments().iter().map(|s| SEGMENT_ENTRY_LEN + s.sum_bytes().len()).sum();
-        table + self.message.len()
+        FRAME_HEADER_LEN + self.body_len + self.payload_len
     }
 
     /// Appends header and body to `out`. On the wire, the segments of the payload follow unchanged.
     pub fn encode_head(&self, lane: Lane, sequence: u64, out: &mut BytesMut) {
         let segments = self.payload.segments();
-        let body_len = self.body_len();
-        out.reserve(FRAME_HEADER_LEN + body_len);
+        out.reserve(FRAME_HEADER_LEN + self.body_len);
         let start = out.len();
-        out.put_bytes(0, FRAME_HEADER_LEN);
+        out.extend_from_slice(&[0; FRAME_HEADER_LEN]);
         for segment in segments {
-            out.put_u16_le(segment.phase());
-            out.put_u16_le(0);
-            out.put_u32_le(segment.data().len() as u32);
+            out.extend_from_slice(
+                &(u64::from(segment.phase()) | (segment.data().len() as u64) << 32).to_le_bytes(),
+            );
         }
         for segment in segments {
-            out.put_slice(segment.sum_bytes());
+            out.extend_from_slice(segment.sum_bytes());
         }
-        out.put_slice(&self.message);
+        out.extend_from_slice(&self.message);
+
         let (header, body) = out[start..].split_at_mut(FRAME_HEADER_LEN);
-        let mut fields = &mut header[..];
-        fields.put_slice(&MAGIC);
-        fields.put_u8(FORMAT);
-        fields.put_u8(lane.number());
-        fields.put_u16_le(self.kind.0);
-        fields.put_u64_le(sequence);
-        fields.put_u32_le(body_len as u32);
-        fields.put_u32_le(self.payload.len() as u32);
-        fields.put_u32_le(crc32fast::hash(body));
-        fields.put_u16_le(segments.len() as u16);
-        fields.put_u8(if segments.is_empty() { SUM_NONE } else { SUM_CRC32 });
-        fields.put_u8(0);
-        let sum = crc32fast::hash(&header[..FRAME_HEADER_LEN - 4]);
-        header[FRAME_HEADER_LEN - 4..].copy_from_slice(&sum.to_le_bytes());
+        header[..4].copy_from_slice(&MAGIC);
+        header[4..6].copy_from_slice(&[FORMAT, lane.number()]);
+        header[6..8].copy_from_slice(&self.kind.0.to_le_bytes());
+        header[8..16].copy_from_slice(&sequence.to_le_bytes());
+        header[16..20].copy_from_slice(&(self.body_len as u32).to_le_bytes());
+        header[20..24].copy_from_slice(&(self.payload_len as u32).to_le_bytes());
+        header[24..28].copy_from_slice(&crc32(body).to_le_bytes());
+        header[28..30].copy_from_slice(&(segments.len() as u16).to_le_bytes());
+        header[30] = if segments.is_empty() { SUM_NONE } else { SUM_CRC32 };
+        let sum = crc32(&header[..32]);
+        header[32..].copy_from_slice(&sum.to_le_bytes());
     }
 
     /// Copies the whole frame into one buffer. For tests and dumps.
@@ -242,6 +263,7 @@ impl Frame {
     }
 }
 
+#[inline]
 fn check_lengths(body_len: usize, payload_len: usize) -> Result<(), FrameError> {
     for (part, len, max) in [("body", body_len, BODY_LEN_MAX), ("payload", payload_len, PAYLOAD_LEN_MAX)] {
         if len > max {
@@ -278,7 +300,7 @@ impl Header {
         if magic != MAGIC {
             return Err(FrameError::Magic { found: magic });
         }
-        let found = crc32fast::hash(&bytes[..FRAME_HEADER_LEN - 4]);
+        let found = crc32(&bytes[..FRAME_HEADER_LEN - 4]);
         let expected = (&bytes[FRAME_HEADER_LEN - 4..]).get_u32_le();
         if found != expected {
             return Err(FrameError::HeaderSum { expected, found });
@@ -314,36 +336,30 @@ impl Header {
 
     /// Removes the rest of the frame from `buf`, which must hold all of it.
     fn split(self, buf: &mut BytesMut) -> Result<Frame, FrameError> {
-        let misfit = FrameError::Segments { body_len: self.body_len, payload_len: self.payload_len };
-        let mut body = buf.split_to(self.body_len).freeze();
-        let mut data = buf.split_to(self.payload_len).freeze();
-        let found = crc32fast::hash(&body);
-        if found != self.body_sum {
-            return Err(FrameError::BodySum { expected: self.body_sum, found });
+        let Header { kind, body_len, payload_len, body_sum, segments } = self;
+        let misfit = || FrameError::Segments { body_len, payload_len };
+        let mut body = buf.split_to(body_len).freeze();
+        let found = crc32(&body);
+        if found != body_sum {
+            return Err(FrameError::BodySum { expected: body_sum, found });
         }
-        let table_len = self.segments * SEGMENT_ENTRY_LEN;
-        if body.len() < table_len {
-            return Err(misfit);
-        }
-        let mut table = body.split_to(table_len);
-        let mut payload = Payload::none();
-        for segment in 0..self.segments {
-            let phase = table.get_u16_le();
-            let zero = table.get_u16_le();
-            let len = table.get_u32_le() as usize;
-            let sums_len = block_count(phase, len) * 4;
-            if zero != 0 || len > data.len() || sums_len > body.len() {
-                return Err(misfit);
-            }
-            let part = Segment::with_sums(phase, data.split_to(len), body.split_to(sums_len))
-                .and_then(|part| part.verify().map(|()| part))
-                .map_err(|source| FrameError::Payload { segment, source })?;
+        let (table, mut rest) = body.split_at_checked(segments * SEGMENT_ENTRY_LEN).ok_or_else(misfit)?;
+        let (mut payload, mut left) = (Payload::none(), payload_len);
+        for (segment, entry) in table.as_chunks().0.iter().map(|entry| u64::from_le_bytes(*entry)).enumerate()
+        {
+            let (phase, len) = (u16::try_from(entry as u32).map_err(|_| misfit())?, (entry >> 32) as usize);
+            let sums = rest.split_off(..block_count(phase, len) * 4).ok_or_else(misfit)?;
+            left = left.checked_sub(len).ok_or_else(misfit)?;
+            let bad = |source| FrameError::Payload { segment, source };
+            let part = Segment::with_sum_bytes(phase, buf.split_to(len).freeze(), sums).map_err(bad)?;
+            part.verify().map_err(bad)?;
             payload.push(part);
         }
-        if !data.is_empty() {
-            return Err(misfit);
+        if left > 0 {
+            return Err(misfit());
         }
-        Ok(Frame { kind: self.kind, message: body, payload })
+        body.advance(body_len - rest.len());
+        Ok(Frame { kind, message: body, payload, body_len, payload_len })
     }
 }
 
@@ -376,6 +392,7 @@ impl FrameDecoder {
 
     /// Returns the kind and length of the next frame once its header is at the front of `buf`. No memory has
     /// been reserved for the rest at this point.
+    #[inline]
     pub fn head(&mut self, buf: &mut BytesMut) -> Result<Option<FrameHead>, FrameError> {
         if self.header.is_none()
             && let Some(bytes) = buf.first_chunk::<FRAME_HEADER_LEN>()
@@ -393,6 +410,7 @@ impl FrameDecoder {
     /// Message and payload share the memory of `buf`. As soon as the header has arrived, this reserves space
     /// in `buf` for the rest of the frame. A large payload is therefore read directly into its final place,
     /// and the part that had already arrived is moved at most once. That place is aligned for direct I/O.
+    #[inline]
     pub fn next(&mut self, buf: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         self.head(buf)?;
         let Some(header) = self.header else { return Ok(None) };
@@ -410,6 +428,7 @@ impl FrameDecoder {
     }
 
     /// Returns whether the stream may end here, that is, between two frames.
+    #[inline]
     pub fn at_boundary(&self, buf: &BytesMut) -> bool {
         self.header.is_none() && buf.is_empty()
     }

@@ -53,12 +53,22 @@ pub fn wire_frame(data: &[u8]) {
     for entry in registry::KINDS {
         message(entry, stream);
     }
+    flat::<crate::op::OpRequest>(stream);
+    flat::<crate::op::OpReply>(stream);
 
     let mut buf = BytesMut::from(stream);
     if let Ok(Some(decoded)) = Handshake::decode_with_build(&mut buf) {
         let mut out = BytesMut::new();
         decoded.0.encode_with_build(decoded.1.as_ref(), &mut out);
         assert_eq!(Handshake::decode_with_build(&mut out), Ok(Some(decoded)));
+    }
+}
+
+/// Panics if the fast decoder accepts bytes that the codec rejects, or reads otherwise.
+fn flat<T: crate::flat::Flat + DeserializeOwned + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+    let mut rest = bytes;
+    if let Some(value) = T::take(&mut rest) {
+        assert_eq!(codec::decode_prefix(bytes).ok(), Some((value, bytes.len() - rest.len())));
     }
 }
 

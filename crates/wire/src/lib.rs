@@ -9,11 +9,13 @@
 //! To add a message, define its struct next to related ones and add one line to the table in `registry.rs`.
 //! Then run the tests once with `CAIRN_GOLDEN=write`, and commit the recorded bytes.
 
+mod arena;
 pub mod ceph;
 pub mod codec;
 pub mod console;
 mod envelope;
 pub mod figures;
+pub mod flat;
 mod frame;
 #[doc(hidden)]
 pub mod fuzzing;
@@ -26,6 +28,7 @@ pub mod probe;
 pub mod rbd;
 pub mod registry;
 
+pub use arena::Arena;
 pub use codec::{CodecError, List};
 pub use envelope::{Echo, EchoReply, ErrorCode, Goodbye, GoodbyeReason, KeepAlive, Reply, RequestId};
 pub use frame::{

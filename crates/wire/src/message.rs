@@ -1,6 +1,7 @@
 //! Encoding of a message: version, oldest reader, length, level, fields.
 
 use crate::codec::{self, CodecError};
+use crate::flat::Flat;
 use bytes::Bytes;
 use cairn_types::Level;
 use serde::Serialize;
@@ -123,13 +124,55 @@ pub(crate) fn encode_at<M: Message>(message: &M, level: Level) -> Result<Bytes, 
     level.scope(|| encode_in_scope(message, level))
 }
 
+thread_local! {
+    static ARENA: std::cell::RefCell<crate::Arena<4096>> = Default::default();
+}
+
 fn encode_in_scope<M: Message>(message: &M, level: Level) -> Result<Bytes, CodecError> {
-    let mut out = Vec::with_capacity(MESSAGE_HEADER_LEN + 64);
-    out.extend([M::VERSION, M::OLDEST_READER, 0, 0, 0, level.0 - Level::FIRST.0]);
-    codec::encode(message, &mut out)?;
-    let len = (out.len() - MESSAGE_HEADER_LEN) as u32; // at most VALUE_LEN_MAX, which takes three bytes
-    out[2..5].copy_from_slice(&len.to_le_bytes()[..3]);
-    Ok(out.into())
+    let encode = |out: &mut Vec<u8>| {
+        out.extend_from_slice(&[M::VERSION, M::OLDEST_READER, 0, 0, 0, level.0 - Level::FIRST.0]);
+        codec::encode(message, out)?;
+        let len = (out.len() - MESSAGE_HEADER_LEN) as u32; // at most VALUE_LEN_MAX, which takes three bytes
+        out[2..5].copy_from_slice(&len.to_le_bytes()[..3]);
+        Ok(())
+    };
+    // A destructor may send after the thread's arena is gone.
+    let encoded = ARENA.try_with(|arena| arena.borrow_mut().encode(encode));
+    let (bytes, result) = encoded.unwrap_or_else(|_| crate::Arena::<0>::default().encode(encode));
+    result.map(|()| bytes)
+}
+
+/// Header of a message of the first level with `len` bytes of fields.
+#[inline]
+fn flat_header<M: Message>(len: usize) -> [u8; MESSAGE_HEADER_LEN] {
+    [M::VERSION, M::OLDEST_READER, len as u8, (len >> 8) as u8, (len >> 16) as u8, 0]
+}
+
+/// As [`encode`], for a usual message.
+#[inline]
+pub(crate) fn encode_flat<M: Message + Flat>(message: &M) -> Option<Bytes> {
+    let mut bytes = [0; 512];
+    let mut rest = &mut bytes[MESSAGE_HEADER_LEN..];
+    message.put(&mut rest)?;
+    let left = rest.len();
+    let len = bytes.len() - left;
+    bytes[..MESSAGE_HEADER_LEN].copy_from_slice(&flat_header::<M>(len - MESSAGE_HEADER_LEN));
+    debug_assert!(is_encoding_of(&bytes[..len], message));
+    ARENA.try_with(|arena| arena.borrow_mut().copy(&bytes[..len])).ok()
+}
+
+/// As [`decode`], for a usual message.
+#[inline]
+pub(crate) fn decode_flat<M: Message + Flat>(bytes: &[u8]) -> Option<M> {
+    let (_, mut fields) =
+        bytes.split_first_chunk().filter(|(header, fields)| **header == flat_header::<M>(fields.len()))?;
+    let message = M::take(&mut fields)?;
+    debug_assert!(!fields.is_empty() || is_encoding_of(bytes, &message));
+    fields.is_empty().then_some(message)
+}
+
+fn is_encoding_of<M: Message>(bytes: &[u8], message: &M) -> bool {
+    encode(message).is_ok_and(|encoded| encoded == bytes)
 }
 
 /// Returns the level in the header of a message.

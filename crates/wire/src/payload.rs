@@ -1,7 +1,6 @@
 //! Data that follows a message, with a checksum for each block.
 
-use bytes::{BufMut, Bytes, BytesMut};
-use smallvec::SmallVec;
+use bytes::Bytes;
 
 /// Bytes covered by one checksum: one block of the object store.
 pub const BLOCK_LEN: usize = 4096;
@@ -15,13 +14,55 @@ pub struct Segment {
     phase: u16,
     data: Bytes,
     /// CRC-32 values in wire format: four little-endian bytes per block.
-    sums: Bytes,
+    sums: Sums,
+}
+
+/// Those of a short segment need no allocation and no reference count.
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Sums {
+    /// Their number, and zeros after them.
+    Few(u8, [[u8; 4]; Sums::FEW]),
+    Many(Bytes),
+}
+
+impl Sums {
+    const FEW: usize = 4;
+
+    #[inline]
+    fn of(count: usize, sums: impl Iterator<Item = u32>) -> Sums {
+        if count > Sums::FEW {
+            let mut many = Vec::with_capacity(4 * count);
+            sums.for_each(|sum| many.extend_from_slice(&sum.to_le_bytes()));
+            return Sums::Many(many.into());
+        }
+        let mut few = [[0; 4]; Sums::FEW];
+        few.iter_mut().zip(sums).for_each(|(place, sum)| *place = sum.to_le_bytes());
+        Sums::Few(count as u8, few)
+    }
+}
+
+/// CRC-32, without asking for the processor's features each time.
+#[inline]
+pub(crate) fn crc32(bytes: &[u8]) -> u32 {
+    static EMPTY: std::sync::LazyLock<crc32fast::Hasher> = std::sync::LazyLock::new(crc32fast::Hasher::new);
+    let mut hasher = EMPTY.clone();
+    hasher.update(bytes);
+    hasher.finalize()
 }
 
 /// The segments of one frame, in order; most frames have none or one.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Payload {
-    segments: SmallVec<[Segment; 1]>,
+    segments: Segments,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+enum Segments {
+    #[default]
+    None,
+    One(Segment),
+    /// At least two.
+    Many(Vec<Segment>),
 }
 
 /// Error for data and checksums that do not form a valid segment.
@@ -68,16 +109,28 @@ impl Segment {
         if data.is_empty() {
             return Err(PayloadError::Empty);
         }
-        let mut sums = BytesMut::with_capacity(4 * block_count(phase, data.len()));
-        for block in blocks(phase, &data) {
-            sums.put_u32_le(crc32fast::hash(block));
-        }
-        Ok(Segment { phase, data, sums: sums.freeze() })
+        let sums = Sums::of(block_count(phase, data.len()), blocks(phase, &data).map(crc32));
+        Ok(Segment { phase, data, sums })
     }
 
     /// Builds a segment from existing checksums, four little-endian bytes per block. Does not compare them
     /// with the data; [`Segment::verify`] does.
     pub fn with_sums(phase: u16, data: Bytes, sums: Bytes) -> Result<Self, PayloadError> {
+        Segment::with_sum_bytes(phase, data, &sums)
+    }
+
+    /// Builds a segment of whole blocks from their checksums. Returns `None` if these do not match in number.
+    #[inline]
+    pub fn of_blocks(data: Bytes, sums: &[u32]) -> Option<Self> {
+        (!sums.is_empty() && data.len() == sums.len() * BLOCK_LEN).then(|| Segment {
+            phase: 0,
+            data,
+            sums: Sums::of(sums.len(), sums.iter().copied()),
+        })
+    }
+
+    #[inline]
+    pub(crate) fn with_sum_bytes(phase: u16, data: Bytes, sums: &[u8]) -> Result<Self, PayloadError> {
         if data.is_empty() {
             return Err(PayloadError::Empty);
         }
@@ -88,13 +141,17 @@ impl Segment {
         if sums.len() != 4 * blocks {
             return Err(PayloadError::SumCount { blocks, sums: sums.len() });
         }
-        Ok(Segment { phase, data, sums })
+        Ok(Segment {
+            phase,
+            data,
+            sums: Sums::of(blocks, sums.as_chunks().0.iter().map(|sum| u32::from_le_bytes(*sum))),
+        })
     }
 
     /// Compares every block with its checksum. Takes about 0.1 µs per block.
     pub fn verify(&self) -> Result<(), PayloadError> {
         for (block, (bytes, expected)) in blocks(self.phase, &self.data).zip(self.sums()).enumerate() {
-            let found = crc32fast::hash(bytes);
+            let found = crc32(bytes);
             if found != expected {
                 return Err(PayloadError::Damaged { block, expected, found });
             }
@@ -103,22 +160,35 @@ impl Segment {
     }
 
     /// Offset of the first byte within its block, below [`BLOCK_LEN`].
+    #[inline]
     pub fn phase(&self) -> u16 {
         self.phase
     }
 
     /// The data. Cloning it copies no bytes.
+    #[inline]
     pub fn data(&self) -> &Bytes {
         &self.data
     }
 
-    /// Checksums of the blocks that the data touches.
-    pub fn sums(&self) -> impl ExactSizeIterator<Item = u32> {
-        self.sums.as_chunks::<4>().0.iter().map(|sum| u32::from_le_bytes(*sum))
+    /// The data without its checksums.
+    #[inline]
+    pub fn into_data(self) -> Bytes {
+        self.data
     }
 
-    pub(crate) fn sum_bytes(&self) -> &Bytes {
-        &self.sums
+    /// Checksums of the blocks that the data touches.
+    #[inline]
+    pub fn sums(&self) -> impl ExactSizeIterator<Item = u32> {
+        self.sum_bytes().as_chunks::<4>().0.iter().map(|sum| u32::from_le_bytes(*sum))
+    }
+
+    #[inline]
+    pub(crate) fn sum_bytes(&self) -> &[u8] {
+        match &self.sums {
+            Sums::Few(count, sums) => sums[..usize::from(*count)].as_flattened(),
+            Sums::Many(sums) => sums,
+        }
     }
 }
 
@@ -130,6 +200,7 @@ fn blocks(phase: u16, data: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 impl Payload {
     /// Returns an empty payload.
+    #[inline]
     pub fn none() -> Self {
         Payload::default()
     }
@@ -141,35 +212,56 @@ impl Payload {
     }
 
     /// The segments, in order.
+    #[inline]
     pub fn segments(&self) -> &[Segment] {
-        &self.segments
+        match &self.segments {
+            Segments::None => &[],
+            Segments::One(one) => std::slice::from_ref(one),
+            Segments::Many(many) => many,
+        }
     }
 
     /// Appends a segment. [`Frame::new`](crate::Frame::new) checks the limits.
+    #[inline]
     pub fn push(&mut self, segment: Segment) {
-        self.segments.push(segment);
+        self.segments = match std::mem::take(&mut self.segments) {
+            Segments::None => Segments::One(segment),
+            Segments::One(first) => Segments::Many(vec![first, segment]),
+            Segments::Many(mut many) => {
+                many.push(segment);
+                Segments::Many(many)
+            }
+        };
     }
 
     /// Total length of all segments in bytes.
+    #[inline]
     pub fn len(&self) -> usize {
-        self.segments.iter().map(|s| s.data.len()).sum()
+        match self.segments() {
+            [one] => one.data.len(),
+            all => all.iter().map(|s| s.data.len()).sum(),
+        }
     }
 
     /// Returns whether there is no data.
+    #[inline]
     pub fn is_empty(&self) -> bool {
-        self.segments.is_empty()
+        matches!(self.segments, Segments::None)
     }
 }
 
 impl From<Segment> for Payload {
+    #[inline]
     fn from(segment: Segment) -> Self {
-        Payload { segments: SmallVec::from_iter([segment]) }
+        Payload { segments: Segments::One(segment) }
     }
 }
 
 impl FromIterator<Segment> for Payload {
     fn from_iter<I: IntoIterator<Item = Segment>>(iter: I) -> Self {
-        Payload { segments: iter.into_iter().collect() }
+        let mut payload = Payload::none();
+        iter.into_iter().for_each(|segment| payload.push(segment));
+        payload
     }
 }
 
@@ -194,7 +286,7 @@ mod tests {
         for at in [0, 3995, 3996, 4999] {
             let mut bad = data.clone();
             bad[at] ^= 1;
-            let bad = Segment::with_sums(100, bad.into(), segment.sum_bytes().clone()).unwrap();
+            let bad = Segment::with_sums(100, bad.into(), segment.sum_bytes().to_vec().into()).unwrap();
             let block = usize::from(at >= 3996);
             assert!(
                 matches!(bad.verify(), Err(PayloadError::Damaged { block: b, .. }) if b == block),

@@ -31,6 +31,8 @@ pub const MIRROR: &str = "cairn.mirror";
 /// Omap key in the header of an image that an RBD client has ever locked or configured; an extension by cairn. Its
 /// object maps may be flagged as invalid, and do not name deleted objects.
 pub const SHARED: &str = "cairn.shared";
+/// Key in the header of an image that is in an RBD group.
+pub const GROUP_REF: &str = "rbd_group_ref";
 
 const TRASH_NAME_MIDDLE: &str = "-0000-4000-8000-";
 

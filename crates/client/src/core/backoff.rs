@@ -68,12 +68,12 @@ impl<C> Objecter<C> {
 
     /// Sends the operations that waited for the group, in the order of submission.
     fn send_released(&mut self, pg: PgId) {
-        let is_released = |(&tid, op): (&u64, &super::Pending<C>)| {
+        let is_released = |tid, op: &super::Pending<C>| {
             let waits =
                 op.state == State::Stalled && op.target.as_ref().is_some_and(|target| target.pg == pg);
             waits.then_some(tid)
         };
-        let tids: Vec<u64> = self.ops.iter().filter_map(is_released).collect();
+        let tids: Vec<u64> = self.ops.iter().filter_map(|(tid, op)| is_released(*tid, op)).collect();
         tids.into_iter().for_each(|tid| self.send(tid));
     }
 

@@ -39,6 +39,7 @@ pub use target::MapError;
 
 use crate::io::OpError;
 use backoff::Backoffs;
+use cairn_core::RingMap;
 use cairn_core::Steady;
 use cairn_types::{
     EntityName, Epoch, HostName, KeyHash, OsdId, OsdMap, OsdMapIncremental, PoolId, SessionId,
@@ -81,7 +82,7 @@ pub struct Objecter<C> {
     now: cairn_core::Now,
     maps: Option<Maps>,
     /// Unanswered requests by tid, which is the order of submission.
-    ops: BTreeMap<u64, Pending<C>>,
+    ops: RingMap<u64, Box<Pending<C>>>,
     last_tid: u64,
     sessions: BTreeMap<OsdId, Session>,
     last_conn: u64,
@@ -149,7 +150,7 @@ impl<C> Objecter<C> {
             certificate: None,
             now: cairn_core::Now::default(),
             maps: None,
-            ops: BTreeMap::new(),
+            ops: RingMap::default(),
             last_tid: 0,
             sessions: BTreeMap::new(),
             last_conn: 0,
@@ -223,7 +224,7 @@ impl<C> Objecter<C> {
         let skipped = epoch.0 - before.0 > 1;
         self.stalls.retain(|_, stall| matches!(stall, Stall::Map(wanted) if *wanted > epoch));
         self.end_backoffs_of_before(skipped);
-        let tids: Vec<u64> = self.ops.keys().copied().collect();
+        let tids: Vec<u64> = self.ops.iter().map(|(tid, _)| *tid).collect();
         for tid in tids {
             self.retarget(tid, skipped);
         }
@@ -257,7 +258,7 @@ impl<C> Objecter<C> {
         self.stalls.clear();
         self.deadlines.clear();
         let error = self.end_error(why);
-        for (_, op) in std::mem::take(&mut self.ops) {
+        for op in std::mem::take(&mut self.ops).into_values() {
             if let Owner::Caller(done) | Owner::Unwatch(done) = op.owner {
                 self.effects.push(Effect::Done(done, Err(error.clone())));
             }

@@ -142,7 +142,7 @@ impl<C> Objecter<C> {
             timeout: timeout.unwrap_or_default(),
             owner,
         };
-        self.ops.insert(tid, op);
+        self.ops.insert(tid, Box::new(op));
         self.recall_local_reads(tid);
         self.send(tid);
         tid
@@ -179,7 +179,7 @@ impl<C> Objecter<C> {
         op.request.age_ms = op.sent_at.map_or(0, |sent| now.since(sent).as_millis().max(1) as u64);
         op.is_resent = op.sent_at.is_some();
         op.sent_at.get_or_insert(now);
-        match Frame::new(&op.request, op.data.clone()) {
+        match Frame::flat(&op.request, op.data.clone()) {
             Ok(frame) => {
                 op.state = State::Sent(conn);
                 self.effects.push(Effect::Send(conn, frame));
@@ -194,13 +194,14 @@ impl<C> Objecter<C> {
     /// Returns the lowest tid among the unanswered requests to the group and `tid` itself. Requests that have
     /// not been sent yet count too, because OSDs must recognize their resends.
     fn answered_below(&self, to: &Target, tid: u64) -> u64 {
-        let is_open = |&(&other, op): &(&u64, &Pending<C>)| {
+        let is_open = |other, op: &Pending<C>| {
             // While a new map is handled, some requests still have the group from before a split.
             other == tid
                 || op.target.as_ref().is_some_and(|target| target.pg == to.pg)
                 || to.has_inherited(op.stall_key())
         };
-        let mut open = self.ops.iter().filter(is_open).map(|(_, op)| op.request.request.tid);
+        let mut open =
+            self.ops.iter().filter(|(other, op)| is_open(**other, op)).map(|(_, op)| op.request.request.tid);
         // Without renumbered requests, they are already in the order of their tids.
         let first = if self.renumbered.is_empty() { open.next() } else { open.min() };
         first.unwrap_or(tid)
@@ -326,7 +327,7 @@ impl<C> Objecter<C> {
         self.remove(tid);
     }
 
-    fn remove(&mut self, tid: u64) -> Option<Pending<C>> {
+    fn remove(&mut self, tid: u64) -> Option<Box<Pending<C>>> {
         let op = self.ops.remove(&tid)?;
         self.renumbered.remove(&op.request.request.tid);
         if let Some(deadline) = op.deadline {

@@ -48,7 +48,7 @@ impl Handler for FromOsd {
         let conn = self.conn;
         let kind = frame.kind();
         let event = if kind == OpReply::KIND {
-            frame.message().map(|reply| Event::Reply { conn, reply, data: frame.into_payload() })
+            frame.flat_message().map(|reply| Event::Reply { conn, reply, data: frame.into_payload() })
         } else if kind == WatchEvent::KIND {
             frame.message().map(|event| Event::WatchEvent { conn, event })
         } else if kind == Backoff::KIND {

@@ -289,7 +289,7 @@ pub(super) async fn check_ungrouped(io: &impl ObjectIo, name: &str, id: &str) ->
     if !io.has_rbd_clients() {
         return Ok(());
     }
-    let (header, keys) = (header_object(id), vec![super::names::GROUP_REF.into()].into());
+    let (header, keys) = (header_object(id), vec![cairn_wire::rbd::GROUP_REF.into()].into());
     let answer = call::run(io, &header, vec![OpKind::OmapGetValsByKeys { keys }.into()]).await?;
     if well_formed(call::entries(&answer, 0), name, "group", &header)?.is_empty() {
         return Ok(());

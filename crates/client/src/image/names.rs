@@ -13,8 +13,6 @@ pub const TRASH: &str = "rbd_trash";
 pub const POOL_INFO: &str = "rbd_info";
 /// Object in the default namespace with the other ones: omap `name_NAME`.
 pub const NAMESPACES: &str = "rbd_namespace";
-/// Key in the header of an image that is in an RBD group.
-pub const GROUP_REF: &str = "rbd_group_ref";
 /// Type of the snapshots that are parts of a group's snapshot, and the beginning of their names.
 pub const GROUP_SNAP: ([u8; 4], &str) = ([1, 0, 0, 0], ".group.");
 /// Object with the pool's clones of RBD's format 1.

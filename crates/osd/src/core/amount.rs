@@ -9,6 +9,7 @@ use cairn_pg::{Blob, Body, LogEntry, Message, PgTransaction, Piece, StoreChange}
 use cairn_store::limits::{SHARED_BLOCK_BYTES, XATTRS_BYTES_MAX};
 use cairn_types::ObjectId;
 use cairn_wire::BLOCK_LEN;
+use cairn_wire::Segment;
 use serde::{Deserialize, Serialize};
 
 /// Index bytes of an object's name and of attributes that a change does not mention, with the overhead of
@@ -81,15 +82,25 @@ impl Amount {
 
     /// Space that a change of an object takes, or a whole object.
     pub fn of_blob(blob: &Blob) -> Amount {
+        Amount::of_parts(blob.meta.len(), blob.data.segments())
+    }
+
+    /// Space of a change with one segment, and of its log entry, whose names and result have `entry_len` bytes.
+    pub(super) fn of_write(meta_len: usize, data: &Segment, entry_len: usize) -> Amount {
+        Amount::of_parts(meta_len, std::slice::from_ref(data))
+            .plus(Amount { data: 0, index: ENTRY_BYTES + entry_len as u64 })
+    }
+
+    fn of_parts(meta_len: usize, segments: &[Segment]) -> Amount {
         let block = BLOCK_LEN as u64;
-        let blocks = blob.data.segments().iter().map(|segment| {
+        let blocks = segments.iter().map(|segment| {
             // Each end of a run of holes or data takes an index entry. `OBJECT_BYTES` covers those.
             (u64::from(segment.phase()) + segment.data().len() as u64).div_ceil(block)
         });
         let blocks: u64 = blocks.sum();
         // An omap entry takes 16 bytes besides key and value. The metadata has only 8 of them, so it counts
         // twice.
-        let index = OBJECT_BYTES + 2 * blob.meta.len() as u64 + blocks * PLACE_BYTES;
+        let index = OBJECT_BYTES + 2 * meta_len as u64 + blocks * PLACE_BYTES;
         Amount { data: blocks * block, index }
     }
 

@@ -44,7 +44,9 @@ impl Backoffs {
 impl Osd {
     /// Returns whether the group accepts no more operations for now.
     pub(super) fn is_backed_off(&self, pgid: PgId) -> bool {
-        let Some(group) = self.groups.get(&pgid).filter(|_| self.leads(pgid)) else { return false };
+        let Some(group) = self.groups.get(&pgid).filter(|group| group.is_led_by(self.whoami())) else {
+            return false;
+        };
         // Operations that have waited since the backoff began come first.
         if self.backoffs.has(pgid) {
             return true;

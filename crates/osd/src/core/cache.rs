@@ -1,41 +1,62 @@
-//! Cache of object states, which saves reads from the store.
+//! Cache of object states, which saves reads from the store. An entry is the object's handle: both paths read and
+//! update it, and operations and log entries share its name.
 
 use crate::object::ObjectState;
 use cairn_pg::ObjectKey;
-use cairn_types::PgId;
+use cairn_types::{ObjectId, PgId};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 #[derive(Clone, Debug)]
 struct Entry {
+    object: ObjectKey,
     state: ObjectState,
-    /// Position in the order of use.
+    /// Position in the order of eviction.
     stamp: u64,
+    /// Whether it was used since it got that position.
+    is_used: bool,
 }
 
-/// Cached object states, evicted in least-recently-used order.
+/// The entries of a group by the hash of their objects, which is almost always unique.
+type Entries = BTreeMap<u32, SmallVec<[Entry; 1]>>;
+
+/// Cached object states. They are evicted in order of age, with a second chance for those in use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cache {
-    groups: BTreeMap<PgId, BTreeMap<ObjectKey, Entry>>,
+    groups: BTreeMap<PgId, Entries>,
     by_use: BTreeMap<u64, (PgId, ObjectKey)>,
     next_stamp: u64,
     bytes: usize,
 }
 
 impl Cache {
-    pub fn get(&mut self, pgid: PgId, object: &ObjectKey) -> Option<&ObjectState> {
-        let entry = self.groups.get_mut(&pgid)?.get_mut(object)?;
-        if let Some(place) = self.by_use.remove(&entry.stamp) {
-            self.next_stamp += 1;
-            entry.stamp = self.next_stamp;
-            self.by_use.insert(entry.stamp, place);
-        }
-        Some(&entry.state)
+    /// The key of an object, if that is cached. It is a head then.
+    pub fn key(&self, pgid: PgId, object: &ObjectId) -> Option<ObjectKey> {
+        self.groups
+            .get(&pgid)?
+            .get(&object.hash)?
+            .iter()
+            .map(|entry| &entry.object)
+            .find(|key| key.is_of(object))
+            .cloned()
+    }
+
+    /// The state of an object. A change must keep its [`ObjectState::memory_bytes`].
+    pub fn get(&mut self, pgid: PgId, object: &ObjectKey) -> Option<&mut ObjectState> {
+        let entry = self
+            .groups
+            .get_mut(&pgid)?
+            .get_mut(&object.hash)?
+            .iter_mut()
+            .find(|entry| entry.object == *object)?;
+        entry.is_used = true;
+        Some(&mut entry.state)
     }
 
     pub fn put(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
         self.bytes += state.memory_bytes();
-        let group = self.groups.entry(pgid).or_default();
-        if let Some(entry) = group.get_mut(object) {
+        let same_hash = self.groups.entry(pgid).or_default().entry(object.hash).or_default();
+        if let Some(entry) = same_hash.iter_mut().find(|entry| entry.object == *object) {
             // Its execution has just looked it up.
             self.bytes -= entry.state.memory_bytes();
             entry.state = state;
@@ -43,35 +64,49 @@ impl Cache {
         }
         self.next_stamp += 1;
         let stamp = self.next_stamp;
-        group.insert(object.clone(), Entry { state, stamp });
+        same_hash.push(Entry { object: object.clone(), state, stamp, is_used: false });
         self.by_use.insert(stamp, (pgid, object.clone()));
     }
 
     pub fn remove(&mut self, pgid: PgId, object: &ObjectKey) {
-        let Some(group) = self.groups.get_mut(&pgid) else { return };
-        if let Some(entry) = group.remove(object) {
-            self.bytes -= entry.state.memory_bytes();
-            self.by_use.remove(&entry.stamp);
+        self.take(pgid, object);
+    }
+
+    fn take(&mut self, pgid: PgId, object: &ObjectKey) -> Option<Entry> {
+        let group = self.groups.get_mut(&pgid)?;
+        let same_hash = group.get_mut(&object.hash)?;
+        let entry = same_hash.swap_remove(same_hash.iter().position(|entry| entry.object == *object)?);
+        if same_hash.is_empty() {
+            group.remove(&object.hash);
         }
+        self.bytes -= entry.state.memory_bytes();
+        self.by_use.remove(&entry.stamp);
         if group.is_empty() {
             self.groups.remove(&pgid);
         }
+        Some(entry)
     }
 
     pub fn remove_group(&mut self, pgid: PgId) {
-        for entry in self.groups.remove(&pgid).unwrap_or_default().into_values() {
+        for entry in self.groups.remove(&pgid).unwrap_or_default().into_values().flatten() {
             self.bytes -= entry.state.memory_bytes();
             self.by_use.remove(&entry.stamp);
         }
     }
 
-    /// Evicts the least recently used states until the cache takes at most `bytes_max`, except those that
+    /// Evicts states until the cache takes at most `bytes_max`, except those that
     /// must stay.
     pub fn shrink(&mut self, bytes_max: usize, must_stay: impl Fn(PgId, &ObjectKey) -> bool) {
+        // One new entry must not wait for a round through all others.
+        let mut chances = 0..64;
         while self.bytes > bytes_max {
             let oldest = self.by_use.values().find(|(pgid, object)| !must_stay(*pgid, object));
             let Some((pgid, object)) = oldest.cloned() else { return };
-            self.remove(pgid, &object);
+            if let Some(entry) =
+                self.take(pgid, &object).filter(|entry| entry.is_used && chances.next().is_some())
+            {
+                self.put(pgid, &object, entry.state);
+            }
         }
     }
 }

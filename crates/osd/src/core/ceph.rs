@@ -124,7 +124,7 @@ impl Osd {
             && Refusal::of(code, results).is_some()
             && !self.config.pg.canary(Canary::OvertakeRefusedWrite)
         {
-            for (_, later) in self.ops.range_mut(id..) {
+            for later in self.ops.values_from(id) {
                 later.follows_refused |= later.conn == op.conn && later.object == op.object;
             }
         }

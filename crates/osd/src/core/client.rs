@@ -129,7 +129,7 @@ pub(super) struct Op {
     pub kind: Kind,
     pub arrived_us: u64,
     /// Known data of the object during the execution.
-    pub view: crate::object::View,
+    pub view: super::execute::LazyView,
     /// Answer, once the operation was executed here.
     pub answer: Option<Answer>,
     /// Object state once the executed change has been handed to the store.
@@ -165,11 +165,18 @@ impl Default for Remembered {
 
 impl Remembered {
     pub fn encode(&self) -> Bytes {
-        let mut bytes = vec![REMEMBERED_VERSION];
-        match codec::encode(self, &mut bytes) {
-            Ok(()) => bytes.into(),
+        let mut bytes = Vec::new();
+        self.encode_into(&mut bytes);
+        bytes.into()
+    }
+
+    /// Replaces the content of `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        out.clear();
+        out.push(REMEMBERED_VERSION);
+        if codec::encode(self, out).is_err() {
             // Results are bounded far below the codec's limit. Without them the answer is still correct.
-            Err(_) => Remembered { results: List::default(), ..self.clone() }.encode(),
+            Remembered { results: List::default(), ..*self }.encode_into(out);
         }
     }
 
@@ -257,10 +264,11 @@ impl Osd {
             self.clients.waiting.push_back((conn, request, payload));
             return;
         }
-        if let Err((code, epoch)) = self.admit(conn, &request) {
-            self.refuse(conn, &request, code, epoch);
-            return;
-        }
+        let known = self.cache.key(request.pg, &request.object);
+        let kind = match self.admit(conn, &request, known.is_some()) {
+            Ok(kind) => kind,
+            Err((code, epoch)) => return self.refuse(conn, &request, code, epoch),
+        };
         let Some(sender) = self.clients.sender(conn).cloned() else { return };
         let Some(request) = self.unfound_request(conn, request, &sender) else { return };
         let Some(request) = self.scrub_request(conn, request) else { return };
@@ -269,18 +277,32 @@ impl Osd {
             self.refuse(conn, &request, ErrorCode::AGAIN, self.maps.epoch());
             return;
         }
-        self.take_in(Some(conn), request, payload, sender);
+        let (pgid, is_for_replica) =
+            (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_plain_read());
+        let op = self.register_as((Some(kind), known), Some(conn), request, payload, sender);
+        if self.start_plain(pgid, &op, is_for_replica).is_none() {
+            self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
+        }
     }
 
     /// Retries the requests that waited for a newer map.
     pub(super) fn retry_waiting_requests(&mut self) {
+        // The short path would begin them before the rest of the work on the map.
+        let has_short_path = std::mem::take(&mut self.has_short_path);
         for (conn, request, payload) in std::mem::take(&mut self.clients.waiting) {
             self.client_request(conn, request, payload);
         }
+        self.has_short_path = has_short_path;
     }
 
     /// Checks whether a request can be handled here and now. The error is the code and epoch to reply with.
-    fn admit(&mut self, conn: ConnId, request: &OpRequest) -> Result<(), (ErrorCode, Epoch)> {
+    /// The hash of an object that `is_known` was checked before.
+    fn admit(
+        &mut self,
+        conn: ConnId,
+        request: &OpRequest,
+        is_known: bool,
+    ) -> Result<Kind, (ErrorCode, Epoch)> {
         let epoch = self.maps.epoch();
         let no = |code| Err((code, epoch));
         let (Some(map), Some(view), Some(client)) =
@@ -318,7 +340,7 @@ impl Osd {
         // Requests about a whole group name no object.
         if !is_of_group(request) {
             if object.pool != request.pg.pool
-                || object.hash != object_hash(&object.namespace, &object.key, &object.name)
+                || !is_known && object.hash != object_hash(&object.namespace, &object.key, &object.name)
             {
                 return no(ErrorCode::INVAL);
             }
@@ -329,7 +351,7 @@ impl Osd {
         if !self.groups.contains_key(&request.pg) {
             return no(ErrorCode::STALE);
         }
-        Ok(())
+        Ok(kind)
     }
 
     /// Hands an operation to its group.
@@ -341,10 +363,10 @@ impl Osd {
         sender: Arc<Sender>,
     ) -> OpId {
         let pgid = request.pg;
-        let is_for_replica = request.flags.contains(OpFlags::REPLICA_READ) && request.is_plain_read();
+
         let op = self.register(conn, request, payload, sender);
         let id = op.id;
-        self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
+        self.tell(pgid, PgEvent::Op(op));
         id
     }
 
@@ -356,17 +378,29 @@ impl Osd {
         payload: Payload,
         sender: Arc<Sender>,
     ) -> ClientOp {
+        self.register_as((kind_of(&request).ok(), None), conn, request, payload, sender)
+    }
+
+    #[inline]
+    fn register_as(
+        &mut self,
+        (kind, known): (Option<Kind>, Option<ObjectKey>),
+        conn: Option<ConnId>,
+        request: Box<OpRequest>,
+        payload: Payload,
+        sender: Arc<Sender>,
+    ) -> ClientOp {
         self.next_op += 1;
         let id = OpId(self.next_op);
         let is_own_of_clone = conn.is_none() && request.object.snap != SnapId::HEAD;
         let deletes = matches!(request.ops.last().map(|op| &op.kind), Some(OpKind::Delete));
-        let kind = match kind_of(&request) {
+        let kind = match kind {
             _ if is_own_of_clone => Kind::Trim,
-            Ok(_) if deletes => Kind::Removal,
+            Some(_) if deletes => Kind::Removal,
             kind => kind.unwrap_or(Kind::Read),
         };
         // Operations on all versions of an object are ordered together.
-        let object = ObjectKey::new(request.object.clone()).head();
+        let object = known.unwrap_or_else(|| ObjectKey::from(request.object.clone()).head());
         let load = Load::of(&request, &payload);
         self.clients.load = self.clients.load.plus(load);
         if let Some(group) = self.groups.get_mut(&request.pg) {
@@ -405,7 +439,7 @@ impl Osd {
             self.heard_of_client();
             self.watcher_heard(op.pgid, &op.object, &op);
         }
-        self.ops.insert(id, Box::new(op));
+        self.ops.insert(id, op);
         client_op
     }
 
@@ -421,10 +455,11 @@ impl Osd {
         self.out.push(Effect::Reply { conn, reply, payload: Payload::none() });
     }
 
-    /// Handles the group's answer to an operation.
-    pub(super) fn group_replied(&mut self, id: OpId, reply: Reply) {
-        self.is_handed_in(id);
-        let Some(mut op) = self.ops.remove(&id) else { return };
+    /// Ends an operation, and returns its share of all budgets.
+    #[inline]
+    pub(super) fn unregister(&mut self, id: OpId) -> Option<Op> {
+        let op = self.ops.remove(&id)?;
+        self.admission.reserved = self.admission.reserved.less(op.takes);
         self.clients.load = self.clients.load.minus(op.load);
         if op.conn.is_some() {
             self.heard_of_client();
@@ -435,6 +470,12 @@ impl Osd {
         if let Some(own) = self.clients.load_mut(op.conn) {
             *own = own.minus(op.load);
         }
+        Some(op)
+    }
+
+    /// Handles the group's answer to an operation.
+    pub(super) fn group_replied(&mut self, id: OpId, reply: Reply) {
+        let Some(mut op) = self.unregister(id) else { return };
         if is_trim(&op) {
             return self.trim_done(id, matches!(reply, Reply::Done(_)));
         }
@@ -465,7 +506,7 @@ impl Osd {
         }
         if answer.remembered.code == ErrorCode::OK {
             if super::watch::is_notify(&op.request) {
-                return self.start_notify(*op);
+                return self.start_notify(op);
             }
             self.watched(&op);
         }
@@ -489,7 +530,7 @@ impl Osd {
         self.out.push(Effect::Reply { conn, reply, payload: data });
     }
 
-    fn count(&mut self, op: &Op, answer: &Answer) {
+    pub(super) fn count(&mut self, op: &Op, answer: &Answer) {
         if op.conn.is_none() {
             return;
         }

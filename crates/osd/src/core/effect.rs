@@ -132,9 +132,11 @@ pub enum Effect {
         pgid: PgId,
         /// Changes to store.
         txn: PgTransaction,
-        /// Wake the store only when the messages before this effect are written to their sockets.
+        /// Whether messages to other copies precede this effect. They should reach their sockets first.
         after_messages: bool,
     },
+    /// As [`Effect::Persist`] for the transaction that this converts to.
+    PersistWrite(super::LoggedWrite),
     /// Remove a group. First make durable that it is gone (after a restart, [`super::Setup::removing`] names
     /// it), then remove its objects in the background.
     RemoveGroup {

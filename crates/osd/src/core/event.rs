@@ -276,6 +276,10 @@ pub enum Event {
         /// Token of the transaction.
         token: PersistToken,
     },
+    /// Several [`Event::Persisted`] in a row. Each primary then gets one message for all its writes.
+    PersistedAll(Vec<(PgId, PersistToken)>),
+    /// Several [`Event::Queried`] in a row, each with the data of one range.
+    DataRead(Vec<(QueryToken, cairn_store::ReadData)>),
     /// Answer to [`super::Effect::SaveSuperblock`]: the superblock is durable. Handed in for each one, in
     /// order.
     SuperblockSaved,

@@ -30,6 +30,8 @@ const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
 /// objects keeps those that were `missing` when it was asked.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
+    /// The data of a plain read, from an object in this state.
+    Plain { op: OpId, offset: u64, len: u64, state: ObjectState },
     /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
     /// is looked for.
     Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]>, missing: Vec<(SnapId, ObjectKey)> },
@@ -47,6 +49,24 @@ pub(super) enum Asked {
     Clones { turn: u64 },
     /// Sizes of objects, after a split.
     Sizes { pgid: PgId },
+}
+
+/// A view that takes memory only once it is changed. The short path never does that.
+#[derive(Clone, Debug, Default)]
+pub(super) struct LazyView(Option<Box<View>>);
+
+impl std::ops::Deref for LazyView {
+    type Target = View;
+
+    fn deref(&self) -> &View {
+        self.0.as_deref().unwrap_or(View::empty())
+    }
+}
+
+impl std::ops::DerefMut for LazyView {
+    fn deref_mut(&mut self) -> &mut View {
+        self.0.get_or_insert_default()
+    }
 }
 
 /// A clone of an object, or its head.
@@ -83,7 +103,7 @@ impl Osd {
     pub(super) fn execute(&mut self, id: OpId) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let snap = op.request.object.snap;
-        op.view = if is_trim(op) {
+        *op.view = if is_trim(op) {
             View::of_clone(snap)
         } else if snap != SnapId::HEAD {
             View::of_snap(snap)
@@ -251,7 +271,7 @@ impl Osd {
         } else {
             outcome
         };
-        op.view = View::new();
+        op.view = LazyView::default();
         let pgid = op.pgid;
         self.tell(pgid, PgEvent::Executed { op: id, outcome });
     }
@@ -294,8 +314,28 @@ impl Osd {
         self.ask(pgid, query, Asked::Reads { op: id, needed, missing });
     }
 
+    pub(super) fn data_read(&mut self, token: QueryToken, read: cairn_store::ReadData) {
+        match self.store_waits.answered(token) {
+            Some(Asked::Plain { op, offset, len, ref state })
+                if self.end_plain_read(op, (offset, len), state, &read).is_some() => {}
+            asked => self.take_answer(asked, QueryAnswer::Reads(smallvec![ReadResult::Data(read)])),
+        }
+        self.settle();
+    }
+
     pub(super) fn queried(&mut self, token: QueryToken, answer: QueryAnswer) {
-        match (self.store_waits.answered(token), answer) {
+        let asked = self.store_waits.answered(token);
+        self.take_answer(asked, answer);
+    }
+
+    fn take_answer(&mut self, asked: Option<Asked>, answer: QueryAnswer) {
+        match (asked, answer) {
+            (Some(Asked::Plain { op: id, offset, len, state }), answer) => {
+                if let Some(op) = self.ops.get_mut(&id) {
+                    *op.view = View::of(state);
+                    self.read_results(id, &[ReadNeeded::Data { offset, len }], &[], answer);
+                }
+            }
             (Some(Asked::Reads { op, needed, missing }), answer) => {
                 self.read_results(op, &needed, &missing, answer);
             }

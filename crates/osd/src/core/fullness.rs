@@ -73,8 +73,9 @@ pub struct Fullness {
 
 /// Usable bytes of a space up to a share, in millionths.
 fn within(space: Space, share: u32) -> u64 {
-    let total = u128::from(space.total_bytes.saturating_sub(space.reserve_bytes));
-    u64::try_from(total * u128::from(share) / u128::from(Ratio::ONE.0)).unwrap_or(u64::MAX)
+    let (total, share, one) =
+        (space.total_bytes.saturating_sub(space.reserve_bytes), u64::from(share), u64::from(Ratio::ONE.0));
+    (total / one).saturating_mul(share).saturating_add(total % one * share / one)
 }
 
 /// Bytes of a space up to so many sixths of its reserve.
@@ -244,6 +245,12 @@ impl Fullness {
         }
         self.ask(out);
         SpaceCheck::Unknown
+    }
+
+    /// Whether [`Fullness::has_room_for`] would say yes without a request for a new reading.
+    pub fn has_ample_room(&self, takes: Amount, promised: Amount, share: u32) -> bool {
+        let left = self.left(share);
+        takes.fits_after(promised, left.at_least) && (self.is_asked || !self.is_stale(left))
     }
 
     /// Returns whether writes since the last reading may have used most of the free space.

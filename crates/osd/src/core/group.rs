@@ -3,11 +3,18 @@
 use super::backlog::Backlog;
 use super::client::Load;
 use super::scrub::ScrubResult;
+use cairn_core::Core;
 use cairn_core::Steady;
 use cairn_pg::{ObjectKey, OpId, PersistToken, Pg, PgMap, PgStats, PgTransaction, StoreChange};
+use cairn_types::PgId;
 use cairn_types::{Epoch, ObjectId, OsdId, SnapId};
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
+
 use std::collections::{BTreeMap, VecDeque};
+
+/// Longest list of changes that is searched without an index.
+const NEWEST_MAX: usize = 32;
 
 /// One placement group.
 ///
@@ -36,6 +43,8 @@ pub(super) struct Group {
     /// Last of them in which it split or got another primary. Only then do Ceph's clients resend.
     pub moved_in: Epoch,
     pub stats: Option<PgStats>,
+    /// Memory for the results in the log.
+    pub results: cairn_wire::Arena<1024>,
     /// Load of unanswered client operations.
     pub load: Load,
     /// Result of the last scrub here.
@@ -47,7 +56,9 @@ pub(super) struct Group {
     pub had_copy: Option<(Epoch, BTreeMap<OsdId, Epoch>)>,
     /// Last transaction that changes each object and is not durable yet.
     unstable: BTreeMap<ObjectKey, PersistToken>,
-    changed_by: VecDeque<(PersistToken, SmallVec<[ObjectKey; 1]>)>,
+    changed_by: VecDeque<(PersistToken, ObjectKey)>,
+    /// The newest changes, which count as part of `unstable`. Most are durable before they would move there.
+    newest: VecDeque<(PersistToken, ObjectKey)>,
     /// Executions that wait for an object to become stable.
     waiting: BTreeMap<ObjectKey, SmallVec<[OpId; 2]>>,
 }
@@ -61,50 +72,81 @@ impl Group {
             followed_from: Epoch(0),
             moved_in: Epoch(0),
             stats: None,
+            results: Default::default(),
             load: Load::default(),
             scrub: ScrubResult::default(),
             backlog: Backlog::default(),
             had_copy: None,
             unstable: BTreeMap::new(),
             changed_by: VecDeque::new(),
+            newest: VecDeque::new(),
             waiting: BTreeMap::new(),
         }
     }
 
+    /// Brings the group's entry in the wake-ups of all groups up to date.
+    pub fn reschedule(&mut self, wakeups: &mut BTreeSet<(Steady, PgId)>) {
+        let (pgid, wakes_at) = (self.pg.pgid(), self.pg.next_wakeup());
+        if self.wakes_at != wakes_at {
+            if let Some(at) = self.wakes_at {
+                wakeups.remove(&(at, pgid));
+            }
+            wakeups.extend(wakes_at.map(|at| (at, pgid)));
+            self.wakes_at = wakes_at;
+        }
+    }
+
+    pub fn is_led_by(&self, osd: OsdId) -> bool {
+        self.map.as_ref().is_some_and(|map| map.primary == Some(osd))
+    }
+
     pub fn is_unstable(&self, object: &ObjectKey) -> bool {
-        self.unstable.contains_key(object)
+        // The newest changes are the last to become durable.
+        !self.newest.is_empty()
+            && (self.unstable.contains_key(object)
+                || self.newest.iter().any(|(_, changed)| changed == object))
     }
 
     /// Returns whether any version of an object is unstable.
     pub fn has_unstable_version(&self, head: &ObjectKey) -> bool {
         let first = ObjectKey::new(ObjectId { snap: SnapId(0), ..ObjectId::clone(head) });
         self.unstable.range(&first..=head).next().is_some()
+            || self.newest.iter().any(|(_, changed)| (&first..=head).contains(&changed))
     }
 
     /// Marks the objects of a transaction that is handed to the store as unstable.
     pub fn handed_in(&mut self, txn: &PgTransaction) {
-        let objects: SmallVec<[ObjectKey; 1]> =
-            txn.objects.iter().flat_map(StoreChange::changed).cloned().collect();
-        for object in &objects {
-            self.unstable.insert(object.clone(), txn.token);
+        txn.objects
+            .iter()
+            .flat_map(StoreChange::changed)
+            .for_each(|object| self.will_change(txn.token, object.clone()));
+    }
+
+    pub fn will_change(&mut self, token: PersistToken, object: ObjectKey) {
+        if self.newest.len() == NEWEST_MAX
+            && let Some((token, object)) = self.newest.pop_front()
+        {
+            self.unstable.insert(object.clone(), token);
+            self.changed_by.push_back((token, object));
         }
-        if !objects.is_empty() {
-            self.changed_by.push_back((txn.token, objects));
-        }
+        self.newest.push_back((token, object));
     }
 
     /// Marks the objects of transactions up to `token` as stable, since these are durable. Returns the
     /// executions that may now query the store.
     pub fn persisted(&mut self, token: PersistToken) -> SmallVec<[OpId; 2]> {
         self.backlog.pending.take_if(|last| *last <= token);
-        let mut ready = SmallVec::new();
-        while let Some((_, objects)) = self.changed_by.pop_front_if(|(first, _)| *first <= token) {
-            for object in objects {
-                if self.unstable.get(&object).is_some_and(|last| *last <= token) {
-                    self.unstable.remove(&object);
-                    // An execution may wait for any version of its object.
-                    ready.extend(self.waiting.remove(&object.head()).unwrap_or_default());
-                }
+        let (mut ready, is_durable) =
+            (SmallVec::new(), |(first, _): &mut (PersistToken, ObjectKey)| *first <= token);
+        while let Some((_, object)) =
+            self.changed_by.pop_front_if(is_durable).or_else(|| self.newest.pop_front_if(is_durable))
+        {
+            if self.unstable.get(&object).is_some_and(|last| *last <= token) {
+                self.unstable.remove(&object);
+            }
+            // An execution may wait for any version of its object.
+            if !self.waiting.is_empty() && !self.is_unstable(&object) {
+                ready.extend(self.waiting.remove(&object.head()).unwrap_or_default());
             }
         }
         ready

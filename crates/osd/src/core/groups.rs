@@ -1,5 +1,6 @@
 //! Placement groups: creation and removal, delivery of maps and messages, and their effects.
 
+use super::credit::Price;
 use super::effect::Query;
 use super::execute::Asked;
 use super::fullness::LogPressure;
@@ -8,8 +9,10 @@ use super::pace::Piece;
 use super::peers::Incoming;
 use super::view::Moved;
 use super::{Amount, Config, Effect, Osd};
+use super::{ConnId, Durable};
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{PgCommand, Request, limits::MAX_PGS_PER_REQUEST};
+use cairn_pg::PersistToken;
 use cairn_pg::{
     Body, Effect as PgEffect, Event as PgEvent, Message, MonitorRequest, ObjectKey, PersistedPg, Pg, PgInfo,
     Reply, Reservation, SlotKind, SlotPriority,
@@ -35,7 +38,15 @@ impl Osd {
     }
 
     /// Delivers queued events until there are none.
+    #[inline]
     pub(super) fn settle(&mut self) {
+        if !self.todo.is_empty() || !self.reserver.is_idle() {
+            self.deliver_queued();
+        }
+    }
+
+    #[inline(never)]
+    fn deliver_queued(&mut self) {
         loop {
             while let Some((pgid, event)) = self.todo.pop_front() {
                 self.drive(pgid, event);
@@ -66,14 +77,11 @@ impl Osd {
         };
         let mut effects = std::mem::take(&mut self.group_effects);
         group.pg.handle(self.now, event, &mut effects);
-        let wakes_at = group.pg.next_wakeup();
-        if group.wakes_at != wakes_at {
-            if let Some(at) = group.wakes_at {
-                self.group_wakeups.remove(&(at, pgid));
-            }
-            self.group_wakeups.extend(wakes_at.map(|at| (at, pgid)));
-            group.wakes_at = wakes_at;
-        }
+        group.reschedule(&mut self.group_wakeups);
+        self.carry_out_all(pgid, effects);
+    }
+
+    pub(super) fn carry_out_all(&mut self, pgid: PgId, mut effects: Vec<PgEffect>) {
         for effect in effects.drain(..) {
             self.carry_out(pgid, effect);
         }
@@ -89,8 +97,7 @@ impl Osd {
                 self.handed_in(pgid, &txn);
                 self.store_waits.handed_in(self.now.steady.0);
                 self.fullness.handed_in(Amount::of_transaction(&txn));
-                // The work of the other copies includes the round trip, and waking the store's thread costs as much as
-                // a message.
+                // The work of the other copies includes the round trip.
                 let is_message = |effect: &Effect| matches!(effect, Effect::Send { lane: Lane::Client, .. });
                 let after_messages = self.out.iter().any(is_message);
                 self.out.push(Effect::Persist { pgid, txn, after_messages });
@@ -161,6 +168,9 @@ impl Osd {
 
     /// Sends the groups' requests to the monitors in as few messages as possible.
     pub(super) fn tell_wishes(&mut self) {
+        if self.wishes.up_thru.is_none() && self.wishes.pg_temp.is_empty() {
+            return;
+        }
         let Wishes { up_thru, pg_temp: sets } = std::mem::take(&mut self.wishes);
         let Some(up_from) = self.up_from() else { return };
         let osd = self.whoami();
@@ -394,6 +404,46 @@ impl Osd {
         self.up_from().is_none() || self.removing.contains(&pgid) || is_new
     }
 
+    /// Returns whether a message can be delivered, or there is memory for it to wait.
+    pub(super) fn may_come(&self, pgid: PgId, epoch: Epoch) -> bool {
+        self.held.len() < self.config.waiting_messages_max || !self.must_wait(pgid, epoch)
+    }
+
+    pub(super) fn persisted(&mut self, pgid: PgId, token: PersistToken) {
+        self.store_waits.persisted(self.now.steady.0);
+        let Some(group) = self.groups.get_mut(&pgid) else { return };
+        let ready = group.persisted(token);
+        if ready.is_empty() && self.end_plain_write(pgid, token).is_some() {
+            return self.settle();
+        }
+        self.tell(pgid, PgEvent::Persisted(token));
+        ready.into_iter().for_each(|op| self.step(op));
+        self.trims_on_persisted(pgid, token);
+        self.settle();
+    }
+
+    /// Delivers a replica's list of durable writes to their groups.
+    pub(super) fn heard_of_durable(&mut self, conn: ConnId, seq: u64, writes: &[Durable]) {
+        let may_come = writes.iter().all(|write| self.may_come(write.pgid, write.epoch));
+        let numbered = (Lane::Client, seq, Price::default());
+        let Some(from) =
+            self.peers.receive_numbered(self.now.steady, conn, numbered, may_come, &mut self.out)
+        else {
+            return;
+        };
+        for &Durable { pgid, epoch, version } in writes {
+            if self.confirm_plain_reply(from, pgid, epoch, version).is_some() {
+                continue;
+            }
+            let message = Message { epoch, body: Body::RepOpReply { version } };
+            if self.must_wait(pgid, epoch) {
+                self.held.push_back(Incoming { from, pgid, message });
+            } else {
+                self.drive(pgid, PgEvent::Message { from, message });
+            }
+        }
+    }
+
     /// Delivers a message to its group.
     pub(super) fn deliver(&mut self, incoming: Incoming) {
         if self.must_wait(incoming.pgid, incoming.message.epoch) {
@@ -435,8 +485,7 @@ impl Osd {
 
     /// Returns whether this OSD is the group's primary.
     pub(super) fn leads(&self, pgid: PgId) -> bool {
-        let map = self.groups.get(&pgid).and_then(|group| group.map.as_ref());
-        map.is_some_and(|map| map.primary == Some(self.whoami()))
+        self.groups.get(&pgid).is_some_and(|group| group.is_led_by(self.whoami()))
     }
 
     /// Returns whether this OSD is the group's primary, and no split has taken the object from the group.

@@ -10,8 +10,7 @@ use super::credit::{Price, Promises, Spending};
 use super::message::{PeerMessage, Received};
 use super::{Attempt, ConnId, Credit, Effect};
 use cairn_core::Steady;
-use cairn_pg::Message;
-use cairn_types::{EntityAddr, Epoch, PgId};
+use cairn_types::{EntityAddr, Epoch};
 use cairn_wire::Lane;
 use std::collections::VecDeque;
 
@@ -46,7 +45,7 @@ pub(super) fn is_before(incarnation: Incarnation, other: Incarnation) -> bool {
 #[derive(Clone, Debug, Default)]
 struct Outbox {
     acked: u64,
-    messages: VecDeque<(PgId, Message, Price)>,
+    messages: VecDeque<(PeerMessage, Price)>,
 }
 
 impl Outbox {
@@ -57,9 +56,23 @@ impl Outbox {
         if count > self.messages.len() as u64 {
             return false;
         }
-        self.messages.drain(..count as usize).for_each(|(_, _, price)| room.acknowledged(price));
+        self.messages.range(..count as usize).for_each(|(_, price)| room.acknowledged(*price));
+        self.messages.drain(..count as usize);
         self.acked = received;
         true
+    }
+}
+
+fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
+    match *message {
+        PeerMessage::Write { ref header, ref data, .. } => {
+            PeerMessage::Write { seq, header: *header, data: data.clone() }
+        }
+        PeerMessage::Durable { ref writes, .. } => PeerMessage::Durable { seq, writes: writes.clone() },
+        PeerMessage::Group { pgid, ref message, .. } => {
+            PeerMessage::Group { seq, pgid, message: message.clone() }
+        }
+        _ => unreachable!("links carry only messages of groups"),
     }
 }
 
@@ -115,17 +128,20 @@ impl Sender {
         if let Connection::Open(conn) = self.connection { Some(conn) } else { None }
     }
 
-    pub fn send(&mut self, pgid: PgId, message: Message, out: &mut Vec<Effect>) {
-        let lane = message.body.lane();
-        let price = Price::of(&message);
+    pub fn send(&mut self, message: PeerMessage, price: Price, out: &mut Vec<Effect>) {
+        let lane = if let PeerMessage::Group { message, .. } = &message {
+            message.body.lane()
+        } else {
+            Lane::Client
+        };
         self.room.sent(price);
         let outbox = &mut self.outboxes[usize::from(lane == Lane::Recovery)];
         if let Connection::Open(conn) = self.connection {
             let seq = outbox.acked + outbox.messages.len() as u64 + 1;
-            let message = PeerMessage::Group { seq, pgid, message: message.clone() };
+            let message = numbered(&message, seq);
             out.push(Effect::Send { conn, lane, message });
         }
-        outbox.messages.push_back((pgid, message, price));
+        outbox.messages.push_back((message, price));
     }
 
     pub fn greet(
@@ -148,8 +164,8 @@ impl Sender {
         }
         self.connection = Connection::Open(conn);
         for (lane, outbox) in LANES.into_iter().zip(&self.outboxes) {
-            for (seq, (pgid, message, _)) in (outbox.acked + 1..).zip(&outbox.messages) {
-                let message = PeerMessage::Group { seq, pgid: *pgid, message: message.clone() };
+            for (seq, (message, _)) in (outbox.acked + 1..).zip(&outbox.messages) {
+                let message = numbered(message, seq);
                 out.push(Effect::Send { conn, lane, message });
             }
         }
@@ -170,7 +186,7 @@ impl Sender {
         self.outboxes.iter_mut().for_each(|outbox| outbox.acked = 0);
         let messages = self.outboxes.iter().flat_map(|outbox| &outbox.messages);
         self.room = Spending::default();
-        messages.for_each(|(_, _, price)| self.room.sent(*price));
+        messages.for_each(|(_, price)| self.room.sent(*price));
     }
 }
 
@@ -227,9 +243,9 @@ impl Receiver {
 
     /// Counts a message as received. It is acknowledged together with later ones, or at once if this returns
     /// true.
-    pub fn took(&mut self, message: &Message, ack_at: Steady, ack_every: u64) -> bool {
-        *self.received.of_mut(message.body.lane()) += 1;
-        self.room.received(Price::of(message));
+    pub fn took(&mut self, (lane, price): (Lane, Price), ack_at: Steady, ack_every: u64) -> bool {
+        *self.received.of_mut(lane) += 1;
+        self.room.received(price);
         self.ack_at.get_or_insert(ack_at);
         self.received.since(&self.acked) >= ack_every || self.room.is_low()
     }
@@ -251,6 +267,8 @@ mod tests {
     use super::super::fullness::FreeSpace;
     use super::*;
     use cairn_pg::Body;
+    use cairn_pg::Message;
+    use cairn_types::PgId;
     use cairn_types::PoolId;
 
     const PG: PgId = PgId { pool: PoolId(1), seed: 0 };
@@ -289,12 +307,12 @@ mod tests {
         let mut out = Vec::new();
         let addr = EntityAddr { socket: "10.0.0.1:1".parse().unwrap(), nonce: 1 };
         let mut sender = Sender::new(1, Steady(0));
-        sender.send(PG, message(1), &mut out);
+        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(1) }, Price::default(), &mut out);
         sender.greet(ConnId(1), (addr, Epoch(1)), addr, &mut out);
-        sender.send(PG, message(2), &mut out);
+        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(2) }, Price::default(), &mut out);
         assert_eq!(sent(&mut out), [], "nothing before the greeting is answered");
         assert!(sender.welcomed(ConnId(1), Received::default(), &mut out));
-        sender.send(PG, message(3), &mut out);
+        sender.send(PeerMessage::Group { seq: 0, pgid: PG, message: message(3) }, Price::default(), &mut out);
         assert_eq!(sent(&mut out), [1, 2, 3]);
         assert!(sender.acknowledged(Received { client: 1, recovery: 0 }));
         sender.greet(ConnId(2), (addr, Epoch(1)), addr, &mut out);
@@ -316,14 +334,17 @@ mod tests {
         assert_eq!(receiver.judge(Lane::Client, 1), Arrival::Next);
         // Low credit is announced at once.
         receiver.room.say(LEFT, Amount::ZERO, 1);
-        assert!(!receiver.took(&message(1), Steady(9_000), 2));
+        assert!(!receiver.took((message(1).body.lane(), Price::default()), Steady(9_000), 2));
         assert_eq!(receiver.judge(Lane::Client, 1), Arrival::Again);
         assert_eq!(receiver.judge(Lane::Client, 3), Arrival::Gap);
         assert_eq!(receiver.judge(Lane::Recovery, 1), Arrival::Next, "lanes count by themselves");
         assert_eq!((receiver.ack_at, out.len()), (Some(Steady(9_000)), 0));
         let pull = Body::PullFailed { object: object(), need: Default::default() };
         let pull = Message { epoch: Epoch(1), body: pull };
-        assert!(receiver.took(&pull, Steady(12_000), 2), "the second one is acknowledged at once");
+        assert!(
+            receiver.took((pull.body.lane(), Price::default()), Steady(12_000), 2),
+            "the second one is acknowledged at once"
+        );
         receiver.acknowledge(Credit::default(), &mut out);
         assert_eq!((receiver.ack_at, out.len()), (None, 1));
     }

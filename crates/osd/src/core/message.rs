@@ -30,7 +30,24 @@ pub struct Lease {
     pub seq: u64,
 }
 
+/// A replica has all changes of a group up to a version durably, as in [`cairn_pg::Body::RepOpReply`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Durable {
+    /// Group of the changes.
+    pub pgid: PgId,
+    /// Epoch that the receiver needs, as in [`Message::epoch`].
+    pub epoch: Epoch,
+    /// Version of the last change.
+    pub version: cairn_pg::Version,
+}
+
+impl Durable {
+    /// Most of them in one message.
+    pub const COUNT_MAX: usize = 256;
+}
+
 /// Message between two OSDs.
+#[allow(clippy::large_enum_variant, reason = "a box would be an allocation per write")]
 #[derive(Clone, PartialEq, Debug)]
 pub enum PeerMessage {
     /// Greeting that begins a link on a connection, on the control lane. The sender sends nothing else of the
@@ -85,4 +102,20 @@ pub enum PeerMessage {
     Ping(Ping),
     /// Answer to a heartbeat.
     Pong(Pong),
+    /// A plain write for a replica, on the client lane. From level 3.
+    Write {
+        /// As in [`PeerMessage::Group`].
+        seq: u64,
+        /// Description of the write.
+        header: super::WriteHeader,
+        /// Data to write.
+        data: cairn_wire::Segment,
+    },
+    /// Replies of a replica to writes, on the client lane. From level 3.
+    Durable {
+        /// As in [`PeerMessage::Group`].
+        seq: u64,
+        /// The replies, in order.
+        writes: Vec<Durable>,
+    },
 }

@@ -9,8 +9,9 @@
 //! | all epochs of the map, the placement of groups in them, and their delivery to groups | `maps`, `view`, `past` |
 //! | creation, loading and removal of groups; their effects | `groups`, `group` |
 //! | splits of groups | `split` |
-//! | clients' operations: admission and replies | `client` |
-//! | clients of the Ceph protocol | `ceph`, `rights` |
+//! | clients' operations: admission and replies | `client`, `rights` |
+//! | clients of the Ceph protocol | `ceph` |
+//! | the short path for plain reads and writes | `plain` |
 //! | clients that wait until a group can take more | `backoff` |
 //! | execution of operations, and the data it needs from the store | `execute`, `cache` |
 //! | watches and notifications | `watch` |
@@ -33,7 +34,6 @@ mod backoff;
 mod boot;
 mod cache;
 mod ceph;
-mod rights;
 mod client;
 mod clones;
 mod config;
@@ -54,10 +54,12 @@ mod past;
 mod paths;
 mod patrol;
 mod peers;
+mod plain;
 mod public;
 mod reach;
 mod report;
 mod reserve;
+mod rights;
 mod room;
 mod scrub;
 mod split;
@@ -76,16 +78,19 @@ pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
-pub use message::{Lease, PeerMessage, Received};
+pub use message::{Durable, Lease, PeerMessage, Received};
+pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
 pub use superblock::{Incarnations, Superblock};
 
 use backoff::Backoffs;
 use boot::{Boot, Phase};
 use cache::Cache;
+use cairn_core::RingMap;
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::MapBatch;
 use cairn_pg::{Effect as PgEffect, Event as PgEvent, OpId, Pg};
 use cairn_types::{Epoch, Network, OsdCounters, OsdId, OsdMap, PgId, Unheard};
+use cairn_wire::Lane;
 use ceph::CephClients;
 use client::{Clients, Op};
 use execute::Asked;
@@ -121,6 +126,12 @@ pub struct Attempt(pub u64);
 /// Token of a query to the store.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct QueryToken(pub u64);
+
+impl From<QueryToken> for u64 {
+    fn from(token: QueryToken) -> u64 {
+        token.0
+    }
+}
 
 /// Token of a request to the monitors.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -175,7 +186,7 @@ pub struct Osd {
     clients: Clients,
     ceph: CephClients,
     backoffs: Backoffs,
-    ops: BTreeMap<OpId, Box<Op>>,
+    ops: RingMap<OpId, Op>,
     next_op: u64,
     /// Operation whose outcome is being handed to its group.
     executing: Option<OpId>,
@@ -189,6 +200,8 @@ pub struct Osd {
     damaged_objects: u64,
 
     counters: OsdCounters,
+    has_short_path: bool,
+    path_counts: PathCounts,
     report_at: Option<Steady>,
     out: Vec<Effect>,
 }
@@ -213,6 +226,9 @@ impl Core for Osd {
         self.serve_ceph();
         self.take_turns();
         self.tell_wishes();
+        if let Some(map) = self.maps.current() {
+            self.peers.tell_durable(self.now.steady, map, &mut self.out);
+        }
         self.tell_room();
         self.peers.tell_leases(&mut self.out);
         // Effects after the stop are void.
@@ -226,12 +242,21 @@ impl Core for Osd {
         if self.boot.phase == Phase::Stopped {
             return None;
         }
-        let group = self.group_wakeups.first().map(|(at, _)| *at);
-        let work =
-            [self.trims.wake_at(), self.scrubs.wake_at(), self.fullness.wake_at(), self.ceph.wake_at()];
-        let pings = [self.peers.wake_at(), self.public_pings.wake_at(), self.paths.wake_at()];
-        let all = [group, self.watches.wake_at(), self.boot_wake_at(), self.report_at, self.turn_wakes_at()];
-        let at = all.into_iter().chain(pings).chain(work).flatten().min()?;
+        let all = [
+            self.group_wakeups.first().map(|(at, _)| *at),
+            self.trims.wake_at(),
+            self.scrubs.wake_at(),
+            self.fullness.wake_at(),
+            self.ceph.wake_at(),
+            self.peers.wake_at(),
+            self.public_pings.wake_at(),
+            self.paths.wake_at(),
+            self.watches.wake_at(),
+            self.boot_wake_at(),
+            self.report_at,
+            self.turn_wakes_at(),
+        ];
+        let at = earliest(all)?;
         // All that is due within a millisecond shares a wake-up.
         Some(Steady(at.0.div_ceil(1_000).saturating_mul(1_000)))
     }
@@ -280,7 +305,7 @@ impl Osd {
             clients: Clients::default(),
             ceph: CephClients::default(),
             backoffs: Backoffs::default(),
-            ops: BTreeMap::new(),
+            ops: RingMap::default(),
             next_op: 0,
             executing: None,
             cache: Cache::default(),
@@ -290,6 +315,8 @@ impl Osd {
             is_counting: false,
             damaged_objects: 0,
             counters: OsdCounters::default(),
+            has_short_path: true,
+            path_counts: PathCounts::default(),
             report_at: Some(now.steady.plus_ms(config.report_interval_ms)),
             out: Vec::new(),
             superblock,
@@ -343,6 +370,18 @@ impl Osd {
             Event::Peer { conn, message: PeerMessage::Leases { requests, grants } } => {
                 self.heard_of_leases(conn, requests, grants);
             }
+            Event::Peer { conn, message: PeerMessage::Write { seq, header, data } } => {
+                let numbered = (Lane::Client, seq, header.price(&data));
+                let may_come = self.may_come(header.pgid, header.order.epoch);
+                if let Some(from) =
+                    self.peers.receive_numbered(self.now.steady, conn, numbered, may_come, &mut self.out)
+                {
+                    self.replicate_plain_write(from, &header, data, numbered.2);
+                }
+            }
+            Event::Peer { conn, message: PeerMessage::Durable { seq, writes } } => {
+                self.heard_of_durable(conn, seq, &writes)
+            }
             Event::Peer { conn, message } => {
                 if let Some(osd) = self.public_pings.release_link(conn, &message) {
                     self.peers.on_accepted(conn, osd, Network::Public);
@@ -354,11 +393,10 @@ impl Osd {
                 if matches!(message, PeerMessage::Heard { .. }) {
                     self.credit_returned();
                 }
-                let waits = match &message {
-                    PeerMessage::Group { pgid, message, .. } => self.must_wait(*pgid, message.epoch),
-                    _ => false,
+                let may_come = match &message {
+                    PeerMessage::Group { pgid, message, .. } => self.may_come(*pgid, message.epoch),
+                    _ => true,
                 };
-                let may_come = !waits || self.held.len() < self.config.waiting_messages_max;
                 let here = Here { epoch: self.maps.epoch(), may_come, left: self.left() };
                 let incoming = self.peers.on_message(self.now.steady, conn, message, here, &mut self.out);
                 incoming.into_iter().for_each(|incoming| self.deliver(incoming));
@@ -372,16 +410,11 @@ impl Osd {
                     self.peers.on_closed(self.now.steady, conn, &mut self.out);
                 }
             }
-            Event::Persisted { pgid, token } => {
-                self.store_waits.persisted(self.now.steady.0);
-                let Some(group) = self.groups.get_mut(&pgid) else { return };
-                let ready = group.persisted(token);
-                self.tell(pgid, PgEvent::Persisted(token));
-                ready.into_iter().for_each(|op| self.step(op));
-                self.trims_on_persisted(pgid, token);
-            }
+            Event::Persisted { pgid, token } => self.persisted(pgid, token),
+            Event::PersistedAll(all) => all.iter().for_each(|(pgid, token)| self.persisted(*pgid, *token)),
             Event::SuperblockSaved => self.measures.saved(self.now.steady.0),
             Event::GroupRemoved { pgid } => self.group_removed(pgid),
+            Event::DataRead(all) => all.into_iter().for_each(|(token, read)| self.data_read(token, read)),
             Event::Queried { token, answer } => self.queried(token, answer),
             Event::Usage(usage) => {
                 let was_full = self.counts_as_full();
@@ -515,4 +548,11 @@ fn bad_map(error: MapsError) -> StopReason {
         MapsError::Bad { epoch, why } => StopReason::BadMap { epoch, why },
         MapsError::Gap => StopReason::BadMap { epoch: Epoch(0), why: "the stored maps have a gap".into() },
     }
+}
+
+/// Drivers ask after every event, and `flatten().min()` takes four times the instructions.
+#[inline(always)]
+fn earliest<const N: usize>(times: [Option<Steady>; N]) -> Option<Steady> {
+    let first = times.iter().fold(u64::MAX, |first, at| first.min(at.map_or(u64::MAX, |at| at.0)));
+    (first < u64::MAX).then_some(Steady(first))
 }

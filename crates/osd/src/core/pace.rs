@@ -79,7 +79,7 @@ impl Osd {
     /// Time until which clients count as active, microseconds.
     fn clients_active_until_us(&self) -> u64 {
         let heard = self.pace.client_at_us.map_or(0, |at| at + CLIENT_GONE_US);
-        let newest = self.ops.last_key_value().filter(|(_, op)| op.conn.is_some());
+        let newest = self.ops.iter().next_back().filter(|(_, op)| op.conn.is_some());
         heard.max(newest.map_or(0, |(_, op)| op.arrived_us + CLIENT_WAITS_US))
     }
 

@@ -1,13 +1,14 @@
 //! Other OSDs: links with them, heartbeats, and failure reports to the monitors.
 
 pub(super) mod fallback;
+mod traffic;
 mod watchdog;
 
 use self::fallback::Route;
 use self::watchdog::Watchdog;
 use super::fullness::{FreeSpace, SpaceCheck};
 use super::lease::LeaseMail;
-use super::link::{Arrival, Connection, Incarnation, Receiver, Sender, is_before};
+use super::link::{Connection, Incarnation, Receiver, Sender, is_before};
 use super::message::PeerMessage;
 use super::paths::{LATE_MS, Suspicion};
 use super::{Amount, Attempt, Config, ConnId, Effect};
@@ -111,6 +112,8 @@ pub(super) struct Peers {
     to_hear: BTreeSet<OsdId>,
     /// OSDs for which there are lease messages.
     lease_mail: BTreeSet<OsdId>,
+    /// Replies to writes, with their receivers. They leave before the event ends, and before any other message.
+    durable: Vec<(OsdId, super::Durable)>,
     next_link: u64,
     next_attempt: u64,
     /// Earliest time of the next connection attempt.
@@ -143,6 +146,7 @@ impl Peers {
             down: BTreeSet::new(),
             to_hear: BTreeSet::new(),
             lease_mail: BTreeSet::new(),
+            durable: Vec::new(),
             next_link: 0,
             next_attempt: 0,
             connect_at: None,
@@ -157,7 +161,7 @@ impl Peers {
     /// Time at which [`Peers::tick`] has something to do.
     pub fn wake_at(&self) -> Option<Steady> {
         let ack = self.acks.front().map(|(at, _)| *at);
-        [self.connect_at, ack, self.heartbeat_at].into_iter().flatten().min()
+        super::earliest([self.connect_at, ack, self.heartbeat_at])
     }
 
     /// Schedules a connection attempt at `at`.
@@ -259,28 +263,6 @@ impl Peers {
             self.connect_at = Some(now);
         }
         self.peers.get_mut(&osd)
-    }
-
-    /// Sends a message to another copy of a group. Nothing is sent to an OSD that is down in the map, since
-    /// its interval is over.
-    pub fn send(
-        &mut self,
-        now: Steady,
-        to: OsdId,
-        pgid: PgId,
-        message: Message,
-        map: &OsdMap,
-        out: &mut Vec<Effect>,
-    ) {
-        let Some(peer) = self.peer(now, to, map) else { return };
-        if peer.leases.take(pgid, &message) {
-            self.lease_mail.insert(to);
-            return;
-        }
-        peer.sender.send(pgid, message, out);
-        if matches!(peer.sender.connection, Connection::Idle(_)) {
-            self.connect(now, out);
-        }
     }
 
     /// Makes the connections that are due, or uses those that the other OSDs have made.
@@ -457,23 +439,12 @@ impl Peers {
                 self.greeted(now, conn, osd, (link, (from, up_from), to), left, out);
             }
             PeerMessage::Group { seq, pgid, message } if was_greeted => {
-                let lane = message.body.lane();
-                let receiver = self.receivers.get_mut(&osd).filter(|r| r.conn == Some(conn))?;
-                match receiver.judge(lane, seq) {
-                    Arrival::Next if may_come => {
-                        let ack_at = now.plus_ms(self.config.ack_delay_ms);
-                        let waits = receiver.ack_at.is_some();
-                        if receiver.took(&message, ack_at, self.config.ack_every) {
-                            self.to_hear.insert(osd);
-                        }
-                        if !waits {
-                            self.acks.push_back((ack_at, osd));
-                        }
-                        return Some(Incoming { from: osd, pgid, message });
-                    }
-                    Arrival::Again => {}
-                    Arrival::Next | Arrival::Gap => self.misbehaved(now, conn, out),
-                }
+                let numbered = (message.body.lane(), seq, super::credit::Price::of(&message));
+                return Some(Incoming {
+                    from: self.receive_numbered(now, conn, numbered, may_come, out)?,
+                    pgid,
+                    message,
+                });
             }
             PeerMessage::Ping(Ping { seq, .. }) if was_greeted => {
                 if self.hangs_ms.is_none() {
@@ -659,6 +630,16 @@ impl Peers {
         self.peers.get(&osd).map_or(SpaceCheck::Unknown, |peer| peer.sender.room.has_room_for(takes, before))
     }
 
+    /// Whether it certainly fits into the stores of all these OSDs.
+    pub fn have_room_for(
+        &self,
+        mut osds: impl Iterator<Item = OsdId>,
+        takes: Amount,
+        before: Amount,
+    ) -> bool {
+        osds.all(|osd| self.has_room_for(osd, takes, before) == SpaceCheck::Yes)
+    }
+
     /// The same for `bytes` of a small change that may use the reserve of the other OSD's index.
     pub fn has_reserve_for(&self, now: Steady, osd: OsdId, bytes: u64, before: u64) -> SpaceCheck {
         let peer = self.peers.get(&osd);
@@ -685,6 +666,11 @@ impl Peers {
     /// Space in this store that is granted to other OSDs.
     pub fn promised(&self) -> Amount {
         self.senders().fold(Amount::ZERO, |sum, (_, receiver)| sum.plus(receiver.room.open()))
+    }
+
+    /// An upper bound of [`Peers::promised`] that needs no lookups.
+    pub fn promised_at_most(&self) -> Amount {
+        self.receivers.values().fold(Amount::ZERO, |sum, receiver| sum.plus(receiver.room.open()))
     }
 
     /// Space granted to all senders except `osd`, and the number of senders including it.
@@ -743,6 +729,9 @@ impl Peers {
 
     /// Sends the groups' lease messages. Those for unreachable OSDs wait.
     pub fn tell_leases(&mut self, out: &mut Vec<Effect>) {
+        if self.lease_mail.is_empty() {
+            return;
+        }
         self.lease_mail.retain(|osd| {
             let Some(peer) = self.peers.get_mut(osd) else { return false };
             let conn = peer.sender.open_conn();

@@ -64,11 +64,17 @@ fn price(op: &Op, change: &Blob, deletes: bool, result_len: usize, is_trimming: 
     (takes, if is_small && !is_bulk { Claim::Reserve } else { Claim::Try })
 }
 
+/// Whether the map says that the cluster or the group's pool is full.
+pub(super) fn is_marked_full(map: &cairn_types::OsdMap, pgid: PgId) -> bool {
+    map.flags.has(OsdFlag::Full)
+        || map.pools.get(&pgid.pool).is_some_and(|pool| pool.flags.has(PoolFlag::Full))
+}
+
 /// Changes that take space soon, and those that wait for some.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Admission {
     /// Space reserved for changes that were found to fit and are not handed to the store yet.
-    reserved: Amount,
+    pub reserved: Amount,
     /// Objects from other copies that wait for space.
     pushes: VecDeque<Incoming>,
     /// Deltas whose space was taken while their bases were checked.
@@ -139,8 +145,7 @@ impl Osd {
         if is_told {
             self.admission.found_full = None;
         }
-        let pool_is_full = || map.pools.get(&op.pgid.pool).is_some_and(|pool| pool.flags.has(PoolFlag::Full));
-        if claim == Claim::Write && (is_told || pool_is_full()) {
+        if claim == Claim::Write && is_marked_full(map, op.pgid) {
             return Some(ErrorCode::NOSPC);
         }
         let (group, before) = (self.groups.get(&op.pgid)?, self.admission.reserved);

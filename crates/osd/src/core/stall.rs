@@ -2,8 +2,9 @@
 //! no progress, while its process and connections work.
 
 use super::{Asked, Osd, QueryToken, StopReason};
+use cairn_core::RingMap;
 use cairn_core::Steady;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 /// Most time to count between two events. Every heartbeat wakes the process, so longer pauses
@@ -27,7 +28,7 @@ pub(super) struct StoreWaits {
     /// Time of the last report, microseconds.
     asked_us: u64,
     /// Pending queries.
-    queries: BTreeMap<QueryToken, Asked>,
+    queries: RingMap<QueryToken, Asked>,
     last_query: u64,
     /// Pending reads in the order of their tokens. Some may have been answered.
     reads: VecDeque<(QueryToken, Duration)>,
@@ -79,7 +80,7 @@ impl StoreWaits {
         self.last_query += 1;
         let token = QueryToken(self.last_query);
         // Listings and scrubs are not watched for time-outs: they may read a lot and take long.
-        if matches!(asked, Asked::Reads { .. } | Asked::Object { .. }) {
+        if matches!(asked, Asked::Plain { .. } | Asked::Reads { .. } | Asked::Object { .. }) {
             self.reads.push_back((token, self.ran));
         }
         self.queries.insert(token, asked);
@@ -89,6 +90,7 @@ impl StoreWaits {
     /// Returns the purpose of an answered query.
     pub fn answered(&mut self, token: QueryToken) -> Option<Asked> {
         self.answered_at.1 = self.ran;
+        self.reads.pop_front_if(|(first, _)| *first == token);
         self.queries.remove(&token)
     }
 

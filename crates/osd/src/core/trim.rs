@@ -61,6 +61,11 @@ impl Trims {
         self.look_at
     }
 
+    /// Whether it is the turn of a group.
+    pub fn has_turn(&self, pgid: PgId) -> bool {
+        self.turn.as_ref().is_some_and(|turn| turn.pgid == pgid)
+    }
+
     /// Ends the turn of a group, if it has it.
     pub fn end_turn(&mut self, pgid: PgId, now: Steady) {
         if self.turn.take_if(|turn| turn.pgid == pgid).is_some() {

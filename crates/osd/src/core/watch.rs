@@ -75,8 +75,11 @@ impl Watches {
     }
 
     pub fn wake_at(&self) -> Option<Steady> {
-        let notifications = self.notifications.values().map(|notification| notification.until);
-        notifications.chain(self.timers.first().map(|(at, _, _)| *at)).min()
+        let timer = self.timers.first().map(|(at, _, _)| *at);
+        if self.notifications.is_empty() {
+            return timer;
+        }
+        self.notifications.values().map(|notification| notification.until).chain(timer).min()
     }
 
     pub fn notifications(&self) -> usize {

@@ -1,188 +1,208 @@
-//! Connection between the core and the store. It submits transactions and queries in order, and delivers all
-//! pending results at once.
+//! Connection between the core and the store, which runs on the same thread.
+//!
+//! Requests only wake the store's task. It runs behind the tasks that are ready already, so all frames that have arrived
+//! share a record, and messages to replicas leave before the local write.
 
-use crate::core::{Query, QueryAnswer, QueryToken, Usage};
-use crate::persist::{Answering, MapsKept, Purpose, Reading, Step, Writer, look, sweep};
-use cairn_store::{ReadData, ReadError, Reader, Store, StoreError, Transaction, TransactionError};
-use cairn_types::PgId;
+use crate::core::{Event, Query, QueryAnswer, QueryToken, Usage};
+use crate::object::ReadNeeded;
+use crate::persist::{Answering, MapsKept, Purpose, Reading, Step, Writer, look, read_result, sweep};
+use cairn_store::device::Waker;
+use cairn_store::{Change, LocalStore, ReadData, ReadError, ReadRequest, Store, StoreError, Transaction};
+use cairn_types::{Level, PgId};
 use parking_lot::Mutex;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
-use tokio::io::{Interest, unix::AsyncFd};
-use tokio::sync::Notify;
+use smallvec::smallvec;
+use std::collections::VecDeque;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-/// Result from the store.
+/// Wakes the task that gives the store its turns.
+#[derive(Debug, Default)]
+pub struct StoreTask(pub OnceLock<std::task::Waker>);
+
+impl Waker for StoreTask {
+    fn wake(&self) {
+        // A task that has not run yet will do so anyway.
+        self.0.get().into_iter().for_each(std::task::Waker::wake_by_ref);
+    }
+}
+
+/// Result of a query to the store.
 #[derive(Debug)]
-pub enum StoreCompletion {
-    /// A transaction is durable.
-    Durable(Purpose),
-    /// A query was answered.
+enum StoreCompletion {
     Queried(QueryToken, Box<QueryAnswer>),
-    /// Usage of the store.
     Usage(Usage),
     /// Transaction that deletes the next part of a removed group; `None` if nothing is left.
     Sweep(PgId, Option<Transaction>),
-    /// The store has stopped, or a required write failed.
+    /// The store has stopped.
     Failed(String),
 }
 
-/// Queue of results. The store's thread fills it and the runtime's thread drains it. One wake-up covers all
-/// pending results.
+/// Results that completions leave during a turn of the store.
 #[derive(Debug, Default)]
-pub struct Inbox {
-    completions: Mutex<Vec<StoreCompletion>>,
-    pub wake: Notify,
-}
+struct Inbox(Mutex<Vec<StoreCompletion>>);
 
 impl Inbox {
     fn put(&self, completion: StoreCompletion) {
-        let is_first = {
-            let mut waiting = self.completions.lock();
-            waiting.push(completion);
-            waiting.len() == 1
-        };
-        if is_first {
-            self.wake.notify_one();
-        }
+        self.0.lock().push(completion);
     }
 }
 
 /// Driver's access to the store. The core bounds what is in flight, when it admits operations.
 pub struct Disk {
-    store: Store,
-    reader: Option<Reader>,
-    inbox: Arc<Inbox>,
+    pub store: LocalStore,
     pub writer: Writer,
-    /// Requests whose results have not been taken. Each has one, also if the store has stopped.
+    task: Arc<StoreTask>,
+    /// Whether the task was woken since its last turn.
+    pub is_woken: bool,
+    /// Purposes of the transactions that are not durable yet, in order.
+    writes: VecDeque<Purpose>,
+    /// Number of reads and queries whose results have not been taken.
     unanswered: usize,
-    /// Whether transactions leave the store asleep until [`Disk::go_on`].
-    held_back: bool,
+    inbox: Arc<Inbox>,
+    finished: Vec<cairn_store::Event>,
 }
 
 impl Disk {
-    pub fn new(store: Store, writer: Writer) -> Disk {
-        Disk { store, reader: None, inbox: Arc::default(), writer, unanswered: 0, held_back: false }
-    }
-
-    /// Reads on this thread from now on. Returns a descriptor that becomes readable when there are
-    /// [`Disk::completions`], if one is needed.
-    pub fn start_reader(&mut self) -> std::io::Result<Option<AsyncFd<OwnedFd>>> {
-        let reader = Reader::of(&self.store);
-        let fd = reader.as_ref().and_then(Reader::fd).map(|fd| fd.try_clone_to_owned()).transpose()?;
-        // SAFETY: the descriptor is owned, so it stays open while it is registered.
-        let fd =
-            fd.map(|fd| unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }).transpose()?;
-        self.reader = reader;
-        Ok(fd)
-    }
-
-    /// Closes the reader, which keeps the device open.
-    pub fn stop_reader(&mut self) {
-        self.reader = None;
-    }
-
-    pub fn inbox(&self) -> Arc<Inbox> {
-        self.inbox.clone()
+    pub fn new(store: LocalStore, task: Arc<StoreTask>, writer: Writer) -> Disk {
+        let (writes, inbox, finished) = Default::default();
+        Disk { store, writer, task, is_woken: false, writes, unanswered: 0, inbox, finished }
     }
 
     /// The store, and an index of the maps in it.
     pub fn stored_maps(&self) -> (Store, MapsKept) {
-        (self.store.clone(), self.writer.maps.clone())
+        (self.store.handle().clone(), self.writer.maps.clone())
     }
 
-    /// Submits a transaction. [`StoreCompletion::Durable`] returns its purpose.
     pub fn commit(&mut self, (transaction, purpose): (Transaction, Purpose)) {
-        let inbox = self.begin();
-        let done = move |result| inbox.put(committed(result, purpose));
-        let submitted = match self.held_back {
-            true => self.store.submit_quietly(transaction, done),
-            false => self.store.submit(transaction, done),
-        };
-        if let Err(error) = submitted {
-            self.inbox.put(failed(error));
-        }
+        self.commit_change((Change::General(transaction), purpose));
+    }
+
+    pub fn commit_change(&mut self, (change, purpose): (Change, Purpose)) {
+        self.writes.push_back(purpose);
+        self.store.submit(0, change);
+        self.wake();
     }
 
     /// Upgrades the store before later transactions. A failure stops it, which those report.
-    pub fn upgrade(&mut self) {
-        let _ = self.store.query(|engine| engine.upgrade(), drop);
+    pub fn upgrade(&mut self, level: Level) {
+        self.store.after_queued(move |engine| drop(engine.upgrade_to(level)));
+        self.wake();
     }
 
     /// Continues the deletion of a removed group.
     pub fn sweep(&mut self, pgid: PgId) {
-        let inbox = self.begin();
+        let inbox = self.begin().clone();
         let done = move |swept: Result<Result<_, _>, _>| {
             inbox.put(
                 swept.and_then(|next| next).map_or_else(failed, |next| StoreCompletion::Sweep(pgid, next)),
             );
         };
-        let _ = self.store.look_up(move |engine| sweep(engine, pgid), done);
+        let _ = self.store.handle().look_up(move |engine| sweep(engine, pgid), done);
     }
 
-    pub fn ask(&mut self, token: QueryToken, pgid: PgId, query: Query) {
-        let (inbox, answering) = (self.begin(), Answering::new(pgid, query));
-        match (answering.plain_reads(), &mut self.reader) {
-            (Some((mut reads, reading)), Some(reader)) if reads.len() == 1 => {
-                let store = self.store.clone();
-                let done = move |result| proceed(&store, reading.finish(vec![result]), token, inbox);
-                if reader.read(reads.remove(0), done) {
-                    // The reads of all frames that have arrived start together.
-                    self.inbox.wake.notify_one();
-                }
-            }
-            (Some((reads, reading)), _) => read(&self.store, reads, reading, token, inbox),
-            (None, _) => step(&self.store, answering, token, inbox),
+    pub fn ask(&mut self, token: QueryToken, pg: PgId, query: Query) {
+        self.begin();
+        if let Query::Reads { object, needed } = &query
+            && let [ReadNeeded::Data { offset, len }] = needed[..]
+        {
+            return self
+                .store
+                .read(token.0, ReadRequest { pg, object: object.clone(), offset, len, bypass_cache: false });
+        }
+        let (store, inbox, answering) = (self.store.handle(), self.inbox.clone(), Answering::new(pg, query));
+        match answering.plain_reads() {
+            Some((reads, reading)) => read(store, reads, reading, token, inbox),
+            None => step(store, answering, token, inbox),
         }
     }
 
     pub fn ask_usage(&mut self) {
-        let inbox = self.begin();
-        let _ =
-            self.store.query(look, move |usage| inbox.put(usage.map_or_else(failed, StoreCompletion::Usage)));
+        let inbox = self.begin().clone();
+        self.store.after_queued(move |engine| inbox.put(StoreCompletion::Usage(look(engine))));
     }
 
-    /// Counts a request, and returns the place for its result.
-    fn begin(&mut self) -> Arc<Inbox> {
+    /// Counts a query, and returns the place for its result.
+    fn begin(&mut self) -> &Arc<Inbox> {
         self.unanswered += 1;
-        self.inbox.clone()
+        self.wake();
+        &self.inbox
+    }
+
+    fn wake(&mut self) {
+        if !std::mem::replace(&mut self.is_woken, true) {
+            self.task.wake();
+        }
     }
 
     /// Returns whether all requests have been answered.
     pub fn is_idle(&self) -> bool {
-        self.unanswered == 0
+        self.unanswered == 0 && self.writes.is_empty()
     }
 
-    /// Does not wake the store for later transactions until [`Disk::go_on`].
-    pub fn hold_back(&mut self) {
-        self.held_back = true;
-    }
-
-    /// Wakes the store for the transactions that were held back.
-    pub fn go_on(&mut self) {
-        self.held_back = false;
-        self.store.wake();
-    }
-
-    /// Starts queued reads, and returns all pending results.
-    pub fn completions(&mut self) -> Vec<StoreCompletion> {
-        self.reader.iter_mut().for_each(Reader::poll);
-        let completions = std::mem::take(&mut *self.inbox.completions.lock());
+    /// Lets the store work, and appends its results for the core. Returns the time by which it needs the next turn.
+    pub fn turn(&mut self, events: &mut VecDeque<Event>) -> Result<Option<Instant>, String> {
+        self.is_woken = false;
+        let mut finished = std::mem::take(&mut self.finished);
+        let due = self.store.turn(Instant::now(), &mut finished).map_err(|error| error.to_string())?;
+        for event in finished.drain(..) {
+            match event {
+                cairn_store::Event::Committed { result, .. } => {
+                    // It was already replicated, so this copy cannot continue without it.
+                    result.map_err(|error| error.to_string())?;
+                    self.committed(events);
+                }
+                cairn_store::Event::Read { token, result: Ok(read) } => {
+                    if !matches!(events.back(), Some(Event::DataRead(_))) {
+                        events.push_back(Event::DataRead(Vec::with_capacity(self.unanswered.min(64))));
+                    }
+                    if let Some(Event::DataRead(all)) = events.back_mut() {
+                        all.push((QueryToken(token), read));
+                    }
+                    self.unanswered -= 1;
+                }
+                cairn_store::Event::Read { token, result } => {
+                    self.unanswered -= 1;
+                    let answer = QueryAnswer::Reads(smallvec![
+                        read_result(result).map_err(|error| error.to_string())?
+                    ]);
+                    events.push_back(Event::Queried { token: QueryToken(token), answer });
+                }
+            }
+        }
+        self.finished = finished;
+        let completions = std::mem::take(&mut *self.inbox.0.lock());
         self.unanswered -= completions.len();
-        completions
+        for completion in completions {
+            match completion {
+                StoreCompletion::Queried(token, answer) => {
+                    events.push_back(Event::Queried { token, answer: *answer })
+                }
+                StoreCompletion::Usage(usage) => events.push_back(Event::Usage(usage)),
+                StoreCompletion::Sweep(pgid, Some(next)) => self.commit((next, Purpose::Removal(pgid))),
+                StoreCompletion::Sweep(pgid, None) => events.push_back(Event::GroupRemoved { pgid }),
+                StoreCompletion::Failed(why) => return Err(why),
+            }
+        }
+        Ok(due)
+    }
+
+    fn committed(&mut self, events: &mut VecDeque<Event>) {
+        match (self.writes.pop_front().expect("each transaction has a purpose"), events.back_mut()) {
+            (Purpose::Group(pgid, token), Some(Event::PersistedAll(all))) => all.push((pgid, token)),
+            (Purpose::Group(pgid, token), _) => {
+                let mut all = Vec::with_capacity(1 + self.writes.len());
+                all.push((pgid, token));
+                events.push_back(Event::PersistedAll(all));
+            }
+            (Purpose::Superblock, _) => events.push_back(Event::SuperblockSaved),
+            (Purpose::Maps, _) => {}
+            (Purpose::Removal(pgid), _) => self.sweep(pgid),
+        }
     }
 }
 
 fn failed(error: StoreError) -> StoreCompletion {
     StoreCompletion::Failed(error.to_string())
-}
-
-/// Result of a transaction. A rejected one is fatal: it was already replicated, so this copy cannot continue
-/// without it.
-fn committed(result: Result<(), TransactionError>, purpose: Purpose) -> StoreCompletion {
-    match result {
-        Ok(()) => StoreCompletion::Durable(purpose),
-        Err(error) => StoreCompletion::Failed(error.to_string()),
-    }
 }
 
 /// Runs one step of a query, and then the following ones.
@@ -212,13 +232,7 @@ struct Gathering {
     left: usize,
 }
 
-fn read(
-    store: &Store,
-    reads: Vec<cairn_store::ReadRequest>,
-    reading: Reading,
-    token: QueryToken,
-    inbox: Arc<Inbox>,
-) {
+fn read(store: &Store, reads: Vec<ReadRequest>, reading: Reading, token: QueryToken, inbox: Arc<Inbox>) {
     let got = reads.iter().map(|_| None).collect();
     let gathering = Arc::new(Mutex::new(Some(Gathering { reading, got, left: reads.len() })));
     let next = store.clone();

@@ -72,7 +72,7 @@ impl PeerHandler {
             (OpRequest::KIND, Lane::Client) => {
                 let unknown =
                     |error| frame.first_field().map_or(RejectedFrame::Message(error), RejectedFrame::Unknown);
-                let request = Box::new(frame.message::<OpRequest>().map_err(unknown)?);
+                let request = Box::new(frame.flat_message::<OpRequest>().map_err(unknown)?);
                 let payload = frame.into_payload();
                 Ok(Event::ClientRequest { conn, request, payload })
             }
@@ -91,13 +91,19 @@ impl Handler for PeerHandler {
         }
     }
 
-    fn on_frame(&self, connection: &Connection, lane: Lane, frame: Frame) {
-        self.shared.open(self, connection, false);
+    fn on_frame(&self, connection: &Connection, lane: Lane, mut frame: Frame) {
         if !self.shared.is_open(self.conn) {
-            return;
+            self.shared.open(self, connection, false);
+            if !self.shared.is_open(self.conn) {
+                return;
+            }
         }
-        let Some(frame) = probe::answer(self, connection, lane, frame) else { return };
-        let Some(frame) = maps::answer(self, connection, frame) else { return };
+        if !matches!(frame.kind(), OpRequest::KIND | message::PeerWrite::KIND | message::PeerDurable::KIND) {
+            let unanswered = probe::answer(self, connection, lane, frame)
+                .and_then(|frame| maps::answer(self, connection, frame));
+            let Some(unanswered) = unanswered else { return };
+            frame = unanswered;
+        }
         match self.event(lane, frame) {
             Ok(event) => self.shared.handle(event),
             Err(RejectedFrame::Unknown(request)) => {

@@ -2,7 +2,7 @@
 //! only the runtime's thread takes it.
 
 use super::ceph::CephOutlets;
-use super::disk::{Disk, Inbox, StoreCompletion};
+use super::disk::{Disk, StoreTask};
 use super::door::{PeerHandler, Who, accept};
 use super::link::Outlet;
 use super::probe::Probes;
@@ -12,18 +12,22 @@ use crate::core::{
     Attempt, Config, ConnId, Effect, Event, MonitorAnswer, MonitorTag, Osd, Setup, StopReason,
 };
 use crate::message;
-use crate::persist::{MapsKept, Purpose, Writer};
+use crate::persist::{MapsKept, Writer};
 use cairn_core::{Core, Steady};
 use cairn_mon_api::Request;
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
 use cairn_net::{AuthError, CloseReason, ConnectError, Connection, Endpoint, Expect, Receive};
-use cairn_store::Store;
+use cairn_store::{LocalStore, Store};
 use cairn_types::{EntityAddr, EntityName, OsdCounters, OsdId, OsdMap, OsdReport, PgId};
 use cairn_wire::{Frame, FrameError, Lane, LaneSet, Payload};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::Poll;
+use std::time::Instant;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
@@ -33,7 +37,8 @@ pub type End = Result<StopReason, String>;
 /// Components of a driver.
 pub struct Parts {
     pub whoami: OsdId,
-    pub store: Store,
+    pub store: LocalStore,
+    pub store_task: Arc<StoreTask>,
     pub mon: MonClient,
     /// Endpoint for connections from and to other OSDs.
     pub cluster: Arc<Endpoint>,
@@ -56,15 +61,14 @@ pub struct Shared {
     next_conn: AtomicU64,
     /// Signals that the core needs an earlier wake-up.
     rearm: Notify,
-    /// Signals that the store is to be woken when the messages to other OSDs are written.
-    held_back: Notify,
     reports: watch::Sender<Option<OsdReport>>,
     mgr: watch::Sender<Mgr>,
 }
 
 struct Inner {
     osd: Osd,
-    disk: Disk,
+    /// `None` after [`Driver::shut`].
+    disk: Option<Disk>,
     conns: BTreeMap<ConnId, Outlet>,
     ceph: CephOutlets,
     /// Incoming connections that the core was told of, including those that it closed and that have not
@@ -83,7 +87,7 @@ struct Inner {
 /// Handle for [`super::run`].
 pub struct Driver {
     shared: Arc<Shared>,
-    inbox: Arc<Inbox>,
+    store_task: Arc<StoreTask>,
 }
 
 impl Driver {
@@ -93,10 +97,9 @@ impl Driver {
         config: Config,
         ended: oneshot::Sender<End>,
     ) -> Result<Driver, StopReason> {
-        let Parts { whoami, store, mon, cluster, public, writer, wants } = parts;
-        let probes = Probes::new(store.clone());
-        let disk = Disk::new(store, writer);
-        let inbox = disk.inbox();
+        let Parts { whoami, store, store_task, mon, cluster, public, writer, wants } = parts;
+        let probes = Probes::new(store.handle().clone());
+        let disk = Some(Disk::new(store, store_task.clone(), writer));
         let removing = setup.removing.clone();
         let osd = Osd::new(cairn_clock::now(), setup, config)?;
         let mut ceph = CephOutlets::default();
@@ -124,43 +127,23 @@ impl Driver {
             wants,
             next_conn: AtomicU64::new(1),
             rearm: Notify::new(),
-            held_back: Notify::new(),
             reports: watch::Sender::new(None),
             mgr: watch::Sender::new(None),
         });
-        Ok(Driver { shared, inbox })
+        Ok(Driver { shared, store_task })
     }
 
     /// Starts the tasks. They end when the returned set is dropped.
-    pub fn start(&self, mut updates: mpsc::Receiver<Update>) -> JoinSet<()> {
+    pub fn start(&self, mut updates: mpsc::Receiver<Update>, ring: Option<AsyncFd<OwnedFd>>) -> JoinSet<()> {
         let shared = &self.shared;
         shared.handle(Event::Start);
         {
             let mut inner = shared.inner.lock();
             let removing = std::mem::take(&mut inner.removing);
-            removing.into_iter().for_each(|pgid| inner.disk.sweep(pgid));
+            removing.into_iter().for_each(|pgid| inner.disk.iter_mut().for_each(|disk| disk.sweep(pgid)));
         }
         let mut tasks = JoinSet::new();
-        match shared.inner.lock().disk.start_reader() {
-            Ok(Some(ring)) => {
-                let own = shared.clone();
-                tasks.spawn(async move {
-                    while let Ok(mut ready) = ring.readable().await {
-                        ready.clear_ready();
-                        own.on_completions();
-                    }
-                });
-            }
-            Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "cannot watch io_uring; reads use the store's thread"),
-        }
-        let (own, inbox) = (shared.clone(), self.inbox.clone());
-        tasks.spawn(async move {
-            loop {
-                inbox.wake.notified().await;
-                own.on_completions();
-            }
-        });
+        tasks.spawn(shared.clone().drive_store(self.store_task.clone(), ring));
         let own = shared.clone();
         tasks.spawn(async move {
             let mut alarm = cairn_clock::Alarm::default();
@@ -170,15 +153,6 @@ impl Driver {
                     () = alarm.sleep_until(at) => own.handle(Event::Tick),
                     () = own.rearm.notified() => {}
                 }
-            }
-        });
-        let own = shared.clone();
-        tasks.spawn(async move {
-            loop {
-                // The lanes' tasks were woken before this one, so they have written their messages when it
-                // runs.
-                own.held_back.notified().await;
-                own.inner.lock().disk.go_on();
             }
         });
         let own = shared.clone();
@@ -199,12 +173,23 @@ impl Driver {
         self.shared.handle(Event::Stop);
     }
 
-    /// Closes all connections, and the store's reader.
-    pub fn shut(&self) {
-        self.shared.inner.lock().disk.stop_reader();
+    /// Closes all connections, and returns the store.
+    pub fn shut(&self) -> Option<LocalStore> {
         drop(self.shared.with_ceph(std::mem::take));
         let conns = std::mem::take(&mut self.shared.inner.lock().conns);
         conns.values().for_each(|outlet| outlet.connection.close(cairn_wire::GoodbyeReason::Shutdown));
+        let mut inner = self.shared.inner.lock();
+        let crate::core::PathCounts { reads, short_reads, writes, short_writes } = inner.osd.path_counts();
+        tracing::info!(reads, short_reads, writes, short_writes, "operations since the start");
+        inner.disk.take().map(|disk| disk.store)
+    }
+}
+
+impl Drop for Driver {
+    /// Frees the device, although tasks of connections may live on for a moment.
+    fn drop(&mut self) {
+        let mut inner = self.shared.inner.lock();
+        (inner.ended, inner.disk) = (None, None);
     }
 }
 
@@ -217,7 +202,6 @@ impl Shared {
     /// their attempt. `is_end`: the end of the connection is about to be reported.
     pub fn open(self: &Arc<Self>, handler: &PeerHandler, connection: &Connection, is_end: bool) {
         let PeerHandler { conn, ref who, ref unsent, .. } = *handler;
-        // Every message asks.
         if self.inner.lock().known.contains(&conn) {
             return;
         }
@@ -259,8 +243,8 @@ impl Shared {
     }
 
     /// The store, and an index of the maps in it.
-    pub fn stored_maps(&self) -> (Store, MapsKept) {
-        self.inner.lock().disk.stored_maps()
+    pub fn stored_maps(&self) -> Option<(Store, MapsKept)> {
+        self.inner.lock().disk.as_ref().map(Disk::stored_maps)
     }
 
     pub fn with_ceph<T>(&self, change: impl FnOnce(&mut CephOutlets) -> T) -> T {
@@ -301,24 +285,31 @@ impl Shared {
     /// Hands an event to the core and carries out the effects.
     pub fn handle(self: &Arc<Self>, event: Event) {
         let inner = &mut *self.inner.lock();
-        inner.events.push_back(event);
-        self.run(inner);
+        self.step(inner, event);
+        // The turn of the store ends in the same way, once for all frames that have arrived.
+        if !inner.events.is_empty() || !inner.disk.as_ref().is_some_and(|disk| disk.is_woken) {
+            self.run(inner);
+        }
+    }
+
+    #[inline]
+    fn step(self: &Arc<Self>, inner: &mut Inner, event: Event) {
+        if inner.ended.is_none() {
+            return;
+        }
+        let mut effects = std::mem::take(&mut inner.effects);
+        inner.osd.handle(cairn_clock::now(), event, &mut effects);
+        for effect in effects.drain(..) {
+            self.carry_out(inner, effect);
+        }
+        inner.effects = effects;
     }
 
     fn run(self: &Arc<Self>, inner: &mut Inner) {
         while let Some(event) = inner.events.pop_front() {
-            if inner.ended.is_none() {
-                inner.events.clear();
-                return;
-            }
-            let mut effects = std::mem::take(&mut inner.effects);
-            inner.osd.handle(cairn_clock::now(), event, &mut effects);
-            for effect in effects.drain(..) {
-                self.carry_out(inner, effect);
-            }
-            inner.effects = effects;
+            self.step(inner, event);
         }
-        if inner.disk.is_idle()
+        if inner.disk.as_ref().is_some_and(Disk::is_idle)
             && let Some(reason) = inner.finishing.take()
         {
             end(inner, Ok(reason));
@@ -331,36 +322,34 @@ impl Shared {
         }
     }
 
-    fn on_completions(self: &Arc<Self>) {
-        let inner = &mut *self.inner.lock();
-        for completion in inner.disk.completions() {
-            match completion {
-                StoreCompletion::Durable(Purpose::Group(pgid, token)) => {
-                    inner.events.push_back(Event::Persisted { pgid, token })
-                }
-                StoreCompletion::Durable(Purpose::Superblock) => {
-                    inner.events.push_back(Event::SuperblockSaved)
-                }
-                StoreCompletion::Durable(Purpose::Maps) => {}
-                StoreCompletion::Durable(Purpose::Removal(pgid)) => inner.disk.sweep(pgid),
-                StoreCompletion::Queried(token, answer) => {
-                    inner.events.push_back(Event::Queried { token, answer: *answer })
-                }
-                StoreCompletion::Usage(usage) => inner.events.push_back(Event::Usage(usage)),
-                StoreCompletion::Sweep(pgid, Some(transaction)) => {
-                    inner.disk.commit((transaction, Purpose::Removal(pgid)))
-                }
-                StoreCompletion::Sweep(pgid, None) => inner.events.push_back(Event::GroupRemoved { pgid }),
-                StoreCompletion::Failed(why) => {
-                    // Everything before the failure is durable and nothing after it. The reason is recorded
-                    // first, because the core will stop as well and does not know it.
-                    inner.events.push_back(Event::StoreFailed);
-                    end(inner, Err(format!("its store failed: {why}")));
-                    return self.run(inner);
+    /// Gives the store a turn whenever this task is woken: by a request, by the ring, by another thread, or by the timer.
+    async fn drive_store(self: Arc<Self>, task: Arc<StoreTask>, ring: Option<AsyncFd<OwnedFd>>) {
+        let mut timer = std::pin::pin!(tokio::time::sleep(std::time::Duration::ZERO));
+        std::future::poll_fn(|cx| {
+            task.0.get_or_init(|| cx.waker().clone());
+            while let Some(Poll::Ready(Ok(mut ready))) = ring.as_ref().map(|ring| ring.poll_read_ready(cx)) {
+                ready.clear_ready();
+            }
+            // Under load each turn names a later time. An early wake-up costs less than following it.
+            if let Some(due) = self.turn_store().map(Into::into)
+                && (timer.is_elapsed() || due < timer.deadline() || timer.as_mut().poll(cx).is_ready())
+            {
+                timer.as_mut().reset(due);
+                if timer.as_mut().poll(cx).is_ready() {
+                    cx.waker().wake_by_ref();
                 }
             }
-        }
+            Poll::Pending
+        })
+        .await
+    }
+
+    fn turn_store(self: &Arc<Self>) -> Option<Instant> {
+        let inner = &mut *self.inner.lock();
+        let turned = inner.disk.as_mut()?.turn(&mut inner.events);
+        let due = turned.map_err(|why| end(inner, Err(format!("its store failed: {why}")))).ok()?;
         self.run(inner);
+        due
     }
 
     fn on_update(self: &Arc<Self>, update: Update) {
@@ -395,34 +384,31 @@ impl Shared {
     }
 
     fn carry_out(self: &Arc<Self>, inner: &mut Inner, effect: Effect) {
+        let Some(disk) = &mut inner.disk else { return };
         match effect {
-            Effect::Persist { pgid, txn, after_messages } => {
-                if after_messages {
-                    inner.disk.hold_back();
-                    self.held_back.notify_one();
-                }
-                match inner.disk.writer.group(pgid, &txn) {
-                    Ok(write) => inner.disk.commit(write),
-                    Err(error) => {
-                        end(inner, Err(format!("a change of group {pgid} cannot be carried out: {error}")))
-                    }
-                }
+            Effect::PersistWrite(write) => {
+                let write = disk.writer.plain_write(write);
+                disk.commit_change(write);
             }
-            Effect::RemoveGroup { pgid } => match inner.disk.writer.removal(pgid) {
-                Some(write) => inner.disk.commit(write),
+            Effect::Persist { pgid, txn, .. } => match disk.writer.group(pgid, &txn) {
+                Ok(write) => disk.commit(write),
+                Err(error) => {
+                    end(inner, Err(format!("a change of group {pgid} cannot be carried out: {error}")))
+                }
+            },
+            Effect::RemoveGroup { pgid } => match disk.writer.removal(pgid) {
+                Some(write) => disk.commit(write),
                 None => inner.events.push_back(Event::GroupRemoved { pgid }),
             },
             Effect::KeepMaps { full, increments, remove_before } => {
                 inner.osd.map().into_iter().for_each(|map| inner.ceph.follow(&increments, map));
-                if Writer::needs_upgrade(full.as_deref(), &increments) {
-                    inner.disk.upgrade();
-                }
-                let write = inner.disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
-                write.into_iter().for_each(|write| inner.disk.commit(write));
+                disk.upgrade(Writer::level(full.as_deref(), &increments));
+                let write = disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
+                write.into_iter().for_each(|write| disk.commit(write));
             }
-            Effect::SaveSuperblock(superblock) => inner.disk.commit(Writer::superblock(&superblock)),
-            Effect::Query { token, pgid, query } => inner.disk.ask(token, pgid, query),
-            Effect::AskUsage => inner.disk.ask_usage(),
+            Effect::SaveSuperblock(superblock) => disk.commit(Writer::superblock(&superblock)),
+            Effect::Query { token, pgid, query } => disk.ask(token, pgid, query),
+            Effect::AskUsage => disk.ask_usage(),
             Effect::Reply { conn, reply, payload } => {
                 send(inner, conn, Lane::Client, message::reply_frame(&reply, payload))
             }

@@ -49,7 +49,7 @@ pub fn answer(handler: &PeerHandler, connection: &Connection, frame: Frame) -> O
 async fn read(shared: &Shared, have: Epoch) -> Result<MapBatch, String> {
     // Operations wait while maps are read, so no client may have many read at once.
     let _turn = shared.probes.try_turn().ok_or("another client measures, or reads maps")?;
-    let (store, kept) = shared.stored_maps();
+    let (store, kept) = shared.stored_maps().ok_or("the store has stopped")?;
     let (done, read) = oneshot::channel();
     let question =
         store.query(move |engine| read_maps(engine, &kept, have), move |read| drop(done.send(read)));

@@ -11,7 +11,7 @@
 //! | stored maps, to rebuild lost monitors | `maps` |
 //! | measurements of disk and network on request | `probe` |
 //!
-//! Everything except the store runs on the runtime's single thread. The task that reads a frame hands it to
+//! Everything except commits of the index runs on the runtime's single thread. The task that reads a frame hands it to
 //! the core, and queues the core's messages at once.
 
 mod ceph;
@@ -29,21 +29,24 @@ mod reporter;
 pub use create::{CreateError, NewOsd, create};
 pub use memory::Memory;
 
-use crate::core::{Config, LOG_BYTES_MIN, Setup, StopReason, Usage};
+use crate::core::{Config, LOG_BYTES_MIN, Setup, StopReason};
 use crate::persist::{PersistError, load_host, look, superblock_op};
 use cairn_mon_api::Need;
 use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_client::{MonClient, Monitors, Wants};
 use cairn_net::{BindError, Endpoint, Identity, Listen};
 use cairn_store::device::file::{OpenError, QueueKind};
-use cairn_store::{OpenOptions, Store, StoreError, Transaction};
+use cairn_store::{LocalStore, OpenOptions, StoreError, Transaction};
 use cairn_types::{EntityAddr, EntityName, Epoch, Fsid, OsdId};
+use disk::StoreTask;
 use driver::{Driver, Parts};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use thiserror::Error;
+use tokio::io::{Interest, unix::AsyncFd};
 use tokio::sync::{mpsc, oneshot};
 
 /// Longest time that a start waits for a store that another process has open. The kernel releases the files
@@ -188,8 +191,12 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     let whoami = name.osd_id().ok_or_else(|| OsdError::NotAnOsd { name: name.clone() })?;
     open.cluster = Some(identity.fsid().0);
     let store_error = |source| OsdError::Store { path: path.clone(), source };
-    let store = open_when_free(&path, &open).await.map_err(store_error)?;
-    let (host, usage, log_bytes) = load(&store).await.map_err(store_error)?;
+    let store_task = Arc::new(StoreTask::default());
+    let mut store = open_when_free(&path, &open, &store_task).await.map_err(store_error)?;
+    let ring = watch_ring(&store)
+        .map_err(|error| OsdError::Failed { why: format!("cannot watch io_uring: {error}") })?;
+    let engine = store.engine();
+    let (host, usage, log_bytes) = (load_host(engine), look(engine), engine.usage().log_bytes);
     if log_bytes < LOG_BYTES_MIN {
         return Err(OsdError::ShortLog { path, log_bytes });
     }
@@ -208,7 +215,7 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
         superblock.incarnations.begin(u32::from_ne_bytes(entropy::draw().map_err(OsdError::Entropy)?));
     // The incarnation must be durable before any other process learns of it.
     let begun = Transaction { ops: vec![superblock_op(&superblock)] };
-    commit(&store, begun).await.map_err(|why| OsdError::Failed { why })?;
+    store.commit(begun).map_err(|error| OsdError::Failed { why: format!("its store failed: {error}") })?;
     let endpoint = |listen: Listen| {
         let mut net = cairn_net::Config::new(identity.clone(), None);
         net.listen = Some(listen.sockets());
@@ -238,7 +245,8 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     let (ended, end) = oneshot::channel();
     let parts = Parts {
         whoami,
-        store: store.clone(),
+        store,
+        store_task,
         mon,
         cluster: cluster_end.clone(),
         public: public_end.clone(),
@@ -246,7 +254,7 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
         wants,
     };
     let driver = Driver::new(parts, setup, config, ended).map_err(OsdError::Stopped)?;
-    let tasks = driver.start(updates);
+    let tasks = driver.start(updates, ring);
     let result = tokio::select! {
         result = end => result,
         () = async { stop.await; driver.stop(); std::future::pending().await } => unreachable!("waits for ever"),
@@ -254,8 +262,7 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     drop(tasks);
     if let Ok(Ok(StopReason::StoreHangs { for_ms })) = result {
         // Closing the store would wait for its disk.
-        std::mem::forget(store);
-        driver.shut();
+        std::mem::forget(driver.shut());
         return Err(OsdError::DiskHangs { path, for_s: for_ms / 1_000 });
     }
     let result = match result {
@@ -264,10 +271,10 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
         Ok(Err(why)) => Err(OsdError::Failed { why }),
         Err(_) => Err(OsdError::Failed { why: "its driver is gone".into() }),
     };
-    driver.shut();
+    let store = driver.shut();
     drop(driver);
     tokio::join!(public_end.close(), cluster_end.close());
-    let closed = tokio::task::spawn_blocking(move || store.close()).await;
+    let closed = tokio::task::spawn_blocking(move || store.map_or(Ok(()), LocalStore::close)).await;
     match (result, closed) {
         (Ok(()), Ok(Err(source))) => Err(OsdError::Store { path, source }),
         (result, _) => result,
@@ -275,10 +282,14 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
 }
 
 /// Opens the store. The previous process may hold it for a moment after its end.
-async fn open_when_free(path: &Path, open: &OpenOptions) -> Result<Store, StoreError> {
+async fn open_when_free(
+    path: &Path,
+    open: &OpenOptions,
+    task: &Arc<StoreTask>,
+) -> Result<LocalStore, StoreError> {
     let began = Instant::now();
     loop {
-        match Store::open(path, open, QueueKind::Auto) {
+        match LocalStore::open(path, open, QueueKind::Auto, task.clone()) {
             Err(StoreError::Open(error))
                 if matches!(*error, OpenError::InUse(_)) && began.elapsed() < LOCK_TIMEOUT =>
             {
@@ -289,25 +300,10 @@ async fn open_when_free(path: &Path, open: &OpenOptions) -> Result<Store, StoreE
     }
 }
 
-/// Makes a transaction durable without blocking the runtime.
-async fn commit(store: &Store, transaction: Transaction) -> Result<(), String> {
-    let (sender, done) = oneshot::channel();
-    let given = store.submit(transaction, move |result| drop(sender.send(result)));
-    given.map_err(|error| error.to_string())?;
-    let committed = done.await.map_err(|_| StoreError::Closed.to_string())?;
-    committed.map_err(|error| format!("its store failed: {error}"))
-}
-
-/// Contents of the store, its usage, and the length of its log in bytes.
-type Loaded = (Result<crate::persist::Host, PersistError>, Usage, u64);
-
-/// Reads the contents of the store without blocking the runtime.
-async fn load(store: &Store) -> Result<Loaded, StoreError> {
-    let (sender, loaded) = oneshot::channel();
-    let question =
-        |engine: &mut cairn_store::Engine<_>| (load_host(engine), look(engine), engine.usage().log_bytes);
-    store.query(question, move |answer| drop(sender.send(answer)))?;
-    loaded.await.unwrap_or(Err(StoreError::Closed))
+fn watch_ring(store: &LocalStore) -> std::io::Result<Option<AsyncFd<OwnedFd>>> {
+    let Some(ring) = store.fd() else { return Ok(None) };
+    // SAFETY: the descriptor is owned, so it stays open while it is registered.
+    Ok(Some(unsafe { AsyncFd::register_with_interest(ring.try_clone_to_owned()?, Interest::READABLE) }?))
 }
 
 /// Subscription to every epoch of the OSD map after `have`.

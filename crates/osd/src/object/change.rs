@@ -198,6 +198,18 @@ pub fn removal() -> Blob {
     change.finish(true, None)
 }
 
+/// Length of the description of [`plain_write`]: the header and two steps.
+pub(crate) const PLAIN_WRITE_LEN: usize = HEADER_LEN + 13 + (7 + INFO_XATTR.len() + super::Info::ENCODED_LEN);
+
+/// Change that writes one range and sets the object's info.
+pub(crate) fn plain_write(offset: u64, data: Segment, info: &super::Info) -> Blob {
+    let mut change = Builder::new();
+    change.write(offset, data);
+    change.set_xattr("", INFO_XATTR, &info.to_array());
+    debug_assert_eq!(change.len(), PLAIN_WRITE_LEN);
+    change.finish(false, None)
+}
+
 /// Clone that preserves an object before its change.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Preserve {

@@ -26,13 +26,14 @@ mod work;
 pub use bases::BASES_MAX;
 pub(crate) use bases::{extend_over, whole_blocks};
 pub use bounds::OMAP_PAGE_LEN_MAX;
-pub(crate) use change::shared_blocks;
 pub use change::{BadChange, CHANGE_META_LEN_MAX, apply, check, removal};
+pub(crate) use change::{PLAIN_WRITE_LEN, plain_write, shared_blocks, whole_block_sums};
 pub use execute::execute;
 pub(crate) use footprint::Footprint;
 pub use kind::kind_of;
 pub use pack::{Changed, PIECE_DATA_LEN, PieceLimit, Shared, pack, partial_object, remove, restore, unpack};
 pub(crate) use snap_set::{SnapListing, list_snaps};
+pub(crate) use state::version_array;
 pub use state::{
     BadObject, CLIENT_XATTR_PREFIX, INFO_XATTR, Info, LOST_RANGES_MAX, LOST_XATTR, ObjectState, SNAPS_XATTR,
     VERSION_XATTR, WATCHERS_MAX, WATCHERS_XATTR, decode_version, encode_version, note_lost,
@@ -77,8 +78,9 @@ pub struct Sender {
 impl Sender {
     /// Returns whether the map blocklists the sender.
     pub fn is_blocklisted(&self, map: &OsdMap) -> bool {
-        map.is_blocklisted(SessionId(self.client), self.host.as_ref())
-            || map.is_network_blocklisted(self.addr.socket.ip())
+        !map.blocklist.is_empty()
+            && (map.is_blocklisted(SessionId(self.client), self.host.as_ref())
+                || map.is_network_blocklisted(self.addr.socket.ip()))
     }
 
     /// Returns whether the sender may do what slows other clients down.

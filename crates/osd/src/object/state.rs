@@ -62,7 +62,7 @@ pub enum BadObject {
 }
 
 /// Properties of an object that clients see besides its content.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Info {
     /// User version. It grows with every change except those of watches.
     pub user_version: u64,
@@ -77,11 +77,23 @@ pub struct Info {
 }
 
 impl Info {
+    pub(super) const ENCODED_LEN: usize = 41;
+
     pub(crate) fn encode(&self) -> Bytes {
-        let mut out = Writer::with_capacity(41);
-        out.u8(INFO_VERSION).u64(self.user_version).u64(self.mtime.0);
-        out.u64(self.expected_object_len).u64(self.expected_write_len).u64(self.snap_seq);
-        out.finish()
+        Bytes::copy_from_slice(&self.to_array())
+    }
+
+    pub(crate) fn to_array(self) -> [u8; Info::ENCODED_LEN] {
+        let fields = [
+            self.user_version,
+            self.mtime.0,
+            self.expected_object_len,
+            self.expected_write_len,
+            self.snap_seq,
+        ];
+        let mut out = [INFO_VERSION; Info::ENCODED_LEN];
+        out[1..].copy_from_slice(fields.map(u64::to_le_bytes).as_flattened());
+        out
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Info, Malformed> {
@@ -103,10 +115,14 @@ impl Info {
 
 /// Encodes a version for `_v`.
 pub fn encode_version(version: Version) -> Bytes {
+    Bytes::copy_from_slice(&version_array(version))
+}
+
+pub(crate) fn version_array(version: Version) -> [u8; 12] {
     let mut out = [0; 12];
     out[..4].copy_from_slice(&version.epoch.0.to_le_bytes());
     out[4..].copy_from_slice(&version.version.to_le_bytes());
-    Bytes::copy_from_slice(&out)
+    out
 }
 
 /// Decodes the version in `_v`.

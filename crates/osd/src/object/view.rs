@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use cairn_store::ReadData;
 use cairn_types::{ObjectId, ObjectKey, SnapId};
 use cairn_wire::{BLOCK_LEN, Segment};
-use smallvec::SmallVec;
+
 use std::collections::BTreeMap;
 
 /// Data that an execution needs before it can continue.
@@ -139,7 +139,7 @@ pub(crate) struct KnownRange {
 #[derive(Clone, Debug, Default)]
 pub struct View {
     state: Option<ObjectState>,
-    data: SmallVec<[KnownData; 1]>,
+    data: Vec<KnownData>,
     extents: Vec<KnownExtents>,
     omap: BTreeMap<Bytes, Option<Bytes>>,
     ranges: Vec<KnownRange>,
@@ -169,6 +169,25 @@ impl View {
     /// View without any data.
     pub fn new() -> Self {
         View::default()
+    }
+
+    pub(crate) fn empty() -> &'static View {
+        static EMPTY: View = View {
+            state: None,
+            data: Vec::new(),
+            extents: Vec::new(),
+            omap: BTreeMap::new(),
+            ranges: Vec::new(),
+            snap: None,
+            at: None,
+            until: None,
+            versions: Vec::new(),
+            changes: Vec::new(),
+            samples: Vec::new(),
+            is_unreadable: false,
+            unreadable_at: None,
+        };
+        &EMPTY
     }
 
     /// View with a known state.

@@ -1,5 +1,5 @@
 //! Answers to the core's queries, for any storage engine. They run in short steps, since everything else
-//! waits for the store's thread.
+//! waits for the store.
 
 use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
 use super::scrub::Scrubbing;
@@ -146,7 +146,7 @@ impl Answering {
         Some((reads, Reading { then: Then::Reads(answers) }))
     }
 
-    /// Runs the next step, on the store's thread.
+    /// Runs the next step.
     ///
     /// # Errors
     /// Fails if the store has stopped.
@@ -521,6 +521,21 @@ fn list_step<D: Device>(
     }
 }
 
+/// The answer to [`ReadNeeded::Data`].
+///
+/// # Errors
+/// Fails if the store has stopped.
+pub fn read_result(read: Result<ReadData, ReadError>) -> Result<ReadResult, StoreError> {
+    match read {
+        Ok(data) => Ok(ReadResult::Data(data)),
+        Err(ReadError::Store(error)) => Err(error),
+        Err(error) => {
+            tracing::error!(%error, "an object cannot be read");
+            Ok(ReadResult::Unreadable)
+        }
+    }
+}
+
 impl Reading {
     pub(super) fn scrub(scrubbing: Scrubbing) -> Reading {
         Reading { then: Then::Scrub(scrubbing) }
@@ -543,15 +558,7 @@ impl Reading {
                         }
                         None => reads.next(),
                     };
-                    results.push(match read {
-                        Some(Ok(data)) => ReadResult::Data(data),
-                        Some(Err(ReadError::Store(error))) => return Err(error),
-                        Some(Err(error)) => {
-                            tracing::error!(%error, "an object cannot be read");
-                            ReadResult::Unreadable
-                        }
-                        None => ReadResult::Unreadable,
-                    });
+                    results.push(read.map_or(Ok(ReadResult::Unreadable), read_result)?);
                 }
                 Ok(Step::Done(QueryAnswer::Reads(results)))
             }
@@ -638,7 +645,7 @@ impl Chosen {
 }
 
 /// Next transaction that deletes a removed group, after [`super::begin_removal`]; `None` if nothing is left.
-/// Runs on the store's thread. Call it again when the transaction is durable.
+/// Call it again when the transaction is durable.
 ///
 /// # Errors
 /// Fails if the store has stopped.

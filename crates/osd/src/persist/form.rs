@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 /// Version of all values of the first level.
 pub(super) const VERSION: u8 = 10;
 /// The version of a higher level is that level plus this.
-const LEVELS_FROM: u8 = 128;
+pub(super) const LEVELS_FROM: u8 = 128;
 
 /// Error in a stored value.
 #[derive(Debug, thiserror::Error)]

@@ -2,16 +2,20 @@
 //! omap entries of one object there.
 
 use super::{FormError, OWN_POOL, PersistError, clone_index, form};
+use crate::core::LoggedWrite;
 use crate::object::{
     BadChange, VERSION_XATTR, apply, encode_version, partial_object, remove, restore, unpack,
 };
+use crate::object::{INFO_XATTR, version_array, whole_block_sums};
 use bytes::{BufMut, Bytes};
 use cairn_pg::{
     KeptRequest, LogChange, LogEntry, MissingItem, MissingSet, ObjectKey, PastIntervals, PersistedPg, PgInfo,
     PgLog, PgTransaction, RequestMemory, StoreChange, Version,
 };
+use cairn_store::PlainWrite;
 use cairn_store::{Edit, Engine, JournalChange, Op, ReadError, Transaction};
 use cairn_types::{Epoch, ObjectId, PgId, SnapId};
+use cairn_wire::Arena;
 use serde::Serialize;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -82,6 +86,23 @@ fn journal_values(info: &PgInfo, entries: &[LogEntry]) -> (Bytes, SmallVec<[Byte
     }
     let all = Bytes::from(bytes);
     (all.slice(..ends[0]), ends.windows(2).map(|part| all.slice(part[0]..part[1])).collect())
+}
+
+/// As [`journal_values`], for the usual values of a plain write.
+fn flat_journal_values(
+    info: &PgInfo,
+    entry: &LogEntry,
+    arena: &mut Arena<8192>,
+) -> Option<(Bytes, SmallVec<[Bytes; 1]>)> {
+    const LEN: usize = 512;
+    let mut bytes = [0; LEN];
+    let mut rest = &mut bytes[..];
+    super::flat::put_info(info, &mut rest)?;
+    let header_len = LEN - rest.len();
+    super::flat::put_entry(entry, &mut rest)?;
+    let len = LEN - rest.len();
+    let mut values = arena.copy(&bytes[..len]);
+    Some((values.split_to(header_len), [values].into()))
 }
 
 /// Omap keys with their values, in one allocation.
@@ -188,6 +209,28 @@ impl GroupWriter {
         }
         self.write(txn, &mut out);
         Ok(out)
+    }
+
+    /// As [`GroupWriter::transaction`], for a plain write. The group is active, so it is stored already.
+    pub(super) fn plain_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> PlainWrite {
+        let LoggedWrite { pg_info, entry, offset, data, info, .. } = write;
+        let general = || journal_values(&pg_info, std::slice::from_ref(&entry));
+        let (header, entries) = flat_journal_values(&pg_info, &entry, arena).unwrap_or_else(general);
+        debug_assert_eq!((header.clone(), entries.clone()), general());
+        let at = self.end();
+        self.entries.push_back(entry.version);
+        PlainWrite {
+            pg: self.pgid,
+            object: entry.object,
+            offset,
+            checksums: whole_block_sums(offset, &data),
+            data: data.into_data(),
+            xattrs: [
+                (INFO_XATTR, SmallVec::from_slice(&info.to_array())),
+                (VERSION_XATTR, SmallVec::from_slice(&version_array(entry.version))),
+            ],
+            journal: JournalChange { header, first: self.first, end: self.end(), at, entries },
+        }
     }
 
     /// Begins a transaction: creates the collection if it does not exist.
@@ -301,7 +344,7 @@ pub enum LoadedGroup {
     Litter,
 }
 
-/// Reads a group's state during a start, on the store's thread.
+/// Reads a group's state during a start.
 ///
 /// # Errors
 /// Fails if the state cannot be read or is inconsistent.

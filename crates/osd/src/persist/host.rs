@@ -177,7 +177,7 @@ impl MapsKept {
     }
 }
 
-/// Reads all data during a start, on the store's thread.
+/// Reads all data during a start.
 ///
 /// # Errors
 /// [`PersistError::NoSuperblock`] if no OSD was created on the store. Also fails if something cannot be read.

@@ -16,6 +16,7 @@ mod answer;
 mod bases;
 pub mod clone_index;
 mod clones;
+mod flat;
 mod form;
 mod group;
 mod host;
@@ -26,7 +27,7 @@ mod tests;
 mod usage;
 mod writer;
 
-pub use answer::{Answering, Reading, Step, sweep};
+pub use answer::{Answering, Reading, Step, read_result, sweep};
 pub use clones::{CloneStore, find_clones};
 pub use form::FormError;
 pub use group::{GroupWriter, LoadedGroup, begin_removal, load_group, meta_object, step_bytes};

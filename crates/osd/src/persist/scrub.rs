@@ -106,7 +106,7 @@ impl Scrubbing {
         ObjectKey::new(ObjectId { snap: SnapId::HEAD, ..ObjectId::clone(&self.object) })
     }
 
-    /// Runs the next step, on the store's thread.
+    /// Runs the next step.
     pub fn step<D: Device>(self, engine: &mut Engine<D>) -> Result<Step, StoreError> {
         let (pgid, object, is_first) = (self.pgid, self.object.clone(), self.found.is_none());
         let step = match self.advance(engine) {

@@ -18,7 +18,7 @@ const OFFER_SHARE: u64 = 4;
 /// Number of readings without a change after which the size of the metadata is brought up to date.
 const QUIET_READINGS: u64 = 4;
 
-/// Reads the usage, on the store's thread.
+/// Reads the usage.
 pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
     let stored = engine.usage();
     let mut usage = Usage { device_progress: engine.device_progress(), ..usage_of(&stored) };

@@ -1,9 +1,11 @@
 //! Transactions for all that the core stores.
 
 use super::{GroupWriter, MapsKept, begin_removal, maps_transaction, superblock_op};
+use crate::core::LoggedWrite;
 use crate::core::Superblock;
 use crate::object::BadChange;
 use cairn_pg::{PersistToken, PgTransaction};
+use cairn_store::Change;
 use cairn_store::Transaction;
 use cairn_types::{Epoch, Level, OsdMap, OsdMapIncremental, PgId};
 use std::collections::BTreeMap;
@@ -31,6 +33,8 @@ pub struct Writer {
     pub groups: BTreeMap<PgId, GroupWriter>,
     /// Index of the stored maps.
     pub maps: MapsKept,
+    /// Memory for log entries until the store has made a checkpoint.
+    pub arena: cairn_wire::Arena<8192>,
 }
 
 impl Writer {
@@ -43,6 +47,13 @@ impl Writer {
         Ok((writer.transaction(txn)?, Purpose::Group(pgid, txn.token)))
     }
 
+    /// Transaction of a plain write.
+    pub fn plain_write(&mut self, write: LoggedWrite) -> (Change, Purpose) {
+        let (pgid, token) = (write.pg_info.pgid, write.token);
+        let writer = self.groups.entry(pgid).or_insert_with(|| GroupWriter::new(pgid));
+        (Change::Plain(writer.plain_write(write, &mut self.arena)), Purpose::Group(pgid, token))
+    }
+
     /// Replaces the superblock.
     pub fn superblock(superblock: &Superblock) -> (Transaction, Purpose) {
         (Transaction { ops: vec![superblock_op(superblock)] }, Purpose::Superblock)
@@ -51,8 +62,18 @@ impl Writer {
     /// Whether the store must be upgraded before it gets these maps. An older release then refuses it by its
     /// superblock, before it writes anything.
     pub fn needs_upgrade(full: Option<&OsdMap>, increments: &[OsdMapIncremental]) -> bool {
+        Writer::level(full, increments) > Level::FIRST
+    }
+
+    /// The highest level of the cluster in these maps.
+    pub fn level(full: Option<&OsdMap>, increments: &[OsdMapIncremental]) -> Level {
         let changed = increments.iter().filter_map(|change| change.levels);
-        full.map(|map| map.levels).into_iter().chain(changed).any(|levels| levels.cluster > Level::FIRST)
+        full.map(|map| map.levels)
+            .into_iter()
+            .chain(changed)
+            .map(|levels| levels.cluster)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Stores maps and removes those before an epoch. Returns `None` if nothing changes.

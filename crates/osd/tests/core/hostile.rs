@@ -19,10 +19,10 @@ use cairn_osd::core::{PeerMessage, Received};
 use cairn_osd::message::{PeerAck, PeerHeard, PeerHello, PeerLeases, PeerWelcome, from_frame, to_frame};
 use cairn_pg::{Body, Piece};
 use cairn_types::{OsdId, Timestamp};
-use cairn_wire::Payload;
 use cairn_wire::ceph::Writer;
 use cairn_wire::fuzzing::{garble, storms};
 use cairn_wire::op::{OpKind, OpRequest, WatchAction};
+use cairn_wire::{Lane, Payload};
 use liar::Victim;
 
 fn payload_of(body: &mut Body) -> Option<&mut Payload> {
@@ -36,7 +36,21 @@ fn payload_of(body: &mut Body) -> Option<&mut Payload> {
 
 /// Group message with changed contents, if it still passes the checks on arrival.
 pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessage> {
-    let PeerMessage::Group { seq, pgid, message } = message else { return None };
+    let checked = |message| from_frame(Lane::Client, to_frame(message).ok()?).ok();
+    let (seq, pgid, message) = match message {
+        PeerMessage::Group { seq, pgid, message } => (seq, pgid, message),
+        PeerMessage::Write { seq, header, data } => {
+            let header = garble(header, |bound| rng.below(bound))?;
+            return checked(PeerMessage::Write { seq: *seq, header, data: data.clone() });
+        }
+        PeerMessage::Durable { seq, writes } => {
+            return checked(PeerMessage::Durable {
+                seq: *seq,
+                writes: garble(writes, |bound| rng.below(bound))?,
+            });
+        }
+        _ => return None,
+    };
     let mut changed = garble(message, |bound| rng.below(bound))?;
     let bulk = payload_of(&mut message.clone().body).map(std::mem::take);
     if let (Some(slot), Some(bulk)) = (payload_of(&mut changed.body), bulk) {
@@ -46,11 +60,26 @@ pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessag
     from_frame(lane, to_frame(PeerMessage::Group { seq: *seq, pgid: *pgid, message: changed }).ok()?).ok()
 }
 
+/// Number, group and general form of a message for a group. Of several replies it returns the first.
+fn general(message: &PeerMessage) -> Option<(u64, cairn_types::PgId, cairn_pg::Message)> {
+    match message {
+        PeerMessage::Group { seq, pgid, message } => Some((*seq, *pgid, message.clone())),
+        PeerMessage::Write { seq, header, data } => {
+            Some((*seq, header.pgid, header.to_message(data.clone())))
+        }
+        PeerMessage::Durable { seq, writes } => {
+            let cairn_osd::core::Durable { pgid, epoch, version } = *writes.first()?;
+            Some((*seq, pgid, cairn_pg::Message { epoch, body: Body::RepOpReply { version } }))
+        }
+        _ => None,
+    }
+}
+
 /// Message about a connection with changed contents.
 fn garble_greeting(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessage> {
     let mut below = |bound| rng.below(bound);
     Some(match message.clone() {
-        PeerMessage::Group { .. } => return None,
+        PeerMessage::Group { .. } | PeerMessage::Write { .. } | PeerMessage::Durable { .. } => return None,
         PeerMessage::Hello { link, from, up_from, to } => {
             let PeerHello { link, from, up_from, to } =
                 garble(&PeerHello { link, from, up_from, to }, &mut below)?;

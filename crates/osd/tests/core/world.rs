@@ -664,7 +664,10 @@ impl World {
         if let Some((osd, Cable::DropsData)) = self.cluster_fault
             && ends.iter().any(|end| end.0 == osd)
             && !self.public_conns.contains(&conn)
-            && matches!(message, PeerMessage::Group { .. })
+            && matches!(
+                message,
+                PeerMessage::Group { .. } | PeerMessage::Write { .. } | PeerMessage::Durable { .. }
+            )
         {
             return self.lose_conns(osd, false);
         }

@@ -6,10 +6,13 @@ use crate::canary::Canary;
 use crate::plan::{DiskFault, Proc};
 use crate::rng::Rng;
 use crate::shape::Shape;
+use cairn_osd::core::QueryAnswer;
 use cairn_osd::core::{Event as OsdEvent, Query, QueryToken, Superblock, Usage};
+use cairn_osd::object::ReadResult;
 use cairn_osd::persist::{
     Answering, Host, PersistError, Purpose, Reading, Step, Writer, create_host, load_host, look, sweep,
 };
+use cairn_store::Change;
 use cairn_store::device::Wait;
 use cairn_store::device::sim::{Cut, Fault, FaultRule, Image, OpKind, SimDevice, SimHandle, SimOptions};
 use cairn_store::engine::runner::Inline;
@@ -19,6 +22,7 @@ use cairn_store::{
     Attempts, CreateOptions, Engine, Event, OpenOptions, ReadData, ReadError, StoreError, SubmitError,
     Transaction,
 };
+use cairn_types::Level;
 use cairn_types::{OsdId, PgId};
 use std::collections::{BTreeMap, VecDeque};
 
@@ -38,7 +42,7 @@ pub(super) struct Disk {
     next_token: u64,
     jobs: BTreeMap<u64, Purpose>,
     /// Transactions that wait until the engine accepts them, oldest first.
-    waiting: VecDeque<(u64, Transaction)>,
+    waiting: VecDeque<(u64, Change)>,
     gatherings: BTreeMap<u64, Gathering>,
     /// For each read, its gathering and its position there.
     reads: BTreeMap<u64, (u64, usize)>,
@@ -56,8 +60,8 @@ pub(super) struct Disk {
     held: Vec<Ev>,
     /// Queries that wait for a page of the index.
     lookups: Vec<(QueryToken, Box<Answering>, Attempts)>,
-    /// Whether a map has asked for the upgrade of the store.
-    pub is_upgrade_due: bool,
+    /// The level that maps have asked of the store.
+    pub level: Level,
 }
 
 fn options(shuffle: u64) -> SimOptions {
@@ -112,16 +116,20 @@ impl Disk {
             hangs: false,
             held: Vec::new(),
             lookups: Vec::new(),
-            is_upgrade_due: false,
+            level: Level::FIRST,
         })
     }
 
     /// Opens the store, reads the state that an OSD needs to start, and begins a new incarnation.
     pub fn start(&mut self, canary: Option<Canary>, drawn: u32) -> Result<Host, PersistError> {
-        let mut engine = open(self.medium.reopen())?;
-        if let Some(Canary::Store(canary)) = canary {
-            engine.set_canary(Some(canary));
-        }
+        let canary = if let Some(Canary::Store(canary)) = canary { Some(canary) } else { None };
+        let mut engine = Engine::open_with_canary(
+            self.medium.reopen(),
+            &open_options(),
+            Box::new(Inline::default()),
+            canary,
+        )?;
+        engine.never_wait();
         let mut host = load_host(&mut engine)?;
         host.superblock.incarnations.begin(drawn);
         finish(&mut engine, Writer::superblock(&host.superblock).0)?;
@@ -192,6 +200,14 @@ impl Disk {
         Ok(report.findings.iter().map(|finding| format!("{finding:?}")).collect())
     }
 
+    pub fn hash_content(&self, hasher: &mut impl std::hash::Hasher) {
+        let (image, mut page) = (self.medium.power_cut(&Cut::KeepAll), [0; 4_096]);
+        for block in 0..image.len_bytes() / 4_096 {
+            image.read(block * 4_096, &mut page);
+            hasher.write(if page == [0; 4_096] { &[0] } else { &page });
+        }
+    }
+
     /// Ends the process. Its queued writes still reach the disk.
     pub fn kill(&mut self, shuffle: u64) {
         let image = self.medium.power_cut(&Cut::KeepAll);
@@ -243,12 +259,16 @@ impl Disk {
 
     /// Upgrades the store if that is due. A failure stops it, which the next poll reports.
     pub fn upgrade(&mut self) {
-        if let Some(engine) = self.engine.as_mut().filter(|_| self.is_upgrade_due) {
-            let _ = engine.upgrade();
+        if let Some(engine) = self.engine.as_mut() {
+            let _ = engine.upgrade_to(self.level);
         }
     }
 
     pub fn commit(&mut self, (transaction, purpose): (Transaction, Purpose)) {
+        self.commit_change((Change::General(transaction), purpose));
+    }
+
+    pub fn commit_change(&mut self, (transaction, purpose): (Change, Purpose)) {
         let token = self.next_token;
         self.next_token += 1;
         self.jobs.insert(token, purpose);
@@ -259,7 +279,7 @@ impl Disk {
     fn give(&mut self) {
         let Some(engine) = &mut self.engine else { return };
         while let Some((token, transaction)) = self.waiting.pop_front() {
-            match engine.submit(token, transaction.clone()) {
+            match engine.submit_change(token, transaction.clone()) {
                 Ok(()) => {}
                 Err(SubmitError::Busy) => return self.waiting.push_front((token, transaction)),
                 // The engine has stopped; the next poll reports it.
@@ -342,7 +362,22 @@ impl World {
         if let Err(error) = result {
             return self.store_failed(osd, &error.to_string());
         }
-        for event in events {
+        let mut events = events.into_iter().peekable();
+        loop {
+            // As in the daemon, the core learns of a record's writes together.
+            let mut all = Vec::new();
+            while let Some(Event::Committed { token, result: Ok(()) }) = events.peek()
+                && let Some(node) = self.living_osd(osd, life)
+                && let Some(&Purpose::Group(pgid, persisted)) = node.disk.jobs.get(token)
+            {
+                node.disk.jobs.remove(token);
+                all.push((pgid, persisted));
+                events.next();
+            }
+            if !all.is_empty() {
+                self.tell_osd(osd, OsdEvent::PersistedAll(all));
+            }
+            let Some(event) = events.next() else { break };
             match event {
                 Event::Committed { token, result } => {
                     self.committed(osd, life, token, result.map_err(|e| e.to_string()))
@@ -457,6 +492,11 @@ impl World {
     fn store_stepped(&mut self, osd: OsdId, life: u64, token: QueryToken, step: Result<Step, StoreError>) {
         let Some(node) = self.living_osd(osd, life) else { return };
         match step {
+            Ok(Step::Done(QueryAnswer::Reads(ref results)))
+                if let [ReadResult::Data(read)] = &results[..] =>
+            {
+                self.tell_osd(osd, OsdEvent::DataRead(vec![(token, read.clone())]))
+            }
             Ok(Step::Done(answer)) => self.tell_osd(osd, OsdEvent::Queried { token, answer }),
             Ok(Step::Again(answering)) => {
                 let answering = Box::new(answering);

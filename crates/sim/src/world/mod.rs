@@ -20,6 +20,7 @@
 //! | checks of the state, for verdicts | `judge` |
 
 mod ageing;
+mod agreement;
 mod ambush;
 mod bulk;
 mod client;
@@ -39,6 +40,8 @@ mod partial;
 mod power;
 mod progress;
 mod session;
+
+pub use agreement::{ShortPath, Trace};
 
 use crate::canary::Canary;
 use crate::check::{Checks, Wait};
@@ -305,6 +308,7 @@ pub struct World {
     shape: Shape,
     plan: Vec<Planned>,
     canary: Option<Canary>,
+    agreement: agreement::Agreement,
     line: Timeline<Ev>,
     network: Network,
     conns: Conns,
@@ -367,6 +371,7 @@ impl World {
         let mut world = World {
             machines,
             canary,
+            agreement: agreement::Agreement::new(seed),
             line: Timeline::default(),
             network: Network::new(Rng::fork(seed, "network"), Weather::CALM),
             conns: Conns::default(),

@@ -302,6 +302,7 @@ impl World {
         let Some(core) = &mut node.core else { return };
         self.log.say(at, Some(Proc::Osd(osd)), || format!("{event:?}"));
         let mut effects = Vec::new();
+        core.set_short_path(self.agreement.draw());
         core.handle(now, event, &mut effects);
         node.events += 1;
         if node.events.is_multiple_of(CHECK_EVERY) {
@@ -322,6 +323,7 @@ impl World {
         self.interrupt_split(osd, &mut effects);
         for effect in effects {
             self.log.say(at, Some(Proc::Osd(osd)), || format!("  → {effect:?}"));
+            self.agreement.see(&effect);
             self.carry_out_osd(osd, life, effect);
         }
         self.set_osd_wake(osd);
@@ -361,6 +363,11 @@ impl World {
             return;
         }
         match effect {
+            Effect::PersistWrite(write) => {
+                let write = node.disk.writer.plain_write(write);
+                node.disk.commit_change(write);
+                self.wake_store(osd);
+            }
             Effect::Persist { pgid, txn, .. } => {
                 match node.disk.writer.group(pgid, &txn) {
                     Ok(write) => node.disk.commit(write),
@@ -381,7 +388,7 @@ impl World {
                 }
             },
             Effect::KeepMaps { full, increments, remove_before } => {
-                node.disk.is_upgrade_due |= Writer::needs_upgrade(full.as_deref(), &increments);
+                node.disk.level = node.disk.level.max(Writer::level(full.as_deref(), &increments));
                 if self.guest.lets_upgrade(self.shape.ageing) {
                     node.disk.upgrade();
                 }

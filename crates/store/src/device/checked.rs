@@ -331,8 +331,9 @@ impl CheckedRegion {
         } else {
             (first, data)
         };
-        for (block, bytes) in (first..).zip(data.chunks_exact(BLOCK as usize)) {
-            state.held.insert(block, Bytes::copy_from_slice(bytes));
+        let mut copy = Bytes::copy_from_slice(data);
+        for block in (first..).take(data.len() / BLOCK as usize) {
+            state.held.insert(block, copy.split_to(BLOCK as usize));
         }
         let is_full = state.held.len() >= HELD_BLOCKS_MAX;
         drop(state);

@@ -94,8 +94,12 @@ impl Fetching {
     /// Disowns the fetches that begin at these offsets, whose content changes. Also those in flight.
     pub fn forget(&self, offsets: Range<u64>) {
         let mut fetches = self.fetches();
+        // Those that nobody holds would make each write search.
+        fetches.first_entry().filter(|first| first.get().strong_count() == 0).map(|first| first.remove());
         let range = Miss { offset: offsets.start, len: 0 }..Miss { offset: offsets.end, len: 0 };
-        while let Some((&miss, _)) = fetches.range(range.clone()).next() {
+        while !fetches.is_empty()
+            && let Some((&miss, _)) = fetches.range(range.clone()).next()
+        {
             fetches.remove(&miss);
         }
     }

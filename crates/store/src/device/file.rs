@@ -205,7 +205,7 @@ impl FileMedium {
     }
 
     /// Writes an aligned buffer, in several calls if writes are short. A durable write is followed by an
-    /// fdatasync, which was measured to be faster than RWF_DSYNC: see `docs/decisions/store-device.md`.
+    /// fdatasync.
     pub(super) fn write_aligned(&self, offset: u64, buf: &[u8], durable: bool) -> io::Result<()> {
         let mut done = 0;
         while done < buf.len() {
@@ -460,31 +460,47 @@ impl FileDevice {
     /// # Errors
     /// If threads cannot be started, or if `kind` requires io_uring and it is not available.
     pub fn new(medium: Arc<FileMedium>, kind: QueueKind) -> Result<Self, OpenError> {
+        FileDevice::with_watcher(medium, kind, None)
+    }
+
+    /// With a `watcher`, the queue is for an owner that sleeps elsewhere, and may move between threads. Completions
+    /// make [`Self::ring_fd`] readable, or wake the watcher.
+    pub(crate) fn with_watcher(
+        medium: Arc<FileMedium>,
+        kind: QueueKind,
+        watcher: Option<Arc<dyn Waker>>,
+    ) -> Result<Self, OpenError> {
         let system = |action| {
             let path = medium.path.clone();
             move |source| OpenError::System { action, path, source }
         };
         let queue = match kind {
             QueueKind::Threads => None,
-            QueueKind::Uring | QueueKind::Auto => match UringQueue::new(Arc::clone(&medium), QUEUE_ENTRIES) {
-                Ok(queue) => Some(Queue::Uring(Box::new(queue))),
-                Err(source) if kind == QueueKind::Uring => return Err(system("start io_uring for")(source)),
-                Err(error) => {
-                    tracing::warn!(path = %medium.path.display(), %error, "io_uring is not available; using threads");
-                    None
+            QueueKind::Uring | QueueKind::Auto => {
+                match UringQueue::new(Arc::clone(&medium), QUEUE_ENTRIES, watcher.is_some()) {
+                    Ok(queue) => Some(Queue::Uring(Box::new(queue))),
+                    Err(source) if kind == QueueKind::Uring => {
+                        return Err(system("start io_uring for")(source));
+                    }
+                    Err(error) => {
+                        tracing::warn!(path = %medium.path.display(), %error, "io_uring is not available; using threads");
+                        None
+                    }
                 }
-            },
+            }
         };
         let queue = match queue {
             Some(queue) => queue,
             None => Queue::Threads(
-                ThreadQueue::new(Arc::clone(&medium), QUEUE_ENTRIES).map_err(system("start threads for"))?,
+                ThreadQueue::new(Arc::clone(&medium), QUEUE_ENTRIES, watcher.clone())
+                    .map_err(system("start threads for"))?,
             ),
         };
         let failed = system("start threads for");
         let mut device = FileDevice { medium, trimmer: None, queue };
         if device.medium.is_block_device && device.medium.geometry.discard {
-            device.trimmer = Some(Trimmer::new(Arc::clone(&device.medium), device.waker()).map_err(failed)?);
+            let waker = watcher.unwrap_or_else(|| device.waker());
+            device.trimmer = Some(Trimmer::new(Arc::clone(&device.medium), waker).map_err(failed)?);
         }
         Ok(device)
     }
@@ -497,6 +513,10 @@ impl FileDevice {
     /// Whether queued operations go through io_uring.
     pub fn is_uring(&self) -> bool {
         matches!(self.queue, Queue::Uring(_))
+    }
+
+    pub(crate) fn ring_fd(&self) -> Option<BorrowedFd<'_>> {
+        if let Queue::Uring(queue) = &self.queue { Some(queue.fd()) } else { None }
     }
 
     fn check(&self, io: &Io) {
@@ -513,7 +533,7 @@ impl FileDevice {
         };
         let sector = u64::from(self.medium.geometry.sector_bytes);
         assert!(
-            offset.is_multiple_of(sector) && len.is_multiple_of(sector) && len > 0,
+            (offset | len) & (sector - 1) == 0 && len > 0,
             "operation at {offset} of {len} bytes is not aligned to {sector}"
         );
     }

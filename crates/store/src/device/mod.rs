@@ -19,7 +19,6 @@ pub(crate) mod fetch;
 pub mod file;
 mod lock;
 pub mod overlay;
-pub(crate) mod read_ring;
 pub mod sim;
 mod threads;
 mod trim;

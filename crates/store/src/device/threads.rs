@@ -25,6 +25,8 @@ struct Shared {
     work: Condvar,
     /// Signalled when an operation completes or the waker is used.
     event: Condvar,
+    /// Told of completions, if the owner does not sleep in `poll`.
+    watcher: Option<Arc<dyn Waker>>,
 }
 
 struct State {
@@ -42,7 +44,11 @@ impl Shared {
 }
 
 impl ThreadQueue {
-    pub(super) fn new(medium: Arc<FileMedium>, entries: usize) -> io::Result<Self> {
+    pub(super) fn new(
+        medium: Arc<FileMedium>,
+        entries: usize,
+        watcher: Option<Arc<dyn Waker>>,
+    ) -> io::Result<Self> {
         let state =
             State { queued: VecDeque::with_capacity(entries), done: Vec::new(), wake: false, closed: false };
         let shared = Arc::new(Shared {
@@ -50,6 +56,7 @@ impl ThreadQueue {
             state: Mutex::new(state),
             work: Condvar::new(),
             event: Condvar::new(),
+            watcher,
         });
         let mut queue = ThreadQueue { shared, workers: Vec::new(), in_flight: 0 };
         for index in 0..WORKERS {
@@ -129,6 +136,7 @@ fn run(shared: &Shared) {
         state = shared.lock();
         state.done.push(completion);
         shared.event.notify_one();
+        shared.watcher.iter().for_each(|watcher| watcher.wake());
     }
 }
 

@@ -1,12 +1,12 @@
 //! Queued operations on io_uring.
 //!
-//! A durable write is a write followed, once it has completed, by an fdatasync: see
-//! `docs/decisions/store-device.md` for measurements. The two are not linked in the ring. If the kernel
-//! accepts only half of a linked chain, the chain is cut, and the flush would run before its write.
+//! A durable write has `RWF_DSYNC`. The kernel then uses FUA where the disk has it, and sends no flush to a disk without a
+//! volatile cache (`docs/decisions/store-device.md`).
 
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -56,6 +56,8 @@ pub(super) struct UringQueue {
     /// into it.
     wake_count: Box<[u8; 8]>,
     wake_armed: bool,
+    /// Whether an event loop watches the ring. It polls as soon as it has handled what has arrived.
+    is_watched: bool,
 }
 
 struct InFlight {
@@ -63,8 +65,6 @@ struct InFlight {
     io: Io,
     /// Bytes of `io`'s buffer already transferred.
     done: usize,
-    /// Whether a durable write has been written and its flush is in flight.
-    syncing: bool,
     retries: u8,
 }
 
@@ -74,10 +74,10 @@ struct UringWaker {
 }
 
 impl UringQueue {
-    pub(super) fn new(medium: Arc<FileMedium>, entries: usize) -> io::Result<Self> {
+    pub(super) fn new(medium: Arc<FileMedium>, entries: usize, is_watched: bool) -> io::Result<Self> {
         // One more entry for the waker's read.
         let ring_entries = u32::try_from((entries + 1).next_power_of_two()).map_err(io::Error::other)?;
-        let ring = build(ring_entries)?;
+        let ring = build(ring_entries, is_watched)?;
         let mut probe = Probe::new();
         ring.submitter().register_probe(&mut probe)?;
         let needed = [opcode::Read::CODE, opcode::Write::CODE, opcode::Fsync::CODE, opcode::Fallocate::CODE];
@@ -95,6 +95,7 @@ impl UringQueue {
             waker: Arc::new(UringWaker { state: AtomicU32::new(AWAKE), event }),
             wake_count: Box::default(),
             wake_armed: false,
+            is_watched,
         })
     }
 
@@ -111,11 +112,11 @@ impl UringQueue {
         }
         let slot = self.free.pop().expect("the caller keeps to the bound of the queue");
         let is_pressing = match &io {
-            Io::Read { .. } => true,
+            Io::Read { .. } => !self.is_watched,
             Io::Write { buf, .. } => buf.len() >= LARGE_WRITE_LEN,
             Io::Flush | Io::Discard { .. } => false,
         };
-        self.slots[slot] = Some(InFlight { tag, io, done: 0, syncing: false, retries: 0 });
+        self.slots[slot] = Some(InFlight { tag, io, done: 0, retries: 0 });
         self.push_slot(slot);
         if !is_pressing {
             return;
@@ -162,6 +163,11 @@ impl UringQueue {
                 return self.enter_if_useful();
             }
         }
+    }
+
+    pub(super) fn fd(&self) -> BorrowedFd<'_> {
+        // SAFETY: the ring owns the descriptor, and outlives the borrow.
+        unsafe { BorrowedFd::borrow_raw(self.ring.as_raw_fd()) }
     }
 
     pub(super) fn in_flight(&self) -> usize {
@@ -214,13 +220,14 @@ impl UringQueue {
                 let rest = &mut buf[done..];
                 opcode::Read::new(FILE, rest.as_mut_ptr(), length(rest)).offset(*offset + done as u64).build()
             }
-            Io::Write { offset, buf, .. } if !flight.syncing => {
-                let rest = &buf[done..];
-                opcode::Write::new(FILE, rest.as_ptr(), length(rest)).offset(*offset + done as u64).build()
+            Io::Write { offset, buf, durable } => {
+                let (rest, flags) = (&buf[done..], if *durable { libc::RWF_DSYNC } else { 0 });
+                opcode::Write::new(FILE, rest.as_ptr(), length(rest))
+                    .offset(*offset + done as u64)
+                    .rw_flags(flags)
+                    .build()
             }
-            Io::Write { .. } | Io::Flush => {
-                opcode::Fsync::new(FILE).flags(types::FsyncFlags::DATASYNC).build()
-            }
+            Io::Flush => opcode::Fsync::new(FILE).flags(types::FsyncFlags::DATASYNC).build(),
             Io::Discard { offset, len } => {
                 opcode::Fallocate::new(FILE, *len).offset(*offset).mode(PUNCH.bits() as i32).build()
             }
@@ -261,15 +268,15 @@ impl UringQueue {
 }
 
 /// Creates a ring whose completions are processed only when the thread that created it asks for them, so that
-/// they do not interrupt it.
-fn build(entries: u32) -> io::Result<IoUring> {
-    let deferred =
-        IoUring::builder().setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag().build(entries);
-    match deferred {
+/// they do not interrupt it. A ring that is watched must post them by itself to become readable.
+fn build(entries: u32, is_watched: bool) -> io::Result<IoUring> {
+    let cooperative = || IoUring::builder().setup_coop_taskrun().setup_taskrun_flag().build(entries);
+    if is_watched {
+        return cooperative();
+    }
+    match IoUring::builder().setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag().build(entries) {
         // Kernels before 6.1 do not support this.
-        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
-            IoUring::builder().setup_coop_taskrun().setup_taskrun_flag().build(entries)
-        }
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => cooperative(),
         built => built,
     }
 }
@@ -284,18 +291,13 @@ impl InFlight {
             }
             return Some(Err(io::Error::from_raw_os_error(-returned)));
         }
-        let (len, at_end, durable) = match &self.io {
-            _ if self.syncing => return Some(Ok(())),
-            Io::Read { buf, .. } => (buf.len(), io::ErrorKind::UnexpectedEof, false),
-            Io::Write { buf, durable, .. } => (buf.len(), io::ErrorKind::WriteZero, *durable),
+        let (len, at_end) = match &self.io {
+            Io::Read { buf, .. } => (buf.len(), io::ErrorKind::UnexpectedEof),
+            Io::Write { buf, .. } => (buf.len(), io::ErrorKind::WriteZero),
             Io::Flush | Io::Discard { .. } => return Some(Ok(())),
         };
         self.done += returned as usize;
         match returned {
-            _ if self.done >= len && durable => {
-                self.syncing = true;
-                None
-            }
             _ if self.done >= len => Some(Ok(())),
             0 => Some(Err(at_end.into())),
             _ => None,

@@ -57,8 +57,9 @@ impl<D: Device> Engine<D> {
             }
             let mut attempts = std::mem::take(&mut queued.attempts);
             // Planning will meet the same error.
-            let done = self
-                .attempt(&mut attempts, |engine| _ = engine.state.prefetch(&engine.queue[at].transaction));
+            let done = self.attempt(&mut attempts, |engine| {
+                _ = engine.state.prefetch(engine.queue[at].change.generalize())
+            });
             (self.queue[at].attempts, self.queue[at].is_prefetched) = (attempts, done.is_some());
         }
     }

@@ -5,10 +5,12 @@ use crate::canary::Canary;
 use crate::device::{AlignedBuf, Device, Io};
 use crate::error::{StoreError, TransactionError};
 use crate::format::codec::Put;
+use crate::format::features::Features;
 use crate::format::mutation::Mutation;
 use crate::format::record::HEADER_BYTES;
 use crate::limits::{BLOCK_BYTES, DIRTY_BYTES_START, IO_BYTES_MAX, RECORD_BYTES_MAX, record_bytes_max};
-use crate::state::{Misfit, PlanError};
+use crate::plain::{Change, PlainWrite};
+use crate::state::{Misfit, Plan, PlanError};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -19,6 +21,20 @@ const DIRTY_BYTES_MAX: usize = 3 * DIRTY_BYTES_START;
 
 /// Data being written to newly allocated blocks, in bytes. Above this limit nothing more is sequenced.
 const ARRIVING_BYTES_MAX: usize = 64 << 20;
+
+/// Data that may still be on its way to the device when its record is written, in bytes. All transactions of the
+/// record wait for it.
+const AWAITED_BYTES_MAX: usize = 1 << 20;
+/// Most buffers that are kept for reuse, and their longest capacity in elements.
+const SPARE_MAX: usize = 64;
+const SPARE_LEN_MAX: usize = 1 << 10;
+
+/// Empty buffers for reuse.
+#[derive(Debug, Default)]
+pub struct Spare {
+    bodies: Vec<Vec<u8>>,
+    group: Group,
+}
 
 /// Encoded mutations of a transaction. Their payload is beside them, so that it is copied only into the record.
 #[derive(Debug)]
@@ -31,8 +47,9 @@ struct Body {
 }
 
 impl Body {
-    fn with_capacity(capacity: usize) -> Self {
-        let mut encoded = Vec::with_capacity(capacity);
+    fn new(mut encoded: Vec<u8>, capacity: usize) -> Self {
+        encoded.clear();
+        encoded.reserve_exact(capacity);
         encoded.put_u32(0);
         Body { encoded, payloads: SmallVec::new(), len: 0 }
     }
@@ -80,9 +97,18 @@ pub struct Staged {
     payload_bytes: usize,
     /// Number of unfinished writes to newly allocated blocks.
     arriving: usize,
-    /// Whether it has such data that no flush has covered yet.
-    unflushed: bool,
+    flush: Flush,
     keys: SmallVec<[Bytes; 2]>,
+}
+
+/// When the data that a transaction writes to newly allocated blocks becomes durable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Flush {
+    /// It is, or there is none.
+    Done,
+    BeforeRecord,
+    /// By the flush that makes the record durable. The transaction has [`Mutation::Unflushed`].
+    WithRecord,
 }
 
 /// Transactions that one record makes durable.
@@ -92,6 +118,8 @@ pub struct Group {
     keys: Vec<Bytes>,
     last_seq: u64,
     payload_bytes: usize,
+    /// If a flush is to follow: the number of writes that it waits for, including that of the record.
+    before_flush: Option<usize>,
 }
 
 /// Current activity of the log.
@@ -101,7 +129,7 @@ pub enum Commit {
     Idle,
     /// Flushes the data of the first staged transactions, up to this one.
     FlushingData { last_seq: u64 },
-    /// Writes a record.
+    /// Writes a record, and flushes it if it has data beside it.
     Recording(Group),
 }
 
@@ -133,12 +161,21 @@ impl<D: Device> Engine<D> {
             if is_full || self.queue.is_empty() {
                 return;
             }
+            let most = self.body_bytes_max();
+            if let Change::Plain(write) = &self.queue[0].change
+                && let Some(plan) = self.state.plan_plain(write, most)
+            {
+                if self.stage(plan) {
+                    continue;
+                }
+                return;
+            }
             let first = &mut self.queue[0];
             let (token, payload_bytes, mut attempts) =
                 (first.token, first.payload_bytes, std::mem::take(&mut first.attempts));
-            let most = self.body_bytes_max();
-            let result =
-                self.attempt(&mut attempts, |engine| engine.state.plan(&engine.queue[0].transaction, most));
+            let result = self.attempt(&mut attempts, |engine| {
+                engine.state.plan(engine.queue[0].change.generalize(), most)
+            });
             self.queue[0].attempts = attempts;
             let Some(result) = result else { return self.look_ahead() };
             let plan = match result {
@@ -159,52 +196,78 @@ impl<D: Device> Engine<D> {
                     continue;
                 }
             };
-            if !self.log_has_room(plan.record_bytes) {
-                self.state.abandon(plan);
+            if !self.stage(plan) {
                 return;
             }
-            let Some(body) = self.apply(&plan.mutations, plan.record_bytes - plan.logged_bytes) else {
-                return;
-            };
-            self.queue.pop_front();
-            let seq = self.last_seq;
-            for key in &plan.keys {
-                self.unstable.insert(key.clone(), seq);
-            }
-            if self.has_canary(Canary::EarlyReuse) {
-                self.state.release_freed();
-            }
-            let mut arriving = 0;
-            for (unit, data) in plan.direct {
-                self.counters.direct_bytes += data.len() as u64;
-                for (at, piece) in (0..data.len()).step_by(IO_BYTES_MAX).enumerate() {
-                    let piece = data.slice(piece..data.len().min(piece + IO_BYTES_MAX));
-                    let unit = unit + (at * IO_BYTES_MAX) as u64 / BLOCK_BYTES;
-                    let buf = self.write_buf(&piece);
-                    self.arriving_bytes += piece.len();
-                    self.state.arriving.insert(unit, piece);
-                    self.queue_io(
-                        Purpose::Direct { seq, unit },
-                        Io::Write { offset: unit * BLOCK_BYTES, buf, durable: false },
-                    );
-                    arriving += 1;
-                }
-            }
-            let unflushed = arriving > 0;
-            let record_bytes = self.log.record_bytes(body.len);
-            self.staged_bytes += record_bytes;
-            let keys = plan.keys;
-            self.staged.push_back(Staged {
-                token: Some(token),
-                seq,
-                body,
-                record_bytes,
-                payload_bytes,
-                arriving,
-                unflushed,
-                keys,
-            });
         }
+    }
+
+    /// Carries out the plan of the first queued transaction. Returns whether that was possible.
+    fn stage(&mut self, mut plan: Plan) -> bool {
+        if !self.log_has_room(plan.record_bytes) {
+            self.state.abandon(plan);
+            return false;
+        }
+        let flush = if plan.direct.is_empty() {
+            Flush::Done
+        } else if plan.spoils || self.superblock.features.incompat & Features::LEVEL_3 == 0 {
+            Flush::BeforeRecord
+        } else {
+            plan.mutations.insert(0, Mutation::Unflushed);
+            Flush::WithRecord
+        };
+        let Some(queued) = self.queue.pop_front() else { return false };
+        let plain = if let Change::Plain(write) = &queued.change { Some((&plan, write)) } else { None };
+        let body = match self.apply(&plan.mutations, plain, plan.record_bytes - plan.logged_bytes) {
+            Ok(body) => body,
+            Err(error) => {
+                self.queue.push_front(queued);
+                self.fail(error);
+                return false;
+            }
+        };
+        let (token, payload_bytes) = (queued.token, queued.payload_bytes);
+        if plan.mutations.capacity() <= SPARE_LEN_MAX {
+            plan.mutations.clear();
+            self.state.spare_mutations = plan.mutations;
+        }
+        let seq = self.last_seq;
+        for key in &plan.keys {
+            self.unstable.insert(key.clone(), seq);
+        }
+        if self.has_canary(Canary::EarlyReuse) {
+            self.state.release_freed();
+        }
+        let mut arriving = 0;
+        for (unit, data) in plan.direct {
+            self.counters.direct_bytes += data.len() as u64;
+            for (at, piece) in (0..data.len()).step_by(IO_BYTES_MAX).enumerate() {
+                let piece = data.slice(piece..data.len().min(piece + IO_BYTES_MAX));
+                let unit = unit + (at * IO_BYTES_MAX) as u64 / BLOCK_BYTES;
+                let buf = self.write_buf(&piece);
+                self.arriving_bytes += piece.len();
+                self.state.arriving.insert(unit, piece);
+                self.queue_io(
+                    Purpose::Direct { seq, unit },
+                    Io::Write { offset: unit * BLOCK_BYTES, buf, durable: false },
+                );
+                arriving += 1;
+            }
+        }
+        let record_bytes = self.log.record_bytes(body.len);
+        self.staged_bytes += record_bytes;
+        let keys = plan.keys;
+        self.staged.push_back(Staged {
+            token: Some(token),
+            seq,
+            body,
+            record_bytes,
+            payload_bytes,
+            arriving,
+            flush,
+            keys,
+        });
+        true
     }
 
     /// Sequences mutations of the engine itself, whose data is written but not flushed. Returns `false` if the log
@@ -214,7 +277,7 @@ impl<D: Device> Engine<D> {
         if !self.log_has_room(bytes) {
             return false;
         }
-        if let Some(body) = self.apply(mutations, bytes) {
+        if let Ok(body) = self.apply(mutations, None, bytes).map_err(|error| self.fail(error)) {
             let (seq, record_bytes, keys) = (self.last_seq, self.log.record_bytes(body.len), SmallVec::new());
             self.staged_bytes += record_bytes;
             self.staged.push_back(Staged {
@@ -224,7 +287,7 @@ impl<D: Device> Engine<D> {
                 record_bytes,
                 payload_bytes: 0,
                 arriving: 0,
-                unflushed: true,
+                flush: Flush::BeforeRecord,
                 keys,
             });
         }
@@ -238,25 +301,31 @@ impl<D: Device> Engine<D> {
         self.log.has_room_for_all(self.staged_bytes + self.log.record_bytes(body_bytes), longest)
     }
 
-    /// Applies and encodes the next transaction. Returns `None` if that has stopped the store.
-    fn apply(&mut self, mutations: &[Mutation], encoded_bytes: usize) -> Option<Body> {
+    /// Applies and encodes the next transaction: its mutations, then the rest of a plain write.
+    fn apply(
+        &mut self,
+        mutations: &[Mutation],
+        plain: Option<(&Plan, &PlainWrite)>,
+        encoded_bytes: usize,
+    ) -> Result<Body, StoreError> {
         let seq = self.last_seq + 1;
-        let mut body = Body::with_capacity(encoded_bytes);
+        // Never expected: the plan was made for exactly this state.
+        let failed = |misfit| match misfit {
+            Misfit::Store(error) => error,
+            Misfit::Contradiction(why) => {
+                StoreError::Damaged(crate::error::Damage::Record { seq, offset: 0, why })
+            }
+        };
+        let mut body = Body::new(self.spare.bodies.pop().unwrap_or_default(), encoded_bytes);
         for mutation in mutations {
             body.put(mutation);
-            if let Err(misfit) = self.state.apply(mutation, seq) {
-                // Never expected: the plan was made for exactly this state.
-                self.fail(match misfit {
-                    Misfit::Store(error) => error,
-                    Misfit::Contradiction(why) => {
-                        StoreError::Damaged(crate::error::Damage::Record { seq, offset: 0, why })
-                    }
-                });
-                return None;
-            }
+            self.state.apply(mutation, seq).map_err(failed)?;
+        }
+        if let Some((plan, write)) = plain {
+            self.state.finish_plain(plan, write, &mut body.encoded).map_err(failed)?;
         }
         self.last_seq = seq;
-        Some(body.finish())
+        Ok(body.finish())
     }
 
     fn refuse(&mut self, token: u64, payload_bytes: usize, error: TransactionError) {
@@ -271,7 +340,28 @@ impl<D: Device> Engine<D> {
         }
         if let Some(staged) = self.staged.iter_mut().find(|staged| staged.seq == seq) {
             staged.arriving -= 1;
+        } else {
+            self.count_towards_flush();
         }
+    }
+
+    pub(super) fn record_written(&mut self) {
+        if !self.count_towards_flush() {
+            self.recorded();
+        }
+    }
+
+    /// Counts a write that the flush of the record in flight waits for. Returns false if it needs no flush.
+    fn count_towards_flush(&mut self) -> bool {
+        let Commit::Recording(Group { before_flush: Some(writes), .. }) = &mut self.commit else {
+            return false;
+        };
+        *writes = writes.saturating_sub(1);
+        if *writes == 0 {
+            self.counters.flushes += 1;
+            self.queue_io(Purpose::RecordFlush, Io::Flush);
+        }
+        true
     }
 
     /// Starts the next flush or record, if none is in flight.
@@ -282,13 +372,16 @@ impl<D: Device> Engine<D> {
         let early = self.has_canary(Canary::RecordBeforeData);
         let mut count = 0;
         let mut bytes = 0;
-        let mut unflushed = None;
+        let (mut unflushed, mut awaited) = (None, 0);
         for staged in &self.staged {
             let is_over = count > 0 && bytes + staged.body.len > RECORD_BYTES_MAX.min(self.body_bytes_max());
-            if is_over || (staged.arriving > 0 && !early) {
+            awaited += if staged.arriving > 0 { staged.payload_bytes } else { 0 };
+            let may_arrive =
+                early || staged.flush == Flush::WithRecord && (count == 0 || awaited <= AWAITED_BYTES_MAX);
+            if is_over || (staged.arriving > 0 && !may_arrive) {
                 break;
             }
-            if staged.unflushed {
+            if staged.flush == Flush::BeforeRecord {
                 unflushed = Some(staged.seq);
             }
             bytes += staged.body.len;
@@ -309,14 +402,17 @@ impl<D: Device> Engine<D> {
     pub(super) fn data_flushed(&mut self) {
         if let Commit::FlushingData { last_seq } = self.commit {
             self.commit = Commit::Idle;
-            self.staged.iter_mut().take_while(|s| s.seq <= last_seq).for_each(|s| s.unflushed = false);
+            let covered = self.staged.iter_mut().take_while(|staged| staged.seq <= last_seq);
+            covered
+                .filter(|staged| staged.flush == Flush::BeforeRecord)
+                .for_each(|staged| staged.flush = Flush::Done);
         }
     }
 
     /// Writes the first staged transactions as one record.
     fn record(&mut self, count: usize, body_bytes: usize) {
         let record_bytes = self.log.record_bytes(body_bytes);
-        let mut group = Group::default();
+        let mut group = std::mem::take(&mut self.spare.group);
         let mut buf: AlignedBuf = self.pool.get(record_bytes as usize);
         buf.set_len(record_bytes as usize);
         let mut at = HEADER_BYTES;
@@ -330,6 +426,12 @@ impl<D: Device> Engine<D> {
             group.tokens.extend(staged.token);
             group.payload_bytes += staged.payload_bytes;
             group.keys.extend(staged.keys);
+            if staged.flush == Flush::WithRecord {
+                *group.before_flush.get_or_insert(1) += staged.arriving;
+            }
+            if self.spare.bodies.len() < SPARE_MAX && staged.body.encoded.capacity() <= SPARE_LEN_MAX {
+                self.spare.bodies.push(staged.body.encoded);
+            }
         }
         buf[at..].fill(0);
         let header = self.log.header(first_seq, count as u32, &buf[HEADER_BYTES..at]);
@@ -339,18 +441,19 @@ impl<D: Device> Engine<D> {
         self.counters.records += 1;
         self.counters.log_bytes += record_bytes;
         // Write-backs in flight can wait.
-        let alone = self.queue.is_empty()
+        let alone = self.may_wait
+            && self.queue.is_empty()
             && self.staged.is_empty()
             && self.reads.len() == 0
             && self.backlog.is_empty();
+        let durable = group.before_flush.is_none() && !self.has_canary(Canary::RecordNotDurable);
         self.commit = Commit::Recording(group);
         if self.has_canary(Canary::EarlyAcknowledgement) {
             self.recorded();
         }
-        let durable = !self.has_canary(Canary::RecordNotDurable);
         if alone && durable {
             // Nothing else waits for the device, so waiting here is the fastest way.
-            match self.lending(|device| device.write_durable_now(offset, &buf)) {
+            match self.device.write_durable_now(offset, &buf) {
                 Ok(()) => self.recorded(),
                 Err(source) => {
                     self.fail(StoreError::Device {
@@ -367,16 +470,21 @@ impl<D: Device> Engine<D> {
 
     /// Acknowledges the transactions of the record in flight, which is now durable.
     pub(super) fn recorded(&mut self) {
-        let Commit::Recording(group) = std::mem::take(&mut self.commit) else { return };
+        let Commit::Recording(mut group) = std::mem::take(&mut self.commit) else { return };
         self.durable_seq = group.last_seq;
         self.queue_bytes -= group.payload_bytes;
         self.counters.transactions += group.tokens.len() as u64;
         self.counters.written_bytes += group.payload_bytes as u64;
-        for key in group.keys {
+        // Usually no later transaction is sequenced yet.
+        if group.last_seq == self.last_seq {
+            self.unstable.clear();
+        }
+        for key in group.keys.drain(..) {
             if self.unstable.get(&key).is_some_and(|seq| *seq <= group.last_seq) {
                 self.unstable.remove(&key);
             }
         }
-        self.events.extend(group.tokens.into_iter().map(|token| Event::Committed { token, result: Ok(()) }));
+        self.events.extend(group.tokens.drain(..).map(|token| Event::Committed { token, result: Ok(()) }));
+        self.spare.group = Group { tokens: group.tokens, keys: group.keys, ..Group::default() };
     }
 }

@@ -11,7 +11,6 @@ use crate::device::{Device, Io};
 use crate::limits::{BLOCK_BYTES, DISCARD_BYTES_MAX, DISCARD_BYTES_MIN};
 use crate::state::Freed;
 use std::collections::VecDeque;
-use std::sync::atomic::Ordering::SeqCst;
 
 /// Length of the aligned areas that are discarded when a short run was the last in use, in blocks: 256 KiB.
 const AREA_BLOCKS: u64 = 64;
@@ -26,7 +25,7 @@ pub struct Discards {
 impl<D: Device> Engine<D> {
     /// Accepts the blocks that were freed before a checkpoint that is now durable.
     pub(super) fn give_back(&mut self, mut freed: Vec<Freed>) {
-        self.loan.releases.fetch_add(u64::from(!freed.is_empty()), SeqCst);
+        self.releases += u64::from(!freed.is_empty());
         freed.sort_unstable_by_key(|freed| freed.unit);
         let (least, most) = ((DISCARD_BYTES_MIN / BLOCK_BYTES) as usize, DISCARD_BYTES_MAX / BLOCK_BYTES);
         let can_discard = self.device.geometry().discard;

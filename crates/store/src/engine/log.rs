@@ -13,7 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The log ring of a store.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Log {
     store: [u8; 16],
     offset: u64,
@@ -23,6 +23,8 @@ pub struct Log {
     head: u64,
     used: u64,
     records: VecDeque<Record>,
+    /// Device offset of a record that is intact, but lacks its data.
+    pub torn: Option<u64>,
 }
 
 /// A record that is still needed.
@@ -45,6 +47,7 @@ impl Log {
             head,
             used: 0,
             records: VecDeque::new(),
+            torn: None,
         }
     }
 
@@ -129,6 +132,16 @@ impl Log {
             return Ok(Some((header, self.offset + position, body)));
         }
         Ok(None)
+    }
+
+    /// The ring as it was before the last record was read, which counts as torn.
+    pub fn without_last(&self) -> Log {
+        let mut log = self.clone();
+        if let Some(Record { position, bytes, .. }) = log.records.pop_back() {
+            (log.used, log.head) = (self.used - bytes, (self.head + self.len - bytes) % self.len);
+            log.torn = Some(self.offset + position);
+        }
+        log
     }
 
     /// Searches for a record with transactions after `next_seq` when the record with `next_seq` itself is

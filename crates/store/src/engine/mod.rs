@@ -6,7 +6,8 @@
 //! Invariants, with the module that maintains each:
 //! - Transactions are sequenced in the order of submission. A record holds consecutive transactions, and one
 //!   record is in flight at a time (`commit`).
-//! - Data that a record refers to is durable before the record is written (`commit`).
+//! - Data that a record refers to is durable before the record is written, or else verified at open (`commit`,
+//!   `torn`).
 //! - A block is overwritten in place only after the record of that change is durable (`writeback`).
 //! - A checkpoint's index is committed only when everything that it refers to is durable, in place and
 //!   flushed (`checkpoint`). Only then does the log release its records, and the allocator its freed blocks.
@@ -21,9 +22,9 @@ mod defrag;
 mod discard;
 #[cfg(test)]
 pub(crate) mod fixture;
-pub(crate) mod loan;
 pub(crate) mod log;
 pub(crate) mod open;
+mod plain_read;
 mod query;
 mod read;
 mod reshape;
@@ -33,12 +34,12 @@ mod scrub;
 #[cfg(test)]
 mod split_tests;
 mod sums;
+mod torn;
 mod writeback;
 
 pub use attempt::Attempts;
 pub use open::{CreateOptions, OpenOptions};
 pub use query::{Capacity, Stat, Usage};
-pub(crate) use read::crc_of_zeros;
 pub use read::{ReadData, ReadRequest};
 pub use scrub::ScrubRange;
 
@@ -50,8 +51,8 @@ use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::format::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, CHECKPOINT_ENTRIES, QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
 use crate::pace::TURN_EVERY;
+use crate::plain::Change;
 use crate::state::State;
-use crate::state::pending::Due;
 use crate::txn::Transaction;
 use bytes::Bytes;
 use cairn_types::PgId;
@@ -61,11 +62,11 @@ use discard::Discards;
 use log::Log;
 use read::Reads;
 use runner::IndexRunner;
+use rustc_hash::FxHashMap;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
 
 /// Completion of a request to the engine.
 #[derive(Debug)]
@@ -99,7 +100,10 @@ enum Purpose {
     Record {
         offset: u64,
     },
-    WriteBack(Vec<Due>),
+    /// Flush of a record and the data that was written with it.
+    RecordFlush,
+    WriteBack(crate::state::pending::Run),
+    PlainRead(usize),
     CheckpointFlush,
     Read {
         read: u64,
@@ -142,7 +146,7 @@ pub struct Counters {
 #[derive(Debug)]
 struct Queued {
     token: u64,
-    transaction: Transaction,
+    change: Change,
     payload_bytes: usize,
     attempts: Attempts,
     /// Whether [`Engine::look_ahead`] is done with it.
@@ -173,7 +177,7 @@ pub struct Engine<D: Device> {
     /// Sequence number of the last durable transaction.
     durable_seq: u64,
     /// Objects changed by transactions that are not durable yet, with the last such transaction.
-    unstable: BTreeMap<Bytes, u64>,
+    unstable: FxHashMap<Bytes, u64>,
     checkpointing: Checkpointing,
     /// Whether the first queued transaction waits for space that a checkpoint frees.
     starved: bool,
@@ -184,7 +188,11 @@ pub struct Engine<D: Device> {
     /// Whether no transaction has arrived since [`Self::rest`].
     is_resting: bool,
     reads: Reads,
-    loan: Arc<loan::Loan>,
+    /// Number of times that freed blocks were released. Until it changes, no block gets another owner.
+    releases: u64,
+    /// Whether this thread may sleep while a record is written.
+    may_wait: bool,
+    spare: commit::Spare,
     scrubs: BTreeMap<PgId, scrub::Scrub>,
     /// Unfinished moves, by the number of their read.
     moves: BTreeMap<u64, defrag::Move>,
@@ -211,8 +219,16 @@ impl<D: Device> Engine<D> {
     /// [`SubmitError::Busy`] when too much is waiting already; [`SubmitError::Store`] when the store has
     /// stopped.
     pub fn submit(&mut self, token: u64, transaction: Transaction) -> Result<(), SubmitError> {
+        self.submit_change(token, Change::General(transaction))
+    }
+
+    /// As [`Self::submit`], for either form of a change.
+    ///
+    /// # Errors
+    /// As [`Self::submit`].
+    pub fn submit_change(&mut self, token: u64, change: Change) -> Result<(), SubmitError> {
         self.check()?;
-        let payload_bytes = transaction.payload_bytes();
+        let payload_bytes = change.payload_bytes();
         let waiting = self.queue.len() + self.staged.len();
         let is_over = self.queue_bytes + payload_bytes > QUEUE_BYTES_MAX;
         if waiting >= QUEUE_TRANSACTIONS_MAX || (waiting > 0 && is_over) {
@@ -221,7 +237,7 @@ impl<D: Device> Engine<D> {
         self.queue_bytes += payload_bytes;
         self.queue.push_back(Queued {
             token,
-            transaction,
+            change,
             payload_bytes,
             attempts: Attempts::default(),
             is_prefetched: false,
@@ -275,6 +291,22 @@ impl<D: Device> Engine<D> {
         self.check()
     }
 
+    /// As [`Self::poll`], for a caller that watches the device itself. Returns whether an attempt may succeed now.
+    pub(crate) fn step(&mut self, events: &mut Vec<Event>) -> Result<bool, StoreError> {
+        self.work();
+        events.append(&mut self.events);
+        self.check().map(|()| std::mem::take(&mut self.has_fetched))
+    }
+
+    /// Queues all records from now on, because the thread has other work while they are written.
+    pub fn never_wait(&mut self) {
+        self.may_wait = false;
+    }
+
+    pub(crate) fn device(&self) -> &D {
+        &self.device
+    }
+
     /// Number of unfinished transactions, reads and moves.
     pub fn unfinished(&self) -> usize {
         self.queue.len() + self.staged.len() + self.commit.tokens() + self.reads.len() + self.moves.len()
@@ -287,14 +319,13 @@ impl<D: Device> Engine<D> {
 
     /// Counters since open.
     pub fn counters(&self) -> Counters {
-        Counters { read_bytes: self.counters.read_bytes + self.loan.read_bytes.load(SeqCst), ..self.counters }
+        self.counters
     }
 
     /// Number of device operations since open before the oldest unfinished one. It grows while the device works, however
     /// long the queue is, and stands still if it never completes one of them.
     pub fn device_progress(&self) -> u64 {
-        let own = self.purposes.iter().map(|(_, (_, number))| number - 1).min().unwrap_or(self.queued_ios);
-        own.min(self.loan.oldest_io.load(SeqCst) - 1)
+        self.purposes.iter().map(|(_, (_, number))| number - 1).min().unwrap_or(self.queued_ios)
     }
 
     /// Identity and layout of the store.
@@ -337,6 +368,8 @@ impl<D: Device> Engine<D> {
             if self.failure.is_some() {
                 return;
             }
+            // What a completion queues reaches the kernel only with the next poll.
+            let submitted = self.queued_ios;
             self.reap(Wait::No);
             if let Some(error) = self.state.index().panicked() {
                 self.fail(error.clone());
@@ -351,7 +384,7 @@ impl<D: Device> Engine<D> {
             self.discard();
             self.step_reads();
             self.drain_backlog();
-            if self.progress() == before {
+            if self.progress() == before && self.queued_ios == submitted {
                 return;
             }
         }
@@ -363,18 +396,14 @@ impl<D: Device> Engine<D> {
             self.queued_ios,
             self.durable_seq,
             self.last_seq,
-            self.events.len() + self.queue.len(),
+            self.events.len() + self.queue.len() + self.backlog.len(),
             self.checkpointing.step(),
         )
     }
 
     fn reap(&mut self, wait: Wait) {
         let mut completions = std::mem::take(&mut self.completions);
-        let polled = match wait {
-            Wait::No => self.device.poll(wait, &mut completions),
-            _ => self.lending(|device| device.poll(wait, &mut completions)),
-        };
-        if let Err(source) = polled {
+        if let Err(source) = self.device.poll(wait, &mut completions) {
             self.fail(StoreError::Device {
                 action: "wait for the device",
                 offset: 0,
@@ -402,9 +431,18 @@ impl<D: Device> Engine<D> {
             }
             Purpose::Record { offset } => {
                 if self.wrote("write the log", offset, result) {
+                    self.record_written();
+                }
+            }
+            Purpose::RecordFlush => {
+                if self.flushed(result) {
                     self.recorded();
                 }
             }
+            Purpose::PlainRead(read) => match result {
+                Ok(()) => self.end_plain_read(read, buf.expect("a read returns its buffer")),
+                Err(error) => self.fail_plain_read(read, error),
+            },
             Purpose::WriteBack(due) => {
                 self.writebacks -= 1;
                 if self.wrote("write data", due.first().map_or(0, |due| due.unit * BLOCK_BYTES), result) {
@@ -487,7 +525,7 @@ impl<D: Device> Engine<D> {
     fn queue_io(&mut self, purpose: Purpose, io: Io) {
         self.queued_ios += 1;
         // All writers wait for these, and one scattered read may have queued hundreds.
-        let is_urgent = matches!(purpose, Purpose::Record { .. } | Purpose::DataFlush);
+        let is_urgent = matches!(purpose, Purpose::Record { .. } | Purpose::RecordFlush | Purpose::DataFlush);
         let tag = self.purposes.insert((purpose, self.queued_ios)) as u64;
         if self.backlog.is_empty() && self.device.room() > 0 {
             self.device.submit(tag, io);

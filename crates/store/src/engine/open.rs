@@ -7,6 +7,7 @@ use super::log::Log;
 use super::read::Reads;
 use super::runner::IndexRunner;
 use super::{Counters, Engine};
+use crate::canary::Canary;
 use crate::device::{BlockingDevice, BufferPool, Device};
 use crate::error::{Damage, StoreError};
 use crate::format::codec::{Malformed, Reader};
@@ -202,6 +203,31 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(device: D, options: &OpenOptions, runner: Box<dyn IndexRunner>) -> Result<Self, StoreError> {
+        Self::open_with(device, options, runner, None)
+    }
+
+    /// As [`Self::open`], with a deliberate bug from the start.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    #[cfg(any(test, feature = "canary"))]
+    pub fn open_with_canary(
+        device: D,
+        options: &OpenOptions,
+        runner: Box<dyn IndexRunner>,
+        canary: Option<Canary>,
+    ) -> Result<Self, StoreError> {
+        let mut engine = Self::open_with(device, options, runner, canary)?;
+        engine.set_canary(canary);
+        Ok(engine)
+    }
+
+    fn open_with(
+        device: D,
+        options: &OpenOptions,
+        runner: Box<dyn IndexRunner>,
+        canary: Option<Canary>,
+    ) -> Result<Self, StoreError> {
         let blocking = device.blocking();
         let mut superblock = Superblock::read(&*blocking)?;
         superblock.check_writable()?;
@@ -214,9 +240,15 @@ impl<D: Device> Engine<D> {
             return Err(StoreError::Sector { made: superblock.log_unit_bytes, found: sector_bytes });
         }
         super::reshape::prepare(&blocking, &mut superblock)?;
-        let (mut state, log, last_seq) = load(&blocking, &superblock, options)?;
+        let (mut state, log, last_seq) = load_with(&blocking, &superblock, options, canary)?;
         state.keeps_damage = options.keeps_damage;
-        if log.usage().0 > 0 {
+        if let Some(offset) = log.torn {
+            // Later writes could give its blocks the right content, and so bring it back.
+            let failed =
+                |source| StoreError::Device { action: "write the log", offset, source: Arc::new(source) };
+            blocking.write_at(offset, &vec![0; superblock.log_unit_bytes as usize]).map_err(failed)?;
+        }
+        if log.usage().0 > 0 || log.torn.is_some() {
             // After a process was killed, the records just read may be in the device's cache only. They must
             // be durable before anyone sees their effect or overwrites a block. (The index library flushes
             // when it opens, but that is an implementation detail.)
@@ -238,7 +270,7 @@ impl<D: Device> Engine<D> {
             commit: Commit::default(),
             last_seq,
             durable_seq: last_seq,
-            unstable: BTreeMap::new(),
+            unstable: Default::default(),
             checkpointing: Checkpointing::default(),
             starved: false,
             writebacks: 0,
@@ -246,7 +278,9 @@ impl<D: Device> Engine<D> {
             is_writing_back: false,
             is_resting: false,
             reads: Reads::default(),
-            loan: Arc::default(),
+            releases: 0,
+            may_wait: true,
+            spare: Default::default(),
             scrubs: BTreeMap::new(),
             moves: BTreeMap::new(),
             has_fetched: false,
@@ -270,6 +304,15 @@ pub(crate) fn load(
     superblock: &Superblock,
     options: &OpenOptions,
 ) -> Result<(State, Log, u64), StoreError> {
+    load_with(device, superblock, options, None)
+}
+
+fn load_with(
+    device: &Arc<dyn BlockingDevice>,
+    superblock: &Superblock,
+    options: &OpenOptions,
+    canary: Option<Canary>,
+) -> Result<(State, Log, u64), StoreError> {
     let (mut state, checkpoint) = State::open(device, superblock, options)?;
     let position = checkpoint.log_position;
     if position >= superblock.log_bytes || !position.is_multiple_of(superblock.log_unit_bytes.into()) {
@@ -277,10 +320,21 @@ pub(crate) fn load(
     }
     let mut log = Log::new(superblock, position);
     let mut next_seq = checkpoint.next_seq;
-    let mut exact = false;
-    while let Some((header, offset, body)) = log.read_next(&**device, next_seq, exact)? {
-        exact = true;
+    let mut next = log.read_next(&**device, next_seq, false)?;
+    while let Some((header, offset, body)) = next {
+        next = log.read_next(&**device, header.seq + u64::from(header.count), true)?;
         let damaged = |why| StoreError::from(Damage::Record { seq: header.seq, offset, why });
+        // A checkpoint within a record, or any trace of a later one, shows that it was flushed.
+        if next.is_none()
+            && header.seq == next_seq
+            && canary != Some(Canary::TrustLastRecord)
+            && super::torn::lacks_data(&**device, body.clone())
+                .map_err(|Malformed| damaged("it does not decode"))?
+            && log.without_last().find_later(&**device, next_seq)?.is_none()
+        {
+            log = log.without_last();
+            break;
+        }
         let mut reader = Reader::new(body);
         for seq in header.seq..header.seq + u64::from(header.count) {
             let transaction =

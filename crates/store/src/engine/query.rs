@@ -96,7 +96,7 @@ impl<D: Device> Engine<D> {
         let alloc = &self.state.alloc;
         let (index_used_bytes, index_bytes) = self.state.index_usage();
         let (log_used_bytes, log_bytes) = self.log.usage();
-        let queued = self.queue.iter().map(|queued| queued.transaction.takes_at_most());
+        let queued = self.queue.iter().map(|queued| queued.change.takes_at_most());
         let (queued_bytes, queued_index_bytes) =
             queued.fold((0, 0), |(data, index), takes| (data + takes.0, index + takes.1));
         Usage {

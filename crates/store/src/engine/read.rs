@@ -55,6 +55,7 @@ pub struct Reads {
     /// Reads that wait for a transaction to become durable, or for a page of the index.
     waiting: Vec<u64>,
     next: u64,
+    pub(super) plain: slab::Slab<super::plain_read::PlainRead>,
 }
 
 #[derive(Debug)]
@@ -127,12 +128,13 @@ impl Piece {
 
 impl Reads {
     pub fn len(&self) -> usize {
-        self.active.len()
+        self.active.len() + self.plain.len()
     }
 
     pub fn take_tokens(&mut self) -> Vec<u64> {
         self.waiting.clear();
-        std::mem::take(&mut self.active).into_values().map(|active| active.token).collect()
+        let general = std::mem::take(&mut self.active).into_values().map(|active| active.token);
+        general.chain(self.plain.drain().map(|read| read.token)).collect()
     }
 }
 
@@ -146,6 +148,22 @@ impl<D: Device> Engine<D> {
         if self.reads.len() >= crate::limits::QUEUE_TRANSACTIONS_MAX {
             return Err(SubmitError::Busy);
         }
+        if let Err(request) = self.start_plain_read(token, request) {
+            self.start_general_read(token, request);
+        }
+        Ok(())
+    }
+
+    /// Ends a read whose first block the device cannot read.
+    pub(super) fn refuse_read(&mut self, token: u64, request: &ReadRequest, slot: Slot, source: io::Error) {
+        self.state.found_damaged(slot.unit);
+        let (object, device_offset) = (request.object.to_string().into(), slot.unit * BLOCK_BYTES);
+        let error =
+            ReadError::Device { object, offset: request.offset, device_offset, source: Arc::new(source) };
+        self.events.push(Event::Read { token, result: Err(error) });
+    }
+
+    pub(super) fn start_general_read(&mut self, token: u64, request: ReadRequest) {
         let key = self.state.key(request.pg, &request.object);
         let id = self.reads.next;
         self.reads.next += 1;
@@ -168,7 +186,6 @@ impl<D: Device> Engine<D> {
         });
         self.reads.active.insert(id, active);
         self.start_read(id);
-        Ok(())
     }
 
     /// Resumes reads that waited.
@@ -249,8 +266,9 @@ impl<D: Device> Engine<D> {
         let mut done = 0;
         for run in slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)) {
             if active.tries < TRIES_MAX && self.is_read_whole(run, !active.request.bypass_cache) {
-                let logged =
-                    |(at, slot): (usize, &Slot)| Some((at, self.state.pending.get(slot.unit)?.clone()));
+                let logged = |(at, slot): (usize, &Slot)| {
+                    Some((at, Bytes::copy_from_slice(self.state.pending.get(slot.unit)?)))
+                };
                 let logged = run.iter().enumerate().filter_map(logged).collect();
                 active.pieces.push(Piece::Device { slots: run.to_vec(), logged, buf: None });
             } else {
@@ -294,7 +312,7 @@ impl<D: Device> Engine<D> {
                 _ => active.pieces.push(Piece::Hole { blocks: 1 }),
             }
         } else if let Some(data) = self.state.pending.get(slot.unit) {
-            active.pieces.push(Piece::Memory { data: data.clone(), crc: slot.crc });
+            active.pieces.push(Piece::Memory { data: Bytes::copy_from_slice(data), crc: slot.crc });
         } else if !active.request.bypass_cache
             && let Some(content) = self.state.read_cache.get(slot.unit)
         {

@@ -8,6 +8,7 @@ use crate::format::features::Features;
 use crate::format::superblock::Superblock;
 use crate::index::{Index, Space};
 use crate::limits::BLOCK_BYTES;
+use cairn_types::Level;
 use std::sync::Arc;
 
 impl<D: Device> Engine<D> {
@@ -17,13 +18,24 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// If the superblock cannot be written, which stops the store.
     pub fn upgrade(&mut self) -> Result<(), StoreError> {
+        self.upgrade_to(Level(2))
+    }
+
+    /// As [`Self::upgrade`], for the features of all levels up to this one.
+    ///
+    /// # Errors
+    /// As [`Self::upgrade`].
+    pub fn upgrade_to(&mut self, level: Level) -> Result<(), StoreError> {
         self.check()?;
-        if self.superblock.is_upgraded() {
+        let wanted = (2..=level.min(Level::NEWEST).0).fold(0, |bits, level| bits | 1 << level);
+        let new = wanted & !self.superblock.features.incompat;
+        if new == 0 {
             return Ok(());
         }
-        self.superblock.features.incompat |= Features::LEVEL_2;
+        self.superblock.features.incompat |= new;
         match self.superblock.write(&*self.device.blocking()) {
-            Ok(()) => self.state.upgrade(),
+            Ok(()) if new & Features::LEVEL_2 != 0 => self.state.upgrade(),
+            Ok(()) => {}
             Err(error) => self.fail(error),
         }
         self.request_checkpoint();

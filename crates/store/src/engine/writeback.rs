@@ -34,21 +34,15 @@ impl<D: Device> Engine<D> {
                 due = self.state.pending.next_in_background(RUN_MAX, durable);
             }
             let Some(first) = due.first().map(|due| due.unit) else { return };
-            let buf = if let [only] = &due[..] {
-                self.write_buf(&only.data)
-            } else {
-                let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
-                for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
-                    block.copy_from_slice(&due.data);
-                }
-                buf.into()
-            };
-            self.state.pending.begin_write(&due);
+            let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
+            for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
+                block.copy_from_slice(self.state.pending.content(due));
+            }
             self.counters.writeback_bytes += buf.len() as u64;
             self.writebacks += 1;
             self.queue_io(
                 Purpose::WriteBack(due),
-                Io::Write { offset: first * BLOCK_BYTES, buf, durable: false },
+                Io::Write { offset: first * BLOCK_BYTES, buf: buf.into(), durable: false },
             );
         }
     }

@@ -18,8 +18,12 @@ impl Features {
     /// The `incompat` bit of what stores have from level 2 on: families, moves, spans, and extensions of the index.
     pub const LEVEL_2: u64 = 1 << 2;
 
+    /// The `incompat` bit of level 3: data that is flushed together with its record.
+    pub const LEVEL_3: u64 = 1 << 3;
+
     /// The features that this version knows.
-    pub const KNOWN: Features = Features { compat: 0, ro_compat: 0, incompat: Features::LEVEL_2 };
+    pub const KNOWN: Features =
+        Features { compat: 0, ro_compat: 0, incompat: Features::LEVEL_2 | Features::LEVEL_3 };
 
     /// Unknown features that prevent reading the store.
     pub fn unknown_incompat(&self) -> Option<FeatureBits> {

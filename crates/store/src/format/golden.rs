@@ -296,6 +296,7 @@ fn mutations() -> Vec<(&'static str, Mutation)> {
         ("mutation_12_journal", Mutation::Journal(PG, journal())),
         ("mutation_13_move", Mutation::Move { nid, block, unit, count }),
         ("mutation_14_put_span", Mutation::PutSpan(PG, super::span::Span { key_seed: 3, bits: 7 })),
+        ("mutation_15_unflushed", Mutation::Unflushed),
     ]
 }
 
@@ -367,7 +368,7 @@ fn every_mutation() {
         }
         assert_eq!(Mutation::decode(&mut Reader::new(Bytes::from(bytes))), Ok(mutation));
     }
-    for kind in (0..=u8::MAX).filter(|kind| !(1..=13).contains(kind)) {
+    for kind in (0..=u8::MAX).filter(|kind| !matches!(kind, 1..=13 | 15)) {
         let mut reader = Reader::new(Bytes::from([vec![kind], vec![1; 64]].concat()));
         assert_eq!(Mutation::decode(&mut reader), Err(Malformed), "kind {kind}");
     }

@@ -49,7 +49,7 @@ pub enum Mutation {
         unit: u64,
         /// CRC-32 of each block.
         crcs: Sums,
-        /// Content of all blocks if it is in the log. Otherwise the content was durable before the record.
+        /// Content of all blocks if it is in the log. Otherwise it is in place; see `Unflushed`.
         payload: Option<Bytes>,
     },
     /// Turns blocks of an object into holes.
@@ -111,6 +111,9 @@ pub enum Mutation {
     },
     /// Sets the span of a collection.
     PutSpan(PgId, Span),
+    /// Changes nothing. The content of the transaction's later `Map`s without payload is durable only when the record
+    /// is acknowledged.
+    Unflushed,
 }
 
 impl Mutation {
@@ -130,20 +133,15 @@ impl Mutation {
                 put_pg(out, 14, pg);
                 span.encode(out);
             }
-            Mutation::PutHead { key, head } => {
-                out.put_u8(3);
-                out.put_bytes(key);
-                head.encode_with_len(out);
-            }
+            Mutation::PutHead { key, head } => put_head(out, key, head),
+            Mutation::Unflushed => out.put_u8(15),
             Mutation::DropHead { key } => {
                 out.put_u8(4);
                 out.put_bytes(key);
             }
             Mutation::Map { nid, block, unit, crcs, payload } => {
                 out.put_u8(if payload.is_some() { 5 } else { 6 });
-                out.put_u64(*nid);
-                out.put_u64(*block);
-                out.put_u64(*unit);
+                out.extend_from_slice([*nid, *block, *unit].map(u64::to_le_bytes).as_flattened());
                 out.put_u32(crcs.len() as u32);
                 crcs.iter().for_each(|crc| out.put_u32(*crc));
                 return payload.as_ref();
@@ -177,12 +175,7 @@ impl Mutation {
                 out.put_u8(11);
                 out.put_u64(*omap);
             }
-            Mutation::Journal(pg, JournalChange { header, first, end, at, entries }) => {
-                put_pg(out, 12, pg);
-                [*first, *end, *at].into_iter().for_each(|number| out.put_u64(number));
-                out.put_bytes(header);
-                put_entries(entries, out);
-            }
+            Mutation::Journal(pg, change) => put_journal(out, pg, change),
         }
         None
     }
@@ -248,9 +241,29 @@ impl Mutation {
                 Mutation::Move { nid, block, unit, count }
             }
             14 => Mutation::PutSpan(take_pg(reader)?, Span::decode(reader)?),
+            15 => Mutation::Unflushed,
             _ => return Err(Malformed),
         })
     }
+}
+
+/// Appends a [`Mutation::PutHead`].
+pub(crate) fn put_head(out: &mut Vec<u8>, key: &[u8], head: &Head) {
+    out.put_u8(3);
+    out.put_bytes(key);
+    head.encode_with_len(out);
+}
+
+/// Appends a [`Mutation::Journal`].
+pub(crate) fn put_journal(
+    out: &mut Vec<u8>,
+    pg: &PgId,
+    JournalChange { header, first, end, at, entries }: &JournalChange,
+) {
+    put_pg(out, 12, pg);
+    out.extend_from_slice([*first, *end, *at].map(u64::to_le_bytes).as_flattened());
+    out.put_bytes(header);
+    put_entries(entries, out);
 }
 
 fn check_blocks(block: u64, count: u64) -> Result<(), Malformed> {

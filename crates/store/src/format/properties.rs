@@ -115,6 +115,7 @@ fn mutation() -> impl Strategy<Value = Mutation> {
     let map = (number(), 0..1000_u64, 1..UNITS_MAX - 4, vec(any::<u32>(), 1..4), any::<Option<u8>>());
     let range = || (number(), 0..1000_u64, 1..1000_u64);
     prop_oneof![
+        Just(Mutation::Unflushed),
         pg().prop_map(Mutation::PutCollection),
         pg().prop_map(Mutation::DropCollection),
         (pg(), any::<u32>(), 0..=32u8)

@@ -1,6 +1,6 @@
 //! A record of the log: the transactions of one group commit.
 
-use super::codec::{Put, Reader};
+use super::codec::Reader;
 use crate::limits::RECORD_BYTES_MAX;
 use bytes::Bytes;
 
@@ -28,18 +28,13 @@ pub struct Header {
 impl Header {
     /// Encodes the header for the log of the store with this ID.
     pub fn encode(&self, store: &[u8; 16]) -> [u8; HEADER_BYTES] {
-        let mut out = Vec::with_capacity(HEADER_BYTES);
-        out.put_u32(MAGIC);
-        out.put_u32(self.count);
-        out.extend_from_slice(store);
-        out.put_u64(self.seq);
-        out.put_u32(self.body_bytes);
-        out.put_u32(self.body_crc);
-        out.put_u32(0);
-        let crc = crc32fast::hash(&out);
-        out.put_u32(crc);
         let mut header = [0; HEADER_BYTES];
-        header.copy_from_slice(&out);
+        header[..8].copy_from_slice([MAGIC, self.count].map(u32::to_le_bytes).as_flattened());
+        header[8..24].copy_from_slice(store);
+        header[24..32].copy_from_slice(&self.seq.to_le_bytes());
+        header[32..40].copy_from_slice([self.body_bytes, self.body_crc].map(u32::to_le_bytes).as_flattened());
+        let crc = crc32fast::hash(&header[..44]);
+        header[44..].copy_from_slice(&crc.to_le_bytes());
         header
     }
 

@@ -47,9 +47,7 @@ impl Head {
 
     fn put(&self, out: &mut Vec<u8>) {
         out.put_u8(VERSION);
-        out.put_u64(self.nid);
-        out.put_u64(self.size);
-        out.put_u64(self.omap);
+        out.extend_from_slice([self.nid, self.size, self.omap].map(u64::to_le_bytes).as_flattened());
         out.put_bytes(&self.omap_header);
         self.xattrs.encode(out);
     }
@@ -157,31 +155,29 @@ impl Shard {
     /// Encodes the locations: runs of adjacent blocks as (first block, count, unit, shared), then the checksums
     /// of all blocks in order.
     pub fn encode(&self) -> Vec<u8> {
-        let mut runs: Vec<(u8, u8, u64, bool)> = Vec::new();
-        for (block, slot) in self.slots.iter().enumerate().filter(|(_, slot)| !slot.is_hole()) {
-            match runs.last_mut() {
-                // The count is stored less one, so that a run can have all 256 blocks.
-                Some((first, more, unit, shared))
-                    if usize::from(*first) + usize::from(*more) + 1 == block
-                        && *unit + u64::from(*more) + 1 == slot.unit
-                        && *shared == slot.shared =>
-                {
-                    *more += 1;
-                }
-                _ => runs.push((block as u8, 0, slot.unit, slot.shared)),
+        let (mut out, mut runs, mut first) = (Vec::with_capacity(5 + 8 * 10 + SHARD_BLOCKS * 4), 0_u32, 0);
+        let (mut crcs, mut stored) = ([[0; 4]; SHARD_BLOCKS], 0);
+        out.extend_from_slice(&[VERSION, 0, 0, 0, 0]);
+        while let Some(&Slot { unit, shared, .. }) = self.slots.get(first) {
+            if unit == 0 {
+                first += 1;
+                continue;
             }
-        }
-        let mut out = Vec::with_capacity(5 + runs.len() * 10 + SHARD_BLOCKS * 4);
-        out.put_u8(VERSION);
-        out.put_u32(runs.len() as u32);
-        for (first, more, unit, shared) in runs {
-            out.put_u8(first);
-            out.put_u8(more);
+            let mut count = 0;
+            for (slot, crc) in self.slots[first..].iter().zip(&mut crcs[stored..]) {
+                if slot.unit != unit + count as u64 || slot.shared != shared {
+                    break;
+                }
+                *crc = slot.crc.to_le_bytes();
+                count += 1;
+            }
+            // The count is stored less one, so that a run can have all 256 blocks.
+            out.extend_from_slice(&[first as u8, (count - 1) as u8]);
             out.put_u64(unit << 1 | u64::from(shared));
+            (runs, first, stored) = (runs + 1, first + count, stored + count);
         }
-        for slot in self.slots.iter().filter(|slot| !slot.is_hole()) {
-            out.put_u32(slot.crc);
-        }
+        out[1..5].copy_from_slice(&runs.to_le_bytes());
+        out.extend_from_slice(crcs[..stored].as_flattened());
         out
     }
 

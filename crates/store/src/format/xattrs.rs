@@ -74,6 +74,23 @@ impl Xattrs {
         out.finish()
     }
 
+    /// Position of an attribute's value in the encoded form, if that has this length.
+    pub(crate) fn place_for(&self, name: &str, len: usize) -> Option<usize> {
+        let (_, value) =
+            self.iter().find(|(own, value)| value.len() == len && own.iter().copied().eq(name.bytes()))?;
+        Some(value.as_ptr().addr() - self.encoded.as_ptr().addr())
+    }
+
+    /// Replaces the values at positions of [`Self::place_for`]. The bytes are copied only if they are shared.
+    pub(crate) fn overwrite(&mut self, changes: [(usize, &[u8]); 2]) {
+        let mut encoded = Vec::from(std::mem::take(&mut self.encoded));
+        for (at, value) in changes {
+            encoded[at..][..value.len()].copy_from_slice(value);
+        }
+        // With spare capacity, each conversion would allocate.
+        self.encoded = encoded.into_boxed_slice().into();
+    }
+
     /// These attributes without one of them; `None` if there is no such attribute.
     pub fn without(&self, name: &str) -> Option<Xattrs> {
         let mut out = Xattrs::builder(self.encoded.len());

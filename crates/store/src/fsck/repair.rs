@@ -76,9 +76,8 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
         let due = state.pending.next_in_background(most, last_seq);
         let Some(first) = due.first() else { break };
         buf.clear();
-        due.iter().for_each(|due| buf.extend_from_slice(&due.data));
+        due.iter().for_each(|due| buf.extend_from_slice(state.pending.content(due)));
         let offset = first.unit * BLOCK_BYTES;
-        state.pending.begin_write(&due);
         device.write_at(offset, &buf).map_err(device_error("write data", offset))?;
         due.iter().for_each(|due| state.pending.written(due.unit, due.seq));
     }

@@ -17,7 +17,8 @@ pub(super) const JOURNALS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::
 pub(super) const CHUNKS: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("journal_chunks");
 
 /// Length of the entries in a chunk, bytes. A longer entry has a chunk of its own.
-const CHUNK_BYTES: usize = 64 << 10;
+/// With its key it must stay below 64 KiB, because pages of the index have powers of two.
+const CHUNK_BYTES: usize = 63 << 10;
 
 type Chunks<'a> = Table<'a, &'static [u8], &'static [u8]>;
 
@@ -124,7 +125,7 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
     for (pg, JournalBatch { head, entries }) in &batch.journals {
         let pg = *pg;
         let (mut first, mut run, mut bytes) = (0, Vec::new(), 0);
-        for (&number, entry) in &**entries {
+        for &(number, ref entry) in &**entries {
             let follows = first + run.len() as u64 == number;
             if !run.is_empty() && (!follows || bytes + entry.len() > CHUNK_BYTES) {
                 replace(&mut chunks, pg, (first, &run), head, tally)?;
@@ -133,7 +134,7 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
             if run.is_empty() {
                 (first, bytes) = (number, 0);
             }
-            bytes += entry.len();
+            bytes += 4 + entry.len();
             run.push(entry.clone());
         }
         if !run.is_empty() {
@@ -142,7 +143,9 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
         let needed = if head.first == head.end {
             head.end
         } else {
-            last_chunk(&chunks, pg, head.first)?.map_or(0, |(first, _)| first)
+            let (least, most) = (chunk_key(pg, 0), chunk_key(pg, head.first));
+            let last = chunks.range::<&[u8]>(&least[..]..=&most[..]).map_err(IndexError)?.next_back();
+            last.transpose().map_err(IndexError)?.and_then(|(key, _)| number_of(key.value())).unwrap_or(0)
         };
         remove(&mut chunks, pg, (0, needed), tally)?;
         remove(&mut chunks, pg, (head.end, u64::MAX), tally)?;

@@ -10,6 +10,9 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
 
+/// Index bytes that a change of a shard may add: its key, and a run that is split in two.
+const SHARD_BYTES: u64 = 64;
+
 /// A block that the state no longer refers to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Freed {
@@ -62,7 +65,12 @@ impl State {
             }
             Mutation::PutHead { key, head } => {
                 self.next_nid = self.next_nid.max(head.nid + 1).max(head.omap + 1);
-                self.added_bytes += (key.len() + head_bytes(head)) as u64;
+                let before = self
+                    .heads
+                    .find(key)
+                    .and_then(|(_, old)| old)
+                    .map_or(0, |old| key.len() + head_bytes(old));
+                self.added_bytes += (key.len() + head_bytes(head)).saturating_sub(before) as u64;
                 let was_there = match self.heads.put(key.clone(), Some(head.clone()), self.generation) {
                     Some(was_there) => was_there,
                     None => self.snapshot.head(key)?.is_some(),
@@ -105,6 +113,7 @@ impl State {
                 keys.iter().for_each(|key| drop(self.omap.remove(key)));
                 self.dropped_omaps.push(*omap);
             }
+            Mutation::Unflushed => {}
             Mutation::Journal(pg, change) => self.change_journal(*pg, change)?,
         }
         Ok(())
@@ -124,28 +133,29 @@ impl State {
         payload: Option<&Bytes>,
         seq: u64,
     ) -> Result<(), Misfit> {
-        let slots: SmallVec<[Slot; 4]> = crcs
-            .iter()
-            .enumerate()
-            .map(|(at, &crc)| Slot { unit: unit + at as u64, crc, shared: false })
-            .collect();
-        self.added_bytes += 16 * crcs.len() as u64;
-        self.forget_content(unit, slots.len() as u64);
-        self.replace(nid, block, &slots, false)?;
+        self.forget_content(unit, crcs.len() as u64);
+        if !self.overwrite(nid, block, unit, crcs) {
+            self.added_bytes += 16 * crcs.len() as u64;
+            let slots: SmallVec<[Slot; 16]> =
+                crcs.iter().zip(unit..).map(|(&crc, unit)| Slot { unit, crc, shared: false }).collect();
+            self.replace(nid, block, &slots, false)?;
+        }
         let Some(payload) = payload else {
             // Earlier logged content of these blocks must not be written over the new data.
-            self.pending.free_run(unit, slots.len() as u64);
+            self.pending.free_run(unit, crcs.len() as u64);
             return Ok(());
         };
-        for (slot, content) in slots.iter().zip(payload.chunks_exact(BLOCK_BYTES as usize)) {
-            self.pending.insert(slot.unit, Bytes::copy_from_slice(content), seq);
+        for (content, unit) in payload.chunks_exact(BLOCK_BYTES as usize).zip(unit..) {
+            self.pending.insert(unit, content, seq);
         }
         Ok(())
     }
 
     /// Forgets what is known about units that get new content.
     pub(super) fn forget_content(&mut self, unit: u64, count: u64) {
-        while let Some(&damaged) = self.damaged.range(unit..unit + count).next() {
+        while !self.damaged.is_empty()
+            && let Some(&damaged) = self.damaged.range(unit..unit + count).next()
+        {
             self.damaged.remove(&damaged);
         }
         self.read_cache.forget(unit, count);
@@ -217,8 +227,7 @@ impl State {
 
     pub(super) fn put_shard(&mut self, key: ShardKey, shard: Arc<Shard>) {
         let value = (!shard.is_empty()).then(|| Arc::new(Stored::Whole(shard)));
-        // Its key, and a run that is split in two.
-        self.added_bytes += if value.is_some() { 64 } else { 0 };
+        self.added_bytes += if value.is_some() { SHARD_BYTES } else { 0 };
         self.shards.put(key, value, self.generation);
     }
 

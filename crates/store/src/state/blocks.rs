@@ -177,6 +177,7 @@ impl Planner<'_> {
             let slot = self.slot(head.nid, block)?;
             if let (Err(PlanError::Refused(error)), Some(found)) = (&old, damage_in(&old)) {
                 tracing::error!(%object, %error, "skipped a partial change of a damaged block");
+                self.plan.spoils = true;
                 return match self.is_own(head.nid, block, slot)? {
                     true => self.spoil(head.nid, block, slot, found),
                     false => self.spoil_copy(head.nid, block),

@@ -1,6 +1,7 @@
 //! Cache of index entries. Entries changed since the last checkpoint are pinned; others are kept as far as
 //! they fit.
 
+use slab::Slab;
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -17,7 +18,11 @@ const RECENT: u64 = 16;
 /// Entries by key. A value of `None` means that the index has no such entry, or will have none.
 #[derive(Debug)]
 pub struct Cache<K, V> {
-    entries: BTreeMap<K, Entry<V>>,
+    entries: Slab<Entry<K, V>>,
+    /// Place of each key in `entries`.
+    places: BTreeMap<K, usize>,
+    /// Where [`Self::guess`] has found a key, by its hash. A wrong hint only costs a search.
+    hints: Vec<u32>,
     /// Keys changed since the last batch was taken.
     dirty: BTreeSet<K>,
     /// Keys in the batch that is being committed.
@@ -33,7 +38,8 @@ pub struct Cache<K, V> {
 }
 
 #[derive(Debug)]
-struct Entry<V> {
+struct Entry<K, V> {
+    key: K,
     value: Option<Arc<V>>,
     /// Generation of the last change; 0 if the index has this value.
     generation: u64,
@@ -42,7 +48,7 @@ struct Entry<V> {
     used_at: u64,
 }
 
-impl<V> Entry<V> {
+impl<K, V> Entry<K, V> {
     fn touch(&mut self, uses: &mut u64) {
         *uses += u64::from(self.used_at != *uses);
         (self.referenced, self.used_at) = (true, *uses);
@@ -53,7 +59,9 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     /// An empty cache that keeps clean entries up to a bound, in bytes.
     pub fn new(bound_bytes: usize, cost: fn(&K, Option<&V>) -> usize) -> Self {
         Cache {
-            entries: BTreeMap::new(),
+            entries: Slab::new(),
+            places: BTreeMap::new(),
+            hints: Vec::new(),
             dirty: BTreeSet::new(),
             committing: Vec::new(),
             cost,
@@ -70,7 +78,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         key: &K,
         load: impl FnOnce() -> Result<Option<V>, E>,
     ) -> Result<Option<Arc<V>>, E> {
-        if let Some(entry) = self.entries.get_mut(key) {
+        if let Some(entry) = self.places.get(key).map(|place| &mut self.entries[*place]) {
             entry.touch(&mut self.uses);
             return Ok(entry.value.clone());
         }
@@ -85,9 +93,30 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     where
         K: Borrow<Q>,
     {
-        let (key, entry) = self.entries.range_mut((Bound::Included(key), Bound::Included(key))).next()?;
+        let entry = &mut self.entries[*self.places.get(key)?];
         entry.touch(&mut self.uses);
-        Some((key, entry.value.as_ref()))
+        Some((&entry.key, entry.value.as_ref()))
+    }
+
+    /// As [`Self::find`] for an entry with a value, mostly without `search`. The place holds until the next insertion.
+    #[inline]
+    pub fn guess(
+        &mut self,
+        hash: u64,
+        is_key: impl FnOnce(&K) -> bool,
+        search: impl FnOnce(&BTreeMap<K, usize>) -> Option<&usize>,
+    ) -> Option<(usize, &K, &Arc<V>)> {
+        if self.hints.len() <= 8 * self.entries.len() {
+            self.hints = vec![0; (8 * self.entries.len() + 1).next_power_of_two()];
+        }
+        let at = (hash.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize & (self.hints.len() - 1);
+        let hint = &mut self.hints[at];
+        if !self.entries.get(*hint as usize).is_some_and(|entry| is_key(&entry.key)) {
+            *hint = *search(&self.places)? as u32;
+        }
+        let entry = &mut self.entries[*hint as usize];
+        entry.touch(&mut self.uses);
+        Some((*hint as usize, &entry.key, entry.value.as_ref()?))
     }
 
     /// Returns the value like [`Self::get`], but removes it from the cache, so that it can be changed in
@@ -97,7 +126,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         key: &K,
         load: impl FnOnce() -> Result<Option<V>, E>,
     ) -> Result<Option<Arc<V>>, E> {
-        match self.entries.get_mut(key) {
+        match self.places.get(key).map(|place| &mut self.entries[*place]) {
             Some(entry) => {
                 self.bytes -= (self.cost)(key, entry.value.as_deref());
                 let value = entry.value.take();
@@ -106,6 +135,23 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             }
             None => Ok(load()?.map(Arc::new)),
         }
+    }
+
+    /// Changes a cached value as [`Self::put`] would, unless `edit` returns `None`. Its cost must stay the same.
+    pub fn edit<T>(
+        &mut self,
+        place: usize,
+        generation: u64,
+        edit: impl FnOnce(&K, &mut Arc<V>) -> Option<T>,
+    ) -> Option<T> {
+        let entry = self.entries.get_mut(place)?;
+        let result = edit(&entry.key, entry.value.as_mut()?)?;
+        self.uses += 1;
+        (entry.referenced, entry.used_at) = (true, self.uses);
+        if mem::replace(&mut entry.generation, generation) != generation {
+            self.dirty.insert(entry.key.clone());
+        }
+        Some(result)
     }
 
     /// Sets a value, which stays cached until a batch with it is committed. Returns whether there was a value
@@ -117,8 +163,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     fn insert(&mut self, key: K, value: Option<Arc<V>>, generation: u64) -> Option<bool> {
         self.bytes += (self.cost)(&key, value.as_deref());
         self.uses += 1;
-        let new = Entry { value, generation, referenced: true, used_at: self.uses };
-        match self.entries.get_mut(&key) {
+        let new = Entry { key: key.clone(), value, generation, referenced: true, used_at: self.uses };
+        match self.places.get(&key).map(|place| &mut self.entries[*place]) {
             Some(entry) => {
                 let old = mem::replace(entry, new);
                 self.bytes -= (self.cost)(&key, old.value.as_deref());
@@ -131,7 +177,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
                 if generation != 0 {
                     self.dirty.insert(key.clone());
                 }
-                self.entries.insert(key, new);
+                self.places.insert(key, self.entries.insert(new));
                 None
             }
         }
@@ -141,14 +187,19 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     pub fn take_dirty(&mut self) -> Vec<(K, Option<Arc<V>>)> {
         let dirty = mem::take(&mut self.dirty);
         self.committing.extend(dirty.iter().cloned());
-        dirty.into_iter().map(|key| (key.clone(), self.entries[&key].value.clone())).collect()
+        dirty.into_iter().map(|key| (key.clone(), self.entries[self.places[&key]].value.clone())).collect()
     }
 
     /// Marks entries as clean after a commit, unless they were changed after `generation`.
     pub fn committed(&mut self, generation: u64) {
         let looks = LOOKS + 2 * self.committing.len();
         for key in mem::take(&mut self.committing) {
-            if let Some(entry) = self.entries.get_mut(&key).filter(|entry| entry.generation <= generation) {
+            if let Some(entry) = self
+                .places
+                .get(&key)
+                .map(|place| &mut self.entries[*place])
+                .filter(|entry| entry.generation <= generation)
+            {
                 entry.generation = 0;
             }
         }
@@ -162,13 +213,16 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 
     /// Entries whose current value is not in the index, in order.
     pub fn pinned(&self, from: Bound<&K>) -> impl Iterator<Item = (&K, Option<&Arc<V>>)> {
-        let range = self.entries.range((from.cloned(), Bound::Unbounded));
+        let range = self
+            .places
+            .range((from.cloned(), Bound::Unbounded))
+            .map(|(key, place)| (key, &self.entries[*place]));
         range.filter(|(_, entry)| entry.generation != 0).map(|(key, entry)| (key, entry.value.as_ref()))
     }
 
     /// As [`Self::pinned`], up to before `end`, from the last to the first.
     pub fn pinned_back(&self, from: &K, end: &K) -> impl Iterator<Item = (&K, Option<&Arc<V>>)> {
-        let range = self.entries.range(from..end).rev();
+        let range = self.places.range(from..end).rev().map(|(key, place)| (key, &self.entries[*place]));
         range.filter(|(_, entry)| entry.generation != 0).map(|(key, entry)| (key, entry.value.as_ref()))
     }
 
@@ -177,7 +231,7 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     where
         K: Borrow<[u8]>,
     {
-        self.entries.get(key).is_some_and(|entry| entry.generation != 0)
+        self.places.get(key).is_some_and(|place| self.entries[*place].generation != 0)
     }
 
     /// Estimated memory of all entries, in bytes.
@@ -194,7 +248,8 @@ impl<K: Ord + Clone, V> Cache<K, V> {
             let from = self.hand.take().map_or(Bound::Unbounded, Bound::Excluded);
             let mut forget = Vec::new();
             let mut excess = self.bytes - self.bound_bytes;
-            for (key, entry) in self.entries.range_mut((from, Bound::Unbounded)) {
+            for (key, place) in self.places.range((from, Bound::Unbounded)) {
+                let entry = &mut self.entries[*place];
                 if looks == 0 || excess == 0 {
                     break;
                 }
@@ -210,13 +265,13 @@ impl<K: Ord + Clone, V> Cache<K, V> {
                 forget.push(key.clone());
             }
             for key in forget {
-                if let Some(entry) = self.entries.remove(&key) {
+                if let Some(entry) = self.places.remove(&key).map(|place| self.entries.remove(place)) {
                     self.bytes -= (self.cost)(&key, entry.value.as_deref());
                 }
             }
             // At the end of the entries, continue from the start.
             if self.hand.as_ref().is_none_or(|hand| {
-                self.entries.range((Bound::Excluded(hand), Bound::Unbounded)).next().is_none()
+                self.places.range((Bound::Excluded(hand), Bound::Unbounded)).next().is_none()
             }) {
                 self.hand = None;
             }

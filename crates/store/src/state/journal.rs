@@ -9,13 +9,17 @@ use crate::index::JournalBatch;
 use crate::txn::JournalChange;
 use bytes::Bytes;
 use cairn_types::PgId;
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Entries by number.
-pub type JournalEntries = BTreeMap<u64, Bytes>;
+/// Entries with their numbers, in order.
+pub type JournalEntries = VecDeque<(u64, Bytes)>;
+
+fn find(entries: &JournalEntries, number: u64) -> Option<&Bytes> {
+    Some(&entries[entries.binary_search_by_key(&number, |(number, _)| *number).ok()?].1)
+}
 
 /// The journal of one collection.
 #[derive(Debug, Default)]
@@ -68,22 +72,36 @@ impl State {
     }
 
     pub(super) fn change_journal(&mut self, pg: PgId, change: &JournalChange) -> Result<(), Misfit> {
-        if !self.collections.contains(&pg) {
-            return Err(Misfit::Contradiction("it changes the journal of a collection that does not exist"));
-        }
-        let journal = self.journals.entry(pg).or_default();
+        let journal = match self.journals.get_mut(&pg) {
+            Some(journal) => journal,
+            None if self.collections.contains(&pg) => self.journals.entry(pg).or_default(),
+            None => {
+                return Err(Misfit::Contradiction(
+                    "it changes the journal of a collection that does not exist",
+                ));
+            }
+        };
         if !change.fits(&journal.range()) {
             return Err(Misfit::Contradiction("it leaves a gap in a journal"));
         }
-        if change.end < journal.head.end {
-            drop(journal.recent.split_off(&change.end));
+        let recent = &mut journal.recent;
+        while recent.pop_front_if(|(number, _)| *number < change.first).is_some() {}
+        let continues =
+            change.at <= change.end && recent.back().is_some_and(|(last, _)| last + 1 == change.at);
+        if !continues {
+            recent.retain(|(number, _)| *number < change.end && !change.numbers().contains(number));
         }
-        while journal.recent.first_key_value().is_some_and(|(number, _)| *number < change.first) {
-            journal.recent.pop_first();
+        (change.at..)
+            .zip(&change.entries)
+            .for_each(|(number, entry)| recent.push_back((number, entry.clone())));
+        if !continues {
+            recent.make_contiguous().sort_by_key(|(number, _)| *number);
         }
-        self.added_bytes += (64 + change.bytes()) as u64;
+        // The header replaces the former one. A chunk's key is counted with its first entry, and with long ones.
+        let key_bytes = if continues && change.bytes() < 4096 { 0 } else { 64 };
+        self.added_bytes +=
+            (key_bytes + change.bytes() - change.header.len().min(journal.head.header.len())) as u64;
         self.journal_changes += change.entries.len();
-        journal.recent.extend((change.at..).zip(change.entries.iter().cloned()));
         journal.head = JournalHead { first: change.first, end: change.end, header: change.header.clone() };
         journal.is_changed = true;
         Ok(())
@@ -100,6 +118,8 @@ impl State {
         let changed = self.journals.iter_mut().filter(|(_, journal)| journal.is_changed);
         let take = |(pg, journal): (&PgId, &mut Journal)| {
             journal.is_changed = false;
+            // It would keep the buffer that it shares with entries.
+            journal.head.header = Bytes::copy_from_slice(&journal.head.header);
             journal.committing = Arc::new(mem::take(&mut journal.recent));
             let (head, entries) = (journal.head.clone(), Arc::clone(&journal.committing));
             (*pg, JournalBatch { head, entries })
@@ -124,7 +144,7 @@ impl State {
         let mut total = 0;
         let mut chunk = (0, Vec::new());
         for number in from.max(journal.head.first)..journal.head.end {
-            let in_memory = journal.recent.get(&number).or_else(|| journal.committing.get(&number));
+            let in_memory = find(&journal.recent, number).or_else(|| find(&journal.committing, number));
             let entry = match in_memory {
                 Some(entry) => entry.clone(),
                 None => {
@@ -161,7 +181,7 @@ mod tests {
     fn journal_entries_are_read_from_memory_and_from_the_index() {
         let (mut engine, _) = fixture::store(32 << 20);
         let mut rng = SplitMix64::new(1);
-        let (mut model, mut first, mut end) = (JournalEntries::new(), 1_000, 1_000);
+        let (mut model, mut first, mut end) = (std::collections::BTreeMap::<u64, Bytes>::new(), 1_000, 1_000);
         for step in 0..600_u64 {
             let some = rng.below(1 + (end - first) / 2);
             let longest = if rng.one_in(4) { 40_000 } else { 50 };

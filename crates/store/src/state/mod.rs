@@ -7,8 +7,10 @@ mod blocks;
 mod cache;
 mod common;
 mod family;
+mod frames;
 mod journal;
 pub mod pending;
+mod plain;
 mod plan;
 mod prefetch;
 mod read_cache;
@@ -19,7 +21,7 @@ mod walk;
 
 pub use apply::{Freed, Misfit};
 pub use journal::JournalEntries;
-pub use plan::{PlanError, RESERVE_BLOCKS};
+pub use plan::{Plan, PlanError, RESERVE_BLOCKS};
 pub use read_cache::ReadCache;
 pub use relocate::Copying;
 
@@ -113,6 +115,8 @@ pub struct State {
     /// Units that could not be read, until they are written again. Objects are not made to share them.
     pub damaged: BTreeSet<u64>,
     freed: Vec<Freed>,
+    /// An empty list for the next plan.
+    pub spare_mutations: Vec<crate::format::mutation::Mutation>,
     /// Whether mutations come from the log, at open.
     is_replaying: bool,
     /// See [`crate::OpenOptions::keeps_damage`].
@@ -160,7 +164,7 @@ impl State {
             collection_changes: Vec::new(),
             heads: Cache::new(cache_bytes / 4, |key, head: Option<&Head>| {
                 let parts = head.map_or(0, |head| head.xattrs.encoded_bytes() + head.omap_header.len());
-                key.len() + size_of::<Head>() + 160 + parts
+                key.len() + size_of::<Head>() + 224 + parts
             }),
             shards: Cache::new(cache_bytes / 8 * 3, |_, shard: Option<&Stored>| {
                 128 + if matches!(shard, Some(Stored::Whole(_))) { size_of::<Shard>() } else { 0 }
@@ -186,6 +190,7 @@ impl State {
             read_cache: ReadCache::new(options.read_cache_bytes),
             damaged: BTreeSet::new(),
             freed: Vec::new(),
+            spare_mutations: Vec::new(),
             is_replaying: true,
             keeps_damage: false,
             limits_index: !options.stops_at_refusal,
@@ -283,20 +288,37 @@ impl State {
         Ok(slots)
     }
 
-    /// An object's head, if it exists and needs no lookup in the index.
-    pub fn cached_head(&mut self, key: &Bytes) -> Option<Arc<Head>> {
-        self.heads.get(key, || Err(())).ok()?
+    /// An object's place in the cache, its key and its head, if it exists and needs no lookup in the index.
+    pub fn cached_head(
+        &mut self,
+        pg: PgId,
+        object: &cairn_types::ObjectId,
+    ) -> Option<(usize, &Bytes, &Arc<Head>)> {
+        let pg = self.span(pg).key_pg(pg, object.hash);
+        self.heads.guess(
+            object.hash.into(),
+            |key| crate::key::is_key_of(key, pg, object),
+            |places| places.get(&crate::key::object_key_buf(pg, object)[..]),
+        )
     }
 
-    /// As [`Self::slots`], if that needs no lookup in the index.
+    /// As [`Self::slots`], if all shards exist and need no lookup in the index.
     pub fn cached_slots(&mut self, nid: u64, blocks: Range<u64>) -> Option<SmallVec<[Slot; 4]>> {
-        for (number, _) in shards_of(blocks.start, blocks.end - blocks.start) {
-            if let Some(Stored::Member(member)) = self.shards.get(&(nid, number), || Err(())).ok()?.as_deref()
-            {
-                self.families.find(&member.family)?;
+        let mut slots = SmallVec::new();
+        for (number, places) in shards_of(blocks.start, blocks.end - blocks.start) {
+            match self.shards.shard((nid, number))?.1 {
+                Stored::Whole(shard) => shard.slots[places].iter().for_each(|slot| slots.push(*slot)),
+                Stored::Member(member) => {
+                    let family = self.families.find(&member.family)?.1?;
+                    slots.extend(
+                        places.map(|place| {
+                            family.block(*member, place).map_or(Slot::HOLE, |block| block.slot())
+                        }),
+                    );
+                }
             }
         }
-        self.slots(nid, blocks).ok()
+        Some(slots)
     }
 
     /// Reference count of a unit that may be shared.
@@ -464,7 +486,7 @@ impl State {
             return Ok(Bytes::from_static(&[0; BLOCK_BYTES as usize]));
         }
         if let Some(data) = self.pending.get(slot.unit) {
-            return Ok(data.clone());
+            return Ok(Bytes::copy_from_slice(data));
         }
         if let Some((first, data)) = self.arriving.range(..=slot.unit).next_back() {
             let at = ((slot.unit - first) * BLOCK_BYTES) as usize;
@@ -579,6 +601,15 @@ impl State {
     /// The index.
     pub fn index(&self) -> &Arc<Index> {
         &self.index
+    }
+}
+
+impl Cache<ShardKey, Stored> {
+    #[inline]
+    fn shard(&mut self, key: ShardKey) -> Option<(usize, &Stored)> {
+        let (place, _, shard) =
+            self.guess(key.0 << 12 | u64::from(key.1), |own| *own == key, |places| places.get(&key))?;
+        Some((place, shard))
     }
 }
 

@@ -4,15 +4,17 @@
 //! checkpoint's index refers to must be written in place, even if a later transaction overwrites or frees the
 //! block. That version is kept beside the newer one and written first.
 
+use super::frames::Frames;
 use crate::limits::BLOCK_BYTES;
-use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Bound;
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
 
 /// One version of a block's content.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct Version {
-    data: Bytes,
+    frame: u32,
     /// Transaction that wrote it.
     seq: u64,
 }
@@ -34,79 +36,90 @@ struct Block {
 pub struct Due {
     /// Device block.
     pub unit: u64,
-    /// Content.
-    pub data: Bytes,
+    frame: u32,
     /// Transaction that wrote the version.
     pub seq: u64,
 }
 
+/// Adjacent versions for one write.
+pub type Run = SmallVec<[Due; 3]>;
+
 /// All blocks that are not in place yet, by device block.
 #[derive(Debug, Default)]
 pub struct Pending {
-    blocks: BTreeMap<u64, Block>,
-    versions: usize,
+    blocks: FxHashMap<u64, Block>,
+    /// Content of all versions.
+    frames: Frames,
     /// Last transaction in the running checkpoint.
     cut: Option<u64>,
     /// Number of blocks that the running checkpoint waits for, until they are written.
     needed: usize,
     /// Those of them that may still need a write, in order.
     queue: VecDeque<u64>,
-    /// Device block at which background write-back continues.
-    cursor: u64,
+    /// Blocks that background write-back visits in this round, the next one last.
+    sweep: Vec<u64>,
 }
 
 impl Pending {
     /// Content of a block, if it is not in place yet.
-    pub fn get(&self, unit: u64) -> Option<&Bytes> {
-        self.blocks.get(&unit)?.current.as_ref().map(|version| &version.data)
+    pub fn get(&self, unit: u64) -> Option<&[u8]> {
+        Some(self.frames.get(self.blocks.get(&unit)?.current?.frame))
+    }
+
+    /// Content of a version that has just become due.
+    pub fn content(&self, due: &Due) -> &[u8] {
+        self.frames.get(due.frame)
     }
 
     /// Sets the content of a block, as written by transaction `seq`.
-    pub fn insert(&mut self, unit: u64, data: Bytes, seq: u64) {
+    pub fn insert(&mut self, unit: u64, content: &[u8], seq: u64) {
         let block = self.blocks.entry(unit).or_default();
-        self.versions += 1;
-        self.versions -= retire(block, self.cut);
-        block.current = Some(Version { data, seq });
+        let old = retire(block, self.cut);
+        block.current = Some(Version { frame: self.frames.insert(content), seq });
+        old.into_iter().for_each(|old| self.frames.remove(old.frame));
     }
 
     /// Discards the content of a block that a transaction frees.
     pub fn free(&mut self, unit: u64) {
-        let Some(block) = self.blocks.get_mut(&unit) else { return };
-        self.versions -= retire(block, self.cut);
-        self.settle(unit);
+        let cut = self.cut;
+        self.end_version(unit, |block| retire(block, cut));
     }
 
     /// Discards the content of adjacent blocks that a transaction frees, or whose new content is in place
     /// already.
     pub fn free_run(&mut self, unit: u64, count: u64) {
-        let here: Vec<u64> = self.blocks.range(unit..unit + count).map(|(unit, _)| *unit).collect();
-        here.into_iter().for_each(|unit| self.free(unit));
+        if !self.blocks.is_empty() {
+            (unit..unit + count).for_each(|unit| self.free(unit));
+        }
     }
 
     /// Handles the completion of a write-back.
     pub fn written(&mut self, unit: u64, seq: u64) {
-        let Some(block) = self.blocks.get_mut(&unit) else { return };
-        debug_assert_eq!(block.writing, Some(seq));
-        block.writing = None;
-        for version in [&mut block.kept, &mut block.current] {
-            if version.as_ref().is_some_and(|version| version.seq == seq) {
-                *version = None;
-                self.versions -= 1;
-            }
-        }
-        self.settle(unit);
+        self.end_version(unit, |block| {
+            debug_assert_eq!(block.writing, Some(seq));
+            block.writing = None;
+            [&mut block.kept, &mut block.current]
+                .into_iter()
+                .find_map(|version| version.take_if(|it| it.seq == seq))
+        });
     }
 
-    /// Updates whether the checkpoint needs the block, and removes the block when nothing is left to do for
-    /// it.
-    fn settle(&mut self, unit: u64) {
-        let Some(block) = self.blocks.get_mut(&unit) else { return };
+    /// Drops the version that `take` returns. Updates whether the checkpoint needs the block, and removes the block when
+    /// nothing is left to do for it.
+    fn end_version(&mut self, unit: u64, take: impl FnOnce(&mut Block) -> Option<Version>) {
+        let Entry::Occupied(mut entry) = self.blocks.entry(unit) else { return };
+        let block = entry.get_mut();
+        let ended = take(block);
         if block.needed && !block.is_needed(self.cut) {
             block.needed = false;
             self.needed -= 1;
         }
         if let Block { current: None, kept: None, writing: None, .. } = block {
-            self.blocks.remove(&unit);
+            entry.remove();
+        }
+        ended.into_iter().for_each(|ended| self.frames.remove(ended.frame));
+        if self.blocks.is_empty() {
+            (self.blocks, self.frames, self.sweep) = Default::default();
         }
     }
 
@@ -119,6 +132,7 @@ impl Pending {
         }
         self.needed = self.blocks.len();
         self.queue = self.blocks.keys().copied().collect();
+        self.queue.make_contiguous().sort_unstable();
     }
 
     /// Ends the checkpoint, after its index is durable.
@@ -132,80 +146,68 @@ impl Pending {
     }
 
     /// The next adjacent versions that the running checkpoint needs in place, at most `most`. Their
-    /// transactions must be durable, that is at most `durable`.
-    pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Vec<Due> {
-        let mut due: Vec<Due> = Vec::new();
-        let mut looks = self.queue.len();
-        while looks > 0 && due.len() < most {
+    /// transactions must be durable, that is at most `durable`. They count as being written.
+    pub fn next_for_checkpoint(&mut self, most: usize, durable: u64) -> Run {
+        let mut due = Run::new();
+        for _ in 0..self.queue.len() {
             let Some(&unit) = self.queue.front() else { break };
-            let version =
-                self.blocks.get(&unit).filter(|block| block.needed).map(|block| match block.writing {
-                    Some(_) => None,
-                    None => {
-                        block.kept.as_ref().or(block.current.as_ref().filter(|v| Some(v.seq) <= self.cut))
-                    }
-                });
-            match version {
-                // Background write-back has already written it.
-                None => {
-                    self.queue.pop_front();
-                }
-                Some(Some(version)) if version.seq <= durable => {
-                    if due.last().is_some_and(|last: &Due| last.unit + 1 != unit) {
-                        break;
-                    }
-                    due.push(Due { unit, data: version.data.clone(), seq: version.seq });
-                    self.queue.pop_front();
-                }
-                // Retry later: an older version is in flight, or the log is not durable that far.
-                Some(_) if due.is_empty() => self.queue.rotate_left(1),
-                Some(_) => break,
+            if due.len() == most || due.last().is_some_and(|last| last.unit + 1 != unit) {
+                break;
             }
-            looks -= 1;
+            // Background write-back may have written it already.
+            if let Some(block) = self.blocks.get_mut(&unit).filter(|block| block.needed) {
+                match block.begin_write(unit, durable.min(self.cut.unwrap_or(0))) {
+                    Some(version) => due.push(version),
+                    // An older version is in flight, or the log is not durable that far.
+                    None => self.queue.push_back(unit),
+                }
+            }
+            self.queue.pop_front();
         }
         due
     }
 
-    /// The next adjacent versions of durable transactions, at most `most`. The search continues where the
-    /// last one ended, and wraps around.
-    pub fn next_in_background(&mut self, most: usize, durable: u64) -> Vec<Due> {
-        for from in [self.cursor, 0] {
-            let mut due: Vec<Due> = Vec::new();
-            for (&unit, block) in self.blocks.range((Bound::Included(from), Bound::Unbounded)) {
-                if due.last().is_some_and(|last| last.unit + 1 != unit) || due.len() == most {
-                    break;
-                }
-                let version = block.kept.as_ref().or(block.current.as_ref());
-                match version.filter(|version| block.writing.is_none() && version.seq <= durable) {
-                    Some(version) => due.push(Due { unit, data: version.data.clone(), seq: version.seq }),
-                    None if due.is_empty() => {}
-                    None => break,
-                }
+    /// As [`Self::next_for_checkpoint`], for any blocks. It goes through them in rounds, in the order of the device.
+    pub fn next_in_background(&mut self, most: usize, durable: u64) -> Run {
+        loop {
+            if self.sweep.is_empty() {
+                self.sweep.extend(
+                    self.blocks
+                        .iter()
+                        .filter(|(_, block)| block.writable(durable).is_some())
+                        .map(|(unit, _)| unit),
+                );
+                self.sweep.sort_unstable_by(|a, b| b.cmp(a));
             }
-            if let Some(last) = due.last() {
-                self.cursor = last.unit + 1;
+            let (mut due, Some(first)) = (Run::new(), self.sweep.pop()) else { return Run::new() };
+            (first..)
+                .take(most)
+                .map_while(|unit| self.blocks.get_mut(&unit)?.begin_write(unit, durable))
+                .for_each(|one| due.push(one));
+            if !due.is_empty() {
                 return due;
-            }
-        }
-        Vec::new()
-    }
-
-    /// Marks versions as being written.
-    pub fn begin_write(&mut self, due: &[Due]) {
-        for Due { unit, seq, .. } in due {
-            if let Some(block) = self.blocks.get_mut(unit) {
-                block.writing = Some(*seq);
             }
         }
     }
 
     /// Payload held in memory, in bytes.
     pub fn bytes(&self) -> usize {
-        self.versions * BLOCK_BYTES as usize
+        self.frames.len() * BLOCK_BYTES as usize
     }
 }
 
 impl Block {
+    /// The version to write next, if none is in flight and its transaction is at most `newest`.
+    fn writable(&self, newest: u64) -> Option<Version> {
+        self.kept.or(self.current).filter(|version| self.writing.is_none() && version.seq <= newest)
+    }
+
+    fn begin_write(&mut self, unit: u64, newest: u64) -> Option<Due> {
+        let Version { frame, seq } = self.writable(newest)?;
+        self.writing = Some(seq);
+        Some(Due { unit, frame, seq })
+    }
+
     fn is_needed(&self, cut: Option<u64>) -> bool {
         self.kept.is_some()
             || self.writing.is_some_and(|seq| Some(seq) <= cut)
@@ -213,39 +215,38 @@ impl Block {
     }
 }
 
-/// Retires the current version of a block. Returns the number of versions that are no longer needed.
-fn retire(block: &mut Block, cut: Option<u64>) -> usize {
-    let Some(version) = block.current.take() else { return 0 };
+/// Retires the current version of a block. Returns it if it is no longer needed.
+fn retire(block: &mut Block, cut: Option<u64>) -> Option<Version> {
+    let version = block.current.take()?;
     let needed = cut.is_some_and(|cut| version.seq <= cut) && block.writing != Some(version.seq);
     if needed {
         debug_assert!(block.kept.is_none() && block.needed);
         block.kept = Some(version);
-        return 0;
+        return None;
     }
-    1
+    Some(version)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn block(byte: u8) -> Bytes {
-        vec![byte; BLOCK_BYTES as usize].into()
+    fn block(byte: u8) -> Vec<u8> {
+        vec![byte; BLOCK_BYTES as usize]
     }
 
     #[test]
     fn a_checkpoint_writes_its_version_of_an_overwritten_block() {
         let mut pending = Pending::default();
-        pending.insert(7, block(1), 1);
+        pending.insert(7, &block(1), 1);
         pending.begin_checkpoint(1);
-        pending.insert(7, block(2), 2);
-        pending.insert(7, block(3), 3);
+        pending.insert(7, &block(2), 2);
+        pending.insert(7, &block(3), 3);
         pending.free(7);
         assert_eq!(pending.get(7), None);
         assert!(!pending.is_checkpoint_in_place());
         let due = pending.next_for_checkpoint(8, 3);
         assert_eq!((due.len(), due[0].seq), (1, 1));
-        pending.begin_write(&due);
         assert!(!pending.is_checkpoint_in_place());
         pending.written(7, 1);
         assert!(pending.is_checkpoint_in_place() && pending.blocks.is_empty());
@@ -255,14 +256,13 @@ mod tests {
     #[test]
     fn a_block_is_written_in_place_once_and_only_when_durable() {
         let mut pending = Pending::default();
-        pending.insert(7, block(1), 1);
+        pending.insert(7, &block(1), 1);
         assert!(pending.next_in_background(8, 0).is_empty());
-        let due = pending.next_in_background(8, 1);
-        pending.begin_write(&due);
-        pending.insert(7, block(2), 2);
+        assert_eq!(pending.next_in_background(8, 1).len(), 1);
+        pending.insert(7, &block(2), 2);
         assert!(pending.next_in_background(8, 2).is_empty());
         pending.written(7, 1);
-        assert_eq!(pending.get(7), Some(&block(2)));
+        assert_eq!(pending.get(7), Some(&block(2)[..]));
         assert_eq!(pending.next_in_background(8, 2)[0].seq, 2);
         assert_eq!(pending.bytes(), BLOCK_BYTES as usize);
     }

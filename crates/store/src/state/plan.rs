@@ -14,6 +14,7 @@ use crate::limits::{
     BLOCK_BYTES, DIRECT_BYTES_MIN, JOURNAL_ENTRY_BYTES_MAX, NAME_BYTES_MAX, OBJECT_BYTES_MAX,
     OMAP_KEY_BYTES_MAX, OMAP_VALUE_BYTES_MAX, SHARD_COPY_BYTES, XATTR_NAME_BYTES_MAX, XATTRS_BYTES_MAX,
 };
+use crate::plain::PlainWrite;
 use crate::size::{head_bytes, record_bytes};
 use crate::txn::{Edit, JournalChange, Op, Transaction};
 use bytes::Bytes;
@@ -50,7 +51,7 @@ impl<E: Into<TransactionError>> From<E> for PlanError {
 pub struct Plan {
     /// Changes to the state, in order.
     pub mutations: Vec<Mutation>,
-    /// Data for newly allocated blocks, by the first block. It must be durable before the record.
+    /// Data for newly allocated blocks, by the first block.
     pub direct: Vec<(u64, Bytes)>,
     /// Keys of the objects that it refers to. A key may appear more than once.
     pub keys: SmallVec<[Bytes; 2]>,
@@ -58,6 +59,10 @@ pub struct Plan {
     pub record_bytes: usize,
     /// Payload in the record, in bytes.
     pub logged_bytes: usize,
+    /// Whether a block gets a wrong checksum on purpose.
+    pub spoils: bool,
+    /// For a plain write: the place of its head in the cache, and those of its attributes in the head.
+    pub(super) places: (usize, [usize; 2]),
     /// Reserved blocks, which are released if the plan is not carried out.
     pub(super) reserved: Vec<Run>,
 }
@@ -117,13 +122,42 @@ struct Last<'a> {
 impl State {
     /// Plans a transaction. It is rejected if its encoded form is longer than `record_bytes_max`.
     pub fn plan(&mut self, transaction: &Transaction, record_bytes_max: usize) -> Result<Plan, PlanError> {
-        let next_nid = self.next_nid;
-        let removes = only_frees(transaction);
-        let writes = transaction.edits().filter(|edit| matches!(edit, Edit::Write { .. }));
-        let written: usize = writes.map(Edit::payload_bytes).sum();
-        let mut planner = Planner {
+        self.plan_with(record_bytes_max, |planner| {
+            // This shortens its lifetime to that of the transaction.
+            let mut planner = planner;
+            let writes = transaction.edits().filter(|edit| matches!(edit, Edit::Write { .. }));
+            planner.is_bulk = writes.map(Edit::payload_bytes).sum::<usize>() >= DIRECT_BYTES_MIN;
+            planner.removes = only_frees(transaction);
+            planner.block_edits_left = transaction.edits().filter(|edit| has_blocks(edit)).count();
+            planner.omap_reads_left = transaction.edits().filter(|edit| reads_omap(edit)).count();
+            (planner.run(transaction), planner.plan)
+        })
+    }
+
+    /// Plans only the blocks of a write to an existing object.
+    pub(super) fn plan_blocks(
+        &mut self,
+        head: &Head,
+        write: &PlainWrite,
+        record_bytes_max: usize,
+    ) -> Result<Plan, PlanError> {
+        self.plan_with(record_bytes_max, |mut planner| {
+            (planner.is_last_write, planner.is_bulk) = (true, write.data.len() >= DIRECT_BYTES_MIN);
+            let planned =
+                planner.write(head, &write.object, write.offset, &write.data, write.checksums.as_deref());
+            (planned.and_then(|()| planner.prefetch()), planner.plan)
+        })
+    }
+
+    fn plan_with(
+        &mut self,
+        record_bytes_max: usize,
+        run: impl FnOnce(Planner<'_>) -> (Result<(), PlanError>, Plan),
+    ) -> Result<Plan, PlanError> {
+        let (next_nid, mutations) = (self.next_nid, std::mem::take(&mut self.spare_mutations));
+        let planner = Planner {
             state: self,
-            plan: Plan { mutations: Vec::with_capacity(4), ..Plan::default() },
+            plan: Plan { mutations, ..Plan::default() },
             collections: BTreeMap::new(),
             journals: SmallVec::new(),
             heads: BTreeMap::new(),
@@ -133,16 +167,15 @@ impl State {
             blocks: BTreeMap::new(),
             omap: BTreeMap::new(),
             next_nid,
-            removes,
+            removes: false,
             shard_copies: 0,
             is_last_write: false,
-            is_bulk: written >= DIRECT_BYTES_MIN,
-            block_edits_left: transaction.edits().filter(|edit| has_blocks(edit)).count(),
-            omap_reads_left: transaction.edits().filter(|edit| reads_omap(edit)).count(),
+            is_bulk: false,
+            block_edits_left: 0,
+            omap_reads_left: 0,
             record_bytes_max,
         };
-        let result = planner.run(transaction);
-        let plan = planner.plan;
+        let (result, plan) = run(planner);
         match result {
             Ok(()) => Ok(plan),
             Err(error) => {
@@ -175,6 +208,10 @@ impl<'a> Planner<'a> {
                 _ => PlanError::AfterCheckpoint,
             });
         }
+        self.prefetch()
+    }
+
+    fn prefetch(&mut self) -> Result<(), PlanError> {
         Ok(self.plan.mutations.iter().try_for_each(|mutation| self.state.prefetch_mutation(mutation))?)
     }
 

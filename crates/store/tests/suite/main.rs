@@ -11,5 +11,6 @@ mod fuzz_store_image;
 mod growth;
 mod histories;
 mod model;
+mod short_path;
 mod sim_store;
 mod threads;

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use cairn_core::Now;
 use cairn_core::kit::Rng;
 use cairn_osd::core::{ConnId, Event, PeerMessage, Usage};
-use cairn_pg::Message;
 use cairn_types::{Epoch, OsdId, PgId};
+use cairn_wire::Lane;
 use cairn_wire::fuzzing::garble;
 use cairn_wire::op::{NotifyAck, Op, OpKind, OpRequest};
 use cairn_wire::{Payload, Segment};
@@ -89,8 +89,8 @@ impl Liar {
             }
             self.heard.insert(osd, (heard, links));
         }
-        if let (Some(from), Event::Peer { message: PeerMessage::Group { seq, message, .. }, .. }) =
-            (now_comes.from, &now_comes.event)
+        if let (Some(from), Event::Peer { message, .. }) = (now_comes.from, &now_comes.event)
+            && let Some((seq, _, message)) = &super::general(message)
         {
             let (_, links) = self.heard.entry(osd).or_default();
             if *seq == 1 {
@@ -109,9 +109,9 @@ impl Liar {
 
     /// Sets the epoch of a message, most often to the current one. Messages of past intervals are dropped,
     /// and those for a newer map hold up all later ones.
-    pub fn date(&mut self, message: &mut Message, epoch: Epoch) {
+    pub fn date(&mut self, dated: &mut Epoch, epoch: Epoch) {
         if !self.rng.one_in(16) {
-            message.epoch = epoch;
+            *dated = epoch;
         }
     }
 
@@ -120,18 +120,27 @@ impl Liar {
         match &heard.event {
             Event::Peer { conn, message } => {
                 let rng = &mut self.rng;
-                let mut message = match message {
-                    PeerMessage::Group { .. } => garble_message(rng, message)?,
-                    _ => garble_greeting(rng, message)?,
+                let mut message = garble_message(rng, message).or_else(|| garble_greeting(rng, message))?;
+                let numbered = match &mut message {
+                    PeerMessage::Group { seq, message, .. } => {
+                        Some((seq, message.body.lane(), Some(&mut message.epoch)))
+                    }
+                    PeerMessage::Write { seq, header, .. } => {
+                        Some((seq, Lane::Client, Some(&mut header.order.epoch)))
+                    }
+                    PeerMessage::Durable { seq, writes } => {
+                        Some((seq, Lane::Client, writes.first_mut().map(|write| &mut write.epoch)))
+                    }
+                    _ => None,
                 };
-                if let (Some(from), PeerMessage::Group { seq, message, .. }) = (heard.from, &mut message) {
+                if let (Some(from), Some((seq, lane, dated))) = (heard.from, numbered) {
                     // A message out of order closes the connection without being processed.
                     if !self.rng.one_in(64) {
-                        let last = links.entry((from, message.body.lane().number())).or_default();
+                        let last = links.entry((from, lane.number())).or_default();
                         *last += 1;
                         *seq = *last;
                     }
-                    self.date(message, epoch);
+                    dated.into_iter().for_each(|dated| self.date(dated, epoch));
                 }
                 Some(Event::Peer { conn: *conn, message })
             }
@@ -188,7 +197,7 @@ fn payload_of(ops: &[Op]) -> Payload {
 
 fn pgid_of(event: &Event) -> Option<PgId> {
     match event {
-        Event::Peer { message: PeerMessage::Group { pgid, .. }, .. } => Some(*pgid),
+        Event::Peer { message, .. } => Some(super::general(message)?.1),
         Event::ClientRequest { request, .. } => Some(request.pg),
         _ => None,
     }

@@ -76,7 +76,7 @@ impl LoneGroup {
                     let lie = liar.pick(heard).and_then(|heard| self.lie(&mut liar.rng, heard));
                     if let Some(mut lie) = lie {
                         if let Event::Message { message, .. } = &mut lie {
-                            liar.date(message, self.epoch);
+                            liar.date(&mut message.epoch, self.epoch);
                         }
                         liar.lies += 1;
                         self.tell(lie, &mut liar.rng);
@@ -94,8 +94,11 @@ impl LoneGroup {
 
     fn lie(&mut self, rng: &mut Rng, heard: &Heard) -> Option<Event> {
         match (&heard.event, heard.from) {
-            (OsdEvent::Peer { message: PeerMessage::Group { seq, message, .. }, .. }, Some(from)) => {
-                let to = PeerMessage::Group { seq: *seq, pgid: self.pg.pgid(), message: message.clone() };
+            (OsdEvent::Peer { message, .. }, Some(from))
+                if !matches!(message, PeerMessage::Leases { .. }) =>
+            {
+                let (seq, _, message) = super::general(message)?;
+                let to = PeerMessage::Group { seq, pgid: self.pg.pgid(), message };
                 let PeerMessage::Group { message, .. } = garble_message(rng, &to)? else { return None };
                 let others: Vec<OsdId> =
                     self.osds.keys().copied().filter(|osd| *osd != self.whoami).collect();

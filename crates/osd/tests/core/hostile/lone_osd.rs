@@ -204,6 +204,7 @@ impl LoneOsd {
             Effect::Ceph { .. } => unreachable!("no Ceph client connects"),
             Effect::Subscribe { .. } | Effect::Tell(_) | Effect::PeerFault { .. } | Effect::Report(_) => {}
             Effect::Persist { .. }
+            | Effect::PersistWrite(_)
             | Effect::RemoveGroup { .. }
             | Effect::KeepMaps { .. }
             | Effect::SaveSuperblock(_) => unreachable!("writes were taken out"),

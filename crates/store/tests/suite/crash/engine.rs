@@ -9,7 +9,7 @@ use cairn_store::device::{BlockingDevice, Wait};
 use cairn_store::engine::runner::Late;
 use cairn_store::fsck::{self, FsckOptions};
 use cairn_store::{Canary, CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadRequest, Transaction};
-use cairn_types::PgId;
+use cairn_types::{Level, PgId};
 
 use super::harness::Subject;
 use crate::model::{Journal, Object, State, object, pg};
@@ -163,9 +163,8 @@ impl Subject for Store {
             ..OpenOptions::default()
         };
         let runner = Late::new(device.handle().event_count(), self.commit_looks);
-        let mut engine =
-            Engine::open(device, &options, Box::new(runner)).map_err(|error| error.to_string())?;
-        engine.set_canary(self.canary);
+        let engine = Engine::open_with_canary(device, &options, Box::new(runner), self.canary)
+            .map_err(|error| error.to_string())?;
         Ok(Open { engine, events: Vec::new() })
     }
 
@@ -173,6 +172,10 @@ impl Subject for Store {
         // At some point in most workloads, with records of the former kind in the log.
         if transaction.payload_bytes().is_multiple_of(5) {
             store.engine.upgrade().map_err(|error| error.to_string())?;
+        }
+        if transaction.payload_bytes() % 7 == 1 {
+            store.engine.upgrade_to(Level(3)).map_err(|error| error.to_string())?;
+            store.engine.never_wait();
         }
         store.engine.submit(token, transaction).map_err(|error| error.to_string())?;
         if token.is_multiple_of(CHECKPOINT_EVERY) {

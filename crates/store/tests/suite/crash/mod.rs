@@ -94,6 +94,7 @@ fn every_flaw_in_a_store_is_found() {
         Canary::CheckpointBeforeData,
         Canary::EarlyTrim,
         Canary::EarlyWriteBack,
+        Canary::TrustLastRecord,
     ] {
         let effort = if canary == Canary::EarlyTrim { LONG } else { EFFORT };
         let found = crash_points(&Store::broken(canary), CANARY_POINTS, 1, effort);

@@ -5,9 +5,8 @@ use super::header::u64_of;
 use super::{Answer, Bytes, Call, ErrorCode, Stop, answer, check_id, fail, nothing, stored};
 use cairn_wire::ceph::{Malformed, Reader};
 use cairn_wire::op::OMAP_ENTRIES_MAX;
+use cairn_wire::rbd::GROUP_REF;
 
-/// Key in the header of an image.
-pub const GROUP_REF: &str = "rbd_group_ref";
 /// Bit of `op_features`.
 const IN_GROUP: u64 = 1 << 2;
 const IMAGE_PREFIX: &str = "image_";

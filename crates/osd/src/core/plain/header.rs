@@ -1,0 +1,227 @@
+//! The forms of a plain write, each with the general form that defines its meaning.
+
+use crate::core::Amount;
+use crate::core::credit::Price;
+use crate::object::{Info, PLAIN_WRITE_LEN, plain_write};
+use bytes::Bytes;
+use cairn_pg::{
+    Body, DirtyRange, EntryKind, LogChange, LogEntry, Message, ObjectKey, Order, PersistToken, PgInfo,
+    PgTransaction, StoreChange,
+};
+use cairn_store::{RecordSize, shard_copy_bytes};
+use cairn_types::{Level, ObjectId, PgId, SnapId};
+use cairn_wire::flat::{Flat, put_bytes, take_bytes};
+use cairn_wire::op::OBJECT_LEN_MAX;
+use cairn_wire::{RequestId, Segment};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::fmt;
+
+/// Level that added the message.
+pub(super) const LEVEL: Level = Level(3);
+
+/// Bytes of a record that suffice for the names and attributes of a plain write.
+const HEAD_BYTES: usize = 1 << 10;
+
+/// All that a replica needs to log and store a write, besides the data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct WriteHeader {
+    /// Group of the object.
+    pub pgid: PgId,
+    /// Place in the group's history.
+    pub order: Order,
+    /// Id of the client's request.
+    pub request: RequestId,
+    /// See [`LogEntry::answered_below`].
+    pub answered_below: u64,
+    /// Byte offset in the object.
+    pub offset: u64,
+    /// Size of the object before the write, bytes.
+    pub size_before: u64,
+    /// Info of the object after the write.
+    pub info: Info,
+    /// Placement hash of the object. It is a head without a locator key.
+    pub hash: u32,
+    /// Namespace of the object.
+    pub namespace: Inline,
+    /// Name of the object.
+    pub name: Inline,
+    /// See [`LogEntry::result`].
+    pub result: Inline,
+}
+
+cairn_wire::flat! {
+    Info { user_version, mtime, expected_object_len, expected_write_len, snap_seq }
+    WriteHeader { pgid, order, request, answered_below, offset, size_before, info, hash, namespace, name, result }
+}
+
+impl WriteHeader {
+    /// Whether the write stays within the limits of an object and of a record.
+    pub(crate) fn fits(&self, data: &Segment, record_bytes_max: usize) -> bool {
+        let mut size = RecordSize::default();
+        size.write(self.offset, data.data().len());
+        self.size_after(data) <= OBJECT_LEN_MAX
+            && HEAD_BYTES + size.at_most(record_bytes_max) <= record_bytes_max / 8 * 7
+    }
+
+    pub(super) fn size_after(&self, data: &Segment) -> u64 {
+        self.size_before.max(self.offset.saturating_add(data.data().len() as u64))
+    }
+
+    /// The price of [`WriteHeader::to_message`].
+    pub(in crate::core) fn price(&self, data: &Segment) -> Price {
+        let entry_len = self.namespace.len() + self.name.len() + self.result.len();
+        let copies = if self.info.snap_seq > 0 {
+            shard_copy_bytes(self.offset, Some(data.data().len() as u64))
+        } else {
+            0
+        };
+        Price {
+            counted: Amount::of_write(PLAIN_WRITE_LEN, data, entry_len),
+            surcharge: Amount { data: 0, index: copies },
+        }
+    }
+
+    pub(super) fn names(&self, object: &ObjectId) -> bool {
+        (object.pool, object.hash, object.snap) == (self.pgid.pool, self.hash, SnapId::HEAD)
+            && object.key.is_empty()
+            && object.namespace.bytes().eq(self.namespace.iter().copied())
+            && *object.name.as_bytes() == *self.name
+    }
+
+    pub(super) fn object(&self) -> ObjectKey {
+        let [namespace, name] =
+            [&self.namespace, &self.name].map(|text| String::from_utf8_lossy(text).into_owned());
+        ObjectId {
+            pool: self.pgid.pool,
+            hash: self.hash,
+            namespace,
+            key: String::new(),
+            name,
+            snap: SnapId::HEAD,
+        }
+        .into()
+    }
+
+    /// The entry for the log, with the caller's copies of the object's name and of the result.
+    pub(super) fn entry(&self, object: ObjectKey, result: Bytes, data: &Segment) -> LogEntry {
+        let written = DirtyRange::default().with(self.offset, self.offset + data.data().len() as u64);
+        LogEntry {
+            version: self.order.version,
+            prior_version: self.order.prior_version,
+            object,
+            kind: EntryKind::Modify,
+            len_change: (self.size_after(data) - self.size_before) as i64,
+            request: Some(self.request),
+            result,
+            answered_below: self.answered_below,
+            dirty: Some(written.with(self.size_before, self.size_after(data))),
+        }
+    }
+
+    /// The same write as a message of its group.
+    pub fn to_message(&self, data: Segment) -> Message {
+        let Order { epoch, follows, trim_to, committed_to, .. } = self.order;
+        let entries = vec![self.entry(self.object(), Bytes::copy_from_slice(&self.result), &data)];
+        let payload = Some(plain_write(self.offset, data, &self.info));
+        Message { epoch, body: Body::RepOp { follows, entries, payload, trim_to, committed_to } }
+    }
+}
+
+/// A plain write on its way to the store.
+#[derive(Clone, PartialEq, Debug)]
+pub struct LoggedWrite {
+    /// See [`PgTransaction::token`].
+    pub token: PersistToken,
+    /// Info of the group after the write.
+    pub pg_info: PgInfo,
+    /// Entry to append to the log.
+    pub entry: LogEntry,
+    /// Byte offset in the entry's object.
+    pub offset: u64,
+    /// Data to write.
+    pub data: Segment,
+    /// Info of the object after the write.
+    pub info: Info,
+}
+
+impl From<LoggedWrite> for PgTransaction {
+    fn from(LoggedWrite { token, pg_info, entry, offset, data, info }: LoggedWrite) -> PgTransaction {
+        let objects = [(entry.object.clone(), Some(entry.version))].into();
+        PgTransaction {
+            token,
+            objects: vec![StoreChange::Apply { payload: plain_write(offset, data, &info), objects }],
+            log: LogChange { append: vec![entry], ..LogChange::default() },
+            requests: Default::default(),
+            missing: Vec::new(),
+            info: pg_info,
+            past_intervals: None,
+        }
+    }
+}
+
+/// A byte string of up to 63 bytes, without an allocation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+#[repr(C, align(8))]
+pub struct Inline {
+    bytes: [u8; 63],
+    len: u8,
+}
+
+impl Inline {
+    /// Returns `None` if the string is too long.
+    pub fn of(bytes: &[u8]) -> Option<Inline> {
+        let mut inline = Inline { len: bytes.len() as u8, bytes: [0; 63] };
+        inline.bytes.get_mut(..bytes.len())?.copy_from_slice(bytes);
+        Some(inline)
+    }
+}
+
+impl std::ops::Deref for Inline {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[..self.len.into()]
+    }
+}
+
+impl fmt::Debug for Inline {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.escape_ascii())
+    }
+}
+
+impl Flat for Inline {
+    #[inline(always)]
+    fn put(&self, out: &mut &mut [u8]) -> Option<()> {
+        put_bytes(self, out)
+    }
+
+    #[inline(always)]
+    fn take(input: &mut &[u8]) -> Option<Inline> {
+        Inline::of(take_bytes(input)?)
+    }
+}
+
+impl Serialize for Inline {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Inline {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Inline, D::Error> {
+        struct Visitor;
+        impl de::Visitor<'_> for Visitor {
+            type Value = Inline;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("at most 63 bytes")
+            }
+
+            fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Inline, E> {
+                Inline::of(bytes).ok_or_else(|| E::invalid_length(bytes.len(), &self))
+            }
+        }
+        deserializer.deserialize_bytes(Visitor)
+    }
+}

@@ -1,0 +1,73 @@
+//! A plain read: one range of an object's head.
+
+use crate::core::client::{Answer, Op, Remembered};
+use crate::core::execute::Asked;
+use crate::core::{Osd, Query};
+use crate::object::{ObjectState, ReadNeeded};
+use cairn_pg::{ClientOp, OpId};
+use cairn_store::ReadData;
+use cairn_types::{PgId, SnapId};
+use cairn_wire::op::{OpKind, OpOutput, OpResult};
+use cairn_wire::{BLOCK_LEN, ErrorCode, Segment};
+use smallvec::smallvec;
+
+/// Offset and length of the data that a plain read returns.
+fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
+    let [cairn_wire::op::Op { kind: OpKind::Read { offset, len }, .. }] = op.request.ops[..] else {
+        return None;
+    };
+    let len = len.min(state.size().saturating_sub(offset));
+    let is_plain = op.request.object.snap == SnapId::HEAD && op.payload.is_empty() && state.lost().is_empty();
+    (is_plain && len > 0 && !op.follows_refused).then_some((offset, len))
+}
+
+impl Osd {
+    pub(super) fn start_plain_read(
+        &mut self,
+        pgid: PgId,
+        ordered: &ClientOp,
+        is_for_replica: bool,
+    ) -> Option<()> {
+        self.may_take_short_path().then_some(())?;
+        let (op, group) = (self.ops.get(&ordered.id)?, self.groups.get_mut(&pgid)?);
+        let state = self.cache.get(pgid, &op.object)?;
+        let (offset, len) = range(op, state)?;
+        if group.is_unstable(&op.object) || !group.pg.begin_plain_read(self.now, ordered, is_for_replica) {
+            return None;
+        }
+        let needed = smallvec![ReadNeeded::Data { offset, len }];
+        let query = Query::Reads { object: op.object.clone(), needed };
+        let asked = Asked::Plain { op: ordered.id, offset, len, state: state.clone() };
+        self.ask(pgid, query, asked);
+        Some(())
+    }
+
+    /// Answers a plain read that has got whole blocks from the store.
+    pub(in crate::core) fn end_plain_read(
+        &mut self,
+        id: OpId,
+        (offset, len): (u64, u64),
+        state: &ObjectState,
+        read: &ReadData,
+    ) -> Option<()> {
+        (self.may_take_short_path()
+            && offset.is_multiple_of(BLOCK_LEN as u64)
+            && read.data.len() as u64 == len)
+            .then_some(())?;
+        let op = self.ops.get(&id).filter(|op| !op.follows_refused)?;
+        let (pgid, data) = (op.pgid, Segment::of_blocks(read.data.clone(), &read.checksums)?.into());
+        if op.sender.is_blocklisted(self.maps.current()?)
+            || !self.groups.get_mut(&pgid)?.pg.end_plain_read(self.now, id)
+        {
+            return None;
+        }
+        let (code, user_version) = (ErrorCode::OK, state.info().user_version);
+        let results = vec![OpResult { code, output: OpOutput::Data { len } }].into();
+        let (op, answer) =
+            (self.unregister(id)?, Answer { remembered: Remembered { code, user_version, results }, data });
+        self.count(&op, &answer);
+        self.answer(&op, answer);
+        self.end_backoffs(pgid);
+        Some(())
+    }
+}

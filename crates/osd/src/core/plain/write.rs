@@ -1,0 +1,197 @@
+//! A plain write: one range of an object that no snapshot needs as it is.
+
+use super::header::{Inline, LEVEL, LoggedWrite, WriteHeader};
+use crate::core::Durable;
+use crate::core::client::{Answer, Op, Remembered};
+use crate::core::credit::Price;
+use crate::core::peers::Incoming;
+use crate::core::room::is_marked_full;
+use crate::core::{Effect, Osd, PeerMessage};
+use crate::object::{Info, ObjectState};
+use cairn_pg::{Canary, ClientOp, LogEntry, PersistToken};
+use cairn_pg::{Stored, Version};
+use cairn_types::Epoch;
+use cairn_types::{OsdId, PgId};
+use cairn_wire::op::{OpFlags, OpKind, OpOutput, OpResult};
+use cairn_wire::{ErrorCode, Payload, Segment};
+
+/// Executes a request: its offset and data, the object's info afterwards, and the answer. The write may follow a hint,
+/// which librbd sends, and a check that the object exists, which a clone needs.
+fn execute<'a>(
+    op: &'a Op,
+    state: &ObjectState,
+    next_version: u64,
+) -> Option<(u64, &'a Segment, Info, Remembered)> {
+    let (request, before) = (&op.request, *state.info());
+    let ([segment], (last, others)) = (op.payload.segments(), request.ops.split_last()?) else { return None };
+    let OpKind::Write { offset, len } = last.kind else { return None };
+    let is_plain = len == segment.data().len() as u64
+        && state.exists()
+        && state.lost().is_empty()
+        && request.snaps.ids.first().is_none_or(|newest| newest.0 <= before.snap_seq)
+        && !request.flags.contains(OpFlags::FULL_TRY)
+        && !op.follows_refused;
+    is_plain.then_some(())?;
+
+    let (code, user_version) = (ErrorCode::OK, next_version.max(before.user_version + 1));
+    let mut info = Info {
+        user_version,
+        mtime: request.mtime,
+        snap_seq: before.snap_seq.max(request.snaps.seq),
+        ..before
+    };
+    let mut results = Vec::with_capacity(request.ops.len());
+    for other in others {
+        let output = match other.kind {
+            OpKind::Stat => OpOutput::Stat { size: state.size(), mtime: before.mtime },
+            OpKind::SetAllocHint { object_len, write_len } => {
+                (info.expected_object_len, info.expected_write_len) = (object_len, write_len);
+                OpOutput::None
+            }
+            _ => return None,
+        };
+        results.push(OpResult { code, output });
+    }
+    results.push(OpResult { code, output: OpOutput::None });
+    Some((offset, segment, info, Remembered { code, user_version, results: results.into() }))
+}
+
+impl Osd {
+    /// On the primary: orders, executes, sends and stores a write.
+    pub(super) fn start_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Option<()> {
+        let map =
+            self.maps.current().filter(|map| map.levels.cluster >= LEVEL && self.may_take_short_path())?;
+        let (op, group) = (self.ops.get_mut(&ordered.id)?, self.groups.get_mut(&pgid)?);
+        let state = self.cache.get(pgid, &op.object)?;
+        let order = group.pg.order_plain_write(self.now, ordered, state.stored_version())?;
+        let (offset, data, info, remembered) = execute(op, state, order.version.version)?;
+        let (result, ()) = group.results.encode(|out| remembered.encode_into(out));
+        let header = WriteHeader {
+            pgid,
+            order,
+            request: ordered.request,
+            answered_below: ordered.answered_below,
+            offset,
+            size_before: state.size(),
+            info,
+            hash: op.object.hash,
+            namespace: Inline::of(op.object.namespace.as_bytes())?,
+            name: Inline::of(op.object.name.as_bytes()).filter(|_| op.object.key.is_empty())?,
+            result: Inline::of(&result)?,
+        };
+        let price = header.fits(data, self.config.record_bytes_max).then(|| header.price(data))?;
+        let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
+        let fits_beside =
+            |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
+        let has_room = !is_marked_full(map, pgid)
+            && self.peers.have_room_for(group.pg.replicas(), takes, before)
+            && (fits_beside(self.peers.promised_at_most()) || fits_beside(self.peers.promised()));
+        has_room.then_some(())?;
+
+        // Nothing declines from here on.
+        let (entry, data) = (header.entry(op.object.clone(), result, data), data.clone());
+        let token = group.pg.log_plain_write(ordered.id, &entry);
+        for osd in group.pg.replicas() {
+            let message = PeerMessage::Write { seq: 0, header, data: data.clone() };
+            self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
+        }
+        if !self.config.pg.canary(Canary::StaleHandle) {
+            (state.version, state.size, state.info) = (order.version, header.size_after(&data), info);
+        }
+        op.answer = Some(Answer { remembered, data: Payload::none() });
+        self.store_plain_write(&header, (data, price), entry, token);
+        Some(())
+    }
+
+    /// On a replica: stores a write of the primary.
+    pub(in crate::core) fn replicate_plain_write(
+        &mut self,
+        from: OsdId,
+        header: &WriteHeader,
+        data: Segment,
+        price: Price,
+    ) {
+        match self.log_replicated_write(from, header, &data) {
+            Some((entry, token)) => {
+                self.heard_of_client();
+                self.cache.remove(header.pgid, &entry.object);
+                self.store_plain_write(header, (data, price), entry, token);
+            }
+            None => self.deliver(Incoming { from, pgid: header.pgid, message: header.to_message(data) }),
+        }
+    }
+
+    fn log_replicated_write(
+        &mut self,
+        from: OsdId,
+        header: &WriteHeader,
+        data: &Segment,
+    ) -> Option<(LogEntry, PersistToken)> {
+        (self.may_take_short_path() && self.is_up()).then_some(())?;
+        let (group, order) = (self.groups.get_mut(&header.pgid)?, &header.order);
+        let known = group.pg.log().get(order.prior_version).map(|entry| &entry.object);
+        let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
+        group.pg.accepts_plain_write(self.now, from, order, &object).then_some(())?;
+        let result = group.results.copy(&header.result);
+        let entry = header.entry(object, result, data);
+        let token = group.pg.log_replicated_write(from, order, &entry);
+        Some((entry, token))
+    }
+
+    fn store_plain_write(
+        &mut self,
+        header: &WriteHeader,
+        (data, price): (Segment, Price),
+        entry: LogEntry,
+        token: PersistToken,
+    ) {
+        let group = self.groups.get_mut(&header.pgid).expect("it has just logged the write");
+
+        group.will_change(token, entry.object.clone());
+        self.store_waits.handed_in(self.now.steady.0);
+        self.fullness.handed_in(price.counted.plus(price.surcharge));
+        let (pg_info, offset, info) = (group.pg.info().clone(), header.offset, header.info);
+        self.out.push(Effect::PersistWrite(LoggedWrite { token, pg_info, entry, offset, data, info }));
+    }
+
+    /// On each copy: goes on with a write that the store has made durable.
+    pub(in crate::core) fn end_plain_write(&mut self, pgid: PgId, token: PersistToken) -> Option<()> {
+        (self.may_take_short_path()
+            && self.maps.current()?.levels.cluster >= LEVEL
+            && !self.trims.has_turn(pgid))
+        .then_some(())?;
+        match self.groups.get_mut(&pgid)?.pg.end_plain_write(self.now, token)? {
+            Stored::Reply(to, epoch, version) => {
+                self.peers.note_durable(to, Durable { pgid, epoch, version })
+            }
+            Stored::Confirm(version) => self.confirm(self.whoami(), pgid, version),
+        }
+        Some(())
+    }
+
+    /// On the primary: takes the reply of a replica.
+    pub(in crate::core) fn confirm_plain_reply(
+        &mut self,
+        from: OsdId,
+        pgid: PgId,
+        epoch: Epoch,
+        version: Version,
+    ) -> Option<()> {
+        let is_plain = self.has_short_path
+            && self.is_up()
+            && self.groups.get_mut(&pgid)?.pg.accepts_plain_reply(self.now, epoch);
+        is_plain.then(|| self.confirm(from, pgid, version))
+    }
+
+    /// Answers the writes for which this copy was the last.
+    fn confirm(&mut self, copy: OsdId, pgid: PgId, version: Version) {
+        let group = self.groups.get_mut(&pgid).expect("it has just been asked");
+        if group.pg.confirm_plain_writes(copy, version, &mut self.group_effects) {
+            group.reschedule(&mut self.group_wakeups);
+        }
+        if !self.group_effects.is_empty() {
+            let effects = std::mem::take(&mut self.group_effects);
+            self.carry_out_all(pgid, effects);
+        }
+    }
+}

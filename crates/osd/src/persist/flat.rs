@@ -1,0 +1,77 @@
+//! The stored values of a plain write, as [`super::form`] would encode them. See [`mod@cairn_wire::flat`].
+
+use super::form::{LEVELS_FROM, VERSION};
+use cairn_pg::{EntryKind, History, LogEntry, PgInfo, Position, Tally};
+use cairn_wire::flat::{Flat, put_bytes};
+
+const LEVEL_2: u8 = LEVELS_FROM + 2;
+/// Tags of `Position::Max`, `EntryKind::Modify` and `Some`.
+const COMPLETE: u32 = 2;
+const MODIFY: u32 = 0;
+const SOME: u8 = 1;
+
+macro_rules! put {
+    ($out:ident: $($value:expr),*) => {{ $($value.put($out)?;)* }};
+}
+
+#[inline(always)]
+pub(super) fn put_info(info: &PgInfo, out: &mut &mut [u8]) -> Option<()> {
+    let &PgInfo {
+        pgid,
+        last_update,
+        last_complete,
+        log_tail,
+        last_epoch_started,
+        committed_to,
+        last_backfill: Position::Max,
+        tally: Tally { objects, bytes, is_estimate },
+        born,
+        ref history,
+        split_bits,
+    } = info
+    else {
+        return None;
+    };
+    let &History {
+        epoch_created,
+        last_epoch_started: started,
+        last_epoch_clean,
+        snaps_trimmed,
+        last_scrub,
+        same_interval_since,
+        inconsistent_until,
+    } = history;
+    let has_level_2 = is_estimate || inconsistent_until.0 != 0 || split_bits != 0;
+    put!(out: if has_level_2 { LEVEL_2 } else { VERSION });
+    put!(out: pgid, last_update, last_complete, log_tail, last_epoch_started, committed_to, COMPLETE, objects, bytes);
+    if has_level_2 {
+        put!(out: u8::from(is_estimate));
+    }
+    put!(out: born, epoch_created, started, last_epoch_clean, snaps_trimmed, last_scrub, same_interval_since);
+    if has_level_2 {
+        put!(out: inconsistent_until, split_bits);
+    }
+    Some(())
+}
+
+#[inline(always)]
+pub(super) fn put_entry(entry: &LogEntry, out: &mut &mut [u8]) -> Option<()> {
+    let LogEntry {
+        version,
+        prior_version,
+        object,
+        kind: EntryKind::Modify,
+        len_change,
+        request: Some(request),
+        result,
+        answered_below,
+        dirty: Some(dirty),
+    } = entry
+    else {
+        return None;
+    };
+    put!(out: LEVEL_2, version, prior_version, object, MODIFY, len_change, SOME, request);
+    put_bytes(result, out)?;
+    put!(out: answered_below, SOME, dirty.begin, dirty.end);
+    Some(())
+}

@@ -1,0 +1,196 @@
+//! The group's part of the short path (`docs/write.md`).
+//!
+//! A group is *plain* while it has no work besides clients' operations. Each function here then has the same result as
+//! a few events, and leaves the same state, so that either path can finish what the other has begun. A function that
+//! declines has changed nothing.
+
+use crate::config::Canary as Bug;
+use crate::peering::unsettled;
+use crate::{
+    Body, ClientOp, Effect, LogEntry, ObjectKey, OpId, OpKind, PersistToken, Pg, State, Then, Version,
+};
+use cairn_core::Now;
+use cairn_types::{Epoch, OsdId};
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+
+/// Place of a write in the history of its group.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Order {
+    /// As in [`crate::Message::epoch`].
+    pub epoch: Epoch,
+    /// Head of the log before the write.
+    pub follows: Version,
+    /// Version of the write.
+    pub version: Version,
+    /// Version of the object before it.
+    pub prior_version: Version,
+    /// Tail of the primary's log.
+    pub trim_to: Version,
+    /// All changes up to this one are durable on the whole acting set.
+    pub committed_to: Version,
+}
+
+cairn_wire::flat! {
+    Version { epoch, version }
+    Order { epoch, follows, version, prior_version, trim_to, committed_to }
+}
+
+/// What follows when a write is durable on this copy.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stored {
+    /// A replica sends this OSD a [`Body::RepOpReply`].
+    Reply(OsdId, Epoch, Version),
+    /// The primary calls [`Pg::confirm_plain_writes`] for itself.
+    Confirm(Version),
+}
+
+impl Pg {
+    /// The value of `is_plain`. Nothing in this module changes it.
+    pub(crate) fn has_only_ops(&self) -> bool {
+        let is_settled = |map| unsettled(map).is_none();
+        let is_at_rest = match self.state {
+            State::Active => {
+                self.has_min_size()
+                    && self.degraded_copies() == 0
+                    && !self.peering.has_backfill_targets()
+                    && self.map.as_ref().is_some_and(is_settled)
+                    && !self.scrub.has_work()
+            }
+            State::ReplicaActive => !self.config.canary(Bug::AckBeforePersist),
+            _ => false,
+        };
+        is_at_rest
+            && self.missing.is_empty()
+            && self.partial.is_empty()
+            && self.recovery.is_idle()
+            && self.recovery.deltas.is_idle()
+            && self.slots.is_idle()
+            && self.waiting_for_map.is_empty()
+            && !self.past_dirty
+    }
+
+    fn is_plain_at(&mut self, now: Now) -> bool {
+        debug_assert!(!self.is_plain || self.has_only_ops(), "{} is no longer plain", self.info.pgid);
+        (self.now, self.wall) = (self.now.max(now.steady), now.wall);
+        self.is_plain && !self.ops.has_ready() && !self.replica_reads.has_waiters()
+    }
+
+    /// Whether the primary would execute an operation at once.
+    fn is_next(&self, op: &ClientOp) -> bool {
+        self.is_serving() && op.epoch >= self.interval() && !self.is_overloaded() && self.ops.is_free_for(op)
+    }
+
+    /// Begins a read, as [`crate::Event::Op`] or [`crate::Event::ReplicaRead`] would. Returns whether it is to be executed now.
+    pub fn begin_plain_read(&mut self, now: Now, op: &ClientOp, is_for_replica: bool) -> bool {
+        if !self.is_plain_at(now) || op.kind != OpKind::Read {
+            return false;
+        }
+        if self.state == State::ReplicaActive {
+            return is_for_replica && self.begin_replica_read_now(op);
+        }
+        let begins = self.is_next(op) && self.may_read();
+        if begins {
+            self.leases.wanted = true;
+            self.ops.begin_read(op);
+        }
+        begins
+    }
+
+    /// Ends a read that has its data. Returns whether it is to be answered now.
+    pub fn end_plain_read(&mut self, now: Now, id: OpId) -> bool {
+        self.is_plain_at(now) && (self.may_read() && self.ops.end_lone_read(id) || self.replica_reads.end(id))
+    }
+
+    /// The place that a new write would get at once. Resends, and writes that trim the log, get none.
+    pub fn order_plain_write(&mut self, now: Now, op: &ClientOp, stored_version: Version) -> Option<Order> {
+        let (follows, trim_to) = (self.log.head(), self.log.tail());
+        let is_plain = self.is_plain_at(now)
+            && self.is_next(op)
+            && op.age_ms == 0
+            && self.log.find_request(&op.request).is_none()
+            && self.requests.find(&op.request).is_none()
+            && self.trim_point() == trim_to;
+        is_plain.then(|| Order {
+            epoch: self.activated_by,
+            follows,
+            version: Version { epoch: self.epoch(), version: follows.version + 1 },
+            prior_version: self.log.object_version(&op.object).unwrap_or(stored_version),
+            trim_to,
+            committed_to: self.info.committed_to,
+        })
+    }
+
+    /// The other copies.
+    pub fn replicas(&self) -> impl Iterator<Item = OsdId> {
+        self.peering.peers.keys().copied()
+    }
+
+    /// Logs the write that was just ordered. The caller sends it to all [`Pg::replicas`], and stores it with
+    /// [`Pg::info`].
+    pub fn log_plain_write(&mut self, id: OpId, entry: &LogEntry) -> PersistToken {
+        let mut waiting = SmallVec::from_elem(self.whoami, 1);
+        self.replicas().for_each(|osd| waiting.push(osd));
+        self.await_copies(id, &entry.object, entry.version..=entry.version, waiting, entry.result.clone());
+        self.append_plain(entry, Then::Committed(entry.version))
+    }
+
+    /// Whether this replica would only log and store a write of its primary.
+    pub fn accepts_plain_write(&mut self, now: Now, from: OsdId, order: &Order, object: &ObjectKey) -> bool {
+        self.is_plain_at(now)
+            && self.state == State::ReplicaActive
+            && self.primary() == Some(from)
+            && (self.interval()..=self.epoch()).contains(&order.epoch)
+            && order.follows == self.log.head()
+            && order.trim_to <= self.log.tail()
+            && self.may_have(object)
+            && !self.replica_reads.is_reading(object)
+    }
+
+    /// Logs a write that was just accepted. The caller stores it with [`Pg::info`].
+    pub fn log_replicated_write(&mut self, from: OsdId, order: &Order, entry: &LogEntry) -> PersistToken {
+        self.heard_committed(order.committed_to);
+        self.append_plain(entry, Then::Send(from, Body::RepOpReply { version: entry.version }))
+    }
+
+    fn append_plain(&mut self, entry: &LogEntry, then: Then) -> PersistToken {
+        self.log.append(entry.clone());
+        self.begin_transaction(SmallVec::from_buf([then]))
+    }
+
+    /// As [`crate::Event::Persisted`], if the transaction is the oldest one and only a write.
+    pub fn end_plain_write(&mut self, now: Now, token: PersistToken) -> Option<Stored> {
+        self.is_plain_at(now).then_some(())?;
+        let (_, after) = self
+            .after_persist
+            .front()
+            .filter(|(first, after)| *first == token && after.interval == self.interval())?;
+        let stored = match after.then[..] {
+            [Then::Send(to, Body::RepOpReply { version })] => {
+                Stored::Reply(to, self.epoch_needed_by(to), version)
+            }
+            [Then::Committed(version)] => Stored::Confirm(version),
+            _ => return None,
+        };
+        self.after_persist.pop_front();
+        Some(stored)
+    }
+
+    /// Whether a [`Body::RepOpReply`] of this epoch may go to [`Pg::confirm_plain_writes`].
+    pub fn accepts_plain_reply(&mut self, now: Now, epoch: Epoch) -> bool {
+        self.is_plain_at(now) && (self.interval()..=self.epoch()).contains(&epoch)
+    }
+
+    /// Notes that the writes up to a version are durable on a copy. Returns whether operations have waited for that: the
+    /// next wake-up may have changed then.
+    pub fn confirm_plain_writes(&mut self, copy: OsdId, version: Version, effects: &mut Vec<Effect>) -> bool {
+        std::mem::swap(&mut self.out, effects);
+        self.committed(copy, version);
+        let has_waiters = self.ops.has_ready();
+        if has_waiters {
+            self.pump_ops();
+        }
+        std::mem::swap(&mut self.out, effects);
+        has_waiters
+    }
+}

@@ -1,0 +1,77 @@
+//! The transaction of a guest's write, in a form that needs no allocation.
+
+use crate::txn::{Edit, JournalChange, Op, Sums, Transaction};
+use bytes::Bytes;
+use cairn_types::{ObjectKey, PgId};
+
+/// One write to an object, with two attributes and a change of the journal. [`Self::to_transaction`] defines its
+/// meaning, and its record has the same bytes.
+#[derive(Clone, Debug)]
+pub struct PlainWrite {
+    /// Collection of the object and the journal.
+    pub pg: PgId,
+    /// Object to write.
+    pub object: ObjectKey,
+    /// Byte offset in the object.
+    pub offset: u64,
+    /// Bytes to write.
+    pub data: Bytes,
+    /// See [`Edit::Write`].
+    pub checksums: Option<Sums>,
+    /// Attributes to set.
+    pub xattrs: [(&'static str, smallvec::SmallVec<[u8; 64]>); 2],
+    /// Change of the journal.
+    pub journal: JournalChange,
+}
+
+impl PlainWrite {
+    /// The same in the general form.
+    pub fn to_transaction(&self) -> Transaction {
+        let PlainWrite { pg, object, offset, data, checksums, xattrs, journal } = self.clone();
+        let xattrs =
+            Edit::SetXattrs(xattrs.map(|(name, value)| (name.to_owned(), value.to_vec().into())).into());
+        let edits = [Edit::Write { offset, data, checksums }, xattrs].into();
+        Transaction { ops: vec![Op::Object(pg, object, edits), Op::Journal(pg, journal)] }
+    }
+}
+
+/// An atomic change in either form.
+#[derive(Clone, Debug)]
+#[allow(clippy::large_enum_variant, reason = "a box would be an allocation per write")]
+pub enum Change {
+    /// Takes the general path.
+    General(Transaction),
+    /// Takes the short path if its object exists and is cached.
+    Plain(PlainWrite),
+}
+
+impl Change {
+    /// See [`Transaction::payload_bytes`].
+    pub fn payload_bytes(&self) -> usize {
+        match self {
+            Change::General(transaction) => transaction.payload_bytes(),
+            Change::Plain(PlainWrite { data, xattrs, journal, .. }) => {
+                data.len()
+                    + journal.bytes()
+                    + xattrs.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            }
+        }
+    }
+
+    /// See [`Transaction::takes_at_most`].
+    pub fn takes_at_most(&self) -> (u64, u64) {
+        match self {
+            Change::General(transaction) => transaction.takes_at_most(),
+            Change::Plain(write) => write.to_transaction().takes_at_most(),
+        }
+    }
+
+    /// Converts it to the general form.
+    pub(crate) fn generalize(&mut self) -> &Transaction {
+        if let Change::Plain(write) = self {
+            *self = Change::General(write.to_transaction());
+        }
+        let Change::General(transaction) = self else { unreachable!("converted above") };
+        transaction
+    }
+}
