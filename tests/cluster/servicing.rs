@@ -147,6 +147,6 @@ fn osds_that_share_a_disk_are_created_reported_and_replaced_together() {
         stores()
     });
     assert_eq!(replaced, repeated);
-    assert!(first.ok(&["osd", "ls", "--format", "json"]).contains(&format!("{new}p2")));
+    assert!(first.ok(&["osd", "df", "--format", "json"]).contains(&format!("{new}p2")));
     assert!(first.ok(&replace[..5]).contains("The disk of osd.3, osd.4 may be taken out"));
 }
