@@ -33,8 +33,8 @@ class Cairn:
         self.local(osd, "dev", "stop", f"osd.{osd}")
         directory = self.directory(osd) / f"osd.{osd}"
         fill_holes(directory / "store")
-        if not self.has_read_cache:
-            settings = directory / "daemon.toml"
+        settings = directory / "daemon.toml"
+        if not self.has_read_cache and "\nread_cache_bytes" not in settings.read_text():
             settings.write_text(settings.read_text().replace("[osd]\n", "[osd]\nread_cache_bytes = 0\n"))
         self.local(osd, "dev", "start", f"osd.{osd}")
 

@@ -47,7 +47,8 @@ class Vitastor:
         limits = ["--max-txn-ops=100000", "--max-request-bytes=104857600"]
         spawn("etcd", "etcd", f"--data-dir={DIRECTORY}/etcd", f"--initial-cluster=default={ETCD_PEER}", *urls, *limits)
         self.flag("norecover", False)
-        spawn("mon", "node", prefix / "lib/vitastor/mon/mon-main.js", "--config_path", CONF, "--mon_http_ip", "127.0.0.1")
+        monitor = prefix / "lib/vitastor/mon/mon-main.js"
+        spawn("mon", "node", monitor, "--config_path", CONF, "--mon_http_ip", "127.0.0.1")
         self.osds = [self.start_osd(osd, osd_mib) for osd in range(3)]
         etcd("put", "/vitastor/config/pools", json.dumps({"1": {**POOL, "immediate_commit": "all"}}))
         wait_for("active PGs", self.is_clean)

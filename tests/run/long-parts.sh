@@ -7,6 +7,8 @@ part store 11 "power cuts, histories and damaged images, on fresh seeds"
 part hostile 20 "10 million damaged messages of each kind"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
+part paths 3 "simulated clusters with the short path on, off and at random, on fresh seeds"
+part counts 1 "the instructions of a read and a write, against their limits"
 part partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
 part thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 part ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
@@ -52,7 +54,8 @@ declare -A old_release=([upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
 prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
-    clusters | partial | ageing) cargo build --release --locked -p sim ;;
+    counts) cargo build --release --locked -p counts ;;
+    clusters | paths | partial | ageing) cargo build --release --locked -p sim ;;
     guest | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
@@ -72,7 +75,7 @@ run_round() {
   # Runs this round's share of some ignored cluster tests.
   ignored() { long -p cairn --test cluster --run-ignored only --partition "count:$round/$rounds" -E "$@"; }
   simulate() {
-    cargo run --release --locked -p sim -- --profile "$1" --first "$seed" --minutes $(((${MINUTES:-20} + 3) / 4)) --keep-going
+    cargo run --release --locked -p sim -- --profile "$1" --first "$seed" --minutes $(((${MINUTES:-20} + 3) / 4)) --keep-going "${@:2}"
   }
 
   case $1:$round in
@@ -99,6 +102,8 @@ run_round() {
       ;;
     clusters:*) simulate "$(turn heavy wide images full growth)" ;;
     partial:*) simulate "$(turn partial partial-wide)" ;;
+    paths:*) simulate "$(turn light images heavy)" --compare-paths ;;
+    counts:*) benches/counts/run ;;
     thrasher:*)
       CAIRN_THRASH_SEED=$seed CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} \
         long --run-ignored only -E 'test(/^thrasher::/)' --no-capture

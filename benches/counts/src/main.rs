@@ -28,10 +28,27 @@ struct Load {
     limits: [f64; 2],
 }
 
+/// Allocations for each write with which a debug build checks the fast encodings.
+const CHECKS: f64 = if cfg!(debug_assertions) { 6.3 } else { 0.0 };
+
 const LOADS: [Load; 3] = [
-    Load { name: "write-4k", is_write: true, len: 4 << 10, batch: 16, ops: 4096, limits: [99.0, 99.0] },
-    Load { name: "read-4k", is_write: false, len: 4 << 10, batch: 16, ops: 4096, limits: [99.0, 99.0] },
-    Load { name: "write-64k", is_write: true, len: 64 << 10, batch: 1, ops: 512, limits: [999.0, 99.0] },
+    Load {
+        name: "write-4k",
+        is_write: true,
+        len: 4 << 10,
+        batch: 16,
+        ops: 4096,
+        limits: [9.8 + CHECKS, 2.75],
+    },
+    Load { name: "read-4k", is_write: false, len: 4 << 10, batch: 16, ops: 4096, limits: [6.5, 1.0] },
+    Load {
+        name: "write-64k",
+        is_write: true,
+        len: 64 << 10,
+        batch: 1,
+        ops: 512,
+        limits: [52.0 + CHECKS, 9.3],
+    },
 ];
 
 /// Runs a load at random offsets, and then the work that it has left to the stores.
