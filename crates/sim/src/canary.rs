@@ -98,6 +98,7 @@ impl Canary {
             | Canary::Store(Store::EarlySharedFree | Store::WrongOverlap)
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
+            Canary::Pg(Group::StaleHandle) => Profile::Light,
             Canary::Placement(_)
             | Canary::NoHysteresis
             | Canary::Pg(
