@@ -44,13 +44,13 @@ canaries! {
     activate_without_up_thru: "activate-without-up-thru", 2;
     read_without_lease: "read-without-lease", 2;
     skip_divergent_rollback: "skip-divergent-rollback", 5;
-    apply_resend_twice: "apply-resend-twice", 1;
+    apply_resend_twice: "apply-resend-twice", 2;
     forget_missing_object: "forget-missing-object", 2;
     trim_log_too_far: "trim-log-too-far", 52;
     forget_blocklist: "forget-blocklist", 4;
     take_lock_without_blocklist: "take-lock-without-blocklist", 15;
     store_record_not_durable: "store-record-not-durable", 1;
-    skip_checksum: "skip-checksum", 109;
+    skip_checksum: "skip-checksum", 134;
     store_reuses_early: "store-reuses-early", 1;
     accept_old_ballot: "accept-old-ballot", 4;
     count_twice_in_a_quorum: "count-twice-in-a-quorum", 122;
@@ -62,7 +62,7 @@ canaries! {
     free_shared_block_early: "free-shared-block-early", 1;
     wrong_overlap: "wrong-overlap", 1;
     trim_ahead_of_map: "trim-ahead-of-map", 1;
-    forget_kept_clones: "forget-kept-clones", 1;
+    forget_kept_clones: "forget-kept-clones", 2;
     discards_are_free: "discards-are-free", 17;
     child_starts_empty: "child-starts-empty", 1;
     stray_does_not_split: "stray-does-not-split", 1;
@@ -77,7 +77,7 @@ canaries! {
     upmap_not_inherited: "upmap-not-inherited", 1;
     no_hysteresis: "no-hysteresis", 1;
     replica_outlives_lease: "replica-outlives-lease", 203;
-    replica_reads_uncommitted: "replica-reads-uncommitted", 88;
+    replica_reads_uncommitted: "replica-reads-uncommitted", 298;
     no_path_probes: "no-path-probes", 2;
     small_pings: "small-pings", 5;
     keep_stalled_link: "keep-stalled-link", 15;
