@@ -9,17 +9,16 @@ pub use alarm::Alarm;
 use cairn_core::{Now, Steady};
 use cairn_types::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Longest sleep. A wake-up further away is checked again after it.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the current time.
 pub fn now() -> Now {
-    let wall = clock_gettime(ClockId::Realtime);
-    let wall_ms =
-        u64::try_from(wall.tv_sec).map_or(0, |seconds| seconds * 1_000 + wall.tv_nsec as u64 / 1_000_000);
-    Now { steady: steady(), wall: Timestamp(wall_ms) }
+    // Through libc, where the tests of stored releases shift it.
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Now { steady: steady(), wall: Timestamp(wall.as_millis() as u64) }
 }
 
 fn steady() -> Steady {
