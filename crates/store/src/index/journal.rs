@@ -104,7 +104,17 @@ fn replace(
     // An older chunk may continue after the new entries, if these were put in front of others.
     let behind = if end < head.end { last_chunk(chunks, pg, end)? } else { None };
     remove(chunks, pg, (first, end), tally)?;
-    put(chunks, pg, first, entries, tally)?;
+    let mut rest = entries;
+    while !rest.is_empty() {
+        let mut bytes = 0;
+        let is_over = |entry: &Bytes| {
+            bytes += 4 + entry.len();
+            bytes - 4 > CHUNK_BYTES
+        };
+        let count = rest.iter().position(is_over).map_or(rest.len(), |over| over.max(1));
+        put(chunks, pg, end - rest.len() as u64, &rest[..count], tally)?;
+        rest = &rest[count..];
+    }
     if let Some((old, entries)) = behind.filter(|(old, _)| *old < end)
         && let Some(rest) = entries.get((end - old) as usize..).filter(|rest| !rest.is_empty())
     {
@@ -124,20 +134,11 @@ pub(super) fn commit(txn: &WriteTransaction, batch: &Batch, tally: &mut Tally<'_
     }
     for (pg, JournalBatch { head, entries }) in &batch.journals {
         let pg = *pg;
-        let (mut first, mut run, mut bytes) = (0, Vec::new(), 0);
-        for &(number, ref entry) in &**entries {
-            let follows = first + run.len() as u64 == number;
-            if !run.is_empty() && (!follows || bytes + entry.len() > CHUNK_BYTES) {
-                replace(&mut chunks, pg, (first, &run), head, tally)?;
-                run.clear();
-            }
-            if run.is_empty() {
-                (first, bytes) = (number, 0);
-            }
-            bytes += 4 + entry.len();
-            run.push(entry.clone());
-        }
-        if !run.is_empty() {
+        let mut entries = entries.iter().peekable();
+        while let Some(&&(first, _)) = entries.peek() {
+            let run: Vec<Bytes> = (first..)
+                .map_while(|next| Some(entries.next_if(|(number, _)| *number == next)?.1.clone()))
+                .collect();
             replace(&mut chunks, pg, (first, &run), head, tally)?;
         }
         let needed = if head.first == head.end {
