@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_store::format::codec::Reader;
+use cairn_store::format::evicted::Chunk;
 use cairn_store::format::extension::Extension;
 use cairn_store::format::family::{Family, Member};
 use cairn_store::format::mutation::Mutation;
@@ -21,6 +22,9 @@ pub fn decode(input: &[u8]) {
     }
     if let Ok(family) = Family::decode(bytes.clone()) {
         assert_eq!(family.encode(), input, "a family");
+    }
+    if let Ok(chunk) = Chunk::decode(bytes.clone()) {
+        assert_eq!(chunk.encode(), input, "evicted blocks");
     }
     if let Ok(member) = Member::decode(bytes.clone()) {
         assert_eq!(member.encode(), input, "a member");

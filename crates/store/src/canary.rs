@@ -31,4 +31,6 @@ pub enum Canary {
     StaleMove,
     /// The last record is replayed without a check of the data that was written with it.
     TrustLastRecord,
+    /// The log reuses the space of blocks that a checkpoint has stored as evicted.
+    TrimEvicted,
 }

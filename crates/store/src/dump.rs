@@ -329,7 +329,10 @@ impl Dump {
                 let device_offset = slot.unit.saturating_mul(BLOCK_BYTES);
                 let others = others + self.state.relatives(nid, offset / BLOCK_BYTES)?;
                 let refs = others + if slot.shared { self.state.refs(slot.unit)? } else { 1 };
-                let in_log = u64::from(self.state.pending.get(slot.unit).is_some());
+                let in_log = u64::from(
+                    self.state.pending.get(slot.unit).is_some()
+                        || self.state.pending.evicted().position(slot.unit).is_some(),
+                );
                 let crc = format!("{:08x}", slot.crc);
                 match extents.last_mut() {
                     Some(last)

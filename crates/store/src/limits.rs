@@ -64,16 +64,22 @@ pub fn record_bytes_max(log_bytes: u64) -> usize {
     RECORD_BYTES_MAX.min(quarter.saturating_sub(crate::format::record::HEADER_BYTES))
 }
 
-/// Logged payload not yet in place, in bytes, above which write-back starts even without a checkpoint. Writes
+/// Logged payload not yet in place, in bytes, above which it is evicted or written back. Writes
 /// take several times as long beside write-back, so a burst of a few seconds should end before it starts. The
 /// upper limit is memory.
 pub const DIRTY_BYTES_START: usize = 32 << 20;
+
+/// Failed reads after which a block in the log counts as lost.
+pub const RELOAD_TRIES: u32 = 4;
 
 /// Maximum number of write-backs in flight.
 pub const WRITEBACK_DEPTH: usize = 32;
 
 /// Maximum length of a write-back of adjacent blocks, in bytes.
 pub const WRITEBACK_BYTES_MAX: usize = 128 << 10;
+
+/// Most bytes of records that an open has to replay, however large the log is. It holds their payload in memory.
+pub const REPLAY_BYTES_MAX: u64 = 256 << 20;
 
 /// Share of the log ring (1 / n) that, once used, starts a checkpoint.
 pub const CHECKPOINT_LOG_SHARE: u64 = 2;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 /// Create an empty store on a file or block device
 ///
-/// With --size, creates a sparse file. Only the log, 1/16 of the size and at most 256 MiB, takes disk space
+/// With --size, creates a sparse file. Only the log, at most 1/16 of the size and 1 GiB, takes disk space
 /// at once. A block device or an existing file is used with its size. It must not hold a store or other data.
 #[derive(clap::Args)]
 pub struct Args {

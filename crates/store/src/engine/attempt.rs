@@ -41,7 +41,8 @@ impl<D: Device> Engine<D> {
         };
         let (fetch, is_new) = self.state.device.fetch(miss);
         if is_new {
-            let buf = self.pool.get(miss.len);
+            let mut buf = self.pool.get(miss.len);
+            buf.set_len(miss.len);
             self.queue_io(Purpose::Fetch(Arc::clone(&fetch)), Io::Read { offset: miss.offset, buf });
         }
         attempts.fetches.push(fetch);

@@ -6,7 +6,7 @@ use crate::canary::Canary;
 use crate::device::{Device, Io};
 use crate::error::StoreError;
 use crate::index::Batch;
-use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_LOG_SHARE};
+use crate::limits::{CHECKPOINT_ENTRIES, CHECKPOINT_LOG_SHARE, REPLAY_BYTES_MAX};
 use crate::pace::TURN_BLOCKS;
 use crate::state::Freed;
 
@@ -16,6 +16,8 @@ pub struct Checkpointing {
     step: Step,
     /// Whether a checkpoint was requested, whatever the state of the log.
     wanted: bool,
+    /// Position of the oldest evicted block that the running checkpoint stores.
+    oldest_evicted: Option<u32>,
     /// Whether the running checkpoint was requested.
     was_wanted: bool,
     /// Blocks that the checkpoint may still write in place in this turn; `None` if nobody gives turns.
@@ -109,6 +111,7 @@ impl<D: Device> Engine<D> {
         let is_behind = self.starved
             || self.is_writing_back
             || used > len / 4 * 3
+            || self.log.replay_bytes() > REPLAY_BYTES_MAX / 4 * 3
             || self.state.dirty_entries() > CHECKPOINT_ENTRIES;
         turn_blocks.is_some() && !(wanted || was_wanted || is_behind || self.is_resting)
     }
@@ -117,7 +120,8 @@ impl<D: Device> Engine<D> {
         let (used, len) = self.log.usage();
         self.checkpointing.wanted
             || self.starved
-            || used * CHECKPOINT_LOG_SHARE > len
+            || self.log.replay_bytes() * CHECKPOINT_LOG_SHARE > len.min(REPLAY_BYTES_MAX)
+|| (used * CHECKPOINT_LOG_SHARE > len && used > self.pinned_bytes() + len / 4)
             || self.state.dirty_entries() > CHECKPOINT_ENTRIES
             // Make freed blocks available before they are needed.
             || self.state.freed_blocks() > self.state.alloc.free_blocks() / 4 + 256
@@ -136,6 +140,8 @@ impl<D: Device> Engine<D> {
                 let cut = self.last_seq;
                 let (batch, freed) = self.state.take_batch(cut + 1, 0);
                 self.state.pending.begin_checkpoint(cut);
+                self.checkpointing.oldest_evicted =
+                    self.state.pending.evicted().oldest().map(|oldest| oldest.position);
                 self.counters.checkpoints += 1;
                 if self.has_canary(Canary::EarlyTrim) {
                     self.log.trim(cut);
@@ -198,6 +204,8 @@ impl<D: Device> Engine<D> {
         self.state.committed(index_bytes)?;
         self.state.pending.end_checkpoint();
         self.log.trim(cut);
+        self.log
+            .keep_from(self.checkpointing.oldest_evicted.filter(|_| !self.has_canary(Canary::TrimEvicted)));
         self.starved = false;
         self.give_back(freed);
         Ok(())

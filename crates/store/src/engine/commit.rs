@@ -8,16 +8,12 @@ use crate::format::codec::Put;
 use crate::format::features::Features;
 use crate::format::mutation::Mutation;
 use crate::format::record::HEADER_BYTES;
-use crate::limits::{BLOCK_BYTES, DIRTY_BYTES_START, IO_BYTES_MAX, RECORD_BYTES_MAX, record_bytes_max};
+use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RECORD_BYTES_MAX, REPLAY_BYTES_MAX, record_bytes_max};
 use crate::plain::{Change, PlainWrite};
 use crate::state::{Misfit, Plan, PlanError};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::sync::Arc;
-
-/// Payload that is not in place yet, in bytes. Above this limit nothing more is sequenced, which bounds
-/// memory.
-const DIRTY_BYTES_MAX: usize = 3 * DIRTY_BYTES_START;
 
 /// Data being written to newly allocated blocks, in bytes. Above this limit nothing more is sequenced.
 const ARRIVING_BYTES_MAX: usize = 64 << 20;
@@ -41,8 +37,8 @@ pub struct Spare {
 struct Body {
     /// Length of the mutations, then the mutations without payload.
     encoded: Vec<u8>,
-    /// Payload, and the position in `encoded` before which it belongs.
-    payloads: SmallVec<[(usize, Bytes); 1]>,
+    /// The position in `encoded` before which a payload belongs, its first device block, and the payload.
+    payloads: SmallVec<[(usize, u64, Bytes); 1]>,
     len: usize,
 }
 
@@ -55,9 +51,11 @@ impl Body {
     }
 
     fn put(&mut self, mutation: &Mutation) {
-        if let Some(payload) = mutation.encode_head(&mut self.encoded) {
+        if let Some(payload) = mutation.encode_head(&mut self.encoded)
+            && let Mutation::Map { unit, .. } = mutation
+        {
             self.len += payload.len();
-            self.payloads.push((self.encoded.len(), payload.clone()));
+            self.payloads.push((self.encoded.len(), *unit, payload.clone()));
         }
     }
 
@@ -76,12 +74,23 @@ impl Body {
             out = rest;
         };
         let mut done = 0;
-        for (place, payload) in &self.payloads {
+        for (place, _, payload) in &self.payloads {
             put(&self.encoded[done..*place]);
             put(payload);
             done = *place;
         }
         put(&self.encoded[done..]);
+    }
+
+    /// Visits the device blocks of the payload, each with its offset in the copy.
+    fn each_block(&self, mut visit: impl FnMut(u64, usize)) {
+        let mut before = 0;
+        for (place, first, payload) in &self.payloads {
+            for unit in *first..first + payload.len() as u64 / BLOCK_BYTES {
+                visit(unit, place + before);
+                before += BLOCK_BYTES as usize;
+            }
+        }
     }
 }
 
@@ -148,17 +157,17 @@ impl Commit {
 
 impl<D: Device> Engine<D> {
     /// Maximum length of the body of one transaction, in bytes.
-    fn body_bytes_max(&self) -> usize {
+    pub(super) fn body_bytes_max(&self) -> usize {
         record_bytes_max(self.log.usage().1)
     }
 
     /// Sequences as many queued transactions as the limits allow.
     pub(super) fn sequence(&mut self) {
-        while !self.starved && self.failure.is_none() {
+        while !self.queue.is_empty() && !self.starved && self.failure.is_none() {
             let is_full = self.staged_bytes >= 2 * RECORD_BYTES_MAX as u64
                 || self.arriving_bytes >= ARRIVING_BYTES_MAX
-                || self.state.pending.bytes() >= DIRTY_BYTES_MAX;
-            if is_full || self.queue.is_empty() {
+                || self.state.pending.bytes() >= self.dirty_bounds().1;
+            if is_full {
                 return;
             }
             let most = self.body_bytes_max();
@@ -298,7 +307,8 @@ impl<D: Device> Engine<D> {
     /// because it waits for what is staged.
     fn log_has_room(&self, body_bytes: usize) -> bool {
         let longest = self.log.record_bytes(self.body_bytes_max());
-        self.log.has_room_for_all(self.staged_bytes + self.log.record_bytes(body_bytes), longest)
+        self.log.replay_bytes() < REPLAY_BYTES_MAX
+            && self.log.has_room_for_all(self.staged_bytes + self.log.record_bytes(body_bytes), longest)
     }
 
     /// Applies and encodes the next transaction: its mutations, then the rest of a plain write.
@@ -416,12 +426,19 @@ impl<D: Device> Engine<D> {
         let mut buf: AlignedBuf = self.pool.get(record_bytes as usize);
         buf.set_len(record_bytes as usize);
         let mut at = HEADER_BYTES;
-        let mut first_seq = 0;
+        let first_seq = self.staged[0].seq;
+        group.last_seq = self.staged[count - 1].seq;
+        let offset =
+            self.log.append(record_bytes, group.last_seq).expect("room was made sure of when sequencing");
+        let (position, may_evict) = ((offset - self.superblock.log_offset) as usize, self.may_evict());
         for staged in self.staged.drain(..count) {
             staged.body.copy_to(&mut buf[at..]);
+            if may_evict {
+                staged.body.each_block(|unit, within| {
+                    self.state.pending.logged(unit, staged.seq, (position + at + within) as u32)
+                });
+            }
             at += staged.body.len;
-            first_seq = if first_seq == 0 { staged.seq } else { first_seq };
-            group.last_seq = staged.seq;
             self.staged_bytes -= staged.record_bytes;
             group.tokens.extend(staged.token);
             group.payload_bytes += staged.payload_bytes;
@@ -436,8 +453,7 @@ impl<D: Device> Engine<D> {
         buf[at..].fill(0);
         let header = self.log.header(first_seq, count as u32, &buf[HEADER_BYTES..at]);
         buf[..HEADER_BYTES].copy_from_slice(&header);
-        let offset =
-            self.log.append(record_bytes, group.last_seq).expect("room was made sure of when sequencing");
+
         self.counters.records += 1;
         self.counters.log_bytes += record_bytes;
         // Write-backs in flight can wait.
@@ -472,6 +488,7 @@ impl<D: Device> Engine<D> {
     pub(super) fn recorded(&mut self) {
         let Commit::Recording(mut group) = std::mem::take(&mut self.commit) else { return };
         self.durable_seq = group.last_seq;
+        self.evict();
         self.queue_bytes -= group.payload_bytes;
         self.counters.transactions += group.tokens.len() as u64;
         self.counters.written_bytes += group.payload_bytes as u64;

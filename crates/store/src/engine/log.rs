@@ -22,6 +22,8 @@ pub struct Log {
     /// Position of the next record, if it fits before the end.
     head: u64,
     used: u64,
+    /// The part of `used` before the first record: what the last checkpoint keeps for its evicted blocks.
+    kept: u64,
     records: VecDeque<Record>,
     /// Device offset of a record that is intact, but lacks its data.
     pub torn: Option<u64>,
@@ -46,6 +48,7 @@ impl Log {
             unit: u64::from(superblock.log_unit_bytes),
             head,
             used: 0,
+            kept: 0,
             records: VecDeque::new(),
             torn: None,
         }
@@ -103,6 +106,24 @@ impl Log {
             self.used -= record.bytes;
             self.records.pop_front();
         }
+    }
+
+    /// Keeps the ring from this position on, or only the records.
+    pub fn keep_from(&mut self, position: Option<u32>) {
+        let records = self.replay_bytes();
+        self.used = position.map_or(0, |position| self.bytes_from(position)).max(records);
+        self.kept = self.used - records;
+    }
+
+    /// Bytes from the sector with this position to the head.
+    pub fn bytes_from(&self, position: u32) -> u64 {
+        let start = u64::from(position) & !(self.unit - 1);
+        if start <= self.head { self.head - start } else { self.head + self.len - start }
+    }
+
+    /// Bytes of the records that an open would replay.
+    pub fn replay_bytes(&self) -> u64 {
+        self.used - self.kept
     }
 
     /// Reads the next valid record and moves past it. The record must contain transaction `next_seq`, and

@@ -9,8 +9,9 @@
 //! - Data that a record refers to is durable before the record is written, or else verified at open (`commit`,
 //!   `torn`).
 //! - A block is overwritten in place only after the record of that change is durable (`writeback`).
-//! - A checkpoint's index is committed only when everything that it refers to is durable, in place and
-//!   flushed (`checkpoint`). Only then does the log release its records, and the allocator its freed blocks.
+//! - A checkpoint's index is committed only when everything that it refers to is durable, and either flushed in
+//!   place or evicted (`checkpoint`). Only then does the allocator release its freed blocks, and the log its records
+//!   up to the oldest evicted block (`eviction`).
 //! - A read never sees a transaction that is not durable (`read`).
 //! - A request that needs a block or a page of the index from the device waits alone (`attempt`).
 //! - After an error of a write, a flush or the index nothing more is written (`fail`).
@@ -20,6 +21,7 @@ mod checkpoint;
 mod commit;
 mod defrag;
 mod discard;
+mod eviction;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod log;
@@ -104,6 +106,7 @@ enum Purpose {
     RecordFlush,
     WriteBack(crate::state::pending::Run),
     PlainRead(usize),
+    Reload,
     CheckpointFlush,
     Read {
         read: u64,
@@ -182,6 +185,7 @@ pub struct Engine<D: Device> {
     /// Whether the first queued transaction waits for space that a checkpoint frees.
     starved: bool,
     writebacks: usize,
+    reload: eviction::Reload,
     discards: Discards,
     /// Whether background write-back is active. It continues until little is left.
     is_writing_back: bool,
@@ -257,7 +261,7 @@ impl<D: Device> Engine<D> {
 
     /// Whether [`Self::rest`] would find something to do.
     pub fn wants_rest(&self) -> bool {
-        !self.is_resting && self.state.pending.bytes() > 0
+        !self.is_resting && !self.state.pending.is_empty()
     }
 
     /// Advances all work, then appends finished requests to `events`. While something is in flight,
@@ -380,6 +384,7 @@ impl<D: Device> Engine<D> {
             self.step_moves();
             self.step_commit();
             self.step_checkpoint();
+            self.step_reload();
             self.write_back();
             self.discard();
             self.step_reads();
@@ -393,7 +398,7 @@ impl<D: Device> Engine<D> {
     /// A value that changes with every step that may allow another one.
     fn progress(&self) -> (u64, u64, u64, usize, usize) {
         (
-            self.queued_ios,
+            self.queued_ios + self.state.pending.evicted().numbers().start,
             self.durable_seq,
             self.last_seq,
             self.events.len() + self.queue.len() + self.backlog.len(),
@@ -449,6 +454,7 @@ impl<D: Device> Engine<D> {
                     due.iter().for_each(|due| self.state.pending.written(due.unit, due.seq));
                 }
             }
+            Purpose::Reload => self.reload.complete(result.ok().and(buf)),
             Purpose::CheckpointFlush => {
                 if self.flushed(result) {
                     self.checkpoint_flushed();

@@ -23,8 +23,11 @@ use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Size of the log ring on a large device. With records of 4.5 KiB it holds 57,000 small writes between
-/// checkpoints. Reading it back takes a fraction of a second.
+/// Size of the log ring on a large device. Half of it holds a burst of 115,000 small writes.
+const LOG_BYTES_LARGE: u64 = 1 << 30;
+/// Share (1 / n) of the device for a log of more than [`LOG_BYTES_DEFAULT`].
+const LOG_SHARE_LARGE: u64 = 64;
+/// Limit of [`LOG_SHARE`], in bytes.
 const LOG_BYTES_DEFAULT: u64 = 256 << 20;
 /// Maximum share (1 / n) of the device for the log.
 const LOG_SHARE: u64 = 16;
@@ -116,7 +119,9 @@ fn layout(device: &dyn BlockingDevice, options: &CreateOptions) -> Result<Superb
         })?,
         None => {
             let small = (device_bytes / LOG_SHARE_SMALL).min(LOG_BYTES_SMALL);
-            let share = (device_bytes / LOG_SHARE).clamp(small, LOG_BYTES_DEFAULT);
+            let share = (device_bytes / LOG_SHARE)
+                .clamp(small, LOG_BYTES_DEFAULT)
+                .max((device_bytes / LOG_SHARE_LARGE).min(LOG_BYTES_LARGE));
             log_lengths().rfind(|len| *len <= share).or(log_lengths().next()).unwrap_or(LOG_BYTES_DEFAULT)
         }
     };
@@ -274,6 +279,7 @@ impl<D: Device> Engine<D> {
             checkpointing: Checkpointing::default(),
             starved: false,
             writebacks: 0,
+            reload: Default::default(),
             discards: Discards::default(),
             is_writing_back: false,
             is_resting: false,
@@ -319,6 +325,7 @@ fn load_with(
         return Err(Damage::Entry { table: "meta", key: "checkpoint".into() }.into());
     }
     let mut log = Log::new(superblock, position);
+    log.keep_from(state.pending.evicted().oldest().map(|oldest| oldest.position));
     let mut next_seq = checkpoint.next_seq;
     let mut next = log.read_next(&**device, next_seq, false)?;
     while let Some((header, offset, body)) = next {

@@ -3,7 +3,7 @@
 //! In any doubt the read starts again on the general path.
 
 use super::{Engine, Event, Purpose, ReadData, ReadRequest};
-use crate::device::{AlignedBuf, Device, Io};
+use crate::device::{AlignedBuf, Device};
 use crate::format::values::Slot;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
 use bytes::Bytes;
@@ -17,6 +17,8 @@ pub(super) struct PlainRead {
     pub token: u64,
     request: ReadRequest,
     slots: SmallVec<[Slot; 4]>,
+    /// Device offset of the first block's content.
+    offset: u64,
     /// [`Engine::releases`] before the read.
     releases: u64,
     /// Changes of the read cache before the read.
@@ -30,18 +32,24 @@ impl<D: Device> Engine<D> {
         let state = &mut self.state;
         let is_in_memory =
             |slot: &&Slot| state.pending.get(slot.unit).is_some() || state.read_cache.contains(slot.unit);
-        let (in_memory, mut buf) =
-            (slots.iter().filter(is_in_memory).count(), self.pool.get(request.len as usize));
-        if in_memory == 0 && slots.is_sorted_by(|a, b| a.unit + 1 == b.unit) {
-            let (offset, since) = (slots[0].unit * BLOCK_BYTES, state.read_cache.changes());
-            let read =
-                self.reads.plain.insert(PlainRead { token, request, slots, releases: self.releases, since });
-            self.queue_io(Purpose::PlainRead(read), Io::Read { offset, buf });
+        let (in_memory, len) = (slots.iter().filter(is_in_memory).count(), request.len as usize);
+        if in_memory == 0 && slots.is_sorted_by(|a, b| state.are_adjacent(a.unit, b.unit)) {
+            let (offset, since) = (state.content_offset(slots[0].unit), state.read_cache.changes());
+            let read = self.reads.plain.insert(PlainRead {
+                token,
+                request,
+                slots,
+                offset,
+                releases: self.releases,
+                since,
+            });
+            self.queue_io(Purpose::PlainRead(read), self.read_sectors(offset, len));
             return Ok(());
         }
         if in_memory < slots.len() {
             return Err(request);
         }
+        let mut buf = self.pool.get(len);
         for (slot, block) in slots.iter().zip(buf.chunks_exact_mut(BLOCK)) {
             let logged = state.pending.get(slot.unit);
             let Some(data) = logged.or_else(|| state.read_cache.get(slot.unit)) else { return Err(request) };
@@ -69,11 +77,13 @@ impl<D: Device> Engine<D> {
     }
 
     /// Takes what the device has returned. The blocks may be damaged, overwritten, or another object's by now.
-    pub(super) fn end_plain_read(&mut self, read: usize, buf: AlignedBuf) {
-        let Some(PlainRead { token, request, slots, releases, since }) = self.reads.plain.try_remove(read)
+    pub(super) fn end_plain_read(&mut self, read: usize, mut buf: AlignedBuf) {
+        let Some(PlainRead { token, request, slots, offset, releases, since }) =
+            self.reads.plain.try_remove(read)
         else {
             return;
         };
+        self.trim_sectors(&mut buf, offset, slots.len() * BLOCK);
         let blocks = || slots.iter().zip(buf.chunks_exact(BLOCK));
         if releases != self.releases || blocks().any(|(slot, block)| crc32fast::hash(block) != slot.crc) {
             return self.start_general_read(token, request);

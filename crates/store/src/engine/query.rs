@@ -114,7 +114,8 @@ impl<D: Device> Engine<D> {
             log_used_bytes,
             log_bytes,
             cached_bytes: self.state.cached_bytes() as u64,
-            dirty_bytes: self.state.pending.bytes() as u64,
+            dirty_bytes: self.state.pending.bytes() as u64
+                + self.state.pending.evicted().blocks() as u64 * BLOCK_BYTES,
             read_cache_bytes: self.state.read_cache.bytes() as u64,
         }
     }

@@ -2,12 +2,13 @@
 
 use super::{Attempts, Engine, Event, Purpose};
 use crate::canary::Canary;
-use crate::device::{AlignedBuf, Device, Io};
+use crate::device::{AlignedBuf, Device};
 use crate::error::{ReadError, SubmitError};
 use crate::format::values::Slot;
 use crate::limits::{BLOCK_BYTES, READ_BYTES_MAX};
 use bytes::{Bytes, BytesMut};
 use cairn_types::{ObjectId, ObjectKey, PgId};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -99,6 +100,8 @@ enum Piece {
     },
     Device {
         slots: Vec<Slot>,
+        /// Device offset of the first block's content. The others follow it.
+        offset: u64,
         /// Blocks that are not in place yet, by their index in `slots`. They replace what the device returns.
         logged: Vec<(usize, Bytes)>,
         buf: Option<AlignedBuf>,
@@ -220,11 +223,12 @@ impl<D: Device> Engine<D> {
             }
             Ok(()) => {
                 for (piece, content) in active.pieces.iter().enumerate() {
-                    if let Piece::Device { slots, .. } = content {
+                    if let Piece::Device { slots, offset, .. } = content {
                         active.outstanding += 1;
-                        let buf = self.pool.get(slots.len() * BLOCK);
-                        let offset = slots[0].unit * BLOCK_BYTES;
-                        self.queue_io(Purpose::Read { read: id, piece }, Io::Read { offset, buf });
+                        self.queue_io(
+                            Purpose::Read { read: id, piece },
+                            self.read_sectors(*offset, slots.len() * BLOCK),
+                        );
                     }
                 }
                 if active.outstanding == 0 {
@@ -262,15 +266,19 @@ impl<D: Device> Engine<D> {
                 self.consider_move(id, head.nid, active.first_block, &slots);
             }
         }
-        let is_adjacent = |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && a.unit + 1 == b.unit;
+        let is_adjacent =
+            |a: &Slot, b: &Slot| !a.is_hole() && !b.is_hole() && self.state.are_adjacent(a.unit, b.unit);
+        let runs: SmallVec<[&[Slot]; 4]> =
+            slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)).collect();
         let mut done = 0;
-        for run in slots.chunk_by(is_adjacent).flat_map(|run| run.chunks(most)) {
+        for run in runs {
             if active.tries < TRIES_MAX && self.is_read_whole(run, !active.request.bypass_cache) {
                 let logged = |(at, slot): (usize, &Slot)| {
                     Some((at, Bytes::copy_from_slice(self.state.pending.get(slot.unit)?)))
                 };
                 let logged = run.iter().enumerate().filter_map(logged).collect();
-                active.pieces.push(Piece::Device { slots: run.to_vec(), logged, buf: None });
+                let offset = self.state.content_offset(run[0].unit);
+                active.pieces.push(Piece::Device { slots: run.to_vec(), offset, logged, buf: None });
             } else {
                 for (at, slot) in (done..).zip(run) {
                     self.add_block(active, at, *slot, (slots.len() - at).min(most))?;
@@ -332,13 +340,19 @@ impl<D: Device> Engine<D> {
             let data = self.state.read_block(slot, || (active.request.object.to_string().into(), offset))?;
             active.pieces.push(Piece::Memory { data, crc: slot.crc });
         } else {
+            let offset = self.state.content_offset(slot.unit);
             match active.pieces.last_mut() {
-                Some(Piece::Device { slots, .. })
-                    if slots.len() < most && slots.last().is_some_and(|last| last.unit + 1 == slot.unit) =>
+                Some(Piece::Device { slots, offset: first, .. })
+                    if slots.len() < most && *first + (slots.len() * BLOCK) as u64 == offset =>
                 {
                     slots.push(slot);
                 }
-                _ => active.pieces.push(Piece::Device { slots: vec![slot], logged: Vec::new(), buf: None }),
+                _ => active.pieces.push(Piece::Device {
+                    slots: vec![slot],
+                    offset,
+                    logged: Vec::new(),
+                    buf: None,
+                }),
             }
         }
         Ok(())
@@ -354,11 +368,12 @@ impl<D: Device> Engine<D> {
         let Some(mut active) = self.reads.active.remove(&id) else { return };
         active.outstanding -= 1;
         let before: usize = active.pieces[..piece].iter().map(Piece::blocks).sum();
-        if let Piece::Device { slots, logged, buf } = &mut active.pieces[piece] {
+        if let Piece::Device { slots, offset, logged, buf } = &mut active.pieces[piece] {
             match result {
                 Ok(()) => {
                     *buf = read;
                     if let Some(buf) = buf {
+                        self.trim_sectors(buf, *offset, slots.len() * BLOCK);
                         for (at, data) in logged.drain(..) {
                             buf[at * BLOCK..][..BLOCK].copy_from_slice(&data);
                         }
@@ -395,11 +410,12 @@ impl<D: Device> Engine<D> {
         }
         if active.error.is_none()
             && !self.has_canary(Canary::NoChecksum)
-            && let Some((block, slot, found)) = first_damaged(&active)
+            && let Some((block, slot, read_at, found)) = first_damaged(&active)
         {
             active.tries += 1;
             let is_still_there = self.state.slot(active.nid, block).is_ok_and(|now| now == slot)
-                && self.state.pending.get(slot.unit).is_none();
+                && self.state.pending.get(slot.unit).is_none()
+                && self.state.content_offset(slot.unit) == read_at;
             if !is_still_there {
                 // It was overwritten or moved during the read.
                 self.reads.active.insert(id, active);
@@ -469,15 +485,15 @@ impl<D: Device> Engine<D> {
     }
 }
 
-/// The first block whose content does not match its checksum: (block, slot, checksum found).
-fn first_damaged(active: &Active) -> Option<(u64, Slot, u32)> {
+/// The first block whose content does not match its checksum: (block, slot, where it was read, checksum found).
+fn first_damaged(active: &Active) -> Option<(u64, Slot, u64, u32)> {
     let mut block = active.first_block;
     for piece in &active.pieces {
-        if let Piece::Device { slots, buf: Some(buf), .. } = piece {
+        if let Piece::Device { slots, offset, buf: Some(buf), .. } = piece {
             for (at, (slot, content)) in slots.iter().zip(buf.chunks_exact(BLOCK)).enumerate() {
                 let found = crc32fast::hash(content);
                 if found != slot.crc {
-                    return Some((block + at as u64, *slot, found));
+                    return Some((block + at as u64, *slot, offset + (at * BLOCK) as u64, found));
                 }
             }
         }

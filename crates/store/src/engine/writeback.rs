@@ -3,7 +3,7 @@
 use super::{Engine, Purpose};
 use crate::canary::Canary;
 use crate::device::{Device, Io};
-use crate::limits::{BLOCK_BYTES, DIRTY_BYTES_START, WRITEBACK_BYTES_MAX, WRITEBACK_DEPTH};
+use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX, WRITEBACK_DEPTH};
 
 const RUN_MAX: usize = WRITEBACK_BYTES_MAX / BLOCK_BYTES as usize;
 
@@ -21,10 +21,17 @@ impl<D: Device> Engine<D> {
             // time is when there are no requests.
             let bound = match (self.is_resting, self.is_writing_back) {
                 (true, _) => 0,
-                (false, true) => DIRTY_BYTES_START / 2,
-                (false, false) => DIRTY_BYTES_START,
+                (false, true) => self.dirty_bounds().0 / 2,
+                (false, false) => self.dirty_bounds().0,
             };
-            self.is_writing_back = self.state.pending.bytes() > bound;
+            // What is about to be evicted needs no write.
+            let is_recording = self.may_evict() && !self.is_resting && self.durable_seq < self.last_seq;
+            let evictable = if is_recording {
+                self.state.pending.evictable() * BLOCK_BYTES as usize + self.staged_bytes as usize
+            } else {
+                0
+            };
+            self.is_writing_back = self.state.pending.bytes() > bound + evictable;
             let turn_blocks = self.checkpointing.turn_blocks.filter(|_| self.is_paced());
             let mut due = self.state.pending.next_for_checkpoint(turn_blocks.unwrap_or(RUN_MAX), durable);
             if let Some(blocks) = turn_blocks {

@@ -18,7 +18,7 @@ impl Features {
     /// The `incompat` bit of what stores have from level 2 on: families, moves, spans, and extensions of the index.
     pub const LEVEL_2: u64 = 1 << 2;
 
-    /// The `incompat` bit of level 3: data that is flushed together with its record.
+    /// The `incompat` bit of level 3: data that is flushed together with its record, and evicted blocks.
     pub const LEVEL_3: u64 = 1 << 3;
 
     /// The features that this version knows.

@@ -533,3 +533,17 @@ fn unordered_duplicate_and_long_attributes_are_rejected() {
     assert!(with(&[("a", 1), ("a", 1)]).is_none());
     assert!(with(&[("a", 40 << 10), ("b", 40 << 10)]).is_none());
 }
+
+#[test]
+fn evicted_blocks() {
+    use super::evicted::{Chunk, Entry};
+    let entries = vec![
+        Entry { unit: 0x0102, position: 0x0304, crc: 0x0506_0708 },
+        Entry { unit: 9, position: Entry::TOMBSTONE, crc: 0 },
+    ];
+    let chunk = Chunk { first: 498, entries }.encode();
+    golden("evicted", &chunk);
+    refused_or_the_same("evicted", &chunk, nothing, |bytes| {
+        Chunk::decode(Bytes::copy_from_slice(bytes)).ok().map(|chunk| chunk.encode())
+    });
+}

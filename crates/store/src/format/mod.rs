@@ -2,6 +2,7 @@
 //! constant times the length of their input.
 
 pub mod codec;
+pub mod evicted;
 pub mod extension;
 pub mod family;
 pub mod features;

@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::format::superblock::Superblock;
 use crate::format::values::Checkpoint;
 use crate::index::Batch;
-use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, RELOAD_TRIES, WRITEBACK_BYTES_MAX};
 use crate::state::State;
 use std::sync::Arc;
 
@@ -74,7 +74,12 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
     let mut buf = Vec::with_capacity(WRITEBACK_BYTES_MAX);
     loop {
         let due = state.pending.next_in_background(most, last_seq);
-        let Some(first) = due.first() else { break };
+        let Some(first) = due.first() else {
+            if reload(&**device, superblock, &mut state, last_seq) {
+                continue;
+            }
+            break;
+        };
         buf.clear();
         due.iter().for_each(|due| buf.extend_from_slice(state.pending.content(due)));
         let offset = first.unit * BLOCK_BYTES;
@@ -84,6 +89,22 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
     device.sync().map_err(flush_error)?;
     let (batch, _) = state.take_batch(last_seq + 1, log.position_after(last_seq));
     commit(&mut state, superblock, batch)
+}
+
+/// Takes the oldest evicted block into memory, or gives it up if it is damaged. Returns whether there was one.
+fn reload(device: &dyn BlockingDevice, superblock: &Superblock, state: &mut State, durable: u64) -> bool {
+    let Some(oldest) = state.pending.evicted().oldest() else { return false };
+    let (position, mut content) = (u64::from(oldest.position), [0; BLOCK_BYTES as usize]);
+    let is_intact = (0..RELOAD_TRIES).any(|_| {
+        device.read_at(superblock.log_offset + position, &mut content).is_ok()
+            && crc32fast::hash(&content) == oldest.crc
+    });
+    if is_intact {
+        state.pending.reload(position, &content, u64::MAX, durable);
+    } else {
+        state.lose_oldest_evicted();
+    }
+    true
 }
 
 fn commit(state: &mut State, superblock: &mut Superblock, mut batch: Batch) -> Result<(), StoreError> {

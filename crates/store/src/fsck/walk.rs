@@ -368,7 +368,12 @@ impl Walker<'_> {
                 Some(data) => crc32fast::hash(data),
                 None => {
                     // One bad sector fails the whole read. In that case read each block on its own.
-                    let read = if is_whole { Ok(()) } else { self.device.read_at(device_offset, content) };
+                    let at = self.state.content_offset(slot.unit);
+                    let read = if is_whole && at == device_offset {
+                        Ok(())
+                    } else {
+                        self.device.read_at(at, content)
+                    };
                     if let Err(source) = read {
                         let (object, source) = (object.into(), Arc::new(source));
                         let error = ReadError::Device { object, offset, device_offset, source };

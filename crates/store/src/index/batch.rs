@@ -4,9 +4,10 @@ use super::database::{Instance, Place};
 use super::shards::{FAMILIES, Stored};
 use super::{
     BITMAP, CHECKPOINT, COLLECTIONS, COMMON_SHARDS, HEADS, Index, JournalBatch, META, OMAP, REFS, SHARD_REFS,
-    SHARDS, journal, spans,
+    SHARDS, evicted, journal, spans,
 };
 use crate::error::{IndexError, StoreError};
+use crate::format::evicted::Chunk;
 use crate::format::family::Family;
 use crate::format::span::Span;
 use crate::format::values::{Checkpoint, Head, Shard, ShardKey};
@@ -45,6 +46,8 @@ pub struct Batch {
     pub dropped_journals: Vec<PgId>,
     /// Changed journals.
     pub journals: Vec<(PgId, JournalBatch)>,
+    /// Changed chunks of the list of evicted blocks; `None` for those that were removed.
+    pub evicted: Vec<(u64, Option<Chunk>)>,
     /// Changed chunks of the free map.
     pub bitmap: Vec<(u32, Vec<u8>)>,
     /// The new checkpoint. The commit computes its `index_bytes`.
@@ -162,6 +165,7 @@ impl Index {
                 };
                 tally.sub(old.map(|old| 8 + key.len() + old.value().len()));
             }
+            evicted::commit(&txn, &batch.evicted)?;
             spans::commit(&txn, &batch.spans)?;
             journal::commit(&txn, batch, &mut tally)?;
             let mut table = txn.open_table(REFS).map_err(IndexError)?;

@@ -3,6 +3,7 @@
 
 mod batch;
 mod database;
+mod evicted;
 mod free_map;
 mod journal;
 mod shards;

@@ -145,8 +145,8 @@ impl State {
             self.pending.free_run(unit, crcs.len() as u64);
             return Ok(());
         };
-        for (content, unit) in payload.chunks_exact(BLOCK_BYTES as usize).zip(unit..) {
-            self.pending.insert(unit, content, seq);
+        for ((content, crc), unit) in payload.chunks_exact(BLOCK_BYTES as usize).zip(crcs).zip(unit..) {
+            self.pending.insert(unit, content, *crc, seq);
         }
         Ok(())
     }

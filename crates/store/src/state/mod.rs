@@ -6,6 +6,7 @@ mod apply;
 mod blocks;
 mod cache;
 mod common;
+mod evicted;
 mod family;
 mod frames;
 mod journal;
@@ -107,6 +108,8 @@ pub struct State {
     pub alloc: Allocator,
     /// Logged blocks that are not in place yet.
     pub pending: Pending,
+    log_offset: u64,
+    sector_bytes: u64,
     /// Data being written to newly allocated blocks, by the first block. It cannot be read from the device
     /// yet.
     pub arriving: BTreeMap<u64, Bytes>,
@@ -157,6 +160,9 @@ impl State {
             is_upgraded: superblock.is_upgraded(),
             upgrading: None,
             spans: index.spans()?,
+            pending: Pending::new(evicted::Evicted::load(index.evicted(superblock)?)),
+            log_offset: superblock.log_offset,
+            sector_bytes: superblock.log_unit_bytes.into(),
             span_changes: Vec::new(),
             index,
             device,
@@ -185,7 +191,6 @@ impl State {
             refs: BTreeMap::new(),
             refs_dirty: 0,
             alloc,
-            pending: Pending::default(),
             arriving: BTreeMap::new(),
             read_cache: ReadCache::new(options.read_cache_bytes),
             damaged: BTreeSet::new(),
@@ -494,19 +499,23 @@ impl State {
                 return Ok(data.slice(at..at + BLOCK_BYTES as usize));
             }
         }
-        let mut block = vec![0; BLOCK_BYTES as usize];
-        let device_offset = slot.unit * BLOCK_BYTES;
-        let read = self.device.read(device_offset, &mut block, |data| crc32fast::hash(data) == slot.crc);
+        let (device_offset, content_at) = (slot.unit * BLOCK_BYTES, self.content_offset(slot.unit));
+        let (start, len) = self.sectors(content_at, BLOCK_BYTES as usize);
+        let (mut sectors, skew) = (vec![0; len], (content_at - start) as usize);
+        let content = skew..skew + BLOCK_BYTES as usize;
+        let read =
+            self.device.read(start, &mut sectors, |data| crc32fast::hash(&data[content.clone()]) == slot.crc);
         if let Err(source) = read.map_err(StoreError::from)? {
             let (object, offset) = what();
             return Err(ReadError::Device { object, offset, device_offset, source: Arc::new(source) });
         }
+        let block = Bytes::from(sectors).slice(content);
         let found = crc32fast::hash(&block);
         if found != slot.crc {
             let (object, offset) = what();
             return Err(ReadError::Corrupt { object, offset, device_offset, expected: slot.crc, found });
         }
-        Ok(block.into())
+        Ok(block)
     }
 
     /// Remembers a unit that could not be read.
@@ -542,6 +551,7 @@ impl State {
         let batch = Batch {
             collections: mem::take(&mut self.collection_changes),
             spans: mem::take(&mut self.span_changes),
+            evicted: self.pending.take_evicted_changes(),
             heads: self.heads.take_dirty(),
             shards: self.shards.take_dirty(),
             families: self.families.take_dirty(),

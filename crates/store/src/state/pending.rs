@@ -3,8 +3,12 @@
 //! Each block has at most one write-back in flight. While a checkpoint runs, the version that the
 //! checkpoint's index refers to must be written in place, even if a later transaction overwrites or frees the
 //! block. That version is kept beside the newer one and written first.
+//!
+//! A block is either in memory or evicted, never both. A checkpoint waits for the former, and stores the latter.
 
+use super::evicted::Evicted;
 use super::frames::Frames;
+use crate::format::evicted;
 use crate::limits::BLOCK_BYTES;
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
@@ -15,7 +19,8 @@ use std::collections::hash_map::Entry;
 #[derive(Clone, Copy, Debug)]
 struct Version {
     frame: u32,
-    /// Transaction that wrote it.
+    crc: u32,
+    /// Transaction that wrote it, or the last durable one when it was reloaded.
     seq: u64,
 }
 
@@ -58,10 +63,17 @@ pub struct Pending {
     queue: VecDeque<u64>,
     /// Blocks that background write-back visits in this round, the next one last.
     sweep: Vec<u64>,
+    /// Versions that got a record since the last eviction or checkpoint: device block, transaction, position in the ring.
+    logged: Vec<(u64, u64, u32)>,
+    evicted: Evicted,
 }
 
 impl Pending {
-    /// Content of a block, if it is not in place yet.
+    pub fn new(evicted: Evicted) -> Self {
+        Pending { evicted, ..Pending::default() }
+    }
+
+    /// Content of a block, if it is in memory.
     pub fn get(&self, unit: u64) -> Option<&[u8]> {
         Some(self.frames.get(self.blocks.get(&unit)?.current?.frame))
     }
@@ -72,23 +84,30 @@ impl Pending {
     }
 
     /// Sets the content of a block, as written by transaction `seq`.
-    pub fn insert(&mut self, unit: u64, content: &[u8], seq: u64) {
+    pub fn insert(&mut self, unit: u64, content: &[u8], crc: u32, seq: u64) {
+        self.evicted.remove(unit);
+        self.keep(unit, content, crc, seq);
+    }
+
+    #[inline]
+    fn keep(&mut self, unit: u64, content: &[u8], crc: u32, seq: u64) {
         let block = self.blocks.entry(unit).or_default();
         let old = retire(block, self.cut);
-        block.current = Some(Version { frame: self.frames.insert(content), seq });
+        block.current = Some(Version { frame: self.frames.insert(content), crc, seq });
         old.into_iter().for_each(|old| self.frames.remove(old.frame));
     }
 
     /// Discards the content of a block that a transaction frees.
     pub fn free(&mut self, unit: u64) {
         let cut = self.cut;
+        self.evicted.remove(unit);
         self.end_version(unit, |block| retire(block, cut));
     }
 
     /// Discards the content of adjacent blocks that a transaction frees, or whose new content is in place
     /// already.
     pub fn free_run(&mut self, unit: u64, count: u64) {
-        if !self.blocks.is_empty() {
+        if !self.is_empty() {
             (unit..unit + count).for_each(|unit| self.free(unit));
         }
     }
@@ -118,8 +137,8 @@ impl Pending {
             entry.remove();
         }
         ended.into_iter().for_each(|ended| self.frames.remove(ended.frame));
-        if self.blocks.is_empty() {
-            (self.blocks, self.frames, self.sweep) = Default::default();
+        if self.is_empty() {
+            (self.blocks, self.frames, self.sweep, self.logged) = Default::default();
         }
     }
 
@@ -127,6 +146,7 @@ impl Pending {
     pub fn begin_checkpoint(&mut self, cut: u64) {
         debug_assert!(self.cut.is_none() && self.needed == 0);
         self.cut = Some(cut);
+        self.logged.clear();
         for block in self.blocks.values_mut() {
             block.needed = true;
         }
@@ -194,6 +214,70 @@ impl Pending {
     pub fn bytes(&self) -> usize {
         self.frames.len() * BLOCK_BYTES as usize
     }
+
+    /// Whether everything is in place.
+    pub fn is_empty(&self) -> bool {
+        self.blocks.is_empty() && self.evicted.blocks() == 0
+    }
+
+    pub fn evicted(&self) -> &Evicted {
+        &self.evicted
+    }
+
+    /// Notes where a record has the content of a block. Only such versions can be evicted.
+    pub fn logged(&mut self, unit: u64, seq: u64, position: u32) {
+        self.logged.push((unit, seq, position));
+    }
+
+    /// Upper bound of the blocks that [`Self::evict`] would evict.
+    pub fn evictable(&self) -> usize {
+        self.logged.len()
+    }
+
+    /// Drops the content of the logged versions that no write-back or checkpoint needs. Their records must be durable.
+    pub fn evict(&mut self) {
+        let mut entries = Vec::with_capacity(self.logged.len());
+        // Backwards, because one transaction may write a block twice.
+        for (unit, seq, position) in self.logged.drain(..).rev() {
+            if let Entry::Occupied(block) = self.blocks.entry(unit)
+                && let Block { current: Some(version), kept: None, writing: None, needed: false } =
+                    *block.get()
+                && version.seq == seq
+            {
+                block.remove();
+                self.frames.remove(version.frame);
+                entries.push(evicted::Entry { unit, position, crc: version.crc });
+            }
+        }
+        entries.into_iter().rev().for_each(|entry| self.evicted.push(entry));
+    }
+
+    /// Whether reloaded blocks would count as newer than the running checkpoint, which has them as evicted.
+    pub fn can_reload(&self, durable: u64) -> bool {
+        self.cut < Some(durable)
+    }
+
+    /// Takes the oldest evicted blocks back into memory, up to entry number `end`, as far as they are intact in `data`.
+    /// That is a part of the ring from `position` on.
+    pub fn reload(&mut self, position: u64, data: &[u8], end: u64, durable: u64) {
+        debug_assert!(self.can_reload(durable));
+        while let Some(oldest) = self.evicted.oldest().filter(|_| self.evicted.numbers().start < end)
+            && let Some(at) = u64::from(oldest.position).checked_sub(position)
+            && let Some(content) = data.get(at as usize..(at + BLOCK_BYTES) as usize)
+            && crc32fast::hash(content) == oldest.crc
+        {
+            self.evicted.pop();
+            self.keep(oldest.unit, content, oldest.crc, durable);
+        }
+    }
+
+    pub fn forget_oldest_evicted(&mut self) -> Option<evicted::Entry> {
+        self.evicted.oldest().inspect(|_| self.evicted.pop())
+    }
+
+    pub fn take_evicted_changes(&mut self) -> Vec<(u64, Option<evicted::Chunk>)> {
+        self.evicted.take_changes()
+    }
 }
 
 impl Block {
@@ -203,7 +287,7 @@ impl Block {
     }
 
     fn begin_write(&mut self, unit: u64, newest: u64) -> Option<Due> {
-        let Version { frame, seq } = self.writable(newest)?;
+        let Version { frame, seq, .. } = self.writable(newest)?;
         self.writing = Some(seq);
         Some(Due { unit, frame, seq })
     }
@@ -238,10 +322,10 @@ mod tests {
     #[test]
     fn a_checkpoint_writes_its_version_of_an_overwritten_block() {
         let mut pending = Pending::default();
-        pending.insert(7, &block(1), 1);
+        pending.insert(7, &block(1), 0, 1);
         pending.begin_checkpoint(1);
-        pending.insert(7, &block(2), 2);
-        pending.insert(7, &block(3), 3);
+        pending.insert(7, &block(2), 0, 2);
+        pending.insert(7, &block(3), 0, 3);
         pending.free(7);
         assert_eq!(pending.get(7), None);
         assert!(!pending.is_checkpoint_in_place());
@@ -256,10 +340,10 @@ mod tests {
     #[test]
     fn a_block_is_written_in_place_once_and_only_when_durable() {
         let mut pending = Pending::default();
-        pending.insert(7, &block(1), 1);
+        pending.insert(7, &block(1), 0, 1);
         assert!(pending.next_in_background(8, 0).is_empty());
         assert_eq!(pending.next_in_background(8, 1).len(), 1);
-        pending.insert(7, &block(2), 2);
+        pending.insert(7, &block(2), 0, 2);
         assert!(pending.next_in_background(8, 2).is_empty());
         pending.written(7, 1);
         assert_eq!(pending.get(7), Some(&block(2)[..]));

@@ -1,0 +1,155 @@
+//! Lets a burst of small writes stay in the log (`docs/decisions/lazy-placement.md`).
+//!
+//! When too much logged data is in memory, it is *evicted*: only its position in the log is kept, and checkpoints store
+//! that. When the store is idle or the log half full, the oldest blocks are *reloaded*, and written back like others.
+
+use super::{Engine, Purpose};
+use crate::device::{AlignedBuf, Device, Io};
+use crate::format::features::Features;
+use crate::limits::{BLOCK_BYTES, DIRTY_BYTES_START, IO_BYTES_MAX, RELOAD_TRIES};
+use std::ops::Range;
+
+const BLOCK: usize = BLOCK_BYTES as usize;
+/// Most logged payload in memory, in bytes.
+const DIRTY_BYTES_MAX: usize = 3 * DIRTY_BYTES_START;
+/// Blocks that are evicted together once a burst has begun. So few stay in the processor's cache.
+const BATCH_BLOCKS: usize = 128;
+/// Most entries in the list of evicted blocks. Each takes about 50 bytes of memory.
+const ENTRIES_MAX: u64 = 1 << 19;
+/// Bytes of the index region that allow one entry. The list then takes 1.6 % of it.
+const INDEX_BYTES_PER_ENTRY: u64 = 1 << 10;
+
+/// The reload of the oldest evicted blocks. One read is in flight at a time.
+#[derive(Debug, Default)]
+pub struct Reload {
+    step: Step,
+    /// Device offset of the read.
+    offset: u64,
+    /// Number of the entry that was the oldest when it began, and how often that could not be read before.
+    oldest: (u64, u32),
+    /// Number of the first entry that came later. The log may have reused the same positions for those.
+    end: u64,
+}
+
+#[derive(Debug, Default)]
+enum Step {
+    #[default]
+    Idle,
+    Reading,
+    /// Has the data, unless the read failed.
+    Read(Option<AlignedBuf>),
+}
+
+impl Reload {
+    pub fn complete(&mut self, data: Option<AlignedBuf>) {
+        self.step = Step::Read(data);
+    }
+}
+
+impl<D: Device> Engine<D> {
+    pub(super) fn may_evict(&self) -> bool {
+        self.superblock.features.incompat & Features::LEVEL_3 != 0
+    }
+
+    /// Logged payload in memory above which it is evicted or written back, and from which nothing more is sequenced.
+    ///
+    /// A checkpoint waits for all of it, and must end before writers have filled what evicted blocks leave of the log.
+    pub(super) fn dirty_bounds(&self) -> (usize, usize) {
+        let eighth = (self.superblock.log_bytes / 8) as usize;
+        let most = if self.may_evict() { DIRTY_BYTES_MAX.min(eighth) } else { DIRTY_BYTES_MAX };
+        (DIRTY_BYTES_START.min(most / 2), most)
+    }
+
+    /// Bytes of the ring from the oldest evicted block on. A checkpoint cannot free them.
+    pub(super) fn pinned_bytes(&self) -> u64 {
+        self.state.pending.evicted().oldest().map_or(0, |oldest| self.log.bytes_from(oldest.position))
+    }
+
+    /// Whether evicted blocks must make room. If not, a full log has a quarter that a checkpoint frees.
+    fn has_evicted_too_much(&self) -> bool {
+        let (len, numbers) = (self.superblock.log_bytes, self.state.pending.evicted().numbers());
+        let longest = self.log.record_bytes(self.body_bytes_max());
+        self.pinned_bytes() > (len / 2).min(len / 4 * 3 - 2 * longest)
+            || numbers.end - numbers.start
+                > ENTRIES_MAX.min(self.superblock.index_bytes / INDEX_BYTES_PER_ENTRY)
+    }
+
+    /// Evicts what is durable, if it is time to. No record may be in flight.
+    pub(super) fn evict(&mut self) {
+        let (start, _) = self.dirty_bounds();
+        let pending = &mut self.state.pending;
+        let is_in_burst = pending.evicted().blocks() > 0 && pending.evictable() >= BATCH_BLOCKS;
+        if (is_in_burst || pending.bytes() > start) && !self.is_resting {
+            pending.evict();
+        }
+    }
+
+    pub(super) fn step_reload(&mut self) {
+        if let Step::Read(data) = &mut self.reload.step
+            && self.state.pending.can_reload(self.durable_seq)
+        {
+            let data = data.take();
+            self.reload.step = Step::Idle;
+            self.take_reloaded(data.as_deref().unwrap_or_default());
+        }
+        if matches!(self.reload.step, Step::Idle) && self.state.pending.evicted().blocks() > 0 {
+            self.start_reload();
+        }
+    }
+
+    fn start_reload(&mut self) {
+        let ((start, most), pending) = (self.dirty_bounds(), &self.state.pending);
+        let window = IO_BYTES_MAX.min(most / 4);
+        // A reload may take more memory than writers, which slows them down to the rate of write-back.
+        let is_due = (self.is_resting && pending.bytes() < start)
+            || (self.has_evicted_too_much() && pending.bytes() < most + window);
+        if !is_due || self.failure.is_some() {
+            return;
+        }
+        let Range { start: number, end } = pending.evicted().numbers();
+        let failures = if self.reload.oldest.0 == number { self.reload.oldest.1 } else { 0 };
+        // A bad sector fails the whole read, so a repeated one has a single block.
+        let reach = if failures > 0 { 1 } else { window.saturating_sub(2 * BLOCK).max(1) };
+        let Some((first, last)) = pending.evicted().window(reach as u32) else { return };
+        let offset = self.superblock.log_offset + u64::from(first);
+        let read = self.read_sectors(offset, (last - first) as usize + BLOCK);
+        self.reload = Reload {
+            step: Step::Reading,
+            offset: self.state.sectors(offset, 0).0,
+            oldest: (number, failures),
+            end,
+        };
+        self.queue_io(Purpose::Reload, read);
+    }
+
+    fn take_reloaded(&mut self, data: &[u8]) {
+        let (pending, Reload { offset, oldest: (number, failures), end, .. }) =
+            (&mut self.state.pending, &mut self.reload);
+        pending.reload(*offset - self.superblock.log_offset, data, *end, self.durable_seq);
+        if pending.evicted().numbers().start == *number {
+            *failures += 1;
+            if *failures == RELOAD_TRIES {
+                self.state.lose_oldest_evicted();
+            }
+        }
+    }
+
+    /// A read of the sectors with these bytes. Blocks in the log are not aligned.
+    #[inline]
+    pub(super) fn read_sectors(&self, offset: u64, len: usize) -> Io {
+        let (offset, len) = self.state.sectors(offset, len);
+        let mut buf = self.pool.get(len);
+        buf.set_len(len);
+        Io::Read { offset, buf }
+    }
+
+    /// Cuts the result of [`Self::read_sectors`] to the bytes that were asked for.
+    #[inline]
+    pub(super) fn trim_sectors(&self, buf: &mut AlignedBuf, offset: u64, len: usize) {
+        if buf.len() > len {
+            let skew = (offset - self.state.sectors(offset, len).0) as usize;
+            buf.copy_within(skew..skew + len, 0);
+            buf.set_len(len);
+        }
+    }
+}
