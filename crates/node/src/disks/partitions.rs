@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const MIB: u64 = 1 << 20;
+const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
 /// Smallest partition, in bytes.
 const SIZE_MIN_BYTES: u64 = 256 * MIB;
 
@@ -96,7 +97,16 @@ fn run(program: &str, options: &[&str], disk: &Path, input: &str) -> io::Result<
     let mut child = command.spawn().map_err(missing)?;
     // If it does not read, its complaint says why.
     let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
-    let output = child.wait_with_output()?;
+    // A program that waits for a dead disk cannot even be killed, so a thread waits for it.
+    let (sender, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(child.wait_with_output()));
+    let hangs = |_| {
+        io::Error::other(format!(
+            "{program} has not ended within {} s: check the disk with dmesg",
+            TIMEOUT.as_secs()
+        ))
+    };
+    let output = ended.recv_timeout(TIMEOUT).map_err(hangs)??;
     Ok(match output.status.success() {
         true => Ok(output.stdout),
         false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
