@@ -52,6 +52,19 @@ def wait_for(what, holds, every=0.25):
         time.sleep(every)
 
 
+def wait_for_idle_disks() -> None:
+    """A store places logged data after a load, which would slow the next system."""
+    def written_kib() -> int:
+        return int(dict(map(str.split, Path("/proc/vmstat").read_text().splitlines()))["pgpgout"])
+
+    def is_idle() -> bool:
+        before = written_kib()
+        time.sleep(0.5)
+        return written_kib() - before < 1024
+
+    wait_for("the disks to become idle", is_idle, every=0)
+
+
 def fill_holes(file: Path) -> None:
     """A first write to a hole also costs a commit of the file system's journal."""
     size, zeros, at = file.stat().st_size, memoryview(mmap.mmap(-1, 4 << 20)), 0

@@ -10,12 +10,9 @@ import recovery
 import tables
 from cairn import Cairn, CairnOnHosts
 from ceph import Ceph
-from machine import Failure, run
+from machine import Failure, run, wait_for_idle_disks
 from options import LOADS, MIB, RECOVERIES, parse
 from vitastor import Vitastor
-
-# Seconds after writes. A store then finishes its work, which would slow the next system.
-SETTLE = 0.4
 
 
 def cluster_of(system):
@@ -59,9 +56,7 @@ def measure(load, system, cluster, options):
     if load == "first":
         with loads.temporary_image(cluster, options.image_mib) as image:
             return loads.measure(system, cluster, image, LOADS[load], seconds)
-    figures = loads.measure(system, cluster, "load", LOADS[load], seconds)
-    time.sleep(SETTLE if "write" in LOADS[load].pattern else 0)
-    return figures
+    return loads.measure(system, cluster, "load", LOADS[load], seconds)
 
 
 def main():
@@ -74,6 +69,7 @@ def main():
             if (load, system) in failed:
                 continue
             try:
+                wait_for_idle_disks()
                 figures = results[load, system][turn] = measure(load, system, clusters[cluster_of(system)], options)
                 note = " ".join(f"{key}={tables.number(value)}" for key, value in figures.items())
             except Exception as error:  # One failure must not cost the rest of a long series.
