@@ -51,13 +51,19 @@ test('a thousand VMs take little of the processor', (t) => visit('/vms', async (
     const since_ms = now - 60_000 * (answers += 1);
     return route.fulfill({ json: Array.from({ length: 1000 }, (_, at) => ({ name: `vm-${at}`, state: 'started', node: 'n1', since_ms: since_ms - 1000 * at, reason: 'it runs' })) });
   });
-  await page.getByRole('cell', { name: 'vm-999', exact: true }).waitFor();
+  // A search by role computes the accessible name of each cell, on the thread that is to draw them.
+  await page.waitForFunction(() => document.querySelector('main table')?.textContent?.includes('vm-999'), null, { polling: 250 });
   const devtools = await page.context().newCDPSession(page);
   // Time of the processor: others may use it as well.
   await devtools.send('Performance.enable', { timeDomain: 'threadTicks' });
   const busy = async () => (await devtools.send('Performance.getMetrics')).metrics.find(({ name }) => name === 'TaskDuration')?.value ?? 0;
+  const refreshes = async (/** @type {number} */ count) => {
+    for (const last = answers + count, end = Date.now() + SOON_MS; answers < last; await page.waitForTimeout(50)) assert.ok(Date.now() < end, 'it asks no more');
+  };
+  // Past the first layout.
+  await refreshes(2);
   const [before, answered] = [await busy(), answers];
-  await page.waitForTimeout(6000);
+  await refreshes(4);
   // The page asks less often than each second. This is its share if it did.
   const share = (await busy() - before) / (answers - answered);
   t.diagnostic(`${Math.round(share * 100)} % of a processor`);
