@@ -7,3 +7,4 @@ pub mod daemon;
 pub mod message;
 pub mod object;
 pub mod persist;
+mod sorted_map;

@@ -338,10 +338,15 @@ impl PgLog {
     /// Drops entries up to and including `to`.
     pub fn trim(&mut self, to: Version) {
         let count = self.entries.partition_point(|entry| entry.version <= to);
+        // With few objects, one pass over them costs less than a search for each entry.
+        let is_swept = self.objects.len() <= 4 * count;
+        if is_swept {
+            self.objects.retain(|_, newest| *newest > to);
+        }
         for entry in self.entries.range(..count) {
             self.tail = entry.version;
             self.weight_bytes -= entry.weight_bytes();
-            if self.objects.get(&entry.object) == Some(&entry.version) {
+            if !is_swept && self.objects.get(&entry.object) == Some(&entry.version) {
                 self.objects.remove(&entry.object);
             }
             if let Some(request) = entry.request {

@@ -1,5 +1,6 @@
 //! Runs clusters from seeds until something breaks.
 
+use cairn_alloc as _;
 use clap::Parser;
 use sim::canary::Canary;
 use sim::report::{COMMIT, Report, Totals};

@@ -2,6 +2,7 @@
 //! update it, and operations and log entries share its name.
 
 use crate::object::ObjectState;
+use crate::sorted_map::SortedMap;
 use cairn_pg::ObjectKey;
 use cairn_types::{ObjectId, PgId};
 use smallvec::SmallVec;
@@ -23,7 +24,7 @@ type Entries = BTreeMap<u32, SmallVec<[Entry; 1]>>;
 /// Cached object states. They are evicted in order of age, with a second chance for those in use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Cache {
-    groups: BTreeMap<PgId, Entries>,
+    groups: SortedMap<PgId, Entries>,
     by_use: BTreeMap<u64, (PgId, ObjectKey)>,
     next_stamp: u64,
     bytes: usize,
@@ -55,7 +56,7 @@ impl Cache {
 
     pub fn put(&mut self, pgid: PgId, object: &ObjectKey, state: ObjectState) {
         self.bytes += state.memory_bytes();
-        let same_hash = self.groups.entry(pgid).or_default().entry(object.hash).or_default();
+        let same_hash = self.groups.get_or_insert_with(pgid, Entries::new).entry(object.hash).or_default();
         if let Some(entry) = same_hash.iter_mut().find(|entry| entry.object == *object) {
             // Its execution has just looked it up.
             self.bytes -= entry.state.memory_bytes();

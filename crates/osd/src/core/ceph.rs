@@ -7,6 +7,7 @@ use super::client::{CLIENT_PART, Op, no_output};
 use super::group::Group;
 use super::view::{Places, View};
 use super::{ConnId, Effect, Osd};
+use crate::sorted_map::SortedMap;
 use cairn_ceph::osd::{Connection, Effect as CephEffect, Placement, Refusal, Standing, Work};
 use cairn_core::Steady;
 use cairn_pg::{Canary, OpId};
@@ -77,7 +78,7 @@ impl CephClients {
 struct KnownPlacement<'a> {
     whoami: OsdId,
     view: Option<&'a View>,
-    groups: &'a BTreeMap<PgId, Group>,
+    groups: &'a SortedMap<PgId, Group>,
     places: &'a mut Places,
 }
 

@@ -4,6 +4,7 @@ use super::rights::{access_for, forms_group, is_link_of_own_clone};
 use super::trim::is_trim;
 use super::{Amount, Config, ConnId, Effect, Osd};
 use crate::object::{ObjectState, Sender, WatchChange, kind_of};
+use crate::sorted_map::SortedMap;
 use bytes::Bytes;
 use cairn_crush::placement::object_hash;
 use cairn_pg::{ClientOp, Event as PgEvent, ObjectKey, OpId, OpKind as Kind, RESULT_BYTES_MAX, Reply};
@@ -11,7 +12,7 @@ use cairn_types::{Epoch, OsdMap, PgId, PoolAccess, Rights, SessionId, SnapId};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpFlags, OpKind, OpOutput, OpReply, OpRequest, OpResult};
 use cairn_wire::{ErrorCode, GoodbyeReason, List, Payload, RequestId, codec};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// Version of the encoding of [`Remembered`].
@@ -31,7 +32,7 @@ struct Client {
 /// Connected clients.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Clients {
-    connected: BTreeMap<ConnId, Client>,
+    connected: SortedMap<ConnId, Client>,
     /// Load of all operations.
     load: Load,
     /// Requests that wait for a map.
@@ -221,7 +222,7 @@ impl Osd {
             return;
         }
         let mut revoked = Vec::new();
-        for (&conn, client) in &mut self.clients.connected {
+        for (&conn, client) in self.clients.connected.iter_mut() {
             let Sender { entity, key, .. } = &*client.sender;
             client.rights = map.rights(entity, key).cloned();
             if map.is_revoked(entity, key) {
@@ -265,11 +266,10 @@ impl Osd {
             return;
         }
         let known = self.cache.key(request.pg, &request.object);
-        let kind = match self.admit(conn, &request, known.is_some()) {
-            Ok(kind) => kind,
+        let (kind, sender) = match self.admit(conn, &request, known.is_some()) {
+            Ok(admitted) => admitted,
             Err((code, epoch)) => return self.refuse(conn, &request, code, epoch),
         };
-        let Some(sender) = self.clients.sender(conn).cloned() else { return };
         let Some(request) = self.unfound_request(conn, request, &sender) else { return };
         let Some(request) = self.scrub_request(conn, request) else { return };
         if self.is_backed_off(request.pg) {
@@ -302,7 +302,7 @@ impl Osd {
         conn: ConnId,
         request: &OpRequest,
         is_known: bool,
-    ) -> Result<Kind, (ErrorCode, Epoch)> {
+    ) -> Result<(Kind, Arc<Sender>), (ErrorCode, Epoch)> {
         let epoch = self.maps.epoch();
         let no = |code| Err((code, epoch));
         let (Some(map), Some(view), Some(client)) =
@@ -351,7 +351,7 @@ impl Osd {
         if !self.groups.contains_key(&request.pg) {
             return no(ErrorCode::STALE);
         }
-        Ok(kind)
+        Ok((kind, client.sender.clone()))
     }
 
     /// Hands an operation to its group.

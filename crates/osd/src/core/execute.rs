@@ -30,8 +30,8 @@ const LISTED_MAX: u32 = OMAP_ENTRIES_MAX;
 /// objects keeps those that were `missing` when it was asked.
 #[derive(Clone, Debug)]
 pub(super) enum Asked {
-    /// The data of a plain read, from an object in this state.
-    Plain { op: OpId, offset: u64, len: u64, state: ObjectState },
+    /// The data of a plain read, from an object with this size and these versions.
+    Plain { op: OpId, offset: u64, len: u64, size: u64, version: Version, user_version: u64 },
     /// Data that an execution needs. `missing` has the first missing version at or after each snapshot whose version
     /// is looked for.
     Reads { op: OpId, needed: SmallVec<[ReadNeeded; 2]>, missing: Vec<(SnapId, ObjectKey)> },
@@ -316,8 +316,8 @@ impl Osd {
 
     pub(super) fn data_read(&mut self, token: QueryToken, read: cairn_store::ReadData) {
         match self.store_waits.answered(token) {
-            Some(Asked::Plain { op, offset, len, ref state })
-                if self.end_plain_read(op, (offset, len), state, &read).is_some() => {}
+            Some(Asked::Plain { op, offset, len, user_version, .. })
+                if self.end_plain_read(op, (offset, len), user_version, &read).is_some() => {}
             asked => self.take_answer(asked, QueryAnswer::Reads(smallvec![ReadResult::Data(read)])),
         }
         self.settle();
@@ -330,8 +330,11 @@ impl Osd {
 
     fn take_answer(&mut self, asked: Option<Asked>, answer: QueryAnswer) {
         match (asked, answer) {
-            (Some(Asked::Plain { op: id, offset, len, state }), answer) => {
+            (Some(Asked::Plain { op: id, offset, len, size, version, user_version }), answer) => {
                 if let Some(op) = self.ops.get_mut(&id) {
+                    // A read looks at nothing else.
+                    let mut state = ObjectState { exists: true, size, version, ..ObjectState::absent() };
+                    state.info.user_version = user_version;
                     *op.view = View::of(state);
                     self.read_results(id, &[ReadNeeded::Data { offset, len }], &[], answer);
                 }

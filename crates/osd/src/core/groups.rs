@@ -270,7 +270,7 @@ impl Osd {
         // A primary with a larger store makes the logs longer again.
         if self.log_bounds != bounds || pressure != LogPressure::None {
             self.log_bounds = bounds;
-            for (pgid, group) in &mut self.groups {
+            for (pgid, group) in self.groups.iter_mut() {
                 if group.pg.bound_log(bounds.0, bounds.1, bounds.2) {
                     self.todo.push_back((*pgid, PgEvent::Tick));
                 }

@@ -82,6 +82,7 @@ pub use message::{Durable, Lease, PeerMessage, Received};
 pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
 pub use superblock::{Incarnations, Superblock};
 
+use crate::sorted_map::SortedMap;
 use backoff::Backoffs;
 use boot::{Boot, Phase};
 use cache::Cache;
@@ -108,7 +109,7 @@ use reserve::Reserver;
 use room::Admission;
 use scrub::Scrubs;
 use stall::StoreWaits;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use trim::Trims;
 use view::{Moved, Places, View};
@@ -160,7 +161,7 @@ pub struct Osd {
     to_place: Moved,
     places: Places,
 
-    groups: BTreeMap<PgId, Group>,
+    groups: SortedMap<PgId, Group>,
     /// Limits for each group: least and most log entries, and bytes per step.
     log_bounds: (usize, usize, usize),
     removing: BTreeSet<PgId>,
@@ -286,7 +287,7 @@ impl Osd {
             view: None,
             to_place: Moved::Everybody,
             places: Places::new(),
-            groups: BTreeMap::new(),
+            groups: SortedMap::default(),
             log_bounds: (config.log_entries_least, config.log_entries_least, config.pg.step_bytes),
             removing: removing.into_iter().collect(),
             todo: VecDeque::new(),

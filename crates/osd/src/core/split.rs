@@ -15,7 +15,7 @@ impl Osd {
         let Some(map) = self.maps.current().cloned() else { return };
         for (&pool, info) in map.pools.iter() {
             let Some(first_pg_num) = info.first_pg_num else { continue };
-            let groups = self.groups.range(PgId { pool, seed: 0 }..PgId { pool, seed: info.pg_num });
+            let groups = self.groups.iter().filter(|(pgid, _)| pgid.pool == pool && pgid.seed < info.pg_num);
             for pgid in groups.map(|(pgid, _)| *pgid).collect::<Vec<_>>() {
                 self.split_group(pgid, first_pg_num, info.pg_num);
             }

@@ -13,6 +13,7 @@ use crate::core::{
 };
 use crate::message;
 use crate::persist::{MapsKept, Writer};
+use crate::sorted_map::SortedMap;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::Request;
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
@@ -21,7 +22,7 @@ use cairn_store::{LocalStore, Store};
 use cairn_types::{EntityAddr, EntityName, OsdCounters, OsdId, OsdMap, OsdReport, PgId};
 use cairn_wire::{Frame, FrameError, Lane, LaneSet, Payload};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -69,7 +70,7 @@ struct Inner {
     osd: Osd,
     /// `None` after [`Driver::shut`].
     disk: Option<Disk>,
-    conns: BTreeMap<ConnId, Outlet>,
+    conns: SortedMap<ConnId, Outlet>,
     ceph: CephOutlets,
     /// Incoming connections that the core was told of, including those that it closed and that have not
     /// ended.
@@ -108,7 +109,7 @@ impl Driver {
             ceph,
             osd,
             disk,
-            conns: BTreeMap::new(),
+            conns: SortedMap::default(),
             known: BTreeSet::new(),
             effects: Vec::new(),
             events: VecDeque::new(),

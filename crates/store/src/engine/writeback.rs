@@ -4,6 +4,7 @@ use super::{Engine, Purpose};
 use crate::canary::Canary;
 use crate::device::{Device, Io};
 use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX, WRITEBACK_DEPTH};
+use crate::state::pending::Run;
 
 const RUN_MAX: usize = WRITEBACK_BYTES_MAX / BLOCK_BYTES as usize;
 
@@ -15,31 +16,29 @@ impl<D: Device> Engine<D> {
         if self.writebacks > WRITEBACK_DEPTH / 2 {
             return;
         }
+        let durable = if self.has_canary(Canary::EarlyWriteBack) { u64::MAX } else { self.durable_seq };
+        // Write in bursts, because a flush takes as long beside a few writes as beside many. The best
+        // time is when there are no requests.
+        let bound = match (self.is_resting, self.is_writing_back) {
+            (true, _) => 0,
+            (false, true) => self.dirty_bounds().0 / 2,
+            (false, false) => self.dirty_bounds().0,
+        };
+        // What is about to be evicted needs no write.
+        let is_recording = self.may_evict() && !self.is_resting && self.durable_seq < self.last_seq;
+        let evictable = if is_recording {
+            self.state.pending.evictable() * BLOCK_BYTES as usize + self.staged_bytes as usize
+        } else {
+            0
+        };
+        self.is_writing_back = self.state.pending.bytes() > bound + evictable;
+        let is_in_background = self.is_writing_back || self.has_canary(Canary::EarlyWriteBack);
         while self.writebacks < WRITEBACK_DEPTH && self.failure.is_none() {
-            let durable = if self.has_canary(Canary::EarlyWriteBack) { u64::MAX } else { self.durable_seq };
-            // Write in bursts, because a flush takes as long beside a few writes as beside many. The best
-            // time is when there are no requests.
-            let bound = match (self.is_resting, self.is_writing_back) {
-                (true, _) => 0,
-                (false, true) => self.dirty_bounds().0 / 2,
-                (false, false) => self.dirty_bounds().0,
+            let due = match self.next_for_checkpoint(durable) {
+                Some(due) => due,
+                None if is_in_background => self.state.pending.next_in_background(RUN_MAX, durable),
+                None => return,
             };
-            // What is about to be evicted needs no write.
-            let is_recording = self.may_evict() && !self.is_resting && self.durable_seq < self.last_seq;
-            let evictable = if is_recording {
-                self.state.pending.evictable() * BLOCK_BYTES as usize + self.staged_bytes as usize
-            } else {
-                0
-            };
-            self.is_writing_back = self.state.pending.bytes() > bound + evictable;
-            let turn_blocks = self.checkpointing.turn_blocks.filter(|_| self.is_paced());
-            let mut due = self.state.pending.next_for_checkpoint(turn_blocks.unwrap_or(RUN_MAX), durable);
-            if let Some(blocks) = turn_blocks {
-                self.checkpointing.turn_blocks = Some(blocks - due.len());
-            }
-            if due.is_empty() && (self.is_writing_back || self.has_canary(Canary::EarlyWriteBack)) {
-                due = self.state.pending.next_in_background(RUN_MAX, durable);
-            }
             let Some(first) = due.first().map(|due| due.unit) else { return };
             let mut buf = self.pool.get(due.len() * BLOCK_BYTES as usize);
             for (block, due) in buf.chunks_exact_mut(BLOCK_BYTES as usize).zip(&due) {
@@ -52,6 +51,18 @@ impl<D: Device> Engine<D> {
                 Io::Write { offset: first * BLOCK_BYTES, buf: buf.into(), durable: false },
             );
         }
+    }
+
+    fn next_for_checkpoint(&mut self, durable: u64) -> Option<Run> {
+        if self.state.pending.is_checkpoint_in_place() {
+            return None;
+        }
+        let turn_blocks = self.checkpointing.turn_blocks.filter(|_| self.is_paced());
+        let due = self.state.pending.next_for_checkpoint(turn_blocks.unwrap_or(RUN_MAX), durable);
+        if let Some(blocks) = turn_blocks {
+            self.checkpointing.turn_blocks = Some(blocks - due.len());
+        }
+        (!due.is_empty()).then_some(due)
     }
 }
 

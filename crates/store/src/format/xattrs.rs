@@ -74,14 +74,23 @@ impl Xattrs {
         out.finish()
     }
 
-    /// Position of an attribute's value in the encoded form, if that has this length.
-    pub(crate) fn place_for(&self, name: &str, len: usize) -> Option<usize> {
-        let (_, value) =
-            self.iter().find(|(own, value)| value.len() == len && own.iter().copied().eq(name.bytes()))?;
-        Some(value.as_ptr().addr() - self.encoded.as_ptr().addr())
+    /// Positions of the values of two attributes in the encoded form, if they have these lengths.
+    pub(crate) fn places_for(&self, wanted: [(&str, usize); 2]) -> Option<[usize; 2]> {
+        let mut places = [None; 2];
+        for (own, value) in self.iter() {
+            for (place, (name, len)) in places.iter_mut().zip(wanted) {
+                if value.len() == len
+                    && own.len() == name.len()
+                    && own.iter().zip(name.bytes()).all(|(a, b)| *a == b)
+                {
+                    *place = Some(value.as_ptr().addr() - self.encoded.as_ptr().addr());
+                }
+            }
+        }
+        Some([places[0]?, places[1]?])
     }
 
-    /// Replaces the values at positions of [`Self::place_for`]. The bytes are copied only if they are shared.
+    /// Replaces the values at positions of [`Self::places_for`]. The bytes are copied only if they are shared.
     pub(crate) fn overwrite(&mut self, changes: [(usize, &[u8]); 2]) {
         let mut encoded = Vec::from(std::mem::take(&mut self.encoded));
         for (at, value) in changes {

@@ -9,15 +9,15 @@ use std::ops::Range;
 
 /// The evicted blocks, in the order of the log.
 ///
-/// The list grows only at its end and shrinks only at its front, so a checkpoint stores few chunks of it. An entry is
-/// *live* if it is the last one of its block and no tombstone. The first entry is always live.
+/// The list grows only at its end and shrinks only at its front, so a checkpoint stores few chunks of it. A block has
+/// at most one *live* entry; earlier ones become tombstones. The first entry is always live.
 #[derive(Debug, Default)]
 pub struct Evicted {
     list: VecDeque<Entry>,
     /// Number of the first entry.
     first: u64,
-    /// Positions of the live entries, by device block.
-    positions: FxHashMap<u64, u32>,
+    /// Numbers of the live entries, by device block.
+    live: FxHashMap<u64, u64>,
     /// Numbers of the entries that the index has after the last batch.
     stored: Range<u64>,
 }
@@ -25,11 +25,16 @@ pub struct Evicted {
 impl Evicted {
     /// The list as the index has it.
     pub fn load((first, entries): (u64, Vec<Entry>)) -> Self {
-        let mut positions: FxHashMap<_, _> =
-            entries.iter().map(|entry| (entry.unit, entry.position)).collect();
-        positions.retain(|_, position| *position != Entry::TOMBSTONE);
         let stored = first..first + entries.len() as u64;
-        let mut evicted = Evicted { list: entries.into(), first, positions, stored };
+        let mut evicted = Evicted { first, stored, ..Evicted::default() };
+        for entry in entries {
+            evicted.bury(entry.unit);
+            if entry.position == Entry::TOMBSTONE {
+                evicted.list.push_back(entry)
+            } else {
+                evicted.push(entry)
+            }
+        }
         evicted.drop_dead();
         evicted
     }
@@ -37,7 +42,7 @@ impl Evicted {
     /// Position of a block's content in the log ring.
     #[inline]
     pub fn position(&self, unit: u64) -> Option<u32> {
-        self.positions.get(&unit).copied()
+        Some(self.list[(self.live.get(&unit)? - self.first) as usize].position)
     }
 
     /// The block with the oldest content.
@@ -46,7 +51,7 @@ impl Evicted {
     }
 
     pub fn blocks(&self) -> usize {
-        self.positions.len()
+        self.live.len()
     }
 
     /// Numbers of all entries, live or not.
@@ -64,7 +69,7 @@ impl Evicted {
 
     /// Adds a block whose content is newer than all others.
     pub fn push(&mut self, entry: Entry) {
-        let old = self.positions.insert(entry.unit, entry.position);
+        let old = self.live.insert(entry.unit, self.numbers().end);
         debug_assert!(old.is_none(), "a block is in memory or evicted, never both");
         self.list.push_back(entry);
     }
@@ -73,7 +78,7 @@ impl Evicted {
     pub fn pop(&mut self) {
         if let Some(entry) = self.list.pop_front() {
             self.first += 1;
-            self.positions.remove(&entry.unit);
+            self.live.remove(&entry.unit);
             self.drop_dead();
         }
     }
@@ -81,19 +86,28 @@ impl Evicted {
     /// Forgets a block that is overwritten or freed.
     #[inline]
     pub fn remove(&mut self, unit: u64) {
-        if !self.list.is_empty() && self.positions.remove(&unit).is_some() {
+        if !self.list.is_empty() && self.bury(unit) {
+            // The index may have the entry as live, in a chunk that is not stored again.
             self.list.push_back(Entry { unit, position: Entry::TOMBSTONE, crc: 0 });
             self.drop_dead();
         }
     }
 
+    /// Turns the live entry of a block into a tombstone. Returns whether it had one.
+    #[inline]
+    fn bury(&mut self, unit: u64) -> bool {
+        let Some(number) = self.live.remove(&unit) else { return false };
+        self.list[(number - self.first) as usize].position = Entry::TOMBSTONE;
+        true
+    }
+
+    #[inline]
     fn drop_dead(&mut self) {
-        while self.oldest().is_some_and(|entry| self.position(entry.unit) != Some(entry.position)) {
-            self.list.pop_front();
+        while self.list.pop_front_if(|entry| entry.position == Entry::TOMBSTONE).is_some() {
             self.first += 1;
         }
         if self.list.is_empty() {
-            (self.list, self.positions) = Default::default();
+            (self.list, self.live) = Default::default();
         }
     }
 

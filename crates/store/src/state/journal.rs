@@ -98,9 +98,9 @@ impl State {
             recent.make_contiguous().sort_by_key(|(number, _)| *number);
         }
         // The header replaces the former one. A chunk's key is counted with its first entry, and with long ones.
-        let key_bytes = if continues && change.bytes() < 4096 { 0 } else { 64 };
-        self.added_bytes +=
-            (key_bytes + change.bytes() - change.header.len().min(journal.head.header.len())) as u64;
+        let bytes = change.bytes();
+        let key_bytes = if continues && bytes < 4096 { 0 } else { 64 };
+        self.added_bytes += (key_bytes + bytes - change.header.len().min(journal.head.header.len())) as u64;
         self.journal_changes += change.entries.len();
         journal.head = JournalHead { first: change.first, end: change.end, header: change.header.clone() };
         journal.is_changed = true;

@@ -199,11 +199,20 @@ impl Pending {
                 );
                 self.sweep.sort_unstable_by(|a, b| b.cmp(a));
             }
-            let (mut due, Some(first)) = (Run::new(), self.sweep.pop()) else { return Run::new() };
-            (first..)
-                .take(most)
-                .map_while(|unit| self.blocks.get_mut(&unit)?.begin_write(unit, durable))
-                .for_each(|one| due.push(one));
+            if self.sweep.is_empty() {
+                return Run::new();
+            }
+            let mut due = Run::new();
+            while due.len() < most
+                && let Some(unit) =
+                    self.sweep.pop_if(|unit| due.last().is_none_or(|last| last.unit + 1 == *unit))
+            {
+                if let Some(one) =
+                    self.blocks.get_mut(&unit).and_then(|block| block.begin_write(unit, durable))
+                {
+                    due.push(one);
+                }
+            }
             if !due.is_empty() {
                 return due;
             }

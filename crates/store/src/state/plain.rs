@@ -22,9 +22,9 @@ impl State {
             && journal.fits(&self.journal(*pg)?.range())
             && self.span(*pg).admits(*pg, object.hash);
         let (place, key, head) = self.cached_head(*pg, object).filter(|_| is_valid)?;
-        let [first, second] = xattrs.each_ref().map(|(name, value)| head.xattrs.place_for(name, value.len()));
+        let values = head.xattrs.places_for(xattrs.each_ref().map(|(name, value)| (*name, value.len())))?;
         let (places, bytes, key, nid) =
-            ((place, [first?, second?]), plain_bytes(key, head, journal), key.clone(), head.nid);
+            ((place, values), plain_bytes(key, head, journal), key.clone(), head.nid);
         let mut plan = match self.plan_overwrite(nid, write, record_bytes_max) {
             Some(plan) => plan,
             None => {

@@ -37,7 +37,14 @@ impl Osd {
         }
         let needed = smallvec![ReadNeeded::Data { offset, len }];
         let query = Query::Reads { object: op.object.clone(), needed };
-        let asked = Asked::Plain { op: ordered.id, offset, len, state: state.clone() };
+        let asked = Asked::Plain {
+            op: ordered.id,
+            offset,
+            len,
+            size: state.size(),
+            version: state.version,
+            user_version: state.info().user_version,
+        };
         self.ask(pgid, query, asked);
         Some(())
     }
@@ -47,7 +54,7 @@ impl Osd {
         &mut self,
         id: OpId,
         (offset, len): (u64, u64),
-        state: &ObjectState,
+        user_version: u64,
         read: &ReadData,
     ) -> Option<()> {
         (self.may_take_short_path()
@@ -61,7 +68,7 @@ impl Osd {
         {
             return None;
         }
-        let (code, user_version) = (ErrorCode::OK, state.info().user_version);
+        let code = ErrorCode::OK;
         let results = vec![OpResult { code, output: OpOutput::Data { len } }].into();
         let (op, answer) =
             (self.unregister(id)?, Answer { remembered: Remembered { code, user_version, results }, data });
