@@ -130,6 +130,8 @@ impl Disk {
             canary,
         )?;
         engine.never_wait();
+        // From 16 KiB to 2 MiB, so that most of these small stores evict blocks.
+        engine.set_dirty_bytes(16 << 10 << (drawn % 8));
         let mut host = load_host(&mut engine)?;
         host.superblock.incarnations.begin(drawn);
         finish(&mut engine, Writer::superblock(&host.superblock).0)?;

@@ -6,12 +6,10 @@
 use super::{Engine, Purpose};
 use crate::device::{AlignedBuf, Device, Io};
 use crate::format::features::Features;
-use crate::limits::{BLOCK_BYTES, DIRTY_BYTES_START, IO_BYTES_MAX, RELOAD_TRIES};
+use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RELOAD_TRIES};
 use std::ops::Range;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
-/// Most logged payload in memory, in bytes.
-const DIRTY_BYTES_MAX: usize = 3 * DIRTY_BYTES_START;
 /// Blocks that are evicted together once a burst has begun. So few stay in the processor's cache.
 const BATCH_BLOCKS: usize = 128;
 /// Most entries in the list of evicted blocks. Each takes about 50 bytes of memory.
@@ -47,8 +45,15 @@ impl Reload {
 }
 
 impl<D: Device> Engine<D> {
+    /// Replaces [`crate::limits::DIRTY_BYTES_START`], so that a small store behaves like a large one.
+    pub fn set_dirty_bytes(&mut self, bytes: usize) {
+        self.dirty_bytes = bytes.max(BLOCK);
+    }
+
+    /// Eviction gains nothing if memory holds as much as half of the log.
     pub(super) fn may_evict(&self) -> bool {
         self.superblock.features.incompat & Features::LEVEL_3 != 0
+            && self.superblock.log_bytes / 2 > self.dirty_bytes as u64
     }
 
     /// Logged payload in memory above which it is evicted or written back, and from which nothing more is sequenced.
@@ -56,8 +61,8 @@ impl<D: Device> Engine<D> {
     /// A checkpoint waits for all of it, and must end before writers have filled what evicted blocks leave of the log.
     pub(super) fn dirty_bounds(&self) -> (usize, usize) {
         let eighth = (self.superblock.log_bytes / 8) as usize;
-        let most = if self.may_evict() { DIRTY_BYTES_MAX.min(eighth) } else { DIRTY_BYTES_MAX };
-        (DIRTY_BYTES_START.min(most / 2), most)
+        let most = if self.may_evict() { eighth.min(3 * self.dirty_bytes) } else { 3 * self.dirty_bytes };
+        (self.dirty_bytes.min(most / 2), most)
     }
 
     /// Bytes of the ring from the oldest evicted block on. A checkpoint cannot free them.
@@ -79,7 +84,7 @@ impl<D: Device> Engine<D> {
         let (start, _) = self.dirty_bounds();
         let pending = &mut self.state.pending;
         let is_in_burst = pending.evicted().blocks() > 0 && pending.evictable() >= BATCH_BLOCKS;
-        if (is_in_burst || pending.bytes() > start) && !self.is_resting {
+        if pending.evictable() > 0 && (is_in_burst || pending.bytes() > start) && !self.is_resting {
             pending.evict();
         }
     }

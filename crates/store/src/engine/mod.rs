@@ -185,6 +185,8 @@ pub struct Engine<D: Device> {
     /// Whether the first queued transaction waits for space that a checkpoint frees.
     starved: bool,
     writebacks: usize,
+    /// See [`crate::limits::DIRTY_BYTES_START`].
+    dirty_bytes: usize,
     reload: eviction::Reload,
     discards: Discards,
     /// Whether background write-back is active. It continues until little is left.

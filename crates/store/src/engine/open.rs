@@ -279,6 +279,7 @@ impl<D: Device> Engine<D> {
             checkpointing: Checkpointing::default(),
             starved: false,
             writebacks: 0,
+            dirty_bytes: crate::limits::DIRTY_BYTES_START,
             reload: Default::default(),
             discards: Discards::default(),
             is_writing_back: false,

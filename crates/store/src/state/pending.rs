@@ -107,8 +107,11 @@ impl Pending {
     /// Discards the content of adjacent blocks that a transaction frees, or whose new content is in place
     /// already.
     pub fn free_run(&mut self, unit: u64, count: u64) {
-        if !self.is_empty() {
+        if !self.blocks.is_empty() {
             (unit..unit + count).for_each(|unit| self.free(unit));
+        } else if self.evicted.blocks() > 0 {
+            (unit..unit + count).for_each(|unit| self.evicted.remove(unit));
+            self.release_if_empty();
         }
     }
 
@@ -137,6 +140,11 @@ impl Pending {
             entry.remove();
         }
         ended.into_iter().for_each(|ended| self.frames.remove(ended.frame));
+        self.release_if_empty();
+    }
+
+    #[inline]
+    fn release_if_empty(&mut self) {
         if self.is_empty() {
             (self.blocks, self.frames, self.sweep, self.logged) = Default::default();
         }

@@ -19,6 +19,7 @@ fn store(log_bytes: u64, level: Level) -> Sim {
     let options = CreateOptions { log_bytes: Some(log_bytes), ..sim_store::options() };
     let mut store = Sim::on(sim_store::image(&options, 4 * LEN));
     store.engine.upgrade_to(level).unwrap();
+    store.engine.set_dirty_bytes(log_bytes as usize / 16);
     store.run(vec![write("disk", 0, blocks(1, BLOCKS))]).unwrap();
     store.checkpoint();
     store
@@ -157,6 +158,7 @@ fn churn(seed: u64, canary: Option<Canary>) -> Result<(), String> {
         let mut engine = Engine::open_with_canary(device, &OpenOptions::default(), runner, canary)
             .map_err(|error| error.to_string())?;
         engine.never_wait();
+        engine.set_dirty_bytes([BLOCK as usize, 128 << 10, 128 << 10, 32 << 20][rng.below(4) as usize]);
         let (mut open, mut events, mut stalled) = (VecDeque::new(), Vec::new(), 0);
         let (mut survived, mut cuts) = (Vec::new(), 0);
         while cuts < 12 {

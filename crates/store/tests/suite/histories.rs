@@ -112,6 +112,7 @@ fn open(image: Image, rng: &mut SplitMix64, canary: Option<Canary>) -> (SimHandl
     }
     let mut engine = Engine::open(device, &options, Box::new(Inline::default())).expect("open");
     engine.set_canary(canary);
+    engine.set_dirty_bytes(LOG_BYTES as usize >> rng.below(6));
     (handle, engine)
 }
 

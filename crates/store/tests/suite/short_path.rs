@@ -49,6 +49,7 @@ impl Rig {
         Engine::<SimDevice>::create(medium.blocking(), &CreateOptions::default()).unwrap();
         let mut rig = Rig::open(medium.image());
         rig.engine.upgrade_to(level).unwrap();
+        rig.engine.set_dirty_bytes(32 << 10);
         rig.commit(vec![Op::CreateCollection(pg(0)), write("a", vec![1; BLOCK])]);
         rig.checkpoint();
         rig

@@ -176,6 +176,7 @@ impl Subject for Store {
         if transaction.payload_bytes() % 7 == 1 {
             store.engine.upgrade_to(Level(3)).map_err(|error| error.to_string())?;
             store.engine.never_wait();
+            store.engine.set_dirty_bytes(4096 << (token % 8));
         }
         store.engine.submit(token, transaction).map_err(|error| error.to_string())?;
         if token.is_multiple_of(CHECKPOINT_EVERY) {
