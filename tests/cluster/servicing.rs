@@ -148,5 +148,15 @@ fn osds_that_share_a_disk_are_created_reported_and_replaced_together() {
     });
     assert_eq!(replaced, repeated);
     assert!(first.ok(&["osd", "df", "--format", "json"]).contains(&format!("{new}p2")));
+    assert!(first.ok(&["osd", "replace", "2", "--with", "3"]).contains("must stay: it still has osd.4"));
     assert!(first.ok(&replace[..5]).contains("The disk of osd.3, osd.4 may be taken out"));
+
+    std::fs::write(format!("{new}p2"), "data").unwrap();
+    let osds = || first.json(&["osd", "ls"])["osds"].as_array().unwrap().len();
+    let before = osds();
+    first.refused(
+        &["osd", "create", "--node", "n3", "--device", &new, "--osds-per-device", "2"],
+        "p2 is not empty",
+    );
+    assert_eq!(osds(), before);
 }

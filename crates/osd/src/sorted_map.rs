@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// An ordered map in two arrays. The steps of one operation look up the same key, so it tries the last one first.
 #[derive(Debug)]
 pub(crate) struct SortedMap<K, V> {
-    /// Ascending.
+    /// In ascending order.
     keys: Vec<K>,
     values: Vec<V>,
     /// Index of the last hit. It may be out of date.

@@ -12,6 +12,7 @@ use crate::{Refused, job, task};
 use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 outputs! {
@@ -182,7 +183,7 @@ pub struct Replace {
 impl Replace {
     /// All named OSDs, in an order that a repeated command finds again. Fails if they cannot share the new disk.
     async fn osds(&self, admin: &Admin) -> anyhow::Result<Vec<OsdId>> {
-        let osds: std::collections::BTreeSet<OsdId> = self.with.iter().copied().chain([self.osd]).collect();
+        let osds: BTreeSet<OsdId> = self.with.iter().copied().chain([self.osd]).collect();
         if osds.len() > SharedDisk::COUNT_MAX.into() {
             return Err(invalid(format!("at most {} OSDs can share a disk", SharedDisk::COUNT_MAX)));
         }
@@ -213,8 +214,10 @@ impl Action for Replace {
         let filled = disk.is_some();
         let osds = self.osds(admin).await?;
         let tree = admin.mon().osd_tree().await?;
-        let neighbours = tree.iter().find(|node| node.id == osd.0).map_or(&[][..], |node| &node.same_disk);
-        let staying: Vec<OsdId> = neighbours.iter().copied().filter(|other| !osds.contains(other)).collect();
+        let neighbours =
+            tree.iter().filter(|node| osds.contains(&OsdId(node.id))).flat_map(|node| &node.same_disk);
+        let staying: BTreeSet<OsdId> = neighbours.copied().filter(|other| !osds.contains(other)).collect();
+        let staying = Vec::from_iter(staying);
         if admin.is_local() {
             for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
                 job::carry_out(&admin.session, &mut plan, &admin.command()).await?;

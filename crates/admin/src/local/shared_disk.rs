@@ -49,12 +49,17 @@ pub async fn create(
         .map_or_else(|| partitions::create(&device, disk.size_bytes, *count), Ok)
         .with_context(failed)?;
 
+    // The later partitions are checked before the first one gets its OSD.
+    let used = stores(layout)?;
+    for partition in all.iter().filter(|partition| !used.contains_key(*partition)).skip(1) {
+        super::store::Disk::open(partition, *wipe)?;
+    }
     like.host = like.host.or(Machine::of(layout)?.name);
     let (mut first, mut created) = (None, 0);
     for (partition, _) in
         all.into_iter().zip(1..).filter(|(_, number)| only.is_none_or(|only| only == *number))
     {
-        let osd = match stores(layout)?.get(&partition).and_then(|name| name.osd_id()) {
+        let osd = match used.get(&partition).and_then(|name| name.osd_id()) {
             Some(osd) => osd,
             None => {
                 created += 1;
