@@ -6,6 +6,7 @@
 use super::{Engine, Purpose};
 use crate::device::{AlignedBuf, Device, Io};
 use crate::format::features::Features;
+use crate::format::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RELOAD_TRIES};
 use std::ops::Range;
 
@@ -95,6 +96,12 @@ impl<D: Device> Engine<D> {
         {
             let data = data.take();
             self.reload.step = Step::Idle;
+            // If the whole device fails, its blocks are not lost. The next start finds them.
+            if data.is_none()
+                && let Err(error) = Superblock::read(&*self.device.blocking())
+            {
+                return self.fail(error);
+            }
             self.take_reloaded(data.as_deref().unwrap_or_default());
         }
         if matches!(self.reload.step, Step::Idle) && self.state.pending.evicted().blocks() > 0 {

@@ -75,7 +75,7 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
     loop {
         let due = state.pending.next_in_background(most, last_seq);
         let Some(first) = due.first() else {
-            if reload(&**device, superblock, &mut state, last_seq) {
+            if reload(&**device, superblock, &mut state, last_seq)? {
                 continue;
             }
             break;
@@ -92,19 +92,26 @@ fn checkpoint(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> 
 }
 
 /// Takes the oldest evicted block into memory, or gives it up if it is damaged. Returns whether there was one.
-fn reload(device: &dyn BlockingDevice, superblock: &Superblock, state: &mut State, durable: u64) -> bool {
-    let Some(oldest) = state.pending.evicted().oldest() else { return false };
+fn reload(
+    device: &dyn BlockingDevice,
+    superblock: &Superblock,
+    state: &mut State,
+    durable: u64,
+) -> Result<bool, StoreError> {
+    let Some(oldest) = state.pending.evicted().oldest() else { return Ok(false) };
     let (position, mut content) = (u64::from(oldest.position), [0; BLOCK_BYTES as usize]);
-    let is_intact = (0..RELOAD_TRIES).any(|_| {
-        device.read_at(superblock.log_offset + position, &mut content).is_ok()
+    for _ in 0..RELOAD_TRIES {
+        if device.read_at(superblock.log_offset + position, &mut content).is_ok()
             && crc32fast::hash(&content) == oldest.crc
-    });
-    if is_intact {
-        state.pending.reload(position, &content, u64::MAX, durable);
-    } else {
-        state.lose_oldest_evicted();
+        {
+            state.pending.reload(position, &content, u64::MAX, durable);
+            return Ok(true);
+        }
+        // Tells a failing device from a bad sector.
+        Superblock::read(device)?;
     }
-    true
+    state.lose_oldest_evicted();
+    Ok(true)
 }
 
 fn commit(state: &mut State, superblock: &mut Superblock, mut batch: Batch) -> Result<(), StoreError> {

@@ -101,6 +101,18 @@ fn a_bad_sector_of_the_log_costs_one_block_and_a_passing_error_none() {
 }
 
 #[test]
+fn a_device_that_fails_all_reads_for_a_while_loses_no_block() {
+    let mut store = store(8 << 20, Level(3));
+    let content = burst(&mut store);
+    store.device.inject(FaultRule::every(OpKind::Read, Fault::Error(5)));
+    store.engine.rest();
+    assert!((0..10_000).any(|_| store.engine.poll(Wait::Event, &mut Vec::new()).is_err()));
+    store.device.clear_faults();
+    store.checkpoint();
+    assert!(Sim::on(store.device.image()).read("disk", 0, LEN).unwrap() == content);
+}
+
+#[test]
 fn a_repair_writes_evicted_blocks_in_place() {
     let mut store = store(8 << 20, Level(3));
     let content = burst(&mut store);
