@@ -5,10 +5,12 @@
 
 use super::{Engine, Purpose};
 use crate::device::{AlignedBuf, Device, Io};
+use crate::error::StoreError;
 use crate::format::features::Features;
-use crate::format::superblock::Superblock;
-use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX, RELOAD_TRIES};
+use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX};
+use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 /// Blocks that are evicted together once a burst has begun. So few stay in the processor's cache.
@@ -28,6 +30,8 @@ pub struct Reload {
     oldest: (u64, u32),
     /// Number of the first entry that came later. The log may have reused the same positions for those.
     end: u64,
+    /// Device offsets of the last long read that failed. Its blocks are read one by one, to find the bad sector.
+    suspect: Range<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -35,14 +39,10 @@ enum Step {
     #[default]
     Idle,
     Reading,
-    /// Has the data, unless the read failed.
+    /// The read has failed. This copy of the superblock is read to tell a bad sector from a failing device.
+    Probing(usize),
+    /// Has the data, unless a sector is bad.
     Read(Option<AlignedBuf>),
-}
-
-impl Reload {
-    pub fn complete(&mut self, data: Option<AlignedBuf>) {
-        self.step = Step::Read(data);
-    }
 }
 
 impl<D: Device> Engine<D> {
@@ -96,16 +96,32 @@ impl<D: Device> Engine<D> {
         {
             let data = data.take();
             self.reload.step = Step::Idle;
-            // If the whole device fails, its blocks are not lost. The next start finds them.
-            if data.is_none()
-                && let Err(error) = Superblock::read(&*self.device.blocking())
-            {
-                return self.fail(error);
-            }
             self.take_reloaded(data.as_deref().unwrap_or_default());
         }
         if matches!(self.reload.step, Step::Idle) && self.state.pending.evicted().blocks() > 0 {
             self.start_reload();
+        }
+    }
+
+    pub(super) fn reload_read(&mut self, buf: Option<AlignedBuf>, result: io::Result<()>) {
+        let (reload, places) = (&mut self.reload, self.superblock.places());
+        reload.step = match (&reload.step, result) {
+            (Step::Probing(_), Ok(())) => Step::Read(None),
+            (_, Ok(())) => Step::Read(buf),
+            (Step::Probing(0), Err(_)) => Step::Probing(1),
+            // If the whole device fails, its blocks are not lost. The next start finds them.
+            (Step::Probing(_), Err(source)) => {
+                let (action, source) = ("read the superblock", Arc::new(source));
+                return self.fail(StoreError::Device { action, offset: places[1], source });
+            }
+            (_, Err(_)) => {
+                let end = reload.offset + buf.map_or(0, |buf| buf.len() as u64);
+                reload.suspect = reload.offset..end.max(reload.suspect.end);
+                Step::Probing(0)
+            }
+        };
+        if let Step::Probing(copy) = reload.step {
+            self.queue_io(Purpose::Reload, self.read_sectors(places[copy], BLOCK));
         }
     }
 
@@ -120,30 +136,27 @@ impl<D: Device> Engine<D> {
         }
         let Range { start: number, end } = pending.evicted().numbers();
         let failures = if self.reload.oldest.0 == number { self.reload.oldest.1 } else { 0 };
-        // A bad sector fails the whole read, so a repeated one has a single block.
-        let reach = if failures > 0 { 1 } else { window.saturating_sub(2 * BLOCK).max(1) };
+        let Some(oldest) = pending.evicted().oldest() else { return };
+        let offset = self.superblock.log_offset + u64::from(oldest.position);
+        let suspect = if self.reload.suspect.contains(&offset) { self.reload.suspect.clone() } else { 0..0 };
+        let reach =
+            if failures > 0 || !suspect.is_empty() { 1 } else { window.saturating_sub(2 * BLOCK).max(1) };
         let Some((first, last)) = pending.evicted().window(reach as u32) else { return };
-        let offset = self.superblock.log_offset + u64::from(first);
         let read = self.read_sectors(offset, (last - first) as usize + BLOCK);
         self.reload = Reload {
             step: Step::Reading,
             offset: self.state.sectors(offset, 0).0,
             oldest: (number, failures),
             end,
+            suspect,
         };
         self.queue_io(Purpose::Reload, read);
     }
 
     fn take_reloaded(&mut self, data: &[u8]) {
-        let (pending, Reload { offset, oldest: (number, failures), end, .. }) =
-            (&mut self.state.pending, &mut self.reload);
-        pending.reload(*offset - self.superblock.log_offset, data, *end, self.durable_seq);
-        if pending.evicted().numbers().start == *number {
-            *failures += 1;
-            if *failures == RELOAD_TRIES {
-                self.state.lose_oldest_evicted();
-            }
-        }
+        let Reload { offset, oldest: (number, failures), end, .. } = &mut self.reload;
+        self.state.pending.reload(*offset - self.superblock.log_offset, data, *end, self.durable_seq);
+        self.state.count_reload(*number, failures);
     }
 
     /// A read of the sectors with these bytes. Blocks in the log are not aligned.

@@ -456,7 +456,7 @@ impl<D: Device> Engine<D> {
                     due.iter().for_each(|due| self.state.pending.written(due.unit, due.seq));
                 }
             }
-            Purpose::Reload => self.reload.complete(result.ok().and(buf)),
+            Purpose::Reload => self.reload_read(buf, result),
             Purpose::CheckpointFlush => {
                 if self.flushed(result) {
                     self.checkpoint_flushed();

@@ -10,7 +10,7 @@ use crate::error::StoreError;
 use crate::format::superblock::Superblock;
 use crate::format::values::Checkpoint;
 use crate::index::Batch;
-use crate::limits::{BLOCK_BYTES, RELOAD_TRIES, WRITEBACK_BYTES_MAX};
+use crate::limits::{BLOCK_BYTES, WRITEBACK_BYTES_MAX};
 use crate::state::State;
 use std::sync::Arc;
 
@@ -100,17 +100,15 @@ fn reload(
 ) -> Result<bool, StoreError> {
     let Some(oldest) = state.pending.evicted().oldest() else { return Ok(false) };
     let (position, mut content) = (u64::from(oldest.position), [0; BLOCK_BYTES as usize]);
-    for _ in 0..RELOAD_TRIES {
-        if device.read_at(superblock.log_offset + position, &mut content).is_ok()
-            && crc32fast::hash(&content) == oldest.crc
-        {
-            state.pending.reload(position, &content, u64::MAX, durable);
-            return Ok(true);
+    let (number, mut failures) = (state.pending.evicted().numbers().start, 0);
+    while state.pending.evicted().numbers().start == number {
+        match device.read_at(superblock.log_offset + position, &mut content) {
+            Ok(()) => state.pending.reload(position, &content, u64::MAX, durable),
+            // Tells a failing device from a bad sector.
+            Err(_) => drop(Superblock::read(device)?),
         }
-        // Tells a failing device from a bad sector.
-        Superblock::read(device)?;
+        state.count_reload(number, &mut failures);
     }
-    state.lose_oldest_evicted();
     Ok(true)
 }
 

@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::format::evicted::{CHUNK_ENTRIES, Chunk, Entry};
-use crate::limits::BLOCK_BYTES;
+use crate::limits::{BLOCK_BYTES, RELOAD_TRIES};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -149,8 +149,18 @@ impl State {
         (offset & !mask, (((offset & mask) + len as u64 + mask) & !mask) as usize)
     }
 
+    /// Ends a try to reload the entry with this number. It has failed if the entry is still the oldest.
+    pub fn count_reload(&mut self, number: u64, failures: &mut u32) {
+        if self.pending.evicted().numbers().start == number {
+            *failures += 1;
+            if *failures == RELOAD_TRIES {
+                self.lose_oldest_evicted();
+            }
+        }
+    }
+
     /// Gives up a block that cannot be read from the log. Its place has older content, which fails its checksum.
-    pub fn lose_oldest_evicted(&mut self) {
+    fn lose_oldest_evicted(&mut self) {
         if let Some(Entry { unit, position, .. }) = self.pending.forget_oldest_evicted() {
             let (device_offset, log_offset) = (unit * BLOCK_BYTES, self.log_offset + u64::from(position));
             tracing::error!(

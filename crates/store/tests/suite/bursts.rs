@@ -100,6 +100,24 @@ fn a_bad_sector_of_the_log_costs_one_block_and_a_passing_error_none() {
     }
 }
 
+/// A disk takes seconds to give up on a sector.
+#[test]
+fn a_bad_sector_of_the_log_is_read_few_times_and_never_waited_for() {
+    let mut store = store(8 << 20, Level(3));
+    burst(&mut store);
+    let mut log = vec![0; 1 << 20];
+    store.device.blocking().read_at(0, &mut log).unwrap();
+    // The 29th record has block 196.
+    let sector = 512 * log.chunks(512).position(|sector| sector == [198; 512]).unwrap() as u64;
+    let rule = FaultRule::every(OpKind::Read, Fault::Error(5)).within(sector..sector + 1);
+    store.device.inject(FaultRule { count: u64::from(cairn_store::limits::RELOAD_TRIES) + 2, ..rule });
+    let before = store.device.blocking_reads();
+    rest(&mut store);
+    let waits = store.device.blocking_reads() - before;
+    let has_failures_left = store.device.blocking().read_at(sector, &mut [0; 512]).is_err();
+    assert_eq!((has_failures_left, waits), (true, 0));
+}
+
 #[test]
 fn a_device_that_fails_all_reads_for_a_while_loses_no_block() {
     let mut store = store(8 << 20, Level(3));
