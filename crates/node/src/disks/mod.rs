@@ -10,6 +10,7 @@
 pub mod light;
 mod lsblk;
 pub mod partitions;
+mod tool;
 
 use crate::NodeError;
 use cairn_mon_api::{Content, Disk};

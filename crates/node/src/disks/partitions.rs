@@ -1,10 +1,10 @@
 //! Divides a disk among several OSDs, with `sfdisk`. The names of the partitions tell such a table from any other.
 
 use serde::Deserialize;
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 const MIB: u64 = 1 << 20;
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);
@@ -90,23 +90,7 @@ pub fn create(disk: &Path, disk_bytes: u64, count: u8) -> io::Result<Vec<PathBuf
 /// Returns the output of a program, or its complaint. The outer error is that it did not run.
 fn run(program: &str, options: &[&str], disk: &Path, input: &str) -> io::Result<io::Result<Vec<u8>>> {
     let mut command = Command::new(program);
-    command.args(options).arg(disk).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let missing = |error| {
-        io::Error::other(format!("cannot run {program}: {error}; install the packages fdisk and util-linux"))
-    };
-    let mut child = command.spawn().map_err(missing)?;
-    // If it does not read, its complaint says why.
-    let _ = child.stdin.take().map(|mut stdin| stdin.write_all(input.as_bytes()));
-    // A program that waits for a dead disk cannot even be killed, so a thread waits for it.
-    let (sender, ended) = std::sync::mpsc::channel();
-    std::thread::spawn(move || sender.send(child.wait_with_output()));
-    let hangs = |_| {
-        io::Error::other(format!(
-            "{program} has not ended within {} s: check the disk with dmesg",
-            TIMEOUT.as_secs()
-        ))
-    };
-    let output = ended.recv_timeout(TIMEOUT).map_err(hangs)??;
+    let output = super::tool::run(command.args(options).arg(disk), "fdisk and util-linux", input, TIMEOUT)?;
     Ok(match output.status.success() {
         true => Ok(output.stdout),
         false => Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned())),
