@@ -24,6 +24,7 @@ mod pace;
 mod plain;
 mod raw;
 mod reader;
+pub mod regions;
 mod size;
 mod state;
 mod store;

@@ -139,10 +139,7 @@ impl ReplaceOsd {
         let Some(stat) = seen.digest.as_ref().and_then(|digest| digest.osds.get(&osd)) else {
             return Err(Step::Wait("waiting for statistics of the mgr".to_owned()));
         };
-        // About what a store takes for its log and its index.
-        let usable_bytes = size_bytes
-            - (size_bytes / 16 * 3)
-                .min((size_bytes / 64).clamp(256 * MIB, 1024 * MIB) + (size_bytes / 32).max(256 * MIB));
+        let usable_bytes = cairn_store::regions::data_bytes(size_bytes);
         match seen.osd_map.ratios.backfillfull.reached_by(stat.used_bytes, usable_bytes) {
             false => Ok(()),
             true => Err(Step::Blocked(format!(

@@ -16,36 +16,14 @@ use crate::format::mutation::Mutation;
 use crate::format::superblock::{Reserved, SUPERBLOCK_BYTES, Superblock, log_lengths, second_places};
 use crate::format::values::Checkpoint;
 use crate::index::Index;
-use crate::limits::{BLOCK_BYTES, RECORD_BYTES_MAX};
+use crate::limits::BLOCK_BYTES;
+use crate::regions;
 use crate::state::{Misfit, State};
 use bytes::Bytes;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-/// Size of the log ring on a large device. Half of it holds a burst of 115,000 small writes.
-const LOG_BYTES_LARGE: u64 = 1 << 30;
-/// Share (1 / n) of the device for a log of more than [`LOG_BYTES_DEFAULT`].
-const LOG_SHARE_LARGE: u64 = 64;
-/// Limit of [`LOG_SHARE`], in bytes.
-const LOG_BYTES_DEFAULT: u64 = 256 << 20;
-/// Maximum share (1 / n) of the device for the log.
-const LOG_SHARE: u64 = 16;
-/// Share (1 / n) of a small device for the log, up to [`LOG_BYTES_SMALL`]. It is larger than [`LOG_SHARE`]
-/// because a transaction can take at most a quarter of the log.
-const LOG_SHARE_SMALL: u64 = 4;
-/// Log size from which on transactions can have the full length, [`crate::limits::RECORD_BYTES_MAX`].
-const LOG_BYTES_SMALL: u64 = 4 * RECORD_BYTES_MAX as u64;
-/// Share (1 / n) of the device for the index region. An object of 4 MiB without any adjacent blocks takes 14
-/// KiB of index entries, which is 0.35 %. For the rest see [`crate::limits::INDEX_FILL_SHARE`].
-const INDEX_SHARE: u64 = 32;
-/// Share (1 / n) of a small device for the index region, up to [`INDEX_BYTES_SMALL`]. Some entries do not
-/// grow with the device, such as the logs of placement groups, and need room there too.
-const INDEX_SHARE_SMALL: u64 = 8;
-/// Limit of [`INDEX_SHARE_SMALL`], in bytes.
-const INDEX_BYTES_SMALL: u64 = 256 << 20;
-/// Minimum size of the index region if the options do not set one.
-const INDEX_BYTES_MIN: u64 = 4 << 20;
 /// Minimum size of the index region in any case. The index library starts with more than 1 MiB.
 const INDEX_BYTES_LEAST: u64 = 2 << 20;
 /// Minimum size of the data region.
@@ -117,19 +95,9 @@ fn layout(device: &dyn BlockingDevice, options: &CreateOptions) -> Result<Superb
             wanted,
             most: log_lengths().next_back().unwrap_or(0),
         })?,
-        None => {
-            let small = (device_bytes / LOG_SHARE_SMALL).min(LOG_BYTES_SMALL);
-            let share = (device_bytes / LOG_SHARE)
-                .clamp(small, LOG_BYTES_DEFAULT)
-                .max((device_bytes / LOG_SHARE_LARGE).min(LOG_BYTES_LARGE));
-            log_lengths().rfind(|len| *len <= share).or(log_lengths().next()).unwrap_or(LOG_BYTES_DEFAULT)
-        }
+        None => regions::log_bytes(device_bytes),
     };
-    let index_bytes = options.index_bytes.unwrap_or(
-        (device_bytes / INDEX_SHARE)
-            .max((device_bytes / INDEX_SHARE_SMALL).min(INDEX_BYTES_SMALL))
-            .max(INDEX_BYTES_MIN),
-    );
+    let index_bytes = options.index_bytes.unwrap_or(regions::index_bytes(device_bytes));
     let index_bytes = index_bytes.next_multiple_of(BLOCK_BYTES);
     if index_bytes < INDEX_BYTES_LEAST {
         return Err(too_small("the index region is too small", index_bytes, INDEX_BYTES_LEAST));
