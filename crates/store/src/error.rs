@@ -121,7 +121,27 @@ pub enum StoreError {
     Closed,
 }
 
+/// Ends the last words of an OSD that has failed because of its disk. Its agent then pauses longer between starts.
+pub const DISK_FAULT: &str = "check its disk with `dmesg` and `smartctl -a`, or use `cairn osd replace`";
+
 impl StoreError {
+    /// Whether the disk fails or has lost data. Being absent or full is no such fault.
+    pub fn is_disk_fault(&self) -> bool {
+        let is_fault = |error: &io::Error| {
+            !matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        };
+        match self {
+            StoreError::Device { source, .. } | StoreError::Flush(source) => is_fault(source),
+            StoreError::Index(error) => !matches!(&**error, redb::Error::Io(source) if !is_fault(source)),
+            StoreError::Damaged(_) => true,
+            StoreError::Poisoned(cause) => cause.is_disk_fault(),
+            StoreError::Refused(cause) => {
+                matches!(&**cause, TransactionError::Store(cause) if cause.is_disk_fault())
+            }
+            _ => false,
+        }
+    }
+
     /// Converts the payload of `catch_unwind`.
     pub(crate) fn of_panic(payload: &(dyn std::any::Any + Send)) -> Self {
         let text = payload.downcast_ref::<String>().map(String::as_str);

@@ -33,10 +33,10 @@ mod txn;
 #[cfg(any(test, feature = "canary"))]
 pub use canary::Canary;
 pub use engine::{
-    Attempts, Capacity, CreateOptions, Engine, Event, OpenOptions, ReadData, ReadRequest, ScrubRange, Stat,
-    Usage,
+    Attempts, Capacity, CreateOptions, Engine, Event, MetadataDamage, OpenOptions, ReadData, ReadRequest,
+    ScrubRange, Stat, Usage,
 };
-pub use error::{Damage, ReadError, StoreError, SubmitError, TransactionError};
+pub use error::{DISK_FAULT, Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use plain::{Change, PlainWrite};
 pub use raw::{RawError, RawSpeed};
 #[allow(deprecated)]

@@ -26,6 +26,12 @@
 //! Block 0 is written in place, and its meaningful content is in its first sector. It is held back until the
 //! head, with the new checksum beside the old one, is durable. After a power cut it matches one of the two.
 
+mod load;
+mod mirror;
+
+pub(crate) use mirror::Mirroring;
+
+use mirror::Copies;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -68,6 +74,7 @@ pub struct CheckedRegion {
     pace: Arc<Pace>,
     /// See [`CheckedRegion::allow_outgrowing`].
     outgrown: Option<Arc<AtomicBool>>,
+    mirroring: Arc<Mirroring>,
 }
 
 #[derive(Debug)]
@@ -82,6 +89,27 @@ struct State {
     first: Option<Box<[u8; BLOCK as usize]>>,
     /// Checksum of block 0 on the device.
     first_stable: u32,
+    /// The head as the device has it.
+    head: Vec<u8>,
+    /// Whether pages were written since the last sync.
+    has_unsynced_pages: bool,
+    copies: Copies,
+}
+
+impl State {
+    fn table_block(&self, index: usize) -> Vec<u8> {
+        let from = index * ENTRIES_PER_BLOCK as usize;
+        table_block(
+            index as u64,
+            &self.table[from..(from + ENTRIES_PER_BLOCK as usize).min(self.table.len())],
+        )
+    }
+
+    /// Has the next sync write the table for these bytes of the database.
+    fn touch_table(&mut self, bytes: Range<u64>) {
+        let covered = BLOCK * ENTRIES_PER_BLOCK;
+        self.dirty[(bytes.start / covered) as usize..bytes.end.div_ceil(covered) as usize].fill(true);
+    }
 }
 
 impl CheckedRegion {
@@ -95,11 +123,37 @@ impl CheckedRegion {
     /// # Errors
     /// I/O errors of the device.
     pub fn create(device: Arc<dyn BlockingDevice>, start: u64, len_bytes: u64) -> io::Result<Self> {
-        let (table_blocks, data_blocks) = layout(len_bytes);
+        let (table_blocks, _) = layout(len_bytes);
         write_empty_table(&*device, start, 0..table_blocks)?;
         // Only the first sector of block 0 ever changes. Write the rest now.
         device.write_at(start + (1 + table_blocks) * BLOCK, &[0; BLOCK as usize])?;
-        let region = CheckedRegion {
+        let region = CheckedRegion::empty(device, start, len_bytes, Arc::default());
+        region.device.write_at(start, &head(0, 0, 0))?;
+        region.device.sync()?;
+        Ok(region)
+    }
+
+    /// Opens the region that was created with the same `start` and `len_bytes`.
+    ///
+    /// # Errors
+    /// I/O errors of the device; `InvalidData` if the head, the checksum table or block 0 is damaged.
+    pub fn open(device: Arc<dyn BlockingDevice>, start: u64, len_bytes: u64) -> io::Result<Self> {
+        CheckedRegion::open_with(device, start, len_bytes, Arc::default())
+    }
+
+    pub(crate) fn open_with(
+        device: Arc<dyn BlockingDevice>,
+        start: u64,
+        len_bytes: u64,
+        mirroring: Arc<Mirroring>,
+    ) -> io::Result<Self> {
+        let region = CheckedRegion::empty(device, start, len_bytes, mirroring);
+        region.load().map(|()| region)
+    }
+
+    fn empty(device: Arc<dyn BlockingDevice>, start: u64, len_bytes: u64, mirroring: Arc<Mirroring>) -> Self {
+        let (table_blocks, data_blocks) = layout(len_bytes);
+        CheckedRegion {
             device,
             start,
             table_blocks,
@@ -111,86 +165,15 @@ impl CheckedRegion {
                 held: BTreeMap::new(),
                 first: None,
                 first_stable: 0,
+                head: head(0, 0, 0),
+                has_unsynced_pages: false,
+                copies: Copies::default(),
             }),
             syncing: Mutex::new(()),
             pace: Arc::default(),
             outgrown: None,
-        };
-        region.device.write_at(start, &head(0, 0, 0))?;
-        region.device.sync()?;
-        Ok(region)
-    }
-
-    /// Opens the region that was created with the same `start` and `len_bytes`.
-    ///
-    /// # Errors
-    /// I/O errors of the device; `InvalidData` if the head, the checksum table or block 0 is damaged.
-    pub fn open(device: Arc<dyn BlockingDevice>, start: u64, len_bytes: u64) -> io::Result<Self> {
-        let (table_blocks, data_blocks) = layout(len_bytes);
-        let mut bytes = vec![0; BLOCK as usize];
-        device.read_at(start, &mut bytes)?;
-        let damaged = || invalid(format!("the head of the index region at {start} is damaged"));
-        let field = |at: usize| u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
-        if &bytes[..8] != MAGIC || field(32) != crc32fast::hash(&bytes[..32]) {
-            return Err(damaged());
+            mirroring,
         }
-        if field(8) != VERSION {
-            return Err(invalid(format!(
-                "the index region at {start} has version {}, but this release reads version {VERSION}",
-                field(8)
-            )));
-        }
-        let len = u64::from(field(16)) | u64::from(field(20)) << 32;
-        if len > data_blocks * BLOCK || field(12) != 0 {
-            return Err(damaged());
-        }
-        let allowed = [field(24), field(28)];
-        let mut sectors = vec![0u8; (table_blocks * BLOCK) as usize];
-        device.read_at(start + BLOCK, &mut sectors)?;
-        let mut table = Vec::with_capacity((table_blocks * ENTRIES_PER_BLOCK) as usize);
-        for (number, sector) in sectors.chunks_exact(SECTOR as usize).enumerate() {
-            let mut words =
-                sector.chunks_exact(4).map(|word| u32::from_le_bytes([word[0], word[1], word[2], word[3]]));
-            table.extend(words.by_ref().take(ENTRIES_PER_SECTOR as usize));
-            if words.next() != Some(sector_checksum(number as u64, sector)) {
-                let position = start + BLOCK + number as u64 * SECTOR;
-                return Err(invalid(format!(
-                    "the index's checksum table is damaged at device offset {position}"
-                )));
-            }
-        }
-        table.truncate(data_blocks as usize);
-        let mut first_stable = 0;
-        if allowed != [0, 0] {
-            device.read_at(start + (1 + table_blocks) * BLOCK, &mut bytes)?;
-            first_stable = checksum(&bytes);
-            // The head announced block 0, but the power failed before it was written.
-            let unwritten = allowed[0] == 0 && bytes.iter().all(|byte| *byte == 0);
-            if unwritten {
-                first_stable = 0;
-            } else if !allowed.contains(&first_stable) {
-                return Err(invalid(format!("block 0 of the index region at {start} is damaged")));
-            }
-        }
-        table[0] = first_stable;
-        let state = State {
-            len_bytes: len,
-            table,
-            dirty: vec![false; table_blocks as usize],
-            held: BTreeMap::new(),
-            first: None,
-            first_stable,
-        };
-        Ok(CheckedRegion {
-            device,
-            start,
-            table_blocks,
-            data_blocks,
-            state: Mutex::new(state),
-            syncing: Mutex::new(()),
-            pace: Arc::default(),
-            outgrown: None,
-        })
     }
 
     /// Sets the pace at which blocks are written.
@@ -226,8 +209,10 @@ impl CheckedRegion {
         let held: Vec<(u64, Bytes)> =
             state.held.range(first..first + count).map(|(block, bytes)| (*block, bytes.clone())).collect();
         drop(state);
-        if (held.len() as u64) < count {
-            self.device.read_at(self.position(first), out)?;
+        let is_held = held.len() as u64 + u64::from(held_first.is_some()) == count;
+        let read = if is_held { Ok(()) } else { self.device.read_at(self.position(first), out) };
+        if read.is_err() && !self.mirroring.is_on() {
+            return read;
         }
         if let Some(held) = held_first {
             out[..BLOCK as usize].copy_from_slice(&held[..]);
@@ -237,14 +222,17 @@ impl CheckedRegion {
             let at = ((block - first) * BLOCK) as usize;
             out[at..at + BLOCK as usize].copy_from_slice(&bytes);
         }
-        for (index, (bytes, expected)) in out.chunks_exact(BLOCK as usize).zip(&expected).enumerate() {
+        for (block, (bytes, expected)) in (first..).zip(out.chunks_exact_mut(BLOCK as usize).zip(expected)) {
             let found = checksum(bytes);
-            if found != *expected {
-                let block = first + index as u64;
-                return Err(invalid(format!(
+            if found != expected {
+                let error = invalid(format!(
                     "index block {block} at device offset {} has checksum {found:08x}, expected {expected:08x}",
                     self.position(block)
-                )));
+                ));
+                if !self.mirroring.is_on() {
+                    return Err(error);
+                }
+                self.recover(block, expected, bytes, read.as_ref().err().unwrap_or(&error))?;
             }
         }
         Ok(())
@@ -264,7 +252,11 @@ impl CheckedRegion {
         self.write_held(pieces)?;
         self.device.sync()?;
         if let Some(first) = first {
-            self.device.write_at(self.position(0), first)?;
+            let mirror = self.mirror_of(&self.lock(), self.position(0));
+            [self.position(0)]
+                .into_iter()
+                .chain(mirror)
+                .try_for_each(|at| self.device.write_at(at, first))?;
             self.device.sync()?;
         }
         Ok(())
@@ -286,6 +278,7 @@ impl CheckedRegion {
             next = Some(block + 1);
             self.pace.rest();
         }
+        pieces.extend(self.mirrors_of(&pieces));
         let mut left = &pieces[..];
         while let [(offset, data), rest @ ..] = left
             && self.pace.is_on()
@@ -321,6 +314,8 @@ impl CheckedRegion {
         for (index, bytes) in data.chunks_exact(BLOCK as usize).enumerate() {
             let block = first + index as u64;
             state.table[block as usize] = checksum(bytes);
+            state.copies.forget(1 + self.table_blocks + block);
+            state.has_unsynced_pages = true;
             state.dirty[(block / ENTRIES_PER_BLOCK) as usize] = true;
         }
         let (first, data) = if first == 0 {
@@ -368,10 +363,11 @@ impl redb::StorageBackend for CheckedRegion {
 
     /// Changes the length. Fails with `StorageFull` beyond the region's capacity.
     fn set_len(&self, len: u64) -> io::Result<()> {
-        if len > self.data_blocks * BLOCK {
+        let mut state = self.lock();
+        let before = state.len_bytes;
+        if len > self.mirroring.capacity_bytes(self.blocks() * BLOCK).max(before) {
             self.outgrown.as_ref().ok_or(io::ErrorKind::StorageFull)?.store(true, Ordering::Release);
         }
-        let mut state = self.lock();
         let blocks = len.div_ceil(BLOCK);
         if blocks > state.table.len() as u64 {
             state.table.resize(blocks as usize, 0);
@@ -380,9 +376,19 @@ impl redb::StorageBackend for CheckedRegion {
         // Blocks that are cut off count as never written if the region grows again.
         let (from, to) = (len.div_ceil(BLOCK), state.len_bytes.div_ceil(BLOCK));
         for block in from..to {
-            state.table[block as usize] = 0;
+            let was_written = std::mem::take(&mut state.table[block as usize]) != 0;
+            if was_written && self.position(block) >= self.start + self.shift() {
+                // It becomes the place of a mirror again.
+                state.copies = Copies::default();
+            }
+            state.copies.forget(1 + self.table_blocks + block);
             state.dirty[(block / ENTRIES_PER_BLOCK) as usize] = true;
             state.held.remove(&block);
+        }
+        if len > before && self.mirroring.is_on() {
+            // A crash may have left entries there.
+            state.table[to as usize..from as usize].fill(0);
+            state.touch_table(before..len);
         }
         state.len_bytes = len;
         Ok(())
@@ -395,23 +401,25 @@ impl redb::StorageBackend for CheckedRegion {
         }
         let _one_at_a_time = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut state = self.lock();
+        if self.mirroring.is_on() && !std::mem::replace(&mut state.copies.has_table, true) {
+            let all = 0..state.len_bytes;
+            state.touch_table(all);
+        }
         let indices: Vec<usize> = (0..state.dirty.len()).filter(|index| state.dirty[*index]).collect();
         let mut blocks = Vec::with_capacity(indices.len());
         for &index in &indices {
-            let from = index * ENTRIES_PER_BLOCK as usize;
-            let to = (from + ENTRIES_PER_BLOCK as usize).min(state.table.len());
-            blocks.push(table_block(index as u64, &state.table[from..to]));
+            blocks.push(state.table_block(index));
             state.dirty[index] = false;
         }
         let first = state.table[0];
         let head = head(state.len_bytes, state.first_stable, first);
         let held = state.first.clone();
         drop(state);
-        let result = self.write_out(&indices, blocks, head, held.as_deref());
+        let result = self.write_out(&indices, blocks, head.clone(), held.as_deref());
         let mut state = self.lock();
         match result {
             Ok(()) => {
-                state.first_stable = first;
+                (state.first_stable, state.head, state.has_unsynced_pages) = (first, head, false);
                 if state.table[0] == first {
                     state.first = None;
                 }
@@ -438,6 +446,10 @@ impl redb::StorageBackend for CheckedRegion {
         let skip = (offset - first * BLOCK) as usize;
         blocks[skip..skip + data.len()].copy_from_slice(data);
         self.write_blocks(first, &blocks)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.mark_clean()
     }
 }
 

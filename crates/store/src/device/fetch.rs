@@ -73,6 +73,11 @@ impl Fetching {
         Fetching { device, fetches: Mutex::default() }
     }
 
+    /// The device itself, whose reads always block.
+    pub fn inner(&self) -> &dyn BlockingDevice {
+        &*self.device
+    }
+
     fn fetches(&self) -> MutexGuard<'_, BTreeMap<Miss, Weak<Fetch>>> {
         self.fetches.lock().unwrap_or_else(PoisonError::into_inner)
     }

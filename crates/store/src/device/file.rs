@@ -265,18 +265,11 @@ pub(super) const PUNCH: FallocateFlags = FallocateFlags::PUNCH_HOLE.union(Falloc
 
 fn geometry(file: &File, block_device: bool, direct: bool, access: Access) -> io::Result<Geometry> {
     let len_bytes = rustix::fs::seek(file, rustix::fs::SeekFrom::End(0))?;
-    let mut sector_bytes = 512;
-    if block_device {
-        // A sector of 512 bytes on a medium with sectors of 4096 is torn together with its neighbours.
-        sector_bytes = rustix::fs::ioctl_blksszget(file)?
-            .max(rustix::fs::ioctl_blkpbszget(file).unwrap_or(512))
-            .min(4096);
-    } else if direct {
-        sector_bytes = direct_unit(file)?.max(512);
-        if let Some(physical) = physical_sector(file) {
-            sector_bytes = sector_bytes.max(physical.min(4096));
-        }
-    }
+    let sector_bytes = match (block_device, direct) {
+        (true, _) => rustix::fs::ioctl_blksszget(file)?,
+        (false, true) => direct_unit(file)?.max(512),
+        (false, false) => 512,
+    };
     let discard = access == Access::ReadWrite
         && if block_device {
             device_number(file, true)
@@ -351,6 +344,15 @@ impl Drop for FileMedium {
 impl BlockingDevice for FileMedium {
     fn geometry(&self) -> Geometry {
         self.geometry
+    }
+
+    fn physical_sector_bytes(&self) -> u32 {
+        let physical = match self.is_block_device {
+            true => rustix::fs::ioctl_blkpbszget(&self.file).ok(),
+            false => physical_sector(&self.file).filter(|_| self.direct),
+        };
+        // The format has only these two units.
+        if physical.unwrap_or(0).max(self.geometry.sector_bytes) > 512 { 4096 } else { 512 }
     }
 
     fn read_at(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {

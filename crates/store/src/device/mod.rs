@@ -145,6 +145,11 @@ pub trait BlockingDevice: Send + Sync + fmt::Debug {
     /// Properties of the medium.
     fn geometry(&self) -> Geometry;
 
+    /// Unit in which the medium itself writes, if that is larger than [`Geometry::sector_bytes`]. At most 4096 bytes.
+    fn physical_sector_bytes(&self) -> u32 {
+        self.geometry().sector_bytes
+    }
+
     /// Fills `out` from `offset`.
     ///
     /// # Errors

@@ -206,6 +206,8 @@ impl<D: Device> Engine<D> {
         self.log.trim(cut);
         self.log
             .keep_from(self.checkpointing.oldest_evicted.filter(|_| !self.has_canary(Canary::TrimEvicted)));
+        // The commit may have moved the mirror.
+        self.audit.is_active = true;
         self.starved = false;
         self.give_back(freed);
         Ok(())

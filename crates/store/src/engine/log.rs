@@ -7,10 +7,13 @@ use crate::device::BlockingDevice;
 use crate::error::StoreError;
 use crate::format::record::{BODY_BYTES_MAX, HEADER_BYTES, Header};
 use crate::format::superblock::Superblock;
-use crate::limits::IO_BYTES_MAX;
+use crate::limits::{BLOCK_BYTES, IO_BYTES_MAX};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// Most records that a scrub reads in one step.
+const PART_RECORDS: usize = 64;
 
 /// The log ring of a store.
 #[derive(Clone, Debug)]
@@ -135,7 +138,11 @@ impl Log {
         exact: bool,
     ) -> Result<Option<(Header, u64, Bytes)>, StoreError> {
         for position in [self.head, 0] {
-            let Some((header, body)) = self.read_at(device, position)? else { continue };
+            let may_be_here = position == self.head || self.head + self.longest_record() > self.len;
+            let read = self
+                .read_at(device, position)
+                .or_else(|error| if may_be_here { Err(error) } else { Ok(None) });
+            let Some((header, body)) = read? else { continue };
             let holds = header.seq <= next_seq && next_seq < header.seq + u64::from(header.count);
             if !holds || (exact && header.seq != next_seq) {
                 continue;
@@ -173,7 +180,7 @@ impl Log {
     /// of a power cut. (Payload may contain a copy of a log ring, but the sequence numbers in it are older
     /// than the record that carries it.) The search covers every position at which such a record can start.
     pub fn find_later(&self, device: &dyn BlockingDevice, next_seq: u64) -> Result<Option<u64>, StoreError> {
-        let longest = self.record_bytes(BODY_BYTES_MAX.min(self.len as usize / 4));
+        let longest = self.longest_record();
         let ahead = (self.head + self.unit, self.len.min(self.head + longest + self.unit));
         // The lost record, or the one after it, may be at the start of the ring.
         let around = (0, if self.head + 2 * longest > self.len { longest + self.unit } else { 0 });
@@ -183,7 +190,7 @@ impl Log {
             while at < end.min(self.len) {
                 let count = (end.min(self.len) - at).min(buf.len() as u64);
                 let piece = &mut buf[..count as usize];
-                self.read_ring(device, at, piece)?;
+                self.read_unused(device, at, piece)?;
                 let found = piece.chunks_exact(self.unit as usize).position(|unit| {
                     Header::decode(unit, &self.store).is_some_and(|header| header.seq > next_seq)
                 });
@@ -201,6 +208,25 @@ impl Log {
         self.offset + self.head
     }
 
+    /// The first records with transactions after `after`, up to `last`, and the last transaction that they have.
+    pub fn part(&self, (after, last): (u64, u64)) -> Option<(Log, u64)> {
+        let (first, mut bytes) = (self.records.partition_point(|record| record.last_seq <= after), 0);
+        let fits = |record: &&Record| {
+            bytes += record.bytes;
+            record.last_seq <= last && bytes - record.bytes < IO_BYTES_MAX as u64
+        };
+        let records: VecDeque<Record> =
+            self.records.range(first..).take(PART_RECORDS).take_while(fits).copied().collect();
+        let last_seq = records.back()?.last_seq;
+        Some((Log { records, ..*self }, last_seq))
+    }
+
+    /// Device offset of the first record that the device does not return intact.
+    pub fn first_damaged(&self, device: &dyn BlockingDevice) -> Option<u64> {
+        let is_intact = |record: &&Record| matches!(self.read_at(device, record.position), Ok(Some((header, _))) if header.seq + u64::from(header.count) - 1 == record.last_seq);
+        self.records.iter().find(|record| !is_intact(record)).map(|record| self.offset + record.position)
+    }
+
     fn read_ring(&self, device: &dyn BlockingDevice, at: u64, out: &mut [u8]) -> Result<(), StoreError> {
         let offset = self.offset + at;
         device.read_at(offset, out).map_err(|source| StoreError::Device {
@@ -208,6 +234,27 @@ impl Log {
             offset,
             source: Arc::new(source),
         })
+    }
+
+    /// As [`Self::read_ring`], behind the log's end. One bad block there reads as zeros.
+    fn read_unused(&self, device: &dyn BlockingDevice, at: u64, out: &mut [u8]) -> Result<(), StoreError> {
+        let Err(error) = self.read_ring(device, at, out) else { return Ok(()) };
+        let mut bad_bytes = 0;
+        for (at, sector) in (at..).step_by(self.unit as usize).zip(out.chunks_mut(self.unit as usize)) {
+            if self.read_ring(device, at, sector).is_err() {
+                bad_bytes += self.unit;
+                if bad_bytes > BLOCK_BYTES {
+                    return Err(error);
+                }
+                tracing::warn!(offset = self.offset + at, "an unused sector of the log cannot be read");
+                sector.fill(0);
+            }
+        }
+        Ok(())
+    }
+
+    fn longest_record(&self) -> u64 {
+        self.record_bytes(BODY_BYTES_MAX.min(self.len as usize / 4))
     }
 
     fn read_at(

@@ -14,9 +14,11 @@
 //!   up to the oldest evicted block (`eviction`).
 //! - A read never sees a transaction that is not durable (`read`).
 //! - A request that needs a block or a page of the index from the device waits alone (`attempt`).
+//! - Superblocks, log and index are verified only between commits (`audit`).
 //! - After an error of a write, a flush or the index nothing more is written (`fail`).
 
 mod attempt;
+mod audit;
 mod checkpoint;
 mod commit;
 mod defrag;
@@ -40,6 +42,7 @@ mod torn;
 mod writeback;
 
 pub use attempt::Attempts;
+pub use audit::MetadataDamage;
 pub use open::{CreateOptions, OpenOptions};
 pub use query::{Capacity, Stat, Usage};
 pub use read::{ReadData, ReadRequest};
@@ -188,6 +191,7 @@ pub struct Engine<D: Device> {
     /// See [`crate::limits::DIRTY_BYTES_START`].
     dirty_bytes: usize,
     reload: eviction::Reload,
+    audit: audit::Audit,
     discards: Discards,
     /// Whether background write-back is active. It continues until little is left.
     is_writing_back: bool,
@@ -365,7 +369,7 @@ impl<D: Device> Engine<D> {
 
     /// Whether something is in flight whose completion the device or the index thread will report.
     pub fn is_busy(&self) -> bool {
-        self.device.in_flight() > 0 || self.checkpointing.is_committing()
+        self.device.in_flight() > 0 || self.checkpointing.is_committing() || self.audit.is_running()
     }
 
     /// Does everything that is possible without waiting.
@@ -386,6 +390,9 @@ impl<D: Device> Engine<D> {
             self.step_moves();
             self.step_commit();
             self.step_checkpoint();
+            if self.audit.is_active {
+                self.step_audit();
+            }
             self.step_reload();
             self.write_back();
             self.discard();

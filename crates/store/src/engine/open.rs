@@ -114,7 +114,7 @@ fn layout(device: &dyn BlockingDevice, options: &CreateOptions) -> Result<Superb
         cluster: options.cluster,
         osd: options.osd,
         device_bytes,
-        log_unit_bytes: geometry.sector_bytes,
+        log_unit_bytes: device.physical_sector_bytes(),
         log_offset: SUPERBLOCK_BYTES,
         log_bytes,
         index_offset,
@@ -212,8 +212,16 @@ impl<D: Device> Engine<D> {
         if sector_bytes > superblock.log_unit_bytes {
             return Err(StoreError::Sector { made: superblock.log_unit_bytes, found: sector_bytes });
         }
-        super::reshape::prepare(&blocking, &mut superblock)?;
+        if blocking.physical_sector_bytes() > superblock.log_unit_bytes {
+            tracing::warn!(
+                "the disk now has larger physical sectors than the store: writes are slower until the OSD is replaced"
+            );
+        }
+        let repaired = super::reshape::prepare(&blocking, &mut superblock)?;
         let (mut state, log, last_seq) = load_with(&blocking, &superblock, options, canary)?;
+        repaired
+            .into_iter()
+            .for_each(|place| state.index().mirroring.count_repair("the store's layout", place));
         state.keeps_damage = options.keeps_damage;
         if let Some(offset) = log.torn {
             // Later writes could give its blocks the right content, and so bring it back.
@@ -249,6 +257,7 @@ impl<D: Device> Engine<D> {
             writebacks: 0,
             dirty_bytes: crate::limits::DIRTY_BYTES_START,
             reload: Default::default(),
+            audit: super::audit::Audit::at_open(),
             discards: Discards::default(),
             is_writing_back: false,
             is_resting: false,

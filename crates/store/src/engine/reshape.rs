@@ -38,16 +38,20 @@ impl<D: Device> Engine<D> {
             Ok(()) => {}
             Err(error) => self.fail(error),
         }
+        if new & Features::LEVEL_3 != 0 && self.failure.is_none() {
+            self.state.index().mirroring.turn_on();
+        }
         self.request_checkpoint();
         self.check()
     }
 }
 
-/// Adapts a store that is about to be opened to its device and its content.
+/// Adapts a store that is about to be opened to its device and its content. Returns the offsets of the
+/// superblock copies that it has repaired.
 pub(super) fn prepare(
     device: &Arc<dyn BlockingDevice>,
     superblock: &mut Superblock,
-) -> Result<(), StoreError> {
+) -> Result<Vec<u64>, StoreError> {
     let before = superblock.clone();
     let device_bytes = device.geometry().len_bytes / BLOCK_BYTES * BLOCK_BYTES;
     if device_bytes > superblock.device_bytes {
@@ -61,8 +65,12 @@ pub(super) fn prepare(
         Index::compact(device, &mut space)?;
         superblock.set_newest_extension(space.newest());
     }
-    if *superblock != before || before.was_interrupted(&**device) {
+    let (mut repaired, was_interrupted) = (Vec::new(), before.was_interrupted(&**device));
+    for place in before.places().into_iter().filter(|_| !was_interrupted) {
+        repaired.extend(super::audit::restore(&**device, place, &before.encode())?.then_some(place));
+    }
+    if *superblock != before || was_interrupted {
         superblock.write(&**device)?;
     }
-    Ok(())
+    Ok(repaired)
 }

@@ -16,6 +16,15 @@ pub trait IndexRunner: Send + fmt::Debug {
     fn start(&mut self, index: &Arc<Index>, batch: Batch);
     /// Returns the result of the started batch, once.
     fn finished(&mut self) -> Option<Result<u64, StoreError>>;
+    /// Does other work that waits for the device. No batch may be in progress, and the next one waits for it.
+    fn run(&mut self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+enum Job {
+    Commit(Arc<Index>, Box<Batch>),
+    Other(Box<dyn FnOnce() + Send>),
 }
 
 /// Commits at once on the caller's thread: for tests, simulation and offline tools.
@@ -71,7 +80,7 @@ impl IndexRunner for Late {
 #[derive(Debug)]
 pub struct Threaded {
     /// `None` only during drop.
-    jobs: Option<SyncSender<(Arc<Index>, Batch)>>,
+    jobs: Option<SyncSender<Job>>,
     results: Receiver<Result<u64, StoreError>>,
     running: bool,
     thread: Option<JoinHandle<()>>,
@@ -84,16 +93,21 @@ impl Threaded {
     /// # Errors
     /// If the thread cannot be started.
     pub fn new(waker: Arc<dyn Waker>) -> io::Result<Self> {
-        let (jobs, next) = sync_channel::<(Arc<Index>, Batch)>(1);
+        let (jobs, next) = sync_channel(2);
         let (done, results) = sync_channel(1);
         let thread = std::thread::Builder::new().name("store-index".into()).spawn(move || {
-            for (index, batch) in next {
-                let result = index.commit(&batch);
-                // Dropped before the engine gets the result, so that the engine holds the last reference to
-                // the index when it closes.
-                drop((index, batch));
-                if done.send(result).is_err() {
-                    return;
+            for job in next {
+                match job {
+                    Job::Other(work) => work(),
+                    Job::Commit(index, batch) => {
+                        let result = index.commit(&batch);
+                        // Dropped before the engine gets the result, so that the engine holds the last reference to
+                        // the index when it closes.
+                        drop((index, batch));
+                        if done.send(result).is_err() {
+                            return;
+                        }
+                    }
                 }
                 waker.wake();
             }
@@ -115,10 +129,16 @@ impl Drop for Threaded {
 
 impl IndexRunner for Threaded {
     fn start(&mut self, index: &Arc<Index>, batch: Batch) {
-        // The channel has room for the only batch. If the thread has ended, `finished` returns an error.
+        // The channel has room for the only batch and one other job. If the thread has ended, `finished` returns an error.
         self.running = true;
         if let Some(jobs) = &self.jobs {
-            let _ = jobs.try_send((Arc::clone(index), batch));
+            let _ = jobs.try_send(Job::Commit(Arc::clone(index), batch.into()));
+        }
+    }
+
+    fn run(&mut self, work: Box<dyn FnOnce() + Send>) {
+        if let Some(jobs) = &self.jobs {
+            let _ = jobs.try_send(Job::Other(work));
         }
     }
 

@@ -52,6 +52,9 @@ impl<D: Device> Engine<D> {
         let verified = older.map(|scrub| scrub.verified).unwrap_or_default();
         self.scrubs.retain(|pg, _| self.state.collections().contains(pg));
         self.scrubs.insert(pg, Scrub { object: object.clone(), verified });
+        if is_first {
+            self.audit_with(pg, object);
+        }
         is_first
     }
 

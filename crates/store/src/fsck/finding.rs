@@ -166,6 +166,9 @@ pub enum Finding {
     /// A block of data does not match its checksum, or cannot be read.
     #[error("{0}")]
     Data(ReadError),
+    /// So many blocks of the index are damaged in one of their two copies.
+    #[error("{0} block(s) of the index have one damaged copy")]
+    IndexCopies(u64),
 }
 
 impl Finding {
@@ -173,6 +176,7 @@ impl Finding {
     pub fn is_repairable(&self) -> bool {
         match self {
             Finding::Superblock { .. }
+            | Finding::IndexCopies(_)
             | Finding::WrongRefs { .. }
             | Finding::WrongShardRefs { .. }
             | Finding::UsedButFree { .. }

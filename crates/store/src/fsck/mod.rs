@@ -143,6 +143,7 @@ pub fn check(
         let (mut state, _, _) = load(&unchanged, &superblock, &OpenOptions::default())?;
         let walk = walk(&mut state, &superblock, &**device, options.deep, &mut findings, progress);
         (report.objects, report.blocks, report.verified_bytes) = (walk.objects, walk.blocks, walk.deep_bytes);
+        check_mirror(&state, &mut findings);
     }
     report.left_out = findings.left_out;
     if !options.repair || !findings.list.iter().any(Finding::is_repairable) && findings.left_out == 0 {
@@ -163,6 +164,7 @@ pub fn check(
         let unchanged = reading_only(device);
         let (mut state, _, _) = load(&unchanged, &superblock, &OpenOptions::default())?;
         walk(&mut state, &superblock, &**device, false, &mut after, &mut |_, _| {});
+        check_mirror(&state, &mut after);
     }
     let is_left = |finding: &Finding| {
         !finding.is_repairable() || after.list.iter().any(|other| other.to_string() == finding.to_string())
@@ -178,6 +180,14 @@ pub fn check(
 /// A view of the device that keeps all writes in memory.
 pub(crate) fn reading_only(device: &Arc<dyn BlockingDevice>) -> Arc<dyn BlockingDevice> {
     Arc::new(Overlay::new(Arc::clone(device)))
+}
+
+fn check_mirror(state: &crate::state::State, findings: &mut Findings) {
+    // It fails only after the walk has, which has said why.
+    let _ = state.index().verify(false);
+    if let blocks @ 1.. = state.index().mirroring.repaired() {
+        findings.add(Finding::IndexCopies(blocks));
+    }
 }
 
 /// Device offsets of the superblock copies that differ from the good one.

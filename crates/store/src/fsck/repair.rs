@@ -31,6 +31,7 @@ pub(super) fn superblocks(
 pub(super) fn index(device: &Arc<dyn BlockingDevice>, superblock: &mut Superblock) -> Result<(), StoreError> {
     checkpoint(device, superblock)?;
     let (mut state, _, _) = load(device, superblock, &OpenOptions::default())?;
+    state.index().verify(true)?;
     let mut findings = Findings::default();
     let mut found =
         walk(&mut state, superblock, &*reading_only(device), false, &mut findings, &mut |_, _| {});
@@ -105,7 +106,7 @@ fn reload(
         match device.read_at(superblock.log_offset + position, &mut content) {
             Ok(()) => state.pending.reload(position, &content, u64::MAX, durable),
             // Tells a failing device from a bad sector.
-            Err(_) => drop(Superblock::read(device)?),
+            Err(_) => _ = Superblock::read(device)?,
         }
         state.count_reload(number, &mut failures);
     }

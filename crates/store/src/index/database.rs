@@ -6,7 +6,7 @@
 
 use super::{CHECKPOINT, META, Space, device_error};
 use crate::device::BlockingDevice;
-use crate::device::checked::CheckedRegion;
+use crate::device::checked::{CheckedRegion, Mirroring};
 use crate::device::overlay::Overlay;
 use crate::error::{IndexError, StoreError};
 use crate::pace::Pace;
@@ -23,12 +23,14 @@ pub(super) struct Place {
     pub len: u64,
     pub cache_bytes: usize,
     pub pace: Arc<Pace>,
+    pub mirroring: Arc<Mirroring>,
 }
 
 /// One instance of the library.
 #[derive(Debug)]
 pub(super) struct Instance {
     pub db: Database,
+    pub region: Arc<CheckedRegion>,
     outgrown: Arc<AtomicBool>,
 }
 
@@ -52,7 +54,14 @@ impl Instance {
 impl Place {
     pub fn new(device: &Arc<dyn BlockingDevice>, space: &Space, cache_bytes: usize) -> Self {
         let (offset, len) = (space.offset(), space.len_bytes());
-        Place { device: space.joined(device), offset, len, cache_bytes, pace: Arc::default() }
+        Place {
+            device: space.joined(device),
+            offset,
+            len,
+            cache_bytes,
+            pace: Arc::default(),
+            mirroring: Mirroring::new(space.is_mirrored),
+        }
     }
 
     /// Length of the library's file on the device, in bytes.
@@ -62,7 +71,7 @@ impl Place {
 
     /// Maximum length of the library's file, in bytes.
     pub fn capacity_bytes(&self) -> u64 {
-        CheckedRegion::capacity_bytes(self.len)
+        self.mirroring.capacity_bytes(self.len)
     }
 
     pub fn create(&self) -> Result<Instance, StoreError> {
@@ -78,7 +87,10 @@ impl Place {
     pub fn open_whole(&self) -> Result<Instance, StoreError> {
         let open = || {
             let region = self.region()?;
-            region.set_len(self.capacity_bytes()).map_err(device_error("grow the index", self.offset))?;
+            region
+                .len()
+                .and_then(|len| region.set_len(self.capacity_bytes().max(len)))
+                .map_err(device_error("grow the index", self.offset))?;
             self.start(region)
         };
         // Closing frees the pages of the commit before the last. It also shortens the file.
@@ -89,7 +101,7 @@ impl Place {
     /// The encoded checkpoint that a restart would find. Writes nothing.
     pub fn durable_checkpoint(&self) -> Result<Option<Vec<u8>>, StoreError> {
         let device = Arc::new(Overlay::new(Arc::clone(&self.device)));
-        Place { device, pace: Arc::default(), ..*self }.open()?.checkpoint()
+        Place { device, pace: Arc::default(), ..self.clone() }.open()?.checkpoint()
     }
 
     /// The error of a commit that does not fit into the whole region.
@@ -98,14 +110,47 @@ impl Place {
     }
 
     fn region(&self) -> Result<CheckedRegion, StoreError> {
-        CheckedRegion::open(Arc::clone(&self.device), self.offset, self.len)
+        CheckedRegion::open_with(Arc::clone(&self.device), self.offset, self.len, Arc::clone(&self.mirroring))
             .map_err(device_error("open the index", self.offset))
     }
 
     fn start(&self, mut region: CheckedRegion) -> Result<Instance, StoreError> {
         region.set_pace(Arc::clone(&self.pace));
         let outgrown = region.allow_outgrowing();
-        let db = Database::builder().set_cache_size(self.cache_bytes).create_with_backend(region);
-        Ok(Instance { db: db.map_err(IndexError)?, outgrown })
+        let region = Arc::new(region);
+        let db = Database::builder()
+            .set_cache_size(self.cache_bytes)
+            .create_with_backend(Backend(Arc::clone(&region)));
+        Ok(Instance { db: db.map_err(IndexError)?, region, outgrown })
+    }
+}
+
+/// The library's share of a region.
+#[derive(Debug)]
+struct Backend(Arc<CheckedRegion>);
+
+impl StorageBackend for Backend {
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        self.0.read(offset, out)
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.0.set_len(len)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.0.write(offset, data)
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.0.close()
     }
 }

@@ -16,6 +16,7 @@ pub use shards::{Stored, damaged_family};
 pub use space::Space;
 
 use crate::device::BlockingDevice;
+use crate::device::checked::{CheckedRegion, Mirroring};
 use crate::device::fetch::Miss;
 use crate::error::{Damage, IndexError, StoreError};
 use crate::format::values::{Checkpoint, Head, ShardKey};
@@ -50,6 +51,7 @@ pub struct Index {
     instances: Mutex<Instances>,
     /// Pace of commits.
     pub pace: Arc<Pace>,
+    pub(crate) mirroring: Arc<Mirroring>,
     panicked: Panicked,
 }
 
@@ -147,9 +149,9 @@ impl Index {
     fn start(place: Place, how: fn(&Place) -> Result<Instance, StoreError>) -> Result<Self, StoreError> {
         let panicked = Panicked::default();
         let current = Arc::new(guarded(&panicked, || how(&place))?);
-        let pace = Arc::clone(&place.pace);
+        let (pace, mirroring) = (Arc::clone(&place.pace), Arc::clone(&place.mirroring));
         let instances = Mutex::new(Instances { place, snapshot: None, current, former: None, unfit: None });
-        Ok(Index { pace, instances, panicked })
+        Ok(Index { pace, mirroring, instances, panicked })
     }
 
     fn instances(&self) -> MutexGuard<'_, Instances> {
@@ -158,6 +160,24 @@ impl Index {
 
     fn current(&self) -> Arc<Instance> {
         Arc::clone(&self.instances().current)
+    }
+
+    pub(crate) fn region(&self) -> Arc<CheckedRegion> {
+        Arc::clone(&self.instances().current.region)
+    }
+
+    /// See [`CheckedRegion::verify_step`]. No commit may run meanwhile.
+    pub(crate) fn verify_step(&self, repairs: bool) -> Result<(), StoreError> {
+        let offset = self.instances().place.offset;
+        guarded(&self.panicked, || {
+            self.region().verify_step(repairs).map_err(device_error("repair the index", offset))
+        })
+    }
+
+    /// Verifies all blocks of a mirrored index.
+    pub(crate) fn verify(&self, repairs: bool) -> Result<(), StoreError> {
+        let steps = if self.mirroring.is_on() { self.region().verify_steps() } else { 0 };
+        (0..steps).try_for_each(|_| self.verify_step(repairs))
     }
 
     /// The library's panic, if there was one. The store must then stop, whichever thread it happened on.

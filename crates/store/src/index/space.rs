@@ -5,10 +5,11 @@
 
 use super::device_error;
 use crate::alloc::{Allocator, Run};
-use crate::device::checked::{layout, write_empty_table};
+use crate::device::checked::{Mirroring, layout, write_empty_table};
 use crate::device::{BlockingDevice, Geometry};
 use crate::error::{Damage, StoreError};
 use crate::format::extension::{Extension, Link};
+use crate::format::features::Features;
 use crate::format::superblock::Superblock;
 use crate::limits::BLOCK_BYTES;
 use std::io;
@@ -26,6 +27,8 @@ pub struct Space {
     region: Range<u64>,
     /// Oldest first, each with the link to it.
     extensions: Vec<(Link, Extension)>,
+    /// Whether the index had a mirror when the store was opened.
+    pub is_mirrored: bool,
 }
 
 fn count(runs: &[Range<u64>]) -> u64 {
@@ -39,7 +42,11 @@ fn table_blocks(blocks: u64) -> u64 {
 impl Space {
     /// A region without extensions, by its offset and length in bytes.
     pub fn of_region((offset, len): (u64, u64)) -> Self {
-        Space { region: offset / BLOCK_BYTES..(offset + len) / BLOCK_BYTES, extensions: Vec::new() }
+        Space {
+            region: offset / BLOCK_BYTES..(offset + len) / BLOCK_BYTES,
+            extensions: Vec::new(),
+            is_mirrored: false,
+        }
     }
 
     /// Reads the extensions of a store, and takes their blocks from `alloc`.
@@ -49,6 +56,7 @@ impl Space {
         alloc: &mut Allocator,
     ) -> Result<Self, StoreError> {
         let mut space = Space::of_region((superblock.index_offset, superblock.index_bytes));
+        space.is_mirrored = superblock.features.incompat & Features::LEVEL_3 != 0;
         let mut link = superblock.newest_extension();
         while link.unit != 0 {
             let damaged =
@@ -93,6 +101,14 @@ impl Space {
         self.extensions.last().map(|(link, _)| *link).unwrap_or_default()
     }
 
+    /// The blocks that describe the extensions, with their device offsets.
+    pub fn descriptions(&self) -> Vec<(u64, Vec<u8>)> {
+        self.extensions
+            .iter()
+            .map(|(link, extension)| (link.unit * BLOCK_BYTES, extension.encode()))
+            .collect()
+    }
+
     /// Whether a block of the data region belongs to the index.
     pub fn contains(&self, unit: u64) -> bool {
         let mut extensions = self.extensions.iter();
@@ -134,7 +150,7 @@ impl Space {
         let mut left = self.len_bytes();
         while let Some((_, newest)) = self.extensions.last() {
             left -= count(&newest.runs) * BLOCK_BYTES;
-            if layout(left).1 * BLOCK_BYTES < len_bytes {
+            if Mirroring::new(self.is_mirrored).capacity_bytes(left) < len_bytes {
                 return;
             }
             self.extensions.pop();

@@ -17,10 +17,11 @@ use std::sync::Arc;
 
 const BLOCK: usize = BLOCK_BYTES as usize;
 
-/// Checksum of the data that was read, if it does not match the stored one.
+/// Checksum of the data that was read, if it does not match the stored one; 0 if the device returns none.
 fn damage_in(read: &Result<Bytes, PlanError>) -> Option<u32> {
     match read {
         Err(PlanError::Refused(TransactionError::Read(ReadError::Corrupt { found, .. }))) => Some(*found),
+        Err(PlanError::Refused(TransactionError::Read(ReadError::Device { .. }))) => Some(0),
         _ => None,
     }
 }
@@ -176,6 +177,10 @@ impl Planner<'_> {
             old = self.read(head, object, block);
             let slot = self.slot(head.nid, block)?;
             if let (Err(PlanError::Refused(error)), Some(found)) = (&old, damage_in(&old)) {
+                if matches!(error, TransactionError::Read(ReadError::Device { .. })) {
+                    // If the whole device fails, the block is not lost.
+                    crate::format::superblock::Superblock::read(self.state.device.inner())?;
+                }
                 tracing::error!(%object, %error, "skipped a partial change of a damaged block");
                 self.plan.spoils = true;
                 return match self.is_own(head.nid, block, slot)? {

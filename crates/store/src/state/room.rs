@@ -9,6 +9,9 @@ use crate::index::Batch;
 use crate::limits::{BLOCK_BYTES, INDEX_FILL_SHARE, INDEX_RESERVE_SHARE};
 use std::sync::Arc;
 
+/// Share (1 / n) of the data region that must be free for the index to grow instead of displacing its mirror.
+const MIRROR_FREE_SHARE: u64 = 4;
+
 impl State {
     /// Maximum total length of keys and values in the index region alone, in bytes.
     fn region_entry_bytes(&self) -> u64 {
@@ -53,6 +56,12 @@ impl State {
         error: StoreError,
     ) -> Result<Batch, StoreError> {
         let Some(batch) = self.index.unfit_batch().filter(|_| self.is_upgraded) else { return Err(error) };
+        if self.alloc.free_blocks() < self.alloc.blocks() / MIRROR_FREE_SHARE
+            && self.index.mirroring.yield_space()
+        {
+            tracing::warn!("the store is too full to keep all of its index twice");
+            return Ok(batch);
+        }
         let (device, offset) = (Arc::clone(&self.device) as Arc<dyn BlockingDevice>, self.space.offset());
         let failed =
             |source| StoreError::Device { action: "grow the index", offset, source: Arc::new(source) };

@@ -1,6 +1,7 @@
 //! Tests of the store. They are one program, because each would compile the store's generic code again.
 
 mod ageing;
+mod bad_sectors;
 mod bursts;
 mod clones;
 mod compat;

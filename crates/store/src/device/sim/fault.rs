@@ -33,6 +33,8 @@ pub enum Fault {
     FlipBit(u64),
     /// A queued operation completes only after this many calls of `poll`.
     Slow(u32),
+    /// A read fails with EIO until the whole range of the rule is written, as with a bad sector of a real disk.
+    Unreadable,
 }
 
 impl Fault {
@@ -86,6 +88,10 @@ pub(super) struct FaultPlan(pub(super) Vec<FaultRule>);
 impl FaultPlan {
     pub(super) fn strike(&mut self, kind: OpKind, offset: u64, len: u64) -> Option<Fault> {
         for rule in &mut self.0 {
+            let is_covered = offset <= rule.range.start && rule.range.end <= offset + len;
+            if rule.fault == Fault::Unreadable && kind == OpKind::Write && is_covered {
+                rule.count = 0;
+            }
             let touches =
                 kind == OpKind::Flush || (rule.range.start < offset + len && offset < rule.range.end);
             if rule.kind != kind || !touches || rule.count == 0 {
@@ -96,7 +102,7 @@ impl FaultPlan {
                 continue;
             }
             rule.count -= 1;
-            return Some(rule.fault);
+            return Some(if rule.fault == Fault::Unreadable { Fault::Error(libc::EIO) } else { rule.fault });
         }
         None
     }
