@@ -2,14 +2,20 @@
 //!
 //! The directory is filled under the name `PATH.new`, synced, and then renamed. The creating process holds a
 //! lock on it. This distinguishes a directory left by a crash from one that is still being filled.
+//!
+//! A mount point cannot be replaced. It is filled as `PATH/.new`, whose entries then move up.
 
 use crate::CreateError;
 use crate::document::sync_parent;
+use rustix::fs::{AtFlags, StatxAttributes, StatxFlags};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+
+/// Name of the directory that is filled within a mount point.
+const INSIDE: &str = ".new";
 
 /// A directory that is being filled. Dropping it removes the directory, unless it was finished.
 #[derive(Debug)]
@@ -44,6 +50,15 @@ impl Staging {
         &self.path
     }
 
+    /// Whether a directory has entries, besides those of a new file system.
+    pub fn has_content(dir: &Path) -> bool {
+        let is_ignored =
+            |name: &std::ffi::OsStr| (name == "lost+found" || name == INSIDE) && is_mount_point(dir);
+        dir.read_dir().is_ok_and(|mut entries| {
+            entries.any(|entry| !entry.is_ok_and(|entry| is_ignored(&entry.file_name())))
+        })
+    }
+
     /// Adds a file that only its owner can read.
     pub fn write_secret(&self, name: &str, text: &str) -> io::Result<()> {
         crate::document::write_new(&self.path.join(name), text.as_bytes(), crate::document::SECRET)
@@ -53,7 +68,13 @@ impl Staging {
     /// synced.
     pub fn finish(mut self) -> Result<(), CreateError> {
         sync_tree(&self.path).map_err(CreateError::io("sync", &self.path))?;
-        std::fs::rename(&self.path, &self.target).map_err(|source| match source.kind() {
+        let is_inside = self.path.parent() == Some(&self.target);
+        let moved = if is_inside {
+            move_up(&self.path, &self.target)
+        } else {
+            std::fs::rename(&self.path, &self.target)
+        };
+        moved.map_err(|source| match source.kind() {
             io::ErrorKind::DirectoryNotEmpty | io::ErrorKind::AlreadyExists => {
                 CreateError::Exists { path: self.target.clone() }
             }
@@ -75,10 +96,12 @@ impl Drop for Staging {
 
 /// Returns a path to the same directory that ends in its name.
 fn with_name(target: &Path) -> Result<PathBuf, CreateError> {
-    if target.file_name().is_some() {
+    // With a slash at its end, a link counts as its directory.
+    let target = target.components().as_path();
+    if target.file_name().is_some() && !target.is_symlink() {
         return Ok(target.to_owned());
     }
-    // The path is `.`, `..` or the root. The root has no name.
+    // The path is a link, `.`, `..` or the root. The root has no name.
     let full = target.canonicalize().map_err(CreateError::io("find", target))?;
     match full.file_name() {
         Some(_) => Ok(full),
@@ -87,17 +110,35 @@ fn with_name(target: &Path) -> Result<PathBuf, CreateError> {
 }
 
 fn staged(target: &Path) -> PathBuf {
+    if is_mount_point(target) {
+        return target.join(INSIDE);
+    }
     let mut name = target.as_os_str().to_owned();
     name.push(".new");
     PathBuf::from(name)
 }
 
+fn is_mount_point(dir: &Path) -> bool {
+    let stat = rustix::fs::statx(rustix::fs::CWD, dir, AtFlags::empty(), StatxFlags::empty());
+    stat.is_ok_and(|stat| stat.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+}
+
+fn move_up(dir: &Path, parent: &Path) -> io::Result<()> {
+    std::fs::set_permissions(parent, dir.metadata()?.permissions())?;
+    let mut names = dir.read_dir()?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?;
+    // This file says that the directory is complete.
+    names.sort_by_key(|name| name == "cairn.toml");
+    for name in names {
+        std::fs::rename(dir.join(&name), parent.join(name))?;
+        File::open(parent)?.sync_all()?;
+    }
+    std::fs::remove_dir(dir)
+}
+
 fn check_free(target: &Path) -> Result<(), CreateError> {
     match std::fs::read_dir(target) {
-        Ok(mut entries) => match entries.next() {
-            None => Ok(()),
-            Some(_) => Err(CreateError::NotEmpty { path: target.to_owned() }),
-        },
+        Ok(_) if Staging::has_content(target) => Err(CreateError::NotEmpty { path: target.to_owned() }),
+        Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => {
             Err(CreateError::Exists { path: target.to_owned() })

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! DIR/lock            locked while a process runs this monitor
+//! DIR/reserve         empty; holds space for the time when the file system is full
 //! DIR/log.N           the monitor's identity, its log when the file was started, then one frame per flush
 //! DIR/checkpoint.N    the state at one slot; the newest frame with a checkpoint refers to it, with its checksum
 //! DIR/maps.N          a part of the OSD map history, from epoch N on; the checkpoint refers to it, with its checksum
@@ -15,6 +16,7 @@
 
 mod checkpoint;
 mod format;
+mod reserve;
 mod writer;
 
 #[cfg(test)]
@@ -142,6 +144,7 @@ trait LogFile: Send {
 
 impl LogFile for File {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        reserve::extend_log(self);
         self.write_all(bytes)
     }
 
@@ -204,6 +207,7 @@ fn sync_dir(dir: &Path) -> Result<(), StorageError> {
 
 /// Creates a file with this content. The file is durable and complete, or does not exist.
 fn write_whole(dir: &Path, path: &Path, bytes: &[u8]) -> Result<File, StorageError> {
+    reserve::before_write(dir, bytes.len());
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary).map_err(io_error("create", &temporary))?;
     file.write_all(bytes).map_err(io_error("write", &temporary))?;
@@ -399,6 +403,7 @@ impl Storage {
         let batch = Batch { records, checkpoint: written };
         let mut bytes = Vec::new();
         format::put_frame(self.sequence, &batch, &mut bytes)?;
+        reserve::before_write(&self.dir, bytes.len());
         self.file.append(&bytes).map_err(io_error("write", &path))?;
         self.file.sync().map_err(io_error("make durable", &path))?;
         self.sequence += 1;
