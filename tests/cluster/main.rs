@@ -20,6 +20,7 @@ mod debian;
 mod description;
 mod devices;
 mod disasters;
+mod disks;
 mod documents;
 mod failures;
 mod full_index;

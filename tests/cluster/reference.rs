@@ -70,6 +70,8 @@ const COMMANDS: &str = "
     osd scrub osd.0
     pg ls-unfound 1.0
     pg mark-unfound-lost 1.0 --yes
+    pg give-up --all --yes
+    image accept-holes --all
     pool create second --pg-num 1
     pool ls
     pool show second
@@ -133,6 +135,8 @@ const COMMANDS: &str = "
     osd in osd.3
     dev pause osd.3
     dev resume osd.3
+    dev stop osd.3
+    osd adopt --device .cairn/osd.3/store
     dev stop osd.3
     dev start osd.3
     dev kill osd.3

@@ -12,6 +12,7 @@ part counts 1 "the instructions of a read and a write, against their limits"
 part partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
 part thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 part ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
+part sectors 3 "1,000 bad sectors in simulated clusters, and 30 in real ones"
 part guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 snapshots and a replaced disk"
 part real-guests 2 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clone, watchdog"
 part growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
@@ -109,6 +110,8 @@ run_round() {
         long --run-ignored only -E 'test(/^thrasher::/)' --no-capture
       ;;
     ageing:*) simulate ageing ;;
+    sectors:3) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_CASES=30 long -E 'test(/^disks::sectors::/)' ;;
+    sectors:*) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_RUNS=28 long -p sim bad_sectors --no-capture ;;
     guest:*) SEED=$seed tests/run/guest ;;
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;

@@ -19,7 +19,7 @@ NETLINK='netlink::tests::the_kernel_understands|bridges::'
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
 tests_of() {
   case $1 in
-    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|disks|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;

@@ -2,9 +2,9 @@
 
 use crate::actions::{
     auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crash,
-    crush, image, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap, transfer,
-    trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule, vm_settings,
-    vm_snap,
+    crush, image, loss, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap,
+    transfer, trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule,
+    vm_settings, vm_snap,
 };
 use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
 use crate::call::{parser, schema};
@@ -95,7 +95,8 @@ pub static ALL: &[Entry] = entries! {
     node: Maintenance, Restart, Remove, Blink, StopTask;
     notify: Mail, Webhook, Test, Remove;
     osd: Out, In, Down, Destroy, Lost, Reweight, Set, Unset, Block, Unblock;
-    osd_disk: Create, Replace;
+    osd_disk: Create, Replace, Adopt;
+    loss: GiveUp, AcceptHoles;
     peer: Invite, Add, Remove;
     pg: Scrub, ScrubOsd, MarkLost;
     pool: Create, Set, Remove;

@@ -26,6 +26,7 @@ mod error;
 pub mod forecast;
 pub mod freeze;
 pub mod job;
+mod last_replicas;
 pub mod local;
 pub mod name;
 pub mod passwords;

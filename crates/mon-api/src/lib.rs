@@ -35,6 +35,7 @@ mod request;
 pub mod rights;
 pub mod schedules;
 mod sites;
+mod smart;
 mod status;
 mod stop;
 mod tasks;
@@ -53,17 +54,18 @@ pub use hardware::{Hardware, HardwareError};
 pub use maps::{MapBatch, Need, Publication};
 pub use mon::MonCommand;
 pub use node_report::{
-    Content, DISK_OSDS_MAX, DISKS_MAX, Disk, NodeReport, NodeStatus, REPORT_INTERVAL, REPORT_TEXT_LEN_MAX,
-    REPORTS_PER_ANSWER, SILENT_MAX,
+    Content, DISK_OSDS_MAX, DISKS_MAX, Disk, FileSystem, NodeReport, NodeStatus, REPORT_INTERVAL,
+    REPORT_TEXT_LEN_MAX, REPORTS_PER_ANSWER, SILENT_MAX,
 };
 pub use nodes::{Crash, CrashRecord, NodeCommand, NodeId, NodeInfo, NodeMap};
 pub use notices::{NoticeCommand, NoticeMap};
-pub use osd::{Evidence, FailureReport, Location, OsdCommand, PathReport, Readiness, TreeNode};
-pub use pg::{PgCommand, UpmapPlan};
+pub use osd::{Adoption, Evidence, FailureReport, Location, OsdCommand, PathReport, Readiness, TreeNode};
+pub use pg::{LossCommand, PgCommand, UpmapPlan};
 pub use pool::{NamedImage, PoolCommand, PoolSetting, ScaleStep};
 pub use request::{LeaderCommand, Once, Reply, Request};
 pub use schedules::{ScheduleCommand, ScheduleMap};
 pub use sites::Sites;
+pub use smart::Smart;
 pub use status::{MgrStatus, MonStatus, OsdStatus, PgStatus, PoolStatus, Status, Usage};
 pub use stop::{LeaseCommand, StopCheck, StopLease, StopRisk};
 pub use tasks::{

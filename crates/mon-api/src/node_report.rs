@@ -54,6 +54,20 @@ pub struct NodeReport {
     /// The load of the machine and of its guests.
     #[serde(default, with = "Since::<2>")]
     pub load: Option<crate::load::Load>,
+    /// The file system with its data directory.
+    #[serde(default, with = "Since::<3>")]
+    pub system_disk: Option<FileSystem>,
+}
+
+/// The space of a file system.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FileSystem {
+    /// A directory on it.
+    pub path: String,
+    /// Its size.
+    pub total_bytes: u64,
+    /// What programs without privileges can still get.
+    pub free_bytes: u64,
 }
 
 /// A disk of a machine.
@@ -74,6 +88,9 @@ pub struct Disk {
     /// The OSDs on it or on its partitions, each with the path of its device.
     #[serde(default, with = "Since::<2>")]
     pub osds: Vec<(OsdId, String)>,
+    /// Its health, if it is in use and tells that.
+    #[serde(default, with = "Since::<3>")]
+    pub smart: Option<crate::Smart>,
 }
 
 impl Disk {
@@ -107,6 +124,7 @@ impl NodeReport {
         };
         let devices = || self.disks.iter().flat_map(|disk| &disk.osds).map(|(_, device)| device);
         fits(&self.kernel)
+            && self.system_disk.iter().all(|space| fits(&space.path))
             && self.load.as_ref().is_none_or(crate::load::Load::is_valid)
             && devices().count() <= DISK_OSDS_MAX
             && devices().all(fits)

@@ -120,6 +120,22 @@ pub enum OsdCommand {
     /// Edits a known version of the CRUSH map.
     #[serde(with = "VariantSince::<2>")]
     CrushEdit(CrushEdit),
+    /// Lets another machine run an OSD that is down, and revokes its certificate.
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    Adopt(Adoption),
+}
+
+/// The store of an OSD, as the machine that takes it over has found it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Adoption {
+    /// Number of the OSD.
+    pub osd: OsdId,
+    /// Id of its store.
+    pub uuid: OsdUuid,
+    /// The incarnations that the store knows. An outdated copy lacks the newest.
+    pub incarnations: Vec<u64>,
+    /// Its new place in the CRUSH map; `None` keeps the old one.
+    pub location: Option<Location>,
 }
 
 /// The condition of an OSD that asks to boot.

@@ -40,6 +40,27 @@ pub enum PgCommand {
     /// Changes the upmaps of many groups, all or none.
     #[serde(with = "VariantSince::<2>")]
     Upmaps(UpmapPlan),
+    /// Changes the record of lost data.
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    Loss(LossCommand),
+}
+
+/// A change of a pool's [`cairn_types::Loss`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum LossCommand {
+    /// Lets these groups serve without the disks that are lost by now.
+    GiveUp(std::collections::BTreeSet<PgId>),
+    /// Replaces the list of images. Fails with `STALE` if more was given up since it was made.
+    SetImages {
+        /// The pool that has lost data.
+        pool: cairn_types::PoolId,
+        /// Time of the loss for which the list was made.
+        time: cairn_types::Timestamp,
+        /// Names by ids.
+        images: BTreeMap<String, String>,
+    },
+    /// Removes the record.
+    Forget(cairn_types::PoolId),
 }
 
 /// New places for placement groups.

@@ -68,6 +68,9 @@ pub enum Work {
     /// As `ReplaceOsd`, for OSDs that share the old disk and the new one.
     #[serde(with = "VariantSince::<3>")]
     ReplaceOsds((Vec<OsdId>, Option<NewDisk>)),
+    /// Takes over the OSD on the disk with this path.
+    #[serde(with = "VariantSince::<3>")]
+    AdoptOsd(String),
 }
 
 /// A disk that somebody looks for.
@@ -215,6 +218,7 @@ impl Work {
             | Work::ReplaceOsd { .. }
             | Work::ReplaceOsds(_)
             | Work::BlinkDisk(_)
+            | Work::AdoptOsd(_)
             | Work::ChangeBridge(_) => None,
         }
     }
@@ -249,6 +253,7 @@ impl Work {
                 name.kind() != EntityKind::Client
             }
             Work::ChangeBridge(change) => change.is_valid(),
+            Work::AdoptOsd(path) => is_disk(path, None),
             Work::ReplaceOsds((osds, disk)) => {
                 (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
             }
@@ -303,6 +308,7 @@ impl fmt::Display for Work {
             Work::ReplaceOsd { osd, .. } => write!(f, "replace the disk of {osd}"),
             Work::BlinkDisk(Blink { path, .. }) => write!(f, "blink {path}"),
             Work::ChangeBridge(change) => change.fmt(f),
+            Work::AdoptOsd(path) => write!(f, "adopt the OSD on {path}"),
             Work::ReplaceOsds((osds, _)) => write!(
                 f,
                 "replace the disk of {}",

@@ -1,6 +1,6 @@
 //! The load and the memory of this machine, as the kernel tells them.
 
-use cairn_mon_api::{NodeReport, REPORT_TEXT_LEN_MAX};
+use cairn_mon_api::{FileSystem, NodeReport, REPORT_TEXT_LEN_MAX};
 use cairn_types::Timestamp;
 
 /// Returns a report without disks. What cannot be read is 0 or empty.
@@ -17,6 +17,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         memory_available_bytes: memory_bytes(&memory, "MemAvailable:"),
         disks: Vec::new(),
         load: None,
+        system_disk: None,
         unreachable: Vec::new(),
         best_cpu: None,
         interfaces: Vec::new(),
@@ -24,6 +25,17 @@ pub fn report(time: Timestamp) -> NodeReport {
         is_program_replaced: std::fs::read_link("/proc/self/exe")
             .is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)")),
     }
+}
+
+/// The file system of a directory.
+pub fn file_system(dir: &std::path::Path) -> Option<FileSystem> {
+    let (space, mut path) = (rustix::fs::statvfs(dir).ok()?, dir.display().to_string());
+    path.truncate(path.floor_char_boundary(REPORT_TEXT_LEN_MAX));
+    Some(FileSystem {
+        path,
+        total_bytes: space.f_blocks * space.f_frsize,
+        free_bytes: space.f_bavail * space.f_frsize,
+    })
 }
 
 fn load_percent(loadavg: &str) -> u32 {

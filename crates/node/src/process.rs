@@ -163,7 +163,8 @@ impl Process {
         Ok(Some(self.describe(status)))
     }
 
-    /// Why a process that has ended has crashed. `None` if it was stopped or killed, or never got going.
+    /// Why a process that has ended has crashed. `None` if it was stopped or killed, or never got going for
+    /// another reason than its disk.
     pub(crate) fn crash(&mut self) -> Option<String> {
         let status = self.child.as_mut().and_then(|child| child.try_wait().ok()?);
         let signal = status.and_then(|status| status.signal());
@@ -176,9 +177,9 @@ impl Process {
             Some((Some(Signal::KILL), _)) => oom,
             Some((Some(Signal::TERM | Signal::INT | Signal::HUP), _)) => None,
             Some((_, number)) => Some(format!("ended by signal {number}")),
-            None => {
-                last_error(&self.log, self.log_from).filter(|_| has_run).or(oom.filter(|_| status.is_none()))
-            }
+            None => last_error(&self.log, self.log_from)
+                .filter(|why| has_run || why.contains(cairn_store::DISK_FAULT))
+                .or(oom.filter(|_| status.is_none())),
         }
     }
 

@@ -597,6 +597,8 @@ fn sample_report() -> OsdReport {
             damaged_objects: 3,
             metadata_percent: 12,
             metadata_bytes: 0,
+            metadata_repairs: 0,
+            lost_index_blocks: 0,
         },
         counters,
         pgs: vec![pg],

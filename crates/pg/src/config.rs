@@ -175,6 +175,8 @@ pub enum Canary {
     ParentKeepsObjects,
     /// A child knows no interval before the split. The OSD does a part of it.
     ChildLacksPast,
+    /// A group whose disks are all lost serves at once, without their data.
+    ServeWithoutLostData,
     /// A child does not know the read leases of its parent.
     ChildLacksLeases,
     /// A child misses no object.

@@ -35,6 +35,8 @@ pub enum Reply {
     /// Not carried out now. It was carried out before, or may have been, and the answer is no longer
     /// remembered.
     Forgotten,
+    /// Not carried out: the group has lost all current replicas, and is not given up.
+    Lost,
 }
 
 /// Change of a stored object.

@@ -96,6 +96,8 @@ pub struct Pg {
     whoami: OsdId,
     config: Config,
     level: Level,
+    /// Intervals that ended before this epoch may have lost all their disks.
+    given_up: Epoch,
     now: Steady,
     /// Only recorded, to show it and to choose what to scrub next.
     wall: Timestamp,
@@ -272,6 +274,7 @@ impl Pg {
             recovery: Recovery::new(config.recovery_limit),
             config,
             level: Level::FIRST,
+            given_up: Epoch(0),
             now,
             wall: Timestamp::default(),
             timers: BTreeMap::new(),
@@ -699,6 +702,7 @@ impl Pg {
             peering: self.state.is_peering() && !matches!(self.state, State::Down | State::Incomplete),
             down: self.state == State::Down,
             incomplete: self.state == State::Incomplete,
+            lost: self.is_lost(),
             clean: active && degraded == 0 && !backfill && !undersized && unsettled(map).is_none(),
             undersized,
             degraded: undersized || degraded > 0,

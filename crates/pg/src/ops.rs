@@ -175,7 +175,9 @@ impl Pg {
         if !self.is_primary() {
             return Some(Reply::NotPrimary(self.epoch()));
         }
-        (op.epoch < self.interval()).then(|| Reply::Again(self.interval()))
+        (op.epoch < self.interval())
+            .then(|| Reply::Again(self.interval()))
+            .or_else(|| self.is_lost().then_some(Reply::Lost))
     }
 
     pub(crate) fn is_overloaded(&self) -> bool {
@@ -236,9 +238,12 @@ impl Pg {
 
     /// Replies to all pending operations when the interval changes.
     pub(crate) fn reset_ops(&mut self) {
+        self.end_all_ops(&Reply::Again(self.interval()));
+    }
+
+    pub(crate) fn end_all_ops(&mut self, reply: &Reply) {
         self.ops.adopt_plain_reads();
         let Ops { objects, executing, .. } = std::mem::take(&mut self.ops);
-        let reply = Reply::Again(self.interval());
         let waiting = objects.into_values().flat_map(|queue| queue.waiting).map(|op| op.id);
         let under_way = self.replication.take_ops();
         for op in waiting.chain(executing.values().map(|op| op.id)).chain(under_way) {

@@ -27,6 +27,7 @@ pub struct StateFlags {
     pub backfill_unfound: bool,
     pub scrubbing: bool,
     pub inconsistent: bool,
+    pub lost: bool,
 }
 
 impl fmt::Display for StateFlags {
@@ -51,6 +52,7 @@ impl fmt::Display for StateFlags {
             (self.scrubbing, "scrubbing"),
             (self.inconsistent, "inconsistent"),
             (self.peered, "peered"),
+            (self.lost, "lost"),
         ];
         let mut first = true;
         for (_, word) in words.iter().filter(|(set, _)| *set) {

@@ -63,6 +63,13 @@ pub enum DiskFault {
     },
     /// From now on the disk confirms flushes and durable writes without doing them. A power cut reveals it.
     Lie,
+    /// One sector gets wrong bytes. Unlike other damage, it excuses no failure of a running OSD.
+    BadSector {
+        /// Whether reads of it also fail until it is written.
+        is_unreadable: bool,
+        /// Whether it is one of those that were ever written.
+        is_written: bool,
+    },
 }
 
 /// A phase of the monitors' agreement by Paxos.
@@ -251,6 +258,7 @@ impl Step {
             Step::Disk { fault: DiskFault::Slower { held: true, .. }, .. } => "slower disk, OSD held",
             Step::Disk { fault: DiskFault::Hang { .. }, .. } => "hanging disk",
             Step::Disk { fault: DiskFault::Lie, .. } => "lying disk",
+            Step::Disk { fault: DiskFault::BadSector { .. }, .. } => "bad sector",
             Step::KillLeader { .. } => "leader killed in a phase",
             Step::CutPrimary { .. } => "primary cut off",
             Step::KillPrimary { .. } => "primary killed",

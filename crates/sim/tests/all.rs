@@ -1,5 +1,7 @@
 //! The tests of simulated clusters. They are one program, because each program is compiled and linked by itself.
 
+#[path = "bad_sectors.rs"]
+mod bad_sectors;
 #[path = "canaries.rs"]
 mod canaries;
 #[path = "report.rs"]

@@ -107,6 +107,12 @@ pub struct OsdStat {
     /// Bytes of its device that are set aside for its metadata. `used_bytes` has those beyond the index region.
     #[serde(default, with = "Since::<2>")]
     pub metadata_bytes: u64,
+    /// Damaged blocks of its superblocks, log and index that it has repaired since the process started.
+    #[serde(default, with = "Since::<3>")]
+    pub metadata_repairs: u64,
+    /// Blocks of its index without an intact copy.
+    #[serde(default, with = "Since::<3>")]
+    pub lost_index_blocks: u64,
 }
 
 /// Rates over the last few seconds.

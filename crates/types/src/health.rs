@@ -172,6 +172,16 @@ codes! {
     MonPlacement = "MON_PLACEMENT",
     /// The rule of a pool may choose two OSDs of one disk.
     PoolSharedDisk = "POOL_SHARED_DISK",
+    /// All disks with the newest data of a placement group are lost.
+    PgLost = "PG_LOST",
+    /// Images have lost data, and nobody has acknowledged that.
+    ImageHoles = "IMAGE_HOLES",
+    /// The file system with a machine's monitor and logs is nearly full.
+    NodeDiskLow = "NODE_DISK_LOW",
+    /// A disk reports that it fails, is worn or is too hot.
+    DeviceHealth = "DEVICE_HEALTH",
+    /// A part of an OSD's index has no intact copy.
+    OsdIndexDamaged = "OSD_INDEX_DAMAGED",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub struct PgState(pub u32);
 
 /// Names of the flags, in the order of their bits and of printing.
-const WORDS: [(PgState, &str); 25] = [
+const WORDS: [(PgState, &str); 26] = [
     (PgState::CREATING, "creating"),
     (PgState::STALE, "stale"),
     (PgState::ACTIVE, "active"),
@@ -35,6 +35,7 @@ const WORDS: [(PgState, &str); 25] = [
     (PgState::SNAPTRIM, "snaptrim"),
     (PgState::RECOVERY_UNFOUND, "recovery_unfound"),
     (PgState::BACKFILL_UNFOUND, "backfill_unfound"),
+    (PgState::LOST, "lost"),
 ];
 
 #[allow(missing_docs)] // Each has the meaning of its RADOS name in the table above.
@@ -65,6 +66,8 @@ impl PgState {
     pub const SNAPTRIM: PgState = PgState(1 << 22);
     pub const RECOVERY_UNFOUND: PgState = PgState(1 << 23);
     pub const BACKFILL_UNFOUND: PgState = PgState(1 << 24);
+    /// Incomplete for good: all disks with its newest data are lost. RADOS has no such word.
+    pub const LOST: PgState = PgState(1 << 25);
 }
 
 impl PgState {

@@ -43,6 +43,7 @@ pub enum Command {
     MergeDiff(diff::MergeDiff),
     Promote(Call<mirror::Promote>),
     Demote(Call<mirror::Demote>),
+    AcceptHoles(Call<cairn_admin::actions::loss::AcceptHoles>),
 }
 
 /// Runs a subcommand of `cairn image`.
@@ -54,6 +55,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Resize(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),
         Command::Trash(command) => trash::run(context, command),
+        Command::AcceptHoles(call) => act(context, &call),
         Command::Rename(call) => act(context, &call),
         Command::Cp(call) => act(context, &call),
         Command::Snap(command) => snap::run(context, command),

@@ -6,6 +6,7 @@ use crate::cmd::session::block_on;
 use crate::local::device::random_uuid;
 use crate::local::genesis::found_monitors;
 use crate::local::machine::Machine;
+use cairn_admin::local::revive::Revival;
 use cairn_conf::{DaemonPlan, Layout, NodeConf, NodePlan, create_node};
 use cairn_net::{ClusterCa, Validity};
 use cairn_types::{EntityKind, Fsid, ShellWord};
@@ -14,18 +15,21 @@ use std::time::SystemTime;
 /// Create a cluster, with this machine as the first
 ///
 /// The machine gets a monitor, a mgr and the key that signs certificates. `cairn node invite` then adds
-/// other machines.
+/// other machines. With --adopt it continues a cluster of one machine, whose system disk is lost, from its OSDs.
 #[derive(clap::Args)]
 pub struct Args {
     /// Create the pool `vms` at once, with a single replica. Without this it is created when three machines
     /// have an OSD
     #[arg(long, requires = "device")]
     single: bool,
+    /// With --adopt: an OSD whose disk is lost, too
+    #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd, requires = "adopt")]
+    without: Vec<cairn_types::OsdId>,
     #[command(flatten)]
     machine: MachineArgs,
 }
 
-pub fn run(context: &Context, Args { single, machine: args }: &Args) -> anyhow::Result<()> {
+pub fn run(context: &Context, Args { single, without, machine: args }: &Args) -> anyhow::Result<()> {
     check(args)?;
     let (name, address) = (guess::name(args.name.as_deref())?, guess::address(args.addresses.address)?);
     let (cluster_address, bind) = (args.addresses.cluster_address.unwrap_or(address), args.addresses.bind);
@@ -34,7 +38,9 @@ pub fn run(context: &Context, Args { single, machine: args }: &Args) -> anyhow::
     let ports = machine.free_ports(4)?;
     let node = NodeConf { name, address, cluster_address, bind, authority: ports[0], witness: false };
 
-    let (fsid, now) = (Fsid(random_uuid()), SystemTime::now());
+    let revival = (!args.adopt.is_empty()).then(|| Revival::read(&args.adopt, without)).transpose()?;
+    let (fsid, now) =
+        (revival.as_ref().map_or_else(|| Fsid(random_uuid()), Revival::fsid), SystemTime::now());
     let ca = ClusterCa::create(fsid, now)?;
     let monitors: Vec<_> = ports[1].all().collect();
     let mut daemons = Vec::new();
@@ -52,13 +58,19 @@ pub fn run(context: &Context, Args { single, machine: args }: &Args) -> anyhow::
     let client = ca.issue(&node.client(), Validity::from_now(now))?;
     let plan = NodePlan { node, fsid, monitors, ca_key_pem: Some(ca.key_pem()), client, daemons };
     let layout = Layout::new(&args.dir);
-    create_node(&layout, &plan, |staged| found_monitors(staged, fsid))?;
+    create_node(&layout, &plan, |staged| match revival {
+        Some(revival) => revival.found(staged),
+        None => found_monitors(staged, fsid),
+    })?;
     let option = option(&args.dir);
     let conf = match is_usual(&args.dir) {
         true => String::new(),
         false => format!(" --conf {}", ShellWord(&layout.client_conf().to_string_lossy())),
     };
     let add = match single {
+        _ if !args.adopt.is_empty() => {
+            "Pools and images are back. VMs, schedules, users and clients must be defined again.\n".to_owned()
+        }
         true => format!(
             "The pool vms keeps one copy: if the disk fails, its data is lost. With more machines: `cairn node invite{option}`, and \
              when they have OSDs `cairn pool set vms size 3`, then `cairn pool set vms min_size 2`\n"

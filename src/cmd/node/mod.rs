@@ -35,6 +35,7 @@ use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
 use cairn_admin::Call;
 use cairn_admin::actions::node;
+use cairn_admin::local::adopt::{adopt, identify};
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
 use cairn_mon_api::history::Subject;
 use cairn_node::systemd;
@@ -110,6 +111,9 @@ struct MachineArgs {
     /// Disk without data on which to create an OSD
     #[arg(long, value_name = "PATH")]
     device: Option<PathBuf>,
+    /// Disks with OSDs to take over, after this machine was reinstalled
+    #[arg(long, value_name = "PATH", value_delimiter = ',', conflicts_with = "device")]
+    adopt: Vec<PathBuf>,
     /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
@@ -152,7 +156,7 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
         let command = start_command(&Layout::new(dir));
         bail!("{} belongs to a cluster already: `{command}` starts this machine's daemons", dir.display());
     }
-    if std::fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    if cairn_conf::Staging::has_content(dir) {
         bail!("{} is not empty: name another directory with --dir", dir.display());
     }
     if is_usual(dir) && !is_published(dir) && Path::new(SYSTEM_CONF).exists() {
@@ -161,6 +165,10 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
              with --dir"
         );
     }
+    if !args.adopt.is_empty() && !args.returns() {
+        bail!("--adopt needs --detach, since systemd does not run the daemons here");
+    }
+    args.adopt.iter().try_for_each(|device| identify(device).map(drop))?;
     if let Some(device) = &args.device {
         if !args.returns() {
             bail!(
@@ -203,13 +211,19 @@ async fn begin(
     let (conf, node) = (ClientConf::load(&layout.client_conf())?, NodeConf::load(layout)?);
     let Some(node) = node else { bail!("{} has no node.toml", layout.dir().display()) };
     publish(&args.dir)?;
-    let mut osd = None;
+    let mut osds = Vec::new();
     if args.returns() {
         let session = start(layout, &conf).await?;
+        for device in &args.adopt {
+            let taken = adopt(&session, layout, device, None).await;
+            osds.push(
+                taken.context("this machine belongs to the cluster now; go on with `cairn osd adopt`")?,
+            );
+        }
         if args.device.is_some() {
             let new = NewOsd { device: args.device.clone(), ..NewOsd::default() };
             let created = create(&session, layout, &new).await;
-            osd = Some(created.context("this machine belongs to the cluster now, but has no OSD")?);
+            osds.push(created.context("this machine belongs to the cluster now, but has no OSD")?);
             if has_pool {
                 create_first_pool(&session, 1).await?;
             }
@@ -222,12 +236,12 @@ async fn begin(
             "name": node.name,
             "address": node.address,
             "cluster_address": node.cluster_address,
-            "osd": osd,
+            "osd": osds.first(),
         })),
         Format::Text => {
             let line = describe_node(&node, conf.fsid);
             let option = option(&args.dir);
-            print(&match osd {
+            print(&match osds.iter().map(ToString::to_string).reduce(|all, next| format!("{all}, {next}")) {
                 Some(osd) => format!("{line} It has {osd}.\n{next}"),
                 None if node.witness => format!("{line}\n{next}"),
                 None => format!(

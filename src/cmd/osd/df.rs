@@ -108,6 +108,7 @@ mod tests {
             size_bytes: 0,
             model: None,
             serial: None,
+            smart: None,
             is_rotational: false,
             content: Content::InUse(String::new()),
             osds: vec![(OsdId(osd), device.to_owned())],

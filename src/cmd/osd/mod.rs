@@ -20,13 +20,14 @@ pub use osd::parse_osd;
 /// Subcommands of `cairn osd`.
 #[derive(clap::Subcommand)]
 pub enum Command {
-    /// List the OSDs with their state and addresses
+    /// List the OSDs with their state, addresses and disk health
     Ls,
     /// Show the CRUSH hierarchy with weights
     Tree,
     /// Show the disk usage of each OSD
     Df,
     Create(create::Args),
+    Adopt(Call<osd_disk::Adopt>),
     Out(Call<osd::Out>),
     In(Call<osd::In>),
     Down(Call<osd::Down>),
@@ -54,6 +55,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Tree => tree::run(context),
         Command::Df => df::run(context),
         Command::Create(args) => create::run(context, &args),
+        Command::Adopt(call) => act(context, &call),
         Command::Out(call) => act(context, &call),
         Command::In(call) => act(context, &call),
         Command::Down(call) => act(context, &call),

@@ -20,6 +20,7 @@ pub enum Command {
     Scrub(Call<pg::Scrub>),
     LsUnfound(unfound::Ls),
     MarkUnfoundLost(Call<pg::MarkLost>),
+    GiveUp(Call<cairn_admin::actions::loss::GiveUp>),
 }
 
 /// Runs a subcommand of `cairn pg`.
@@ -27,6 +28,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Ls(args) => ls::run(context, &args),
         Command::Show(args) => show::run(context, &args),
+        Command::GiveUp(call) => act(context, &call),
         Command::Scrub(call) => act(context, &call),
         Command::LsUnfound(args) => unfound::ls(context, &args),
         Command::MarkUnfoundLost(call) => act(context, &call),

@@ -62,7 +62,7 @@ impl Action for Create {
             is_scheduled: false,
             freezes: !self.no_freeze,
         };
-        let Made { id, manifest, read } = vm.back_up(&writer, &options).await?;
+        let Made { id, manifest, read, .. } = vm.back_up(&writer, &options).await?;
         let (stored, frozen) = (manifest.stored, manifest.frozen);
         let text = format!(
             "Created backup {id} of VM {name} in {target}: {} read, {} stored.{}",

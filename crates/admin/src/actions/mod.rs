@@ -14,6 +14,7 @@ pub mod config;
 pub mod crash;
 pub mod crush;
 pub mod image;
+pub mod loss;
 pub mod mirror;
 pub mod mon;
 pub mod node;

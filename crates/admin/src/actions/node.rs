@@ -2,9 +2,10 @@
 
 use super::prelude::*;
 use super::vm_wait::wait_for_vms;
+use crate::document::machines::machines;
 use crate::{job, task};
 use cairn_mon_api::{BLINK_MAX_S, NodeCommand, TaskCommand, TaskId, Work};
-use cairn_node::plan::{RemoveNode, RestartNode};
+use cairn_node::plan::{DownOsds, RemoveNode, RestartNode};
 use cairn_types::HostName;
 use std::fmt::Write;
 
@@ -129,6 +130,12 @@ pub struct Remove {
     /// Remove it even if no other running machine has the CA key
     #[arg(long)]
     last_key: bool,
+    /// Remove it even if it is off and has the last replica of placement groups
+    #[arg(long)]
+    force: bool,
+    /// Keep its OSDs, so that `cairn osd adopt` can take over their disks; the machine must be off
+    #[arg(long, conflicts_with = "force")]
+    keep_osds: bool,
 }
 
 impl Action for Remove {
@@ -150,9 +157,21 @@ impl Action for Remove {
             return Err(missing(format!("there is no machine '{node}': `cairn node ls` lists them")));
         }
         let of_key = super::auth::key_after_removal(admin, node, self.last_key).await?;
-        job::carry_out(&admin.session, &mut RemoveNode::new(node.clone()), &admin.command()).await?;
+        let (down_osds, of_osds) = if self.keep_osds {
+            (DownOsds::Kept, " Its OSDs wait for `cairn osd adopt`.".to_owned())
+        } else {
+            let machine =
+                machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.name == node.as_str());
+            let osds = machine.map(|(machine, _)| machine.osds).unwrap_or_default();
+            (
+                if self.force { DownOsds::Lost } else { DownOsds::Spare },
+                crate::last_replicas::check(admin, &osds, self.force).await?,
+            )
+        };
+        job::carry_out(&admin.session, &mut RemoveNode::new(node.clone()).with(down_osds), &admin.command())
+            .await?;
         done(
-            format!("{node} is removed. Nothing of it may connect any more.{of_key}"),
+            format!("{node} is removed. Nothing of it may connect any more.{of_key}{of_osds}"),
             Removed { removed: node.to_string() },
         )
     }

@@ -111,6 +111,9 @@ pub struct Destroy {
     /// Confirm that its data is lost permanently
     #[arg(long)]
     yes: bool,
+    /// Go on even if it has the last replica of placement groups
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Destroy {
@@ -128,14 +131,15 @@ impl Action for Destroy {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let osd = self.osd;
+        let last = crate::last_replicas::check(admin, &[osd], self.force).await?;
         let marked = mark(admin, &[osd], "destroyed", OsdCommand::Destroy { osd, confirmed: true }).await?;
-        done(format!("{osd} is destroyed; its number waits for a new store."), marked.output)
+        done(format!("{osd} is destroyed; its number waits for a new store.{last}"), marked.output)
     }
 }
 
 /// Mark a down OSD as permanently lost
 ///
-/// Placement groups that wait for it continue without it. Writes that only it has are lost.
+/// Placement groups no longer wait for it. Those whose newest writes only it has need `cairn pg give-up`.
 #[derive(clap::Args)]
 pub struct Lost {
     /// OSD id, such as 3 or osd.3
@@ -144,6 +148,9 @@ pub struct Lost {
     /// Confirm that writes which only this OSD has are lost permanently
     #[arg(long)]
     yes: bool,
+    /// Go on even if it has the last replica of placement groups
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Lost {
@@ -163,8 +170,9 @@ impl Action for Lost {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let osd = self.osd;
+        let last = crate::last_replicas::check(admin, &[osd], self.force).await?;
         let marked = mark(admin, &[osd], "lost", OsdCommand::Lost { osd, confirmed: true }).await?;
-        done(format!("{osd} is marked lost; nothing waits for its data any more."), marked.output)
+        done(format!("{osd} is marked lost; nothing waits for its data any more.{last}"), marked.output)
     }
 }
 

@@ -258,3 +258,56 @@ impl Action for Replace {
         done(text, Replaced { osd: osd.0, filled, task: None })
     }
 }
+
+/// Take over the OSD on a disk of another machine, or of this one before it was reinstalled
+///
+/// The OSD keeps its data, and gets only the changes that it has missed. It must be down.
+#[derive(clap::Args)]
+pub struct Adopt {
+    /// Disk, partition or file with the OSD
+    #[arg(long, value_name = "PATH")]
+    device: String,
+    /// Machine that has the disk now, in a cluster of several [default: this one]
+    #[arg(long, value_name = "NAME", conflicts_with = "dir")]
+    node: Option<HostName>,
+    /// Directory of the cluster
+    #[arg(long, default_value = DEFAULT_DIR)]
+    dir: PathBuf,
+}
+
+impl Action for Adopt {
+    const COMMAND: &str = "osd adopt";
+    const RIGHT: &str = OSDS;
+    type Output = CreatedOsd;
+
+    fn dir(&self) -> Option<&Path> {
+        self.node.is_none().then_some(&self.dir)
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let adopted = |osd: OsdId| {
+            done(format!("{osd} is adopted, and running."), CreatedOsd { osd: Some(osd.0), task: None })
+        };
+        let Some(node) = &self.node else {
+            return adopted(
+                crate::local::adopt::adopt(&admin.session, &admin.layout()?, self.device.as_ref(), None)
+                    .await?,
+            );
+        };
+        if !self.device.starts_with('/') {
+            return Err(invalid("name the device by its absolute path on that machine, such as /dev/sdb"));
+        }
+        check_is_disk(admin, node, Some(&self.device)).await?;
+        let task = begin(admin, node, Work::AdoptOsd(self.device.clone())).await?;
+        if !admin.waits() {
+            return done(
+                format!("Task {task} adopts the OSD."),
+                CreatedOsd { osd: None, task: Some(task.0) },
+            );
+        }
+        match task::wait(&admin.session, task).await? {
+            Output::Osd(osd) => adopted(osd),
+            Output::Nothing | Output::Note(_) => bail!("task {task} adopted no OSD: update cairn on {node}"),
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! Disks of machines.
 
 use cairn_mon_api::Content;
+use cairn_mon_api::Smart;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -23,6 +24,28 @@ pub struct Disk {
     pub state: &'static str,
     /// What is on it, or what uses it.
     pub content: Option<String>,
+    /// Its health, if it is in use and tells that.
+    pub smart: Option<DiskHealth>,
+}
+
+/// SMART data of a disk. Each value is missing if the disk does not tell it.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DiskHealth {
+    /// Used share of its rated endurance.
+    pub wear_percent: Option<u8>,
+    /// Errors that it could not correct.
+    pub media_errors: Option<u64>,
+    /// Its temperature.
+    pub temperature_celsius: Option<i16>,
+    /// What health warns of.
+    pub problems: Vec<String>,
+}
+
+impl From<Smart> for DiskHealth {
+    fn from(smart: Smart) -> Self {
+        let Smart { wear_percent, media_errors, temperature_celsius, .. } = smart;
+        DiskHealth { wear_percent, media_errors, temperature_celsius, problems: smart.problems() }
+    }
 }
 
 impl Disk {
@@ -42,6 +65,7 @@ impl Disk {
             rotational: disk.is_rotational,
             state,
             content,
+            smart: disk.smart.map(DiskHealth::from),
         }
     }
 }

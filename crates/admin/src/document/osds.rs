@@ -57,6 +57,8 @@ pub struct Usage {
     pub slow_ops: u32,
     /// Mean time that its disk needs to store a write; 0 without writes.
     pub commit_latency_us: u32,
+    /// Damaged blocks of its own metadata that it has repaired since it started.
+    pub metadata_repairs: u64,
 }
 
 impl Osds {
@@ -98,6 +100,7 @@ impl Usage {
             pgs: stat.pgs,
             slow_ops: stat.slow_ops,
             commit_latency_us: stat.commit_us,
+            metadata_repairs: stat.metadata_repairs,
         }
     }
 }
@@ -122,6 +125,8 @@ pub fn total(map: &OsdMap, digest: &Digest) -> OsdStat {
         slow_ops: sum.slow_ops + stat.slow_ops,
         commit_us: sum.commit_us.max(stat.commit_us),
         damaged_objects: sum.damaged_objects + stat.damaged_objects,
+        metadata_repairs: sum.metadata_repairs.saturating_add(stat.metadata_repairs),
+        lost_index_blocks: sum.lost_index_blocks.saturating_add(stat.lost_index_blocks),
         metadata_percent: sum.metadata_percent.max(stat.metadata_percent),
     })
 }

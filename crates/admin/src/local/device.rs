@@ -101,7 +101,7 @@ pub fn refuse_content(medium: &FileMedium, path: &Path, option: &str) -> anyhow:
     match Superblock::read(medium) {
         Err(StoreError::NotAStore) => {}
         Ok(found) => bail!(
-            "{} already holds a store (store {}, OSD {}); inspect it with `cairn store info`, or overwrite it with {option}",
+            "{} already holds a store (store {}, OSD {}); inspect it with `cairn store info`, take its OSD over with `cairn osd adopt`, or overwrite it with {option}",
             path.display(),
             Fsid(found.store),
             text::osd(found.osd),

@@ -15,6 +15,14 @@ pub fn found_monitors(layout: &Layout, fsid: Fsid) -> anyhow::Result<()> {
 
 /// Like [`found_monitors`], at a level of choice.
 pub fn found_at(layout: &Layout, fsid: Fsid, level: Level) -> anyhow::Result<()> {
+    found_with(layout, fsid, |genesis| Ok(ClusterState::at_level(genesis, level)))
+}
+
+pub(super) fn found_with(
+    layout: &Layout,
+    fsid: Fsid,
+    state: impl FnOnce(Genesis) -> anyhow::Result<ClusterState>,
+) -> anyhow::Result<()> {
     let mut founders = Vec::new();
     for name in layout.daemons()?.into_iter().filter(|name| name.kind() == EntityKind::Mon) {
         founders.push(DaemonConf::load(&layout.daemon_conf(&name))?);
@@ -38,8 +46,7 @@ pub fn found_at(layout: &Layout, fsid: Fsid, level: Level) -> anyhow::Result<()>
             auth.insert(first.name().clone(), AuthEntity::new(first.key(), Rights::Operator));
         }
     }
-    let state =
-        Box::new(ClusterState::at_level(Genesis { fsid, now: Timestamp(now_ms()), mons, auth }, level));
+    let state = Box::new(state(Genesis { fsid, now: Timestamp(now_ms()), mons, auth })?);
     for conf in &founders {
         let Role::Mon(own) = &conf.role else { continue };
         daemon::create(&own.data, &conf.name, Seed::Rebuilt(state.clone()))?;

@@ -1,5 +1,6 @@
 //! The directory of a cluster on this machine, as commands name it.
 
+pub mod adopt;
 pub mod bring_up;
 mod class;
 pub mod convert;
@@ -13,6 +14,7 @@ pub mod mon;
 pub mod nodes;
 pub mod osd;
 pub mod rebuild;
+pub mod revive;
 pub mod settle;
 pub mod shared_disk;
 pub mod store;

@@ -178,7 +178,12 @@ async fn create_as(
     Ok(())
 }
 
-fn plan(layout: &Layout, osd: OsdId, new: &NewOsd, disk: Option<&Disk>) -> anyhow::Result<DaemonPlan> {
+pub(super) fn plan(
+    layout: &Layout,
+    osd: OsdId,
+    new: &NewOsd,
+    disk: Option<&Disk>,
+) -> anyhow::Result<DaemonPlan> {
     let machine = Machine::of(layout)?;
     Ok(DaemonPlan {
         name: osd.into(),
@@ -273,9 +278,14 @@ fn free_number(layout: &Layout, map: &OsdMap, own: Option<&str>) -> OsdId {
 }
 
 /// Removes the files of an OSD that was destroyed, and its store from its disk. Does nothing if they are gone.
+/// An OSD that another machine has adopted keeps its store.
 pub async fn remove(session: &Session, layout: &Layout, osd: OsdId) -> anyhow::Result<()> {
     let map = session.mon.osd_map().await?;
-    if map.osds.get(&osd).is_some_and(|info| !info.is_destroyed()) {
+    let own = Machine::of(layout)?.name;
+    let has_moved =
+        super::adopt::machine_of(&map, osd).zip(own).is_some_and(|(now, own)| now.as_str() != own);
+    let exists = map.osds.get(&osd).is_some_and(|info| !info.is_destroyed());
+    if exists && !has_moved {
         bail!("{osd} still counts as a place of data: `cairn osd destroy {} --yes` gives it up", osd.0);
     }
     let name = EntityName::from(osd);
@@ -286,7 +296,13 @@ pub async fn remove(session: &Session, layout: &Layout, osd: OsdId) -> anyhow::R
     cairn_node::stop_one(layout, &name).await?;
     let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
     let (path, owner) = (store::path_of(&conf)?, Owner { fsid: conf.fsid, osd, uuid: None });
-    if let Err(error) = locate::before_start(&conf).await.and_then(|()| store::erase_own(&path, owner)) {
+    if exists {
+        // The other machine may use this very file. The OSD stays stopped here.
+        if path.exists() && !path.is_symlink() {
+            return Ok(());
+        }
+    } else if let Err(error) = locate::before_start(&conf).await.and_then(|()| store::erase_own(&path, owner))
+    {
         // The disk may be dead, which is why the OSD was destroyed.
         tracing::warn!(%osd, "the store stays on its disk: {error:#}");
     }

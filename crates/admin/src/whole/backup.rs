@@ -25,6 +25,8 @@ pub struct Made {
     pub manifest: Manifest,
     /// Bytes of data that were read from the cluster.
     pub read: u64,
+    /// Whether one of its images has lost data, which its note says.
+    pub has_holes: bool,
 }
 
 /// The name of the snapshot is random, so no other content has this state, in whatever cluster.
@@ -89,6 +91,7 @@ impl Subject<'_> {
     ) -> anyhow::Result<Made> {
         let (record, chains) = (&snapshot.record, writer.contents()?.chains);
         let (mut images, mut read, mut stored) = (Vec::new(), 0, 0);
+        let mut sources = Vec::new();
         for reference in std::collections::BTreeSet::from_iter(record.vm.hardware.images()) {
             let found = Found::get(self.client, reference).await?;
             let (at, state, base) = match state_of(snapshot, reference) {
@@ -117,17 +120,32 @@ impl Subject<'_> {
             let (pool, order) =
                 (found.pool.pool_name().to_owned(), image::info(&found.pool, &found.name).await?.order);
             images.push(SavedImage { image: reference.clone(), pool, size, order, state });
+            sources.push(found);
+        }
+        let map = self.client.refresh().await?;
+        sources.retain(|found| crate::last_replicas::has_holes(&map, found.pool.id(), &found.id));
+        let mut note = options.note.to_owned();
+        if !sources.is_empty() {
+            note = format!("LOST DATA in {}. {note}", crate::last_replicas::names(sources.iter()))
+                .trim_end()
+                .to_owned();
+            progress::note(&format!("the backup of {} is marked: {note}", self.name));
         }
         let manifest = Manifest {
             format: FORMAT,
-            cluster: self.client.refresh().await?.fsid.to_string(),
+            cluster: map.fsid.to_string(),
             scheduled: options.is_scheduled,
             frozen: record.frozen,
-            note: options.note.to_owned(),
+            note,
             stored,
             vm: record.vm.clone(),
             images,
         };
-        Ok(Made { id: writer.commit(record.created, &manifest)?, manifest, read })
+        Ok(Made {
+            id: writer.commit(record.created, &manifest)?,
+            manifest,
+            read,
+            has_holes: !sources.is_empty(),
+        })
     }
 }

@@ -116,6 +116,10 @@ async fn back_up(vm: &Subject<'_>, name: &str, surplus: Surplus<'_>) -> anyhow::
     let options = Options { target: target.id, note: "", is_full: false, is_scheduled: true, freezes: true };
     // Without a new backup, no old one is removed.
     let made = vm.back_up(&writer, &options).await?;
+    // The older ones may be the last with all data.
+    if made.has_holes {
+        return Ok(Ok(()));
+    }
     let pruned = async {
         let mut own = writer.contents()?.backups;
         // A cluster into which the VM was restored for a test must not prune the backups of the original.

@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 #[derive(Debug, Default)]
 pub struct Reporter {
     disks: Disks,
+    smart: cairn_node::disks::smart::Monitor,
     meter: super::guests::Meter,
     probe: cairn_vm::Probe,
     /// Why the disks or interfaces could not be listed the last time. It is logged once.
@@ -28,8 +29,11 @@ impl Reporter {
             tracing::warn!("{why}");
         }
         self.failure = failure;
+        let mut disks = listed.unwrap_or_default();
+        self.smart.fill(&mut disks);
         NodeReport {
-            disks: listed.unwrap_or_default(),
+            disks,
+            system_disk: cairn_node::load::file_system(layout.dir()),
             interfaces: interfaces.unwrap_or_default(),
             unreachable: unreachable(others),
             load: Some(self.meter.load(layout)),

@@ -73,6 +73,12 @@ impl Machine {
                 check_known(layout, &name)?;
                 cairn_node::restart_one(layout, &name)?;
             }
+            Work::AdoptOsd(path) => {
+                let host = Some(self.node.name.clone());
+                return cairn_admin::local::adopt::adopt(session, layout, path.as_ref(), host)
+                    .await
+                    .map(Output::Osd);
+            }
             Work::RemoveOsd(osd) => osd::remove(session, layout, osd).await?,
             Work::ActOnVm { vm, action } => {
                 let action = match action {

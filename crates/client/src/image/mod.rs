@@ -40,6 +40,7 @@ mod deep_flatten;
 mod diff;
 mod error;
 mod filling;
+mod holes;
 mod in_use;
 mod layout;
 mod lock;
@@ -68,6 +69,7 @@ pub use clones::{ImageRef, children, clone, clone_locked, clones_elsewhere, name
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
+pub use holes::{images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};

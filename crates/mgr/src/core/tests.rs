@@ -157,6 +157,11 @@ pub(crate) fn overview(health: Health) -> Overview {
         report: Some(NodeReport {
             processors: 8,
             load_percent: 150,
+            system_disk: Some(cairn_mon_api::FileSystem {
+                path: "/".into(),
+                total_bytes: 8 << 30,
+                free_bytes: 6 << 30,
+            }),
             load: Some(Load { per_second, guests: vec![guest.clone()] }),
             memory_bytes: 64 << 30,
             memory_available_bytes: 16 << 30,
@@ -165,6 +170,13 @@ pub(crate) fn overview(health: Health) -> Overview {
                 size_bytes: 1 << 40,
                 model: None,
                 serial: None,
+                smart: Some(cairn_mon_api::Smart {
+                    passed: Some(true),
+                    wear_percent: Some(19),
+                    media_errors: Some(7),
+                    temperature_celsius: Some(36),
+                    temperature_limit_celsius: None,
+                }),
                 is_rotational: true,
                 osds: Vec::new(),
                 content: cairn_mon_api::Content::Empty,

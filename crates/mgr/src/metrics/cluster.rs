@@ -61,6 +61,18 @@ fn add_node(page: &mut Page, nodes: &NodeMap, status: &NodeStatus) {
             Content::InUse(_) => "in use",
         };
         page.add(&NODE_DISK_BYTES, [node, &disk.path, state], disk.size_bytes);
+        let smart = disk.smart.unwrap_or_default();
+        for (metric, value) in [
+            (&NODE_DISK_PASSED, smart.passed.map(f64::from)),
+            (&NODE_DISK_WEAR, smart.wear_percent.map(|percent| f64::from(percent) / 100.0)),
+            (&NODE_DISK_ERRORS, smart.media_errors.map(|count| count as f64)),
+            (&NODE_DISK_CELSIUS, smart.temperature_celsius.map(f64::from)),
+        ] {
+            value.into_iter().for_each(|value| page.add(metric, [node, &disk.path], value));
+        }
+    }
+    if let Some(space) = &report.system_disk {
+        page.add(&NODE_SYSTEM_FREE, [node], space.free_bytes);
     }
 }
 

@@ -77,6 +77,7 @@ metrics! {
     OSD_SLOW_OPS = Gauge "osd_slow_ops" ["cairn_daemon"] "Slow operations";
     OSD_COMMIT_LATENCY_MS = Gauge "osd_commit_latency_ms" ["cairn_daemon"] "Mean time until a change is durable on an OSD";
     OSD_APPLY_LATENCY_MS = Gauge "osd_apply_latency_ms" ["cairn_daemon"] "Mean time of a write since the OSD started";
+    OSD_METADATA_REPAIRS = Counter "osd_metadata_repairs" ["cairn_daemon"] "Damaged blocks of superblocks, log and index that an OSD has repaired";
     OSD_OP_R = Counter "osd_op_r" ["cairn_daemon"] "Read operations of clients";
     OSD_OP_W = Counter "osd_op_w" ["cairn_daemon"] "Write operations of clients";
     OSD_OP_R_OUT_BYTES = Counter "osd_op_r_out_bytes" ["cairn_daemon"] "Bytes read by clients";
@@ -116,6 +117,11 @@ metrics! {
     NODE_MEMORY_AVAILABLE_BYTES = Gauge "node_memory_available_bytes" ["node"] "Memory that programs can still get";
     NODE_CLOCK_AHEAD = Gauge "node_clock_ahead_seconds" ["node"] "By how much a machine's clock is ahead of the leading monitor's";
     NODE_DISK_BYTES = Gauge "node_disk_bytes" ["node" "device" "state"] "Size of a disk that is empty, has data, or is in use";
+    NODE_DISK_PASSED = Gauge "node_disk_smart_passed" ["node" "device"] "Whether a disk's SMART status is good";
+    NODE_DISK_WEAR = Gauge "node_disk_wear_ratio" ["node" "device"] "Used share of a disk's rated endurance";
+    NODE_DISK_ERRORS = Gauge "node_disk_media_errors" ["node" "device"] "Errors that a disk could not correct";
+    NODE_DISK_CELSIUS = Gauge "node_disk_temperature_celsius" ["node" "device"] "Temperature of a disk";
+    NODE_SYSTEM_FREE = Gauge "node_system_disk_free_bytes" ["node"] "Free space for a machine's data directory";
     NODE_CPU = Gauge "node_cpu_usage_ratio" ["node"] "Use of all processors of a machine, 0 to 1";
     NODE_DISK_RATE = Gauge "node_disk_bytes_per_second" ["node" "direction"] "Throughput of a machine's disks: read or write";
     NODE_NETWORK_RATE = Gauge "node_network_bytes_per_second" ["node" "direction"] "Throughput of a machine's network cards: in or out";

@@ -331,6 +331,10 @@ impl Lead {
         self.watch.nodes.clocks(now.steady)
     }
 
+    pub fn fresh_reports(&self, now: Now) -> Vec<(&HostName, &cairn_mon_api::NodeReport)> {
+        self.watch.nodes.fresh(now.steady)
+    }
+
     /// Machines on which another program was installed since their agents started.
     pub fn replaced(&self, now: Now) -> BTreeSet<HostName> {
         self.watch.nodes.replaced(now.steady)

@@ -2,6 +2,7 @@
 
 use super::{Effect, Monitor, Origin, encode_state};
 use crate::service::health::{self, Quorum, View};
+use crate::service::nodes::disks;
 use crate::service::nodes::{clocks, drop_former_guests};
 use crate::service::vms::{history, images};
 use crate::service::{ClusterState, Refusal};
@@ -70,6 +71,7 @@ impl Monitor {
         let paths = is_health.then(|| self.paths.findings(state, self.now.steady));
         let paths = paths.as_ref();
         let view = View { state, quorum: &quorum, digest, machines: machines_view, unreachable, paths, now };
+        let reports = || self.lead.as_ref().map(|lead| lead.fresh_reports(self.now)).unwrap_or_default();
         let ahead = || self.lead.as_ref().map(|lead| lead.clocks(self.now)).unwrap_or_default();
         Ok(match query {
             Query::Version => Reading::Version(state.version()),
@@ -77,12 +79,14 @@ impl Monitor {
                 let mut status = status::status(view);
                 versions::check(&self.versions(), &mut status.health);
                 clocks::check(state, &ahead(), &mut status.health);
+                disks::check(&reports(), &mut status.health);
                 Reading::Status(status)
             }
             Query::Health => {
                 let mut health = health::health(view);
                 versions::check(&self.versions(), &mut health);
                 clocks::check(state, &ahead(), &mut health);
+                disks::check(&reports(), &mut health);
                 Reading::Health(health)
             }
             Query::Versions => Reading::Versions(self.versions()),

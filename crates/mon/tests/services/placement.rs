@@ -281,7 +281,16 @@ fn an_osd_without_a_class_gets_that_of_its_disk() {
     let disks = [([0, 3], true), ([1, 2], false)].map(|(osds, is_rotational)| {
         let (content, osds) =
             (Content::InUse(String::new()), osds.map(|osd| (OsdId(osd), String::new())).into());
-        Disk { path: String::new(), size_bytes: 1, model: None, serial: None, is_rotational, content, osds }
+        Disk {
+            smart: None,
+            path: String::new(),
+            size_bytes: 1,
+            model: None,
+            serial: None,
+            is_rotational,
+            content,
+            osds,
+        }
     });
     let watch = cairn_mon::service::watch::Watch::new(&cluster.state, cairn_core::Steady(0));
     cluster.batch(&watch.osd.classes(&"n0".parse().unwrap(), &disks));

@@ -77,7 +77,7 @@ pub(super) fn admit(
     if map.auth.get(&client).is_some_and(|known| !known.is_revoked()) {
         return Err(format!(
             "a machine or client named {0} exists already: choose another name with --name; if it is gone for good, remove it \
-             with `cairn node rm {0}`",
+             with `cairn node rm {0}`, and add --keep-osds if its disks are to be adopted",
             request.node
         ));
     }

@@ -17,6 +17,10 @@ pub const PAUSE_MIN: Duration = Duration::from_secs(1);
 pub const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A daemon that ran for so long starts again without a pause.
 pub const STABLE_AFTER: Duration = Duration::from_secs(60);
+/// Longest pause of an OSD whose disk fails. Each start makes its PGs peer, and its next failure stalls their I/O.
+pub const DISK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// An OSD whose disk has failed counts as stable only after so long.
+pub const DISK_STABLE_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// Longest time for a normal stop. An OSD tells the monitors that it stops and writes a checkpoint.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest time until a killed process is gone.
@@ -199,8 +203,9 @@ impl Supervisor {
             }
             return;
         }
+        let is_of_disk = why.contains(cairn_store::DISK_FAULT);
         if let State::Running { since } = daemon.state
-            && now.steady.since(since) >= STABLE_AFTER
+            && now.steady.since(since) >= if is_of_disk { DISK_STABLE_AFTER } else { STABLE_AFTER }
         {
             daemon.restarts = 0;
         }
@@ -211,6 +216,7 @@ impl Supervisor {
         if !self.is_stopping && again {
             let pause = match daemon.restarts {
                 0 => Duration::ZERO,
+                restarts if is_of_disk => (PAUSE_MIN * 4_u32.pow(restarts.min(8))).min(DISK_PAUSE_MAX),
                 restarts => (PAUSE_MIN * (1 << (restarts - 1).min(16))).min(PAUSE_MAX),
             };
             daemon.restarts += 1;

@@ -57,6 +57,25 @@ fn a_daemon_that_keeps_ending_is_started_after_growing_pauses() {
 }
 
 #[test]
+fn an_osd_whose_disk_keeps_failing_is_soon_started_only_once_an_hour() {
+    let mut machine = machine(Restart::Always, "osd.0");
+    let failed = Event::Ended {
+        name: name("osd.0"),
+        why: format!("EIO; {}", cairn_store::DISK_FAULT),
+        by_operator: false,
+    };
+    let start = [Effect::Start(name("osd.0"))];
+    assert_eq!(machine.handle(failed.clone()), start);
+    for seconds in [4, 16, 64, 256, 1_024, 3_600, 3_600] {
+        machine.handle(runs("osd.0"));
+        machine.sleep(10 * STABLE_AFTER);
+        assert_eq!(machine.handle(failed.clone()), []);
+        assert_eq!(machine.sleep(Duration::from_millis(seconds * 1_000 - 1)), [], "{seconds} s");
+        assert_eq!(machine.sleep(Duration::from_millis(1)), start, "{seconds} s");
+    }
+}
+
+#[test]
 fn monitors_stop_last_and_who_does_not_stop_is_killed() {
     let mut machine = machine(Restart::Always, "mon.a osd.0 mgr.a");
     let [mon, osd, mgr] = ["mon.a", "osd.0", "mgr.a"].map(name);

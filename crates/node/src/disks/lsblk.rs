@@ -81,6 +81,7 @@ fn disk(device: &Device) -> Disk {
         size_bytes: device.size,
         model: text(&device.model),
         serial: text(&device.serial),
+        smart: None,
         is_rotational: device.rota,
         osds: Vec::new(),
         content: content(device),

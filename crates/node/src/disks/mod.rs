@@ -10,6 +10,7 @@
 pub mod light;
 mod lsblk;
 pub mod partitions;
+pub mod smart;
 mod tool;
 
 use crate::NodeError;
@@ -64,6 +65,9 @@ pub fn check(disk: &Disk, serial: Option<&str>, wipe: bool) -> Result<(), String
             "to wipe {path}, name its serial number as well, with --serial: `cairn node disks` shows it"
         )),
         _ => match &disk.content {
+            Content::Data(what) if !wipe && what.starts_with("store of osd.") => Err(format!(
+                "{path} is not empty, it has {what}: take that over with `cairn osd adopt`, or erase it with --wipe and --serial"
+            )),
             Content::Data(what) if !wipe => Err(format!(
                 "{path} is not empty, it has {what}: name another disk, or erase it with --wipe and --serial"
             )),
@@ -96,6 +100,7 @@ mod tests {
             size_bytes: 1 << 40,
             model: None,
             serial: serial.map(str::to_owned),
+            smart: None,
             is_rotational: false,
             osds: Vec::new(),
             content,

@@ -12,7 +12,7 @@ mod tests;
 mod upgrade;
 
 pub use job::{Action, Job, STALLED_MAX};
-pub use remove::RemoveNode;
+pub use remove::{DownOsds, RemoveNode};
 pub use replace::ReplaceOsd;
 pub use restart::RestartNode;
 pub use upgrade::Upgrade;

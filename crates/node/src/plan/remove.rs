@@ -15,6 +15,18 @@ pub struct RemoveNode {
     /// The OSDs that this job has marked out.
     marked_out: Vec<OsdId>,
     has_begun_maintenance: bool,
+    down_osds: DownOsds,
+}
+
+/// What becomes of the OSDs of a machine that do not run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum DownOsds {
+    /// They are removed when no placement group may need them.
+    Spare,
+    /// They are removed, whatever they have.
+    Lost,
+    /// They stay in the map, until a machine adopts their disks.
+    Kept,
 }
 
 impl RemoveNode {
@@ -26,7 +38,18 @@ impl RemoveNode {
             has_removed_mon: false,
             marked_out: Vec::new(),
             has_begun_maintenance: false,
+            down_osds: DownOsds::Spare,
         }
+    }
+
+    /// Sets what becomes of its OSDs that do not run.
+    #[must_use]
+    pub fn with(self, down_osds: DownOsds) -> Self {
+        RemoveNode { down_osds, ..self }
+    }
+
+    fn missing_data(&self, seen: &Seen) -> Option<Step> {
+        seen.missing_data(self.node.as_str()).filter(|_| self.down_osds != DownOsds::Lost)
     }
 
     fn stop(&self, kind: EntityKind) -> Step {
@@ -47,7 +70,7 @@ impl RemoveNode {
                 )));
             }
         } else if !osds.is_empty()
-            && let Some(blocked @ Step::Blocked(_)) = seen.missing_data(node.as_str())
+            && let Some(blocked @ Step::Blocked(_)) = self.missing_data(seen)
         {
             return Some(blocked);
         }
@@ -135,7 +158,14 @@ impl Plan for RemoveNode {
 
     fn next(&mut self, seen: &Seen) -> Step {
         let node = self.node.clone();
-        let osds = seen.osds_of(node.as_str());
+        let mut osds = seen.osds_of(node.as_str());
+        if self.down_osds == DownOsds::Kept
+            && let Some(osd) = osds.drain(..).find(|osd| seen.is_up(*osd))
+        {
+            return Step::Blocked(format!(
+                "{osd} is still up: switch {node} off first, or leave --keep-osds out"
+            ));
+        }
         self.is_on |= seen.has_mgr(node.as_str()) || osds.iter().any(|osd| seen.is_up(*osd));
         if let Some(step) = self.obstacle(seen, &osds).or_else(|| self.move_vms(seen)) {
             return step;
@@ -145,9 +175,7 @@ impl Plan for RemoveNode {
         }
         if !osds.is_empty() {
             let purge = |osd: &OsdId| Request::Osd(OsdCommand::Purge { osd: *osd, confirmed: true });
-            return seen
-                .missing_data(node.as_str())
-                .unwrap_or_else(|| Step::Change(osds.iter().map(purge).collect()));
+            return self.missing_data(seen).unwrap_or_else(|| Step::Change(osds.iter().map(purge).collect()));
         }
         // Its agent would add a monitor again as long as its mgr runs.
         if seen.has_mgr(node.as_str()) {

@@ -77,6 +77,7 @@ fn cluster(hosts: usize) -> Seen {
             size_bytes: 1 << 40,
             model: None,
             serial: None,
+            smart: None,
             is_rotational: false,
             osds: Vec::new(),
             content,

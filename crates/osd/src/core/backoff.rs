@@ -51,7 +51,7 @@ impl Osd {
         if self.backoffs.has(pgid) {
             return true;
         }
-        if group.pg.is_serving() {
+        if group.pg.is_serving() || group.pg.is_lost() {
             return self.is_loaded(group, 1);
         }
         let idle = self.groups.values().filter(|group| !group.pg.is_serving());
@@ -84,7 +84,8 @@ impl Osd {
         // release it.
         let group = self.groups.get(&pg).filter(|_| self.leads(pg));
         // Below half of the budget, so that the next operation does not start a backoff again.
-        let takes = group.is_none_or(|group| group.pg.is_serving() && !self.is_loaded(group, 2));
+        let takes = group
+            .is_none_or(|group| group.pg.is_lost() || group.pg.is_serving() && !self.is_loaded(group, 2));
         let is_over = |object: &Option<ObjectKey>| match object {
             None => takes,
             Some(object) => group.is_none_or(|group| !group.pg.is_unfound(object)),

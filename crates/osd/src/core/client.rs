@@ -491,6 +491,7 @@ impl Osd {
                 }
                 return self.not_done(id, &op, ErrorCode::AGAIN, self.maps.epoch());
             }
+            Reply::Lost => return self.not_done(id, &op, ErrorCode::IO, self.maps.epoch()),
             Reply::Forgotten => {
                 return self.not_done(id, &op, ErrorCode::NOTRECOVERABLE, self.maps.epoch());
             }

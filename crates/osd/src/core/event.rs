@@ -40,6 +40,8 @@ pub struct Usage {
     pub growth: Option<Growth>,
     /// A number that changes while the disk completes its requests.
     pub device_progress: u64,
+    /// What the store has found in its own metadata.
+    pub damage: cairn_store::MetadataDamage,
 }
 
 /// Usage of an index that can grow.
@@ -57,6 +59,19 @@ pub struct Growth {
 const INDEX_COUNTS_PERCENT: u64 = 85;
 
 impl Usage {
+    /// The usage of a store whose file system has only `room_bytes` for it, if that is a limit.
+    #[must_use]
+    pub fn within(mut self, room_bytes: Option<u64>) -> Usage {
+        let Space { total_bytes, used_bytes, reserve_bytes, .. } = &mut self.data;
+        if let Some(room) = room_bytes
+            && *used_bytes + *reserve_bytes + room < *total_bytes
+        {
+            // The reserve is in the part that the file system has no room for.
+            (*total_bytes, *reserve_bytes) = ((*used_bytes + room).max(1), 0);
+        }
+        self
+    }
+
     /// Capacity reported to the cluster, bytes.
     pub fn total_bytes(&self) -> u64 {
         self.data.total_bytes

@@ -70,6 +70,8 @@ impl Osd {
         };
         if let (PgEvent::ActOnMap, Some(map)) = (&event, self.maps.current()) {
             group.pg.set_level(map.levels.cluster);
+            let given_up = map.pools.get(&pgid.pool).and_then(|pool| pool.loss.as_ref()?.pgs.get(&pgid.seed));
+            group.pg.set_given_up(given_up.map_or(Epoch(0), |(epoch, _)| *epoch));
         }
         self.executing = match &event {
             PgEvent::Executed { op, .. } => Some(*op),

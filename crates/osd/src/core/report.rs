@@ -28,6 +28,8 @@ impl Osd {
         let slow_ops = self.ops.values().filter(|op| op.arrived_us < slow_before).count() as u32;
         // Mgrs and monitors pass it on, and older ones would reject the whole report.
         let has_metadata = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(2));
+        let is_level_3 = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(3));
+        let damage = if is_level_3 { self.fullness.usage().damage } else { Default::default() };
         let stat = OsdStat {
             total_bytes: self.fullness.usage().total_bytes(),
             used_bytes: self.fullness.usage().used_bytes(),
@@ -37,6 +39,8 @@ impl Osd {
             damaged_objects: self.damaged_objects,
             metadata_percent: self.fullness.usage().metadata_percent(),
             metadata_bytes: if has_metadata { self.fullness.usage().metadata_bytes() } else { 0 },
+            metadata_repairs: damage.repaired,
+            lost_index_blocks: damage.lost,
         };
         let blocked_before = self.now.steady.0.saturating_sub(BLOCKED_MS * 1_000);
         let blocked = self.ops.values().filter(|op| op.arrived_us < blocked_before);
@@ -111,6 +115,7 @@ fn state(flags: StateFlags) -> PgState {
         (flags.backfill_unfound, PgState::BACKFILL_UNFOUND),
         (flags.scrubbing, PgState::SCRUBBING),
         (flags.inconsistent, PgState::INCONSISTENT),
+        (flags.lost, PgState::LOST),
     ];
     words.into_iter().filter(|(set, _)| *set).fold(PgState::UNKNOWN, |state, (_, word)| state | word)
 }

@@ -143,7 +143,7 @@ impl Disk {
     pub fn turn(&mut self, events: &mut VecDeque<Event>) -> Result<Option<Instant>, String> {
         self.is_woken = false;
         let mut finished = std::mem::take(&mut self.finished);
-        let due = self.store.turn(Instant::now(), &mut finished).map_err(|error| error.to_string())?;
+        let due = self.store.turn(Instant::now(), &mut finished).map_err(|error| last_words(&error))?;
         for event in finished.drain(..) {
             match event {
                 cairn_store::Event::Committed { result, .. } => {
@@ -163,7 +163,7 @@ impl Disk {
                 cairn_store::Event::Read { token, result } => {
                     self.unanswered -= 1;
                     let answer = QueryAnswer::Reads(smallvec![
-                        read_result(result).map_err(|error| error.to_string())?
+                        read_result(result).map_err(|error| last_words(&error))?
                     ]);
                     events.push_back(Event::Queried { token: QueryToken(token), answer });
                 }
@@ -177,7 +177,9 @@ impl Disk {
                 StoreCompletion::Queried(token, answer) => {
                     events.push_back(Event::Queried { token, answer: *answer })
                 }
-                StoreCompletion::Usage(usage) => events.push_back(Event::Usage(usage)),
+                StoreCompletion::Usage(usage) => {
+                    events.push_back(Event::Usage(usage.within(self.store.room_bytes())))
+                }
                 StoreCompletion::Sweep(pgid, Some(next)) => self.commit((next, Purpose::Removal(pgid))),
                 StoreCompletion::Sweep(pgid, None) => events.push_back(Event::GroupRemoved { pgid }),
                 StoreCompletion::Failed(why) => return Err(why),
@@ -202,7 +204,16 @@ impl Disk {
 }
 
 fn failed(error: StoreError) -> StoreCompletion {
-    StoreCompletion::Failed(error.to_string())
+    StoreCompletion::Failed(last_words(&error))
+}
+
+/// Why an OSD ends whose store has failed.
+pub(super) fn last_words(error: &StoreError) -> String {
+    match error {
+        StoreError::Poisoned(cause) => last_words(cause),
+        _ if error.is_disk_fault() => format!("{error}; {}", cairn_store::DISK_FAULT),
+        _ => error.to_string(),
+    }
 }
 
 /// Runs one step of a query, and then the following ones.

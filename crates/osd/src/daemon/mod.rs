@@ -126,7 +126,7 @@ pub enum OsdError {
         fsid: Fsid,
     },
     /// The store cannot be opened.
-    #[error("{}: {source}", path.display())]
+    #[error("{}: {}", path.display(), disk::last_words(source))]
     Store {
         /// File or device of the store.
         path: PathBuf,
@@ -200,7 +200,13 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     if log_bytes < LOG_BYTES_MIN {
         return Err(OsdError::ShortLog { path, log_bytes });
     }
-    let host = host.map_err(|source| OsdError::Contents { path: path.clone(), source })?;
+    let host = host.map_err(|source| match source {
+        PersistError::Store(source) | PersistError::Read(cairn_store::ReadError::Store(source)) => {
+            store_error(source)
+        }
+        source => OsdError::Contents { path: path.clone(), source },
+    })?;
+    let usage = usage.within(store.room_bytes());
     let mut superblock = host.superblock;
     if (superblock.fsid, superblock.whoami) != (identity.fsid(), whoami) {
         return Err(OsdError::OtherStore {

@@ -21,7 +21,11 @@ const QUIET_READINGS: u64 = 4;
 /// Reads the usage.
 pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
     let stored = engine.usage();
-    let mut usage = Usage { device_progress: engine.device_progress(), ..usage_of(&stored) };
+    let mut usage = Usage {
+        device_progress: engine.device_progress(),
+        damage: engine.metadata_damage(),
+        ..usage_of(&stored)
+    };
     let mut vague_from = stored.index_bytes / 100 * INDEX_SETTLED_PERCENT;
     if let Capacity::Growing { taken_bytes } = engine.index_capacity() {
         join(&mut usage, taken_bytes);

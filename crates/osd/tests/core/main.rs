@@ -8,6 +8,7 @@ mod deltas;
 mod hostile;
 mod links;
 mod local_reads;
+mod loss;
 mod networks;
 mod pace;
 mod refill;

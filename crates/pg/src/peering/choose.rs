@@ -75,6 +75,18 @@ pub(crate) fn choose(infos: &BTreeMap<OsdId, &PgInfo>, map: &PgMap, config: &Con
     Some(Choice { auth, acting, backfill, max_started, falls_short: head < committed_to })
 }
 
+/// Chooses for a group that was given up. A target of a backfill may know of an activation that no complete copy has seen.
+pub(crate) fn choose_from_rest(
+    infos: &BTreeMap<OsdId, &PgInfo>,
+    map: &PgMap,
+    config: &Config,
+) -> Option<Choice> {
+    let mut rest: BTreeMap<OsdId, PgInfo> = infos.iter().map(|(osd, info)| (*osd, (*info).clone())).collect();
+    rest.values_mut().for_each(|info| info.history.last_epoch_started = Epoch(0));
+    let choice = choose(&rest.iter().map(|(osd, info)| (*osd, info)).collect(), map, config)?;
+    Some(Choice { falls_short: false, ..choice })
+}
+
 /// Acting set, primary first, and the targets of a backfill. A copy is a member only if it `may_join`, and if
 /// its log overlaps that of `auth` or of the primary.
 fn members(

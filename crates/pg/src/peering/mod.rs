@@ -6,6 +6,7 @@
 mod activate;
 mod choose;
 mod deadline;
+mod loss;
 mod prior;
 
 use crate::config::Canary as Bug;
@@ -24,7 +25,8 @@ use crate::{Draft, Pg, StoreChange};
 use cairn_core::Steady;
 use cairn_types::{Epoch, ObjectKey, OsdId};
 pub(crate) use choose::unsettled;
-use choose::{Choice, choose, same_members};
+use choose::{Choice, choose, choose_from_rest, same_members};
+use loss::Loss;
 use prior::{PriorSet, awaits_someone, has_seen_all, has_seen_all_but, without_witness};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -55,6 +57,8 @@ pub(crate) struct Peering {
     /// Time before which nothing is served, since another OSD may be answering reads.
     pub serve_after: Steady,
     pub marked_clean: bool,
+    /// Whether the group is incomplete until an operator gives it up.
+    pub is_lost: bool,
 }
 
 /// Participating copy as its primary knows it.
@@ -217,7 +221,7 @@ impl Pg {
     fn restart_if_affected(&mut self) -> bool {
         let gone = self.forget_gone_strays();
         let Some(map) = &self.map else { return false };
-        let affected = gone || self.prior_set(map) != self.peering.prior;
+        let affected = gone || self.peering.is_lost || self.prior_set(map) != self.peering.prior;
         if affected {
             self.get_info();
         }
@@ -228,6 +232,7 @@ impl Pg {
         let Some(map) = &self.map else { return };
         self.peering.prior = self.prior_set(map);
         self.peering.choice = None;
+        self.peering.is_lost = false;
         self.peering.wish = None;
         self.set_state(State::GetInfo);
         self.ask_for_infos(true);
@@ -290,9 +295,11 @@ impl Pg {
             self.peering.infos.iter().map(|(osd, (_, info))| (*osd, info)).collect();
         infos.insert(self.whoami, &self.info);
         let started = self.info.history.last_epoch_started;
-        let choice = match without_witness(&self.past, started, map, &infos) {
-            Some(_) => None,
-            None => choose(&infos, map, &self.config),
+        let choice = match self.loss(map, &infos) {
+            Loss::Unaccepted => return self.fail_as_lost(),
+            Loss::GivenUp => choose_from_rest(&infos, map, &self.config),
+            Loss::None if without_witness(&self.past, started, map, &infos).is_some() => None,
+            Loss::None => choose(&infos, map, &self.config),
         };
         // Changes that no available copy has may be on a disk that is down. If there is no such disk to wait
         // for, they are lost.

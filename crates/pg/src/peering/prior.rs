@@ -63,6 +63,37 @@ pub(crate) fn without_witness<'a>(
     })
 }
 
+/// Last epoch of the newest interval whose disks are all lost. What it has acknowledged is gone.
+pub(crate) fn lost_through(
+    past: &PastIntervals,
+    started: Epoch,
+    map: &PgMap,
+    infos: &BTreeMap<OsdId, &PgInfo>,
+) -> Option<Epoch> {
+    let is_lost =
+        |interval: &&Interval| interval.acting.iter().all(|osd| is_gone(map, *osd, interval, infos));
+    relevant(past, started).filter(is_lost).map(|interval| interval.last).max()
+}
+
+/// Returns whether each interval has a member that answers for it, or has lost all its disks.
+pub(crate) fn is_decided(
+    past: &PastIntervals,
+    started: Epoch,
+    map: &PgMap,
+    infos: &BTreeMap<OsdId, &PgInfo>,
+) -> bool {
+    relevant(past, started).all(|interval| {
+        let mut left = interval.acting.iter().filter(|osd| !is_gone(map, **osd, interval, infos)).peekable();
+        left.peek().is_none() || left.any(|osd| infos.contains_key(osd))
+    })
+}
+
+/// Like [`is_lost`], but an answer counts for more than the map. A disk that was declared lost may be back, and the
+/// number of a removed OSD may have a new one.
+fn is_gone(map: &PgMap, osd: OsdId, interval: &Interval, infos: &BTreeMap<OsdId, &PgInfo>) -> bool {
+    infos.get(&osd).map_or_else(|| is_lost(map, osd, interval), |info| info.born > interval.first)
+}
+
 /// Returns whether a copy took part in the newest activation, and in every interval since then that may have
 /// served clients.
 pub(crate) fn has_seen_all(past: &PastIntervals, max_started: Epoch, osd: OsdId, info: &PgInfo) -> bool {

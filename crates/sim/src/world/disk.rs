@@ -56,6 +56,8 @@ pub(super) struct Disk {
     pub times: u64,
     /// Whether the disk answers nothing, without an error.
     pub hangs: bool,
+    /// Whether the log was damaged. The store may then refuse to open after a crash.
+    pub may_lack_record: bool,
     /// Requests that wait until the disk answers again.
     held: Vec<Ev>,
     /// Queries that wait for a page of the index.
@@ -114,6 +116,7 @@ impl Disk {
             slow_us: 0,
             times: 1,
             hangs: false,
+            may_lack_record: false,
             held: Vec::new(),
             lookups: Vec::new(),
             level: Level::FIRST,
@@ -180,6 +183,25 @@ impl Disk {
                     if page != [0; 4_096] && rng.permille(500) {
                         self.medium.rot(offset + rng.below(4_096), (drawn >> 32) as u32 % 8);
                     }
+                }
+            }
+            DiskFault::BadSector { is_unreadable, is_written } => {
+                let (image, mut rng, mut sector) = (self.medium.image(), Rng::new(more), [0; 512]);
+                let offset = loop {
+                    let offset = 512 * rng.below(image.len_bytes() / 512);
+                    image.read(offset, &mut sector);
+                    if !is_written || sector != [0; 512] {
+                        break offset;
+                    }
+                };
+                let layout = StoreSuperblock::read(&*self.medium.blocking());
+                self.may_lack_record |=
+                    layout.is_ok_and(|it| offset.wrapping_sub(it.log_offset) < it.log_bytes);
+                self.medium.scribble(offset, &sector.map(|byte| !byte));
+                if is_unreadable {
+                    self.medium.inject(
+                        FaultRule::every(OpKind::Read, Fault::Unreadable).within(offset..offset + 512),
+                    );
                 }
             }
             DiskFault::Slow(us) => self.slow_us = us,

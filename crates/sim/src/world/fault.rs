@@ -90,7 +90,7 @@ impl World {
         let drawn = [self.rng_disk.next(), self.rng_disk.next()];
         let Some(node) = self.osds.get_mut(&osd) else { return };
         match fault {
-            DiskFault::Slow(_) => return node.disk.hurt(fault, drawn),
+            DiskFault::Slow(_) | DiskFault::BadSector { .. } => return node.disk.hurt(fault, drawn),
             DiskFault::Slower { for_ms, held, .. } => {
                 node.disk.hurt(fault, drawn);
                 if held {

@@ -547,6 +547,7 @@ impl World {
             operations: self.checks.operations(),
             monitors: self.checks.mon_map().map_or(0, |map| map.mons.len() as u64),
             refused_full: self.refused_full,
+            replaced_disks: self.osds.values().map(|node| u64::from(node.disks - 1)).sum(),
             longest_wait_us: self.checks.longest_wait_us(),
             waits: self.checks.waits().to_vec(),
             moves: self.checks.moves().to_vec(),
@@ -567,6 +568,8 @@ pub struct Figures {
     pub operations: u64,
     /// Number of monitors in the newest map.
     pub monitors: u64,
+    /// Number of disks that were replaced.
+    pub replaced_disks: u64,
     /// Number of writes that failed for lack of space.
     pub refused_full: u64,
     /// Longest time between an operation and its answer, in microseconds.

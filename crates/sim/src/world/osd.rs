@@ -134,7 +134,7 @@ impl World {
         let started = node.disk.start(canary, drawn);
         let host = match started {
             Ok(host) => host,
-            Err(error) if node.hurt => {
+            Err(error) if node.hurt || node.disk.may_lack_record => {
                 let at = self.now();
                 self.log.say(at, Some(Proc::Osd(osd)), || format!("cannot start: {error}"));
                 // The operator notices that the disk is broken.

@@ -20,6 +20,7 @@ pub mod file;
 mod lock;
 pub mod overlay;
 pub mod sim;
+pub(crate) mod sparse;
 mod threads;
 mod trim;
 mod uring;

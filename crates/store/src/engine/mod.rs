@@ -327,6 +327,11 @@ impl<D: Device> Engine<D> {
         self.queue.len() + self.staged.len()
     }
 
+    /// Bytes of data that count as used, and are not in their place yet.
+    pub(crate) fn unwritten_bytes(&self) -> u64 {
+        self.usage().dirty_bytes + self.arriving_bytes as u64
+    }
+
     /// Counters since open.
     pub fn counters(&self) -> Counters {
         self.counters

@@ -3,6 +3,7 @@
 use super::{Completion, Handle, Held, Queue, REST_AFTER, Request, Shared, Store, take_in, thread_error};
 use crate::device::Waker;
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
+use crate::device::sparse::Sparse;
 use crate::engine::runner::Threaded;
 use crate::pace::TURN_EVERY;
 use crate::{Change, Engine, Event, OpenOptions, ReadRequest, StoreError, Transaction, TransactionError};
@@ -27,6 +28,7 @@ pub struct LocalStore {
     /// Time of the last turn with requests.
     busy_at: Instant,
     failure: Option<StoreError>,
+    sparse: Option<Sparse>,
 }
 
 impl std::fmt::Debug for LocalStore {
@@ -47,6 +49,7 @@ impl LocalStore {
         waker: Arc<dyn Waker>,
     ) -> Result<Self, StoreError> {
         let medium = FileMedium::open(path, Access::ReadWrite).map_err(Arc::new)?;
+        let sparse = Sparse::of(&medium);
         let device = FileDevice::with_watcher(medium, kind, Some(waker.clone())).map_err(Arc::new)?;
         let runner = Box::new(Threaded::new(waker.clone()).map_err(thread_error)?);
         let mut engine = catching(|| Engine::open(device, options, runner))?;
@@ -64,6 +67,7 @@ impl LocalStore {
             paced_at: now,
             busy_at: now,
             failure: None,
+            sparse,
         })
     }
 
@@ -80,6 +84,12 @@ impl LocalStore {
     /// The io_uring. Without one, completions use the waker.
     pub fn fd(&self) -> Option<BorrowedFd<'_>> {
         self.engine.device().ring_fd()
+    }
+
+    /// Bytes of new data for which the file system of a sparse file has room, if it limits the store.
+    pub fn room_bytes(&mut self) -> Option<u64> {
+        let room = self.sparse.as_mut()?.room_bytes(self.engine.device().medium())?;
+        Some(room.saturating_sub(self.engine.unwritten_bytes()))
     }
 
     /// Queues a change. A turn reports [`Event::Committed`] with this token.

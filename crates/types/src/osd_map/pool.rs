@@ -48,6 +48,9 @@ pub struct Pool {
     /// Whether clients read only from primaries, although a replica is on their machine.
     #[serde(default, with = "Since::<2>")]
     pub primary_reads: bool,
+    /// Data that was given up, until an operator has acknowledged that.
+    #[serde(default, with = "Since::<3>")]
+    pub loss: Option<Box<super::Loss>>,
 }
 
 impl Pool {
@@ -72,6 +75,7 @@ impl Pool {
             last_change: Epoch(0),
             first_pg_num: None,
             primary_reads: false,
+            loss: None,
         }
     }
 

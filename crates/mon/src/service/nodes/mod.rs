@@ -2,6 +2,7 @@
 
 pub(crate) mod clocks;
 pub(super) mod crashes;
+pub(crate) mod disks;
 pub(super) mod health;
 pub mod machine;
 mod reports;

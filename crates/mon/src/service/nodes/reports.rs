@@ -57,6 +57,15 @@ impl Watch {
         self.reports.values().any(|received| received.report.load.is_some())
     }
 
+    /// The reports that are not too old.
+    pub fn fresh(&self, now: Steady) -> Vec<(&HostName, &NodeReport)> {
+        let fresh = self
+            .reports
+            .iter()
+            .filter(|(_, it)| u128::from(ms(now).saturating_sub(it.at_ms)) <= SILENT_MAX.as_millis());
+        fresh.filter_map(|(id, it)| Some((&self.nodes.get(id)?.0, &it.report))).collect()
+    }
+
     /// Returns the machines whose program was replaced, by reports that are not too old.
     pub fn replaced(&self, now: Steady) -> BTreeSet<HostName> {
         let is_replaced = |(_, Received { at_ms, report, .. }): &(&NodeId, &Received)| {
@@ -142,6 +151,7 @@ mod tests {
             size_bytes: 1,
             model: None,
             serial: None,
+            smart: None,
             is_rotational: true,
             osds: Vec::new(),
             content: Content::Empty,

@@ -6,7 +6,7 @@ use super::timing::{FLAP_HOLD_MAX_MS, FLAP_HOLD_MS, FLAP_LIMIT, FLAP_WINDOW_MS};
 use super::{Command, Draft, OsdCounts, OsdRecord, OsdState, QuarantineState, Refusal};
 use super::{crush, edit, racks};
 use crate::service::auth::release_osd;
-use cairn_mon_api::{Config, CrushChange, Location, OsdCommand, Readiness, Reply};
+use cairn_mon_api::{Adoption, Config, CrushChange, Location, OsdCommand, Readiness, Reply};
 use cairn_types::{
     EntityAddr, Epoch, OsdFlag, OsdId, OsdInfo, OsdMap, OsdUuid, PgId, Ratio, SharedMap, Timestamp, Weight,
 };
@@ -79,6 +79,7 @@ impl Command<OsdState> for OsdCommand {
                 Ok(Reply::Done)
             }
             OsdCommand::CrushEdit(edit) => edit::run(draft, edit),
+            OsdCommand::Adopt(adoption) => adopt(draft, adoption),
         }
     }
 }
@@ -145,11 +146,7 @@ fn boot(
     let was_up = draft.base.osd_map().is_up(osd);
     let held_until = flapping_until(draft.next.osd_records.get(&osd), now);
     let info = *draft.osd(osd)?;
-    match info.uuid {
-        None => return Err(Refusal::OsdDestroyed { osd }),
-        Some(known) if known != uuid => return Err(Refusal::OtherStore { osd, known, found: uuid }),
-        Some(_) => {}
-    }
+    check_store(osd, &info, uuid)?;
     // Either a late message from an earlier incarnation, or an outdated copy of the store.
     if info.public.is_some_and(|known| known.nonce != public.nonce && !incarnations.contains(&known.nonce)) {
         return Err(Refusal::OtherRun { osd });
@@ -189,6 +186,32 @@ fn boot(
         take_in(info);
     }
     Ok(Reply::Done)
+}
+
+fn check_store(osd: OsdId, info: &OsdInfo, uuid: OsdUuid) -> Result<(), Refusal> {
+    match info.uuid {
+        None => Err(Refusal::OsdDestroyed { osd }),
+        Some(known) if known != uuid => Err(Refusal::OtherStore { osd, known, found: uuid }),
+        Some(_) => Ok(()),
+    }
+}
+
+fn adopt(draft: &mut Draft<'_>, adoption: &Adoption) -> Result<Reply, Refusal> {
+    let (osd, info) = (adoption.osd, *draft.osd(adoption.osd)?);
+    check_store(osd, &info, adoption.uuid)?;
+    if info.public.is_some_and(|known| !adoption.incarnations.contains(&known.nonce)) {
+        return Err(Refusal::OtherRun { osd });
+    }
+    check_gone(osd, &info, true, "adopt")?;
+    // Also if a pool then lacks machines: the disk is there anyway, and may have the last replica.
+    if let Some(location) = &adoption.location {
+        let osd_map = draft.map().clone();
+        draft.change_crush(|map| {
+            crush::place_osd(map, osd, None, None, &racks::admit(&osd_map, map, location))
+        })?;
+    }
+    release_osd(&mut draft.next.osd_map, osd);
+    Ok(Reply::Osd { osd })
 }
 
 /// Returns the time until which an OSD is kept down because it failed too often recently.

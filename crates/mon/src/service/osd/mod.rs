@@ -14,6 +14,7 @@
 //! | selection of maps for a subscriber | `subscription` |
 //! | failure reports, down → out | `failure`, `watch` |
 //! | slow disks; OSDs kept down because of them; placement groups with copies to spare | `slow`; `quarantine`; `redundancy` |
+//! | PGs that have lost all replicas | `loss` |
 //! | health checks | `health` |
 
 mod ceph;
@@ -27,6 +28,7 @@ mod failure;
 mod former_names;
 mod health;
 mod history;
+mod loss;
 mod pg;
 mod pool;
 mod quarantine;
@@ -323,6 +325,7 @@ impl Service for OsdState {
 
     fn health(view: View<'_>, health: &mut Health) {
         health::check(view, health);
+        loss::check(view, health);
         super::auth::check(view, health);
     }
 }

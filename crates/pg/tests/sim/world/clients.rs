@@ -176,6 +176,7 @@ impl World {
                 self.count("forgotten");
                 self.give_up(id);
             }
+            Reply::Lost => panic!("a group counts as lost, although a disk has its data"),
             Reply::Done(bytes) => {
                 request.done = true;
                 let (client, object, at) = (request.client, request.object, request.at);

@@ -45,12 +45,20 @@ export function diskTables({ me, nodes, disks, osds, balancer }, only) {
         osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`, hasOsds ? replace(osd.id, nodes, disks) : '']),
       'There are none. Create one on an empty disk below.',
       'state' in balancer && h('span', { class: 'dim' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`))),
-    table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', ''],
+    table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', 'Health', ''],
       disks.filter((/** @type {any} */ disk) => !only || disk.node === only.name).map((/** @type {any} */ disk) => [
         `${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
-        disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),
+        disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, diskHealth(disk.smart), [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),
       'No disks are reported.'),
   ];
+}
+
+/** @param {{wear_percent: ?number, media_errors: ?number, temperature_celsius: ?number, problems: string[]} | null} smart */
+function diskHealth(smart) {
+  if (!smart) return null;
+  if (smart.problems.length > 0) return badge([smart.problems.join(', '), 'bad']);
+  const values = [[smart.wear_percent, '% worn'], [smart.media_errors, ' media errors'], [smart.temperature_celsius, ' °C']];
+  return values.filter(([value]) => value !== null).map((parts) => parts.join('')).join(', ') || 'good';
 }
 
 /** @param {any} node */

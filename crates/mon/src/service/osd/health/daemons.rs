@@ -265,15 +265,38 @@ const DAMAGED_MIN: u64 = 10;
 
 fn damage(view: View<'_>, health: &mut Health) {
     let Some(digest) = view.digest else { return };
-    let bad = digest.osds.iter().filter(|(_, stat)| stat.damaged_objects >= DAMAGED_MIN);
+    let bad = digest
+        .osds
+        .iter()
+        .filter(|(_, stat)| stat.damaged_objects.saturating_add(stat.metadata_repairs) >= DAMAGED_MIN);
     let line = |(osd, stat): (&OsdId, &OsdStat)| {
-        format!("{osd} found {} damaged objects on its disk since it started", stat.damaged_objects)
+        let blocks = (stat.metadata_repairs > 0)
+            .then(|| format!(" and {} of metadata", count_of(stat.metadata_repairs, "block")));
+        format!(
+            "{osd} found {} damaged objects{} on its disk since it started",
+            stat.damaged_objects,
+            blocks.unwrap_or_default()
+        )
     };
     let detail: Vec<String> = bad.map(line).collect();
     let summary = format!("{} with a disk that damages data", count_of(detail.len() as u64, "OSD"));
     let step = "other copies have repaired the data: look at the disk (`smartctl -a`), its cable and the memory of its \
                 machine, and replace the disk with `cairn osd replace ID`";
     add(health, HealthCode::OsdTooManyRepairs, Severity::Warning, summary, detail, step);
+
+    let lost = digest
+        .osds
+        .iter()
+        .filter(|(osd, stat)| stat.lost_index_blocks > 0 && view.state.osd_map().is_up(**osd));
+    let detail: Vec<String> = lost
+        .map(|(osd, stat)| {
+            format!("{osd} has no intact copy of {}", count_of(stat.lost_index_blocks, "block"))
+        })
+        .collect();
+    let summary = format!("{} with a damaged index", count_of(detail.len() as u64, "OSD"));
+    let step =
+        "it may stop at any time, and not start again: replace its disk now with `cairn osd replace ID`";
+    add(health, HealthCode::OsdIndexDamaged, Severity::Warning, summary, detail, step);
 }
 
 fn slow_ops(view: View<'_>, health: &mut Health) {

@@ -86,6 +86,9 @@ fn availability(view: View<'_>, health: &mut Health) {
     let summary = format!("Reduced data availability: {} inactive", count_of(inactive, "pg"));
     let detail = stopped.into_iter().map(|(_, why)| why).chain(examples(digest, is_unavailable)).collect();
     let step = match (undo(view), blockers(digest)) {
+        _ if digest.pgs_where(|state| state.has(PgState::LOST)) >= inactive => {
+            "I/O to these PGs fails, as PG_LOST says".to_owned()
+        }
         (Some(steps), _) => {
             format!(
                 "I/O to these groups waits and goes on by itself once enough of their OSDs are up and in: {steps}"

@@ -1,0 +1,148 @@
+//! The placement groups and images whose last replica is on some OSDs.
+
+use crate::Admin;
+use crate::error::invalid;
+use crate::placed::Places;
+use cairn_client::{ObjectIo, image};
+use cairn_types::{Digest, OsdId, OsdMap, PgId, PgState, PoolId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// Longest wait for statistics that know of the last failure.
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Longest wait for an object, whose PG may be down too, and for the names of all images.
+const OBJECT_TIMEOUT: Duration = Duration::from_secs(3);
+const IMAGES_TIMEOUT: Duration = Duration::from_secs(20);
+/// Most names in one sentence.
+const NAMED_MAX: usize = 40;
+
+/// Fails if these OSDs have the last replica of a PG, unless that `is_forced`. Then it returns a sentence about it.
+pub(crate) async fn check(admin: &Admin, osds: &[OsdId], is_forced: bool) -> anyhow::Result<String> {
+    let (map, since) = (admin.mon().osd_map().await?, Instant::now());
+    let down = osds.iter().filter(|osd| may_return(&map, **osd));
+    let Some(down_at) = down.map(|osd| map.osds[osd].down_at).max() else { return Ok(String::new()) };
+    let digest = loop {
+        let digest = admin.mon().digest().await?;
+        let is_behind = |digest: &Digest| digest.osdmap_epoch < down_at || may_be_unreported(&map, digest);
+        if !digest.as_ref().is_some_and(is_behind) || since.elapsed() > DIGEST_TIMEOUT {
+            break digest;
+        }
+        tokio::time::sleep(Duration::from_millis(250)).await;
+    };
+    let pgs = only_on(&map, digest.as_ref(), osds)?;
+    if pgs.is_empty() {
+        return Ok(String::new());
+    }
+    let what = describe(admin, &map, &pgs).await;
+    match is_forced {
+        true => Ok(format!(" That was the last replica of {what}. `cairn health` tells how to go on.")),
+        false => Err(invalid(format!(
+            "this gives up the last replica of {what}: start {}, or use `cairn osd adopt` on another machine if the disk \
+             works; add --force only if it is lost for good",
+            names(osds.iter())
+        ))),
+    }
+}
+
+/// Whether a PG has an OSD that runs, but has not said yet how its peering ends.
+fn may_be_unreported(map: &OsdMap, digest: &Digest) -> bool {
+    let Ok(places) = Places::new(map, Some(digest)) else { return false };
+    let mut pgs = map.pools.iter().flat_map(|(id, pool)| places.of_pool(*id, pool));
+    pgs.any(|pg| {
+        !pg.acting.is_empty()
+            && pg.state.is_some_and(|state| state.has_any(PgState::STALE | PgState::PEERING))
+    })
+}
+
+/// Whether an OSD is down, and peering still counts on its data.
+fn may_return(map: &OsdMap, osd: OsdId) -> bool {
+    map.osds.get(&osd).is_some_and(|info| !info.up && !info.is_destroyed() && info.lost_at < info.up_from)
+}
+
+fn only_on(map: &OsdMap, digest: Option<&Digest>, osds: &[OsdId]) -> anyhow::Result<BTreeSet<PgId>> {
+    // Where the PGs were before the failures.
+    let mut whole = map.clone();
+    for (&osd, &(mut info)) in map.osds.iter().filter(|(osd, _)| may_return(map, **osd)) {
+        (info.up, info.weight) = (true, info.weight_before_auto_out.unwrap_or(info.weight));
+        whole.osds.insert(osd, info);
+    }
+    let (now, before, mut found) = (Places::new(map, digest)?, Places::new(&whole, None)?, BTreeSet::new());
+    for (id, pool) in &map.pools {
+        for (now, before) in now.of_pool(*id, pool).into_iter().zip(before.of_pool(*id, pool)) {
+            let state = now.state.unwrap_or_default();
+            let is_waiting = state.has_any(PgState::DOWN | PgState::INCOMPLETE);
+            let reported =
+                digest.and_then(|digest| digest.problems.iter().find(|problem| problem.pg == now.pg));
+            let reported = reported.map(|problem| problem.acting.clone()).unwrap_or_default();
+            let mut holders = if is_waiting && !now.blocked_by.is_empty() {
+                now.blocked_by
+            } else if state.has(PgState::STALE | PgState::ACTIVE) && !reported.is_empty() {
+                reported
+            } else if state == PgState::UNKNOWN || is_waiting || now.acting.is_empty() {
+                [before.acting, reported].concat()
+            } else {
+                continue;
+            };
+            holders.retain(|osd| may_return(map, *osd) || (map.is_up(*osd) && !is_waiting));
+            if !holders.is_empty() && holders.iter().all(|osd| osds.contains(osd) && !map.is_up(*osd)) {
+                found.insert(now.pg);
+            }
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn names(all: impl ExactSizeIterator<Item = impl ToString>) -> String {
+    let more = all.len().saturating_sub(NAMED_MAX);
+    let named = all.take(NAMED_MAX).map(|name| name.to_string());
+    named.chain((more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
+}
+
+/// Names some PGs and their images.
+pub(crate) async fn describe(admin: &Admin, map: &OsdMap, pgs: &BTreeSet<PgId>) -> String {
+    let is_in = |id: PoolId, hash| {
+        map.pools.get(&id).is_some_and(|pool| {
+            pgs.contains(&cairn_crush::placement::Pool::of_map(id, pool).pg_of_hash(hash))
+        })
+    };
+    let images = match tokio::time::timeout(IMAGES_TIMEOUT, images(admin, map, OBJECT_TIMEOUT, &is_in)).await
+    {
+        Ok(Ok(images)) if images.is_empty() => "no image".to_owned(),
+        Ok(Ok(images)) => names(BTreeSet::from_iter(images.values()).iter()),
+        _ => {
+            let pools: BTreeSet<_> =
+                pgs.iter().filter_map(|pg| Some(&map.pools.get(&pg.pool)?.name)).collect();
+            format!("any image in {}, which cannot be listed now", names(pools.iter()))
+        }
+    };
+    format!(
+        "{} ({}), with parts of {images}",
+        crate::text::counted(pgs.len() as u64, "PG"),
+        names(pgs.iter())
+    )
+}
+
+/// The images with an object whose pool and hash pass a test: their names by their ids.
+pub(crate) async fn images(
+    admin: &Admin,
+    map: &OsdMap,
+    timeout: Duration,
+    test: &(dyn Fn(PoolId, u32) -> bool + Sync),
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let (client, mut found) = (admin.client().await?, BTreeMap::new());
+    // A clone may be in another pool than its parent.
+    for (id, pool) in &map.pools {
+        for io in image::namespaces(&client.pool_with_id(*id).await?.with_timeout(timeout)).await? {
+            let place = [pool.name.as_str(), io.namespace()].join("/");
+            let images = image::images_with(&io, test).await?.into_iter();
+            found.extend(images.map(|(name, id)| (id, format!("{}/{name}", place.trim_end_matches('/')))));
+        }
+    }
+    Ok(found)
+}
+
+/// Whether an image may have holes that no operator has accepted.
+pub(crate) fn has_holes(map: &OsdMap, pool: PoolId, id: &str) -> bool {
+    let mut losses = map.pools.iter().filter_map(|(of, entry)| Some((*of, entry.loss.as_ref()?)));
+    losses.any(|(of, loss)| loss.images.as_ref().map_or(of == pool, |images| images.contains_key(id)))
+}

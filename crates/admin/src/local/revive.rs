@@ -1,0 +1,84 @@
+//! Continues a cluster of one machine from its disks, after its system disk was lost with monitor and keys.
+
+use super::adopt::{check_wanted, identify, load};
+use super::genesis::found_with;
+use anyhow::{Context, bail};
+use cairn_conf::Layout;
+use cairn_mon::service::{ClusterState, Heir, Remains};
+use cairn_types::{Fsid, OsdId, OsdMap, OsdMapIncremental, Rights};
+use std::path::PathBuf;
+
+/// The newest maps that the disks have.
+#[derive(Debug)]
+pub struct Revival {
+    first: OsdMap,
+    increments: Vec<OsdMapIncremental>,
+    newest: OsdMap,
+    without: Vec<OsdId>,
+}
+
+impl Revival {
+    /// Reads the disks, which must be all of their cluster, except those of the OSDs `without`.
+    pub fn read(devices: &[PathBuf], without: &[OsdId]) -> anyhow::Result<Revival> {
+        let (mut stores, mut all) = (Vec::new(), Vec::new());
+        for device in devices {
+            stores.push(identify(device)?);
+            let Some((first, increments)) = load(device)?.maps else { continue };
+            let mut newest = first.clone();
+            increments.iter().try_for_each(|change| newest.follow(change))?;
+            all.push(Revival { first, increments, newest, without: without.to_vec() });
+        }
+        let best = all.into_iter().max_by_key(|it| (it.newest.epoch, std::cmp::Reverse(it.first.epoch)));
+        let best = best.context("these OSDs have never run, so they have no data: leave --adopt out")?;
+        let map = &best.newest;
+        devices.iter().zip(&stores).try_for_each(|(device, store)| check_wanted(map, device, store))?;
+        let machines =
+            map.auth.iter().filter(|(_, entity)| entity.rights == Rights::Machine && !entity.is_revoked());
+        if let several @ [_, _, ..] = &machines.map(|(name, _)| name.id()).collect::<Vec<_>>()[..] {
+            bail!(
+                "these disks belong to a cluster of {}: join that with `cairn node join TOKEN --adopt DISK`",
+                several.join(", ")
+            );
+        }
+        for (osd, info) in map.osds.iter().filter(|(_, info)| !info.is_destroyed()) {
+            match (stores.iter().any(|store| store.osd == osd.0), without.contains(osd)) {
+                (true, true) => bail!("one of the disks has {osd}: leave `--without {}` out", osd.0),
+                (false, false) if info.up_from.0 > 0 => bail!(
+                    "{osd} is on none of these disks, and may have newer writes: add its disk to --adopt, or give it up \
+                     with `--without {}`",
+                    osd.0
+                ),
+                _ => {}
+            }
+        }
+        Ok(best)
+    }
+
+    /// Id of the cluster.
+    pub fn fsid(&self) -> Fsid {
+        self.newest.fsid
+    }
+
+    /// Creates the monitor of a new machine. The old certificates are worthless without their CA, so their entries go.
+    pub fn found(self, layout: &Layout) -> anyhow::Result<()> {
+        let Revival { first, mut increments, newest, without } = self;
+        found_with(layout, newest.fsid, |genesis| {
+            let epoch = newest.epoch.next();
+            let mut next = OsdMap { epoch, auth: genesis.auth, ceph_since: None, ..newest.clone() };
+            (next.pg_temp, next.primary_temp) = Default::default();
+            for (&osd, &(mut info)) in newest.osds.iter().filter(|(_, info)| info.up) {
+                (info.up, info.down_at) = (false, epoch);
+                next.osds.insert(osd, info);
+            }
+            increments.push(newest.diff(&next));
+            let (name, addrs) = genesis.mons.into_iter().next().context("the machine has no monitor")?;
+            let remains = Remains { first, increments, unknown: without, backup: None };
+            Ok(ClusterState::rebuild(
+                remains,
+                Heir { name, addrs, new_key: None },
+                genesis.now,
+                cairn_net::random_u64(),
+            )?)
+        })
+    }
+}

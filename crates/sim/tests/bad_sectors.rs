@@ -1,0 +1,50 @@
+//! The OSDs of an aged cluster get bad sectors in turns, while they run or after they were killed.
+//!
+//! The simulator fails a run in which a client sees wrong data, a running OSD stops, or damage is left in the end.
+
+use cairn_types::OsdId;
+use sim::plan::{DiskFault, Planned, Proc, Step};
+use sim::run::run_story;
+use sim::shape::{Ageing, DATA_BYTES, Profile, Shape};
+use sim::timeline::Instant;
+
+const SECTORS: u64 = 18;
+
+/// Returns the number of OSDs that had to be replaced.
+fn damage(seed: u64, is_written: bool) -> u64 {
+    let aged = Shape::draw(seed, Profile::Ageing);
+    let ageing = aged.ageing.map(|ageing| Ageing { upgrades_at: Some(0), hoards: false, ..ageing });
+    // The last minute is for scrubs.
+    let shape = Shape { ageing, scrubs: true, data_bytes: DATA_BYTES, busy_ms: 135_000, ..aged };
+    let mut plan = Vec::new();
+    for n in 0..SECTORS {
+        let (osd, at_us, case) = (OsdId(n as i32 % 3), (15 + 3 * n) * 1_000_000, seed + n);
+        if case % 2 == 0 {
+            plan.push(Planned {
+                at: Instant(at_us - 1),
+                step: Step::Kill { process: Proc::Osd(osd), down_ms: 200 },
+            });
+        }
+        let fault = DiskFault::BadSector { is_unreadable: case % 4 < 2, is_written };
+        plan.push(Planned { at: Instant(at_us), step: Step::Disk { osd, fault } });
+    }
+    let outcome = run_story(seed, shape, plan, None, None);
+    assert!(outcome.failure.is_none(), "seed {seed}, {is_written}: {:?}", outcome.failure);
+    assert_eq!(outcome.figures.faults["bad sector"], SECTORS);
+    outcome.figures.replaced_disks
+}
+
+#[test]
+fn a_bad_sector_is_repaired_and_rarely_costs_its_osd() {
+    let setting =
+        |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
+    let (first, runs): (u64, u64) = (setting("CAIRN_SECTOR_SEED", 1), setting("CAIRN_SECTOR_RUNS", 2));
+    // Most sectors were never written, so each second run chooses among the others.
+    let replaced =
+        [false, true].map(|is_written| (0..runs / 2).map(|n| damage(first + n, is_written)).sum::<u64>());
+    println!(
+        "OSDs replaced after {} sectors each, of all and of the written ones: {replaced:?}",
+        runs / 2 * SECTORS
+    );
+    assert!(replaced.iter().sum::<u64>() <= (SECTORS * runs).div_ceil(100));
+}

@@ -1,0 +1,16 @@
+//! Disks that rot, fill, die, or move to another machine.
+
+mod adoption;
+mod health;
+mod loss;
+mod sectors;
+mod system;
+
+/// Content of an image in which no block is like another, or zero.
+fn content(mib: u64) -> Vec<u8> {
+    (1..=mib << 8).flat_map(|block| block.to_le_bytes().repeat(512)).collect()
+}
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
