@@ -243,12 +243,16 @@ impl CheckedRegion {
         &self,
         indices: &[usize],
         blocks: Vec<Vec<u8>>,
-        head: Vec<u8>,
+        head: &[u8],
         first: Option<&[u8; BLOCK as usize]>,
     ) -> io::Result<()> {
         let places = indices.iter().map(|index| self.start + (1 + *index as u64) * BLOCK);
         let mut pieces: Vec<(u64, Vec<u8>)> = places.zip(blocks).collect();
-        pieces.push((self.start, head));
+        match pieces.first_mut().filter(|(at, _)| *at == self.start + BLOCK) {
+            // The first block of the table changes with each commit, and follows the head.
+            Some(piece) => *piece = (self.start, [head, &piece.1].concat()),
+            None => pieces.push((self.start, head.to_vec())),
+        }
         self.write_held(pieces)?;
         self.device.sync()?;
         if let Some(first) = first {
@@ -278,16 +282,9 @@ impl CheckedRegion {
             next = Some(block + 1);
             self.pace.rest();
         }
-        pieces.extend(self.mirrors_of(&pieces));
-        let mut left = &pieces[..];
-        while let [(offset, data), rest @ ..] = left
-            && self.pace.is_on()
-        {
-            self.device.write_at(*offset, data)?;
-            self.pace.rest();
-            left = rest;
-        }
-        self.device.write_each(left)?;
+        self.write_paced(&pieces)?;
+        self.move_to_mirrors(&mut pieces);
+        self.write_paced(&pieces)?;
         let mut state = self.lock();
         for (block, bytes) in held {
             // Keep a block that was written again in the meantime.
@@ -296,6 +293,17 @@ impl CheckedRegion {
             }
         }
         Ok(())
+    }
+
+    fn write_paced(&self, mut left: &[(u64, Vec<u8>)]) -> io::Result<()> {
+        while let [(offset, data), rest @ ..] = left
+            && self.pace.is_on()
+        {
+            self.device.write_at(*offset, data)?;
+            self.pace.rest();
+            left = rest;
+        }
+        self.device.write_each(left)
     }
 
     fn is_written(&self, block: u64) -> bool {
@@ -415,7 +423,7 @@ impl redb::StorageBackend for CheckedRegion {
         let head = head(state.len_bytes, state.first_stable, first);
         let held = state.first.clone();
         drop(state);
-        let result = self.write_out(&indices, blocks, head.clone(), held.as_deref());
+        let result = self.write_out(&indices, blocks, &head, held.as_deref());
         let mut state = self.lock();
         match result {
             Ok(()) => {

@@ -113,20 +113,22 @@ impl CheckedRegion {
         (self.mirroring.is_on() && page < self.data_blocks && is_free()).then_some(mirror)
     }
 
-    /// The writes that give these pieces their mirrors.
-    pub(super) fn mirrors_of(&self, pieces: &[(u64, Vec<u8>)]) -> Vec<(u64, Vec<u8>)> {
-        let mut mirrors = Vec::new();
-        for (position, data) in pieces.iter().filter(|_| self.mirroring.is_on()) {
+    /// Turns writes into those of their mirrors.
+    pub(super) fn move_to_mirrors(&self, pieces: &mut Vec<(u64, Vec<u8>)>) {
+        let mut parts = Vec::new();
+        pieces.retain_mut(|(position, data)| {
             let state = self.lock();
-            let has_mirror = |at: &usize| self.mirror_of(&state, position + *at as u64).is_some();
-            let blocks: Vec<usize> = (0..data.len()).step_by(BLOCK as usize).filter(has_mirror).collect();
-            drop(state);
-            for run in blocks.chunk_by(|a, b| a + BLOCK as usize == *b) {
-                let part = &data[run[0]..][..run.len() * BLOCK as usize];
-                mirrors.push((position + run[0] as u64 + self.shift(), part.to_vec()));
+            let blocks = || (*position..).step_by(BLOCK as usize).zip(data.chunks(BLOCK as usize));
+            let is_whole = blocks().all(|(at, _)| self.mirror_of(&state, at).is_some());
+            if !is_whole {
+                parts.extend(
+                    blocks().filter_map(|(at, block)| Some((self.mirror_of(&state, at)?, block.to_vec()))),
+                );
             }
-        }
-        mirrors
+            *position += self.shift();
+            is_whole
+        });
+        pieces.extend(parts);
     }
 
     /// Fills `out` with a page that a read has not delivered. `error` says why.

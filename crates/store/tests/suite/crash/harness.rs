@@ -101,6 +101,7 @@ pub fn torture<S: Subject>(
     seed: u64,
     effort: Effort,
     points: &AtomicU64,
+    has_failed_elsewhere: &dyn Fn() -> bool,
 ) -> Result<(), Failure> {
     let mut rng = SplitMix64::new(seed ^ 0x5eed);
     let fail = |place: &str, problem| Failure { seed, place: place.to_owned(), problem };
@@ -118,6 +119,9 @@ pub fn torture<S: Subject>(
     .map_err(|problem| fail("workload", problem))?;
     let mut checked = Checked::default();
     each_cut(&run, &mut rng, |position, cut, image, rng| {
+        if has_failed_elsewhere() {
+            return Ok(());
+        }
         points.fetch_add(1, Ordering::Relaxed);
         let bounds = run.bounds(position);
         let place = || format!("power cut after event {position} of {}, {cut:?}", run.recording.events.len());

@@ -27,7 +27,7 @@ fn crash_points<S: Subject>(
     let work = || {
         while points.load(Ordering::Relaxed) < wanted && !stop.load(Ordering::Relaxed) {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
-            let result = torture(subject, seed, effort, &points);
+            let result = torture(subject, seed, effort, &points, &|| stop.load(Ordering::Relaxed));
             if result.is_err() {
                 stop.store(true, Ordering::Relaxed);
                 return result;
