@@ -124,6 +124,13 @@ impl<C> Objecter<C> {
             return;
         };
         watch.register = None;
+        // Its PG is lost for now. The answer to the next ping registers it again.
+        if watch.established
+            && result.as_ref().is_err_and(|why| why.code() == Some(cairn_wire::ErrorCode::IO))
+        {
+            (watch.conn, watch.target, watch.ping_at) = (None, None, self.now.steady + WATCH_PING_INTERVAL);
+            return;
+        }
         if let Err(why) = result {
             let end = watch.end(cookie, why);
             self.watches.remove(&cookie);
@@ -182,7 +189,7 @@ impl<C> Objecter<C> {
             return;
         };
         watch.ping = None;
-        if result.is_err() {
+        if result.is_err() || watch.target.is_none() {
             // The OSD no longer has the watch. Registering it again shows whether the object still exists.
             self.register(cookie);
         }

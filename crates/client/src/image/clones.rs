@@ -451,6 +451,12 @@ impl<I: ObjectIo> Inner<I> {
                 Err(ImageError::Op(OpError::NoPool { pool }) | ImageError::Orphan { pool, .. }) => {
                     return self.meet(ImageError::Orphan { image: self.full_name(), pool });
                 }
+                // The parent was lost with its PG.
+                Err(gone @ (ImageError::NotFound { .. } | ImageError::NoSnap { .. }))
+                    if self.purpose == Purpose::Removal =>
+                {
+                    return self.meet(gone);
+                }
                 opened => opened?,
             },
         };

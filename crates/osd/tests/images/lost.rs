@@ -90,3 +90,19 @@ fn only_ordered_ranges_of_a_new_object_can_be_marked_as_lost() {
         assert!(!mark(&[(0, 1)]).await, "it exists");
     });
 }
+
+#[test]
+fn a_clone_whose_parent_has_lost_its_header_can_only_be_removed() {
+    run(async {
+        let (_pools, io, golden) = with_clone().await;
+        let header = format!("rbd_header.{}", id_of(&golden, "debian").await.unwrap());
+        golden
+            .operate(&header, vec![OpKind::Delete.into()], Payload::none(), OpFlags::default())
+            .await
+            .unwrap();
+        assert_eq!(images_with(&io, &|_, _| false).await.unwrap()[0].0, "web");
+        assert!(Image::open(&io, "web", ALONE).await.is_err());
+        remove(&io, "web", |_, _| {}).await.unwrap();
+        assert!(!list(&io).await.unwrap().contains(&"web".to_owned()));
+    });
+}
