@@ -25,7 +25,7 @@ tests_of() {
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
+      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains)" ;;

@@ -4,7 +4,7 @@ use crate::Admin;
 use crate::error::invalid;
 use crate::placed::Places;
 use cairn_client::{ObjectIo, image};
-use cairn_types::{Digest, OsdId, OsdMap, PgId, PgState, PoolId};
+use cairn_types::{Digest, Epoch, OsdId, OsdMap, PgId, PgState, PoolId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,11 @@ const NAMED_MAX: usize = 40;
 
 /// Fails if these OSDs have the last replica of a PG, unless that `is_forced`. Then it returns a sentence about it.
 pub(crate) async fn check(admin: &Admin, osds: &[OsdId], is_forced: bool) -> anyhow::Result<String> {
-    let (map, since) = (admin.mon().osd_map().await?, Instant::now());
+    check_in(admin, admin.mon().osd_map().await?, osds, is_forced).await
+}
+
+async fn check_in(admin: &Admin, map: OsdMap, osds: &[OsdId], is_forced: bool) -> anyhow::Result<String> {
+    let since = Instant::now();
     let down = osds.iter().filter(|osd| may_return(&map, **osd));
     let Some(down_at) = down.map(|osd| map.osds[osd].down_at).max() else { return Ok(String::new()) };
     let digest = loop {
@@ -42,6 +46,17 @@ pub(crate) async fn check(admin: &Admin, osds: &[OsdId], is_forced: bool) -> any
             names(osds.iter())
         ))),
     }
+}
+
+/// As [`check`], for OSDs that can never return afterwards. One that is only marked lost still could.
+pub(crate) async fn check_final(admin: &Admin, osds: &[OsdId], is_forced: bool) -> anyhow::Result<String> {
+    let mut map = admin.mon().osd_map().await?;
+    for osd in osds {
+        if let Some(info) = map.osds.get_mut(osd) {
+            info.lost_at = Epoch(0);
+        }
+    }
+    check_in(admin, map, osds, is_forced).await
 }
 
 /// Whether a PG has an OSD that runs, but has not said yet how its peering ends.

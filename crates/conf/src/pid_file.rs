@@ -38,20 +38,7 @@ pub struct Held {
 impl PidFile {
     /// Locks the file and writes the id of this process. Fails if another process runs as `name`.
     pub fn take(path: &Path, name: &str) -> Result<Self, PidFileError> {
-        match PidFile::try_take(path, name) {
-            Err(PidFileError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
-                // The monitors beside this daemon keep space for this moment.
-                let dirs = path.with_file_name("..").read_dir().into_iter().flatten().flatten();
-                for dir in dirs.filter(|dir| dir.file_name().as_encoded_bytes().starts_with(b"mon.")) {
-                    let _ = std::fs::remove_file(dir.path().join("data/reserve"));
-                }
-                PidFile::try_take(path, name)
-            }
-            taken => taken,
-        }
-    }
-
-    fn try_take(path: &Path, name: &str) -> Result<Self, PidFileError> {
+        make_room(&path.with_file_name(".."));
         let failed = |source| PidFileError::Io { path: path.to_owned(), source };
         let open = || File::options().read(true).write(true).create(true).truncate(false).open(path);
         let mut file = open().map_err(failed)?;
@@ -120,6 +107,16 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
         Ok(found) => Ok((found.dev(), found.ino()) == (opened.dev(), opened.ino())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
+    }
+}
+
+/// Releases the space that the monitors of a directory keep for a start on a full file system.
+fn make_room(dir: &Path) {
+    if rustix::fs::statvfs(dir).is_ok_and(|space| space.f_bavail * space.f_frsize < 1 << 20) {
+        let dirs = dir.read_dir().into_iter().flatten().flatten();
+        for dir in dirs.filter(|dir| dir.file_name().as_encoded_bytes().starts_with(b"mon.")) {
+            let _ = std::fs::remove_file(dir.path().join("data/reserve.start"));
+        }
     }
 }
 

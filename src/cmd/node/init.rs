@@ -68,6 +68,7 @@ pub fn run(context: &Context, Args { single, without, machine: args }: &Args) ->
         false => format!(" --conf {}", ShellWord(&layout.client_conf().to_string_lossy())),
     };
     let add = match single {
+_ if !without.is_empty() => "Data that only the missing OSDs had is lost: follow `cairn health`. VMs and users must be defined again.\n".to_owned(),
         _ if !args.adopt.is_empty() => {
             "Pools and images are back. VMs, schedules, users and clients must be defined again.\n".to_owned()
         }

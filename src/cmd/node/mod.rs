@@ -154,7 +154,11 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
     let dir = &args.dir;
     if Layout::new(dir).exists() {
         let command = start_command(&Layout::new(dir));
-        bail!("{} belongs to a cluster already: `{command}` starts this machine's daemons", dir.display());
+        let disks = if args.adopt.is_empty() { "" } else { ", and `cairn osd adopt` takes over each disk" };
+        bail!(
+            "{} belongs to a cluster already: `{command}` starts this machine's daemons{disks}",
+            dir.display()
+        );
     }
     if cairn_conf::Staging::has_content(dir) {
         bail!("{} is not empty: name another directory with --dir", dir.display());

@@ -1,6 +1,8 @@
 //! Placement groups lose their last replica.
 
 use super::{content, words};
+use crate::harness::served::Served;
+use crate::harness::tools::succeed;
 use crate::harness::{Cluster, SOON};
 
 const IMAGES: usize = 12;
@@ -64,4 +66,30 @@ fn lose(osd: usize) {
 #[test]
 fn lost_data_is_an_error_until_it_is_given_up_and_then_remembered() {
     (0..2).for_each(lose);
+}
+
+#[test]
+fn a_gateway_writes_again_when_an_osd_that_was_marked_lost_returns() {
+    let cluster = Cluster::new();
+    cluster.ok(&words("up --detach --mons 1 --osd-size 256MiB"));
+    cluster.ok(&words("image create vms/disk --size 4MiB"));
+    let served = Served::start(&cluster, "vms/disk");
+    let io = |command| succeed("qemu-io", &["-f", "raw", &served.uri(), "-c", command]);
+    cluster.ok(&words("dev stop osd.0"));
+    io("write -P 7 0 4k");
+    for line in [
+        "dev stop osd.1",
+        "dev stop osd.2",
+        "dev start osd.0",
+        "osd lost 1 --yes",
+        "osd lost 2 --yes --force",
+    ] {
+        cluster.ok(&words(line));
+    }
+    wait_for_check(&cluster, "PG_LOST", true);
+    cluster.refused(&words("osd destroy 2 --yes"), "gives up the last replica of");
+    (1..3).for_each(|osd| _ = cluster.ok(&["dev", "start", &format!("osd.{osd}")]));
+    cluster.wait_until_clean(SOON);
+    io("read -P 7 0 4k");
+    io("write -P 8 0 4k");
 }

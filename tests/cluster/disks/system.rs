@@ -53,3 +53,20 @@ fn a_full_system_disk_is_reported_and_images_can_still_be_deleted() {
     soon("there is room again", || fits(&names.next().unwrap()));
     assert!(host.run(&words("image export vms/11 -")).stdout == content(8));
 }
+
+#[test]
+fn images_can_be_deleted_after_another_program_has_filled_the_disk_under_a_writer() {
+    let hosts = Hosts::new(1);
+    let [host] = hosts.all() else { panic!() };
+    let _mounted = Mounted::on(host, "cluster");
+    host.init();
+    host.ok(&words("osd create --dir DIR --size 256MiB"));
+    host.ok(&words("pool create vms --size 1 --pg-num 8"));
+    std::fs::write(host.path("raw"), content(48)).unwrap();
+    host.ok(&words("image import raw vms/old"));
+    host.shell("cat /dev/zero >cluster/hog");
+    assert!(!host.run(&words("image import raw vms/new")).status.success());
+    host.ok(&words("image rm vms/old"));
+    std::fs::write(host.path("raw"), content(1)).unwrap();
+    soon("there is room again", || host.run(&words("image import raw vms/small")).status.success());
+}

@@ -165,7 +165,7 @@ impl Action for Remove {
             let osds = machine.map(|(machine, _)| machine.osds).unwrap_or_default();
             (
                 if self.force { DownOsds::Lost } else { DownOsds::Spare },
-                crate::last_replicas::check(admin, &osds, self.force).await?,
+                crate::last_replicas::check_final(admin, &osds, self.force).await?,
             )
         };
         job::carry_out(&admin.session, &mut RemoveNode::new(node.clone()).with(down_osds), &admin.command())

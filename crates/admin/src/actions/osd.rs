@@ -131,7 +131,7 @@ impl Action for Destroy {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let osd = self.osd;
-        let last = crate::last_replicas::check(admin, &[osd], self.force).await?;
+        let last = crate::last_replicas::check_final(admin, &[osd], self.force).await?;
         let marked = mark(admin, &[osd], "destroyed", OsdCommand::Destroy { osd, confirmed: true }).await?;
         done(format!("{osd} is destroyed; its number waits for a new store.{last}"), marked.output)
     }

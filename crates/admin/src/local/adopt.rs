@@ -48,7 +48,9 @@ pub(super) fn machine_of(map: &OsdMap, osd: OsdId) -> Option<&HostName> {
 pub(super) fn check_wanted(map: &OsdMap, device: &Path, found: &Superblock) -> anyhow::Result<()> {
     let (path, osd) = (device.display(), OsdId(found.osd));
     let why = match map.osds.get(&osd).map(|info| info.uuid) {
-        _ if found.cluster != map.fsid.0 => format!("belongs to another cluster, {}", Fsid(found.cluster)),
+        _ if found.cluster != map.fsid.0 => {
+            bail!("{path} has {osd} of another cluster, {}: adopt it there", Fsid(found.cluster))
+        }
         None => "was removed from the cluster".to_owned(),
         Some(None) => "was destroyed".to_owned(),
         Some(Some(uuid)) if uuid.0 != found.store => "was destroyed, and has another disk now".to_owned(),

@@ -20,9 +20,16 @@ pub struct Revival {
 impl Revival {
     /// Reads the disks, which must be all of their cluster, except those of the OSDs `without`.
     pub fn read(devices: &[PathBuf], without: &[OsdId]) -> anyhow::Result<Revival> {
-        let (mut stores, mut all) = (Vec::new(), Vec::new());
+        let stores = devices.iter().map(|device| identify(device)).collect::<anyhow::Result<Vec<_>>>()?;
+        if let Some(other) = stores.iter().position(|store| store.cluster != stores[0].cluster) {
+            bail!(
+                "{} and {} belong to different clusters: name only the disks of one",
+                devices[0].display(),
+                devices[other].display()
+            );
+        }
+        let mut all = Vec::new();
         for device in devices {
-            stores.push(identify(device)?);
             let Some((first, increments)) = load(device)?.maps else { continue };
             let mut newest = first.clone();
             increments.iter().try_for_each(|change| newest.follow(change))?;

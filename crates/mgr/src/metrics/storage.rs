@@ -7,7 +7,7 @@ use cairn_core::Now;
 use cairn_types::{OsdMap, PgState, saturating_sum};
 
 /// Number of words in the state of a placement group.
-pub(super) const STATE_WORDS: u32 = 25;
+pub(super) const STATE_WORDS: u32 = 26;
 
 pub(super) fn add(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
     page.add(&OSD_MAP_EPOCH, [], u64::from(map.epoch.0));
@@ -39,7 +39,7 @@ fn add_osd(page: &mut Page, osd: &str, OsdSeen { stat, counters, .. }: &OsdSeen)
     page.add(&OSD_STAT_BYTES, [osd], stat.total_bytes);
     page.add(&OSD_STAT_BYTES_USED, [osd], stat.used_bytes);
     page.add(&OSD_METADATA_BYTES, [osd], stat.metadata_bytes);
-    page.add(&OSD_METADATA_REPAIRS, [osd], stat.metadata_repairs);
+    page.add(&OSD_METADATA_REPAIRS, [osd], Value::Counter(stat.metadata_repairs));
     page.add(&OSD_NUMPG, [osd], u64::from(stat.pgs));
     page.add(&OSD_SLOW_OPS, [osd], u64::from(stat.slow_ops));
     page.add(&OSD_COMMIT_LATENCY_MS, [osd], f64::from(stat.commit_us) / 1e3);

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! DIR/lock            locked while a process runs this monitor
-//! DIR/reserve         empty; holds space for the time when the file system is full
+//! DIR/reserve*        empty; holds space for the time when the file system is full
 //! DIR/log.N           the monitor's identity, its log when the file was started, then one frame per flush
 //! DIR/checkpoint.N    the state at one slot; the newest frame with a checkpoint refers to it, with its checksum
 //! DIR/maps.N          a part of the OSD map history, from epoch N on; the checkpoint refers to it, with its checksum

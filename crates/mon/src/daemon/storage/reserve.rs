@@ -1,6 +1,6 @@
 //! Space that a monitor sets aside, so that the cluster can still delete when its file system is full.
 //!
-//! Both parts are blocks behind the end of a file, so no content changes. A file system that cannot allocate those has no
+//! It consists of blocks behind the end of a file, so no content changes. A file system that cannot allocate those has no
 //! reserve.
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -8,8 +8,9 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// An empty file with the reserve. A daemon that cannot write its pid file removes it, too.
-const FILE: &str = "reserve";
+/// Two empty files with the reserve. The monitor removes the first. OSDs that still take writes may use that up and
+/// stop, so the second is left to the next daemon that starts (`cairn_conf::PidFile`).
+const FILES: [&str; 2] = ["reserve", "reserve.start"];
 const BYTES_MAX: u64 = 64 << 20;
 /// Most of the file system (1 / n) that the reserve takes.
 const SHARE: u64 = 16;
@@ -20,16 +21,17 @@ const LOG_AHEAD_BYTES: u64 = 1 << 20;
 pub(super) fn before_write(dir: &Path, bytes: usize) {
     let Ok(space) = statvfs(dir) else { return };
     let free = (space.f_bavail * space.f_frsize).saturating_sub(bytes as u64);
-    let (path, size) = (dir.join(FILE), BYTES_MAX.min(space.f_blocks * space.f_frsize / SHARE));
-    if free < size / 4 {
-        if std::fs::remove_file(&path).is_ok() {
-            tracing::warn!(dir = %dir.display(), "the file system is full: the monitor uses its reserve");
+    let size = BYTES_MAX.min(space.f_blocks * space.f_frsize / SHARE);
+    if free < size / 4 && std::fs::remove_file(dir.join(FILES[0])).is_ok() {
+        tracing::warn!(dir = %dir.display(), "the file system is full: the monitor uses its reserve");
+    }
+    for path in FILES.map(|name| dir.join(name)) {
+        if free > 4 * size
+            && !path.metadata().is_ok_and(|found| found.blocks() > 0)
+            && let Ok(file) = File::create(&path)
+        {
+            let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, size / 2);
         }
-    } else if free > 4 * size
-        && !path.metadata().is_ok_and(|found| found.blocks() > 0)
-        && let Ok(file) = File::create(&path)
-    {
-        let _ = fallocate(file, FallocateFlags::KEEP_SIZE, 0, size);
     }
 }
 

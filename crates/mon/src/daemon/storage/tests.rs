@@ -44,9 +44,13 @@ fn open(dir: &TempDir) -> Opened {
     Storage::open(dir.path()).expect("it opens")
 }
 
+/// Without the reserve, which depends on the free space.
 fn files(dir: &TempDir) -> BTreeSet<String> {
     let entries = fs::read_dir(dir.path()).expect("a folder");
-    entries.map(|entry| entry.expect("an entry").file_name().into_string().expect("a name")).collect()
+    entries
+        .map(|entry| entry.expect("an entry").file_name().into_string().expect("a name"))
+        .filter(|name| !name.starts_with("reserve"))
+        .collect()
 }
 
 /// Writes three flushes of one slot each. Returns the log file's bytes, the start of each frame and the end

@@ -56,7 +56,8 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         let lost = digest.problems.iter().filter(|problem| problem.state.has(PgState::LOST));
         let detail = lost.map(|problem| format!("pg {} fails all I/O", problem.pg)).collect();
         let summary = format!("{} without a current replica", count_of(count, "pg"));
-        let step = "start an OSD that was only marked lost, if its disk still works; otherwise `cairn pg give-up --all` \
+        let step = "start an OSD that was only marked lost, if its disk still works; otherwise replace the disks. \
+                    Then `cairn pg give-up --all` \
                     names the images, and with --yes lets them go on with holes";
         add_counted(health, HealthCode::PgLost, Severity::Error, summary, count, detail, step);
     }
@@ -67,7 +68,9 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         let since = loss.time;
         pgs += loss.pgs.len() as u64;
         match &loss.images {
-            None => detail.push(format!("any image of pool '{pool}' may have holes since {since}")),
+            None => detail.push(format!(
+                "any image of pool '{pool}' may have holes since {since}; `cairn pg give-up --all` lists them"
+            )),
             Some(images) if images.is_empty() => {
                 detail.push(format!("pool '{pool}' lost objects at {since}, of no listed image"))
             }

@@ -67,6 +67,15 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {}",
         replacement(view, topology, &down)
     );
+    let is_orphan = |osd: &OsdId| {
+        !map.osds[osd].is_destroyed() && map.auth.get(&(*osd).into()).is_some_and(|it| it.is_revoked())
+    };
+    let step = match down.iter().any(is_orphan) {
+        true => format!(
+            "if its machine was removed or reinstalled, take the disk over with `cairn osd adopt`; otherwise {step}"
+        ),
+        false => step,
+    };
     // A link that comes and goes is as likely as a disk.
     let all_flap = down.iter().all(|osd| flapping_until(view.state.osd_record(*osd), view.now).is_some());
     let flapping =

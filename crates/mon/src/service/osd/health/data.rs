@@ -125,6 +125,11 @@ fn undo(view: View<'_>) -> Option<String> {
     if !out.is_empty() {
         steps.push(format!("mark in those that are out with `cairn osd in {}`", out.join(" ")));
     }
+    if let Some(destroyed) =
+        names(map.osds.iter().filter(|(_, info)| info.is_destroyed() && info.is_in()).map(|(osd, _)| osd))
+    {
+        steps.push(format!("give those that are destroyed ({destroyed}) new disks with `cairn osd create --id ID`, or mark them out"));
+    }
     let is_lacking = !steps.is_empty()
         || view.digest.is_some_and(|it| it.pgs_where(|state| state.has(PgState::PEERED)) > 0);
     for pool in map.pools.values().filter(|pool| is_lacking && pool.size > 1 && pool.min_size == pool.size) {
