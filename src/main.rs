@@ -62,6 +62,9 @@ enum Command {
     /// Manage OSDs
     #[command(subcommand)]
     Osd(cmd::osd::Command),
+    /// Manage encryption of the OSDs' disks
+    #[command(subcommand)]
+    Encryption(cmd::encryption::Command),
     /// Manage the balancer, which evens out OSD usage
     #[command(subcommand)]
     Balancer(cmd::balancer::Command),
@@ -168,6 +171,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Backup(command) => cmd::done(cmd::backup::run(&context, command)),
         Command::Rule(command) => cmd::done(cmd::rule::run(&context, command)),
         Command::Crash(command) => cmd::done(cmd::crash::run(&context, command)),
+        Command::Encryption(command) => cmd::done(cmd::encryption::run(&context, command)),
         Command::Ha(command) => cmd::done(cmd::ha::run(&context, command)),
         Command::Image(command) => cmd::done(cmd::image::run(&context, command)),
         Command::Schedule(command) => cmd::done(cmd::schedule::run(&context, command)),

@@ -13,7 +13,7 @@ const EXCEPTIONS: [(&[&str], &str); 7] = [
     (&["crush", "store", "metrics", "generate", "image merge-diff"], "they need no cluster"),
     (&["up", "down", "dev", "daemon", "node run", "vm run"], "they start and stop processes of this machine"),
     (
-        &["node init", "node join", "node rejoin", "mon rebuild", "auth recover"],
+        &["node init", "node join", "node rejoin", "mon rebuild", "auth recover", "encryption unlock"],
         "they run while this machine has no monitors to ask",
     ),
     (&["node invite", "auth replace-authority"], "they change only the authority's files"),

@@ -9,6 +9,7 @@ use cairn_store::format::mutation::Mutation;
 use cairn_store::format::record::{HEADER_BYTES, Header};
 use cairn_store::format::superblock::Superblock;
 use cairn_store::format::values::{Checkpoint, Head, Shard};
+use cairn_store::keys::{KEY_AREA_BYTES, KeyArea, RecoveryKey};
 
 /// Decodes the input as every structure that it may be. Nothing may panic. Whatever decodes must encode to
 /// the same bytes, since each state has only one encoding. Checksums are corrected first.
@@ -50,6 +51,15 @@ pub fn decode(input: &[u8]) {
         if let Some(decoded) = Header::decode(&header, &store) {
             assert_eq!(decoded.encode(&store)[..], header[..], "a record's header");
         }
+    }
+    let mut area = [&[7; 16], input].concat();
+    area.resize(16 + KEY_AREA_BYTES, 0);
+    seal(&mut area);
+    if let Ok(decoded) = KeyArea::decode(&area[16..], &[7; 16]) {
+        assert_eq!(decoded.encode(&[7; 16]), area[16..], "a key area");
+    }
+    if let Ok(key) = RecoveryKey::find(input) {
+        assert_eq!(RecoveryKey::find(key.text().as_bytes()).ok(), Some(key), "a recovery key");
     }
     if let Some(sector) = input.get(..512) {
         let mut sector = sector.to_vec();

@@ -14,6 +14,7 @@ pub mod daemon;
 pub mod dev;
 pub mod df;
 pub mod down;
+pub mod encryption;
 mod gateway;
 pub mod generate;
 pub mod ha;

@@ -188,6 +188,10 @@ const COMMANDS: &str = "
     osd safe-to-stop osd.0 --conf one/cairn.toml
     node maintenance on two --conf one/cairn.toml
     node maintenance off two --conf one/cairn.toml
+    encryption status --conf one/cairn.toml
+    encryption convert --conf one/cairn.toml
+    encryption protect --manual-unlock --conf one/cairn.toml
+    encryption unprotect --yes --conf one/cairn.toml
     crash ls --conf one/cairn.toml
     crash archive --all --conf one/cairn.toml
     node rejoin --address 127.0.0.2 --dir two --detach
@@ -209,6 +213,7 @@ const NEED_MORE: &[&str] = &[
     "metrics alerts",
     "metrics grafana",
     "cluster shutdown",
+    "encryption unlock",
     "ha lease",
     "ha whatif",
     "mon rebuild",

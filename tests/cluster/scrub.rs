@@ -65,7 +65,9 @@ fn rot(cluster: &Cluster, first: usize) -> usize {
 
 #[test]
 fn three_disks_that_rot_in_different_places_serve_an_image_and_are_repaired() {
-    let cluster = Cluster::up("1GiB");
+    // The blocks are found by their content. `disks::sectors` damages encrypted stores.
+    let cluster = Cluster::new();
+    cluster.ok(&["up", "--detach", "--osd-size", "1GiB", "--no-encryption"]);
     cluster.ok(&["image", "create", "vms/disk", "--size", "64MiB"]);
     let path = cluster.path("disk.raw");
     std::fs::write(&path, &*CONTENT).unwrap();

@@ -86,7 +86,10 @@ run_round() {
         long -p sim -E 'test(/^seeds::/) - test(/once_failed|crowd|same_seed/)'
       ;;
     cores:1) CAIRN_MON_SEEDS=200 CAIRN_OSD_SEEDS=120 CAIRN_IMAGE_SEEDS=60 long -p cairn-mon -p cairn-osd -E 'kind(test)' ;;
-    cores:2) CAIRN_SIGNER_FIRST=$seed CAIRN_SIGNER_SEEDS=60 long signers_keep_their_promises ;;
+    cores:2)
+      CAIRN_SIGNER_FIRST=$seed CAIRN_SIGNER_SEEDS=60 CAIRN_KEYS_FIRST=$seed CAIRN_KEYS_SEEDS=300 \
+        long signers_keep_their_promises locks_nobody_out
+      ;;
     cores:*)
       CAIRN_PAXOS_FIRST=$seed CAIRN_PAXOS_SEEDS=3000 CAIRN_SIM_FIRST=$seed CAIRN_SIM_SEEDS=300 \
         CAIRN_HA_FIRST=$seed CAIRN_HA_SEEDS=300 long -p cairn-ha -p cairn-paxos -p cairn-pg -E 'kind(test)'

@@ -2,8 +2,8 @@
 
 use crate::actions::{
     auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crash,
-    crush, image, loss, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule, snap,
-    transfer, trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule,
+    crush, encryption, image, loss, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule,
+    snap, transfer, trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule,
     vm_settings, vm_snap,
 };
 use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
@@ -89,6 +89,7 @@ pub static ALL: &[Entry] = entries! {
     config: Set, Remove, Ratios;
     crash: Archive;
     crush: Class, Rack, SetWeight, Set;
+    encryption: Protect, Unprotect, Convert;
     image: Create, Resize, Remove, Rename;
     mirror: Promote, Demote;
     mon: Add, Remove;

@@ -118,7 +118,10 @@ async fn drive(
                 None => {
                     progress.finish_and_clear();
                     tell(&work.to_string());
-                    let id = lease.order(&node, work.clone()).await?;
+                    let id = match open_task(session, &work).await? {
+                        Some(id) => id,
+                        None => lease.order(&node, work.clone()).await?,
+                    };
                     wait(session, id, &node, &work).await?;
                     last = Some((work, Instant::now()));
                     progress = spinner();
@@ -151,8 +154,22 @@ async fn drive(
     }
 }
 
+/// Whether a task may take hours, and so outlast the job that asked for it.
+fn is_long(work: &Work) -> bool {
+    matches!(work, Work::EncryptOsd(_))
+}
+
+/// The long task that an interrupted job has left running.
+async fn open_task(session: &Session, work: &Work) -> anyhow::Result<Option<TaskId>> {
+    let tasks = if is_long(work) { session.mon.tasks(None).await? } else { Vec::new() };
+    Ok(tasks.into_iter().find(|(_, task)| task.is_open() && task.work == *work).map(|(id, _)| id))
+}
+
 /// Waits for a task. One whose machine has died would stay open for ever.
 async fn wait(session: &Session, id: TaskId, node: &HostName, work: &Work) -> anyhow::Result<()> {
+    if is_long(work) {
+        return task::wait(session, id).await.map(drop);
+    }
     let limit = if work.stops().is_some() { STOP_TIMEOUT } else { STALLED_MAX };
     if let Ok(outcome) = timeout(limit, task::outcome(session, id)).await {
         return outcome.map(drop);

@@ -159,6 +159,9 @@ pub enum Query {
     /// The rights of clients on namespaces.
     #[serde(with = "UnitSince::<3>")]
     NamespaceGrants,
+    /// The policy for disk keys, and the record of this OSD.
+    #[serde(with = "VariantSince::<3>")]
+    KeyPolicy(OsdId),
 }
 
 /// The result of a query.
@@ -205,6 +208,8 @@ pub enum Reading {
     History(Vec<crate::history::Record>),
     #[serde(with = "VariantSince::<3>")]
     NamespaceGrants(crate::NamespaceGrants),
+    #[serde(with = "VariantSince::<3>")]
+    KeyPolicy((crate::keys::KeyPolicy, Option<crate::keys::OsdKey>)),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

@@ -18,6 +18,7 @@ pub mod guest;
 pub mod hardware;
 pub mod history;
 mod keep;
+pub mod keys;
 pub mod limits;
 pub mod load;
 mod maps;

@@ -1,5 +1,6 @@
 //! The machines of a cluster, and requests to change the list.
 
+use crate::keys::{KeyCommand, KeyMap};
 use cairn_types::{EntityName, Epoch, HostName, SharedMap, Since, SocketAddrs, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,6 +62,9 @@ pub struct NodeMap {
     /// The newest crashes of daemons, by number.
     #[serde(default, with = "Since::<3>")]
     pub crashes: Vec<CrashRecord>,
+    /// The protection of disk keys.
+    #[serde(default, with = "Since::<3>")]
+    pub keys: KeyMap,
 }
 
 /// The crash of a daemon.
@@ -125,4 +129,13 @@ pub enum NodeCommand {
     /// Acknowledges the crashes with these numbers.
     #[serde(with = "VariantSince::<3>")]
     ArchiveCrashes(Vec<u64>),
+    /// A change to the protection of disk keys.
+    #[serde(with = "VariantSince::<3>")]
+    Keys(KeyCommand),
+}
+
+impl From<KeyCommand> for crate::Request {
+    fn from(command: KeyCommand) -> Self {
+        crate::Request::Node(NodeCommand::Keys(command))
+    }
 }

@@ -68,6 +68,7 @@ impl Request {
                 )
             }
             Request::Pg(command) => matches!(command, PgCommand::Temp { .. } | PgCommand::UpThru { .. }),
+            Request::Node(NodeCommand::Keys(crate::keys::KeyCommand::Report(..))) => true,
             Request::Session | Request::Leader(_) | Request::Ceph(CephCommand::UsualPort(_)) => true,
             _ => false,
         }

@@ -35,6 +35,9 @@ pub enum Work {
         /// Device class. Default: that of the disk.
         #[serde(default, with = "Since::<2>")]
         class: Option<String>,
+        /// Whether its store is not encrypted.
+        #[serde(default, with = "Since::<3>")]
+        is_plain: bool,
     },
     /// Starts a daemon that is stopped.
     StartDaemon(EntityName),
@@ -71,6 +74,12 @@ pub enum Work {
     /// Takes over the OSD on the disk with this path.
     #[serde(with = "VariantSince::<3>")]
     AdoptOsd(String),
+    /// Erases the disk of an OSD that was destroyed, and creates that OSD on it again, encrypted.
+    #[serde(with = "VariantSince::<3>")]
+    EncryptOsd(OsdId),
+    /// Converts all OSDs that are not encrypted, with tasks of their own. With `true`, they are not drained.
+    #[serde(with = "VariantSince::<3>")]
+    EncryptOsds(bool),
 }
 
 /// A disk that somebody looks for.
@@ -212,13 +221,14 @@ impl Work {
             Work::StartDaemon(name) | Work::StopDaemon(name) | Work::RestartDaemon(name) => {
                 Some(name.clone())
             }
-            Work::RemoveOsd(osd) => Some((*osd).into()),
+            Work::RemoveOsd(osd) | Work::EncryptOsd(osd) => Some((*osd).into()),
             Work::ActOnVm { .. }
             | Work::RestartNode(_)
             | Work::ReplaceOsd { .. }
             | Work::ReplaceOsds(_)
             | Work::BlinkDisk(_)
             | Work::AdoptOsd(_)
+            | Work::EncryptOsds(_)
             | Work::ChangeBridge(_) => None,
         }
     }
@@ -233,7 +243,10 @@ impl Work {
 
     /// Whether it has other tasks done.
     fn is_job(&self) -> bool {
-        matches!(self, Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::ReplaceOsds(_))
+        matches!(
+            self,
+            Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::ReplaceOsds(_) | Work::EncryptOsds(_)
+        )
     }
 
     /// Whether one has to wait until the other has ended. OSDs are created one after the other, because each takes
@@ -253,6 +266,7 @@ impl Work {
                 name.kind() != EntityKind::Client
             }
             Work::ChangeBridge(change) => change.is_valid(),
+            Work::EncryptOsd(_) | Work::EncryptOsds(_) => true,
             Work::AdoptOsd(path) => is_disk(path, None),
             Work::ReplaceOsds((osds, disk)) => {
                 (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
@@ -308,6 +322,8 @@ impl fmt::Display for Work {
             Work::ReplaceOsd { osd, .. } => write!(f, "replace the disk of {osd}"),
             Work::BlinkDisk(Blink { path, .. }) => write!(f, "blink {path}"),
             Work::ChangeBridge(change) => change.fmt(f),
+            Work::EncryptOsd(osd) => write!(f, "erase the disk of {osd} and encrypt it"),
+            Work::EncryptOsds(_) => f.write_str("encrypt all OSDs"),
             Work::AdoptOsd(path) => write!(f, "adopt the OSD on {path}"),
             Work::ReplaceOsds((osds, _)) => write!(
                 f,

@@ -5,6 +5,7 @@ use cairn_ha::{NoPlace, VmName};
 use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::history::{Record, Subject};
+use cairn_mon_api::keys::{KeyPolicy, OsdKey};
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
@@ -69,6 +70,11 @@ impl MonClient {
     /// Reads the list of machines.
     pub async fn nodes(&self) -> Result<NodeMap, CallError> {
         read!(self, Query::Nodes, Reading::Nodes)
+    }
+
+    /// Reads the policy for disk keys, and the record of an OSD.
+    pub async fn key_policy(&self, osd: OsdId) -> Result<(KeyPolicy, Option<OsdKey>), CallError> {
+        read!(self, Query::KeyPolicy(osd), Reading::KeyPolicy)
     }
 
     /// Reads the newest reports of all machines.

@@ -204,6 +204,8 @@ pub struct Shape {
     pub grows: bool,
     /// Whether OSDs compare all copies about once a minute, instead of weekly.
     pub scrubs: bool,
+    /// Whether the stores are encrypted.
+    pub encrypts: bool,
     /// Time during which clients send operations and faults happen, in milliseconds.
     pub busy_ms: u64,
 }
@@ -233,6 +235,7 @@ impl Bulk {
 impl Shape {
     /// Draws the shape of a seed's cluster.
     pub fn draw(seed: u64, profile: Profile) -> Shape {
+        let encrypts = Rng::fork(seed, "encrypts").permille(250);
         if profile == Profile::Ageing {
             return Shape::aged(seed);
         }
@@ -296,6 +299,7 @@ impl Shape {
                 grows: false,
                 mgr: false,
                 scrubs: true,
+                encrypts,
                 busy_ms: rng.between(12_000, 20_000),
             };
         }
@@ -323,6 +327,7 @@ impl Shape {
                 grows: false,
                 mgr: false,
                 scrubs: true,
+                encrypts,
                 busy_ms: rng.between(12_000, 20_000),
             };
         }
@@ -354,6 +359,7 @@ impl Shape {
                 grows: false,
                 mgr: false,
                 scrubs: true,
+                encrypts,
                 busy_ms: rng.between(30_000, 50_000),
             };
         }
@@ -384,6 +390,7 @@ impl Shape {
                 grows: false,
                 mgr: false,
                 scrubs: true,
+                encrypts,
                 busy_ms: rng.between(20_000, 30_000),
             };
         }
@@ -423,6 +430,7 @@ impl Shape {
             grows: false,
             mgr: profile == Profile::Heavy && Rng::fork(seed, "mgr").permille(500),
             scrubs: true,
+            encrypts,
             busy_ms: match profile {
                 Profile::Heavy => rng.between(20_000, 60_000),
                 Profile::Images => rng.between(60_000, 120_000),

@@ -15,7 +15,14 @@ fn damage(seed: u64, is_written: bool) -> u64 {
     let aged = Shape::draw(seed, Profile::Ageing);
     let ageing = aged.ageing.map(|ageing| Ageing { upgrades_at: Some(0), hoards: false, ..ageing });
     // The last minute is for scrubs.
-    let shape = Shape { ageing, scrubs: true, data_bytes: DATA_BYTES, busy_ms: 135_000, ..aged };
+    let shape = Shape {
+        ageing,
+        scrubs: true,
+        encrypts: seed % 2 == 1,
+        data_bytes: DATA_BYTES,
+        busy_ms: 135_000,
+        ..aged
+    };
     let mut plan = Vec::new();
     for n in 0..SECTORS {
         let (osd, at_us, case) = (OsdId(n as i32 % 3), (15 + 3 * n) * 1_000_000, seed + n);

@@ -49,6 +49,7 @@ fn cluster_with(mons: u16) -> Shape {
         grows: false,
         mgr: false,
         scrubs: true,
+        encrypts: false,
         busy_ms: 25_000,
     }
 }

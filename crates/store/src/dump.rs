@@ -6,6 +6,7 @@
 
 use crate::alloc::Run;
 use crate::device::BlockingDevice;
+use crate::device::crypt::unlock;
 use crate::engine::OpenOptions;
 use crate::engine::log::Log;
 use crate::engine::open::{hex, load, take_transaction};
@@ -15,6 +16,7 @@ use crate::format::mutation::Mutation;
 use crate::format::superblock::Superblock;
 use crate::fsck::reading_only;
 use crate::key::object_of;
+use crate::keys::DiskKey;
 use crate::limits::{BLOCK_BYTES, SHARD_BLOCKS};
 use crate::state::State;
 use crate::txn::JournalChange;
@@ -171,8 +173,19 @@ impl Dump {
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(device: &Arc<dyn BlockingDevice>) -> Result<Self, StoreError> {
+        Self::open_with_key(device, None)
+    }
+
+    /// As [`Self::open`], also for a store whose key is sealed.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with_key(
+        device: &Arc<dyn BlockingDevice>,
+        key: Option<&DiskKey>,
+    ) -> Result<Self, StoreError> {
         let superblock = Superblock::read(&**device)?;
-        let device = reading_only(device);
+        let device = reading_only(&unlock(device, &superblock, key)?);
         let (state, _, _) = load(&device, &superblock, &OpenOptions::default())?;
         Ok(Dump { device, superblock, state })
     }

@@ -2,6 +2,7 @@
 
 use crate::device::file::OpenError;
 use crate::format::features::FeatureBits;
+use crate::keys::{KeyError, Locked};
 use cairn_types::{ObjectId, PgId};
 use std::io;
 use std::sync::Arc;
@@ -125,6 +126,12 @@ pub enum StoreError {
 pub const DISK_FAULT: &str = "check its disk with `dmesg` and `smartctl -a`, or use `cairn osd replace`";
 
 impl StoreError {
+    /// The store, if it only lacks its key.
+    pub fn locked(&self) -> Option<&Locked> {
+        let StoreError::Open(error) = self else { return None };
+        if let OpenError::Key(KeyError::Locked(locked)) = &**error { Some(locked) } else { None }
+    }
+
     /// Whether the disk fails or has lost data. Being absent or full is no such fault.
     pub fn is_disk_fault(&self) -> bool {
         let is_fault = |error: &io::Error| {
@@ -334,4 +341,10 @@ pub enum SubmitError {
     /// The store has stopped.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl From<KeyError> for StoreError {
+    fn from(error: KeyError) -> Self {
+        StoreError::Open(Arc::new(error.into()))
+    }
 }

@@ -19,6 +19,7 @@ pub mod format;
 pub mod fsck;
 mod index;
 mod key;
+pub mod keys;
 pub mod limits;
 mod pace;
 mod plain;

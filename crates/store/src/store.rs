@@ -12,6 +12,7 @@ use crate::device::{Device, Wait, Waker};
 use crate::engine::runner::Threaded;
 use crate::engine::{Attempts, Counters, Engine, Event, OpenOptions, ReadData, ReadRequest, Stat, Usage};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
+use crate::keys::DiskKey;
 use crate::limits::{QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
 use crate::pace::TURN_EVERY;
 use crate::plain::Change;
@@ -163,12 +164,25 @@ impl Store {
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(path: &Path, options: &OpenOptions, queue: QueueKind) -> Result<Self, StoreError> {
+        Self::open_with_key(path, None, options, queue)
+    }
+
+    /// As [`Self::open`], also for a store whose key is sealed.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with_key(
+        path: &Path,
+        key: Option<&DiskKey>,
+        options: &OpenOptions,
+        queue: QueueKind,
+    ) -> Result<Self, StoreError> {
         let (opened, outcome) = sync_channel(1);
-        let (path, options) = (path.to_owned(), options.clone());
+        let (path, key, options) = (path.to_owned(), key.cloned(), options.clone());
         // The thread opens the device itself, because an io_uring belongs to the thread that created it.
         let thread = std::thread::Builder::new()
             .name("store".into())
-            .spawn(move || match open(&path, &options, queue) {
+            .spawn(move || match open(&path, key.as_ref(), &options, queue) {
                 Ok((shared, engine)) => {
                     let sent = opened.send(Ok(Arc::clone(&shared)));
                     drop(opened);
@@ -534,6 +548,7 @@ fn thread_error(source: std::io::Error) -> StoreError {
 
 fn open(
     path: &Path,
+    key: Option<&DiskKey>,
     options: &OpenOptions,
     queue: QueueKind,
 ) -> Result<(Arc<Shared>, Engine<FileDevice>), StoreError> {
@@ -541,7 +556,7 @@ fn open(
     let device = FileDevice::new(medium, queue).map_err(Arc::new)?;
     let waker = device.waker();
     let runner = Threaded::new(device.waker()).map_err(thread_error)?;
-    let engine = Engine::open(device, options, Box::new(runner))?;
+    let engine = Engine::open_with_key(device, key, options, Box::new(runner))?;
     let queue = Mutex::new(Queue { waker: Some(waker), ..Queue::default() });
     Ok((Arc::new(Shared { path: path.to_owned(), queue }), engine))
 }

@@ -182,6 +182,10 @@ codes! {
     DeviceHealth = "DEVICE_HEALTH",
     /// A part of an OSD's index has no intact copy.
     OsdIndexDamaged = "OSD_INDEX_DAMAGED",
+    /// An encrypted OSD waits for its key.
+    OsdLocked = "OSD_LOCKED",
+    /// Key protection is on, but does not cover all OSDs, or has too few machines.
+    KeyProtection = "KEY_PROTECTION",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

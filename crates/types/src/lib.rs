@@ -14,6 +14,7 @@ mod entity;
 mod extents;
 mod health;
 mod ids;
+mod key_recipients;
 mod level;
 mod mgr_map;
 mod mon_map;
@@ -44,6 +45,7 @@ pub use health::{
     Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity, UnknownCode,
 };
 pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, ShardId, SnapId};
+pub use key_recipients::KeyRecipients;
 pub use level::{Level, Since, UnitSince, VariantSince};
 pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};

@@ -1,7 +1,7 @@
 //! Runs an OSD.
 
-use cairn_admin::local::locate;
-use cairn_conf::{DaemonConf, OsdConf};
+use cairn_admin::local::{locate, unlock};
+use cairn_conf::{DaemonConf, Layout, OsdConf};
 use cairn_net::Identity;
 use cairn_osd::core::StopReason;
 use cairn_osd::daemon::{self, OsdError, OsdOptions};
@@ -28,7 +28,19 @@ pub async fn run(
         tracing::warn!("memory_target_bytes exceeds this machine's memory; lower it in daemon.toml");
     }
     memory.apply(&mut options.open);
-    let ended = daemon::run(options, stop).await;
+    let mut stop = std::pin::pin!(stop);
+    let mut ended = daemon::run(options.clone(), &mut stop).await;
+    if let Err(OsdError::Store { source, .. }) = &ended
+        && let Some((locked, dir)) = source.locked().zip(std::path::absolute(&conf.path)?.ancestors().nth(2))
+        && Some(locked.osd) == conf.name.osd_id()
+    {
+        let layout = Layout::new(dir);
+        let key = tokio::select! {
+            key = unlock::wait_for_key(&layout, locked) => key,
+            () = &mut stop => return Ok(()),
+        };
+        ended = daemon::run_with_key(options, Some(&key), stop).await;
+    }
     // The disk that this one has replaced may have taken its name. The next start then gets the right one.
     if let Err(OsdError::Stopped(StopReason::Refused { .. } | StopReason::NotOurs { .. })) = &ended
         && let Err(error) = locate::search(conf).await

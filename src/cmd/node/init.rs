@@ -38,7 +38,9 @@ pub fn run(context: &Context, Args { single, without, machine: args }: &Args) ->
     let ports = machine.free_ports(4)?;
     let node = NodeConf { name, address, cluster_address, bind, authority: ports[0], witness: false };
 
-    let revival = (!args.adopt.is_empty()).then(|| Revival::read(&args.adopt, without)).transpose()?;
+    let revival = (!args.adopt.is_empty())
+        .then(|| Revival::read(&args.adopt, without, args.recovered.get()))
+        .transpose()?;
     let (fsid, now) =
         (revival.as_ref().map_or_else(|| Fsid(random_uuid()), Revival::fsid), SystemTime::now());
     let ca = ClusterCa::create(fsid, now)?;

@@ -36,14 +36,17 @@ use anyhow::{Context as _, bail};
 use cairn_admin::Call;
 use cairn_admin::actions::node;
 use cairn_admin::local::adopt::{adopt, identify};
+use cairn_admin::local::unlock::RecoveryArg;
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
 use cairn_mon_api::history::Subject;
 use cairn_node::systemd;
+use cairn_store::keys::RecoveryKey;
 use cairn_types::{Fsid, HostName, IpAddrs};
 use serde_json::json;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 
 /// Subcommands of `cairn node`.
 #[derive(clap::Subcommand)]
@@ -114,6 +117,11 @@ struct MachineArgs {
     /// Disks with OSDs to take over, after this machine was reinstalled
     #[arg(long, value_name = "PATH", value_delimiter = ',', conflicts_with = "device")]
     adopt: Vec<PathBuf>,
+    #[command(flatten)]
+    recovery: RecoveryArg,
+    /// The key from that option, once it is read.
+    #[arg(skip)]
+    recovered: OnceLock<RecoveryKey>,
     /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
@@ -172,7 +180,15 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
     if !args.adopt.is_empty() && !args.returns() {
         bail!("--adopt needs --detach, since systemd does not run the daemons here");
     }
-    args.adopt.iter().try_for_each(|device| identify(device).map(drop))?;
+    let recovery = args.recovery.read()?.map(|key| args.recovered.get_or_init(|| key));
+    if recovery.is_some() && args.adopt.is_empty() {
+        bail!("--recovery-key is only for the disks of --adopt");
+    }
+    for device in &args.adopt {
+        if let (Some(locked), Some(recovery)) = (identify(device)?.locked(), recovery) {
+            locked.recover(recovery).with_context(|| device.display().to_string())?;
+        }
+    }
     if let Some(device) = &args.device {
         if !args.returns() {
             bail!(
@@ -219,7 +235,7 @@ async fn begin(
     if args.returns() {
         let session = start(layout, &conf).await?;
         for device in &args.adopt {
-            let taken = adopt(&session, layout, device, None).await;
+            let taken = adopt(&session, layout, device, None, args.recovered.get()).await;
             osds.push(
                 taken.context("this machine belongs to the cluster now; go on with `cairn osd adopt`")?,
             );

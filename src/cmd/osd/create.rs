@@ -46,7 +46,7 @@ async fn create_all(context: &Context, like: &Create, yes: bool) -> anyhow::Resu
     // All machines work at the same time.
     let created = join_all(disks.iter().map(async |(node, disk)| {
         let call = Call::<Create>::from_json(
-            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device}),
+            &json!({"node": node, "device": disk.path, "serial": disk.serial, "class": like.class, "osds_per_device": like.osds_per_device, "no_encryption": like.no_encryption}),
         )?;
         context.admin(None).await?.carry_out(&call).await?.output.osd.context("no OSD was made")
     }));

@@ -2,7 +2,7 @@
 //!
 //! The output is written while the store is read, since a store may hold millions of objects.
 
-use super::{Format, about, open, table, text};
+use super::{Format, RecoveryArg, about, key_for_tool, open, table, text};
 use anyhow::{anyhow, bail};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
@@ -26,6 +26,8 @@ pub struct Args {
     /// Name of an object, or its full id as printed by the dump; may be repeated
     #[arg(long, value_name = "NAME", allow_hyphen_values = true)]
     object: Vec<String>,
+    #[command(flatten)]
+    recovery: RecoveryArg,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -33,8 +35,9 @@ pub struct Args {
 
 /// Prints the requested parts of a store.
 pub fn run(args: &Args) -> anyhow::Result<()> {
+    let key = key_for_tool(&args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, Access::ReadOnly)?;
-    let mut dump = Dump::open(&medium).map_err(about(&args.device))?;
+    let mut dump = Dump::open_with_key(&medium, key.as_ref()).map_err(about(&args.device))?;
     let mut out = BufWriter::new(io::stdout().lock());
     match (args.object.is_empty(), args.format) {
         (true, Format::Text) => all_as_text(args, &mut dump, &mut out)?,

@@ -1,9 +1,9 @@
 //! `cairn store fsck`.
 
-use super::{Format, about, open, print, print_json, text};
+use super::{Format, RecoveryArg, about, key_for_tool, open, print, print_json, text};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
-use cairn_store::fsck::{FsckOptions, FsckReport, check};
+use cairn_store::fsck::{FsckOptions, FsckReport, check_with_key};
 use cairn_store::limits::BLOCK_BYTES;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
@@ -42,6 +42,8 @@ pub struct Args {
     /// Repair errors that can be repaired without losing data
     #[arg(long)]
     repair: bool,
+    #[command(flatten)]
+    recovery: RecoveryArg,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -69,6 +71,7 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 fn checked(args: &Args) -> anyhow::Result<FsckReport> {
     let access = if args.repair { Access::ReadWrite } else { Access::ReadOnly };
+    let key = key_for_tool(&args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, access)?;
     let options = FsckOptions { deep: args.deep, repair: args.repair };
     let bar = progress_bar(args.deep);
@@ -79,7 +82,7 @@ fn checked(args: &Args) -> anyhow::Result<FsckReport> {
             bar.set_position(done * unit);
         }
     };
-    let report = check(&medium, &options, &mut progress);
+    let report = check_with_key(&medium, key.as_ref(), &options, &mut progress);
     if let Some(bar) = &bar {
         bar.finish_and_clear();
     }

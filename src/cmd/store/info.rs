@@ -1,9 +1,10 @@
 //! `cairn store info`.
 
-use super::{Format, about, open, print, print_json, table, text};
+use super::{Format, RecoveryArg, about, key_for_tool, open, print, print_json, table, text};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
 use cairn_store::dump::{CheckpointDump, Dump, SuperblockDump};
+use cairn_store::format::features::Features;
 use cairn_store::limits::BLOCK_BYTES;
 use serde::Serialize;
 use serde_json::Value;
@@ -17,6 +18,8 @@ use std::sync::Arc;
 pub struct Args {
     /// File or block device
     device: PathBuf,
+    #[command(flatten)]
+    recovery: RecoveryArg,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
@@ -27,6 +30,8 @@ pub struct Args {
 struct Info {
     device: String,
     superblock: SuperblockDump,
+    /// `plain`, `open` or `protected`.
+    encryption: &'static str,
     checkpoint: CheckpointDump,
     space: Space,
     collections: usize,
@@ -63,8 +68,9 @@ struct Log {
 /// Prints the parameters and the state of a store.
 pub fn run(args: &Args) -> anyhow::Result<()> {
     let failed = about(&args.device);
+    let key = key_for_tool(&args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, Access::ReadOnly)?;
-    let dump = Dump::open(&medium).map_err(&failed)?;
+    let dump = Dump::open_with_key(&medium, key.as_ref()).map_err(&failed)?;
     let superblock = dump.superblock();
     let checkpoint = dump.checkpoint().map_err(&failed)?;
     let mut log = Log {
@@ -85,6 +91,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     let free = dump.free_space();
     let info = Info {
         device: args.device.display().to_string(),
+        encryption: match key {
+            Some(_) => "protected",
+            None if superblock.incompat_features & Features::ENCRYPTED != 0 => "open",
+            None => "plain",
+        },
         superblock,
         checkpoint,
         space: Space {
@@ -116,6 +127,13 @@ fn as_text(info: &Info) -> anyhow::Result<String> {
         ("osd", text::osd(superblock.osd)),
         ("cluster", text::cluster(cluster)),
         ("features", features(superblock)?),
+        (
+            "encryption",
+            match info.encryption {
+                "plain" => "none".to_owned(),
+                key => format!("AES-256-XTS, key {key}"),
+            },
+        ),
         ("size", text::size(superblock.device_bytes)),
         (
             "data",

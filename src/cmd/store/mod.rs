@@ -6,6 +6,7 @@ mod fsck;
 mod info;
 
 use crate::local::device::{about, open};
+use crate::local::unlock::{RecoveryArg, key_for_tool};
 
 use super::{Format, ignore_broken_pipe, print, print_json, table, text};
 use std::process::ExitCode;

@@ -42,6 +42,9 @@ pub struct Args {
     /// Size of each OSD of a new cluster, in a sparse file [default: 10GiB]
     #[arg(long, value_name = "SIZE", value_parser = text::parse_size)]
     osd_size: Option<u64>,
+    /// Do not encrypt the OSDs of a new cluster
+    #[arg(long)]
+    no_encryption: bool,
     /// Level of a new cluster, for tests of what an upgrade leaves until it is finished
     #[arg(long, hide = true, value_parser = clap::value_parser!(u8).range(1..=i64::from(cairn_types::Level::NEWEST.0)))]
     level: Option<u8>,
@@ -138,7 +141,7 @@ async fn bring_up_and_wait(args: &Args, layout: &Layout, daemons: &mut Daemons) 
     settle::wait_for_quorum(&session, daemons, &progress, args.timeout).await?;
     // An existing cluster gets no nodes and keys that nobody has asked for.
     let is_new = session.mon.osd_map().await?.osds.is_empty();
-    bring_up::osds_and_mgrs(&session, daemons).await?;
+    bring_up::osds_and_mgrs(&session, daemons, args.no_encryption).await?;
     if local::nodes::is_of_up(layout)
         && (args.nodes || is_new && !args.detach || !layout.local_nodes().is_empty())
     {

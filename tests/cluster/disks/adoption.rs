@@ -1,34 +1,41 @@
 //! A machine loses its system disk, or a disk moves.
 
 use super::{content, words};
+use crate::harness::guest::Guest;
 use crate::harness::hosts::{Host, Hosts};
-use crate::harness::{is_clean, soon};
+use crate::harness::served::Served;
+use crate::harness::{Cluster, is_clean, soon};
 
-fn new_disk(host: &Host, name: &str) -> String {
+pub(super) fn new_disk(host: &Host, name: &str) -> String {
     std::fs::File::create(host.path(name)).unwrap().set_len(256 << 20).unwrap();
     host.path(name).display().to_string()
 }
 
-fn import(host: &Host, image: &str, mib: u64) {
+pub(super) fn import(host: &Host, image: &str, mib: u64) {
     std::fs::write(host.path("raw"), content(mib)).unwrap();
     host.ok(&["image", "import", "raw", image]);
 }
 
-fn has(host: &Host, image: &str, mib: u64) -> bool {
+pub(super) fn has(host: &Host, image: &str, mib: u64) -> bool {
     host.run(&["image", "export", image, "-"]).stdout == content(mib)
 }
 
-fn reinstall(host: &Host) {
+pub(super) fn reinstall(host: &Host) {
     host.switch_off();
     soon("the system is erased", || std::fs::remove_dir_all(host.path("cluster")).is_ok());
 }
 
-fn cluster(hosts: &Hosts) -> Vec<String> {
+pub(super) fn cluster(hosts: &Hosts) -> Vec<String> {
+    cluster_with(hosts, &[])
+}
+
+/// Returns the disks, which are created with these options.
+pub(super) fn cluster_with(hosts: &Hosts, options: &[&str]) -> Vec<String> {
     let first = &hosts.all()[0];
     first.init();
     hosts.all()[1..].iter().for_each(|host| host.join(&first.invite()));
     let create = |host: &Host| {
-        host.ok(&["osd", "create", "--dir", "DIR", "--device", &new_disk(host, "data")]);
+        host.ok(&[&["osd", "create", "--dir", "DIR", "--device", &new_disk(host, "data")], options].concat());
         host.path("data").display().to_string()
     };
     let disks = hosts.all()[..3].iter().map(create).collect();
@@ -61,6 +68,42 @@ fn a_reinstalled_machine_gets_only_what_it_has_missed() {
     println!("recovery moved {} times what was written", moved());
     assert!(moved() <= 1.2 && has(third, "vms/old", 48) && has(third, "vms/new", 8));
     assert_eq!(first.json(&["osd", "adopt", "--node", &third.name, "--device", &disks[2]])["osd"], 2);
+}
+
+#[test]
+fn protected_disks_are_adopted_under_a_writing_guest() {
+    const WRITE_BYTES: f64 = 65_536.0;
+    const WRITES: &str = "for n in $(seq 0 1500); do
+        dd if=/dev/urandom of=/dev/vda bs=64k count=1 seek=$n conv=fsync 2>/dev/null || say failed
+        say wrote $n; usleep 100000
+    done";
+    let (hosts, scratch) = (Hosts::new(3), Cluster::new());
+    let ([first, _, third], disks) = (hosts.all(), cluster(&hosts)) else { panic!() };
+    super::encryption::protect(&hosts, &[]);
+    first.ok(&words("image create vms/guest --size 128MiB"));
+    let served = Served::on(first, "vms/guest");
+    let mut guest = Guest::start(&scratch, &served.uri(), WRITES);
+    guest.says("wrote 20");
+    let mut written = || {
+        guest.catch_up();
+        guest.says("wrote").parse::<f64>().unwrap() * WRITE_BYTES
+    };
+    let before = written();
+    reinstall(third);
+    first.wait_for_health("NODE_DOWN");
+    soon("the guest goes on", || written() > before + 100.0 * WRITE_BYTES);
+    first.ok(&["node", "rm", &third.name, "--keep-osds"]);
+    third.join_with(&first.invite(), &["--adopt", &disks[2]]);
+    first.wait_for("its OSD is up", |status| status["osd"]["up"] == 3);
+    let missed = written() - before;
+    first.wait_for_health("HEALTH_OK");
+    guest.catch_up();
+    guest.kill();
+    assert_eq!(first.json(&["osd", "scrub", "osd.2"])["damaged"], 0);
+    let moved = || first.metric("cairn_osd_recovery_bytes_total") / missed;
+    soon("the recovery is counted", || moved() > 0.3);
+    println!("recovery moved {} times the {missed} bytes that were written", moved());
+    assert!(moved() <= 1.2 && has(third, "vms/old", 48));
 }
 
 #[test]

@@ -13,6 +13,7 @@ pub mod cluster;
 pub mod config;
 pub mod crash;
 pub mod crush;
+pub mod encryption;
 pub mod image;
 pub mod loss;
 pub mod mirror;

@@ -83,6 +83,9 @@ pub struct Create {
     /// Device class [default: hdd or ssd, as detected; none for a file]
     #[arg(long, value_parser = parse_class)]
     pub class: Option<String>,
+    /// Do not encrypt it, as on a device that encrypts by itself
+    #[arg(long)]
+    pub no_encryption: bool,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -98,7 +101,7 @@ impl Action for Create {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Create { id, size, wipe, .. } = *self;
+        let Create { id, size, wipe, no_encryption: is_plain, .. } = *self;
         let shared = match (self.osds_per_device, self.device.clone()) {
             (Some(count @ 2..), Some(path)) => {
                 Some(SharedDisk { path, serial: self.serial.clone(), wipe, count, only: None })
@@ -118,7 +121,17 @@ impl Action for Create {
         let Some(node) = &self.node else {
             let (device, serial, host) =
                 (self.device.as_ref().map(PathBuf::from), self.serial.clone(), self.host.clone());
-            let new = NewOsd { id, size_bytes: size, device, wipe, serial, host, class: self.class.clone() };
+            let new = NewOsd {
+                id,
+                size_bytes: size,
+                device,
+                wipe,
+                serial,
+                host,
+                class: self.class.clone(),
+                is_plain,
+                former: None,
+            };
             return made(match &shared {
                 Some(disk) => shared_disk::create(&admin.session, &admin.layout()?, disk, new).await?,
                 None => create(&admin.session, &admin.layout()?, &new).await?,
@@ -142,7 +155,8 @@ impl Action for Create {
             }
         };
         let disk = shared.clone().map_or(disk, NewDisk::Shared);
-        let task = begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone() }).await?;
+        let task =
+            begin(admin, node, Work::CreateOsd { id, disk, class: self.class.clone(), is_plain }).await?;
         if !admin.waits() {
             return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
         }
@@ -268,8 +282,10 @@ pub struct Adopt {
     #[arg(long, value_name = "PATH")]
     device: String,
     /// Machine that has the disk now, in a cluster of several [default: this one]
-    #[arg(long, value_name = "NAME", conflicts_with = "dir")]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["dir", "recovery_key"])]
     node: Option<HostName>,
+    #[command(flatten)]
+    recovery: crate::local::unlock::RecoveryArg,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -289,9 +305,18 @@ impl Action for Adopt {
             done(format!("{osd} is adopted, and running."), CreatedOsd { osd: Some(osd.0), task: None })
         };
         let Some(node) = &self.node else {
+            // Only a local caller gets a layout, and so has a file read.
+            let layout = admin.layout()?;
+            let recovery = self.recovery.read()?;
             return adopted(
-                crate::local::adopt::adopt(&admin.session, &admin.layout()?, self.device.as_ref(), None)
-                    .await?,
+                crate::local::adopt::adopt(
+                    &admin.session,
+                    &layout,
+                    self.device.as_ref(),
+                    None,
+                    recovery.as_ref(),
+                )
+                .await?,
             );
         };
         if !self.device.starts_with('/') {

@@ -4,7 +4,7 @@ use super::device::about;
 use super::disks::stores;
 use super::machine::Machine;
 use super::osd::{NewOsd, plan};
-use super::store;
+use super::{store, unlock};
 use crate::session::Session;
 use anyhow::{Context, bail};
 use cairn_conf::{DaemonConf, Layout, create_daemon};
@@ -14,6 +14,7 @@ use cairn_osd::persist::{Host, load_host};
 use cairn_store::device::file::{Access, FileDevice, FileMedium};
 use cairn_store::engine::runner::Inline;
 use cairn_store::format::superblock::Superblock;
+use cairn_store::keys::{DiskKey, RecoveryKey};
 use cairn_store::{Engine, OpenOptions, StoreError};
 use cairn_types::{EntityName, Fsid, HostName, OsdId, OsdMap, Rights};
 use std::path::Path;
@@ -29,9 +30,13 @@ pub fn identify(device: &Path) -> anyhow::Result<Superblock> {
     }
 }
 
-pub(super) fn load(device: &Path) -> anyhow::Result<Host> {
-    let engine =
-        Engine::open(FileDevice::open(device)?, &OpenOptions::default(), Box::new(Inline::default()));
+pub(super) fn load(device: &Path, key: Option<&DiskKey>) -> anyhow::Result<Host> {
+    let engine = Engine::open_with_key(
+        FileDevice::open(device)?,
+        key,
+        &OpenOptions::default(),
+        Box::new(Inline::default()),
+    );
     load_host(&mut engine.map_err(about(device))?)
         .with_context(|| format!("cannot read the OSD on {}", device.display()))
 }
@@ -60,12 +65,13 @@ pub(super) fn check_wanted(map: &OsdMap, device: &Path, found: &Superblock) -> a
 }
 
 /// Makes the OSD on a disk one of this machine, and starts it. After an interruption it can be repeated. `host` is its
-/// place in CRUSH, by default this machine.
+/// place in CRUSH, by default this machine. Without a recovery key, the holders unlock a protected disk.
 pub async fn adopt(
     session: &Session,
     layout: &Layout,
     device: &Path,
     host: Option<String>,
+    recovery: Option<&RecoveryKey>,
 ) -> anyhow::Result<OsdId> {
     let device = &device.canonicalize().with_context(|| format!("cannot find {}", device.display()))?;
     let (map, own) = (session.mon.osd_map().await?, Machine::of(layout)?.name);
@@ -78,7 +84,12 @@ pub async fn adopt(
     }
     let found = identify(device)?;
     check_wanted(&map, device, &found)?;
-    let (osd, stored) = (OsdId(found.osd), load(device)?.superblock);
+    if found.locked().is_some() {
+        // A machine that has just joined knows only one of them.
+        cairn_node::authority::remember_signers(layout, &session.mon.nodes().await?)?;
+    }
+    let key = unlock::key_of(device, &found, recovery, Some(layout)).await?;
+    let (osd, stored) = (OsdId(found.osd), load(device, key.as_ref())?.superblock);
     let (name, host) = (EntityName::from(osd), host.or(own.clone()));
     let location = host
         .clone()
@@ -107,6 +118,9 @@ pub async fn adopt(
         // It fails if that machine was removed, and its files are gone then.
         let _ =
             crate::task::create(session, former, Work::RemoveOsd(osd), "cairn osd adopt".to_owned()).await;
+    }
+    if let Some(key) = key {
+        unlock::hand_over(session, layout, osd, &key).await?;
     }
     Ok(osd)
 }

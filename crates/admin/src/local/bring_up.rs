@@ -53,8 +53,10 @@ impl Daemons {
     }
 }
 
-/// Starts the mgrs, creates missing OSD stores, and starts the OSDs.
-pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::Result<()> {
+/// Starts the mgrs, creates missing OSD stores, and starts the OSDs. With `is_plain`, new stores are not
+/// encrypted.
+pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons, is_plain: bool) -> anyhow::Result<()> {
+    let new = super::osd::NewOsd { is_plain, ..Default::default() };
     daemons.start(EntityKind::Mgr).await?;
     let layout = daemons.layout().clone();
     let map = &session.mon.osd_map().await?;
@@ -73,11 +75,11 @@ pub async fn osds_and_mgrs(session: &Session, daemons: &mut Daemons) -> anyhow::
                 daemons.leave_out(name);
             }
             Found::Store => {}
-            Found::Nothing => store::make(&layout, &conf, map, osd, None, None).await?,
+            Found::Nothing => _ = store::make(&layout, &conf, map, osd, None, &new).await?,
             Found::HalfMade => {
                 let destroy = OsdCommand::Destroy { osd, confirmed: true };
                 session.mon.change(Request::Osd(destroy)).await?;
-                store::make(&layout, &conf, map, osd, None, None).await?;
+                store::make(&layout, &conf, map, osd, None, &new).await?;
             }
             Found::Gone => {
                 eprintln!(

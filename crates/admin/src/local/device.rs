@@ -30,7 +30,7 @@ pub fn open(path: &Path, access: Access) -> anyhow::Result<Arc<FileMedium>> {
 /// Adds the device's name to an error, unless the error includes it.
 pub fn about(path: &Path) -> impl Fn(StoreError) -> anyhow::Error + '_ {
     |error| match error {
-        StoreError::Open(_) => error.into(),
+        StoreError::Open(ref cause) if !matches!(**cause, OpenError::Key(_)) => error.into(),
         StoreError::Version { found: 1, .. } => anyhow!(
             "{} is a store of release 8da68bb; convert its cluster with `cairn upgrade --from-dir DIR --yes`",
             path.display()

@@ -6,6 +6,7 @@ mod class;
 pub mod convert;
 pub mod device;
 pub mod disks;
+pub mod encrypt;
 pub mod genesis;
 pub mod legacy;
 pub mod locate;
@@ -18,6 +19,7 @@ pub mod revive;
 pub mod settle;
 pub mod shared_disk;
 pub mod store;
+pub mod unlock;
 
 use anyhow::bail;
 use cairn_conf::Layout;

@@ -7,12 +7,13 @@ use super::store::{self, Disk, Found};
 use crate::session::Session;
 use anyhow::{Context, Error, bail};
 use cairn_conf::{ClientConf, CreateError, DaemonConf, DaemonPlan, Layout, Role, create_daemon};
+use cairn_mon_api::keys::Protection;
 use cairn_mon_api::{Content, OsdCommand, Request};
 use cairn_node::NodeError;
 use cairn_node::authority::credentials;
 use cairn_node::disks::{check, disk_of};
 use cairn_osd::daemon::CreateError as StoreCreateError;
-use cairn_types::{EntityKind, EntityName, OsdId, OsdMap, Rights};
+use cairn_types::{EntityKind, EntityName, OsdId, OsdMap, Rights, Weight};
 use cairn_wire::ErrorCode;
 use std::fs::File;
 use std::os::unix::fs::FileTypeExt;
@@ -37,6 +38,19 @@ pub struct NewOsd {
     pub host: Option<String>,
     /// Device class. Default: that of the device.
     pub class: Option<String>,
+    /// Whether its store is not encrypted. Below level 3 none is.
+    pub is_plain: bool,
+    /// What it keeps of the OSD whose disk it takes.
+    pub former: Option<Former>,
+}
+
+/// Values of an OSD that may have changed since its creation.
+#[derive(Clone, Copy, Debug)]
+pub struct Former {
+    /// Length of its file or disk.
+    pub len_bytes: u64,
+    /// Its CRUSH weight.
+    pub weight: Option<Weight>,
 }
 
 /// Creates an OSD and starts it.
@@ -138,6 +152,10 @@ async fn create_as(
             osd.0
         );
     }
+    let protection = session.mon.nodes().await?.keys.policy.protection;
+    if new.is_plain && protection.recovery().is_some() {
+        bail!("key protection is on, so each new OSD must be encrypted: leave --no-encryption out");
+    }
     if let Some(path) = &new.device {
         check_device(layout, path, new.serial.as_deref(), new.wipe)?;
     }
@@ -163,19 +181,25 @@ async fn create_as(
     }
     let conf = DaemonConf::load(&layout.daemon_conf(&name))?;
     let _creating = claimed.map_or_else(|| claim(layout, osd), Ok)?;
-    if let Err(error) = store::make(layout, &conf, map, osd, disk.as_ref(), new.class.as_deref()).await {
-        let owner = Owner { fsid: conf.fsid, osd, uuid: None };
-        if !is_refused(&error) && new.device.as_ref().is_some_and(|device| owner.is_on(device)) {
-            // The directory stays, so that the next attempt knows the store.
-            bail!("{error:#}; repeat the command to create it anew");
+    let key = match store::make(layout, &conf, map, osd, disk.as_ref(), new).await {
+        Ok(key) => key,
+        Err(error) => {
+            let owner = Owner { fsid: conf.fsid, osd, uuid: None };
+            if !is_refused(&error) && new.device.as_ref().is_some_and(|device| owner.is_on(device)) {
+                // The directory stays, so that the next attempt knows the store.
+                bail!("{error:#}; repeat the command to create it anew");
+            }
+            if is_new {
+                undo(session, layout, map, osd, &error).await;
+            }
+            return Err(error);
         }
-        if is_new {
-            undo(session, layout, map, osd, &error).await;
-        }
-        return Err(error);
-    }
+    };
     cairn_node::start_one(layout, &name)?;
-    Ok(())
+    match (protection, key) {
+        (Protection::Manual(_), Some(key)) => super::unlock::hand_over(session, layout, osd, &key).await,
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn plan(

@@ -2,9 +2,11 @@
 
 use super::adopt::{check_wanted, identify, load};
 use super::genesis::found_with;
+use crate::session::block_on;
 use anyhow::{Context, bail};
 use cairn_conf::Layout;
 use cairn_mon::service::{ClusterState, Heir, Remains};
+use cairn_store::keys::RecoveryKey;
 use cairn_types::{Fsid, OsdId, OsdMap, OsdMapIncremental, Rights};
 use std::path::PathBuf;
 
@@ -19,7 +21,11 @@ pub struct Revival {
 
 impl Revival {
     /// Reads the disks, which must be all of their cluster, except those of the OSDs `without`.
-    pub fn read(devices: &[PathBuf], without: &[OsdId]) -> anyhow::Result<Revival> {
+    pub fn read(
+        devices: &[PathBuf],
+        without: &[OsdId],
+        recovery: Option<&RecoveryKey>,
+    ) -> anyhow::Result<Revival> {
         let stores = devices.iter().map(|device| identify(device)).collect::<anyhow::Result<Vec<_>>>()?;
         if let Some(other) = stores.iter().position(|store| store.cluster != stores[0].cluster) {
             bail!(
@@ -29,8 +35,9 @@ impl Revival {
             );
         }
         let mut all = Vec::new();
-        for device in devices {
-            let Some((first, increments)) = load(device)?.maps else { continue };
+        for (device, store) in devices.iter().zip(&stores) {
+            let key = block_on(super::unlock::key_of(device, store, recovery, None))?;
+            let Some((first, increments)) = load(device, key.as_ref())?.maps else { continue };
             let mut newest = first.clone();
             increments.iter().try_for_each(|change| newest.follow(change))?;
             all.push(Revival { first, increments, newest, without: without.to_vec() });

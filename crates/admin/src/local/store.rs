@@ -5,10 +5,11 @@ use crate::local::device::{PROBE_BYTES, refuse_content};
 use crate::local::locate::Owner;
 use anyhow::{Context, bail};
 use cairn_conf::{ClientConf, DaemonConf, Layout, OsdConf, Role};
-use cairn_osd::daemon::{Memory, NewOsd, create};
+use cairn_osd::daemon::{Memory, NewOsd, create_with_key};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
+use cairn_store::keys::DiskKey;
 use cairn_store::{CreateOptions, StoreError};
 use cairn_types::{Level, OsdId, OsdMap};
 use std::io;
@@ -86,15 +87,16 @@ fn index_bytes(level: Level, device_bytes: u64) -> Option<u64> {
     (level > Level::FIRST && device_bytes / 8 > LEAST).then(|| (device_bytes / 32).max(LEAST))
 }
 
-/// Creates the store of an OSD whose number is free or was destroyed. Without a disk, it is a new file.
+/// Creates the store of an OSD whose number is free or was destroyed. Without a disk, it is a new file. Returns
+/// its key, if it is encrypted.
 pub async fn make(
     layout: &Layout,
     conf: &DaemonConf,
     map: &OsdMap,
     osd: OsdId,
     disk: Option<&Disk>,
-    class: Option<&str>,
-) -> anyhow::Result<()> {
+    wanted: &super::osd::NewOsd,
+) -> anyhow::Result<Option<DiskKey>> {
     let Role::Osd(own) = &conf.role else { bail!("{} is not an OSD", conf.name) };
     let admin = ClientConf::load(&layout.client_conf())?;
     let half = half_made(&own.store);
@@ -105,19 +107,24 @@ pub async fn make(
         }
         _ => {}
     }
+    let file_bytes = wanted.former.map_or(own.store_bytes, |former| former.len_bytes);
     let new = NewOsd {
         identity: admin.load_identity()?,
         monitors: admin.monitors,
         store: disk.map_or(half.clone(), |disk| disk.path.clone()),
-        len_bytes: disk.is_none().then_some(own.store_bytes),
+        len_bytes: disk.is_none().then_some(file_bytes),
         options: CreateOptions {
             force: disk.is_some_and(|disk| disk.is_wiped),
-            index_bytes: index_bytes(map.levels.cluster, disk.map_or(own.store_bytes, |disk| disk.len_bytes)),
+            index_bytes: index_bytes(map.levels.cluster, disk.map_or(file_bytes, |disk| disk.len_bytes)),
             ..CreateOptions::default()
         },
         id: Some(osd),
-        class: class.or_else(|| super::class::of_new(map, osd, &disk?.path)).map(str::to_owned),
-        weight: None,
+        class: wanted
+            .class
+            .as_deref()
+            .or_else(|| super::class::of_new(map, osd, &disk?.path))
+            .map(str::to_owned),
+        weight: wanted.former.and_then(|former| former.weight),
         location: own.location.clone().into_iter().collect(),
     };
     if let Some(disk) = disk {
@@ -125,12 +132,14 @@ pub async fn make(
         let linked = std::os::unix::fs::symlink(&disk.path, &half).and_then(|()| sync_name(&half));
         linked.with_context(|| format!("cannot create {}", half.display()))?;
     }
-    create(new).await.with_context(|| format!("cannot create {osd}"))?;
+    let key = (map.levels.cluster >= Level(3) && !wanted.is_plain).then(DiskKey::generate);
+    create_with_key(new, key.as_ref()).await.with_context(|| format!("cannot create {osd}"))?;
     let renamed = std::fs::rename(&half, &own.store).and_then(|()| sync_name(&own.store));
-    renamed.with_context(|| format!("cannot create {}", own.store.display()))
+    renamed.with_context(|| format!("cannot create {}", own.store.display()))?;
+    Ok(key)
 }
 
-fn sync_name(path: &Path) -> io::Result<()> {
+pub(super) fn sync_name(path: &Path) -> io::Result<()> {
     std::fs::File::open(path.with_file_name("."))?.sync_all()
 }
 

@@ -85,6 +85,8 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
     };
     tokio::spawn(backup::keep(session.share(), driver.machine.layout.clone()));
     tokio::spawn(crashes::report(session.mon.clone(), driver.machine.layout.clone(), driver.node.clone()));
+    let (layout, name) = (driver.machine.layout.clone(), driver.node.clone());
+    tokio::spawn(cairn_node::authority::hold_keys(layout, name, session.mon.clone()));
     tokio::spawn(vms::serve(driver.machine.layout.clone(), driver.node.clone(), follows, acts, stops));
     driver.subscribe();
     driver.handle(Member::tick());

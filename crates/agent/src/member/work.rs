@@ -14,7 +14,7 @@ use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
 use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
 use cairn_node::core::member::Duty;
-use cairn_node::plan::{ReplaceOsd, RestartNode};
+use cairn_node::plan::{EncryptOsds, ReplaceOsd, RestartNode};
 use cairn_types::EntityKind;
 use cairn_vm::control::Action;
 use cairn_vm::guest::remote::Request::{Freeze, Thaw};
@@ -42,11 +42,11 @@ impl Machine {
         let (session, cluster) = (&self.session, self.layout.local_cluster());
         let layout = cluster.as_ref().unwrap_or(&self.layout);
         match work {
-            Work::CreateOsd { id, disk, class } => {
+            Work::CreateOsd { id, disk, class, is_plain } => {
                 let host = cluster.is_some().then(|| self.node.name.clone());
                 let new = match disk {
                     NewDisk::Shared(disk) => {
-                        let like = NewOsd { id, class, host, ..NewOsd::default() };
+                        let like = NewOsd { id, class, host, is_plain, ..NewOsd::default() };
                         return shared_disk::create(session, layout, &disk, like).await.map(Output::Osd);
                     }
                     NewDisk::File { size_bytes } => {
@@ -58,7 +58,7 @@ impl Machine {
                 };
 
                 return Ok(Output::Osd(
-                    osd::create(session, layout, &NewOsd { id, class, host, ..new }).await?,
+                    osd::create(session, layout, &NewOsd { id, class, host, is_plain, ..new }).await?,
                 ));
             }
             Work::StartDaemon(name) => {
@@ -75,9 +75,14 @@ impl Machine {
             }
             Work::AdoptOsd(path) => {
                 let host = Some(self.node.name.clone());
-                return cairn_admin::local::adopt::adopt(session, layout, path.as_ref(), host)
+                return cairn_admin::local::adopt::adopt(session, layout, path.as_ref(), host, None)
                     .await
                     .map(Output::Osd);
+            }
+            Work::EncryptOsd(osd) => cairn_admin::local::encrypt::encrypt(session, layout, osd, told).await?,
+            Work::EncryptOsds(allows_degraded) => {
+                let command = EncryptOsds::command(allows_degraded);
+                job::steps(session, &mut EncryptOsds::new(allows_degraded), &command, told).await?;
             }
             Work::RemoveOsd(osd) => osd::remove(session, layout, osd).await?,
             Work::ActOnVm { vm, action } => {

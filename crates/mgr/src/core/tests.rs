@@ -221,6 +221,7 @@ pub(crate) fn overview(health: Health) -> Overview {
             change: None,
         },
         nodes: NodeMap {
+            keys: Default::default(),
             crashes: Vec::new(),
             epoch: Epoch(2),
             last_id: 2,

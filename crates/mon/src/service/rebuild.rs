@@ -135,6 +135,10 @@ impl ClusterState {
         services.config.version = state.version;
         services.nodes.epoch = Epoch(above);
         services.nodes.last_id = services.nodes.last_id.max(above);
+        // Disks may have followed a newer policy than the backup has. Without one, its level may be too low for this.
+        if services.nodes.keys.policy.version > 0 {
+            services.nodes.keys.policy.version = state.version;
+        }
         // What machines were doing is unknown, so their tasks are given up.
         let last_id = services.tasks.last_id + u64::from(above);
         services.tasks = TaskMap { version: state.version, last_id, ..TaskMap::default() };

@@ -19,6 +19,7 @@
 //! | what the agent does to keep both current | `keeper` |
 //! | what an operator does if the agent cannot | `recover` |
 //! | the other signers, and whether this clock agrees with the quorum's | `signers`, `clocks` |
+//! | shares of the keys of encrypted disks | `shares` |
 //! | renewal in a cluster of `cairn up` | `alone` |
 //! | who may have which certificate; invitations | `rules` |
 //! | the entries of entities that the monitors keep | `entities` |
@@ -39,6 +40,7 @@ mod own;
 mod recover;
 mod rules;
 mod server;
+mod shares;
 mod signers;
 mod talk;
 #[cfg(test)]
@@ -54,8 +56,10 @@ pub(crate) use env::System;
 pub(crate) use keeper::Keeper;
 pub use keeper::registration;
 pub use key::{ca_created, restore_key};
+pub use shares::{disk_key, hold_keys, remember_signers};
 
 use cairn_mon_api::notices::Secret;
+use cairn_store::keys::{Share, ShareRequest};
 use cairn_types::{EntityName, Fsid, SocketAddrs, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -115,6 +119,8 @@ enum Want {
     Invitation { lifetime_s: u64 },
     /// That the signer looks for a newer CA now.
     Refresh,
+    /// The signer's shares of the key of an encrypted disk.
+    Shares(ShareRequest),
 }
 
 /// The answer of the authority.
@@ -143,6 +149,8 @@ pub(crate) struct Certified {
     time: Option<Timestamp>,
     ca_key: Option<CaKey>,
     invitation: Option<Secret>,
+    #[serde(default)]
+    shares: Vec<Share>,
 }
 
 /// What a signer has beside the CA's certificate.

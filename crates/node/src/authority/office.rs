@@ -6,7 +6,7 @@ use super::env::Env;
 use super::rules::{
     admit, arrived, check_holder, check_hypervisor, check_listed, check_member, invite, record, withdraw,
 };
-use super::{ANSWER_TIMEOUT, CaKey, Certified, Reply, Request, Want, key, own, signers};
+use super::{ANSWER_TIMEOUT, CaKey, Certified, Reply, Request, Want, key, own, shares, signers};
 use cairn_conf::{ClientConf, Layout, NodeConf};
 use cairn_mon_api::notices::Secret;
 use cairn_net::{ClusterCa, PeerId, PublicKey, Validity};
@@ -60,8 +60,15 @@ impl<V: Env, E: Entities> Office<V, E> {
             time: Some(now),
             ca_key: None,
             invitation: None,
+            shares: Vec::new(),
         };
         if want == Want::Time {
+            return Ok(answer);
+        }
+        if let Want::Shares(of) = &want {
+            let read = tokio::time::timeout(shares::MAP_TIMEOUT, self.entities.read()).await;
+            let map = read.ok().and_then(Result::ok).map(|(map, _)| map);
+            answer.shares = shares::answer(layout, map.as_ref(), member, of).map_err(Reply::Rejected)?;
             return Ok(answer);
         }
         answer.monitors = ClientConf::load(&layout.client_conf()).map_err(unavailable)?.monitors;
@@ -82,7 +89,7 @@ impl<V: Env, E: Entities> Office<V, E> {
         };
         allowed.map_err(Reply::Rejected)?;
         match want {
-            Want::Time => {}
+            Want::Time | Want::Shares(_) => {}
             Want::Refresh => self.wake.notify_one(),
             Want::Key => {
                 let (mons, nodes) = self.entities.members().await.map_err(unavailable)?;

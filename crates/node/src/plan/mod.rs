@@ -3,6 +3,7 @@
 //! A [`Plan`] looks at the cluster and returns the next step. Whoever carries it out looks again afterwards. So a job that
 //! was interrupted goes on where it was when it is asked for again.
 
+mod encrypt;
 mod job;
 mod remove;
 mod replace;
@@ -11,6 +12,7 @@ mod restart;
 mod tests;
 mod upgrade;
 
+pub use encrypt::EncryptOsds;
 pub use job::{Action, Job, STALLED_MAX};
 pub use remove::{DownOsds, RemoveNode};
 pub use replace::ReplaceOsd;

@@ -289,7 +289,9 @@ impl Plan for ReplaceOsd {
                 Step::Work(node, Work::RemoveOsd(osd))
             }
             None => match self.disk.take() {
-                Some(disk) => Step::Work(node, Work::CreateOsd { id: Some(osd), disk, class: None }),
+                Some(disk) => {
+                    Step::Work(node, Work::CreateOsd { id: Some(osd), disk, class: None, is_plain: false })
+                }
                 None => Step::Done,
             },
         }

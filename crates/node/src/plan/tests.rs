@@ -1,10 +1,12 @@
 //! Each job is carried out on a model of a cluster that does at once what a step asks for.
 
+mod encrypt;
 mod jobs;
 mod upgrade;
 
 use super::*;
 use cairn_ha::{Batch, Command, Incarnation, Spec, VmName};
+use cairn_mon_api::keys::{KeyCommand, KeyState, OsdKey};
 use cairn_mon_api::{
     Content, Disk, MgrStatus, MonCommand, MonStatus, NewDisk, NodeCommand, NodeId, NodeInfo, OsdCommand,
     OsdStatus, PgStatus, PoolStatus, StopRisk, Usage,
@@ -169,6 +171,10 @@ fn change(seen: &mut Seen, request: &Request) -> String {
             format!("remove {name}")
         }
         Request::Auth(cairn_mon_api::AuthCommand::Revoke { name }) => format!("revoke {name}"),
+        Request::Node(NodeCommand::Keys(KeyCommand::Converting(osd))) => {
+            seen.nodes.keys.converting = *osd;
+            format!("converting {osd:?}")
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -185,6 +191,10 @@ fn work(seen: &mut Seen, node: &HostName, work: &Work) -> String {
             if let Some(osd) = name.osd_id() {
                 edit(osds, osd, |info| info.up_from = info.up_from.next());
             }
+        }
+        Work::EncryptOsd(osd) => {
+            osds.insert(*osd, info(7));
+            seen.nodes.keys.osds.insert(*osd, OsdKey { uuid: OsdUuid([7; 16]), state: KeyState::Unknown });
         }
         Work::CreateOsd { id: Some(osd), disk, .. } => {
             osds.insert(*osd, OsdInfo { lost_at: Epoch(5), ..info(7) });

@@ -3,13 +3,15 @@
 use super::entropy::draw;
 use crate::core::{LOG_BYTES_MIN, Superblock};
 use crate::persist::create_host;
+use cairn_mon_api::keys::{KeyCommand, KeyState, OsdKey};
 use cairn_mon_api::{Location, OsdCommand, Reply, Request};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_net::{BindError, Endpoint, Identity};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileDevice, FileMedium, OpenError, QueueKind};
+use cairn_store::keys::DiskKey;
 use cairn_store::{CreateOptions, Engine, OpenOptions, Store, StoreError, TransactionError};
-use cairn_types::{OsdId, OsdUuid, Weight};
+use cairn_types::{KeyRecipients, OsdId, OsdUuid, Weight};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,6 +91,14 @@ pub enum CreateError {
 /// Fails if any step fails. A number that was assigned before the failure belongs to an OSD that never
 /// booted: purge it.
 pub async fn create(new: NewOsd) -> Result<OsdId, CreateError> {
+    create_with_key(new, None).await
+}
+
+/// As [`create()`]. With a key, the store is encrypted, and protected as the cluster's policy says. That needs level 3.
+///
+/// # Errors
+/// As [`create()`].
+pub async fn create_with_key(new: NewOsd, key: Option<&DiskKey>) -> Result<OsdId, CreateError> {
     let NewOsd { identity, monitors, store: path, len_bytes, options, id, class, weight, location } = new;
     let medium = match len_bytes {
         Some(len) => FileMedium::create(&path, len)?,
@@ -103,30 +113,38 @@ pub async fn create(new: NewOsd) -> Result<OsdId, CreateError> {
     }
     let weight = weight.unwrap_or_else(|| weight_of(len));
     let fsid = identity.fsid();
-    let osd = ask(identity, monitors, OsdCommand::Create { uuid, id, class, weight, location }).await?;
+    let endpoint = Arc::new(Endpoint::bind(cairn_net::Config::new(identity, None)).await?);
+    let (updates, _none) = mpsc::channel(1);
+    let mon = MonClient::start(endpoint.clone(), monitors, updates);
+    let command = OsdCommand::Create { uuid, id, class, weight, location };
+    let answer = register(&mon, command, key.map(|_| uuid)).await;
+    endpoint.close().await;
+    let (osd, recipients) = answer?;
     let store_error = |source| CreateError::Store { path: path.clone(), source };
     let options = CreateOptions { cluster: fsid.0, osd: osd.0, store: uuid.0, ..options };
-    Engine::<FileDevice>::create(device, &options).map_err(store_error)?;
-    let store = Store::open(&path, &OpenOptions::default(), QueueKind::Auto).map_err(store_error)?;
+    Engine::<FileDevice>::create_with_key(device, &options, key.map(|key| (key, recipients.as_ref())))
+        .map_err(store_error)?;
+    let store =
+        Store::open_with_key(&path, key, &OpenOptions::default(), QueueKind::Auto).map_err(store_error)?;
     let superblock = Superblock::new(fsid, uuid, osd);
     store.commit(create_host(&superblock))?;
     store.close().map_err(store_error)?;
     Ok(osd)
 }
 
-async fn ask(
-    identity: Identity,
-    monitors: Vec<SocketAddr>,
+/// Returns the OSD's number and, for an encrypted store, what its key is sealed to.
+async fn register(
+    mon: &MonClient,
     command: OsdCommand,
-) -> Result<OsdId, CreateError> {
-    let endpoint = Arc::new(Endpoint::bind(cairn_net::Config::new(identity, None)).await?);
-    let (updates, _none) = mpsc::channel(1);
-    let answer = MonClient::start(endpoint.clone(), monitors, updates).change(Request::Osd(command)).await;
-    endpoint.close().await;
-    match answer? {
-        Reply::Osd { osd } => Ok(osd),
-        _ => Err(CreateError::Answer),
-    }
+    encrypted: Option<OsdUuid>,
+) -> Result<(OsdId, Option<KeyRecipients>), CreateError> {
+    let Reply::Osd { osd } = mon.change(Request::Osd(command)).await? else {
+        return Err(CreateError::Answer);
+    };
+    let Some(uuid) = encrypted else { return Ok((osd, None)) };
+    // The record comes first, so that the holders keep the keys that the policy then names.
+    mon.change(KeyCommand::Report(osd, OsdKey { uuid, state: KeyState::Unknown }).into()).await?;
+    Ok((osd, mon.key_policy(osd).await?.0.recipients()))
 }
 
 /// Size in TiB as a 16.16 fixed-point number, at least the smallest positive weight.

@@ -8,6 +8,7 @@
 //! | connections with clients and OSDs | `door`, `link` |
 //! | connections with Ceph clients | `ceph` |
 //! | reports to the mgr | `reporter` |
+//! | the key slots of an encrypted store | `keys` |
 //! | stored maps, to rebuild lost monitors | `maps` |
 //! | measurements of disk and network on request | `probe` |
 //!
@@ -20,13 +21,14 @@ mod disk;
 mod door;
 mod driver;
 mod entropy;
+mod keys;
 mod link;
 mod maps;
 mod memory;
 mod probe;
 mod reporter;
 
-pub use create::{CreateError, NewOsd, create};
+pub use create::{CreateError, NewOsd, create, create_with_key};
 pub use memory::Memory;
 
 use crate::core::{Config, LOG_BYTES_MIN, Setup, StopReason};
@@ -36,6 +38,7 @@ use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_client::{MonClient, Monitors, Wants};
 use cairn_net::{BindError, Endpoint, Identity, Listen};
 use cairn_store::device::file::{OpenError, QueueKind};
+use cairn_store::keys::DiskKey;
 use cairn_store::{LocalStore, OpenOptions, StoreError, Transaction};
 use cairn_types::{EntityAddr, EntityName, Epoch, Fsid, OsdId};
 use disk::StoreTask;
@@ -186,13 +189,25 @@ pub enum OsdError {
 /// # Errors
 /// Fails if the OSD cannot start, or stops without being asked to.
 pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<(), OsdError> {
+    run_with_key(options, None, stop).await
+}
+
+/// As [`run`], also for a store whose key is sealed.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with_key(
+    options: OsdOptions,
+    key: Option<&DiskKey>,
+    stop: impl Future<Output = ()>,
+) -> Result<(), OsdError> {
     let OsdOptions { identity, store: path, mut open, public, cluster, monitors, config } = options;
     let name = identity.name().clone();
     let whoami = name.osd_id().ok_or_else(|| OsdError::NotAnOsd { name: name.clone() })?;
     open.cluster = Some(identity.fsid().0);
     let store_error = |source| OsdError::Store { path: path.clone(), source };
     let store_task = Arc::new(StoreTask::default());
-    let mut store = open_when_free(&path, &open, &store_task).await.map_err(store_error)?;
+    let mut store = open_when_free(&path, key, &open, &store_task).await.map_err(store_error)?;
     let ring = watch_ring(&store)
         .map_err(|error| OsdError::Failed { why: format!("cannot watch io_uring: {error}") })?;
     let engine = store.engine();
@@ -249,6 +264,9 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     let wants = Wants { mon_map: true, mgr_map: true, ..Wants::default() };
     mon.subscribe(wants);
     let (ended, end) = oneshot::channel();
+    let handle = store.handle().clone();
+    let sealing =
+        keys::Sealer::run(keys::Sealer::new(whoami, store.engine().superblock(), key, handle), mon.clone());
     let parts = Parts {
         whoami,
         store,
@@ -263,6 +281,7 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
     let tasks = driver.start(updates, ring);
     let result = tokio::select! {
         result = end => result,
+        never = sealing => match never {},
         () = async { stop.await; driver.stop(); std::future::pending().await } => unreachable!("waits for ever"),
     };
     drop(tasks);
@@ -290,12 +309,13 @@ pub async fn run(options: OsdOptions, stop: impl Future<Output = ()>) -> Result<
 /// Opens the store. The previous process may hold it for a moment after its end.
 async fn open_when_free(
     path: &Path,
+    key: Option<&DiskKey>,
     open: &OpenOptions,
     task: &Arc<StoreTask>,
 ) -> Result<LocalStore, StoreError> {
     let began = Instant::now();
     loop {
-        match LocalStore::open(path, open, QueueKind::Auto, task.clone()) {
+        match LocalStore::open(path, key, open, QueueKind::Auto, task.clone()) {
             Err(StoreError::Open(error))
                 if matches!(*error, OpenError::InUse(_)) && began.elapsed() < LOCK_TIMEOUT =>
             {

@@ -98,7 +98,13 @@ impl Disk {
             index_bytes: Some(shape.index_bytes),
             force: false,
         };
-        Engine::<SimDevice>::create(medium.blocking(), &create).map_err(|error| error.to_string())?;
+        let key = cairn_store::keys::DiskKey::from_bytes([superblock.whoami.0 as u8; 32]);
+        Engine::<SimDevice>::create_with_key(
+            medium.blocking(),
+            &create,
+            shape.encrypts.then_some((&key, None)),
+        )
+        .map_err(|error| error.to_string())?;
         let mut engine = open(device).map_err(|error| error.to_string())?;
         finish(&mut engine, create_host(superblock)).map_err(|error| error.to_string())?;
         drop(engine);

@@ -62,6 +62,9 @@ pub enum OpenError {
         /// Required unit of direct I/O, in bytes.
         unit_bytes: u32,
     },
+    /// The store on it is encrypted, and its key is missing or wrong.
+    #[error(transparent)]
+    Key(#[from] crate::keys::KeyError),
 }
 
 /// Access mode of a medium.
@@ -184,6 +187,23 @@ impl FileMedium {
     /// Whether transfers bypass the page cache.
     pub fn is_direct(&self) -> bool {
         self.direct
+    }
+
+    /// Sets whole sectors to zeros, by the medium's own command if it has one. A flush makes that durable.
+    ///
+    /// # Errors
+    /// I/O errors of the medium.
+    pub fn zero(&self, offset: u64, len: u64) -> io::Result<()> {
+        self.check_write(offset, len)?;
+        // Unlike a discard, this fails on a block device that would not read as zeros afterwards.
+        if rustix::fs::fallocate(&self.file, PUNCH, offset, len).is_ok() {
+            return Ok(());
+        }
+        let (zeros, end) = (AlignedBuf::new(BOUNCE_BYTES), offset + len);
+        let mut starts = (offset..end).step_by(BOUNCE_BYTES);
+        starts.try_for_each(|at| {
+            self.write_aligned(at, &zeros[..(end - at).min(BOUNCE_BYTES as u64) as usize], false)
+        })
     }
 
     pub(super) fn fd(&self) -> BorrowedFd<'_> {

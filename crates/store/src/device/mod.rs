@@ -15,6 +15,7 @@
 
 mod buffer;
 pub mod checked;
+pub(crate) mod crypt;
 pub(crate) mod fetch;
 pub mod file;
 mod lock;
@@ -24,6 +25,7 @@ pub(crate) mod sparse;
 mod threads;
 mod trim;
 mod uring;
+pub(crate) mod xts;
 
 use std::fmt;
 use std::io;

@@ -31,6 +31,8 @@ pub struct Audit {
     /// The step that runs. No other is started before its result is taken.
     running: Option<Arc<OnceLock<Result<Found, StoreError>>>>,
     wants_superblocks: bool,
+    /// Whether the last step that was started is that for the superblocks.
+    is_at_superblocks: bool,
     /// The transactions whose records are to be read: after the first, up to the second.
     records: (u64, u64),
     index_steps: u64,
@@ -45,6 +47,10 @@ impl Audit {
 
     pub fn is_running(&self) -> bool {
         self.running.is_some()
+    }
+
+    pub fn is_checking_superblocks(&self) -> bool {
+        self.is_running() && self.is_at_superblocks
     }
 }
 
@@ -114,7 +120,8 @@ impl<D: Device> Engine<D> {
 
     fn start_audit_step(&mut self) {
         let (device, index) = (self.device.blocking(), Arc::clone(self.state.index()));
-        if std::mem::take(&mut self.audit.wants_superblocks) {
+        self.audit.is_at_superblocks = std::mem::take(&mut self.audit.wants_superblocks);
+        if self.audit.is_at_superblocks {
             let mut blocks = self.state.space.descriptions();
             blocks.extend(self.superblock.places().map(|place| (place, self.superblock.encode())));
             self.run_audit_step(move || {

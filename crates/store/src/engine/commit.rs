@@ -253,7 +253,7 @@ impl<D: Device> Engine<D> {
             for (at, piece) in (0..data.len()).step_by(IO_BYTES_MAX).enumerate() {
                 let piece = data.slice(piece..data.len().min(piece + IO_BYTES_MAX));
                 let unit = unit + (at * IO_BYTES_MAX) as u64 / BLOCK_BYTES;
-                let buf = self.write_buf(&piece);
+                let buf = self.device.write_buf(&piece);
                 self.arriving_bytes += piece.len();
                 self.state.arriving.insert(unit, piece);
                 self.queue_io(
@@ -469,7 +469,7 @@ impl<D: Device> Engine<D> {
         }
         if alone && durable {
             // Nothing else waits for the device, so waiting here is the fastest way.
-            match self.device.write_durable_now(offset, &buf) {
+            match self.device.write_durable_now(offset, buf) {
                 Ok(()) => self.recorded(),
                 Err(source) => {
                     self.fail(StoreError::Device {

@@ -28,7 +28,7 @@ impl<D: Device> Engine<D> {
         self.releases += u64::from(!freed.is_empty());
         freed.sort_unstable_by_key(|freed| freed.unit);
         let (least, most) = ((DISCARD_BYTES_MIN / BLOCK_BYTES) as usize, DISCARD_BYTES_MAX / BLOCK_BYTES);
-        let can_discard = self.device.geometry().discard;
+        let can_discard = self.device.raw().geometry().discard;
         let mut areas = Vec::new();
         for run in freed.chunk_by(|a, b| a.unit + 1 == b.unit && a.discard == b.discard) {
             if !(can_discard && run[0].discard && run.len() >= least) {

@@ -50,8 +50,9 @@ pub use scrub::ScrubRange;
 
 use crate::alloc::Run;
 use crate::canary::Canary;
+use crate::device::crypt::Crypt;
 use crate::device::fetch::Fetch;
-use crate::device::{BufferPool, Completion, Device, Io, Wait, WriteBuf};
+use crate::device::{BufferPool, Completion, Device, Io, Wait};
 use crate::error::{ReadError, StoreError, SubmitError, TransactionError};
 use crate::format::superblock::Superblock;
 use crate::limits::{BLOCK_BYTES, CHECKPOINT_ENTRIES, QUEUE_BYTES_MAX, QUEUE_TRANSACTIONS_MAX};
@@ -162,7 +163,7 @@ struct Queued {
 /// The open store of one OSD.
 #[derive(Debug)]
 pub struct Engine<D: Device> {
-    device: D,
+    device: Crypt<D>,
     superblock: Superblock,
     state: State,
     log: Log,
@@ -314,7 +315,7 @@ impl<D: Device> Engine<D> {
     }
 
     pub(crate) fn device(&self) -> &D {
-        &self.device
+        self.device.raw()
     }
 
     /// Number of unfinished transactions, reads and moves.
@@ -350,7 +351,7 @@ impl<D: Device> Engine<D> {
 
     /// The device's waker.
     pub fn waker(&self) -> Arc<dyn crate::device::Waker> {
-        self.device.waker()
+        self.device.raw().waker()
     }
 
     /// Enables a deliberate bug, or disables it with `None`.
@@ -374,7 +375,7 @@ impl<D: Device> Engine<D> {
 
     /// Whether something is in flight whose completion the device or the index thread will report.
     pub fn is_busy(&self) -> bool {
-        self.device.in_flight() > 0 || self.checkpointing.is_committing() || self.audit.is_running()
+        self.device.raw().in_flight() > 0 || self.checkpointing.is_committing() || self.audit.is_running()
     }
 
     /// Does everything that is possible without waiting.
@@ -547,7 +548,7 @@ impl<D: Device> Engine<D> {
         // All writers wait for these, and one scattered read may have queued hundreds.
         let is_urgent = matches!(purpose, Purpose::Record { .. } | Purpose::RecordFlush | Purpose::DataFlush);
         let tag = self.purposes.insert((purpose, self.queued_ios)) as u64;
-        if self.backlog.is_empty() && self.device.room() > 0 {
+        if self.backlog.is_empty() && self.device.raw().room() > 0 {
             self.device.submit(tag, io);
         } else if is_urgent {
             self.backlog.push_front((tag, io));
@@ -557,22 +558,10 @@ impl<D: Device> Engine<D> {
     }
 
     fn drain_backlog(&mut self) {
-        while self.device.room() > 0 {
+        while self.device.raw().room() > 0 {
             let Some((tag, io)) = self.backlog.pop_front() else { return };
             self.device.submit(tag, io);
         }
-    }
-
-    /// Source buffer for a write of whole blocks: the data itself if it is aligned as the device requires, or
-    /// else a copy.
-    fn write_buf(&self, data: &Bytes) -> WriteBuf {
-        let align = self.device.geometry().memory_align_bytes as usize;
-        if data.as_ptr().addr().is_multiple_of(align) {
-            return WriteBuf::Shared(data.clone());
-        }
-        let mut buf = self.pool.get(data.len());
-        buf.copy_from_slice(data);
-        buf.into()
     }
 }
 

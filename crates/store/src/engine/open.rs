@@ -8,6 +8,7 @@ use super::read::Reads;
 use super::runner::IndexRunner;
 use super::{Counters, Engine};
 use crate::canary::Canary;
+use crate::device::crypt::{Crypt, unlock};
 use crate::device::{BlockingDevice, BufferPool, Device};
 use crate::error::{Damage, StoreError};
 use crate::format::codec::{Malformed, Reader};
@@ -16,10 +17,12 @@ use crate::format::mutation::Mutation;
 use crate::format::superblock::{Reserved, SUPERBLOCK_BYTES, Superblock, log_lengths, second_places};
 use crate::format::values::Checkpoint;
 use crate::index::Index;
+use crate::keys::{DiskKey, KeyArea};
 use crate::limits::BLOCK_BYTES;
 use crate::regions;
 use crate::state::{Misfit, State};
 use bytes::Bytes;
+use cairn_types::KeyRecipients;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -134,6 +137,18 @@ impl<D: Device> Engine<D> {
         device: Arc<dyn BlockingDevice>,
         options: &CreateOptions,
     ) -> Result<Superblock, StoreError> {
+        Self::create_with_key(device, options, None)
+    }
+
+    /// As [`Self::create`]. With a key, the store is encrypted, and has the key sealed to the recipients or in the open.
+    ///
+    /// # Errors
+    /// As [`Self::create`], and for invalid recipients.
+    pub fn create_with_key(
+        device: Arc<dyn BlockingDevice>,
+        options: &CreateOptions,
+        key: Option<(&DiskKey, Option<&KeyRecipients>)>,
+    ) -> Result<Superblock, StoreError> {
         match Superblock::read(&*device) {
             Err(StoreError::NotAStore) => {}
             _ if options.force => {}
@@ -142,7 +157,10 @@ impl<D: Device> Engine<D> {
             Err(error) => return Err(error),
         }
         let flush_failed = |source| StoreError::Flush(Arc::new(source));
-        let superblock = layout(&*device, options)?;
+        let mut superblock = layout(&*device, options)?;
+        if let Some((key, recipients)) = key {
+            superblock.set_key_area(KeyArea::new(key, superblock.store, recipients)?);
+        }
         let failed =
             |action, offset| move |source| StoreError::Device { action, offset, source: Arc::new(source) };
         // Erase both copies of an old superblock, wherever the old log ended. Neither may ever be read with
@@ -155,7 +173,7 @@ impl<D: Device> Engine<D> {
         }
         device.sync().map_err(flush_failed)?;
         // Write the log instead of only reserving it, so that a file needs no block allocation during
-        // commits.
+        // commits. The zeros are not encrypted: the device still counts as empty after an interruption.
         let mut at = superblock.log_offset;
         let end = at + superblock.log_bytes;
         while at < end {
@@ -163,6 +181,7 @@ impl<D: Device> Engine<D> {
             device.write_at(at, &zeros[..len as usize]).map_err(failed("write the log", at))?;
             at += len;
         }
+        let device = unlock(&device, &superblock, key.map(|(key, _)| key))?;
         let checkpoint = Checkpoint { next_seq: 1, next_nid: 1, ..Checkpoint::default() };
         Index::create(Arc::clone(&device), (superblock.index_offset, superblock.index_bytes), checkpoint)?;
         device.sync().map_err(flush_failed)?;
@@ -176,7 +195,20 @@ impl<D: Device> Engine<D> {
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(device: D, options: &OpenOptions, runner: Box<dyn IndexRunner>) -> Result<Self, StoreError> {
-        Self::open_with(device, options, runner, None)
+        Self::open_with(device, None, options, runner, None)
+    }
+
+    /// As [`Self::open`], also for a store whose key is sealed.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub fn open_with_key(
+        device: D,
+        key: Option<&DiskKey>,
+        options: &OpenOptions,
+        runner: Box<dyn IndexRunner>,
+    ) -> Result<Self, StoreError> {
+        Self::open_with(device, key, options, runner, None)
     }
 
     /// As [`Self::open`], with a deliberate bug from the start.
@@ -190,13 +222,14 @@ impl<D: Device> Engine<D> {
         runner: Box<dyn IndexRunner>,
         canary: Option<Canary>,
     ) -> Result<Self, StoreError> {
-        let mut engine = Self::open_with(device, options, runner, canary)?;
+        let mut engine = Self::open_with(device, None, options, runner, canary)?;
         engine.set_canary(canary);
         Ok(engine)
     }
 
     fn open_with(
         device: D,
+        key: Option<&DiskKey>,
         options: &OpenOptions,
         runner: Box<dyn IndexRunner>,
         canary: Option<Canary>,
@@ -217,6 +250,9 @@ impl<D: Device> Engine<D> {
                 "the disk now has larger physical sectors than the store: writes are slower until the OSD is replaced"
             );
         }
+        let pool = BufferPool::new(options.buffer_bytes);
+        let device = Crypt::new(device, &superblock, key, pool.clone())?;
+        let blocking = device.blocking();
         let repaired = super::reshape::prepare(&blocking, &mut superblock)?;
         let (mut state, log, last_seq) = load_with(&blocking, &superblock, options, canary)?;
         repaired
@@ -229,8 +265,8 @@ impl<D: Device> Engine<D> {
                 |source| StoreError::Device { action: "write the log", offset, source: Arc::new(source) };
             blocking.write_at(offset, &vec![0; superblock.log_unit_bytes as usize]).map_err(failed)?;
         }
-        if log.usage().0 > 0 || log.torn.is_some() {
-            // After a process was killed, the records just read may be in the device's cache only. They must
+        if log.usage().0 > 0 || log.torn.is_some() || superblock.key_area().is_some() {
+            // After a process was killed, records and key area may be in the device's cache only. They must
             // be durable before anyone sees their effect or overwrites a block. (The index library flushes
             // when it opens, but that is an implementation detail.)
             let failed = |source| StoreError::Flush(Arc::new(source));
@@ -241,7 +277,7 @@ impl<D: Device> Engine<D> {
             superblock,
             state,
             log,
-            pool: BufferPool::new(options.buffer_bytes),
+            pool,
             runner,
             queue: VecDeque::new(),
             queue_bytes: 0,

@@ -1,4 +1,4 @@
-//! Changes of the superblock: new features, a larger device, and an index that grows or shrinks.
+//! Changes of the superblock: new features, other key slots, a larger device, and an index that grows or shrinks.
 
 use super::Engine;
 use crate::alloc::Allocator;
@@ -7,6 +7,7 @@ use crate::error::StoreError;
 use crate::format::features::Features;
 use crate::format::superblock::Superblock;
 use crate::index::{Index, Space};
+use crate::keys::{KeyArea, KeyError};
 use crate::limits::BLOCK_BYTES;
 use cairn_types::Level;
 use std::sync::Arc;
@@ -43,6 +44,29 @@ impl<D: Device> Engine<D> {
         }
         self.request_checkpoint();
         self.check()
+    }
+
+    /// Replaces the key area by another one for the same key, and waits for the device. After a power cut, the store
+    /// has one of the two. Returns `false`, and does nothing, while a scrub may write the superblock.
+    ///
+    /// # Errors
+    /// If the area has another key. If the superblock cannot be written, which stops the store.
+    pub fn set_key_area(&mut self, area: KeyArea) -> Result<bool, StoreError> {
+        self.check()?;
+        if self.superblock.key_area().map(KeyArea::check) != Some(area.check()) {
+            return Err(KeyError::WrongKey.into());
+        }
+        if self.audit.is_checking_superblocks() {
+            return Ok(false);
+        }
+        let device = self.device.blocking();
+        // A key area can tear, so the first copy must be intact while the second is written.
+        let first = super::audit::restore(&*device, self.superblock.places()[0], &self.superblock.encode());
+        self.superblock.set_key_area(area);
+        if let Err(error) = first.and_then(|_| self.superblock.write(&*device)) {
+            self.fail(error);
+        }
+        self.check().map(|()| true)
     }
 }
 

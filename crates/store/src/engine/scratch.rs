@@ -63,7 +63,7 @@ impl<D: Device> Engine<D> {
 impl Engine<FileDevice> {
     /// The device's medium, for a queue beside the engine's own.
     pub(crate) fn medium(&self) -> Arc<FileMedium> {
-        Arc::clone(self.device.medium())
+        Arc::clone(self.device.raw().medium())
     }
 }
 

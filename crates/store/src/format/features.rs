@@ -21,9 +21,15 @@ impl Features {
     /// The `incompat` bit of level 3: data that is flushed together with its record, and evicted blocks.
     pub const LEVEL_3: u64 = 1 << 3;
 
+    /// The `incompat` bit of a store that is encrypted with AES-256-XTS. It is set at creation, or never.
+    pub const ENCRYPTED: u64 = 1 << 32;
+
     /// The features that this version knows.
-    pub const KNOWN: Features =
-        Features { compat: 0, ro_compat: 0, incompat: Features::LEVEL_2 | Features::LEVEL_3 };
+    pub const KNOWN: Features = Features {
+        compat: 0,
+        ro_compat: 0,
+        incompat: Features::LEVEL_2 | Features::LEVEL_3 | Features::ENCRYPTED,
+    };
 
     /// Unknown features that prevent reading the store.
     pub fn unknown_incompat(&self) -> Option<FeatureBits> {

@@ -5,8 +5,10 @@ use super::extension::Link;
 use super::features::Features;
 use crate::device::BlockingDevice;
 use crate::error::StoreError;
+use crate::keys::{DiskKey, KEY_AREA_BYTES, KeyArea, KeyError, Locked};
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
+use cairn_types::OsdId;
 use std::fmt;
 use std::sync::Arc;
 
@@ -17,7 +19,7 @@ pub const MAGIC: &[u8; 8] = b"cairnosd";
 pub const VERSION: u32 = 4;
 /// Space that a superblock takes, in bytes.
 pub const SUPERBLOCK_BYTES: u64 = BLOCK_BYTES;
-/// Bytes of a superblock that have content: the smallest unit that any device writes atomically.
+/// Bytes of a superblock before its key area: the smallest unit that any device writes atomically.
 const SECTOR: usize = 512;
 /// Offset of the CRC-32, which covers everything before it in the sector.
 const CRC_AT: usize = SECTOR - 4;
@@ -56,12 +58,13 @@ pub struct Superblock {
 }
 
 /// The part of a superblock that is zero unless a feature uses it. It is written back as it was found.
+/// It includes the key area, which a store has exactly if it has [`Features::ENCRYPTED`].
 #[derive(Clone, PartialEq, Eq)]
-pub struct Reserved([u8; CRC_AT - FIELDS_END]);
+pub struct Reserved([u8; CRC_AT - FIELDS_END], Option<Arc<KeyArea>>);
 
 impl Default for Reserved {
     fn default() -> Self {
-        Reserved([0; CRC_AT - FIELDS_END])
+        Reserved([0; CRC_AT - FIELDS_END], None)
     }
 }
 
@@ -88,6 +91,35 @@ impl Superblock {
     /// Whether the store uses [`Features::LEVEL_2`].
     pub fn is_upgraded(&self) -> bool {
         self.features.incompat & Features::LEVEL_2 != 0
+    }
+
+    /// The key area of an encrypted store.
+    pub fn key_area(&self) -> Option<&KeyArea> {
+        self.reserved.1.as_deref()
+    }
+
+    pub(crate) fn set_key_area(&mut self, area: KeyArea) {
+        self.features.incompat |= Features::ENCRYPTED;
+        self.reserved.1 = Some(Arc::new(area));
+    }
+
+    /// The sealed key, unless the store opens without one.
+    pub fn locked(&self) -> Option<Locked> {
+        let area = self.key_area().filter(|area| area.open_key().is_none())?.clone();
+        Some(Locked { osd: OsdId(self.osd), store: self.store, area })
+    }
+
+    /// The key of the store: the one in the open, or else `given`. `None` if the store is not encrypted.
+    ///
+    /// # Errors
+    /// If the key is sealed, and `given` is not that key.
+    pub fn key(&self, given: Option<&DiskKey>) -> Result<Option<DiskKey>, KeyError> {
+        match (self.locked(), given) {
+            (None, _) => Ok(self.key_area().and_then(KeyArea::open_key).cloned()),
+            (Some(locked), Some(key)) if locked.area.has(key) => Ok(Some(key.clone())),
+            (Some(_), Some(_)) => Err(KeyError::WrongKey),
+            (Some(locked), None) => Err(KeyError::Locked(Box::new(locked))),
+        }
     }
 
     /// The newest extension of the index.
@@ -154,6 +186,7 @@ impl Superblock {
         out.extend_from_slice(&self.reserved.0);
         let crc = crc32fast::hash(&out);
         out.put_u32(crc);
+        out.extend(self.key_area().map(|area| area.encode(&self.store)).unwrap_or_default());
         out.resize(SUPERBLOCK_BYTES as usize, 0);
         out
     }
@@ -163,7 +196,7 @@ impl Superblock {
     /// # Errors
     /// If this version cannot read the store.
     pub fn decode(block: &[u8]) -> Result<Option<Self>, StoreError> {
-        let Some((sector, _)) = block.split_first_chunk::<SECTOR>() else { return Ok(None) };
+        let Some((sector, rest)) = block.split_first_chunk::<SECTOR>() else { return Ok(None) };
         let mut reader = Reader::new(Bytes::copy_from_slice(sector));
         let crc = crc32fast::hash(&sector[..CRC_AT]).to_le_bytes();
         if !sector.starts_with(MAGIC) || sector[CRC_AT..] != crc {
@@ -172,11 +205,18 @@ impl Superblock {
         match Self::take(&mut reader) {
             Ok((VERSION, superblock)) => match superblock.features.unknown_incompat() {
                 Some(bits) => Err(StoreError::IncompatFeatures(bits)),
-                None => Ok(superblock.is_sound().then_some(superblock)),
+                None => Ok(superblock.with_key_area(rest).filter(Superblock::is_sound)),
             },
             Ok((found, _)) => Err(StoreError::Version { found, known: VERSION }),
             Err(Malformed) => Ok(None),
         }
+    }
+
+    fn with_key_area(mut self, bytes: &[u8]) -> Option<Self> {
+        if self.features.incompat & Features::ENCRYPTED != 0 {
+            self.set_key_area(KeyArea::decode(bytes.get(..KEY_AREA_BYTES)?, &self.store).ok()?);
+        }
+        Some(self)
     }
 
     fn take(reader: &mut Reader) -> Result<(u32, Self), Malformed> {
@@ -198,7 +238,7 @@ impl Superblock {
             data_offset: reader.u64()?,
             data_blocks: reader.u64()?,
             osd: reader.u32()? as i32,
-            reserved: Reserved(reader.array()?),
+            reserved: Reserved(reader.array()?, None),
         };
         Ok((version, superblock))
     }

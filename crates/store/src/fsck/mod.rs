@@ -14,11 +14,13 @@ mod window;
 pub use finding::Finding;
 
 use crate::device::BlockingDevice;
+use crate::device::crypt::unlock;
 use crate::device::overlay::Overlay;
 use crate::engine::OpenOptions;
 use crate::engine::open::load;
 use crate::error::StoreError;
 use crate::format::superblock::{SUPERBLOCK_BYTES, Superblock};
+use crate::keys::DiskKey;
 use std::fmt;
 use std::sync::Arc;
 use walk::walk;
@@ -130,7 +132,21 @@ pub fn check(
     options: &FsckOptions,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<FsckReport, StoreError> {
+    check_with_key(device, None, options, progress)
+}
+
+/// As [`check`], also for a store whose key is sealed.
+///
+/// # Errors
+/// As [`check`].
+pub fn check_with_key(
+    device: &Arc<dyn BlockingDevice>,
+    key: Option<&DiskKey>,
+    options: &FsckOptions,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<FsckReport, StoreError> {
     let mut superblock = Superblock::read(&**device)?;
+    let device = &unlock(device, &superblock, key)?;
     if options.repair {
         superblock.check_writable()?;
     }

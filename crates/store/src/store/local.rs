@@ -5,6 +5,7 @@ use crate::device::Waker;
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
 use crate::device::sparse::Sparse;
 use crate::engine::runner::Threaded;
+use crate::keys::DiskKey;
 use crate::pace::TURN_EVERY;
 use crate::{Change, Engine, Event, OpenOptions, ReadRequest, StoreError, Transaction, TransactionError};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -38,12 +39,13 @@ impl std::fmt::Debug for LocalStore {
 }
 
 impl LocalStore {
-    /// Opens the store on a file or block device.
+    /// Opens the store on a file or block device. It needs `key` if its own is sealed.
     ///
     /// # Errors
     /// If the store cannot be opened.
     pub fn open(
         path: &Path,
+        key: Option<&DiskKey>,
         options: &OpenOptions,
         kind: QueueKind,
         waker: Arc<dyn Waker>,
@@ -52,7 +54,7 @@ impl LocalStore {
         let sparse = Sparse::of(&medium);
         let device = FileDevice::with_watcher(medium, kind, Some(waker.clone())).map_err(Arc::new)?;
         let runner = Box::new(Threaded::new(waker.clone()).map_err(thread_error)?);
-        let mut engine = catching(|| Engine::open(device, options, runner))?;
+        let mut engine = catching(|| Engine::open_with_key(device, key, options, runner))?;
         engine.pace_checkpoints();
         engine.never_wait();
         let queue = Mutex::new(Queue { waker: Some(waker), ..Queue::default() });

@@ -7,6 +7,7 @@ mod clones;
 mod compat;
 mod crash;
 mod device;
+mod encryption;
 mod failure;
 mod fuzz_smoke;
 mod fuzz_store_image;

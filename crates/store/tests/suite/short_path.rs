@@ -236,7 +236,8 @@ fn write_and_read_in_a_loop(kind: QueueKind) {
     Engine::<SimDevice>::create(FileMedium::create(&path, 64 << 20).unwrap(), &CreateOptions::default())
         .unwrap();
     let (bell, rung) = std::sync::mpsc::channel();
-    let mut store = LocalStore::open(&path, &OpenOptions::default(), kind, Arc::new(Bell(bell))).unwrap();
+    let mut store =
+        LocalStore::open(&path, None, &OpenOptions::default(), kind, Arc::new(Bell(bell))).unwrap();
     store.engine().upgrade_to(Level(3)).unwrap();
     let finish = |store: &mut LocalStore| loop {
         let mut events = Vec::new();

@@ -105,7 +105,7 @@ async fn start(daemons: &mut Daemons, conf: &ClientConf) -> anyhow::Result<Sessi
     let (session, progress) = (Session::start(conf).await?, progress::spinner());
     wait_for_quorum(&session, daemons, &progress, START_TIMEOUT).await?;
     progress.finish_and_clear();
-    osds_and_mgrs(&session, daemons).await?;
+    osds_and_mgrs(&session, daemons, false).await?;
     let until = Instant::now() + START_TIMEOUT;
     while !session.mon.osd_map().await?.osds.values().all(|osd| osd.up) {
         daemons.agent.check()?;

@@ -20,6 +20,7 @@ use cairn_ceph::namespaces::{is_tenant, shares_objects, widest_access};
 use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::ceph::{CephCommand, Service};
+use cairn_mon_api::keys::KeyCommand;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
     OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
@@ -179,6 +180,11 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
             | cairn_ha::Command::Listen { node, session, .. },
         )) => Required::SessionOf(node, *session),
         Request::Node(cairn_mon_api::NodeCommand::Crashed(crash)) => Required::Machine(&crash.node),
+        Request::Node(cairn_mon_api::NodeCommand::Keys(command)) => match command {
+            KeyCommand::Hold(node, _) | KeyCommand::Release(node) => Required::Machine(node),
+            KeyCommand::Report(osd, _) if who.kind() == EntityKind::Osd => Required::Osd(*osd),
+            _ => Required::Operator,
+        },
         Request::Vm(VmCommand::Ha(cairn_ha::Command::Return { node, .. })) => Required::Machine(node),
         _ => Required::Operator,
     }
@@ -195,6 +201,7 @@ fn required_to_read(query: &Query) -> Required<'_> {
         | Query::MonMap
         | Query::MgrMap
         | Query::Nodes
+        | Query::KeyPolicy(_)
         | Query::VmImages => Required::Nothing,
         Query::CephTicketKeys(Service::Osd) => Required::Kind(EntityKind::Osd),
         Query::CephTicketKeys(Service::Mgr) => Required::Kind(EntityKind::Mgr),

@@ -4,6 +4,7 @@ pub(crate) mod clocks;
 pub(super) mod crashes;
 pub(crate) mod disks;
 pub(super) mod health;
+mod keys;
 pub mod machine;
 mod reports;
 
@@ -68,6 +69,8 @@ pub struct NodesChange {
     /// All crashes, if they have changed.
     #[serde(default, with = "Since::<3>")]
     crashes: Option<Vec<CrashRecord>>,
+    #[serde(default, with = "Since::<3>")]
+    keys: Option<keys::KeysChange>,
 }
 
 impl Service for NodeMap {
@@ -89,9 +92,10 @@ impl Service for NodeMap {
 
     fn changes(&self, next: NodeMap, _: Timestamp) -> Option<NodesChange> {
         let crashes = Some(next.crashes).filter(|crashes| *crashes != self.crashes);
-        let change = NodesChange { last_id: next.last_id, nodes: changes(&self.nodes, &next.nodes), crashes };
-        (change.last_id != self.last_id || !change.nodes.is_empty() || change.crashes.is_some())
-            .then_some(change)
+        let (nodes, keys) =
+            (changes(&self.nodes, &next.nodes), keys::KeysChange::between(&self.keys, next.keys));
+        (next.last_id != self.last_id || !nodes.is_empty() || crashes.is_some() || keys.is_some())
+            .then_some(NodesChange { last_id: next.last_id, nodes, crashes, keys })
     }
 
     fn apply(&mut self, change: &NodesChange) -> Result<(), ApplyError> {
@@ -99,16 +103,24 @@ impl Service for NodeMap {
         self.last_id = change.last_id;
         set(&mut self.nodes, &change.nodes);
         change.crashes.iter().for_each(|crashes| self.crashes.clone_from(crashes));
+        change.keys.iter().for_each(|keys| keys.apply(&mut self.keys));
         Ok(())
     }
 
     fn read(&self, query: Query) -> Option<Result<Reading, Refusal>> {
-        (query == Query::Nodes).then(|| Ok(Reading::Nodes(self.clone())))
+        Some(Ok(match query {
+            Query::Nodes => Reading::Nodes(self.clone()),
+            Query::KeyPolicy(osd) => {
+                Reading::KeyPolicy((self.keys.policy.clone(), self.keys.osds.get(&osd).copied()))
+            }
+            _ => return None,
+        }))
     }
 
     fn health(view: View<'_>, health: &mut Health) {
         health::check(view, health);
         crashes::check(view, health);
+        keys::check(view, health);
     }
 }
 
@@ -132,8 +144,13 @@ impl Command<NodeMap> for NodeCommand {
                 Ok(Reply::Done)
             }
             NodeCommand::ArchiveCrashes(ids) => crashes::archive(&mut map.crashes, ids).map(|()| Reply::Done),
+            NodeCommand::Keys(command) => {
+                *draft.work += map.keys.osds.len();
+                keys::run(map, command, draft.base.osd_map(), draft.now).map(|()| Reply::Done)
+            }
             NodeCommand::Remove { name } => {
                 map.nodes.remove(name).ok_or_else(|| Rejected::NoNode { name: name.clone() })?;
+                keys::forget_node(&mut map.keys, name, draft.now);
                 Ok(Reply::Done)
             }
         }

@@ -8,6 +8,7 @@ use cairn_store::device::sim::SimDevice;
 use cairn_store::device::{BlockingDevice, Wait};
 use cairn_store::engine::runner::Late;
 use cairn_store::fsck::{self, FsckOptions};
+use cairn_store::keys::DiskKey;
 use cairn_store::{Canary, CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadRequest, Transaction};
 use cairn_types::{Level, PgId};
 
@@ -36,11 +37,16 @@ const COMMIT_LOOKS_LONG: u64 = 1000;
 pub struct Store {
     canary: Option<Canary>,
     commit_looks: u64,
+    is_encrypted: bool,
 }
 
 impl Store {
     pub fn sound() -> Self {
-        Store { canary: None, commit_looks: COMMIT_LOOKS }
+        Store { canary: None, commit_looks: COMMIT_LOOKS, is_encrypted: false }
+    }
+
+    pub fn encrypted() -> Self {
+        Store { is_encrypted: true, ..Store::sound() }
     }
 
     pub fn broken(canary: Canary) -> Self {
@@ -50,7 +56,7 @@ impl Store {
             Canary::CheckpointBeforeData => 1,
             _ => COMMIT_LOOKS,
         };
-        Store { canary: Some(canary), commit_looks }
+        Store { canary: Some(canary), commit_looks, ..Store::sound() }
     }
 }
 
@@ -127,7 +133,10 @@ impl Subject for Store {
             index_bytes: Some(INDEX_BYTES),
             ..CreateOptions::default()
         };
-        Engine::<SimDevice>::create(device, &options).map(drop).map_err(|error| error.to_string())
+        let key = DiskKey::from_bytes([5; 32]);
+        Engine::<SimDevice>::create_with_key(device, &options, self.is_encrypted.then_some((&key, None)))
+            .map(drop)
+            .map_err(|error| error.to_string())
     }
 
     /// Moves the log's head near the end of the ring, so that workloads wrap around it.

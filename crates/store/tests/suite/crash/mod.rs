@@ -84,6 +84,14 @@ fn a_power_cut_at_any_boundary_leaves_a_prefix_with_everything_acknowledged() {
 }
 
 #[test]
+fn a_power_cut_at_any_boundary_leaves_the_same_in_an_encrypted_store() {
+    let wanted = setting("CAIRN_CRASH_POINTS", CRASH_POINTS) / 2;
+    let points = crash_points(&Store::encrypted(), wanted, setting("CAIRN_CRASH_SEED", 1), EFFORT)
+        .unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{points} crash points");
+}
+
+#[test]
 fn every_flaw_in_a_store_is_found() {
     for canary in [
         Canary::FlushLeftOut,

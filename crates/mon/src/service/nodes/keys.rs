@@ -1,0 +1,180 @@
+//! The protection of disk keys: its policy, the holders, and what encrypted OSDs report.
+
+use crate::service::Refusal;
+use crate::service::health::{View, add, count_of};
+use crate::service::transaction::{changes, set};
+use cairn_mon_api::NodeMap;
+use cairn_mon_api::keys::{HOLDERS_MIN, Holder, KeyCommand, KeyMap, KeyPolicy, KeyState, OsdKey, Protection};
+use cairn_types::{Health, HealthCode, HostName, KeyRecipients, OsdId, OsdMap, Severity, Timestamp};
+use cairn_wire::ErrorCode;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Time that OSDs have to follow a new policy before health names them.
+const FOLLOW_MS: u64 = 60_000;
+
+/// Change of the keys in a transaction.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct KeysChange {
+    policy: KeyPolicy,
+    osds: BTreeMap<OsdId, Option<OsdKey>>,
+    converting: Option<OsdId>,
+}
+
+impl KeysChange {
+    pub fn between(before: &KeyMap, after: KeyMap) -> Option<Self> {
+        let osds = changes(&before.osds, &after.osds);
+        let KeyMap { policy, converting, .. } = after;
+        (policy != before.policy || converting != before.converting || !osds.is_empty())
+            .then_some(KeysChange { policy, osds, converting })
+    }
+
+    pub fn apply(&self, keys: &mut KeyMap) {
+        (keys.policy, keys.converting) = (self.policy.clone(), self.converting);
+        set(&mut keys.osds, &self.osds);
+    }
+}
+
+fn refused(code: ErrorCode, why: impl ToString) -> Refusal {
+    Refusal::OfService { code, why: why.to_string() }
+}
+
+/// Changes the policy, and raises its version if OSDs have to follow.
+fn change_policy(policy: &mut KeyPolicy, now: Timestamp, change: impl FnOnce(&mut KeyPolicy)) {
+    let before = (policy.protection, policy.recipients());
+    change(policy);
+    if before != (policy.protection, policy.recipients()) {
+        (policy.version, policy.changed) = (policy.version + 1, now);
+    }
+}
+
+pub(super) fn run(
+    nodes: &mut NodeMap,
+    command: &KeyCommand,
+    map: &OsdMap,
+    now: Timestamp,
+) -> Result<(), Refusal> {
+    let keys = &mut nodes.keys;
+    let holders = &keys.policy.holders;
+    match command {
+        KeyCommand::Protect { from, to } => {
+            if *from != keys.policy.protection || *to == Protection::Unset {
+                return Err(refused(ErrorCode::BUSY, "key protection was changed by another command; retry"));
+            }
+            let begins = matches!(to, Protection::Machines(_)) && !matches!(from, Protection::Machines(_));
+            if begins && holders.len() < HOLDERS_MIN {
+                let why = format!(
+                    "key protection needs {HOLDERS_MIN} machines with a monitor, and has {}: add machines or a witness, \
+                     or use --manual-unlock",
+                    holders.len()
+                );
+                return Err(refused(ErrorCode::INVAL, why));
+            }
+            change_policy(&mut keys.policy, now, |policy| policy.protection = *to);
+        }
+        KeyCommand::Hold(node, key) => {
+            if !nodes.nodes.contains_key(node) {
+                return Err(super::Rejected::NoNode { name: node.clone() }.into());
+            }
+            if !holders.contains_key(node) && holders.len() >= KeyRecipients::HOLDERS_MAX {
+                return Err(Refusal::TooMany { what: "key holders", limit: KeyRecipients::HOLDERS_MAX });
+            }
+            match holders.iter().find(|(_, holder)| holder.key == *key) {
+                Some((owner, _)) if owner == node => {}
+                // One machine would open the disks alone.
+                Some((owner, _)) => {
+                    return Err(refused(
+                        ErrorCode::EXIST,
+                        format!("{node} has a copy of the holder key of {owner}"),
+                    ));
+                }
+                None => change_policy(&mut keys.policy, now, |policy| {
+                    policy.holders.insert(node.clone(), Holder { key: *key, is_outdated: false });
+                }),
+            }
+        }
+        KeyCommand::Release(node) if holders.len() > HOLDERS_MIN => {
+            change_policy(&mut keys.policy, now, |policy| _ = policy.holders.remove(node));
+        }
+        KeyCommand::Release(_) => {}
+        KeyCommand::Report(osd, record) => {
+            let is_present = |osd: &OsdId, record: &OsdKey| {
+                map.osds.get(osd).is_some_and(|info| info.uuid == Some(record.uuid))
+            };
+            if !is_present(osd, record) {
+                return Err(refused(
+                    ErrorCode::NOENT,
+                    format!("this is not the store of {osd}, or it was destroyed"),
+                ));
+            }
+            let gone = keys.osds.iter().filter(|(osd, record)| !is_present(osd, record));
+            for osd in gone.map(|(osd, _)| *osd).collect::<Vec<_>>() {
+                keys.osds.remove(&osd);
+            }
+            keys.osds.insert(*osd, *record);
+        }
+        KeyCommand::Converting(osd) => keys.converting = *osd,
+    }
+    Ok(())
+}
+
+/// A removed machine may be in other hands, with its key and its disks. So all holders replace theirs.
+pub(super) fn forget_node(keys: &mut KeyMap, node: &HostName, now: Timestamp) {
+    change_policy(&mut keys.policy, now, |policy| {
+        policy.holders.remove(node);
+        let was_used = policy.protection != Protection::Unset;
+        policy.holders.values_mut().for_each(|holder| holder.is_outdated |= was_used);
+    });
+}
+
+pub(super) fn check(view: View<'_>, health: &mut Health) {
+    let (keys, map) = (&view.state.services.nodes.keys, view.state.osd_map());
+    let (protection, holders) = (keys.policy.protection, keys.policy.holders.len());
+    let locked = keys.states(map).filter(|(osd, state)| *state == Some(KeyState::Locked) && !map.is_up(*osd));
+    let detail: Vec<String> = locked.map(|(osd, _)| format!("{osd} waits for the key of its disk")).collect();
+    let summary = format!("{} locked", count_of(detail.len() as u64, "OSD"));
+    let step = match protection {
+        Protection::Machines(_) => {
+            "start the machines that the OSD's log names, or run `cairn encryption unlock --recovery-key FILE` on its machine"
+        }
+        _ => "run `cairn encryption unlock --recovery-key FILE` on the OSD's machine",
+    };
+    add(health, HealthCode::OsdLocked, Severity::Warning, summary, detail, step);
+
+    let (is_on, is_late) =
+        (protection.recovery().is_some(), view.now.since_ms(keys.policy.changed) >= FOLLOW_MS);
+    let line = |(osd, state): (OsdId, Option<KeyState>)| {
+        let has_run = map.osds.get(&osd).is_some_and(|info| info.up_from.0 > 0);
+        let problem = match state.filter(|_| has_run) {
+            None if is_on && has_run => "is not encrypted: `cairn encryption convert`",
+            Some(KeyState::Sealed(_)) if protection == Protection::Unset => {
+                "is protected, but new OSDs would not be: `cairn encryption protect`"
+            }
+            Some(KeyState::Open(_)) if is_on && is_late => {
+                "still has its key on its disk: start or destroy it"
+            }
+            Some(state @ KeyState::Sealed(_)) if is_late && !keys.is_current(state) => {
+                "still opens with former keys: start or destroy it"
+            }
+            _ => return None,
+        };
+        Some(format!("{osd} {problem}"))
+    };
+    let few = match (protection, holders) {
+        (Protection::Machines(_), 0 | 1) => {
+            Some("no two machines hold keys, so OSDs start only with the recovery key")
+        }
+        (Protection::Machines(_), 2) => {
+            Some("only two machines hold keys, so OSDs start only while both run")
+        }
+        _ => None,
+    };
+    let few = few.map(|problem| format!("{problem}: add a machine"));
+    let detail: Vec<String> = few.into_iter().chain(keys.states(map).filter_map(line)).collect();
+    let summary = match &detail[..] {
+        [one] => one.clone(),
+        several => format!("{} problems with the protection of disk keys", several.len()),
+    };
+    let step = "`cairn encryption status` shows the key holders and each OSD";
+    add(health, HealthCode::KeyProtection, Severity::Warning, summary, detail, step);
+}

@@ -1,0 +1,75 @@
+//! Keeps the key area of an encrypted store as the cluster's policy wants it.
+
+use cairn_mon_api::keys::{Follow, KeyCommand, OsdKey};
+use cairn_mon_client::MonClient;
+use cairn_store::Store;
+use cairn_store::format::superblock::Superblock;
+use cairn_store::keys::{DiskKey, KeyArea};
+use cairn_types::{OsdId, OsdUuid};
+use std::convert::Infallible;
+use std::error::Error;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// Time between two questions to the monitors.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The key of the running store.
+pub(super) struct Sealer {
+    osd: OsdId,
+    uuid: OsdUuid,
+    key: DiskKey,
+    /// What the disk has. Only this struct changes it.
+    area: KeyArea,
+    store: Store,
+}
+
+impl Sealer {
+    /// `None` for a store that is not encrypted.
+    pub fn new(osd: OsdId, superblock: &Superblock, key: Option<&DiskKey>, store: Store) -> Option<Self> {
+        let (key, area) = (superblock.key(key).ok()??, superblock.key_area()?.clone());
+        Some(Sealer { osd, uuid: OsdUuid(superblock.store), key, area, store })
+    }
+
+    pub async fn run(sealer: Option<Self>, mon: MonClient) -> Infallible {
+        let Some(mut sealer) = sealer else { return std::future::pending().await };
+        let mut logged = None;
+        loop {
+            let stepped = sealer.step(&mon).await.map_err(|error| error.to_string());
+            if let Some(why) = stepped.as_ref().err().filter(|why| Some(*why) != logged.as_ref()) {
+                tracing::info!("cannot compare the disk's key slots with the cluster's policy: {why}");
+            }
+            if stepped != Ok(true) {
+                tokio::time::sleep(INTERVAL).await;
+            }
+            logged = stepped.err();
+        }
+    }
+
+    /// Returns whether it has changed anything.
+    async fn step(&mut self, mon: &MonClient) -> Result<bool, Box<dyn Error + Send + Sync>> {
+        let (policy, record) = mon.key_policy(self.osd).await?;
+        let recorded = record.filter(|record| record.uuid == self.uuid).map(|record| record.state);
+        match policy.follow(self.area.recipients(), recorded) {
+            Follow::Nothing => return Ok(false),
+            Follow::Report(state) => {
+                mon.change(KeyCommand::Report(self.osd, OsdKey { uuid: self.uuid, state }).into()).await?;
+            }
+            Follow::Seal(recipients) => {
+                let area = KeyArea::new(&self.key, self.uuid.0, recipients.as_ref())?;
+                let ((done, written), new) = (oneshot::channel(), area.clone());
+                self.store.query(|engine| engine.set_key_area(new), |result| drop(done.send(result)))?;
+                if !written.await??? {
+                    return Ok(false);
+                }
+                self.area = area;
+                tracing::info!(
+                    policy = policy.version,
+                    protected = recipients.is_some(),
+                    "the key slots are replaced"
+                );
+            }
+        }
+        Ok(true)
+    }
+}
