@@ -39,7 +39,10 @@ pub async fn run(
             key = unlock::wait_for_key(&layout, locked) => key,
             () = &mut stop => return Ok(()),
         };
-        ended = daemon::run_with_key(options, Some(&key), stop).await;
+        ended = match key {
+            Some(key) => daemon::run_with_key(options, Some(&key), stop).await,
+            None => Err(OsdError::Stopped(StopReason::NotOurs { osd: locked.osd })),
+        };
     }
     // The disk that this one has replaced may have taken its name. The next start then gets the right one.
     if let Err(OsdError::Stopped(StopReason::Refused { .. } | StopReason::NotOurs { .. })) = &ended

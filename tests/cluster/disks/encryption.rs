@@ -135,6 +135,13 @@ fn a_removed_machine_gets_no_share_and_the_others_replace_their_keys() {
     hosts.all().iter().for_each(Host::switch_off);
     [first, second].into_iter().for_each(Host::switch_on);
     soon("both serve", || first.status().is_some() && has(first, "vms/old", 48));
+
+    second.ok(&words("dev stop osd.1 --dir DIR"));
+    first.wait_for("it is down", |status| status["osd"]["up"] == 1);
+    first.ok(&words("osd destroy 1 --yes --force"));
+    second.refused(&words("store info cluster/osd.1/store"), "was destroyed");
+    second.run(&words("dev start osd.1 --dir DIR"));
+    soon("it does not wait for a key", || log_has(second, "osd.1", "is not this store's number any more"));
 }
 
 #[test]

@@ -10,8 +10,8 @@ use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::Superblock;
 use cairn_store::keys::{DiskKey, Locked, RecoveryKey};
 use cairn_types::{OsdId, OsdUuid};
+use cairn_wire::ErrorCode;
 use rustix::fs::{CWD, Mode};
-use std::convert::Infallible;
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -113,7 +113,8 @@ fn pipe_path(layout: &Layout, osd: OsdId) -> PathBuf {
 }
 
 /// Waits until the holders or an operator give an OSD its key. Without it the OSD has nothing else to do.
-pub async fn wait_for_key(layout: &Layout, locked: &Locked) -> DiskKey {
+/// Returns `None` if the monitors say that this is no longer the OSD's store.
+pub async fn wait_for_key(layout: &Layout, locked: &Locked) -> Option<DiskKey> {
     let path = pipe_path(layout, locked.osd);
     let by_operator = async {
         let error = match receive(&path, locked).await {
@@ -124,9 +125,9 @@ pub async fn wait_for_key(layout: &Layout, locked: &Locked) -> DiskKey {
         std::future::pending().await
     };
     let key = tokio::select! {
-        key = by_operator => key,
-        key = ask_holders(layout, locked) => key,
-        never = report(layout, locked) => match never {},
+        key = by_operator => Some(key),
+        key = ask_holders(layout, locked) => Some(key),
+        () = report(layout, locked) => None,
     };
     // One that stays does no harm.
     let _ = std::fs::remove_file(path);
@@ -163,16 +164,17 @@ async fn ask_holders(layout: &Layout, locked: &Locked) -> DiskKey {
     }
 }
 
-async fn report(layout: &Layout, locked: &Locked) -> Infallible {
+/// Tells the monitors that an OSD is locked, until they refuse its store.
+async fn report(layout: &Layout, locked: &Locked) {
     sleep(REPORT_AFTER).await;
     let (_, session) = Session::until_started(&layout.client_conf()).await;
     let record = OsdKey { uuid: OsdUuid(locked.store), state: KeyState::Locked };
     loop {
         // The monitors may be away, or be rebuilt meanwhile.
-        if session.mon.key_policy(locked.osd).await.is_ok_and(|(_, known)| known != Some(record))
-            && let Err(error) = session.mon.change(KeyCommand::Report(locked.osd, record).into()).await
-        {
-            tracing::debug!(%error, "cannot report that the disk is locked");
+        match session.mon.change(KeyCommand::Report(locked.osd, record).into()).await {
+            Err(error) if error.code() == ErrorCode::NOENT => return,
+            Err(error) => tracing::debug!(%error, "cannot report that the disk is locked"),
+            Ok(_) => {}
         }
         sleep(REPORT_AFTER).await;
     }
