@@ -184,7 +184,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Nbd(command) => cmd::nbd::run(&context, command),
         Command::Bench(command) => cmd::bench::run(&context, command),
         Command::Crush(command) => cmd::crush::run(command),
-        Command::Store(command) => cmd::store::run(context.format, command),
+        Command::Store(command) => cmd::store::run(&context, command),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use cairn_osd::object::{Shared, pack, unpack};
+use cairn_osd::persist::ExportedMaps;
 use cairn_osd::persist::clone_index::{decode_key, encode_key};
 use cairn_pg::{Base, Piece, Progress, Version};
 use cairn_store::{Edit, ReadData, Stat, Transaction};
@@ -12,8 +13,13 @@ const SIZE: u64 = (1 << 20) + 100;
 /// The piece's own data. It ends within a block.
 const EXTENT: (u64, u64) = (8_192, 5_000);
 
-/// Reads the input as a key, and as the bases of a delta.
+/// Reads the input as a key, as the bases of a delta, and as the values of exported maps.
 pub fn decode(input: &[u8]) {
+    let mut file = [b"cairnmap", input].concat();
+    file.extend(crc32fast::hash(&file).to_le_bytes());
+    if let Ok(maps) = ExportedMaps::decode(&file) {
+        assert_eq!(ExportedMaps::decode(&maps.encode()), Ok(maps));
+    }
     if let Some((snap, clone)) = decode_key(PG.pool, input) {
         assert_eq!(encode_key(snap, &clone), input);
     }

@@ -61,7 +61,7 @@ fn describe(keys: &KeyMap, state: Option<KeyState>) -> (&'static str, &'static s
         Some(KeyState::Locked) => ("locked", "encrypted; it waits for its key"),
         Some(KeyState::Open(_)) => ("open", "encrypted, but its disk has the key"),
         Some(state) if keys.is_current(state) => ("protected", "encrypted, and the key is sealed"),
-        Some(_) => ("outdated", "encrypted; it is sealed to former keys until it runs"),
+        Some(_) => ("outdated", "encrypted; it needs former keys until it has run with the new ones"),
     }
 }
 
@@ -95,6 +95,9 @@ async fn status(context: &Context) -> anyhow::Result<()> {
         }
         _ => format!("Key protection is on: only recovery key {id} unlocks the OSDs.\n"),
     };
+    if keys.states(&map).any(|(_, state)| matches!(describe(&keys, state).0, "outdated" | "locked")) {
+        text += "An OSD that has not run since a change of the recovery key still needs the former one.\n";
+    }
     if let Some(osd) = keys.converting {
         text += &format!(
             "The conversion is at {osd}; if it was interrupted, repeat `cairn encryption convert`.\n"
@@ -115,8 +118,13 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
         let behind: Vec<(OsdId, Option<KeyState>)> = behind.collect();
         let Some((osd, _)) = behind.iter().find(|(osd, state)| state.is_some() && map.is_up(*osd)) else {
             for (osd, state) in behind {
-                let why =
-                    if state.is_some() { "down, and follows when it runs" } else { describe(&keys, state).1 };
+                let why = match state {
+                    None => describe(&keys, state).1,
+                    Some(KeyState::Open(_)) => "down, and follows when it runs",
+                    Some(_) => {
+                        "down or locked, and follows when it runs: keep the former recovery key until then"
+                    }
+                };
                 eprintln!("{osd} is {why}.");
             }
             return Ok(());
@@ -127,7 +135,7 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
 }
 
 async fn unlock(context: &Context, args: &UnlockArgs) -> anyhow::Result<()> {
-    let layout = local::open(&args.dir)?;
+    let layout = local::open(&context.dir(&args.dir)?)?;
     let recovery = args.recovery.read()?.context("name the recovery key with --recovery-key FILE")?;
     let (mut unlocked, mut failures) = (Vec::new(), Vec::new());
     for (osd, outcome) in unlock_all(&layout, &recovery).await? {

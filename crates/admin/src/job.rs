@@ -85,6 +85,7 @@ async fn drive(
         })
     };
     let mut progress = spinner();
+    let mut last_hint = None;
     let mut last: Option<(Work, Instant)> = None;
     loop {
         if let Some(versions) = plan.versions() {
@@ -134,7 +135,14 @@ async fn drive(
                 Some(_) => {}
             },
             Step::Wait(what) => {
-                tell(&what);
+                let locked = seen.nodes.keys.locked(&seen.osd_map).next();
+                let hint = locked
+                    .map(|osd| format!("{osd} is locked: run `cairn encryption unlock` on its machine"));
+                if let Some(hint) = hint.as_ref().filter(|_| hint != last_hint) {
+                    super::progress::note(hint);
+                }
+                last_hint = hint;
+                tell(last_hint.as_ref().unwrap_or(&what));
                 progress.set_message(what);
                 progress.tick();
             }

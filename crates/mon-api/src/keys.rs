@@ -134,6 +134,13 @@ impl KeyMap {
         existing.map(|(osd, _)| (*osd, self.state(map, *osd)))
     }
 
+    /// The OSDs that wait for their keys.
+    pub fn locked<'a>(&'a self, map: &'a OsdMap) -> impl Iterator<Item = OsdId> + 'a {
+        let locked =
+            self.states(map).filter(|(osd, state)| *state == Some(KeyState::Locked) && !map.is_up(*osd));
+        locked.map(|(osd, _)| osd)
+    }
+
     /// Whether an OSD in this state has the newest policy on its disk.
     pub fn is_current(&self, state: KeyState) -> bool {
         matches!(state, KeyState::Open(version) | KeyState::Sealed(version) if version == self.policy.version)

@@ -22,6 +22,9 @@ pub struct Args {
     /// Give up an OSD that does not answer. It has to be created anew, and writes that only it has are lost
     #[arg(long, value_name = "OSD", value_parser = parse_osd)]
     without: Vec<OsdId>,
+    /// Files of `cairn store export-maps`, for intact OSDs that cannot run. Their disks can be adopted afterwards
+    #[arg(long, value_name = "FILE", value_delimiter = ',')]
+    maps: Vec<PathBuf>,
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
@@ -33,7 +36,8 @@ pub struct Args {
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let layout = local::open(&context.dir(&args.dir)?)?;
     let confirm: Confirm<'_> = &|text| ask(context, text);
-    let (name, addr, epoch) = block_on(rebuild(&layout, &args.without, (!args.yes).then_some(confirm)))?;
+    let (name, addr, epoch) =
+        block_on(rebuild(&layout, &args.without, &args.maps, (!args.yes).then_some(confirm)))?;
     let more = match NodeConf::load(&layout)? {
         Some(_) => "The other machines add theirs within a minute.".to_owned(),
         None => format!("`cairn mon add b{}` adds another one.", dir_option(layout.dir())),

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 /// Create a cluster, with this machine as the first
 ///
 /// The machine gets a monitor, a mgr and the key that signs certificates. `cairn node invite` then adds
-/// other machines. With --adopt it continues a cluster of one machine, whose system disk is lost, from its OSDs.
+/// other machines. With --adopt it continues a cluster that has lost all system disks, from its OSDs.
 #[derive(clap::Args)]
 pub struct Args {
     /// Create the pool `vms` at once, with a single replica. Without this it is created when three machines
@@ -25,11 +25,14 @@ pub struct Args {
     /// With --adopt: an OSD whose disk is lost, too
     #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd, requires = "adopt")]
     without: Vec<cairn_types::OsdId>,
+    /// With --adopt: files of `cairn store export-maps` for the OSDs of other machines, which join afterwards
+    #[arg(long, value_name = "FILE", value_delimiter = ',', requires = "adopt")]
+    maps: Vec<std::path::PathBuf>,
     #[command(flatten)]
     machine: MachineArgs,
 }
 
-pub fn run(context: &Context, Args { single, without, machine: args }: &Args) -> anyhow::Result<()> {
+pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Args) -> anyhow::Result<()> {
     check(args)?;
     let (name, address) = (guess::name(args.name.as_deref())?, guess::address(args.addresses.address)?);
     let (cluster_address, bind) = (args.addresses.cluster_address.unwrap_or(address), args.addresses.bind);
@@ -39,7 +42,7 @@ pub fn run(context: &Context, Args { single, without, machine: args }: &Args) ->
     let node = NodeConf { name, address, cluster_address, bind, authority: ports[0], witness: false };
 
     let revival = (!args.adopt.is_empty())
-        .then(|| Revival::read(&args.adopt, without, args.recovered.get()))
+        .then(|| Revival::read(&args.adopt, without, maps, args.recovered.get()))
         .transpose()?;
     let (fsid, now) =
         (revival.as_ref().map_or_else(|| Fsid(random_uuid()), Revival::fsid), SystemTime::now());
@@ -70,7 +73,13 @@ pub fn run(context: &Context, Args { single, without, machine: args }: &Args) ->
         false => format!(" --conf {}", ShellWord(&layout.client_conf().to_string_lossy())),
     };
     let add = match single {
-_ if !without.is_empty() => "Data that only the missing OSDs had is lost: follow `cairn health`. VMs and users must be defined again.\n".to_owned(),
+        _ if !maps.is_empty() => {
+            format!("Add the other machines with `cairn node invite{option}` and `cairn node join TOKEN --adopt DISK`.\n")
+        }
+        _ if !without.is_empty() => {
+            "Data that only the missing OSDs had is lost: follow `cairn health`. VMs and users must be defined again.\n"
+                .to_owned()
+        }
         _ if !args.adopt.is_empty() => {
             "Pools and images are back. VMs, schedules, users and clients must be defined again.\n".to_owned()
         }

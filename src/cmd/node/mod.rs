@@ -237,7 +237,9 @@ async fn begin(
         for device in &args.adopt {
             let taken = adopt(&session, layout, device, None, args.recovered.get()).await;
             osds.push(
-                taken.context("this machine belongs to the cluster now; go on with `cairn osd adopt`")?,
+                taken.context(
+                    "this machine has joined, but a disk is not adopted; `cairn osd adopt` retries",
+                )?,
             );
         }
         if args.device.is_some() {

@@ -2,7 +2,7 @@
 //!
 //! The output is written while the store is read, since a store may hold millions of objects.
 
-use super::{Format, RecoveryArg, about, key_for_tool, open, table, text};
+use super::{Context, Format, RecoveryArg, about, key_for_tool, open, table, text};
 use anyhow::{anyhow, bail};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
@@ -34,8 +34,8 @@ pub struct Args {
 }
 
 /// Prints the requested parts of a store.
-pub fn run(args: &Args) -> anyhow::Result<()> {
-    let key = key_for_tool(&args.device, &args.recovery)?;
+pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
+    let key = key_for_tool(context, &args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, Access::ReadOnly)?;
     let mut dump = Dump::open_with_key(&medium, key.as_ref()).map_err(about(&args.device))?;
     let mut out = BufWriter::new(io::stdout().lock());

@@ -1,6 +1,6 @@
 //! `cairn store fsck`.
 
-use super::{Format, RecoveryArg, about, key_for_tool, open, print, print_json, text};
+use super::{Context, Format, RecoveryArg, about, key_for_tool, open, print, print_json, text};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
 use cairn_store::fsck::{FsckOptions, FsckReport, check_with_key};
@@ -50,8 +50,8 @@ pub struct Args {
 }
 
 /// Checks a store. Handles errors itself, since its exit codes differ from those of other commands.
-pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let code = match checked(args) {
+pub fn run(context: &Context, args: &Args) -> anyhow::Result<ExitCode> {
+    let code = match checked(context, args) {
         Ok(report) => {
             let code = exit_code(&report);
             let printed = match args.format {
@@ -69,9 +69,9 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(code.into())
 }
 
-fn checked(args: &Args) -> anyhow::Result<FsckReport> {
+fn checked(context: &Context, args: &Args) -> anyhow::Result<FsckReport> {
     let access = if args.repair { Access::ReadWrite } else { Access::ReadOnly };
-    let key = key_for_tool(&args.device, &args.recovery)?;
+    let key = key_for_tool(context, &args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, access)?;
     let options = FsckOptions { deep: args.deep, repair: args.repair };
     let bar = progress_bar(args.deep);

@@ -1,6 +1,6 @@
 //! `cairn store info`.
 
-use super::{Format, RecoveryArg, about, key_for_tool, open, print, print_json, table, text};
+use super::{Context, Format, RecoveryArg, about, key_for_tool, open, print, print_json, table, text};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::Access;
 use cairn_store::dump::{CheckpointDump, Dump, SuperblockDump};
@@ -66,9 +66,9 @@ struct Log {
 }
 
 /// Prints the parameters and the state of a store.
-pub fn run(args: &Args) -> anyhow::Result<()> {
+pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let failed = about(&args.device);
-    let key = key_for_tool(&args.device, &args.recovery)?;
+    let key = key_for_tool(context, &args.device, &args.recovery)?;
     let medium: Arc<dyn BlockingDevice> = open(&args.device, Access::ReadOnly)?;
     let dump = Dump::open_with_key(&medium, key.as_ref()).map_err(&failed)?;
     let superblock = dump.superblock();

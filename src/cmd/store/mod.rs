@@ -2,13 +2,16 @@
 
 mod create;
 mod dump;
+mod export_maps;
 mod fsck;
 mod info;
 
 use crate::local::device::{about, open};
-use crate::local::unlock::{RecoveryArg, key_for_tool};
+use crate::local::unlock::{self, RecoveryArg};
 
-use super::{Format, ignore_broken_pipe, print, print_json, table, text};
+use super::{Context, Format, ignore_broken_pipe, print, print_json, table, text};
+use cairn_store::keys::DiskKey;
+use std::path::Path;
 use std::process::ExitCode;
 
 /// Subcommands of `cairn store`.
@@ -18,21 +21,30 @@ pub enum Command {
     Info(info::Args),
     Fsck(fsck::Args),
     Dump(dump::Args),
+    ExportMaps(export_maps::Args),
     Bench(cairn_bench::store::Args),
 }
 
 /// Runs a subcommand of `cairn store`.
-pub fn run(format: Format, command: Command) -> anyhow::Result<ExitCode> {
+pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     let outcome = match command {
         Command::Create(args) => create::run(&args),
-        Command::Info(args) => info::run(&args),
-        Command::Fsck(args) => return fsck::run(&args),
-        Command::Dump(args) => dump::run(&args),
-        Command::Bench(args) => match format {
+        Command::Info(args) => info::run(context, &args),
+        Command::Fsck(args) => return fsck::run(context, &args),
+        Command::Dump(args) => dump::run(context, &args),
+        Command::ExportMaps(args) => export_maps::run(context, &args),
+        Command::Bench(args) => match context.format {
             Format::Text => cairn_bench::store::run(&args, &print).map(drop),
             Format::Json => print_json(&cairn_bench::store::run(&args, &|_| Ok(()))?),
         },
     };
     outcome.or_else(ignore_broken_pipe)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The key of a protected store.
+fn key_for_tool(context: &Context, device: &Path, recovery: &RecoveryArg) -> anyhow::Result<Option<DiskKey>> {
+    // These commands also work without any cluster.
+    let dir = context.dir(Path::new(crate::local::DEFAULT_DIR)).ok();
+    unlock::key_for_tool(dir.as_deref(), device, recovery)
 }

@@ -96,6 +96,11 @@ fn any_two_machines_start_unattended_and_one_needs_the_recovery_key() {
     }
     assert!(first.ok(&words("store dump data --recovery-key key")).contains("rbd_id.old"));
     first.ok(&words("store fsck data --deep --recovery-key key"));
+    let typed =
+        first.run(&["osd", "adopt", "--device", "data", "--recovery-key", &"0123-".repeat(11)]).stderr;
+    assert!(
+        String::from_utf8(typed).is_ok_and(|said| said.contains("takes a file") && !said.contains("0123"))
+    );
     assert_eq!(sum(), before);
     assert_eq!(first.json(&words("encryption unlock --dir DIR --recovery-key key"))["unlocked"], json!([0]));
     soon("it has its store", || !first.path("cluster/osd.0/unlock").exists());
@@ -109,7 +114,7 @@ fn any_two_machines_start_unattended_and_one_needs_the_recovery_key() {
     });
     first.ok(&words("dev start mon.n1 --dir DIR"));
     first.ok(&words("dev stop osd.0 --dir DIR"));
-    first.ok(&words("store fsck cluster/osd.0/store"));
+    first.ok(&words("store fsck data"));
     first.ok(&words("dev start osd.0 --dir DIR"));
     first.wait_for("both are up", |status| status["osd"]["up"] == 2);
     first.ok(&words("encryption unprotect --yes"));
@@ -124,7 +129,7 @@ fn a_removed_machine_gets_no_share_and_the_others_replace_their_keys() {
     let keys = || [first, second].map(|host| std::fs::read(host.path("cluster/ca/holder.key")).unwrap());
     let before = keys();
     third.switch_off();
-    third.ok(&words("store info cluster/osd.2/store"));
+    third.ok(&words("store info data"));
     first.wait_for_health("NODE_DOWN");
     first.ok(&words("node rm n3"));
     third.refused(&words("store info cluster/osd.2/store"), "was removed");
@@ -219,4 +224,64 @@ fn old_osds_are_converted_under_load_by_a_command_that_is_killed() {
     assert_eq!(weight(), weight_before);
     disks.push(first.path("cluster/osd.3/store").display().to_string());
     assert!(!disks.iter().any(|disk| contains(disk, MARKER)));
+}
+
+/// Has one replica of each PG, so that no OSD can be spared. Returns the disks.
+fn lose_system_disks(hosts: &Hosts, first_lost: usize) -> Vec<String> {
+    let (disks, first) = (cluster(hosts), &hosts.all()[0]);
+    first.ok(&words("pool create single --size 1 --pg-num 8"));
+    import(first, "single/disk", 48);
+    protect(hosts, &[]);
+    hosts.all().iter().for_each(Host::switch_off);
+    hosts.all()[first_lost..].iter().for_each(reinstall);
+    for host in &hosts.all()[1..] {
+        host.refused(&words("store export-maps data maps"), "--recovery-key");
+        host.ok(&words("store export-maps data maps --recovery-key key"));
+        assert!(!host.run(&words("store export-maps data data --recovery-key key")).status.success());
+    }
+    disks
+}
+
+fn adopt_the_others(hosts: &Hosts, disks: &[String]) {
+    let first = &hosts.all()[0];
+    for (host, disk) in hosts.all().iter().zip(disks).skip(1) {
+        host.join_with(&first.invite(), &["--adopt", disk, "--recovery-key", "key"]);
+    }
+    first.wait_for("all is clean", |status| is_clean(status) && status["osd"]["up"] == 3);
+    assert!(has(first, "single/disk", 48) && has(first, "vms/old", 48));
+}
+
+#[test]
+fn nothing_is_lost_with_two_of_three_system_disks() {
+    let hosts = Hosts::new(3);
+    let (disks, first) = (lose_system_disks(&hosts, 1), &hosts.all()[0]);
+    first.switch_on();
+    soon("its OSD waits", || first.path("cluster/osd.0/unlock").exists());
+    first.ok(&words("encryption unlock --recovery-key key"));
+    soon("its OSD runs", || !first.path("cluster/osd.0/unlock").exists());
+    first.ok(&words("dev stop mon.n1 --dir DIR"));
+    first.refused(&words("mon rebuild --yes --maps ../n2/maps"), "cairn store export-maps");
+    first.refused(&words("mon rebuild --yes --maps ../n2/maps,key"), "it has no exported maps");
+    first.ok(&words("mon rebuild --yes --maps ../n2/maps,../n3/maps"));
+    ["n2", "n3"].into_iter().for_each(|node| _ = first.ok(&["node", "rm", node, "--keep-osds"]));
+    adopt_the_others(&hosts, &disks);
+    soon("all hold keys again", || {
+        first.json(&["encryption", "status"])["holders"] == json!(["n1", "n2", "n3"])
+            && states(first) == ["protected"; 3]
+    });
+}
+
+#[test]
+fn no_image_is_lost_with_all_system_disks() {
+    let hosts = Hosts::new(3);
+    let (disks, first) = (lose_system_disks(&hosts, 0), &hosts.all()[0]);
+    let (public, between) = (&first.address, &first.cluster_address);
+    let init =
+        format!("node init --dir DIR --detach --address {public} --cluster-address {between} --adopt data");
+    first.refused(
+        &words(&format!("{init} --recovery-key key --maps ../n2/maps")),
+        "osd.2 is on none of these disks",
+    );
+    first.ok(&words(&format!("{init} --recovery-key key --maps ../n2/maps,../n3/maps")));
+    adopt_the_others(&hosts, &disks);
 }

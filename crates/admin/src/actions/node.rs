@@ -158,7 +158,7 @@ impl Action for Remove {
         }
         let of_key = super::auth::key_after_removal(admin, node, self.last_key).await?;
         let (down_osds, of_osds) = if self.keep_osds {
-            (DownOsds::Kept, " Its OSDs wait for `cairn osd adopt`.".to_owned())
+            (DownOsds::Kept, " `cairn osd adopt` takes over its OSDs, unless they are destroyed.".to_owned())
         } else {
             let machine =
                 machines(admin.mon()).await?.into_iter().find(|(machine, _)| machine.name == node.as_str());

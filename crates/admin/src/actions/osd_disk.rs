@@ -300,6 +300,10 @@ impl Action for Adopt {
         self.node.is_none().then_some(&self.dir)
     }
 
+    fn check(&self) -> anyhow::Result<()> {
+        self.recovery.check()
+    }
+
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let adopted = |osd: OsdId| {
             done(format!("{osd} is adopted, and running."), CreatedOsd { osd: Some(osd.0), task: None })

@@ -7,6 +7,7 @@ pub mod convert;
 pub mod device;
 pub mod disks;
 pub mod encrypt;
+pub mod exported;
 pub mod genesis;
 pub mod legacy;
 pub mod locate;

@@ -7,7 +7,6 @@ use super::store::{self, Disk, Found};
 use crate::session::Session;
 use anyhow::{Context, Error, bail};
 use cairn_conf::{ClientConf, CreateError, DaemonConf, DaemonPlan, Layout, Role, create_daemon};
-use cairn_mon_api::keys::Protection;
 use cairn_mon_api::{Content, OsdCommand, Request};
 use cairn_node::NodeError;
 use cairn_node::authority::credentials;
@@ -152,8 +151,8 @@ async fn create_as(
             osd.0
         );
     }
-    let protection = session.mon.nodes().await?.keys.policy.protection;
-    if new.is_plain && protection.recovery().is_some() {
+    let recipients = session.mon.nodes().await?.keys.policy.recipients();
+    if new.is_plain && recipients.is_some() {
         bail!("key protection is on, so each new OSD must be encrypted: leave --no-encryption out");
     }
     if let Some(path) = &new.device {
@@ -196,8 +195,11 @@ async fn create_as(
         }
     };
     cairn_node::start_one(layout, &name)?;
-    match (protection, key) {
-        (Protection::Manual(_), Some(key)) => super::unlock::hand_over(session, layout, osd, &key).await,
+    match (recipients, key) {
+        // No two holders can unlock it.
+        (Some(to), Some(key)) if to.holders.len() < 2 => {
+            super::unlock::hand_over(session, layout, osd, &key).await
+        }
         _ => Ok(()),
     }
 }

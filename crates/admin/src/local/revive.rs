@@ -1,6 +1,7 @@
-//! Continues a cluster of one machine from its disks, after its system disk was lost with monitor and keys.
+//! Continues a cluster from its disks, after all system disks were lost with monitors and keys.
 
 use super::adopt::{check_wanted, identify, load};
+use super::exported::Exported;
 use super::genesis::found_with;
 use crate::session::block_on;
 use anyhow::{Context, bail};
@@ -20,10 +21,12 @@ pub struct Revival {
 }
 
 impl Revival {
-    /// Reads the disks, which must be all of their cluster, except those of the OSDs `without`.
+    /// Reads the disks, which must be all of their cluster, except those of the OSDs `without` and those whose
+    /// maps are `exported`.
     pub fn read(
         devices: &[PathBuf],
         without: &[OsdId],
+        exported: &[PathBuf],
         recovery: Option<&RecoveryKey>,
     ) -> anyhow::Result<Revival> {
         let stores = devices.iter().map(|device| identify(device)).collect::<anyhow::Result<Vec<_>>>()?;
@@ -42,23 +45,42 @@ impl Revival {
             increments.iter().try_for_each(|change| newest.follow(change))?;
             all.push(Revival { first, increments, newest, without: without.to_vec() });
         }
+        let files = Exported::read_all(exported)?;
+        // The check below names a file of another cluster.
+        for Exported { maps, newest, .. } in
+            files.values().filter(|it| it.newest.fsid.0 == stores[0].cluster).cloned()
+        {
+            all.push(Revival {
+                first: maps.first,
+                increments: maps.increments,
+                newest,
+                without: without.to_vec(),
+            });
+        }
         let best = all.into_iter().max_by_key(|it| (it.newest.epoch, std::cmp::Reverse(it.first.epoch)));
         let best = best.context("these OSDs have never run, so they have no data: leave --adopt out")?;
         let map = &best.newest;
         devices.iter().zip(&stores).try_for_each(|(device, store)| check_wanted(map, device, store))?;
+        files.values().try_for_each(|file| file.check(map))?;
         let machines =
             map.auth.iter().filter(|(_, entity)| entity.rights == Rights::Machine && !entity.is_revoked());
-        if let several @ [_, _, ..] = &machines.map(|(name, _)| name.id()).collect::<Vec<_>>()[..] {
+        if let several @ [_, _, ..] = &machines.map(|(name, _)| name.id()).collect::<Vec<_>>()[..]
+            && files.is_empty()
+        {
             bail!(
-                "these disks belong to a cluster of {}: join that with `cairn node join TOKEN --adopt DISK`",
+                "these disks belong to a cluster of {}: join that with `cairn node join TOKEN --adopt DISK`. If \
+                 all its system disks are lost, run `cairn store export-maps` for the other machines' disks, and add --maps FILE",
                 several.join(", ")
             );
         }
         for (osd, info) in map.osds.iter().filter(|(_, info)| !info.is_destroyed()) {
-            match (stores.iter().any(|store| store.osd == osd.0), without.contains(osd)) {
+            match (
+                stores.iter().any(|store| store.osd == osd.0) || files.contains_key(osd),
+                without.contains(osd),
+            ) {
                 (true, true) => bail!("one of the disks has {osd}: leave `--without {}` out", osd.0),
                 (false, false) if info.up_from.0 > 0 => bail!(
-                    "{osd} is on none of these disks, and may have newer writes: add its disk to --adopt, or give it up \
+                    "{osd} is on none of these disks, and may have newer writes: add its disk to --adopt or --maps, or give it up \
                      with `--without {}`",
                     osd.0
                 ),

@@ -1,6 +1,7 @@
 //! Gets the key of an encrypted store: from the key holders, or by the recovery key. No key is written to a file.
 
 use super::device::about;
+use crate::error::invalid;
 use crate::session::Session;
 use anyhow::{Context, bail, ensure};
 use cairn_conf::{ClientConf, Layout};
@@ -32,21 +33,27 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct RecoveryArg {
     /// File with the recovery key of encrypted disks, or - to type it
-    #[arg(long, value_name = "FILE", value_parser = parse_file)]
+    #[arg(long, value_name = "FILE")]
     pub recovery_key: Option<PathBuf>,
 }
 
-/// Refuses the key itself, which would get into the audit log.
-fn parse_file(text: &str) -> Result<PathBuf, &'static str> {
-    match text.bytes().filter(u8::is_ascii_hexdigit).count() >= 40 && !Path::new(text).exists() {
-        true => Err("name a file that has the key, or - to type it"),
-        false => Ok(text.into()),
-    }
-}
-
 impl RecoveryArg {
+    /// Refuses the key itself in place of a file, before an error or the audit log repeats it.
+    pub fn check(&self) -> anyhow::Result<()> {
+        let digits = |path: &Path| path.to_string_lossy().bytes().filter(u8::is_ascii_hexdigit).count();
+        match &self.recovery_key {
+            Some(path) if digits(path) >= 40 && path.components().count() == 1 && !path.exists() => {
+                Err(invalid(
+                    "--recovery-key takes a file, or - to type the key: remove this command from the shell's history",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Reads the key. Call it once, since it may come from the standard input.
     pub fn read(&self) -> anyhow::Result<Option<RecoveryKey>> {
+        self.check()?;
         let Some(path) = &self.recovery_key else { return Ok(None) };
         let (mut bytes, is_standard) = (Vec::new(), path == Path::new("-"));
         let read = match is_standard {
@@ -90,8 +97,12 @@ pub async fn key_of(
     )
 }
 
-/// As [`key_of`], for an offline tool. It asks as the machine whose directory has the store, or else as this one.
-pub fn key_for_tool(device: &Path, recovery: &RecoveryArg) -> anyhow::Result<Option<DiskKey>> {
+/// As [`key_of`], for an offline tool. It asks as the machine whose directory has the store, or else as that of `dir`.
+pub fn key_for_tool(
+    dir: Option<&Path>,
+    device: &Path,
+    recovery: &RecoveryArg,
+) -> anyhow::Result<Option<DiskKey>> {
     let recovery = recovery.read()?;
     let superblock =
         Superblock::read(&*super::device::open(device, Access::ReadOnly)?).map_err(about(device))?;
@@ -99,7 +110,7 @@ pub fn key_for_tool(device: &Path, recovery: &RecoveryArg) -> anyhow::Result<Opt
         return Ok(None);
     }
     let own = std::path::absolute(device)?;
-    let dirs = own.ancestors().nth(2).into_iter().chain([Path::new(super::NODE_DIR)]);
+    let dirs = own.ancestors().nth(2).into_iter().chain(dir).chain([Path::new(super::NODE_DIR)]);
     let is_of_store = |layout: &Layout| {
         ClientConf::load(&layout.client_conf()).is_ok_and(|conf| conf.fsid.0 == superblock.cluster)
     };

@@ -120,7 +120,7 @@ pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeE
         asked.spawn(async move {
             let asking = System.ask(signer.all().collect(), Who::Member(&identity), &request);
             match timeout(ASK_TIMEOUT, asking).await {
-                Ok(Ok(answer)) => Ok(answer.shares),
+                Ok(Ok(answer)) => Ok((signer.ips(), answer.shares)),
                 Err(_) | Ok(Err(NodeError::Unreachable { .. })) => {
                     Err(format!("; {} does not answer", signer.ips()))
                 }
@@ -130,9 +130,15 @@ pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeE
     }
     // Its agent need not run. If its file is unreadable, two others can still answer.
     let (mut shares, mut failures) = (own_shares(layout, &request).unwrap_or_default(), BTreeSet::new());
+    let is_needed = |share: &Share| {
+        locked.area.recipients().is_some_and(|to| to.holders.values().any(|key| *key == share.holder))
+    };
     while let Some(answer) = asked.join_next().await {
         match answer.unwrap_or_else(|error| Err(format!("; {error}"))) {
-            Ok(more) => shares.extend(more.into_iter().take(SHARES_MAX)),
+            Ok((_, more)) if more.iter().any(is_needed) => {
+                shares.extend(more.into_iter().filter(is_needed).take(1))
+            }
+            Ok((ips, _)) => _ = failures.insert(format!("; {ips} answers, but has no key for this disk")),
             Err(why) => _ = failures.insert(why),
         }
         if let Some(key) = locked.combine(&shares) {
@@ -141,10 +147,6 @@ pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeE
     }
     Err(lacking(failures.into_iter().collect()))
 }
-
-/// Most shares that count in one answer: a holder has one more key for each machine that was removed while an OSD
-/// stayed down.
-const SHARES_MAX: usize = 64;
 
 /// Keeps this machine's keys as the cluster's policy needs them, for as long as the future is polled.
 pub async fn hold_keys(layout: Layout, node: HostName, mon: MonClient) {
@@ -176,6 +178,13 @@ async fn step(layout: &Layout, node: &HostName, mon: &MonClient) -> Result<bool,
     let mut keys = load_keys(layout)?;
     let has_monitor = layout.daemons()?.iter().any(|daemon| daemon.kind() == EntityKind::Mon);
     let public: Vec<_> = keys.iter().map(HolderKey::public).collect();
+    let listed = nodes.keys.policy.holders.get(node);
+    if listed.is_some_and(|listed| !public.contains(&listed.key)) {
+        tracing::warn!(
+            "{} is damaged or lost: the OSDs are sealed to a new key",
+            keys_path(layout).display()
+        );
+    }
     match (Holder { node, keys: &public, has_monitor }).next(&nodes.keys, &map) {
         None => return remembered.map(|()| false),
         Some(Step::AddKey) => {

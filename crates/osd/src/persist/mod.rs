@@ -16,6 +16,7 @@ mod answer;
 mod bases;
 pub mod clone_index;
 mod clones;
+mod export;
 mod flat;
 mod form;
 mod group;
@@ -29,6 +30,7 @@ mod writer;
 
 pub use answer::{Answering, Reading, Step, read_result, sweep};
 pub use clones::{CloneStore, find_clones};
+pub use export::ExportedMaps;
 pub use form::FormError;
 pub use group::{GroupWriter, LoadedGroup, begin_removal, load_group, meta_object, step_bytes};
 pub use host::{

@@ -2,6 +2,7 @@
 
 mod osds;
 
+use super::exported::Exported;
 use super::mon::remove;
 use crate::local::machine::Machine;
 use crate::session::now_ms;
@@ -12,6 +13,7 @@ use cairn_conf::{ClientConf, DaemonConf, DaemonPlan, Layout, NodeConf, Role, cre
 use cairn_mon::daemon::{self, Seed};
 use cairn_mon::monitor::decode_state;
 use cairn_mon::service::{ClusterState, Heir, Remains};
+use cairn_mon_api::{OsdCommand, Request};
 use cairn_net::{
     Config, ConnectError, Credentials, Endpoint, Expect, Identity, Receive, Validity, random_u64,
 };
@@ -21,18 +23,25 @@ use futures_util::future::join_all;
 use osds::Found;
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
+use std::path::PathBuf;
 use std::time::SystemTime;
 
 /// Gets what is about to happen, and fails if it must not.
 pub type Confirm<'a> = &'a dyn Fn(&str) -> anyhow::Result<()>;
 
-/// Makes one monitor on this machine, which continues from the newest map. `without` has the OSDs to give up.
+/// Makes one monitor on this machine, which continues from the newest map. `without` has the OSDs to give up,
+/// and `exported` the files with the maps of those that cannot run.
 pub async fn rebuild(
     layout: &Layout,
     without: &[OsdId],
+    exported: &[PathBuf],
     confirm: Option<Confirm<'_>>,
 ) -> anyhow::Result<(EntityName, SocketAddrs, Epoch)> {
     let conf = ClientConf::load(&layout.client_conf())?;
+    let files = Exported::read_all(exported)?;
+    if let Some((osd, _)) = files.iter().find(|(_, file)| file.newest.fsid != conf.fsid) {
+        bail!("the maps of {osd} are of another cluster: leave that file out");
+    }
     let identity = conf.load_identity()?;
     let session = SessionId::without_monitors(identity.name());
     let endpoint = Endpoint::bind(Config { incarnation: session.0, ..Config::new(identity, None) }).await?;
@@ -40,7 +49,7 @@ pub async fn rebuild(
     let (name, addr) = heir(layout, &conf.monitors)?;
 
     let credentials = new_credentials(layout, &name)?;
-    let found = osds::ask_all(&endpoint, layout).await?;
+    let found = osds::ask_all(&endpoint, layout, &files).await?;
     let unknown = given_up(&found, without)?;
     found.check()?;
     let Some((_, maps)) = found.most_advanced() else {
@@ -62,7 +71,7 @@ pub async fn rebuild(
         confirm(&text)?;
         // It may have taken long to answer.
         refuse_running(&endpoint, &conf.monitors).await?;
-        if osds::ask_all(&endpoint, layout).await?.epochs() != found.epochs() {
+        if osds::ask_all(&endpoint, layout, &files).await?.epochs() != found.epochs() {
             bail!(
                 "nothing was changed: other OSDs answer than before the question, or a monitor has given them newer maps; run the \
                  command again"
@@ -85,7 +94,10 @@ pub async fn rebuild(
     let state = ClusterState::rebuild(remains, heir, Timestamp(now_ms()), random_u64())?;
     let epoch = state.osd_map().epoch;
     install(layout, &name, addr, credentials, state).await?;
-    wait_for_answer(&ClientConf::load(&layout.client_conf())?).await?;
+    let session = wait_for_answer(&ClientConf::load(&layout.client_conf())?).await?;
+    if !found.offline.is_empty() {
+        session.mon.change(Request::Osd(OsdCommand::Down { osds: found.offline.clone() })).await?;
+    }
     Ok((name, addr, epoch))
 }
 
@@ -145,7 +157,10 @@ fn new_credentials(layout: &Layout, name: &EntityName) -> anyhow::Result<Option<
 /// The OSDs to give up: those that do not answer, if the operator has named them all.
 fn given_up(found: &Found, without: &[OsdId]) -> anyhow::Result<Vec<OsdId>> {
     if let Some(osd) = without.iter().find(|osd| found.maps.contains_key(osd)) {
-        bail!("{osd} has answered: leave `--without {}` out, or stop it if it must not take part", osd.0);
+        bail!(
+            "{osd} has answered, or its maps are given: leave `--without {}` out, or stop it if it must not take part",
+            osd.0
+        );
     }
     let mut open = found.missing.iter().filter(|(osd, _)| !without.contains(osd));
     if let Some((osd, why)) = open.next() {
@@ -154,8 +169,9 @@ fn given_up(found: &Found, without: &[OsdId]) -> anyhow::Result<Vec<OsdId>> {
             n => format!(" (and {n} more)"),
         };
         bail!(
-            "{osd}{others} may have newer maps and writes than the others, and does not answer: {why}; start it, or give it up with \
-             `--without {}` if its disk is lost",
+            "{osd}{others} may have newer maps and writes than the others, and does not answer: {why}; start it. If its machine has \
+             lost its system disk, run `cairn store export-maps` there and add --maps FILE. If its own disk is lost, give it up \
+             for good with `--without {}`",
             osd.0
         );
     }
@@ -166,6 +182,7 @@ fn describe(found: &Found, unknown: &[OsdId]) -> String {
     let known = found.maps.iter().map(|(osd, maps)| {
         let addr = maps.newest.osds.get(osd).and_then(|info| info.public);
         let addr = addr.map_or_else(String::new, |addr| addr.socket.to_string());
+        let addr = if found.offline.contains(osd) { "from a file".to_owned() } else { addr };
         [osd.to_string(), addr, maps.newest.epoch.to_string(), maps.newest.modified.to_string()]
     });
     let lost = unknown.iter().map(|osd| [osd.to_string(), "given up".into(), String::new(), String::new()]);

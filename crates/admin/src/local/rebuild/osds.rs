@@ -1,5 +1,6 @@
 //! The maps that the OSDs have in their stores.
 
+use crate::local::exported::Exported;
 use anyhow::{anyhow, bail};
 use cairn_conf::{DaemonConf, Layout};
 use cairn_mon::service::osd::OsdMapHistory;
@@ -32,6 +33,8 @@ pub struct Found {
     pub maps: BTreeMap<OsdId, OsdMaps>,
     /// OSDs that did not answer, with the reason.
     pub missing: BTreeMap<OsdId, String>,
+    /// OSDs that did not answer, and whose maps are from files.
+    pub offline: Vec<OsdId>,
 }
 
 impl Found {
@@ -63,9 +66,14 @@ impl Found {
     }
 }
 
-/// Asks the OSDs of this machine, and all others that their maps name.
-pub async fn ask_all(endpoint: &Endpoint, layout: &Layout) -> anyhow::Result<Found> {
-    let mut to_ask = BTreeMap::new();
+/// Asks the OSDs of this machine, and all others that their maps name. A file stands in for one that does not answer.
+pub(super) async fn ask_all(
+    endpoint: &Endpoint,
+    layout: &Layout,
+    files: &BTreeMap<OsdId, Exported>,
+) -> anyhow::Result<Found> {
+    let addr = |osd, file: &Exported| Some(file.newest.osds.get(&osd)?.public?.socket);
+    let mut to_ask: BTreeMap<_, _> = files.iter().map(|(&osd, file)| (osd, addr(osd, file))).collect();
     for name in layout.daemons()? {
         if let Some(osd) = name.osd_id() {
             to_ask.insert(osd, Some(DaemonConf::load(&layout.daemon_conf(&name))?.listen));
@@ -79,6 +87,13 @@ pub async fn ask_all(endpoint: &Endpoint, layout: &Layout) -> anyhow::Result<Fou
                 Ok(Some(maps)) => drop(found.maps.insert(osd, maps)),
                 // It was created, and has never run.
                 Ok(None) => {}
+                Err(_) if files.contains_key(&osd) => {
+                    let Exported { maps, newest, .. } = files[&osd].clone();
+                    found
+                        .maps
+                        .insert(osd, OsdMaps { first: maps.first, increments: maps.increments, newest });
+                    found.offline.push(osd);
+                }
                 Err(error) => drop(found.missing.insert(osd, format!("{error:#}"))),
             }
         }
@@ -93,6 +108,7 @@ pub async fn ask_all(endpoint: &Endpoint, layout: &Layout) -> anyhow::Result<Fou
         // An OSD that the cluster has removed is of no interest.
         let is_there = |osd: &OsdId| newest.osds.get(osd).is_some_and(|info| !info.is_destroyed());
         found.missing.retain(|osd, _| is_there(osd));
+        found.offline.iter().try_for_each(|osd| files[osd].check(&newest))?;
     }
     Ok(found)
 }

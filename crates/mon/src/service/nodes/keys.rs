@@ -130,11 +130,11 @@ pub(super) fn forget_node(keys: &mut KeyMap, node: &HostName, now: Timestamp) {
 pub(super) fn check(view: View<'_>, health: &mut Health) {
     let (keys, map) = (&view.state.services.nodes.keys, view.state.osd_map());
     let (protection, holders) = (keys.policy.protection, keys.policy.holders.len());
-    let locked = keys.states(map).filter(|(osd, state)| *state == Some(KeyState::Locked) && !map.is_up(*osd));
-    let detail: Vec<String> = locked.map(|(osd, _)| format!("{osd} waits for the key of its disk")).collect();
+    let detail: Vec<String> =
+        keys.locked(map).map(|osd| format!("{osd} waits for the key of its disk")).collect();
     let summary = format!("{} locked", count_of(detail.len() as u64, "OSD"));
     let step = match protection {
-        Protection::Machines(_) => {
+        Protection::Machines(_) if holders > 1 => {
             "start the machines that the OSD's log names, or run `cairn encryption unlock --recovery-key FILE` on its machine"
         }
         _ => "run `cairn encryption unlock --recovery-key FILE` on the OSD's machine",

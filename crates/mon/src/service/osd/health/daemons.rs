@@ -80,7 +80,10 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
     let all_flap = down.iter().all(|osd| flapping_until(view.state.osd_record(*osd), view.now).is_some());
     let flapping =
         all_flap.then_some("find the cause as OSD_FLAPPING says; the OSDs then boot by themselves");
-    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, flapping.unwrap_or(&step));
+    let locked: Vec<OsdId> = view.state.services.nodes.keys.locked(map).collect();
+    let unlock = down.iter().all(|osd| locked.contains(osd)).then_some("unlock the disks as OSD_LOCKED says");
+    let remedy = unlock.or(flapping);
+    add(health, HealthCode::OsdDown, Severity::Warning, summary, detail, remedy.unwrap_or(&step));
 
     let hosts = topology.by_host();
     let dead: Vec<(&&str, &Vec<OsdId>)> =
@@ -97,7 +100,7 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         true => "the machine answers, but none of its OSDs: look at its disks and their controller",
         false => "look at the host's power and network, then start its daemons",
     };
-    add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, flapping.unwrap_or(step));
+    add(health, HealthCode::OsdHostDown, Severity::Warning, summary, detail, remedy.unwrap_or(step));
 }
 
 /// The commands that give these OSDs new disks. `osd replace` needs the agent of a machine.
