@@ -13,6 +13,7 @@ class Cairn:
     def __init__(self, name, program, osd_mib, has_read_cache):
         self.name, self.program, self.osd_size = name, program, f"{osd_mib}MiB"
         self.has_read_cache = has_read_cache
+        self.new_osd = ["--no-encryption"] if name == "plain" else []
         self.start()
         for osd in range(3):
             self.prepare(osd)
@@ -26,7 +27,7 @@ class Cairn:
         wait_for("clean PGs", self.is_clean)
 
     def start(self):
-        self.local(0, "up", "--detach", "--mons", 1, "--osd-size", self.osd_size)
+        self.local(0, "up", "--detach", "--mons", 1, "--osd-size", self.osd_size, *self.new_osd)
 
     def prepare(self, osd: int) -> None:
         """Restarts an OSD with the chosen settings, on a file that is written in full like those of the peers."""
@@ -95,7 +96,7 @@ class Cairn:
         wait_for("osd.2 to be down", lambda: not self.is_up())
         self.run("osd", "destroy", 2, "--yes")
         (self.directory(2) / "osd.2/store").unlink(missing_ok=True)
-        self.local(2, "osd", "create", "--id", 2, "--size", self.osd_size)
+        self.local(2, "osd", "create", "--id", 2, "--size", self.osd_size, *self.new_osd)
         self.prepare(2)
 
     @contextlib.contextmanager
@@ -135,7 +136,7 @@ class CairnOnHosts(Cairn):
             how = ["join", self.query("node", "invite", "--dir", self.directory(0))["join"]] if host else ["init"]
             self.local(host, "node", *how, "--name", name, "--address", address, "--detach")
         for host in range(3):
-            self.local(host, "osd", "create", "--size", self.osd_size)
+            self.local(host, "osd", "create", "--size", self.osd_size, *self.new_osd)
         wait_for("the first pool", lambda: self.query("pool", "ls"))
 
     def directory(self, host):

@@ -20,7 +20,8 @@ def cluster_of(system):
 
 
 def start(name, options):
-    if program := {"cairn": os.environ["CAIRN_PROGRAM"], "other": options.other}.get(name):
+    own = os.environ["CAIRN_PROGRAM"]
+    if program := {"cairn": own, "plain": own, "other": options.other}.get(name):
         cluster = (CairnOnHosts if options.hosts else Cairn)(name, program, options.osd_mib, not options.no_read_cache)
     elif name == "vitastor":
         cluster = Vitastor(options.vitastor, options.osd_mib)

@@ -40,6 +40,7 @@ SYSTEMS = {
     "vhost": "vhost-user-blk",
     "nbd": "NBD",
     "other": "other build",
+    "plain": "not encrypted",
     "ceph": "Ceph",
     "vitastor": "Vitastor",
     "raw": "raw disk",
@@ -92,7 +93,7 @@ def parse():
     options = parser.parse_args()
     absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
     absent["vitastor"] = absent["ceph"] or not options.vitastor and "needs --vitastor"
-    options.systems = options.systems or [name for name in SYSTEMS if not absent.get(name)]
+    options.systems = options.systems or [name for name in SYSTEMS if name != "plain" and not absent.get(name)]
     for name in filter(absent.get, options.systems):
         parser.error(f"the system '{name}' {absent[name]}")
     sustained_mib = options.sustained_mib if "sustained" in options.loads else 0

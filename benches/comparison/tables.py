@@ -12,6 +12,7 @@ RATIOS = {
     ("vhost", "ceph"): {"read1": 2.9, "read32": 5.3, "write1": 4.5, "write32": 8.5},
     ("library", "vitastor"): dict(zip(SIX_LOADS, (1.25, 1.25, 1.0, 1.2, 1.5, 1.6)), write64k=1.0, sustained=1.0),
     ("library", "other"): {},
+    ("library", "plain"): {},
 }
 RECOVERY_COLUMNS = {
     "seconds": "seconds",
@@ -71,6 +72,6 @@ def show(results, on_hosts):
     rows = [
         [f"{title}, {SYSTEMS.get(cluster, cluster)}", *(spread(values(load, cluster, key)) for key in RECOVERY_COLUMNS)]
         for load, title in RECOVERIES.items()
-        for cluster in ("cairn", "other", "ceph", "vitastor")
+        for cluster in ("cairn", "other", "plain", "ceph", "vitastor")
     ]
     table("Recovery", ["case", *RECOVERY_COLUMNS.values()], rows)

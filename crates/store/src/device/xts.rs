@@ -58,16 +58,9 @@ impl Xts {
         assert!((skip | len).is_multiple_of(AES_BLOCK), "{len} bytes at {offset} are no whole blocks");
         let mut done = 0;
         if skip > 0 {
-            // The library starts only at the beginning of a unit.
-            let mut unit = [0; UNIT];
-            let start = unit.as_mut_ptr();
             done = len.min(UNIT - skip);
-            // SAFETY: `skip + done` is within the unit, and `done` within the caller's buffers.
-            unsafe {
-                start.add(skip).copy_from_nonoverlapping(from, done);
-                self.unit(number, start, start, skip + done);
-                to.copy_from_nonoverlapping(start.add(skip), done);
-            }
+            // SAFETY: `done` is within the caller's buffers.
+            unsafe { self.within_unit(number, skip, from, to, done) };
             number += 1;
         }
         while done < len {
@@ -78,8 +71,26 @@ impl Xts {
         }
     }
 
+    /// Transforms bytes from `skip` on. The library starts only at the beginning of a unit.
+    ///
+    /// # Safety
+    /// As for [`Self::run`], and `skip + len` is at most a unit.
+    #[inline(never)]
+    unsafe fn within_unit(&mut self, number: u64, skip: usize, from: *const u8, to: *mut u8, len: usize) {
+        let mut unit = std::mem::MaybeUninit::<[u8; UNIT]>::uninit();
+        let start = unit.as_mut_ptr().cast::<u8>();
+        // SAFETY: the first `skip + len` bytes of the unit are written before they are read.
+        unsafe {
+            start.write_bytes(0, skip);
+            start.add(skip).copy_from_nonoverlapping(from, len);
+            self.unit(number, start, start, skip + len);
+            to.copy_from_nonoverlapping(start.add(skip), len);
+        }
+    }
+
     /// # Safety
     /// As for [`Self::run`].
+    #[inline]
     unsafe fn unit(&mut self, number: u64, from: *const u8, to: *mut u8, len: usize) {
         let (context, tweak) = (self.0.as_ptr(), u128::from(number).to_le_bytes());
         // SAFETY: the context is valid, the tweak has 16 bytes, and the caller vouches for the buffers.
