@@ -125,7 +125,9 @@ fn lost_monitors_are_rebuilt_from_the_osds() {
     assert_eq!(first.path("cluster/mon.backup").metadata().unwrap().mode() & 0o777, 0o600);
     third.switch_off();
     for host in hosts.all() {
-        std::fs::remove_dir_all(host.path("cluster").join(format!("mon.{}", host.name))).unwrap();
+        // A running monitor creates its reserve again.
+        let dir = host.path("cluster").join(format!("mon.{}", host.name));
+        soon("its files are gone", || std::fs::remove_dir_all(&dir).is_ok());
     }
     let begun = Instant::now();
     let said = |host: &Host, says: &str| String::from_utf8_lossy(&host.run(&rebuild).stderr).contains(says);

@@ -194,14 +194,14 @@ debian_mirror() {
 
 # make_debian [OPTION...]: takes more options for mmdebstrap.
 make_debian() {
-  mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv --dpkgopt=force-unsafe-io "$@" bookworm result \
+  mmdebstrap --quiet --variant=minbase --include=systemd,systemd-sysv,fdisk --dpkgopt=force-unsafe-io "$@" bookworm result \
     "deb $(debian_mirror) bookworm main" &&
     rm -f result/etc/hostname # Each machine gets a name of its own.
 }
 
 make_server() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
-    --include=fdisk,lvm2,mdadm,procps,nfs-kernel-server
+    --include=lvm2,mdadm,procps,nfs-kernel-server
 }
 
 # With NoCloud as its only data source, cloud-init asks no metadata service. Without random addresses, the
@@ -262,7 +262,7 @@ provide() {
     promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
-    package) [ -e "$debian" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
+    package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
