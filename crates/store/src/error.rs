@@ -102,7 +102,7 @@ pub enum StoreError {
         most: u64,
     },
     /// Stored data is inconsistent.
-    #[error("the store is damaged: {0}")]
+    #[error("the store is damaged: {0}; check it with `cairn store fsck`, or destroy and recreate the OSD")]
     Damaged(Damage),
     /// The index library reports an error.
     #[error("the index failed: {0}")]

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 /// Write the cluster maps of an OSD to a file, to rebuild lost monitors while that OSD cannot run
 ///
-/// `cairn mon rebuild` and `cairn node init --adopt` take the file with --maps. The disk can then be adopted.
+/// `cairn mon rebuild` and `cairn node init` take the file with --maps. The disk can then be adopted.
 #[derive(clap::Args)]
 pub struct Args {
     /// File or block device

@@ -128,7 +128,7 @@ fn as_text(info: &Info) -> anyhow::Result<String> {
         ("cluster", text::cluster(cluster)),
         ("features", features(superblock)?),
         (
-            "encryption",
+            "cipher",
             match info.encryption {
                 "plain" => "none".to_owned(),
                 key => format!("AES-256-XTS, key {key}"),

@@ -7,6 +7,7 @@ use crate::harness::hosts::{Host, Hosts};
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
 use crate::harness::{Cluster, SOON, is_clean, soon, tools};
+use cairn_store::keys::RecoveryKey;
 use serde_json::json;
 use std::path::Path;
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub(super) fn protect(hosts: &Hosts, options: &[&str]) {
 }
 
 fn wrong_key(host: &Host) {
-    std::fs::write(host.path("wrong"), cairn_store::keys::RecoveryKey::generate().text()).unwrap();
+    std::fs::write(host.path("wrong"), RecoveryKey::generate().text()).unwrap();
 }
 
 fn log_has(host: &Host, daemon: &str, text: &str) -> bool {
@@ -232,6 +233,11 @@ fn lose_system_disks(hosts: &Hosts, first_lost: usize) -> Vec<String> {
     first.ok(&words("pool create single --size 1 --pg-num 8"));
     import(first, "single/disk", 48);
     protect(hosts, &[]);
+    let read = |name| std::fs::read(first.path(name)).unwrap();
+    let public = RecoveryKey::find(&read("key")).unwrap().public();
+    soon("the monitors' backup has the policy", || {
+        read("cluster/mon.backup").windows(32).any(|part| part == public)
+    });
     hosts.all().iter().for_each(Host::switch_off);
     hosts.all()[first_lost..].iter().for_each(reinstall);
     for host in &hosts.all()[1..] {

@@ -1,5 +1,6 @@
 //! Machines that join over loopback.
 
+mod holders;
 mod several;
 mod simulation;
 

@@ -52,6 +52,3 @@ fn all_follow(keys: &KeyMap, map: &OsdMap) -> bool {
     let follows = |(osd, state): (_, Option<_>)| state.map_or(map.is_up(osd), |state| keys.is_current(state));
     keys.policy.protection != Protection::Unset && keys.states(map).all(follows)
 }
-
-#[cfg(test)]
-mod simulation;

@@ -211,6 +211,7 @@ fn failed(error: StoreError) -> StoreCompletion {
 pub(super) fn last_words(error: &StoreError) -> String {
     match error {
         StoreError::Poisoned(cause) => last_words(cause),
+        StoreError::Damaged(damage) => format!("the store is damaged: {damage}; {}", cairn_store::DISK_FAULT),
         _ if error.is_disk_fault() => format!("{error}; {}", cairn_store::DISK_FAULT),
         _ => error.to_string(),
     }

@@ -2,7 +2,7 @@
 //! read some time ago, and a power cut may come between any two steps. Meanwhile machines are replaced, OSDs are
 //! created or stay away, and the protection changes.
 
-use super::{Holder, Step};
+use crate::core::holder::{Holder, Step};
 use cairn_core::kit::Rng;
 use cairn_mon::service::{ClusterState, Draft, Genesis};
 use cairn_mon_api::keys::{Follow, KeyCommand, KeyMap, KeyState, OsdKey, Protection};
