@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 /// sleep.
 #[derive(Debug, Default)]
 pub struct Disks {
-    /// Disks that were read, and what was found.
-    seen: BTreeMap<String, (Disk, Content)>,
+    /// Disks that were read, their [`generation`] then, and what was found.
+    seen: BTreeMap<String, (Disk, String, Content)>,
     /// The OSDs of this machine.
     osds: Stores,
 }
@@ -72,15 +72,24 @@ impl Disks {
     }
 
     fn read(&mut self, disk: &Disk) -> Content {
+        let now = generation(&disk.path);
         match self.seen.get(&disk.path) {
-            Some((known, content)) if known == disk => content.clone(),
+            Some((known, then, content)) if known == disk && *then == now => content.clone(),
             _ => {
                 let content = start_of(&disk.path).unwrap_or_else(|error| Content::InUse(error.to_string()));
-                self.seen.insert(disk.path.clone(), (disk.clone(), content.clone()));
+                self.seen.insert(disk.path.clone(), (disk.clone(), now, content.clone()));
                 content
             }
         }
     }
+}
+
+/// A text that changes when a disk is written, or replaced by one that looks the same.
+fn generation(path: &str) -> String {
+    let dir = Path::new("/sys/class/block").join(Path::new(path).file_name().unwrap_or_default());
+    let read = |name| std::fs::read_to_string(dir.join(name)).unwrap_or_default();
+    // The seventh field counts the written sectors.
+    read("diskseq") + read("stat").split_whitespace().nth(6).unwrap_or_default()
 }
 
 /// What is at the start of a disk that `lsblk` knows nothing about. This takes no lock, which could keep a new OSD off
@@ -100,6 +109,24 @@ fn start_of(path: &str) -> io::Result<Content> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_loop_device_is_read_again_after_a_write() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(1 << 30).unwrap();
+        let losetup =
+            |arguments: &[&str]| std::process::Command::new("losetup").args(arguments).output().unwrap();
+        let attached = losetup(&["--find", "--show", file.path().to_str().unwrap()]);
+        let path = String::from_utf8(attached.stdout).unwrap().trim().to_owned();
+        let disk = cairn_node::disks::disks().unwrap().into_iter().find(|disk| disk.path == path).unwrap();
+        let mut disks = Disks::default();
+        let before = disks.read(&disk);
+        let written = std::fs::write(&path, "photos").and_then(|()| File::open(&path)?.sync_all());
+        let after = disks.read(&disk);
+        losetup(&["--detach", &path]);
+        written.unwrap();
+        assert_eq!([before, after], [Content::Empty, Content::Data("unknown data".to_owned())]);
+    }
 
     #[test]
     fn a_disk_with_anything_at_its_start_is_not_empty() {
