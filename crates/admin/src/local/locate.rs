@@ -5,10 +5,11 @@ use super::store;
 use crate::session::Session;
 use anyhow::{Context, bail};
 use cairn_conf::{ClientConf, DaemonConf, Layout};
-use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock};
+use cairn_store::format::superblock::{SUPERBLOCK_BYTES, Superblock, second_places};
 use cairn_types::{Fsid, OsdId, OsdUuid};
 use std::fs::File;
-use std::io::Read;
+use std::io;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
@@ -40,9 +41,19 @@ impl Owner {
 
     /// Takes no lock, which could keep another OSD from starting.
     pub fn is_on(self, device: &Path) -> bool {
-        let mut block = vec![0; SUPERBLOCK_BYTES as usize];
-        File::open(device).and_then(|mut file| file.read_exact(&mut block)).is_ok()
-            && matches!(Superblock::decode(&block), Ok(Some(found)) if self.owns(&found))
+        File::open(device).is_ok_and(|file| self.is_in(|block, place| file.read_exact_at(block, place)))
+    }
+
+    /// The second superblock counts only if the first is unreadable. Behind other content, it is left over from before
+    /// somebody formatted the disk.
+    fn is_in(self, read_at: impl Fn(&mut [u8], u64) -> io::Result<()>) -> bool {
+        let is_at = |place| {
+            let mut block = vec![0; SUPERBLOCK_BYTES as usize];
+            read_at(&mut block, place).map(|()| {
+                matches!(Superblock::decode(&block), Ok(Some(found)) if self.owns(&found) && found.places().contains(&place))
+            })
+        };
+        is_at(0).unwrap_or_else(|_| second_places(u64::MAX).any(|place| is_at(place).unwrap_or(false)))
     }
 }
 
@@ -130,6 +141,23 @@ mod tests {
             store::erase_own(disk, owner).unwrap();
             assert_eq!(store::Disk::open(disk, false).is_err(), stays, "{disk:?}");
         }
+    }
+
+    #[test]
+    fn a_store_is_found_behind_an_unreadable_sector_but_not_behind_other_content() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, options) = (dir.path().join("disk"), CreateOptions { osd: 3, ..Default::default() });
+        crate::local::device::make(&path, Some(64 << 20), &options).unwrap();
+        let owner = Owner { fsid: Fsid(options.cluster), osd: OsdId(3), uuid: None };
+        let file = File::options().read(true).write(true).open(&path).unwrap();
+        let read = |block: &mut [u8], place| match place {
+            0 => Err(io::Error::other("bad sector")),
+            _ => file.read_exact_at(block, place),
+        };
+        assert!(owner.is_in(read));
+        assert!(!Owner { osd: OsdId(4), ..owner }.is_in(read));
+        file.write_all_at(&[7; 4096], 0).unwrap();
+        assert!(!owner.is_on(&path));
     }
 
     #[test]

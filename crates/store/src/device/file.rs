@@ -287,7 +287,7 @@ fn geometry(file: &File, block_device: bool, direct: bool, access: Access) -> io
     let len_bytes = rustix::fs::seek(file, rustix::fs::SeekFrom::End(0))?;
     let sector_bytes = match (block_device, direct) {
         (true, _) => rustix::fs::ioctl_blksszget(file)?,
-        (false, true) => direct_unit(file)?.max(512),
+        (false, true) => direct_unit(file).max(512),
         (false, false) => 512,
     };
     let discard = access == Access::ReadWrite
@@ -314,20 +314,20 @@ fn memory_align_bytes(file: &File) -> u32 {
 }
 
 /// Unit of direct I/O on a regular file: the kernel's value, or else the smallest size that a read accepts.
-fn direct_unit(file: &File) -> io::Result<u32> {
+fn direct_unit(file: &File) -> u32 {
     let asked = StatxFlags::DIOALIGN;
     if let Ok(stat) = rustix::fs::statx(file, "", AtFlags::EMPTY_PATH, asked)
         && stat.stx_mask & asked.bits() != 0
         && stat.stx_dio_offset_align != 0
     {
-        return Ok(stat.stx_dio_offset_align);
+        return stat.stx_dio_offset_align;
     }
-    let mut buf = AlignedBuf::new(4096);
-    match rustix::io::pread(file, &mut buf[..512], 512) {
-        Err(Errno::INVAL) => Ok(4096),
-        Ok(_) => Ok(512),
-        Err(error) => Err(error.into()),
-    }
+    unit_after_probe(rustix::io::pread(file, &mut AlignedBuf::new(4096)[..512], 512))
+}
+
+/// The alignment is checked before the disk is read, so a bad sector also shows that 512 bytes are accepted.
+fn unit_after_probe(read: Result<usize, Errno>) -> u32 {
+    if read == Err(Errno::INVAL) { 4096 } else { 512 }
 }
 
 /// Physical sector size of the disk under a file system, if there is exactly one disk.
@@ -616,5 +616,15 @@ impl Device for FileDevice {
 
     fn blocking(&self) -> Arc<dyn BlockingDevice> {
         Arc::clone(&self.medium) as Arc<dyn BlockingDevice>
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_first_sector_still_tells_the_unit() {
+        assert_eq!([Ok(512), Err(Errno::IO), Err(Errno::INVAL)].map(unit_after_probe), [512, 512, 4096]);
     }
 }
