@@ -81,10 +81,27 @@ impl World {
         if clean != pools.map(|pool| pool.pg_num as usize).sum::<usize>() {
             return Some(format!("{clean} groups are clean; {}", self.group_states()));
         }
-        if let Some(why) = self.growth_unsettled() {
+        if let Some(why) = self.growth_unsettled().or_else(|| self.write_in_flight()) {
             return Some(why);
         }
         self.untrimmed().map(|(pgid, osd)| format!("{pgid} on {osd} may have objects of removed snapshots"))
+    }
+
+    /// Names a replica that still waits for a write. No client waits for it if its sender was killed. A replica that
+    /// stays behind is left to the last judgement.
+    fn write_in_flight(&self) -> Option<String> {
+        if self.now().since(Instant(self.shape.busy_ms * 1_000)) > Duration::from_millis(SETTLE_MS / 10) {
+            return None;
+        }
+        let head = |osd: &OsdId, pgid| {
+            let core = self.osds.get(osd)?.core.as_ref()?;
+            core.groups().find(|group| group.pgid() == pgid).map(|group| group.info().last_update)
+        };
+        self.led().find_map(|PgStats { pgid, acting, .. }| {
+            let newest = head(acting.first()?, pgid);
+            let behind = acting.iter().find(|osd| head(osd, pgid) < newest)?;
+            Some(format!("a write of {pgid} has not reached {behind}"))
+        })
     }
 
     /// Names an entry that a clone index still has for a removed snapshot.
