@@ -15,7 +15,8 @@
 //! A target without space must not hold up writes, and may be full of objects that only a backfill removes. So its
 //! step is given up, and a sweep removes what it has of no use. Neither changes how far it is complete.
 //!
-//! An object that no copy has does not hold up the others: the target records it as missing, too.
+//! An object that no copy has does not hold up the others: the target records it as missing, too. So it does
+//! with an object whose recovery waits for space on another copy.
 
 use crate::config::Canary as Bug;
 use crate::event::{SlotKind, SlotPriority};
@@ -55,6 +56,8 @@ pub(crate) struct Backfill {
     refused_by: Option<OsdId>,
     /// Whether that target has refused since its last sweep began.
     wants_sweep: bool,
+    /// Objects of the step that the target misses without knowing it yet.
+    left_out: BTreeSet<ObjectKey>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,9 +85,15 @@ impl Backfill {
         !matches!(self.step, Step::Idle | Step::Sweep { .. })
     }
 
-    /// Returns whether the target is recording the end of a step.
-    pub fn is_recording(&self) -> bool {
-        matches!(self.step, Step::Record { .. })
+    /// Returns whether the step has decided what the target receives, and what it will miss.
+    pub fn has_compared(&self) -> bool {
+        matches!(self.step, Step::Push { .. } | Step::Record { .. })
+    }
+
+    /// Notes a `Redo` of the object. The target learns from it whether it misses the object.
+    pub fn will_redo(&mut self, object: &ObjectKey) {
+        self.will_change(object);
+        self.left_out.remove(object);
     }
 
     /// Marks the lists of the step as stale if they cover an object that is being recovered here.
@@ -114,19 +123,17 @@ impl Backfill {
 }
 
 impl Pg {
-    /// Continues with the next step if possible. Recovery by log comes first.
+    /// Continues with the next step if possible. Recovery by log comes first, unless it lacks space.
     pub(crate) fn continue_backfill(&mut self) {
         if self.state != State::Active {
             return;
         }
         match &self.backfill.step {
             Step::Idle if self.backfill.wants_sweep => self.begin_sweep(),
-            Step::Idle if self.peering.has_backfill_targets() && self.is_recovered_but_unfound() => {
+            Step::Idle if self.peering.has_backfill_targets() && self.is_backfill_next() => {
                 self.begin_backfill();
             }
-            Step::Drain { begin, end }
-                if self.ops.is_quiet_in(begin, end) && self.is_recovered_but_unfound() =>
-            {
+            Step::Drain { begin, end } if self.is_drained(begin, end) && self.is_backfill_next() => {
                 let (begin, end) = (begin.clone(), end.clone());
                 self.compare(begin, end);
             }
@@ -134,10 +141,35 @@ impl Pg {
         }
     }
 
-    /// Returns whether the target has recorded all that it is known to miss.
+    fn is_backfill_next(&self) -> bool {
+        self.recovery.lacks_space || self.is_recovered_but_unfound()
+    }
+
+    /// Returns whether listings of `(begin, end]` would be complete on both sides.
+    fn is_drained(&self, begin: &Position, end: &Position) -> bool {
+        self.ops.is_quiet_in(begin, end)
+            && self.arriving().all(|object| begin.covers(object) || !end.covers(object))
+            && !self.backfill.target.is_some_and(|target| self.is_sending_beyond(target))
+    }
+
+    /// Returns the target to where the step began, so that it gets no more changes of the step's objects.
+    fn undo_step(&mut self, target: OsdId) {
+        if let Some(peer) = self.peering.peers.get_mut(&target) {
+            peer.sent_through = peer.last_backfill.clone();
+            for object in std::mem::take(&mut self.backfill.left_out) {
+                peer.missing.remove(&object);
+            }
+        }
+        self.mark_all_ops_ready();
+    }
+
+    /// Returns whether the target has recorded all that it is known to miss, but for what this step leaves out.
     fn has_recorded_missing(&self, target: OsdId) -> bool {
         let peer = self.peering.peers.get(&target);
-        peer.is_some_and(|peer| peer.missing.iter().all(|(object, _)| peer.last_backfill.covers(object)))
+        peer.is_some_and(|peer| {
+            let mut beyond = peer.missing.iter().filter(|(object, _)| !peer.last_backfill.covers(object));
+            beyond.all(|(object, _)| self.backfill.left_out.contains(object))
+        })
     }
 
     /// Ends a step whose pieces may wait for space for ever, and with them the writes to their objects.
@@ -156,11 +188,8 @@ impl Pg {
             return;
         }
         self.recovery.moving.retain(|object, _| !left.contains(object));
-        if let Some(peer) = self.peering.peers.get_mut(&target) {
-            peer.sent_through = peer.last_backfill.clone();
-        }
+        self.undo_step(target);
         self.backfill.step = Step::Idle;
-        self.mark_all_ops_ready();
     }
 
     fn begin_sweep(&mut self) {
@@ -340,25 +369,32 @@ impl Pg {
         else {
             return;
         };
-        if *is_stale {
+        if *is_stale || self.is_sending_beyond(target) {
             return self.next_step();
         }
         let (begin, mut end) = (begin.clone(), mine.end.clone().min(theirs.end.clone()));
-        // Objects that no copy has cannot be sent, and one message can name only so many of them.
-        let unfound = self.missing.iter().filter(|(object, _)| !begin.covers(object) && end.covers(object));
-        let (unfound, more) =
-            first_step(unfound, self.config.step_bytes, |(object, item)| missing_bytes(object, item));
-        if let Some((last, _)) = unfound.last().filter(|_| more) {
+        // Objects that are missing here or on their way to another copy cannot be sent, and one message can name
+        // only so many of them.
+        let own = self.missing.iter().map(|(object, item)| (object, item.need));
+        let moving = mine.objects.iter().filter(|(object, _)| self.is_moving(object));
+        let unsendable: BTreeMap<&ObjectKey, Version> = (moving.map(|(object, version)| (object, *version)))
+            .chain(own)
+            .filter(|(object, _)| !begin.covers(object) && end.covers(object))
+            .collect();
+        let (unsendable, more) = first_step(unsendable, self.config.step_bytes, |(object, need)| {
+            missing_bytes(object, &MissingItem::new(*need, Version::ZERO))
+        });
+        if let Some((last, _)) = unsendable.last().filter(|_| more) {
             end = Position::At((*last).clone());
         }
         let (mut mine, mut theirs) = (mine.up_to(&end), theirs.up_to(&end));
         let mut lacks: Vec<(ObjectKey, MissingItem)> = Vec::new();
-        for (object, item) in unfound {
+        for (object, need) in unsendable {
             mine.remove(object);
             // The target may have exactly the needed version.
             let have = theirs.remove(object).unwrap_or(Version::ZERO);
-            if have != item.need {
-                lacks.push((object.clone(), MissingItem::new(item.need, have)));
+            if have != need {
+                lacks.push((object.clone(), MissingItem::new(need, have)));
             }
         }
         let remove: Vec<ObjectKey> =
@@ -371,7 +407,12 @@ impl Pg {
 
         if let Some(peer) = self.peering.peers.get_mut(&target) {
             peer.sent_through = end.clone();
-            lacks.into_iter().for_each(|(object, item)| peer.missing.insert(object, item));
+            for (object, item) in lacks {
+                if !peer.missing.contains(&object) {
+                    self.backfill.left_out.insert(object.clone());
+                }
+                peer.missing.insert(object, item);
+            }
         }
         self.mark_all_ops_ready();
         // Removals are sent before any write that may create such an object again.
@@ -437,25 +478,24 @@ impl Pg {
         let Some(target) = self.backfill.target.filter(|_| left.is_empty()) else { return };
         if !lost.is_empty() {
             // The target has older versions of these objects, so it cannot apply their changes.
-            if let Some(peer) = self.peering.peers.get_mut(&target) {
-                peer.sent_through = peer.last_backfill.clone();
-            }
-            self.next_step();
-            self.mark_all_ops_ready();
-            return;
+            self.undo_step(target);
+            return self.next_step();
         }
-        if !self.is_sending_beyond(target) {
-            let end = end.clone();
-            self.record(target, end, Vec::new());
-        }
+        let end = end.clone();
+        self.record(target, end, Vec::new());
     }
 
-    /// Returns whether the target is still being sent objects that were found since the step began. They stop
-    /// being missing when they arrive.
+    /// Returns whether the target is still being sent objects that it has missed since an earlier attempt at the
+    /// step. They stop being missing when they arrive.
     fn is_sending_beyond(&self, target: OsdId) -> bool {
         let Some(peer) = self.peering.peers.get(&target) else { return false };
         let mut missing = peer.missing.iter().filter(|(object, _)| !peer.last_backfill.covers(object));
-        missing.any(|(object, _)| self.is_being_pushed(object))
+        missing.any(|(object, _)| match self.recovery.moving.get(object) {
+            Some(Moving::Reading { targets, .. } | Moving::Pushing { targets, .. }) => {
+                targets.contains(&target)
+            }
+            _ => false,
+        })
     }
 
     pub(crate) fn on_backfill_ack(&mut self, from: OsdId, through: &Position) {
@@ -465,11 +505,13 @@ impl Pg {
         }
         let Some(peer) = self.peering.peers.get_mut(&from) else { return };
         peer.last_backfill = through.clone();
+        self.backfill.left_out.clear();
+        let misses_some = !peer.missing.is_empty();
         let has = |object: &ObjectKey| through.covers(object) && !peer.missing.contains(object);
         if self.recovery.unfound.iter().any(has) {
             self.retry_unfound();
         }
-        if !self.recovery.unfound.is_empty() {
+        if misses_some || !self.recovery.unfound.is_empty() {
             self.mark_all_ops_ready();
         }
         if *through == Position::Max {

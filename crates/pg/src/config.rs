@@ -208,4 +208,6 @@ pub enum Canary {
     NoPathProbes,
     /// A write on the short path leaves the cached state of its object as it was. The OSD does it.
     StaleHandle,
+    /// Backfills and changes of the acting set wait for a recovery that cannot end.
+    AwaitBlockedRecovery,
 }

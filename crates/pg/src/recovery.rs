@@ -34,6 +34,9 @@ pub(crate) struct Recovery {
     pub lost: BTreeMap<ObjectKey, Vec<(u64, u64)>>,
     /// Copies that cannot send the next piece of the object.
     tried: BTreeMap<ObjectKey, BTreeSet<OsdId>>,
+    /// Whether a copy has refused for lack of space, and recovery has not ended since. Backfills do not wait then:
+    /// they may be what frees the space, or what lets the group serve.
+    pub lacks_space: bool,
     pub deltas: Deltas,
     reads: BTreeMap<ReadToken, Purpose>,
     next_read: u64,
@@ -117,6 +120,7 @@ impl Recovery {
             unfound: BTreeSet::new(),
             lost: BTreeMap::new(),
             tried: BTreeMap::new(),
+            lacks_space: false,
             deltas: Deltas::default(),
             reads: BTreeMap::new(),
             next_read: 0,
@@ -220,9 +224,11 @@ impl Pg {
 
     /// Returns whether every object that some copy has is recovered.
     pub(crate) fn is_recovered_but_unfound(&self) -> bool {
-        self.recovery.moving.is_empty()
-            && self.replication.redone() == 0
-            && self.recovery.is_unfound(&self.missing)
+        self.recovery.moving.is_empty() && self.replication.redone() == 0 && self.misses_only_unfound()
+    }
+
+    fn misses_only_unfound(&self) -> bool {
+        self.recovery.is_unfound(&self.missing)
             && self.peering.peers.values().all(|peer| self.recovery.is_unfound(&peer.missing))
     }
 
@@ -234,10 +240,10 @@ impl Pg {
         )
     }
 
-    /// Returns whether the object can be sent to this copy now. While a backfill target records its missing
-    /// objects, they must not change.
+    /// Returns whether the object can be sent to this copy now. What a step of a backfill has left out waits
+    /// until the target has recorded it as missing.
     pub(crate) fn may_push(&self, peer: &Peer, object: &ObjectKey) -> bool {
-        peer.missing.contains(object) && (peer.last_backfill.covers(object) || !self.backfill.is_recording())
+        peer.missing.contains(object) && (peer.last_backfill.covers(object) || !self.backfill.has_compared())
     }
 
     /// Starts as many recoveries as allowed. An object that an operation waits for needs no slot.
@@ -248,6 +254,12 @@ impl Pg {
         while let Some(object) = self.recovery.urgent.pop_first() {
             self.start_recovery(&object);
         }
+        if self.recovery.lacks_space {
+            self.recovery.lacks_space = !self.misses_only_unfound();
+        } else if !self.recovery.is_idle() && self.is_relocating() && !self.misses_only_unfound() {
+            // Only the holder of a slot learns that a piece waits for space.
+            self.has_recovery_slots();
+        }
         while self.recovery.moving.len() < self.recovery.limit {
             let Some(next) = self.next_to_recover() else {
                 if self.recovery.moving.is_empty() {
@@ -255,17 +267,27 @@ impl Pg {
                 }
                 return;
             };
-            let unfound = &self.recovery.unfound;
-            let lacks = |peer: &Peer| peer.missing.oldest_first().any(|object| !unfound.contains(object));
-            let peers = self.peering.peers.iter();
-            let others = peers.filter_map(|(osd, peer)| lacks(peer).then_some(*osd)).collect();
             // Clients' writes may wait for a step of the backfill, and the step for this object.
-            let is_in_step = self.backfill.is_moving();
-            if !is_in_step && !self.has_slots(SlotKind::Recovery, others, self.slot_priority()) {
+            let is_in_step = self.backfill.is_moving() && !self.recovery.lacks_space;
+            if !is_in_step && !self.has_recovery_slots() {
                 return;
             }
             self.start_recovery(&next);
         }
+    }
+
+    /// Returns whether all copies that miss objects have granted a slot. If not, the slots are requested.
+    fn has_recovery_slots(&mut self) -> bool {
+        let unfound = &self.recovery.unfound;
+        let lacks = |peer: &Peer| peer.missing.oldest_first().any(|object| !unfound.contains(object));
+        let peers = self.peering.peers.iter();
+        let others = peers.filter_map(|(osd, peer)| lacks(peer).then_some(*osd)).collect();
+        self.has_slots(SlotKind::Recovery, others, self.slot_priority())
+    }
+
+    /// Returns whether a backfill or a change of the acting set follows the recovery.
+    fn is_relocating(&self) -> bool {
+        self.peering.has_backfill_targets() || self.map.as_ref().is_some_and(|map| unsettled(map).is_some())
     }
 
     fn next_to_recover(&self) -> Option<ObjectKey> {
@@ -540,6 +562,7 @@ impl Pg {
         self.recovery.moving.insert(object.clone(), moving);
         // Those that could not send this piece may have the next one.
         self.recovery.tried.remove(&object);
+        self.backfill.will_change(&object);
         let is_early = piece.next.is_none() && self.config.canary(Bug::ReadBeforeDurable);
         let draft = Draft { then: SmallVec::from_iter([then]), ..Draft::default() };
         self.put(object.clone(), version, piece, draft);
@@ -667,10 +690,31 @@ impl Pg {
         });
     }
 
+    /// Acting set that must not wait for the end of recovery and backfills, which may never come.
+    fn early_acting_set(&self) -> Option<Vec<OsdId>> {
+        let map = self.map.as_ref()?;
+        if self.recovery.lacks_space && !self.peering.has_backfill_targets() {
+            // This may leave the full copy behind. As a stray it keeps its objects until the group is clean.
+            return unsettled(map);
+        }
+        if self.has_min_size() || self.config.canary(Bug::AwaitBlockedRecovery) {
+            return None;
+        }
+        let complete = self.peering.peers.iter().filter(|(_, peer)| peer.last_backfill == Position::Max);
+        let acting: Vec<OsdId> = [self.whoami].into_iter().chain(complete.map(|(osd, _)| *osd)).collect();
+        (acting.len() >= map.min_size).then_some(acting)
+    }
+
     /// Finishes recovery. If the acting set is temporary, returns it to CRUSH as far as CRUSH has `size`
     /// OSDs. Otherwise marks the group as clean.
     pub(crate) fn finish_recovery(&mut self) {
-        if self.state != State::Active || !self.is_recovered() || self.peering.has_backfill_targets() {
+        if self.state != State::Active {
+            return;
+        }
+        if !self.is_recovered() || self.peering.has_backfill_targets() {
+            if let Some(pg_temp) = self.early_acting_set().filter(|_| !self.has_wish()) {
+                self.wish(MonitorRequest::PgTemp(pg_temp));
+            }
             return;
         }
         let Some(map) = &self.map else { return };

@@ -18,6 +18,7 @@
 use crate::config::Canary as Bug;
 use crate::effect::{Effect, Scrubbed};
 use crate::event::ReadToken;
+use crate::log::LogEntry;
 use crate::message::Body;
 use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
@@ -331,7 +332,14 @@ impl Pg {
         let is_same = first.is_some_and(CopyState::is_intact) && copies.all(|copy| Some(copy) == first);
         let has_lost = first.is_some_and(CopyState::has_lost);
         let (object, stage) = (comparison.object.clone(), comparison.stage);
-        if is_same {
+        let need = self.missing.get(&object).map(|item| item.need);
+        let is_gone = comparison.found.values().all(|copy| copy.is_intact() && copy.version() != need);
+        let is_gone = is_gone && stage == Stage::Held && self.is_unfound(&object);
+        if let Some(deletion) = self.abandoned_deletion(&object).filter(|_| is_gone).cloned() {
+            // A deletion does not wait for recovery, so it may have removed the only copy.
+            self.end_comparison(BTreeSet::new(), false);
+            self.submit_redo(object, vec![LogEntry { request: None, ..deletion }]);
+        } else if is_same {
             self.end_comparison(BTreeSet::new(), has_lost);
         } else if stage == Stage::Held {
             self.repair_copies(object);
@@ -472,7 +480,8 @@ impl Pg {
             let peers = self.peering.peers.values().map(|peer| &peer.missing);
             let mut all = peers.chain([&self.missing]);
             !self.scrub.salvaged.contains(*object)
-                && all.any(|missing| missing.get(object).is_some_and(|item| item.may_be_damaged(*need)))
+                && (self.abandoned_deletion(object).is_some()
+                    || all.any(|missing| missing.get(object).is_some_and(|item| item.may_be_damaged(*need))))
         };
         self.unfound(None).filter(may_have_parts).map(|(object, _)| object)
     }

@@ -8,6 +8,7 @@
 //! or release costs time, but never a slot.
 
 use crate::Pg;
+use crate::config::Canary as Bug;
 use crate::effect::Effect;
 use crate::event::{Reservation, SlotKind, SlotPriority, Timer};
 use crate::message::Body;
@@ -224,6 +225,8 @@ impl Pg {
     /// Releases all slots until the next attempt.
     fn slots_refused(&mut self, kind: SlotKind) {
         self.release_slots(kind);
+        self.recovery.lacks_space |=
+            kind == SlotKind::Recovery && !self.config.canary(Bug::AwaitBlockedRecovery);
         let retry_at = self.now.plus_ms(self.config.slot_retry_ms);
         self.slots.wish(kind).stage = Stage::TooFull { retry_at };
         self.arm_slot_timer();

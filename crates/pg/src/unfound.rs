@@ -79,6 +79,17 @@ impl Pg {
         fitting.max_by_key(|item| item.have).map(|item| &item.undone[..])
     }
 
+    /// Abandoned deletion that has removed the needed version of an unfound object from a copy.
+    pub(crate) fn abandoned_deletion(&self, object: &ObjectKey) -> Option<&LogEntry> {
+        let own = self.missing.get(object).filter(|_| self.abandoned_changes(object).is_none())?;
+        let mut items = self.peering.peers.values().filter_map(|peer| peer.missing.get(object)).chain([own]);
+        items.find_map(|item| {
+            let is_it =
+                |first: &&LogEntry| first.kind == EntryKind::Delete && first.prior_version == own.need;
+            item.undone.first().filter(is_it)
+        })
+    }
+
     /// Deletes unfound objects, except those with abandoned changes.
     pub(crate) fn delete_unfound(&mut self, op: &ClientOp, objects: BTreeSet<ObjectKey>, result: Bytes) {
         if let Some(reply) = self.turn_away(op) {
@@ -118,7 +129,6 @@ impl Pg {
                 dirty: None,
             };
             self.recovery.unfound.remove(&object);
-            self.backfill.will_change(&object);
             let mut entries = self.abandoned_changes(&object).unwrap_or_default().to_vec();
             entries.iter_mut().for_each(|kept| kept.request = None);
             match entries.last_mut() {

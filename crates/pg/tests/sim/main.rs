@@ -51,6 +51,9 @@ fn run_from(seed: u64, canary: Option<Canary>, digest: Option<u64>) -> Result<Re
         world.digest = digest;
         world.start_clients();
         world.start_faults();
+        if seed % 4 == 2 {
+            fill_disks(&mut world, &mut rng, 8_000 * MS);
+        }
         world.run_until(8_000 * MS);
         world.settle()?;
         world.scrub_damage()?;
@@ -64,6 +67,17 @@ fn run_from(seed: u64, canary: Option<Canary>, digest: Option<u64>) -> Result<Re
         })
     }));
     outcome.unwrap_or(Err(Violation::Panicked))
+}
+
+/// Runs while disks are full for a time, each third on average.
+fn fill_disks(world: &mut World, rng: &mut Rng, until: u64) {
+    let osds: Vec<_> = world.nodes.keys().copied().collect();
+    for at in (0..until).step_by(250 * MS as usize) {
+        world.run_until(at);
+        let osd = *rng.choose(&osds).expect("an OSD");
+        world.set_full(osd, rng.one_in(3));
+    }
+    osds.into_iter().for_each(|osd| world.set_full(osd, false));
 }
 
 fn number(name: &str) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! Scenarios for a group, one in each test.
 
+mod full;
 mod salvage;
 
 use crate::authority::Authority;
@@ -1043,23 +1044,6 @@ fn who_gives_up_an_object_is_interrupted_in_every_moment() {
         becomes_clean(&mut world);
     }
     assert!(outcomes.iter().all(|count| *count > 3), "{outcomes:?}");
-}
-
-#[test]
-fn a_target_without_room_is_not_waited_for_with_a_slot() {
-    let mut world = cluster(3, Config { log_min_entries: 4, log_max_entries: 6, ..sim_config() });
-    let target = replicas(&world)[1];
-    world.wipe(target);
-    for value in 0..30 {
-        done(&mut world, value as usize % 8, Action::Set(value));
-    }
-    world.nodes.get_mut(&target).expect("a node").is_full = true;
-    world.restart(target);
-    let is_too_full = |world: &World| world.state().contains("backfill_toofull");
-    assert!(world.run_while(10 * SECOND, is_too_full), "{}", world.state());
-    assert!(world.nodes.values().all(|node| node.slots.is_empty()), "others may have the slots");
-    world.nodes.get_mut(&target).expect("a node").is_full = false;
-    becomes_clean(&mut world);
 }
 
 #[test]

@@ -34,7 +34,14 @@ impl World {
     /// linearizable answers.
     pub fn settle(&mut self) -> Result<(), Violation> {
         self.stop_faults();
-        let settled = self.run_while(30_000 * MS, |world| world.is_clean() && world.open_requests() == 0);
+        let is_settled = |world: &World| world.is_clean() && world.open_requests() == 0;
+        if !self.run_while(25_000 * MS, is_settled)
+            && let Some(primary) = self.authority.latest().primary
+        {
+            // As an OSD does when all others have answered.
+            self.drive(primary, cairn_pg::Event::SalvageUnfound);
+        }
+        let settled = self.run_while(5_000 * MS, is_settled);
         if settled && self.violation.is_none() {
             for object in 0..self.keys.len() {
                 self.request(1, object, Action::Read);

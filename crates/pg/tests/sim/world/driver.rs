@@ -18,6 +18,17 @@ impl World {
         let node = self.node(osd);
         let clock = node.clock(now);
         let life = node.life;
+        if node.is_full
+            && matches!(&event, Event::Message { message: Message { body: Body::Push { .. }, .. }, .. })
+        {
+            node.pieces.push(event);
+            for (reservation, asked) in node.slots.clone() {
+                if reservation != Reservation::LocalBackfill {
+                    self.after(20 * MS, Ev::Slot { osd, life, reservation, asked, is_refused: true });
+                }
+            }
+            return;
+        }
         let Some(pg) = node.pg.as_mut() else { return };
         pg.set_level(if now < RAISED_AT { Level::FIRST } else { Level::NEWEST });
         let mut effects = Vec::new();
@@ -201,7 +212,9 @@ impl World {
             return;
         }
         let is_remote = !reservation.parts().1;
-        let is_full = self.nodes[&osd].is_full && is_remote;
+        let node = &self.nodes[&osd];
+        let is_full = node.is_full
+            && (is_remote || reservation == Reservation::LocalRecovery && !node.pieces.is_empty());
         let may_refuse = self.spoils && self.now < self.quiet_from;
         let is_refused = is_full || may_refuse && self.rng.one_in(5);
         let delay = self.rng.between(1, 20) * MS;

@@ -25,6 +25,7 @@ impl World {
         node.pg = None;
         node.stats = None;
         node.held.clear();
+        node.pieces.clear();
         node.slots.clear();
         node.last_hardened = 0;
         let life = node.life;
@@ -50,6 +51,15 @@ impl World {
         let node = self.node(osd);
         node.boot_epoch = epoch;
         self.publish_maps();
+    }
+
+    /// Fills a disk, or frees space on it.
+    pub fn set_full(&mut self, osd: OsdId, is_full: bool) {
+        self.log(|| format!("{osd} is full: {is_full}"));
+        self.node(osd).is_full = is_full;
+        for piece in std::mem::take(&mut self.node(osd).pieces) {
+            self.drive(osd, piece);
+        }
     }
 
     /// Replaces the disk by an empty one.

@@ -70,7 +70,9 @@ pub struct Node {
     /// Slots that are held or requested, with the number of the request.
     pub slots: BTreeMap<Reservation, u64>,
     /// Whether there is no space for objects from other OSDs.
-    pub is_full: bool,
+    is_full: bool,
+    /// Pieces that wait for space.
+    pieces: Vec<Event>,
 }
 
 impl Node {
@@ -203,6 +205,7 @@ impl World {
                 stats: None,
                 slots: BTreeMap::new(),
                 is_full: false,
+                pieces: Vec::new(),
             };
             nodes.insert(*osd, node);
         }
