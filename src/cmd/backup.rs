@@ -8,7 +8,7 @@ use cairn_admin::Call;
 use cairn_admin::actions::{backup, backup_restore, backup_target};
 use cairn_admin::dependants::schedules;
 use cairn_admin::document::backups::{Backup, Backups};
-use cairn_admin::whole::targets::{Place, Selection, named};
+use cairn_admin::vm::targets::{Place, Selection, named};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use crate::Admin;
 use crate::session::unexpected;
-use crate::whole::snapshots;
+use crate::vm::snapshots;
 use anyhow::bail;
 use cairn_client::image::{self, ImageError, InTrash, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};

@@ -8,7 +8,7 @@
 //! | what an action is, and who carries it out | `action`, `admin` |
 //! | requests as command lines and as JSON | `call` |
 //! | the actions, by subject | [`actions`], [`catalog`] |
-//! | snapshots, mirrors and backups of whole VMs | [`whole`] |
+//! | snapshots, mirrors and backups of whole VMs | [`vm`] |
 //! | what needs an image or a pool | [`dependants`] |
 //! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
 //! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
@@ -39,9 +39,10 @@ pub mod task;
 pub mod text;
 mod units;
 pub mod versions;
-pub mod whole;
+pub mod vm;
 
 pub use action::{Action, Done};
 pub use admin::{Admin, Caller};
 pub use call::Call;
 pub use error::{Refused, sentence};
+pub use vm as whole;

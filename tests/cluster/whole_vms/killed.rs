@@ -8,7 +8,7 @@ use crate::vm_host::one_machine;
 type Step = (&'static str, u32);
 
 const FIRST_IMAGE_BEGUN: Step = ("::open_any", 0);
-const SOME_FINISHED: Step = ("vm_owner::set_owner", 1);
+const SOME_FINISHED: Step = ("owner::set_owner", 1);
 const ALL_FINISHED: Step = ("Admin::change", 0);
 const VM_CREATED: Step = ("unclaimed::release", 0);
 

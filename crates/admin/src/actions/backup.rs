@@ -2,10 +2,10 @@
 
 use super::prelude::*;
 use super::vm_snap::consistency;
-use crate::whole::Subject;
-use crate::whole::backup::{Made, Options};
-use crate::whole::snapshots::parse_note;
-use crate::whole::targets::{self, Place, Selection};
+use crate::vm::Subject;
+use crate::vm::backup::{Made, Options};
+use crate::vm::snapshots::parse_note;
+use crate::vm::targets::{self, Place, Selection};
 use cairn_backup::{BackupId, Target};
 use cairn_ha::VmName;
 use cairn_mon_api::vm_schedules::parse_target_name;

@@ -38,7 +38,7 @@ impl Action for Add {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        crate::whole::require_level(admin).await?;
+        crate::vm::require_level(admin).await?;
         let known = schedules(admin.mon(), Query::Schedules)
             .await?
             .targets

@@ -47,7 +47,6 @@ mod vm_images;
 pub mod vm_mirror;
 mod vm_move_others;
 pub mod vm_net;
-pub(crate) mod vm_owner;
 pub mod vm_rename;
 pub mod vm_schedule;
 pub mod vm_settings;

@@ -7,7 +7,7 @@ use crate::Refused;
 use crate::dependants::{References, refuse, spare_vm_snapshots};
 use crate::document::pools::{APPLICATION, NewPool};
 use crate::forecast::{Forecast, shared_domain};
-use crate::whole::snapshots::Snapshot;
+use crate::vm::snapshots::Snapshot;
 use cairn_client::image::{self, check_unused};
 use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::DEFAULT_SIZE;

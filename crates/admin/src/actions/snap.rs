@@ -104,7 +104,7 @@ async fn check_mirror(target: &Target<'_>, verb: &str, snaps: &[String]) -> anyh
 
 /// Fails if one of these snapshots is a part of a VM's.
 async fn check_vms(admin: &Admin, target: &Target<'_>, verb: &str, snaps: &[String]) -> anyhow::Result<()> {
-    let is_hit = |it: &crate::whole::snapshots::Snapshot| {
+    let is_hit = |it: &crate::vm::snapshots::Snapshot| {
         snaps.contains(&it.record.name) && it.part_of(&target.reference()).is_some()
     };
     let what = |snap: &str| format!("{verb} {}@{snap}", target.name);

@@ -3,7 +3,7 @@
 use super::prelude::*;
 use crate::dependants::{Dependant, References, or_gone, refuse, spare_vm_snapshots};
 use crate::name::ImageName;
-use crate::whole::snapshots::Snapshot;
+use crate::vm::snapshots::Snapshot;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;

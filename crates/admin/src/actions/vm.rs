@@ -2,13 +2,13 @@
 
 use super::prelude::*;
 use super::target::Target;
-use super::vm_owner::{is_named_after, owner, unused_of};
 pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
 use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
-use crate::whole::snapshots::{self, Kind, Snapshot};
-use crate::whole::{mirror, promotions};
+use crate::vm::owner::{is_named_after, owner, unused_of};
+use crate::vm::snapshots::{self, Kind, Snapshot};
+use crate::vm::{mirror, promotions};
 use cairn_client::image::{self, ImageError};
 use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
 use cairn_ha::{Command, Phase, Vm, VmName};
@@ -367,7 +367,7 @@ impl Action for Remove {
                 bail!("cannot remove VM {name} with its disks: {why}");
             }
         }
-        crate::whole::unclaimed::spare(admin, hardware.images()).await;
+        crate::vm::unclaimed::spare(admin, hardware.images()).await;
         ask(admin, Command::Remove { vm: name.clone() }).await?;
         if admin.has_ids().await.unwrap_or(false)
             && let Ok(client) = admin.client().await

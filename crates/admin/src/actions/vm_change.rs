@@ -3,7 +3,7 @@
 use super::prelude::*;
 use super::vm::{Placed, placed};
 use crate::task;
-use crate::whole::unclaimed;
+use crate::vm::unclaimed;
 use cairn_ha::{NoPlace, Phase, Spec, VmName};
 use cairn_mon_api::hardware::{Bus, Change, Hold};
 use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};

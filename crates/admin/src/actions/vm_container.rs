@@ -3,8 +3,8 @@
 use super::prelude::*;
 use super::target::{Target, check_plain_pool};
 use super::transfer::{discard, steps};
-use super::vm_owner::{NOBODY, set_owner};
 use crate::name::ImageName;
+use crate::vm::owner::{NOBODY, set_owner};
 use cairn_client::Pool;
 use cairn_client::image::{self, Image};
 use cairn_files::kernel::{Kernel, version_order};

@@ -6,10 +6,10 @@ use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome, spare_he
 use super::vm_disk::{DiskName, check_settled, check_written, name_of};
 use super::vm_images::Images;
 use super::vm_move_others::move_others;
-use super::vm_owner::{NOBODY, is_named_after, owner};
 use crate::dependants::clients;
 use crate::progress::Progress;
-use crate::whole::Subject;
+use crate::vm::Subject;
+use crate::vm::owner::{NOBODY, is_named_after, owner};
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, LockPolicy, OpenMode};
 use cairn_ha::VmName;

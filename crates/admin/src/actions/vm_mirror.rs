@@ -2,16 +2,16 @@
 
 use super::prelude::*;
 use super::vm::Placed;
-use super::vm_owner::{owner, set_owner};
 use super::vm_snap::{conclude, detached};
 use crate::dependants::schedules;
-use crate::whole::demotions::Demotion;
-use crate::whole::lease::Lease;
-use crate::whole::mirror::{Head, Link, Origin, has_twin};
-use crate::whole::records::Shelf;
-use crate::whole::rollback::hardware_of;
-use crate::whole::snapshots::{Kind, Snapshot, part, remove_part, with_uuid};
-use crate::whole::{Found, Subject, name_of, promotions, require_level, vm_named};
+use crate::vm::demotions::Demotion;
+use crate::vm::lease::Lease;
+use crate::vm::mirror::{Head, Link, Origin, has_twin};
+use crate::vm::owner::{owner, set_owner};
+use crate::vm::records::Shelf;
+use crate::vm::rollback::hardware_of;
+use crate::vm::snapshots::{Kind, Snapshot, part, remove_part, with_uuid};
+use crate::vm::{Found, Subject, name_of, promotions, require_level, vm_named};
 use anyhow::ensure;
 use cairn_client::image::{self, ImageError};
 use cairn_client::{ObjectIo, Pool};

@@ -1,12 +1,12 @@
 //! Moves the images of a stopped VM that are not disks: UEFI variables, the state of its TPM, CDs, kernels and user data.
 
 use super::prelude::*;
-use super::vm_owner::{NOBODY, is_named_after, owner};
 use super::vm_settings::existing;
 use crate::name::ImageName;
-use crate::whole::copies::NewImages;
-use crate::whole::mirror::is_equal;
-use crate::whole::{Found, Subject, unclaimed};
+use crate::vm::copies::NewImages;
+use crate::vm::mirror::is_equal;
+use crate::vm::owner::{NOBODY, is_named_after, owner};
+use crate::vm::{Found, Subject, unclaimed};
 use cairn_client::image::{Image, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_mon_api::hardware::{DiskKind, ImageId};

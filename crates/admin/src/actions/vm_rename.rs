@@ -2,8 +2,8 @@
 
 use super::prelude::*;
 use super::vm::{Placed, ask, placed};
-use super::vm_owner::{NOBODY, is_named_after, owner, set_owner};
 use crate::name::ImageName;
+use crate::vm::owner::{NOBODY, is_named_after, owner, set_owner};
 use cairn_client::image;
 use cairn_ha::{Command, VmName};
 

@@ -4,7 +4,7 @@ use super::prelude::*;
 use super::schedule::{parse_destination, pool_there};
 use crate::dependants::schedules;
 use crate::name::ImageName;
-use crate::whole::{Subject, scheduled};
+use crate::vm::{Subject, scheduled};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use cairn_mon_api::hardware::Hold;

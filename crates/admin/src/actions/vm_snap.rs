@@ -2,10 +2,10 @@
 
 use super::prelude::*;
 use super::vm::{Placed, placed, start};
-use crate::whole::Subject;
-use crate::whole::lease::Lease;
-use crate::whole::mirror::Link;
-use crate::whole::snapshots::{Kind, parse_note};
+use crate::vm::Subject;
+use crate::vm::lease::Lease;
+use crate::vm::mirror::Link;
+use crate::vm::snapshots::{Kind, parse_note};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::snapshot_time;

@@ -1,7 +1,7 @@
 //! Backups and their targets. These functions read directories, and block while a NAS hangs.
 
 use crate::sentence;
-use crate::whole::targets::{self, Selection};
+use crate::vm::targets::{self, Selection};
 use cairn_backup::Target;
 use cairn_mon_api::{VmOutline, vm_schedules};
 use serde::Serialize;

@@ -2,10 +2,10 @@
 
 use crate::dependants::or_gone;
 use crate::name::ImageName;
-use crate::whole::Found;
-use crate::whole::mirror::{Head, Origin};
-pub use crate::whole::snapshots::Kind;
-use crate::whole::snapshots::{Record, Snapshot, list};
+use crate::vm::Found;
+use crate::vm::mirror::{Head, Origin};
+pub use crate::vm::snapshots::Kind;
+use crate::vm::snapshots::{Record, Snapshot, list};
 use cairn_client::{Client, ObjectIo, image};
 use cairn_ha::VmName;
 use cairn_mon_api::{Hardware, ScheduleMap};

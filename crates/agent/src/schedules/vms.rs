@@ -2,7 +2,7 @@
 
 use anyhow::Context as _;
 use cairn_admin::session::block_on;
-use cairn_admin::whole::scheduled::{self, Pruned};
+use cairn_admin::vm::scheduled::{self, Pruned};
 use cairn_admin::{Admin, Caller, sentence};
 use cairn_client::ClientOptions;
 use cairn_core::Core;

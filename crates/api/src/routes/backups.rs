@@ -9,7 +9,7 @@ use crate::rights::Need;
 use axum::Json;
 use axum::extract::{Path, State};
 use cairn_admin::dependants::schedules;
-use cairn_admin::whole::targets::Selection;
+use cairn_admin::vm::targets::Selection;
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use cairn_mon_api::vm_schedules::{BackupTarget, TARGETS_MAX};

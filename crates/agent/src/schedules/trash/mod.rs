@@ -125,8 +125,8 @@ async fn tend(connector: Arc<Connector>, id: PoolId, mut woken: mpsc::Receiver<(
             }
             if tidy_at <= Instant::now() {
                 tidy_at = Instant::now() + INTERVAL / 2;
-                let forgotten = cairn_admin::whole::forget_promotions(&pool).await;
-                cairn_admin::whole::remove_abandoned(&pool).await.and(forgotten)?;
+                let forgotten = cairn_admin::vm::forget_promotions(&pool).await;
+                cairn_admin::vm::remove_abandoned(&pool).await.and(forgotten)?;
             }
             Ok(true)
         };

@@ -1,12 +1,13 @@
 //! For which VM an image was made. Its name cannot say that: it may be renamed, and others may have a similar one.
 
-use super::prelude::*;
+use crate::Admin;
 use crate::dependants::References;
 use cairn_client::{ObjectIo, OpError, Pool, image};
 use cairn_ha::VmName;
 use cairn_wire::Payload;
 use cairn_wire::op::{OpFlags, OpKind, OpOutput};
 use futures_util::{StreamExt, future, stream};
+use std::time::Duration;
 
 /// In the image's header, as metadata of RBD. The value is the UUID of the VM's hardware in hexadecimal digits.
 const KEY: &str = "metadata_cairn.made_for";
@@ -51,7 +52,7 @@ pub async fn unused_of(admin: &Admin, uuid: u128) -> Vec<String> {
         return Vec::new();
     };
     let search = async |pool_name: &str| {
-        admin.require(POOLS, Some(pool_name)).ok()?;
+        admin.require("/pools", Some(pool_name)).ok()?;
         let pool = admin.pool(pool_name).await.ok()?;
         let check = async |name: String| {
             let id = image::id_of(&pool, &name).await.ok()?;

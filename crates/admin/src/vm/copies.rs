@@ -3,8 +3,8 @@
 use super::{Found, unclaimed};
 use crate::Admin;
 use crate::actions::transfer::discard;
-use crate::actions::vm_owner::set_owner;
 use crate::local::device::random_uuid;
+use crate::vm::owner::set_owner;
 use anyhow::{Context as _, bail};
 use cairn_client::Pool;
 use cairn_client::image::{self, CreateOptions, Image, ImageError};

@@ -7,8 +7,8 @@
 use super::records::Shelf;
 use crate::Admin;
 use crate::actions::vm::IMAGE_TIMEOUT;
-use crate::actions::vm_owner::{NOBODY, owner};
 use crate::dependants::{if_allowed, leads_to};
+use crate::vm::owner::{NOBODY, owner};
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
 use cairn_client::{ObjectIo, Pool};
 use cairn_mon_api::hardware::ImageId;

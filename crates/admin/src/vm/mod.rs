@@ -16,6 +16,7 @@ pub(crate) mod copies;
 pub(crate) mod demotions;
 pub(crate) mod lease;
 pub(crate) mod mirror;
+pub(crate) mod owner;
 pub(crate) mod promotions;
 pub(crate) mod records;
 pub(crate) mod rollback;

@@ -272,7 +272,7 @@ impl Subject<'_> {
                 let copied = new.copy(&original, &there.pool, &image.name).await;
                 let copy = new.keep_if(copied).await?;
                 // Other mirrors may come to share it.
-                new.finish(crate::actions::vm_owner::NOBODY).await?;
+                new.finish(crate::vm::owner::NOBODY).await?;
                 new.release().await.map(|()| copy)?
             }
         };

@@ -2,9 +2,9 @@
 
 use super::snapshots::Snapshot;
 use super::{Found, Subject};
-use crate::actions::vm_owner::owner;
 use crate::dependants::{References, leads_to, spare_writer};
 use crate::progress;
+use crate::vm::owner::owner;
 use anyhow::{Context as _, bail};
 use cairn_client::{Client, ObjectIo, image};
 use cairn_mon_api::hardware::{DiskKind, Hold};
