@@ -1,7 +1,8 @@
 //! Archives: tar, which includes OVA, and zip. Only their regular files are read, never links or devices.
 
 use crate::data::start_of;
-use crate::format::{Format, ends_with};
+use crate::format::{Format, VM_IMPORT, ends_with};
+use crate::sparse::Sparse;
 use crate::spool::Spool;
 use crate::vmdk::Descriptor;
 use anyhow::{Context, bail, ensure};
@@ -31,14 +32,16 @@ impl Members {
             let mut entry = entry.context("cannot read the tar archive")?;
             let kind = entry.header().entry_type();
             if kind.is_file() || kind.is_gnu_sparse() || kind.is_contiguous() {
-                // The library would return the map of the holes as data.
-                let mut keys = entry.pax_extensions()?.into_iter().flatten().flatten();
-                if keys.any(|key| key.key_bytes().starts_with(b"GNU.sparse.")) {
-                    bail!("the tar archive has a sparse file in pax format; unpack it with `tar -xf` first");
-                }
                 allowed.set(u64::MAX);
                 let (name, len) = (entry.path_bytes().into_owned(), entry.size());
-                members.add(&name, len, &mut entry, spool)?;
+                match Sparse::of(&mut entry)? {
+                    Some(sparse) => {
+                        // A checksum reads the holes, too.
+                        spool.check_len(sparse.len)?;
+                        members.add(&sparse.name, || sparse.save(&mut entry, spool))?
+                    }
+                    None => members.add(&name, || spool.save(&mut entry, Some(len)))?,
+                }
                 allowed.set(HEADERS_LEN_MAX);
             }
         }
@@ -59,27 +62,25 @@ impl Members {
                 archive.by_index(index).context("cannot read the zip archive; unpack it first")?;
             if entry.is_file() {
                 let (name, len) = (entry.name_raw().to_vec(), entry.size());
-                members.add(&name, len, &mut entry, spool)?;
+                members.add(&name, || spool.save(&mut entry, Some(len)))?;
             }
         }
         Ok(members)
     }
 
-    fn add(
-        &mut self,
-        name: &[u8],
-        len: u64,
-        content: &mut dyn Read,
-        spool: &mut Spool,
-    ) -> anyhow::Result<()> {
+    fn add(&mut self, name: &[u8], save: impl FnOnce() -> anyhow::Result<File>) -> anyhow::Result<()> {
         ensure!(name.len() <= NAME_LEN_MAX, "the archive has a name of more than {NAME_LEN_MAX} bytes");
         let path = plain(Path::new(&String::from_utf8_lossy(name).replace('\\', "/")));
-        let file = spool.save(content, Some(len)).with_context(|| format!("cannot unpack {path:?}"))?;
+        let file = save().with_context(|| format!("cannot unpack {path:?}"))?;
         // macOS adds such a file with the attributes of each other one.
         if !path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"._")) {
             self.0.insert(path, file);
         }
         Ok(())
+    }
+
+    pub fn with_extension(&self, extension: &str) -> Option<&PathBuf> {
+        self.0.keys().find(|path| ends_with(&path.to_string_lossy(), &[extension]))
     }
 
     pub fn open(&self, path: &Path) -> anyhow::Result<File> {
@@ -101,8 +102,10 @@ impl Members {
                         .filter(|path| self.0.contains_key(path)),
                 );
             }
-            let is_compressed =
-                matches!(format, Format::Gzip | Format::Xz | Format::Zstd | Format::Compressed(..));
+            let is_compressed = matches!(
+                format,
+                Format::Gzip | Format::Xz | Format::Zstd | Format::Lzop | Format::Compressed(..)
+            );
             let inner = name.rsplit_once('.').filter(|_| is_compressed).map_or(&*name, |(inner, _)| inner);
             if matches!(format, Format::Disk(_) | Format::Descriptor | Format::WithSnaps)
                 || ends_with(inner, &["img", "raw", "qcow2", "vmdk", "vhd", "vhdx", "vdi"])
@@ -124,6 +127,9 @@ impl Members {
             [] if self.0.is_empty() => bail!("the archive has no disk: it has no regular file"),
             [] => {
                 bail!("the archive has no disk, only files such as {}", some(&Vec::from_iter(self.0.keys())))
+            }
+            all if self.with_extension("ovf").is_some() => {
+                bail!("the archive has {} disks ({}); {VM_IMPORT}", all.len(), some(all))
             }
             all => bail!("the archive has {} disks ({}); unpack it, and import each", all.len(), some(all)),
         }

@@ -59,11 +59,15 @@ impl Data {
 
     /// Returns the first bytes without consuming them.
     pub fn peek(&mut self) -> io::Result<Vec<u8>> {
+        self.peek_up_to(START_LEN as u64)
+    }
+
+    pub fn peek_up_to(&mut self, len: u64) -> io::Result<Vec<u8>> {
         match self {
-            Data::File(file, range) => start_of(file, range.start),
+            Data::File(file, range) => part_of(file, range.start, len),
             Data::Stream(reader, _) => {
                 let mut start = Vec::new();
-                reader.take(START_LEN as u64).read_to_end(&mut start)?;
+                reader.take(len).read_to_end(&mut start)?;
                 let rest = std::mem::replace(reader, Box::new(io::empty()));
                 *reader = Box::new(io::Cursor::new(start.clone()).chain(rest));
                 Ok(start)
@@ -93,10 +97,15 @@ impl Data {
 }
 
 /// The bytes from `offset` on by which a format is recognised.
-pub fn start_of(mut file: &File, offset: u64) -> io::Result<Vec<u8>> {
+pub fn start_of(file: &File, offset: u64) -> io::Result<Vec<u8>> {
+    part_of(file, offset, START_LEN as u64)
+}
+
+/// Reads `len` bytes, or fewer at the end of the file.
+pub fn part_of(mut file: &File, offset: u64, len: u64) -> io::Result<Vec<u8>> {
     let mut start = Vec::new();
     file.seek(SeekFrom::Start(offset))?;
-    file.take(START_LEN as u64).read_to_end(&mut start)?;
+    file.take(len).read_to_end(&mut start)?;
     Ok(start)
 }
 

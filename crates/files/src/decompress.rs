@@ -1,6 +1,8 @@
 //! Decompressors. Each reads all concatenated streams, verifies their checksums, and ignores zeros after them:
 //! an upload is padded to whole sectors.
 
+use crate::format::Format;
+use crate::lzop::Lzop;
 use flate2::bufread::GzDecoder;
 use lzma_rust2::XzReader;
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
@@ -12,6 +14,21 @@ const WINDOW_LEN_MAX: u32 = 256 << 20;
 const BUFFER_LEN: usize = 128 << 10;
 
 pub type Reader = Box<dyn Read + Send>;
+
+/// The decompressor for a format, if it is a compression.
+pub fn of(format: Format) -> Option<fn(Reader) -> Reader> {
+    match format {
+        Format::Gzip => Some(gzip),
+        Format::Xz => Some(xz),
+        Format::Zstd => Some(zstd),
+        Format::Lzop => Some(lzop),
+        _ => None,
+    }
+}
+
+pub fn lzop(input: Reader) -> Reader {
+    Box::new(Named("lzop", Lzop::new(BufReader::with_capacity(BUFFER_LEN, input))))
+}
 
 pub fn gzip(input: Reader) -> Reader {
     Box::new(Named("gzip", Gzip(Some(GzDecoder::new(BufReader::with_capacity(BUFFER_LEN, input))))))
@@ -52,7 +69,7 @@ impl<R: Read> Read for Named<R> {
 }
 
 /// Skips zeros. Returns whether anything follows.
-fn has_more(input: &mut impl BufRead) -> io::Result<bool> {
+pub fn has_more(input: &mut impl BufRead) -> io::Result<bool> {
     loop {
         let buffer = input.fill_buf()?;
         match buffer.iter().take_while(|byte| **byte == 0).count() {

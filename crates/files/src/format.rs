@@ -1,5 +1,6 @@
 //! Recognises a file by its first bytes.
 
+use crate::vm::Syntax;
 use cairn_client::image::IMAGE_BANNER;
 
 /// Bytes that [`Format::of`] needs.
@@ -21,6 +22,7 @@ pub enum Format {
     Gzip,
     Xz,
     Zstd,
+    Lzop,
     Tar,
     Zip,
     /// A compressor that is not supported, and the program that prints the content.
@@ -31,6 +33,7 @@ pub enum Format {
 
 const CONVERT: &str = "convert it with `qemu-img convert -O qcow2`";
 const UNPACK: &str = "unpack it, and import the disk in it";
+pub const VM_IMPORT: &str = "`cairn vm import` imports the VM with its disks";
 const DOWNLOAD: &str = "check the address from which it was downloaded";
 
 /// Offset and value of the bytes that identify each format.
@@ -54,16 +57,12 @@ const MAGIC: &[(usize, &[u8], Format)] = &[
     (0, b"BZh", Format::Compressed("bzip2", "bzcat")),
     (0, b"\x04\x22\x4d\x18", Format::Compressed("lz4", "lz4cat")),
     (0, b"\x02\x21\x4c\x18", Format::Compressed("lz4", "lz4cat")),
-    (0, b"\x89LZO\0", Format::Compressed("lzop", "lzop -dc")),
+    (0, b"\x89LZO\0", Format::Lzop),
     (0, b"LZIP", Format::Compressed("lzip", "lzip -dc")),
     (0, b"PK\x07\x08", Format::Refused("a part of a split zip archive", UNPACK)),
     (0, b"7z\xbc\xaf\x27\x1c", Format::Refused("a 7z archive", UNPACK)),
     (0, b"Rar!\x1a\x07", Format::Refused("a RAR archive", UNPACK)),
-    (
-        0,
-        b"VMA\0",
-        Format::Refused("a Proxmox backup (VMA)", "unpack it with `vma extract`, and import its disks"),
-    ),
+    (0, b"VMA\0", Format::Refused("a Proxmox backup (VMA)", VM_IMPORT)),
     (0, b"QED\0", Format::Refused("a QED image", CONVERT)),
     (0, b"COWD", Format::Refused("a snapshot of an ESXi disk", CONVERT)),
     (0, b"\xbe\xba\xfe\xca\0\0\0\0", Format::Refused("a snapshot of an ESXi disk", CONVERT)),
@@ -100,8 +99,8 @@ impl Format {
             && ["<!doctype html", "<html", "<head"].iter().any(|tag| text.contains(tag))
         {
             Format::Refused("an HTML page", DOWNLOAD)
-        } else if text.starts_with('<') && text.contains("/ovf/envelope") {
-            Format::Refused("an OVF description", "import the disk that it names")
+        } else if let Some(syntax) = Syntax::of(text) {
+            Format::Refused(syntax.name(), VM_IMPORT)
         } else if text.starts_with("<?xml") {
             Format::Refused("an XML document", DOWNLOAD)
         } else if !is_boot_sector && ends_with(name, &NOT_RAW) {
@@ -123,6 +122,8 @@ fn leading_text(start: &[u8]) -> String {
     let (rest, step) = match start {
         [0xef, 0xbb, 0xbf, rest @ ..] => (rest, 1),
         [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, 0, rest @ ..] => (rest, 2),
+        [1..0x80, 0, ..] => (start, 2),
+        [0, 1..0x80, ..] => (&start[1..], 2),
         _ => (start, 1),
     };
     rest.iter()

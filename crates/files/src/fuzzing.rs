@@ -1,9 +1,12 @@
-//! The bodies of the fuzz targets `disk_file` and `template`.
+//! The bodies of the fuzz targets `disk_file`, `template`, `vm_definition` and `vm_archive`.
 
 use crate::data::{Data, Meter};
+use crate::rootfs::Role;
 use crate::spool::Spool;
 use crate::unpack::{Found, Place, Unpacker};
 use std::sync::Arc;
+
+pub use crate::vm::fuzzing::{vm_archive, vm_definition};
 
 /// Unpacks any bytes as an upload. That must end without a panic, and within its limit.
 pub fn disk_file(bytes: &[u8]) {
@@ -35,7 +38,9 @@ pub fn disk_file(bytes: &[u8]) {
 pub fn template(mut bytes: &[u8]) {
     const VERBS: [&str; 9] = ["cd", "mkdir", "write", "mknod", "symlink", "rm", "ln", "sif", "ea_set"];
     let wanted = Arc::new(());
-    let _ = crate::rootfs::translate(&mut bytes, 4 << 20, &mut Spool::new(&wanted), |commands| {
+    let mut spool = Spool::new(&wanted);
+    spool.allowed = 4 << 20;
+    let _ = crate::rootfs::translate(&mut bytes, Role::Backup, 4 << 20, &mut spool, |commands| {
         for line in commands.split_inclusive(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
             assert!(VERBS.iter().any(|verb| line.starts_with(format!("{verb} \"").as_bytes())));
             assert!(line.len() < 8000 && line.iter().filter(|byte| **byte == b'"').count() % 2 == 0);

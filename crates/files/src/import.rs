@@ -1,16 +1,17 @@
 //! The import of a file as an image.
 
 use crate::channel::{Chunks, read_image};
-use crate::data::{Data, Meter, metered};
+use crate::data::{Data, Meter, metered, part_of};
 use crate::file::SparseFile;
-use crate::foreign::ForeignDisk;
+use crate::foreign::{ForeignDisk, path_of};
 use crate::format::{Format, START_LEN};
+use crate::rootfs::Role;
 use crate::spool::Spool;
 use crate::unpack::{Found, Place, Unpacker};
 use crate::{Origin, Told};
 use anyhow::{Context, bail, ensure};
 use cairn_client::Pool;
-use cairn_client::image::{self, CreateOptions, Image, ImageError, ImageReader, Pipe};
+use cairn_client::image::{self, CreateOptions, Image, ImageError, ImageReader, Pipe, Source};
 use cairn_fetch::Download;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,7 +80,7 @@ impl Import {
     pub async fn of_template(origin: &Origin, size: u64, told: Told<'_>) -> anyhow::Result<Import> {
         let meter = Meter::new(("reading", 0, 0));
         let data = open(origin, false, &meter, told).await?;
-        Import::build(data, size, &meter, told)
+        Import::build(data, Role::Template, size, &meter, told)
             .await
             .with_context(|| format!("cannot use {origin} as a template"))
     }
@@ -92,15 +93,23 @@ impl Import {
     ) -> anyhow::Result<Import> {
         let (meter, len) = (Meter::default(), Some(image.size()));
         let data = Data::Stream(metered(Chunks::of_image(image.clone()), "unpacking", len, &meter), len);
-        Import::build(data, size, &meter, told)
+        Import::build(data, Role::Template, size, &meter, told)
             .await
             .with_context(|| format!("cannot use image {} as a template", image.info().name))
     }
 
-    async fn build(data: Data, size: u64, meter: &Meter, told: Told<'_>) -> anyhow::Result<Import> {
+    pub(crate) async fn build(
+        data: Data,
+        role: Role,
+        size: u64,
+        meter: &Meter,
+        told: Told<'_>,
+    ) -> anyhow::Result<Import> {
         let wanted = Arc::new(());
         let (spool, own) = (Spool::new(&wanted), meter.clone());
-        Import::of_disk(on_thread(move || crate::rootfs::build(data, size, spool, &own), meter, told).await?)
+        Import::of_disk(
+            on_thread(move || crate::rootfs::build(data, role, size, spool, &own), meter, told).await?,
+        )
     }
 
     pub(crate) fn of_disk(file: std::fs::File) -> anyhow::Result<Import> {
@@ -111,7 +120,12 @@ impl Import {
         })
     }
 
-    async fn find(unpacker: Unpacker, data: Data, place: Place, told: Told<'_>) -> anyhow::Result<Import> {
+    pub(crate) async fn find(
+        unpacker: Unpacker,
+        data: Data,
+        place: Place,
+        told: Told<'_>,
+    ) -> anyhow::Result<Import> {
         let (size, meter) = (unpacker.size, unpacker.meter.clone());
         let found = on_thread(move || unpacker.unpack(data, place), &meter, told).await?;
         let (len, content) = match found {
@@ -137,7 +151,7 @@ impl Import {
     }
 
     /// Replaces the length of the disk by the size of the image.
-    fn sized(mut self, size: Option<u64>) -> Import {
+    pub(crate) fn sized(mut self, size: Option<u64>) -> Import {
         let len = self.options.size;
         if !matches!(self.content, Content::WithSnaps(_)) {
             self.options.size = size.or(len.max(1).checked_next_multiple_of(SECTOR_LEN)).unwrap_or(len);
@@ -148,6 +162,30 @@ impl Import {
     /// The options with which to begin the image.
     pub fn options(&self) -> CreateOptions {
         self.options
+    }
+
+    pub(crate) fn needs_conversion(&self) -> bool {
+        matches!(self.content, Content::Foreign(_))
+    }
+
+    /// Reads the disk into memory. The caller limits its size.
+    pub(crate) async fn into_bytes(self) -> anyhow::Result<Vec<u8>> {
+        let size = self.options.size;
+        match self.content {
+            Content::File(mut file) => {
+                let mut bytes = vec![0; size as usize];
+                while let Some(chunk) = file.next().await? {
+                    bytes[chunk.offset as usize..][..chunk.data.len()].copy_from_slice(&chunk.data);
+                }
+                Ok(bytes)
+            }
+            Content::Foreign(disk) => {
+                let file = Spool::new(&Arc::default()).create(size)?;
+                disk.convert(&path_of(&file)?, &|_, _, _| {}).await?;
+                Ok(part_of(&file, 0, size)?)
+            }
+            Content::Stream(_) | Content::WithSnaps(_) => bail!("it must be a raw or qcow2 file"),
+        }
     }
 
     /// Fills an image that the caller has begun, and will finish or remove.
@@ -162,7 +200,7 @@ impl Import {
     }
 }
 
-async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) -> anyhow::Result<Data> {
+pub async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) -> anyhow::Result<Data> {
     Ok(match origin.clone() {
         Origin::Path(path) => {
             // Opening a named pipe waits for its writer.
@@ -180,7 +218,7 @@ async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) ->
     })
 }
 
-async fn on_thread<T: Send + 'static>(
+pub async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
     meter: &Meter,
     told: Told<'_>,

@@ -14,15 +14,18 @@ mod format;
 pub mod fuzzing;
 mod import;
 pub mod kernel;
+mod lzop;
 pub mod new_file;
 mod origin;
 mod output;
 mod qcow2;
 mod qemu_img;
 mod rootfs;
+mod sparse;
 mod spool;
 pub mod text;
 mod unpack;
+pub mod vm;
 mod vmdk;
 
 pub use foreign::nbd_unix_uri;
@@ -43,6 +46,7 @@ fn futures_are_send(
 ) {
     let _: &dyn Send = &async {
         Import::open(origin, "", None, false, told).await?.copy_to(image, told).await?;
+        vm::Source::open(origin).await?.prepare(told).await?.copy_to(&[("", image)], told).await?;
         output.fill(image, told).await
     };
 }

@@ -32,33 +32,58 @@ impl Spool {
 
     /// Saves a stream, with holes for its zeros. It must have the length that was `announced`.
     pub fn save(&mut self, reader: &mut dyn Read, announced: Option<u64>) -> anyhow::Result<File> {
-        let cannot = || {
-            format!(
-                "cannot write a temporary file in {} (set TMPDIR to use another directory)",
-                self.dir.display()
-            )
-        };
-        let file = tempfile::tempfile_in(&self.dir).with_context(cannot)?;
+        let file = self.create(0)?;
+        let len = self.save_at(&file, 0, reader, announced)?;
+        file.set_len(len).with_context(|| self.cannot())?;
+        Ok(file)
+    }
+
+    /// Creates a file that is one hole.
+    pub fn create(&self, len: u64) -> anyhow::Result<File> {
+        let file = tempfile::tempfile_in(&self.dir).with_context(|| self.cannot())?;
+        file.set_len(len).with_context(|| self.cannot())?;
+        Ok(file)
+    }
+
+    pub fn check_len(&self, len: u64) -> anyhow::Result<()> {
+        ensure!(
+            len <= self.allowed,
+            "it unpacks to more than {} TiB; unpack it yourself, and import the disk",
+            UNPACKED_MAX >> 40
+        );
+        Ok(())
+    }
+
+    fn cannot(&self) -> String {
+        format!(
+            "cannot write a temporary file in {} (set TMPDIR to use another directory)",
+            self.dir.display()
+        )
+    }
+
+    /// Like [`Spool::save`], into a hole of a file. Returns the length of the stream.
+    pub fn save_at(
+        &mut self,
+        file: &File,
+        offset: u64,
+        reader: &mut dyn Read,
+        announced: Option<u64>,
+    ) -> anyhow::Result<u64> {
         let (mut chunk, mut len) = (Vec::with_capacity(CHUNK_LEN), 0);
         loop {
             ensure!(self.wanted.strong_count() > 0, "the import was cancelled");
-            ensure!(
-                announced.unwrap_or(0).max(len) <= self.allowed,
-                "it unpacks to more than {} TiB; unpack it yourself, and import the disk",
-                UNPACKED_MAX >> 40
-            );
+            self.check_len(announced.unwrap_or(0).max(len))?;
             chunk.clear();
             if reader.take(CHUNK_LEN as u64).read_to_end(&mut chunk)? == 0 {
                 break;
             }
-            write(&file, len, &chunk).with_context(cannot)?;
+            write(file, offset + len, &chunk).with_context(|| self.cannot())?;
             len += chunk.len() as u64;
         }
         let announced = announced.unwrap_or(len);
         ensure!(len == announced, "it is truncated or damaged: it has {len} of {announced} bytes");
-        file.set_len(len).with_context(cannot)?;
         self.allowed -= len;
-        Ok(file)
+        Ok(len)
     }
 }
 

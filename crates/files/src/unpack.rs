@@ -13,6 +13,7 @@ use cairn_types::ShellWord;
 use rustix::fs::{Mode, OFlags};
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Most layers of compression and archives around a disk.
 const LAYERS_MAX: usize = 4;
@@ -25,11 +26,12 @@ pub enum Found {
 }
 
 /// Where a layer lies, which decides the files that it may refer to.
+#[derive(Clone)]
 pub enum Place {
     /// Only the name is known, if anything.
     Alone(String),
     Directory(PathBuf),
-    Archive(Members, PathBuf),
+    Archive(Arc<Members>, PathBuf),
 }
 
 impl Place {
@@ -47,7 +49,16 @@ impl Place {
         }
     }
 
-    fn open_beside(&self, name: &str) -> anyhow::Result<File> {
+    /// The place of another file in the same directory.
+    pub fn beside(&self, name: &str) -> Place {
+        match self {
+            Place::Alone(_) => Place::Alone(name.into()),
+            Place::Directory(path) => Place::Directory(path.with_file_name(name)),
+            Place::Archive(members, path) => Place::Archive(members.clone(), path.with_file_name(name)),
+        }
+    }
+
+    pub fn open_beside(&self, name: &str) -> anyhow::Result<File> {
         match self {
             Place::Alone(_) => bail!("it is missing; put all files of the disk into one zip or tar archive"),
             Place::Archive(members, path) => members.open(&path.with_file_name(name)),
@@ -85,7 +96,11 @@ impl Unpacker {
     pub fn unpack(mut self, mut data: Data, mut place: Place) -> anyhow::Result<Found> {
         for depth in 0..=LAYERS_MAX {
             let (spool, meter) = (&mut self.spool, &self.meter);
-            let start = data.peek()?;
+            let mut start = data.peek()?;
+            // A Proxmox configuration begins with its notes, which can be long.
+            if start.iter().take(4).any(|byte| *byte == b'#') {
+                start = data.peek_up_to(64 << 10)?;
+            }
             let format = if self.raw { Format::Raw } else { Format::of(&start, place.name()) };
             let lacks_size = format == Format::Raw && data.len().or(self.size).is_none();
             if lacks_size || (self.must_save && matches!(format, Format::Raw | Format::WithSnaps)) {
@@ -124,6 +139,7 @@ impl Unpacker {
                 Format::Gzip => content(decompress::gzip(data.into_reader(meter)?)),
                 Format::Xz => content(decompress::xz(data.into_reader(meter)?)),
                 Format::Zstd => content(decompress::zstd(data.into_reader(meter)?)),
+                Format::Lzop => content(decompress::lzop(data.into_reader(meter)?)),
                 Format::Tar => disk(Members::of_tar(&mut data.into_reader(meter)?, spool)?)?,
                 Format::Zip => {
                     let file = data.into_file(spool, meter)?;
@@ -143,5 +159,5 @@ fn content(reader: Reader) -> (Data, Place) {
 fn disk(members: Members) -> anyhow::Result<(Data, Place)> {
     let path = members.disk()?;
     let data = Data::whole(members.open(&path)?).context("cannot read a temporary file")?;
-    Ok((data, Place::Archive(members, path)))
+    Ok((data, Place::Archive(members.into(), path)))
 }

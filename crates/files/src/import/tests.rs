@@ -1,7 +1,8 @@
 //! The files come from the programs with which users make them.
 
+mod vms;
+
 use super::*;
-use cairn_client::image::Source;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
@@ -117,9 +118,10 @@ async fn the_disk_of_an_archive_is_found() {
          to vmdk d.vmdk subformat=streamOptimized; echo '<?xml?>' >d.ovf; cp d.img tools.iso
          tar --format=ustar -cf a.ova d.ovf d.vmdk tools.iso
          gzip d.vmdk; tar -cf z.ova d.ovf d.vmdk.gz; zip -q ova.zip README z.ova; zstd <ova.zip >four
-         mkdir vm; to vmdk vm/d.vmdk subformat=twoGbMaxExtentSparse; zip -qr vm.zip vm",
+         mkdir vm; to vmdk vm/d.vmdk subformat=twoGbMaxExtentSparse; zip -qr vm.zip vm
+         tar -S --format=pax -cf holes d.img",
     );
-    files.give_the_disk("a.zip 64.zip piped.zip a.tar.xz sparse.tgz pax.tar a.ova four vm.zip").await;
+    files.give_the_disk("a.zip 64.zip piped.zip a.tar.xz sparse.tgz pax.tar a.ova four vm.zip holes").await;
 }
 
 #[tokio::test]
@@ -170,7 +172,7 @@ async fn what_is_no_usable_disk_is_refused_by_name() {
     let files = Files::after(
         r#"printf '\n<!DOCTYPE html>' >page; gzip -k page; touch nothing; echo 'Not found' >a.qcow2; to qed qed
           printf 'VMA\0\0\0\0\1' | zstd >vma; printf '\4"M\30' >a.l; printf BZh9 >a.b
-          cp d.img e.img; tar -cf two d.img e.img; tar -cf none README; tar -S --format=pax -cf holes d.img
+          cp d.img e.img; tar -cf two d.img e.img; tar -cf none README
           zip -qP word locked.zip d.img; gzip <d.img | gzip | gzip | gzip | gzip >five
           mkdir dir; touch dir/{1..1000}; zip -qr many.zip dir; mkdir -p dirs/{1..1000}; tar -cf many dirs
           truncate -s 3T huge.img; tar -cf - huge.img | head -c 8K >huge; qemu-img create -f qcow2 vast 65T
@@ -187,7 +189,6 @@ async fn what_is_no_usable_disk_is_refused_by_name() {
             ("a.b", "a.b | cairn image import - vms/a`"),
             ("two", r#"2 disks ("d.img", "e.img")"#),
             ("none", "has no disk"),
-            ("holes", "sparse file in pax format"),
             ("locked.zip", "Password"),
             ("five", "more than 4 layers"),
             ("many many.zip", "more than 1000 entries"),

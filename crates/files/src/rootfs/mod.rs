@@ -12,6 +12,7 @@ use crate::data::{Data, Meter};
 use crate::decompress;
 use crate::foreign::path_of;
 use crate::format::Format;
+use crate::sparse::Sparse;
 use crate::spool::Spool;
 use anyhow::{Context, bail, ensure};
 use std::cell::Cell;
@@ -29,7 +30,18 @@ const BATCH_FILES: usize = 256;
 const BATCH_LEN: u64 = 64 << 20;
 const BATCH_COMMANDS_LEN: usize = 1 << 20;
 
-pub fn build(mut data: Data, size: u64, mut spool: Spool, meter: &Meter) -> anyhow::Result<File> {
+/// An empty file that tells the first start of a container to keep its machine ID and SSH host keys.
+pub const IMPORTED_MARK: &str = "/.cairn-imported";
+
+/// What an archive stands for.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Role {
+    Template,
+    /// The vzdump archive of one container.
+    Backup,
+}
+
+pub fn build(mut data: Data, role: Role, size: u64, mut spool: Spool, meter: &Meter) -> anyhow::Result<File> {
     ensure!(size >= DISK_LEN_MIN, TOO_SMALL);
     let format = Format::of(&data.peek()?, "");
     let reader = data.into_reader(meter)?;
@@ -37,6 +49,7 @@ pub fn build(mut data: Data, size: u64, mut spool: Spool, meter: &Meter) -> anyh
         Format::Gzip => decompress::gzip(reader),
         Format::Xz => decompress::xz(reader),
         Format::Zstd => decompress::zstd(reader),
+        Format::Lzop => decompress::lzop(reader),
         Format::Refused(what, advice) if !advice.contains("import") => bail!("it is {what}: {advice}"),
         _ => reader,
     };
@@ -47,7 +60,9 @@ pub fn build(mut data: Data, size: u64, mut spool: Spool, meter: &Meter) -> anyh
     );
     let dir = spool.dir.clone();
     let disk = ext4::create(&dir, size, &[])?;
-    translate(&mut data.into_reader(meter)?, size, &mut spool, |commands| ext4::edit(&dir, &disk, commands))?;
+    translate(&mut data.into_reader(meter)?, role, size, &mut spool, |commands| {
+        ext4::edit(&dir, &disk, commands)
+    })?;
     ext4::check(&disk)?;
     Ok(disk)
 }
@@ -55,6 +70,7 @@ pub fn build(mut data: Data, size: u64, mut spool: Spool, meter: &Meter) -> anyh
 /// Reads an archive with at most `size` bytes of content, and passes the commands for it on in batches.
 pub fn translate(
     reader: &mut dyn Read,
+    role: Role,
     size: u64,
     spool: &mut Spool,
     mut run: impl FnMut(&[u8]) -> anyhow::Result<()>,
@@ -69,17 +85,24 @@ pub fn translate(
     for (index, entry) in archive.entries()?.enumerate() {
         ensure!(index < ENTRIES_MAX, "the archive has more than {ENTRIES_MAX} entries");
         let mut entry = entry.map_err(damaged)?;
+        // Holes take no space on the disk.
+        let header = entry.header();
+        let stored = if header.entry_type().is_gnu_sparse() {
+            header.entry_size().map_err(damaged)?
+        } else {
+            entry.size()
+        };
         // Headers count, so that the size also limits the time.
-        len = len.saturating_add(entry.size()).saturating_add(HEADERS_LEN_MAX - allowed.get());
+        len = len.saturating_add(stored).saturating_add(HEADERS_LEN_MAX - allowed.get());
         ensure!(len <= size, TOO_SMALL);
         // Only the content of a file goes to the disk instead of memory.
         allowed.set(if is_file(entry.header().entry_type()) { u64::MAX } else { HEADERS_LEN_MAX });
-        let mut stage = |content: &mut dyn Read, len| {
-            staged.push(spool.save(content, Some(len))?);
-            path_of(&staged[staged.len() - 1])
-        };
         let name = format!("{:.200}", String::from_utf8_lossy(&entry.path_bytes()));
-        add(&mut tree, &mut entry, &mut stage).with_context(|| format!("cannot unpack {name:?}"))?;
+        // vzdump adds these files; the container did not have them.
+        if role == Role::Template || !name.trim_start_matches("./").starts_with("etc/vzdump/") {
+            add(&mut tree, &mut entry, spool, &mut staged)
+                .with_context(|| format!("cannot unpack {name:?}"))?;
+        }
         allowed.set(HEADERS_LEN_MAX);
         if staged.len() >= BATCH_FILES
             || len - flushed_len >= BATCH_LEN
@@ -98,7 +121,18 @@ pub fn translate(
         has_init,
         "it has no /sbin/init; a template is the root file system of a whole system, not a Docker image"
     );
+    if role == Role::Backup && !tree.has(IMPORTED_MARK) {
+        let empty = stage(&mut staged, spool.create(0)?)?;
+        tree.add(IMPORTED_MARK.as_bytes(), &Kind::File(&empty), &Attributes::default())?;
+    }
     run(&tree.commands)
+}
+
+/// Keeps a temporary file open until debugfs has read it, and returns its path.
+fn stage(staged: &mut Vec<File>, file: File) -> anyhow::Result<String> {
+    let path = path_of(&file);
+    staged.push(file);
+    path
 }
 
 fn is_file(kind: EntryType) -> bool {
@@ -108,9 +142,11 @@ fn is_file(kind: EntryType) -> bool {
 fn add(
     tree: &mut Tree,
     entry: &mut tar::Entry<'_, impl Read>,
-    stage: &mut dyn FnMut(&mut dyn Read, u64) -> anyhow::Result<String>,
+    spool: &mut Spool,
+    staged: &mut Vec<File>,
 ) -> anyhow::Result<()> {
     let (target, len) = (entry.link_name_bytes().unwrap_or_default().into_owned(), entry.size());
+    let mut path = entry.path_bytes().into_owned();
     let content;
     let kind = match entry.header().entry_type() {
         EntryType::Directory => Kind::Directory,
@@ -120,7 +156,14 @@ fn add(
         // The guest's kernel fills /dev.
         EntryType::Char | EntryType::Block | EntryType::XGlobalHeader => return Ok(()),
         kind if is_file(kind) => {
-            content = stage(entry, len)?;
+            let file = match Sparse::of(entry)? {
+                Some(sparse) => {
+                    path.clone_from(&sparse.name);
+                    sparse.save(entry, spool)?
+                }
+                None => spool.save(entry, Some(len))?,
+            };
+            content = stage(staged, file)?;
             Kind::File(&content)
         }
         kind => bail!("it has the unknown type {:#04x}", kind.as_byte()),
@@ -128,20 +171,16 @@ fn add(
     let mut attributes = attributes(entry.header()).context("its owner or mode is invalid")?;
     for pair in entry.pax_extensions()?.into_iter().flatten().flatten() {
         let (key, mut value) = (pair.key_bytes(), pair.value_bytes());
-        ensure!(
-            !key.starts_with(b"GNU.sparse."),
-            "it is a sparse file in pax format; pack the archive without --sparse"
-        );
         if let Some(name) = key.strip_prefix(b"SCHILY.xattr.") {
             let len = value.len();
             ensure!(
                 attributes.extended.len() < ATTRIBUTES_MAX && len <= ATTRIBUTE_LEN_MAX,
                 "its extended attributes are too large"
             );
-            attributes.extended.push((name.to_vec(), stage(&mut value, len as u64)?));
+            attributes.extended.push((name.to_vec(), stage(staged, spool.save(&mut value, None)?)?));
         }
     }
-    tree.add(&entry.path_bytes(), &kind, &attributes)
+    tree.add(&path, &kind, &attributes)
 }
 
 fn attributes(header: &tar::Header) -> Option<Attributes> {

@@ -28,6 +28,7 @@ fn disk(archive: Vec<u8>) -> anyhow::Result<File> {
     let wanted = Arc::new(());
     build(
         Data::Stream(Box::new(io::Cursor::new(archive)), None),
+        Role::Template,
         DISK_LEN_MIN,
         Spool::new(&wanted),
         &Meter::default(),
@@ -74,6 +75,29 @@ fn files_keep_their_names_owners_and_links() {
 }
 
 #[test]
+fn sparse_files_may_be_longer_than_the_disk() {
+    for (format, block) in [
+        ("gnu", 5000),
+        ("pax --sparse-version=0.0", 1 << 26),
+        ("pax --sparse-version=0.1", 1 << 26),
+        ("pax", 1 << 26),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let script = format!(
+            "mkdir sbin; touch sbin/init; echo first >log; echo last | dd of=log bs=4K seek={block}
+             truncate -s +8K log; tar -Sc --format={format} ."
+        );
+        let packed = Command::new("sh").args(["-ec", &script]).current_dir(&dir).output().unwrap();
+        let disk = disk(packed.stdout).expect(format);
+        assert!(ask(&disk, "stat /log").contains(&format!("Size: {} ", block * 4096u64 + 8197)), "{format}");
+        for (block, text) in [(0, b"first\n"), (block, b"last\n\0")] {
+            let at: u64 = ask(&disk, &format!("bmap /log {block}")).parse().unwrap();
+            assert_eq!(crate::data::part_of(&disk, at * 4096, 6).unwrap(), text, "{format}");
+        }
+    }
+}
+
+#[test]
 fn a_bad_archive_is_refused_with_its_fault() {
     let [large, huge] = [15 << 20, 17 << 20].map(|len| "x".repeat(len));
     let whole = archive(&[(Regular, "a", "text")]);
@@ -106,4 +130,21 @@ fn mutants_of_an_archive_give_only_known_commands() {
         mutant.swap(at, at / 512 * 512 + at * 7 % 148);
         crate::fuzzing::template(&mutant);
     }
+}
+
+#[tokio::test]
+async fn the_backup_of_a_container_keeps_its_identity() {
+    use crate::vm::tests::{imported, sample};
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let backup = archive(&[
+        (Regular, "./etc/vzdump/pct.conf", &sample("pct.conf")),
+        (Regular, "./etc/machine-id", "mine"),
+    ]);
+    std::fs::write(&file, &backup).unwrap();
+    let (images, _) = imported(&crate::Origin::Path(file.path().into())).await.unwrap();
+    std::fs::write(&file, &images["rootfs"]).unwrap();
+    assert_eq!(ask(file.as_file(), "cat /etc/machine-id"), "mine");
+    assert!(!ask(file.as_file(), "ls /etc").contains("vzdump"));
+    assert!(ask(file.as_file(), "ls /").contains(&IMPORTED_MARK[1..]));
+    assert!(!ask(&disk(backup).unwrap(), "ls /").contains(&IMPORTED_MARK[1..]));
 }

@@ -1,0 +1,166 @@
+//! The disks that come with a definition, and their way into images.
+
+use super::source::Body;
+use super::state::checked_len;
+use super::vma::Vma;
+use super::{Disk, DiskKind, DiskSource, State, manifest, vma_copy};
+use crate::archive::Members;
+use crate::data::{Data, Meter};
+use crate::format::ends_with;
+use crate::import::on_thread;
+use crate::rootfs::Role;
+use crate::spool::Spool;
+use crate::unpack::{Place, Unpacker};
+use crate::{Import, Origin, Told};
+use anyhow::{Context, ensure};
+use cairn_client::Pool;
+use cairn_client::image::{CreateOptions, Image};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Disks that are ready to be copied. Dropping it, or one of its futures, frees its temporary files.
+pub struct Contents {
+    origin: Origin,
+    pub(super) disks: Vec<Disk>,
+    pub(super) imports: BTreeMap<String, Import>,
+    pub(super) vma: Option<Vma>,
+    pub(super) state: State,
+}
+
+impl Contents {
+    pub(super) fn new(origin: Origin, disks: Vec<Disk>) -> Contents {
+        Contents { origin, disks, imports: BTreeMap::new(), vma: None, state: State::default() }
+    }
+
+    pub(super) async fn load(&mut self, body: Body, meter: &Meter, told: Told<'_>) -> anyhow::Result<()> {
+        let wanted = Arc::new(());
+        let (place, description) = match body {
+            Body::Vma(vma) => {
+                self.vma = Some(vma);
+                return Ok(());
+            }
+            Body::Container(data) => {
+                if let Some(disk) = self.disks.first() {
+                    let size = disk.size.context("the container's disk has no size; give one with --disk")?;
+                    let import = Import::build(data, Role::Backup, size, meter, told).await?;
+                    self.imports.insert(disk.key.clone(), import.sized(None));
+                }
+                return Ok(());
+            }
+            Body::Directory(place) => (place, None),
+            Body::Ovf(place, text) => (place, Some(text)),
+            Body::Ova(data, path, text) => {
+                let (mut reader, mut spool) = (data.into_reader(meter)?, Spool::new(&wanted));
+                let members =
+                    on_thread(move || Members::of_tar(&mut reader, &mut spool), meter, told).await?;
+                (Place::Archive(members.into(), path.into()), Some(text))
+            }
+        };
+        if let Some(text) = description {
+            let needed: Vec<String> = self.disks.iter().map(|disk| file_name(disk).into()).collect();
+            let (place, own, wanted) = (place.clone(), meter.clone(), Arc::downgrade(&wanted));
+            on_thread(move || manifest::check(&text, &place, &needed, &own, &wanted), meter, told).await?;
+        }
+        for disk in self.disks.clone() {
+            self.load_file(&disk, &place, told)
+                .await
+                .with_context(|| format!("cannot take {} from {:?}", disk.key, file_name(&disk)))?;
+        }
+        Ok(())
+    }
+
+    async fn load_file(&mut self, disk: &Disk, place: &Place, told: Told<'_>) -> anyhow::Result<()> {
+        let (name, raw) = (file_name(disk), matches!(disk.source, DiskSource::File { is_raw: true, .. }));
+        let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
+        let unpacker = Unpacker {
+            spool: Spool::new(&wanted),
+            meter,
+            image: "IMAGE".into(),
+            size: None,
+            raw,
+            must_save: false,
+        };
+        let import =
+            Import::find(unpacker, Data::whole(place.open_beside(name)?)?, place.beside(name), told).await?;
+        let len = import.options().size;
+        ensure!(len > 0, "it is empty; copy it again");
+        if disk.kind.is_state() {
+            checked_len(len)?;
+            return self.state.set(disk.kind, &import.into_bytes().await?);
+        }
+        // An image with a damaged header would pass for a raw disk, and only its size shows a cut in that.
+        if !import.needs_conversion() && disk.kind == DiskKind::Disk {
+            ensure!(
+                raw || disk.size.is_some() || ends_with(name, &["vhd"]),
+                "its header is damaged, or its format unknown"
+            );
+            let size = disk.size.unwrap_or(len.next_multiple_of(512));
+            ensure!(len >= size, "it is truncated or damaged: it has {len} of {size} bytes; copy it again");
+        }
+        self.imports.insert(disk.key.clone(), import.sized(None));
+        Ok(())
+    }
+
+    /// The options with which to begin the image of a disk or CD. `None` if it is not carried.
+    pub fn options(&self, key: &str) -> Option<CreateOptions> {
+        let disk = self.disks.iter().find(|disk| disk.key == key && !disk.kind.is_state())?;
+        match &self.vma {
+            Some(_) => Some(CreateOptions::of_size(disk.size?.checked_next_multiple_of(512)?)),
+            None => self.imports.get(key).map(Import::options),
+        }
+    }
+
+    /// Fills new images, which the caller has begun and will finish or remove. Each comes with the key of its
+    /// disk; other disks are skipped. Progress counts all disks together.
+    pub async fn copy_to(self, images: &[(&str, &Image<Pool>)], told: Told<'_>) -> anyhow::Result<State> {
+        let origin = self.origin.clone();
+        self.copy(&images.iter().copied().collect(), told)
+            .await
+            .with_context(|| format!("cannot import {origin}"))
+    }
+
+    async fn copy(mut self, images: &BTreeMap<&str, &Image<Pool>>, told: Told<'_>) -> anyhow::Result<State> {
+        let (mut before, mut all) = (0, 0);
+        for (key, image) in images {
+            let size = self.options(key).with_context(|| format!("it has no data for {key}"))?.size;
+            ensure!(
+                size <= image.size(),
+                "{key} has {size} bytes, more than the {} of its image",
+                image.size()
+            );
+            all += size;
+        }
+        if let Some(vma) = self.vma {
+            self.disks.retain(|disk| disk.kind.is_state() || images.contains_key(disk.key.as_str()));
+            let write = |key: &str, offset, data| {
+                let image = images[key];
+                async move { image.write(offset, data).await.with_context(|| unwritable(image)) }
+            };
+            self.state = vma_copy::copy(vma, &self.disks, write, told).await?;
+            for image in images.values() {
+                image.flush().await.with_context(|| unwritable(image))?;
+            }
+        }
+        for (key, import) in self.imports {
+            let Some(image) = images.get(key.as_str()) else { continue };
+            let size = import.options().size;
+            import
+                .copy_to(image, &|step, done, _| told(step, before + done, all))
+                .await
+                .with_context(|| format!("cannot copy {key}"))?;
+            before += size;
+        }
+        Ok(self.state)
+    }
+}
+
+fn unwritable(image: &Image<Pool>) -> String {
+    format!("cannot write image {}", image.info().name)
+}
+
+fn file_name(disk: &Disk) -> &str {
+    match &disk.source {
+        DiskSource::File { name, .. } | DiskSource::Member(name) => name,
+        _ => "",
+    }
+}

@@ -1,0 +1,99 @@
+//! Tells the kinds of definition apart, and applies the limits that they share.
+
+use super::values::numbered;
+use super::{Definition, libvirt, ovf, proxmox, vmx};
+use anyhow::{Context, ensure};
+use std::collections::BTreeSet;
+
+/// Longest definition or manifest, in bytes.
+pub const TEXT_LEN_MAX: u64 = 1 << 20;
+pub const DISKS_MAX: usize = 128;
+const NICS_MAX: usize = 32;
+pub const UNKNOWN: &str = "it is not a Proxmox configuration, a vzdump archive, libvirt XML, a .vmx, an OVF \
+                           or an OVA; for a disk image, use `cairn vm create --from`";
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Syntax {
+    Proxmox,
+    Libvirt,
+    Vmx,
+    Ovf,
+}
+
+impl Syntax {
+    /// Recognises a text in lower case by its start.
+    pub fn of(text: &str) -> Option<Syntax> {
+        const PROXMOX: &str = "agent bios boot bootdisk cores cpu ide machine memory meta name net ostype \
+                               rootfs sata scsi scsihw smbios virtio vmgenid";
+        const VMX: &str = ".encoding config.version displayname guestos memsize virtualhw.version";
+        let has_two = |separator: char, known: &str| {
+            let pairs = text.split(['\n', '\r']).filter_map(|line| line.split_once(separator));
+            pairs.filter(|(key, _)| known.split(' ').any(|known| known == numbered(key.trim()).0)).count()
+                >= 2
+        };
+        match text.trim_start().starts_with('<') {
+            true if text.contains("/ovf/") && text.contains("envelope") => Some(Syntax::Ovf),
+            true => text.contains("<domain").then_some(Syntax::Libvirt),
+            false if has_two('=', VMX) => Some(Syntax::Vmx),
+            false => has_two(':', PROXMOX).then_some(Syntax::Proxmox),
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Syntax::Proxmox => "a Proxmox configuration",
+            Syntax::Libvirt => "a libvirt definition",
+            Syntax::Vmx => "a VMware configuration (.vmx)",
+            Syntax::Ovf => "an OVF description",
+        }
+    }
+}
+
+/// Like [`crate::text::decode`], but also takes Windows-1252, which VMware Workstation writes.
+pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
+    const FROM_0X80: &str = "€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ";
+    ensure!(bytes.len() as u64 <= TEXT_LEN_MAX, "it is longer than {} MiB", TEXT_LEN_MAX >> 20);
+    if bytes.contains(&0) || str::from_utf8(bytes).is_ok() {
+        return crate::text::decode(bytes);
+    }
+    let letter = |byte: &u8| {
+        byte.checked_sub(0x80).and_then(|at| FROM_0X80.chars().nth(at.into())).unwrap_or(char::from(*byte))
+    };
+    crate::text::decode(bytes.iter().map(letter).collect::<String>().as_bytes())
+}
+
+/// Removes what a copy from a terminal or a web page adds: colours, control characters and no-break spaces.
+fn printable(text: &str) -> String {
+    let mut parts = text.split("\x1b[");
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let after_numbers = part.trim_start_matches(|c: char| c.is_ascii_digit() || c == ';');
+        plain += after_numbers.strip_prefix(['m', 'K']).unwrap_or(part);
+    }
+    plain.replace('\u{a0}', " ").replace(|c: char| c.is_control() && c != '\n' && c != '\t', "")
+}
+
+/// Reads a definition. Its files still have the paths that it gives them.
+pub fn parse(bytes: &[u8]) -> anyhow::Result<(Syntax, Definition)> {
+    let text = printable(&decode(bytes).context(UNKNOWN)?);
+    let syntax = Syntax::of(&text.to_ascii_lowercase()).context(UNKNOWN)?;
+    let mut vm = match syntax {
+        Syntax::Proxmox => proxmox::parse(&text),
+        Syntax::Libvirt => libvirt::parse(&text),
+        Syntax::Vmx => vmx::parse(&text),
+        Syntax::Ovf => ovf::parse(&text),
+    }?;
+    ensure!(vm.cpus > 0 && vm.memory > 0, "it gives the VM no CPU or no memory; is the file complete?");
+    ensure!(vm.disks.len() <= DISKS_MAX, "it has more than {DISKS_MAX} drives");
+    ensure!(vm.nics.len() <= NICS_MAX, "it has more than {NICS_MAX} network interfaces");
+    let mut keys = BTreeSet::new();
+    for disk in &vm.disks {
+        ensure!(keys.insert(&disk.key), "it has the drive {:?} twice", disk.key);
+    }
+    vm.disks.sort_by_key(|disk| disk.kind.is_state());
+    vm.name = vm.name.as_deref().map(printable);
+    vm.notes = printable(vm.notes.trim());
+    let mut seen = BTreeSet::new();
+    vm.left_out.retain(|what| seen.insert(what.clone()));
+    Ok((syntax, vm))
+}
