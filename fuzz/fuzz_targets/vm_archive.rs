@@ -1,0 +1,4 @@
+//! A vzdump archive or an OVA. Body: `crates/files/src/vm/fuzzing.rs`.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| cairn_files::fuzzing::vm_archive(bytes));
