@@ -575,7 +575,7 @@ pub(crate) fn object_fates(
                     }
                     _ => Vec::new(),
                 };
-                ObjectFate::Missing(MissingItem { need: want, have, undone })
+                ObjectFate::Missing(MissingItem { need: want, have, undone, deleted_by: None })
             };
             (object.clone(), fate)
         })

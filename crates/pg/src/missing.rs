@@ -1,8 +1,9 @@
 //! Objects that a copy should have according to its log, but lacks.
 
-use crate::log::LogEntry;
+use crate::log::{EntryKind, LogEntry};
 use crate::version::Version;
-use cairn_types::ObjectKey;
+use cairn_types::{Level, ObjectKey, Since};
+use cairn_wire::RequestId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -17,12 +18,15 @@ pub struct MissingItem {
     /// Changes that led from `need` to `have`, oldest first. Only set if this copy has rolled them back.
     /// Without their requests they are *abandoned*: only an operator applies them again.
     pub undone: Vec<LogEntry>,
+    /// The request of the first abandoned change, if that is a deletion.
+    #[serde(default, with = "Since::<3>")]
+    pub deleted_by: Option<Box<RequestId>>,
 }
 
 impl MissingItem {
     /// Creates an item without rolled-back changes.
     pub fn new(need: Version, have: Version) -> MissingItem {
-        MissingItem { need, have, undone: Vec::new() }
+        MissingItem { need, have, undone: Vec::new(), deleted_by: None }
     }
 
     /// Returns whether the rolled-back changes, if any, lead from `need` to `have`.
@@ -42,7 +46,10 @@ impl MissingItem {
     }
 
     /// Leaves the rolled-back changes to an operator.
-    pub(crate) fn abandon(&mut self) {
+    pub(crate) fn abandon(&mut self, level: Level) {
+        let deletion =
+            self.undone.first().filter(|first| first.kind == EntryKind::Delete && level >= Level(3));
+        self.deleted_by = deletion.and_then(|it| it.request.map(Box::new).or(self.deleted_by.clone()));
         self.undone.iter_mut().for_each(|entry| entry.request = None);
     }
 
@@ -117,9 +124,9 @@ impl MissingSet {
     }
 
     /// Abandons the rolled-back changes of an object.
-    pub(crate) fn abandon_undone(&mut self, object: &ObjectKey) {
+    pub(crate) fn abandon_undone(&mut self, object: &ObjectKey, level: Level) {
         if let Some(item) = self.items.get_mut(object) {
-            item.abandon();
+            item.abandon(level);
         }
     }
 

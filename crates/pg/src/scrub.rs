@@ -18,7 +18,6 @@
 use crate::config::Canary as Bug;
 use crate::effect::{Effect, Scrubbed};
 use crate::event::ReadToken;
-use crate::log::LogEntry;
 use crate::message::Body;
 use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
@@ -335,10 +334,10 @@ impl Pg {
         let need = self.missing.get(&object).map(|item| item.need);
         let is_gone = comparison.found.values().all(|copy| copy.is_intact() && copy.version() != need);
         let is_gone = is_gone && stage == Stage::Held && self.is_unfound(&object);
-        if let Some(deletion) = self.abandoned_deletion(&object).filter(|_| is_gone).cloned() {
+        if let Some(deletion) = self.abandoned_deletion(&object).filter(|_| is_gone) {
             // A deletion does not wait for recovery, so it may have removed the only copy.
             self.end_comparison(BTreeSet::new(), false);
-            self.submit_redo(object, vec![LogEntry { request: None, ..deletion }]);
+            self.submit_redo(object, vec![deletion]);
         } else if is_same {
             self.end_comparison(BTreeSet::new(), has_lost);
         } else if stage == Stage::Held {

@@ -80,13 +80,17 @@ impl Pg {
     }
 
     /// Abandoned deletion that has removed the needed version of an unfound object from a copy.
-    pub(crate) fn abandoned_deletion(&self, object: &ObjectKey) -> Option<&LogEntry> {
+    pub(crate) fn abandoned_deletion(&self, object: &ObjectKey) -> Option<LogEntry> {
         let own = self.missing.get(object).filter(|_| self.abandoned_changes(object).is_none())?;
         let mut items = self.peering.peers.values().filter_map(|peer| peer.missing.get(object)).chain([own]);
         items.find_map(|item| {
             let is_it =
                 |first: &&LogEntry| first.kind == EntryKind::Delete && first.prior_version == own.need;
-            item.undone.first().filter(is_it)
+            let request = item.deleted_by.as_deref().copied()?;
+            // Otherwise it was resent, and has its answer.
+            let is_open = self.log.find_request(&request).is_none() && self.requests.find(&request).is_none();
+            let deletion = item.undone.first().filter(is_it).filter(|_| is_open)?;
+            Some(LogEntry { request: Some(request), ..deletion.clone() })
         })
     }
 

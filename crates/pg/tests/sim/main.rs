@@ -140,11 +140,11 @@ const CANARIES: [(Canary, u64, u64); 23] = [
     (Canary::ForgetUpThru, 12, 2_000),
     (Canary::AckWithOneReplicaNotDurable, 5, 2_000),
     (Canary::ReadWithoutLease, 826, 2_000),
-    (Canary::SkipDivergentRollback, 0, 2_000),
+    (Canary::SkipDivergentRollback, 3, 2_000),
     (Canary::ApplyResendTwice, 0, 2_000),
     (Canary::ForgetTrimmedRequests, 409, 2_000),
     (Canary::ForgetMissingObject, 0, 2_000),
-    (Canary::TrimLogTooFar, 30, 2_000),
+    (Canary::TrimLogTooFar, 40, 2_000),
     (Canary::AckBeforePersist, 851, 2_000),
     (Canary::ActivateWithoutUpThru, 21, 2_000),
     (Canary::IgnorePriorLease, 195, 2_000),
@@ -159,7 +159,7 @@ const CANARIES: [(Canary, u64, u64); 23] = [
     (Canary::TrustBases, 25, 2_000),
     (Canary::PatchLastChangeOnly, 1, 2_000),
     (Canary::ReplicaOutlivesLease, 17, 2_000),
-    (Canary::ReplicaReadsUncommitted, 698, 2_000),
+    (Canary::ReplicaReadsUncommitted, 2_000, 8_000),
 ];
 
 /// Every deliberate bug is found. This shows that the simulation can fail.

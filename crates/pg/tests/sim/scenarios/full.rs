@@ -98,6 +98,7 @@ fn damage_on_the_last_copy_costs_only_its_object() {
 fn an_interrupted_deletion_of_the_only_copy_leaves_nothing_unfound() {
     let mut world = cluster(3, sim_config());
     let (holder, [full, other]) = (primary(&world), replicas(&world)[..].try_into().expect("two replicas"));
+    world.run_until(world.now + SECOND);
     world.authority.set_min_size(1);
     world.crash(full, 50);
     world.crash(other, 50);
