@@ -5,10 +5,10 @@ use super::session::{block_on, now_ms};
 use super::{Context, Format, act, print, print_json, print_line, text};
 use anyhow::bail;
 use cairn_admin::Call;
-use cairn_admin::actions::{backup, backup_restore, backup_target};
+use cairn_admin::actions::{backup, backup_job, backup_restore, backup_target};
 use cairn_admin::dependants::schedules;
-use cairn_admin::document::backups::{Backup, Backups};
-use cairn_admin::vm::targets::{Place, Selection, named};
+use cairn_admin::document::backups::{self, Backup, Backups};
+use cairn_admin::vm::targets::{self, Place, Selection, named};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,11 +20,24 @@ pub enum Command {
     /// List backups, also those of VMs that were removed
     Ls(Ls),
     Restore(Call<backup_restore::Restore>),
+    Serve(super::backup_serve::Args),
     Verify(Call<backup::Verify>),
     Rm(Call<backup::Remove>),
     /// Manage backup targets
     #[command(subcommand)]
     Target(TargetCommand),
+    /// Manage jobs that back up many VMs
+    #[command(subcommand)]
+    Job(JobCommand),
+}
+
+/// Subcommands of `cairn backup job`.
+#[derive(clap::Subcommand)]
+pub enum JobCommand {
+    Add(Call<backup_job::Add>),
+    /// List the jobs; `cairn vm schedule ls` shows their results
+    Ls,
+    Rm(Call<backup_job::Remove>),
 }
 
 /// Subcommands of `cairn backup target`.
@@ -56,6 +69,10 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
             None => act(context, &call),
         },
         Command::Rm(call) => act(context, &call),
+        Command::Serve(args) => block_on(super::backup_serve::run(context, &args)),
+        Command::Job(JobCommand::Add(call)) => act(context, &call),
+        Command::Job(JobCommand::Ls) => jobs(context),
+        Command::Job(JobCommand::Rm(call)) => act(context, &call),
         Command::Target(TargetCommand::Add(call)) => act(context, &call),
         Command::Target(TargetCommand::Ls) => targets(context),
         Command::Target(TargetCommand::Rm(call)) => act(context, &call),
@@ -64,13 +81,13 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 
 async fn read(context: &Context, Ls { name, place }: &Ls) -> anyhow::Result<Backups> {
     let mut selection = Selection { name: name.clone(), ..Selection::default() };
-    let all = match &place.path {
-        Some(path) => Backups::in_directory(path, &selection)?,
+    let all = match place.path.as_ref().map(|path| path.to_string_lossy()).zip(place.directory()?) {
+        Some((path, directory)) => Backups::read(&path, &path, &directory, Some(&selection))?,
         None => {
             let mon = context.session().await?.mon;
             let targets = match &place.target {
                 Some(target) => [named(&mon, Some(target)).await?].into_iter().collect(),
-                None => schedules(&mon, Query::Schedules).await?.targets,
+                None => targets::all(&mon).await?,
             };
             let vms = mon.vm_outlines().await?;
             selection.uuid = vms.iter().find(|vm| Some(&vm.name) == name.as_ref()).map(|vm| vm.uuid);
@@ -125,9 +142,9 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
 }
 
 fn targets(context: &Context) -> anyhow::Result<()> {
-    let map = block_on(async { schedules(&context.session().await?.mon, Query::Schedules).await })?;
+    let known = block_on(async { targets::all(&context.session().await?.mon).await })?;
     let Backups { targets, .. } =
-        map.targets.iter().map(|(name, target)| Backups::of(name, target, None)).collect();
+        known.iter().map(|(name, target)| Backups::of(name, target, None)).collect();
     match context.format {
         Format::Json => print_json(&targets),
         Format::Text => print(&columns(
@@ -138,6 +155,32 @@ fn targets(context: &Context) -> anyhow::Result<()> {
                     it.path,
                     it.free.map_or("-".to_owned(), text::bytes),
                     it.problem.unwrap_or("-".to_owned()),
+                ]
+            }),
+        )),
+    }
+}
+
+fn jobs(context: &Context) -> anyhow::Result<()> {
+    let jobs =
+        backups::jobs(&block_on(async { schedules(&context.session().await?.mon, Query::Schedules).await })?);
+    let every = |ms: Option<u64>| {
+        ms.map_or("never".to_owned(), |ms| text::time_in_words(std::time::Duration::from_millis(ms)))
+    };
+    match context.format {
+        Format::Json => print_json(&jobs),
+        Format::Text => print(&columns(
+            ["VMS", "TARGET", "EVERY", "AT", "KEEP", "FULL", "VERIFY"],
+            jobs.into_iter().map(|it| {
+                let vms = it.tag.map_or("all".to_owned(), |tag| format!("tag {tag}"));
+                [
+                    vms,
+                    it.target,
+                    every(Some(it.every_ms)),
+                    it.at,
+                    it.keep,
+                    every(it.full_every_ms),
+                    every(it.verify_every_ms),
                 ]
             }),
         )),

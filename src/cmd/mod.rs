@@ -2,6 +2,7 @@
 
 pub mod auth;
 pub mod backup;
+mod backup_serve;
 pub mod balancer;
 pub mod bars;
 pub mod bench;
@@ -81,7 +82,10 @@ fn act<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<()> {
 /// Like [`act`], for a command whose exit code depends on the output.
 fn output_of<A: Action>(context: &Context, call: &Call<A>) -> anyhow::Result<A::Output> {
     call.request.check()?;
-    let done = session::block_on(async { context.admin(call.request.dir()).await?.carry_out(call).await })?;
+    let done = session::block_on(async {
+        let admin = context.admin(call.request.dir()).await?;
+        progress::with_notes(Box::pin(admin.carry_out(call))).await.0
+    })?;
     print_line(context.format, &done.text, &done.output)?;
     Ok(done.output)
 }

@@ -6,7 +6,9 @@ use crate::actions::{
     snap, transfer, trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule,
     vm_settings, vm_snap,
 };
-use crate::actions::{vm_cd, vm_disk, vm_disk_move, vm_net, vm_rename};
+use crate::actions::{
+    backup_job, node_check, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest, vm_import, vm_net, vm_rename,
+};
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
 use futures_util::future::LocalBoxFuture;
@@ -79,6 +81,7 @@ macro_rules! entries {
 pub static ALL: &[Entry] = entries! {
     auth: Create, Set, Rotate, Revoke, Remove;
     backup: Create, Verify, Remove;
+    backup_job: Add, Remove;
     backup_restore: Restore;
     backup_target: Add, Remove;
     balancer: On, Off;
@@ -94,6 +97,7 @@ pub static ALL: &[Entry] = entries! {
     mirror: Promote, Demote;
     mon: Add, Remove;
     node: Maintenance, Restart, Remove, Blink, StopTask;
+    node_check: Check;
     notify: Mail, Webhook, Test, Remove;
     osd: Out, In, Down, Destroy, Lost, Reweight, Set, Unset, Block, Unblock;
     osd_disk: Create, Replace, Adopt;
@@ -109,12 +113,15 @@ pub static ALL: &[Entry] = entries! {
     upgrade: Finish, RequireClients;
     user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
+    vm_bulk: Bulk;
     vm_cd: Insert, Eject;
     vm_clone: CloneVm, Template;
     vm_container: ImportKernel;
     vm_create: Create;
     vm_disk: Add, Resize, Set, Detach;
     vm_disk_move: Move;
+    vm_guest: ShowUserData;
+    vm_import: Import;
     vm_mirror: Promote, Demote;
     vm_net: Add, Set, Remove;
     vm_rename: Rename;

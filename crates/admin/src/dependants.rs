@@ -1,8 +1,7 @@
 //! What needs an image or a pool. Actions ask here before they remove or change one.
 
-use crate::Admin;
-use crate::session::unexpected;
-use crate::vm::snapshots;
+use crate::io::{ClientIo, MonIo, PoolIo};
+use crate::session::{IMAGE_TIMEOUT, unexpected};
 use anyhow::bail;
 use cairn_client::image::{self, ImageError, InTrash, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};
@@ -10,15 +9,15 @@ use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{ImagePath, Schedule};
 use cairn_mon_api::{Query, Reading, ScheduleMap};
-use cairn_mon_client::{CallError, MonClient};
+use cairn_mon_client::CallError;
 use cairn_wire::ErrorCode;
 use cairn_wire::rbd::Trashed;
 use std::fmt;
 use std::net::IpAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Most dependants that a refusal names.
-const NAMED_MAX: usize = 8;
+pub(crate) const NAMED_MAX: usize = 8;
 /// Time in which a scheduled snapshot ends, and the watch of a crashed gateway.
 const WRITER_PATIENCE: Duration = Duration::from_secs(6);
 
@@ -96,7 +95,7 @@ pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()>
 }
 
 /// Reads the schedules; `query` says whether with the peers' secrets.
-pub async fn schedules(mon: &MonClient, query: Query) -> anyhow::Result<ScheduleMap> {
+pub async fn schedules(mon: &impl MonIo, query: Query) -> anyhow::Result<ScheduleMap> {
     match mon.read(query).await? {
         Reading::Schedules(map) => Ok(map),
         other => Err(unexpected(&other)),
@@ -118,15 +117,15 @@ pub(crate) fn if_allowed<T>(read: Result<T, CallError>) -> Result<Option<T>, Cal
 }
 
 /// Whether a reference leads to an image. One from before level 2 has only a name.
-pub(crate) fn leads_to(reference: &ImageId, pool: &Pool, name: &str, id: &str) -> bool {
-    reference.pool == pool.id()
+pub(crate) fn leads_to(reference: &ImageId, pool: &impl ObjectIo, name: &str, id: &str) -> bool {
+    reference.pool == pool.pool_id()
         && pool.namespace().is_empty()
         && reference.id.as_ref().map_or(reference.name == name, |known| known == id)
 }
 
 impl References {
     /// Asks the monitors.
-    pub async fn read(mon: &MonClient) -> Result<References, CallError> {
+    pub async fn read(mon: &impl MonIo) -> Result<References, CallError> {
         let schedules = match if_allowed(mon.read(Query::Schedules).await)? {
             Some(Reading::Schedules(map)) => map,
             Some(other) => return Err(CallError::unexpected(&other)),
@@ -136,7 +135,7 @@ impl References {
     }
 
     /// The VMs that have an image.
-    pub fn vms(&self, pool: &Pool, name: &str, id: &str) -> Vec<VmName> {
+    pub fn vms(&self, pool: &impl ObjectIo, name: &str, id: &str) -> Vec<VmName> {
         self.vms
             .iter()
             .filter(|(_, image)| leads_to(image, pool, name, id))
@@ -222,42 +221,10 @@ pub async fn check_deletion(pool: &Pool, entry: &InTrash) -> anyhow::Result<()> 
     refuse(&format!("delete image {}/{}", pool.pool_name(), entry.image.name), &vms)
 }
 
-/// Fails if the snapshot of a VM would lose a part. Any VM may once have had an image, but only the pools of its `users`
-/// are waited for. `what` gets the name of the snapshot, and is as for [`refuse`].
-pub(crate) async fn spare_vm_snapshots(
-    admin: &Admin,
-    users: &[VmName],
-    is_hit: impl Fn(&snapshots::Snapshot) -> bool,
-    what: impl Fn(&str) -> String,
-) -> anyhow::Result<()> {
-    if !admin.has_ids().await? {
-        return Ok(());
-    }
-    // A hypervisor's key may not read VMs.
-    let vms = if_allowed(admin.mon().vm_outlines().await)?.unwrap_or_default();
-    let client = admin.client().await?;
-    let lists = vms.iter().map(async |vm| {
-        let hardware = match users.contains(&vm.name) {
-            true => admin.mon().vm(&vm.name).await?.hardware,
-            false => cairn_mon_api::Hardware::new(vm.uuid),
-        };
-        anyhow::Ok((&vm.name, snapshots::with_uuid(client, &hardware).await?))
-    });
-    let lists = futures_util::future::try_join_all(lists).await?;
-    let all = lists.iter().flat_map(|(vm, all)| all.iter().map(move |snapshot| (vm, snapshot)));
-    let mut hit = all.filter(|(_, it)| is_hit(it)).map(|(vm, it)| (vm, &it.record.name));
-    let Some((vm, snap)) = hit.next() else { return Ok(()) };
-    let mut others: Vec<String> = hit.map(|(vm, snap)| format!("{snap} of VM {vm}")).collect();
-    let verb = if others.len() == 1 { "does" } else { "do" };
-    if others.len() > NAMED_MAX {
-        let more = others.split_off(NAMED_MAX).len();
-        others.push(format!("and {more} more"));
-    }
-    let others = if others.is_empty() { String::new() } else { format!(", as {verb} {}", others.join(", ")) };
-    let (what, word) = (what(snap), cairn_types::ShellWord(snap));
-    bail!(
-        "cannot {what}: snapshot {snap} of VM {vm} needs it{others}; use `cairn vm snap rm {vm} {word}`, or add --force"
-    )
+/// Whether another cluster refuses the use of a pool. Other errors may pass by themselves.
+pub(crate) async fn is_forbidden(pool: &impl PoolIo) -> bool {
+    let pool = pool.with_timeout(IMAGE_TIMEOUT);
+    image::list(&pool).await.is_err_and(|error| error.code() == ErrorCode::PERM)
 }
 
 /// The rest of an image has nothing, and one may be removed while it is looked at.
@@ -276,7 +243,7 @@ pub(crate) async fn source(pool: &Pool, name: &str) -> Result<Option<Dependant>,
 }
 
 /// The clients that have an image open.
-pub async fn clients(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
+pub async fn clients(pool: &impl ObjectIo, name: &str) -> Result<Vec<Dependant>, ImageError> {
     let client = |opener: image::Opener| match opener.is_writer {
         true => Dependant::Writer(opener.client, opener.addr.socket.ip()),
         false => Dependant::Reader(opener.client, opener.addr.socket.ip()),
@@ -295,20 +262,21 @@ pub(crate) async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, I
 
 /// Fails if a client keeps writing an image. cairn's VMs and gateways would refuse to give up their lock, but Ceph's
 /// clients hand it over and later write on, whatever became of their disk.
-pub(crate) async fn spare_writer(what: &str, pool: &Pool, name: &str) -> anyhow::Result<()> {
-    if pool.client().mon().osd_map().await?.ceph_since.is_none() {
+pub(crate) async fn spare_writer(what: &str, pool: &impl PoolIo, name: &str) -> anyhow::Result<()> {
+    if pool.client().refresh().await?.ceph_since.is_none() {
         return Ok(());
     }
-    let begun = Instant::now();
+    let mut waited = Duration::ZERO;
     while let Some(writer) =
         clients(pool, name).await?.into_iter().find(|one| matches!(one, Dependant::Writer(..)))
     {
-        if begun.elapsed() > WRITER_PATIENCE {
+        if waited > WRITER_PATIENCE {
             bail!(
                 "cannot {what}: it is in use by {writer}; stop that client first, or wait 30 s if it has crashed"
             );
         }
-        tokio::time::sleep(WRITER_PATIENCE / 30).await;
+        pool.client().sleep(WRITER_PATIENCE / 30).await;
+        waited += WRITER_PATIENCE / 30;
     }
     Ok(())
 }

@@ -17,6 +17,19 @@ pub enum Refused {
     Later(String),
 }
 
+/// Marks an error as the failure of a device, a file or another machine. Nothing in the request is to blame.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Fault(pub String);
+
+/// Tells a fault from a conflict with the cluster's state, among errors that have no type of their own.
+pub fn is_fault(error: &anyhow::Error) -> bool {
+    error.is::<Fault>()
+        || error
+            .chain()
+            .any(|cause| cause.is::<std::io::Error>() || cause.is::<tokio::time::error::Elapsed>())
+}
+
 pub fn invalid(why: impl ToString) -> anyhow::Error {
     Refused::Invalid(why.to_string()).into()
 }
@@ -40,6 +53,16 @@ pub fn sentence(error: &anyhow::Error) -> String {
 mod tests {
     use super::*;
     use anyhow::{Context as _, anyhow};
+
+    #[test]
+    fn a_fault_stays_one_under_any_context() {
+        let errors = [
+            anyhow!("no marker").context(Fault("no NAS".into())),
+            std::io::Error::other("").into(),
+            anyhow!("exists"),
+        ];
+        assert_eq!(errors.map(|error| is_fault(&error.context("cannot back up"))), [true, true, false]);
+    }
 
     #[test]
     fn a_cause_is_printed_once() {

@@ -8,7 +8,7 @@
 //! | what an action is, and who carries it out | `action`, `admin` |
 //! | requests as command lines and as JSON | `call` |
 //! | the actions, by subject | [`actions`], [`catalog`] |
-//! | snapshots, mirrors and backups of whole VMs | [`vm`] |
+//! | snapshots, mirrors and backups of whole VMs | [`vm`], `io` |
 //! | what needs an image or a pool | [`dependants`] |
 //! | what commands and the API show | [`document`], [`versions`], [`placed`], [`forecast`], [`table`] |
 //! | work of many steps, and work for a machine | [`job`], [`task`], [`progress`] |
@@ -25,6 +25,7 @@ pub mod document;
 mod error;
 pub mod forecast;
 pub mod freeze;
+mod io;
 pub mod job;
 mod last_replicas;
 pub mod local;
@@ -44,5 +45,5 @@ pub mod vm;
 pub use action::{Action, Done};
 pub use admin::{Admin, Caller};
 pub use call::Call;
-pub use error::{Refused, sentence};
+pub use error::{Refused, is_fault, sentence};
 pub use vm as whole;

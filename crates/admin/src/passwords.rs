@@ -24,6 +24,24 @@ pub fn hash_password(password: &str) -> Result<Secret, String> {
     hash.map(|hash| Secret(hash.to_string())).map_err(|error| format!("cannot hash the password: {error}"))
 }
 
+/// Hashes the password of a guest's user with SHA-512 crypt, which every Linux reads.
+pub(crate) fn hash_for_guest(password: &str) -> Result<Secret, String> {
+    if !(1..=PASSWORD_LEN_MAX).contains(&password.len()) {
+        return Err(format!("a password must have 1 to {PASSWORD_LEN_MAX} bytes"));
+    }
+    sha512_crypt(password, &format!("{:016x}", cairn_net::random_u64())).map(Secret)
+}
+
+fn sha512_crypt(password: &str, salt: &str) -> Result<String, String> {
+    let hash = sha_crypt::sha512_crypt_b64(
+        password.as_bytes(),
+        salt.as_bytes(),
+        &sha_crypt::Sha512Params::default(),
+    );
+    hash.map(|hash| format!("$6${salt}${hash}"))
+        .map_err(|error| format!("cannot hash the password: {error:?}"))
+}
+
 /// Makes a password of 80 random bits.
 pub fn random_password() -> Secret {
     let random = u128::from(cairn_net::random_u64()) << 64 | u128::from(cairn_net::random_u64());
@@ -44,4 +62,11 @@ pub fn hash_token(secret: &str) -> TokenHash {
     let mut hash = TokenHash::default();
     hash.0.copy_from_slice(digest::digest(&digest::SHA256, secret.as_bytes()).as_ref());
     hash
+}
+
+#[test]
+fn a_hash_for_a_guest_equals_that_of_openssl() {
+    let expected =
+        "$6$salt$egUxKNxDs8kPfh8iPMNcosMhb2eWah6d3R44JDm5Rj/j/XWR5E33QPd0YmHXoDHOIDR6kL5D3JcQcz0O8FHE00";
+    assert_eq!(sha512_crypt("secret", "salt").unwrap(), expected);
 }

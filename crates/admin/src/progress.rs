@@ -1,5 +1,6 @@
 //! Progress events. The process chooses who gets them: the command line draws bars, and a server ignores them.
 
+use std::cell::RefCell;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// How far a piece of work is.
@@ -33,8 +34,29 @@ pub fn observe(observer: Observer) {
     OBSERVER.get_or_init(|| observer);
 }
 
-/// Tells the operator something, or else the log.
+/// Most notes that the caller of an action gets.
+const NOTES_MAX: usize = 32;
+
+tokio::task_local!(static NOTES: RefCell<Vec<String>>);
+
+/// Runs an action, and also returns its notes.
+pub async fn with_notes<T>(action: impl Future<Output = T>) -> (T, Vec<String>) {
+    NOTES.scope(RefCell::default(), async { (action.await, NOTES.with(RefCell::take)) }).await
+}
+
+/// Tells the operator something, or else the log. An action that repeats a step says it once.
 pub fn note(text: &str) {
+    let is_repeated = NOTES.try_with(|notes| {
+        let mut notes = notes.borrow_mut();
+        let is_repeated = notes.iter().any(|known| known == text);
+        if !is_repeated && notes.len() < NOTES_MAX {
+            notes.push(text.to_owned());
+        }
+        is_repeated
+    });
+    if is_repeated.unwrap_or(false) {
+        return;
+    }
     match OBSERVER.get() {
         Some(observer) => (observer.note)(text),
         None => tracing::warn!("{text}"),

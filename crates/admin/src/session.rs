@@ -152,3 +152,17 @@ pub async fn remember_monitors(conf: &ClientConf, mon: &MonClient) -> anyhow::Re
     }
     Ok(())
 }
+
+/// Longest wait for another cluster.
+const PEER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Longest wait for one operation while the images of a VM are checked.
+pub const IMAGE_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) async fn reach(peer: &Peer) -> anyhow::Result<Client> {
+    let connected = tokio::time::timeout(PEER_TIMEOUT, connect(peer))
+        .await
+        .context("the other cluster does not answer")?;
+    // As text, so that nobody takes it for an error of this cluster's monitors.
+    connected
+        .map_err(|error| anyhow::anyhow!("cannot connect to the other cluster: {}", crate::sentence(&error)))
+}

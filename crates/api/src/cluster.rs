@@ -75,9 +75,10 @@ impl Cluster {
             Ok(admin.carry_out(&call).await?.output)
         })
         .await
+        .map(|(output, _)| output)
     }
 
-    /// Carries out any action.
+    /// Carries out any action. Its output gets the field `warnings` if there are any.
     pub async fn act_as(
         &self,
         action: &Entry,
@@ -86,7 +87,12 @@ impl Cluster {
         waits: bool,
     ) -> Result<Value, Problem> {
         let call = (action.parse)(fields)?;
-        self.on_thread(caller, action, waits, async move |admin| call.carry_out(admin).await).await
+        let (mut output, warnings) =
+            self.on_thread(caller, action, waits, async move |admin| call.carry_out(admin).await).await?;
+        if let Some(fields) = output.as_object_mut().filter(|_| !warnings.is_empty()) {
+            fields.entry("warnings").or_insert(warnings.into());
+        }
+        Ok(output)
     }
 
     /// Runs an action as a command does: on its own thread, with its own session. It goes on if the caller leaves.
@@ -96,7 +102,7 @@ impl Cluster {
         action: &Entry,
         waits: bool,
         work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T> + Send + 'static,
-    ) -> Result<T, Problem> {
+    ) -> Result<(T, Vec<String>), Problem> {
         let busy =
             |why: String| Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("{why}: try again later"));
         let kind = if action.is_long { 2 } else { usize::from(action.right == "/pools") };
@@ -108,7 +114,10 @@ impl Cluster {
         let (sender, ended) = oneshot::channel();
         let thread =
             std::thread::Builder::new().name("action".to_owned()).stack_size(STACK_BYTES).spawn(move || {
-                let outcome = block_on(async move { work(&admin).await });
+                let outcome =
+                    block_on(
+                        async move { Ok(cairn_admin::progress::with_notes(Box::pin(work(&admin))).await) },
+                    );
                 drop(place);
                 // The audit log has the outcome if nobody waits for it.
                 let _ = sender.send(outcome);
@@ -120,7 +129,10 @@ impl Cluster {
                 "the action has failed; see the mgr's log".to_owned(),
             )
         };
-        let output = ended.await.map_err(crashed)??;
+        let output = match ended.await.map_err(crashed)?? {
+            (Ok(output), warnings) => (output, warnings),
+            (Err(error), warnings) => return Err(Problem::from(error).with_warnings(warnings)),
+        };
         // Roles also change with the pools and VMs that they name. The next round catches up after a failure.
         let _ = self.reload_users().await;
         Ok(output)

@@ -34,6 +34,13 @@ pub struct Problem {
     /// A command that `detail` names, to copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     next_step: Option<String>,
+    /// With status 409: a device, a file or another machine has failed. Otherwise that status is a conflict with the
+    /// cluster's state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fault: Option<bool>,
+    /// What the action had to say before it failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnings: Option<Vec<String>>,
 }
 
 impl Problem {
@@ -45,7 +52,13 @@ impl Problem {
             status: status.as_u16(),
             next_step: quoted.find(|text| text.starts_with("cairn ")).map(str::to_owned),
             detail,
+            fault: None,
+            warnings: None,
         }
+    }
+
+    pub(crate) fn with_warnings(self, warnings: Vec<String>) -> Problem {
+        Problem { warnings: Some(warnings).filter(|all| !all.is_empty()), ..self }
     }
 }
 
@@ -70,7 +83,7 @@ impl From<Refused> for Problem {
 /// The error of an action. Its cause decides the status.
 impl From<anyhow::Error> for Problem {
     fn from(error: anyhow::Error) -> Problem {
-        let detail = sentence(&error);
+        let (detail, is_fault) = (sentence(&error), cairn_admin::is_fault(&error));
         let cause = error
             .downcast::<Refused>()
             .map(Problem::from)
@@ -79,7 +92,10 @@ impl From<anyhow::Error> for Problem {
             .or_else(|error| error.downcast::<OpError>().map(Problem::from))
             .or_else(|error| error.downcast::<ImageError>().map(Problem::from));
         let status = cause.ok().and_then(|cause| StatusCode::from_u16(cause.status).ok());
-        Problem::new(status.unwrap_or(StatusCode::CONFLICT), detail)
+        Problem {
+            fault: (is_fault && status.is_none()).then_some(true),
+            ..Problem::new(status.unwrap_or(StatusCode::CONFLICT), detail)
+        }
     }
 }
 

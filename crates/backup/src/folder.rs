@@ -1,14 +1,18 @@
 //! The backups of one VM, as readers see them. They need no right to write.
 
+use crate::layer::Stamp;
 use crate::names::{checksum, split};
-use crate::{BackupId, Chains, Layer, Manifest, SavedImage, file, layer};
+use crate::{BackupId, Chains, Key, Layer, Manifest, SavedImage, cipher, file, layer};
 use anyhow::{Context as _, anyhow, ensure};
 use aws_lc_rs::digest::{SHA256, digest};
+use cairn_client::image::{DiffPart, read_diff};
 use cairn_ha::VmName;
 use cairn_types::Timestamp;
+use rustix::fs::{FallocateFlags, fallocate};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::ErrorKind;
+use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use tokio::io::DuplexStream;
 
@@ -21,6 +25,7 @@ pub const READ_LOCK: &str = "read.lock";
 pub struct Folder {
     pub(crate) path: PathBuf,
     pub(crate) first_name: VmName,
+    pub(crate) key: Option<Key>,
     /// The UUID of the VM's hardware, which a rename keeps and a namesake lacks.
     pub uuid: u128,
 }
@@ -46,7 +51,8 @@ impl Backup {
     }
 }
 
-/// Name of the file that has the time at which a backup was verified.
+/// Name of the file that has the time at which a backup was verified, or nothing. It also shows that a manifest is
+/// missing.
 pub fn verified_name(id: BackupId) -> String {
     format!("{id}.verified")
 }
@@ -59,6 +65,8 @@ pub struct Contents {
     /// The ways to the states of their images.
     pub chains: Chains,
     pub(crate) layers: Vec<Layer>,
+    /// Those that differ from their stamp, and are not marked as damaged.
+    pub(crate) touched: Vec<Layer>,
 }
 
 impl Contents {
@@ -94,6 +102,9 @@ impl Folder {
             "{} is damaged: its checksum is wrong",
             path.display()
         );
+        let is_locked = self.key.is_none() && bytes.starts_with(cipher::MAGIC);
+        ensure!(!is_locked, "{} is encrypted: give its key with --key-file", path.display());
+        let bytes = cipher::decrypt(&bytes, self.key.as_ref()).with_context(|| file::cannot_read(&path))?;
         let manifest = Manifest::decode(&bytes).with_context(|| file::cannot_read(&path))?;
         ensure!(manifest.vm.hardware.uuid == self.uuid, "{} belongs to another VM's folder", path.display());
         Ok(manifest)
@@ -113,23 +124,46 @@ impl Folder {
         })
     }
 
+    /// The backup whose manifest is missing, if this file is all that is left of one.
+    fn vanished<T>(&self, name: &str, entries: &BTreeMap<String, T>) -> Option<Backup> {
+        let id: BackupId = name.strip_suffix(".verified")?.parse().ok()?;
+        let mut namesakes = entries.range(format!("{id}-")..format!("{id}."));
+        let is_gone = !namesakes.any(|(name, _)| split(name, MANIFEST_EXTENSION).is_some());
+        // A removal deletes this file first, and may have overlapped the listing.
+        (is_gone && self.path.join(name).exists()).then(|| Backup {
+            id,
+            vm: self.first_name.clone(),
+            manifest: Err(format!("its manifest is missing in {}", self.path.display())),
+            verified: None,
+            file: name.to_owned(),
+        })
+    }
+
     /// Lists it, and reads the manifests.
     pub fn contents(&self) -> anyhow::Result<Contents> {
-        let mut backups: Vec<Backup> =
-            file::list(&self.path)?.iter().filter_map(|(name, _)| self.backup(name)).collect();
-        backups.sort_by_key(|backup| backup.id);
+        let first = file::list(&self.path)?;
+        let mut backups: Vec<Backup> = first.iter().filter_map(|(name, _)| self.backup(name)).collect();
         // A second listing, because one that overlaps a backup may have its manifest and lack its layers.
         let entries = BTreeMap::from_iter(file::list(&self.path)?);
         backups.retain(|backup| backup.manifest.is_ok() || entries.contains_key(&backup.file));
-        let mut layers = Vec::new();
+        backups.extend(first.iter().filter_map(|(name, _)| self.vanished(name, &entries)));
+        backups.sort_by_key(|backup| backup.id);
+        let (mut layers, mut touched) = (Vec::new(), Vec::new());
         for (layer, entry) in entries.iter().filter_map(|(name, entry)| Some((Layer::parse(name)?, entry))) {
-            let len = match entry.metadata() {
+            let now = match entry.metadata() {
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
-                found => found.with_context(|| file::cannot_read(&entry.path()))?.len(),
+                found => Stamp::of(&found.with_context(|| file::cannot_read(&entry.path()))?),
             };
-            layers.push(Layer { len, is_damaged: entries.contains_key(&layer.mark()), ..layer });
+            let (is_marked, stamp) = (entries.contains_key(&layer.mark()), layer.stamp(&self.path));
+            let layer = Layer {
+                len: now.len,
+                is_damaged: is_marked || stamp.is_some_and(|it| it.len != now.len),
+                ..layer
+            };
+            touched.extend((!is_marked && stamp != Some(now)).then(|| layer.clone()));
+            layers.push(layer);
         }
-        Ok(Contents { backups, chains: Chains::new(&layers), layers })
+        Ok(Contents { backups, chains: Chains::new(&layers), layers, touched })
     }
 
     /// Lists it, and keeps its layers from being deleted.
@@ -137,7 +171,7 @@ impl Folder {
         // A copy may lack the file, or be where nothing can be locked. That must not prevent a restore.
         let lock = file::open(File::options().read(true), &self.path.join(READ_LOCK)).ok();
         let lock = lock.filter(|lock| lock.lock_shared().is_ok());
-        Ok(Reader { path: self.path.clone(), contents: self.contents()?, _lock: lock })
+        Ok(Reader { path: self.path.clone(), key: self.key.clone(), contents: self.contents()?, _lock: lock })
     }
 }
 
@@ -145,6 +179,7 @@ impl Folder {
 #[derive(Debug)]
 pub struct Reader {
     path: PathBuf,
+    key: Option<Key>,
     /// What the folder had when it was opened.
     pub contents: Contents,
     _lock: Option<File>,
@@ -157,7 +192,23 @@ impl Reader {
         layer: &Layer,
         consume: impl AsyncFnOnce(&mut DuplexStream) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        layer::read(&self.path, layer, consume).await
+        layer::read(&self.path, self.key.as_ref(), layer, consume).await
+    }
+
+    /// Writes the content of an image to an empty file, which stays sparse.
+    pub async fn unpack(&self, saved: &SavedImage, to: &File) -> anyhow::Result<()> {
+        for layer in self.contents.chain(saved)? {
+            let write = |part: DiffPart<'_>| match part {
+                DiffPart::Size(len) => to.set_len(len),
+                DiffPart::Data(offset, data) => to.write_all_at(data, offset),
+                DiffPart::Zeros(offset, len) if len > 0 => {
+                    Ok(fallocate(to, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset, len)?)
+                }
+                _ => Ok(()),
+            };
+            self.read(layer, async |diff| layer.check_header(read_diff(diff, write).await?)).await?;
+        }
+        Ok(())
     }
 
     /// Reads each file of some backups once, and returns those that cannot be restored. `told` gets the bytes that are
@@ -185,11 +236,17 @@ impl Reader {
                 Ok(layers) => layers.iter().find_map(|layer| damage.get(layer).cloned()),
                 Err(error) => Some(error.to_string()),
             };
-            // The directory may be full or read-only.
-            let _ = match problem {
-                None => file::write(&self.path, &verified_name(backup.id), format!("{now}\n").as_bytes()),
-                Some(_) => file::remove(&self.path.join(verified_name(backup.id))),
-            };
+            let (name, time) = (
+                verified_name(backup.id),
+                if problem.is_none() { format!("{now}\n") } else { String::new() },
+            );
+            // The directory may be full or read-only, and the backup may have been removed meanwhile.
+            if backup.file != name
+                && file::write(&self.path, &name, time.as_bytes()).is_ok()
+                && !self.path.join(&backup.file).exists()
+            {
+                let _ = file::remove(&self.path.join(name));
+            }
             failed.extend(problem.map(|problem| (backup.id, problem)));
         }
         failed

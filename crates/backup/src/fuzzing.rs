@@ -1,11 +1,11 @@
 //! The body of the fuzz target `backup_files`.
 
-use crate::{BackupId, Chains, Layer, Manifest, layer};
+use crate::{BackupId, Chains, Key, Layer, Manifest, cipher, layer};
 use cairn_client::image::check_diff;
 use std::io::{Cursor, Read};
 use std::task::{Context, Waker};
 
-/// Takes the bytes for a manifest, a list of file names, and a layer.
+/// Takes the bytes for a manifest, a list of file names, an encrypted file, and a layer.
 pub fn backup_files(bytes: &[u8]) {
     if let Ok(manifest) = Manifest::decode(bytes) {
         let again = serde_json::to_vec(&manifest).expect("a manifest is JSON");
@@ -22,6 +22,8 @@ pub fn backup_files(bytes: &[u8]) {
             chain[0].from.snapshot().is_none() && chain.windows(2).all(|pair| pair[0].to == pair[1].from)
         );
     }
+    let key = Key::parse(&text).or_else(|_| Key::parse(&"0a".repeat(32))).ok();
+    assert!(cipher::decrypt(bytes, key.as_ref()).ok().is_none_or(|plain| plain.len() < bytes.len()));
     let mut diff = Vec::new();
     // What came before an error has reached the reader of the diff.
     let _ = layer::decompress(bytes).and_then(|from| from.take(1 << 20).read_to_end(&mut diff));

@@ -1,12 +1,14 @@
 //! Layers: RBD diffs, compressed by zstd. Another thread does the compression and the file I/O, so that a slow NAS does
 //! not stall the connections to the cluster.
 
+use crate::cipher::{Decryptor, Encryptor};
 use crate::names::{checksum, split};
-use crate::{State, file};
+use crate::{Key, State, file};
 use anyhow::{Context as _, ensure};
 use aws_lc_rs::digest::{Context, SHA256};
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::runtime::Handle;
@@ -29,7 +31,7 @@ pub struct Layer {
     /// Size of the file in bytes.
     pub len: u64,
     pub(crate) checksum: String,
-    /// Whether the last attempt to read it has failed.
+    /// Whether the last attempt to read it has failed, or its length has changed.
     pub(crate) is_damaged: bool,
 }
 
@@ -41,6 +43,13 @@ impl Layer {
         Some(Layer { from, to, len: 0, checksum: checksum.to_owned(), is_damaged: false })
     }
 
+    /// Fails if its diff is that of another layer.
+    pub fn check_header(&self, header: cairn_client::image::DiffHeader) -> anyhow::Result<()> {
+        let is_it = (header.from, header.to) == (self.from.snapshot(), self.to.snapshot());
+        ensure!(is_it, "it has other changes than its name says");
+        Ok(())
+    }
+
     pub(crate) fn name(&self) -> String {
         format!("{}-{}-{}{EXTENSION}", self.from, self.to, self.checksum)
     }
@@ -48,6 +57,40 @@ impl Layer {
     /// Name of the file that says that it is damaged.
     pub(crate) fn mark(&self) -> String {
         format!("{}.damaged", self.name())
+    }
+
+    /// Name of the file with the length and the modification time that it had when it was known to be intact.
+    pub(crate) fn stamp_name(&self) -> String {
+        format!("{}.stamp", self.checksum)
+    }
+
+    pub(crate) fn stamp(&self, dir: &Path) -> Option<Stamp> {
+        let text = String::from_utf8(file::read(&dir.join(self.stamp_name()), 64).ok()?).ok()?;
+        let (len, modified) = text.trim().split_once(' ')?;
+        Some(Stamp { len: len.parse().ok()?, modified_ns: modified.parse().ok()? })
+    }
+
+    /// Without a stamp, the next backup only reads the layer once more. So errors are ignored.
+    pub(crate) fn renew_stamp(&self, dir: &Path) {
+        if let Ok(Stamp { len, modified_ns }) = dir.join(self.name()).metadata().map(|it| Stamp::of(&it)) {
+            let _ = file::write(dir, &self.stamp_name(), format!("{len} {modified_ns}\n").as_bytes());
+        }
+    }
+}
+
+/// Shows without a read that a file was cut or overwritten.
+#[derive(Clone, Copy, PartialEq)]
+pub struct Stamp {
+    pub len: u64,
+    modified_ns: i128,
+}
+
+impl Stamp {
+    pub fn of(file: &Metadata) -> Stamp {
+        Stamp {
+            len: file.len(),
+            modified_ns: i128::from(file.mtime()) * 1_000_000_000 + i128::from(file.mtime_nsec()),
+        }
     }
 }
 
@@ -73,6 +116,7 @@ impl<W: Write> Write for Summed<W> {
 /// Stores the diff that `produce` writes. The file gets its name only if that succeeds.
 pub async fn write<T>(
     dir: &Path,
+    key: Option<&Key>,
     from: State,
     to: State,
     produce: impl AsyncFnOnce(&mut DuplexStream) -> anyhow::Result<T>,
@@ -81,13 +125,14 @@ pub async fn write<T>(
     let partial = file::partial(dir).map_err(failed)?;
     let (mut near, mut far) = duplex(BUFFER_LEN);
     let out = Summed(partial.as_file().try_clone().map_err(failed)?, Context::new(&SHA256));
+    let out = Encryptor::new(out, key).map_err(failed)?;
     let compressor = spawn_blocking(move || {
         let (mut encoder, mut buffer) = (zstd::Encoder::new(out, LEVEL)?, vec![0; BUFFER_LEN]);
         encoder.include_checksum(true)?;
         while let len @ 1.. = Handle::current().block_on(far.read(&mut buffer))? {
             encoder.write_all(&buffer[..len])?;
         }
-        let Summed(out, sum) = encoder.finish()?;
+        let Summed(out, sum) = encoder.finish()?.finish()?;
         out.sync_all()?;
         Ok(Layer {
             from,
@@ -103,6 +148,7 @@ pub async fn write<T>(
     let (layer, value) = (compressor.await?.map_err(failed)?, produced?);
     file::publish(partial, dir, &layer.name()).map_err(failed)?;
     file::remove(&dir.join(layer.mark()))?;
+    layer.renew_stamp(dir);
     Ok((layer, value))
 }
 
@@ -113,11 +159,11 @@ pub fn decompress(from: impl Read) -> io::Result<impl Read> {
 }
 
 /// Sends the diff in a file, and checks the file. It ends early if the receiver does.
-fn send(file: File, expected: &str, mut to: DuplexStream) -> anyhow::Result<()> {
+fn send(file: File, key: Option<&Key>, expected: &str, mut to: DuplexStream) -> anyhow::Result<()> {
     // What counts is what the disk has, not what this machine remembers of it.
     let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
     let mut summed = Summed(file, Context::new(&SHA256));
-    let (mut diff, mut buffer) = (decompress(&mut summed)?, vec![0; BUFFER_LEN]);
+    let (mut diff, mut buffer) = (decompress(Decryptor::new(&mut summed, key)?)?, vec![0; BUFFER_LEN]);
     while let len @ 1.. = diff.read(&mut buffer)? {
         if Handle::current().block_on(to.write_all(&buffer[..len])).is_err() {
             return Ok(());
@@ -131,13 +177,14 @@ fn send(file: File, expected: &str, mut to: DuplexStream) -> anyhow::Result<()> 
 /// Gives `consume` the diff of a layer. The checksum is known only at the end, so nothing may be used before that.
 pub async fn read<T>(
     dir: &Path,
+    key: Option<&Key>,
     layer: &Layer,
     consume: impl AsyncFnOnce(&mut DuplexStream) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
-    let (path, expected) = (dir.join(layer.name()), layer.checksum.clone());
+    let (path, key, expected) = (dir.join(layer.name()), key.cloned(), layer.checksum.clone());
     let opened = file::open(File::options().read(true), &path).with_context(|| file::cannot_read(&path))?;
     let (mut near, far) = duplex(BUFFER_LEN);
-    let sender = spawn_blocking(move || send(opened, &expected, far));
+    let sender = spawn_blocking(move || send(opened, key.as_ref(), &expected, far));
     let consumed = consume(&mut near).await;
     if consumed.is_ok() {
         tokio::io::copy(&mut near, &mut tokio::io::sink()).await?;
@@ -151,6 +198,7 @@ pub async fn read<T>(
     let value = consumed.with_context(|| format!("cannot apply {}", path.display()))?;
     if layer.is_damaged {
         let _ = file::remove(&dir.join(layer.mark()));
+        layer.renew_stamp(dir);
     }
     Ok(value)
 }

@@ -9,10 +9,12 @@
 //! | adding and removing them | `writer` |
 //! | which layers a backup needs, and which are merged | `chains` |
 //! | compressed diffs | `layer` |
+//! | their encryption | `cipher` |
 //! | the description of a backup | `manifest` |
 //! | names of files, and their atomic creation | `names`, `file` |
 
 mod chains;
+mod cipher;
 mod file;
 mod folder;
 #[doc(hidden)]
@@ -26,9 +28,10 @@ mod tests;
 mod writer;
 
 pub use chains::Chains;
+pub use cipher::Key;
 pub use folder::{Backup, Contents, Folder, Reader};
 pub use layer::Layer;
-pub use manifest::{Definition, FORMAT, Manifest, SavedImage};
+pub use manifest::{Definition, FORMAT, Manifest, SavedImage, Surroundings};
 pub use names::{BackupId, State};
 pub use target::Target;
 pub use writer::Writer;

@@ -5,7 +5,8 @@ use anyhow::ensure;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::ImageId;
-use cairn_types::Level;
+use cairn_mon_api::vm_schedules::Plan;
+use cairn_types::{Level, Timestamp};
 use serde::{Deserialize, Serialize};
 
 /// The newest version of the format that this program reads, and the one that it writes.
@@ -70,6 +71,21 @@ pub struct Manifest {
     pub vm: Definition,
     /// Each image of its hardware.
     pub images: Vec<SavedImage>,
+    /// Time of the last full backup, up to and including this one.
+    #[serde(default)]
+    pub full_at: Option<Timestamp>,
+    /// Releases before level 3 did not record them.
+    #[serde(default)]
+    pub surroundings: Option<Surroundings>,
+}
+
+/// The settings of a cluster that name a VM.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Surroundings {
+    /// Its own schedules, each with its backup target.
+    pub schedules: Vec<(Option<String>, Plan)>,
+    /// Number of its placement rules.
+    pub rules: usize,
 }
 
 impl Manifest {

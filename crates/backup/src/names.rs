@@ -91,7 +91,11 @@ pub fn hex(text: &str, len: usize) -> Option<&str> {
 
 /// A checksum as `sha256sum` prints it.
 pub fn checksum(digest: Digest) -> String {
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    digits(digest.as_ref())
+}
+
+pub fn digits(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Splits `START-CHECKSUM` and an extension.

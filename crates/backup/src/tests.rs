@@ -7,7 +7,7 @@ use cairn_mon_api::hardware::ImageId;
 use cairn_types::{Level, PoolId, Timestamp};
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 struct Model {
@@ -21,8 +21,14 @@ struct Model {
 
 impl Model {
     async fn with_backups(seed: u64, count: usize) -> Model {
+        Model::with_key(seed, count, None).await
+    }
+
+    async fn with_key(seed: u64, count: usize, key: Option<Key>) -> Model {
         let dir = tempfile::tempdir().unwrap();
-        let folder = Target::open(dir.path()).unwrap().folder_for(&"web".parse().unwrap(), 7).unwrap();
+        let target = Target::open(dir.path()).unwrap().with_key(key).unwrap();
+        target.mark(5).unwrap();
+        let folder = target.folder_for(&"web".parse().unwrap(), 7).unwrap();
         let (rng, saved) = (Rng::new(seed), BTreeMap::new());
         let mut model = Model { dir, folder, rng, disk: Vec::new(), state: State::EMPTY, saved };
         for _ in 0..count {
@@ -60,6 +66,7 @@ impl Model {
 
     async fn back_up(&mut self) {
         let writer = self.folder.writer().unwrap();
+        writer.check_touched().await.unwrap();
         let from =
             if writer.contents().unwrap().chains.is_sound(self.state) { self.state } else { State::EMPTY };
         self.state = State::of(&self.rng.next().to_le_bytes());
@@ -78,6 +85,8 @@ impl Model {
             stored: layer.len,
             vm: Definition { name, level: Level::FIRST, hardware, spec: Default::default() },
             images: vec![SavedImage { image, pool: "vms".into(), size, order: 22, state: self.state }],
+            full_at: None,
+            surroundings: None,
         };
         let time = self.saved.keys().last().map_or(Timestamp(0), |id| id.time());
         assert_eq!(self.saved.insert(writer.commit(time, &manifest).unwrap(), self.disk.clone()), None);
@@ -138,13 +147,16 @@ async fn content(reader: &Reader, saved: &SavedImage) -> Vec<u8> {
         });
         applied.await.unwrap();
     }
+    let file = tempfile::NamedTempFile::new().unwrap();
+    reader.unpack(saved, file.as_file()).await.unwrap();
+    assert_eq!(std::fs::read(file.path()).unwrap(), disk);
     disk
 }
 
 #[tokio::test]
 async fn backups_survive_the_removal_of_any_others() {
     for seed in 0..4 {
-        let mut model = Model::with_backups(seed, 4).await;
+        let mut model = Model::with_key(seed, 4, Key::generate().ok().filter(|_| seed > 1)).await;
         for round in 0..14 {
             if round < 10 {
                 model.back_up().await;
@@ -174,10 +186,75 @@ async fn verify_finds_a_flipped_bit_in_any_byte() {
     }
 }
 
+/// Changes a bit as a disk would, without a new modification time.
+fn flip(path: &Path) {
+    let (mut bytes, modified) = (std::fs::read(path).unwrap(), path.metadata().unwrap().modified().unwrap());
+    bytes.iter_mut().skip(1).take(1).for_each(|byte| *byte ^= 1);
+    std::fs::write(path, bytes).unwrap();
+    std::fs::File::open(path).unwrap().set_modified(modified).unwrap();
+}
+
+#[tokio::test]
+async fn after_damage_to_any_file_what_is_lost_is_known_and_the_next_backup_is_whole() {
+    let cut: fn(&Path) = |path| std::fs::write(path, b"").unwrap();
+    let harms = [(cut, false), (|path| std::fs::remove_file(path).unwrap(), false), (flip, true)];
+    let kinds = [".zst", ".json", ".stamp", ".verified", ".lock", "cairn-backups"];
+    for (kind, index) in kinds.into_iter().flat_map(|kind| [(kind, 0), (kind, 1)]) {
+        for (turn, (harm, is_silent)) in harms.into_iter().enumerate() {
+            let key = Key::generate().ok().filter(|_| (turn + index) % 2 == 0);
+            let mut model = Model::with_key(6, 2, key.clone()).await;
+            let markers = ["", ".copy"].map(|end| model.dir.path().join(format!("{kind}{end}")));
+            let mut files = model.files(kind);
+            files.sort();
+            harm(files.get(index).unwrap_or(&markers[index]));
+
+            Target::open(model.dir.path()).unwrap().marked(5, key).unwrap();
+            if is_silent {
+                model.damaged().await;
+            }
+            model.back_up().await;
+            let reader = model.folder.reader().unwrap();
+            let (lost, whole): (Vec<_>, Vec<_>) =
+                reader.contents.backups.iter().partition(|it| reader.contents.problem(it).is_some());
+            assert_eq!(lost.len() + whole.len(), 3, "{kind} {turn}");
+            assert_eq!(!lost.is_empty(), kinds[..2].contains(&kind), "{kind} {turn}");
+            assert_eq!(whole.last().map(|it| &it.id), model.saved.keys().last(), "{kind} {turn}");
+            for backup in whole {
+                assert_eq!(
+                    content(&reader, &backup.described().unwrap().images[0]).await,
+                    model.saved[&backup.id]
+                );
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_encrypted_directory_opens_only_with_its_key() {
+    let (model, plain) = (Model::with_key(7, 1, Key::generate().ok()).await, Model::with_backups(7, 1).await);
+    let refusal = |model: &Model, key| {
+        let marked = Target::open(model.dir.path()).unwrap().with_key(key).and_then(|target| target.mark(6));
+        format!("{:#}", marked.unwrap_err())
+    };
+    assert!(refusal(&model, None).contains("--key-file"));
+    assert!(refusal(&model, Key::generate().ok()).contains("wrong key"));
+    assert!(refusal(&plain, Key::generate().ok()).contains("not encrypted"));
+    assert!(Target::open_marked(model.dir.path(), 5).is_err());
+    for marker in ["cairn-backups", "cairn-backups.copy"] {
+        std::fs::remove_file(model.dir.path().join(marker)).unwrap();
+    }
+    assert!(refusal(&model, None).contains("--key-file"));
+    assert!(refusal(&model, Key::generate().ok()).contains("another key"));
+    for path in [model.files(".json"), model.files(".zst")].concat() {
+        let text = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
+        assert!(!text.contains("hardware") && !text.contains("rbd diff"));
+    }
+}
+
 #[tokio::test]
 async fn damage_is_neither_merged_nor_built_on() {
     let mut model = Model::with_backups(2, 3).await;
-    std::fs::copy(model.layer(2), model.layer(1)).unwrap();
+    flip(&model.layer(1));
     let error = model.remove(1).await.unwrap_err();
     assert!(format!("{error:#}").contains("is damaged"), "{error:#}");
     model.back_up().await;

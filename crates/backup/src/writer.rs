@@ -2,7 +2,7 @@
 
 use crate::folder::{MANIFEST_EXTENSION, READ_LOCK, verified_name};
 use crate::names::checksum;
-use crate::{Backup, BackupId, Contents, Folder, Layer, Manifest, State, file, layer};
+use crate::{Backup, BackupId, Contents, Folder, Layer, Manifest, State, cipher, file, layer};
 use anyhow::{Context as _, bail, ensure};
 use aws_lc_rs::digest::{SHA256, digest};
 use cairn_client::image::merge_diffs;
@@ -65,6 +65,20 @@ impl Writer {
         self.folder.contents()
     }
 
+    /// Reads the layers that were touched since they were last known to be intact, so that no backup builds on one that
+    /// is damaged. Returns the damage.
+    pub async fn check_touched(&self) -> anyhow::Result<Vec<anyhow::Error>> {
+        let (Folder { path, key, .. }, mut damage) = (&self.folder, Vec::new());
+        for layer in self.contents()?.touched {
+            match layer::read(path, key.as_ref(), &layer, async |_| Ok(())).await {
+                Ok(()) => layer.renew_stamp(path),
+                // A reader's mark may fail, and a file that cannot be opened gets none.
+                Err(error) => damage.push(file::write(path, &layer.mark(), b"").map(|()| error)?),
+            }
+        }
+        Ok(damage)
+    }
+
     /// Stores the diff that `produce` writes.
     pub async fn add_layer<T>(
         &self,
@@ -72,7 +86,7 @@ impl Writer {
         to: State,
         produce: impl AsyncFnOnce(&mut DuplexStream) -> anyhow::Result<T>,
     ) -> anyhow::Result<(Layer, T)> {
-        layer::write(&self.folder.path, from, to, produce).await
+        layer::write(&self.folder.path, self.folder.key.as_ref(), from, to, produce).await
     }
 
     /// Makes a backup of layers that were added. It gets the first free second from `time` on.
@@ -83,9 +97,12 @@ impl Writer {
         while contents.backups.iter().any(|backup| backup.id == id) {
             id = BackupId::at(id.time().plus_ms(1_000));
         }
-        let bytes = serde_json::to_vec(manifest)?;
+        let bytes = cipher::encrypt(&serde_json::to_vec(manifest)?, self.folder.key.as_ref())?;
         let name = format!("{id}-{}{MANIFEST_EXTENSION}", checksum(digest(&SHA256, &bytes)));
-        file::write(&self.folder.path, &name, &bytes).map(|()| id)
+        file::write(&self.folder.path, &name, &bytes)?;
+        // The backup exists, whatever becomes of this file.
+        let _ = file::write(&self.folder.path, &verified_name(id), b"");
+        Ok(id)
     }
 
     /// Removes a backup. [`Writer::compact`] frees its space.
@@ -108,6 +125,7 @@ impl Writer {
         for layer in contents.layers.iter().filter(|layer| !needed.contains(layer)) {
             file::remove(&self.folder.path.join(layer.name()))?;
             file::remove(&self.folder.path.join(layer.mark()))?;
+            file::remove(&self.folder.path.join(layer.stamp_name()))?;
         }
         Ok(true)
     }
@@ -126,7 +144,7 @@ impl Writer {
     }
 
     async fn merge(&self, first: &Layer, second: &Layer) -> anyhow::Result<()> {
-        let (dir, len) = (&self.folder.path, first.len + second.len);
+        let (dir, key, len) = (&self.folder.path, self.folder.key.as_ref(), first.len + second.len);
         // Filling it up would fail the backups of other VMs.
         ensure!(
             file::free(dir).is_none_or(|free| free > len),
@@ -135,13 +153,13 @@ impl Writer {
             len.div_ceil(1 << 20)
         );
         let merge = async |out: &mut DuplexStream| {
-            layer::read(dir, first, async |older| {
-                layer::read(dir, second, async |newer| Ok(merge_diffs(older, newer, out).await?)).await
+            layer::read(dir, key, first, async |older| {
+                layer::read(dir, key, second, async |newer| Ok(merge_diffs(older, newer, out).await?)).await
             })
             .await
         };
         let (merged, _) = self.add_layer(first.from, second.to, merge).await?;
         // It replaces files that were just found to be intact.
-        layer::read(dir, &merged, async |_| Ok(())).await
+        layer::read(dir, key, &merged, async |_| Ok(())).await
     }
 }

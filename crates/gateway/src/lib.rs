@@ -10,12 +10,14 @@
 //! - [`GuestDisk`]: the disk of a VM, which has limits and can move to another device.
 
 pub mod block;
+mod file;
 mod gated;
 mod guest;
 mod image;
 pub mod nbd;
 
 pub use block::{BlockDevice, BlockInfo, Extent, IoError, Segment, Zeroing};
+pub use file::FileDevice;
 pub use gated::{Gated, Valve};
 pub use guest::{GuestDisk, Limits, Meter, Mirror, Switch, Traffic};
 pub use image::{ImageDevice, PoolDisk};

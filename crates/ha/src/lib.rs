@@ -37,8 +37,8 @@ pub use placement::{Capacity, Machines, NoPlace};
 pub use refusal::Refusal;
 pub use report::{Feature, Halt, Host, Line, Note, Status};
 pub use state::{
-    Batch, Command, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Reason, Requested, Restart,
-    Rule, Shutdown, Spec, State, Step, Vm,
+    Batch, Command, Done, End, Fence, Leave, Migration, Moment, Phase, Placement, Processor, Reason,
+    Requested, Restart, Rule, Shutdown, Spec, Startup, State, Step, Vm,
 };
 
 /// Whether a deliberate bug is switched on. Always false outside tests.

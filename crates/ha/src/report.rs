@@ -24,6 +24,11 @@ impl<const MAX: usize> Line<MAX> {
         let end = (0..=text.len().min(MAX)).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
         Line(text[..end].replace(char::is_control, " ").into())
     }
+
+    /// Its text.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
 }
 
 impl<const MAX: usize> From<String> for Line<MAX> {

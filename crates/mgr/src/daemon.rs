@@ -386,6 +386,7 @@ async fn overview(monitors: &MonClient) -> Result<Overview, CallError> {
         reports,
         stop_checks: read!(monitors, Query::NodeStopChecks, NodeStopChecks),
         vms: read!(monitors, Query::Vms, Vms),
+        schedules: read!(monitors, Query::Schedules, Schedules),
         tasks: read!(monitors, Query::Tasks(None), Tasks),
         // Older monitors have none.
         history: monitors.history(None).await.unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! How a guest is set up: its login, its addresses, and what follows a panic.
 
 use crate::hardware::{HardwareError, ImageId, Mac, NETS_MAX};
+use crate::notices::Secret;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::IpAddr;
@@ -20,6 +21,44 @@ pub struct Setup {
     pub restarts_on_panic: bool,
     /// What cloud-init or a container is told at each start.
     pub init: Option<Init>,
+}
+
+/// The login of a guest, and what cloud-init must leave alone when [`Init::generation`] changes.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct CloudInit {
+    /// Name of the default user, instead of the image's.
+    pub user: Option<String>,
+    /// That user's password, as `/etc/shadow` has it.
+    pub password_hash: Option<Secret>,
+    /// The guest has booted with this identity, so it keeps its SSH host keys.
+    pub is_in_service: bool,
+    /// The user data have run on these disks, so they are not passed on again.
+    pub skips_user_data: bool,
+    /// The disks come from another VM, so the guest needs a new machine ID.
+    pub is_copy: bool,
+    /// Its disk is on USB, for guests without virtio drivers.
+    pub is_on_usb: bool,
+}
+
+impl CloudInit {
+    /// Checks the limits.
+    pub fn check(&self) -> Result<(), HardwareError> {
+        let is_name = |name: &String| {
+            name.len() <= 32
+                && name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+                && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+        };
+        let is_hash = |Secret(hash): &Secret| {
+            hash.len() <= 256
+                && hash.starts_with('$')
+                && hash.chars().all(|c| c.is_ascii_graphic() && c != ':')
+        };
+        match (self.user.iter().all(is_name), self.password_hash.iter().all(is_hash)) {
+            (false, _) => Err(HardwareError::User),
+            (_, false) => Err(HardwareError::Mismatch("a password hash must have the form of /etc/shadow")),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// What cloud-init or a container is told.

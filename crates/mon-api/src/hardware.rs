@@ -4,16 +4,18 @@
 //! can start it.
 
 mod changes;
+mod labels;
 mod needs;
 mod slots;
 
 pub use changes::Change;
-pub use needs::Need;
+pub use labels::{NOTES_LEN_MAX, TAG_LEN_MAX, TAGS_MAX, parse_tag};
+pub use needs::{CPU_EXTRAS, Need};
 pub use slots::Bus;
 
 use crate::VmPatch;
-use cairn_ha::Spec;
-use cairn_types::{Level, PoolId, Since, UnitSince};
+use cairn_ha::{Incarnation, Spec, Startup};
+use cairn_types::{Level, PoolId, Since, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -45,6 +47,9 @@ pub const BRIDGE_LEN_MAX: usize = 15;
 
 /// The memory that QEMU and the process that serves the disks need besides that of the guest.
 pub const PROCESS_MIB: u64 = 256;
+
+/// Longest start delay in seconds.
+pub const START_DELAY_S_MAX: u16 = 600;
 
 /// Size of the image for the variables of a UEFI firmware: that of OVMF's template.
 pub const UEFI_VARIABLES_LEN: u64 = 528 << 10;
@@ -116,6 +121,27 @@ pub struct Hardware {
     /// How its operating system is set up.
     #[serde(default, with = "Since::<2>")]
     pub guest: crate::guest::Setup,
+    /// More of that. It stands apart because commands of level 2 replace `guest` as a whole.
+    #[serde(default, with = "Since::<3>")]
+    pub cloud_init: crate::guest::CloudInit,
+    /// While the VM has this incarnation, cloud-init has not run with its user data.
+    #[serde(default, with = "Since::<3>")]
+    pub unbooted_at: Option<Incarnation>,
+    /// Its VM generation ID (vmgenid). A new one tells the guest that it was rolled back or copied.
+    #[serde(default, with = "Since::<3>")]
+    pub generation_id: Option<u128>,
+    /// Those of [`CPU_EXTRAS`] that its processors have.
+    #[serde(default, with = "Since::<3>")]
+    pub cpu_extras: BTreeSet<String>,
+    /// Words by which commands and backup jobs select it.
+    #[serde(default, with = "Since::<3>")]
+    pub tags: BTreeSet<String>,
+    /// Text of its owner.
+    #[serde(default, with = "Since::<3>")]
+    pub notes: String,
+    /// Its start order and delay.
+    #[serde(default, with = "Since::<3>")]
+    pub startup: Startup,
 }
 
 /// Why a VM must not start.
@@ -221,6 +247,13 @@ impl Hardware {
             tpm: None,
             empty_drives: BTreeSet::new(),
             guest: crate::guest::Setup::default(),
+            cloud_init: crate::guest::CloudInit::default(),
+            unbooted_at: None,
+            generation_id: None,
+            cpu_extras: BTreeSet::new(),
+            tags: BTreeSet::new(),
+            notes: String::new(),
+            startup: Startup::default(),
         }
     }
 
@@ -238,6 +271,15 @@ impl Hardware {
         range("number of network cards", self.nets.len() as u64, 0, NETS_MAX as u64)?;
         self.images().try_for_each(ImageId::check)?;
         self.check_slots()?;
+        self.check_labels()?;
+        self.cloud_init.check()?;
+        range("start delay in seconds", self.startup.delay_s.into(), 0, START_DELAY_S_MAX.into())?;
+        if self.cpu_extras.iter().any(|flag| !CPU_EXTRAS.contains(&flag.as_str())) {
+            return Err(HardwareError::Mismatch("it has an unknown CPU flag"));
+        }
+        if self.has_secure_boot && self.machine.is_i440fx() {
+            return Err(HardwareError::Mismatch("Secure Boot needs a machine type of q35"));
+        }
         self.guest.init.iter().try_for_each(crate::guest::Init::check)?;
         if let Some(Hold::Rollback(snap)) = &self.hold {
             range("length of a snapshot's name", snap.len() as u64, 1, IMAGE_NAME_LEN_MAX as u64)?;
@@ -395,10 +437,13 @@ impl VmPatch {
         merge!(0: Hardware {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
             has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
-            os, has_secure_boot, tpm, empty_drives, guest
+            os, has_secure_boot, tpm, empty_drives, guest, cloud_init, unbooted_at, generation_id, cpu_extras, tags,
+            notes, startup
         } except { uuid });
         // The exceptions follow from the hardware.
-        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except { memory_mib, pools, bridges, needs, ports });
+        merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except {
+            memory_mib, pools, bridges, needs, ports, has_host_cpu, startup
+        });
         Ok(now)
     }
 }
@@ -458,13 +503,32 @@ impl CpuModel {
 }
 
 /// A machine type of QEMU, such as `pc-q35-7.2`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
+#[serde(try_from = "String")]
 pub struct MachineType(String);
 
 impl MachineType {
     /// Maximum length in bytes.
     pub const LEN_MAX: usize = 32;
+
+    /// The default's counterpart with the older chipset, which Proxmox and VMware give their guests.
+    pub fn i440fx() -> MachineType {
+        MachineType("pc-i440fx-7.2".to_owned())
+    }
+
+    /// Whether it has that chipset instead of q35.
+    pub fn is_i440fx(&self) -> bool {
+        self.0.starts_with("pc-i440fx-")
+    }
+}
+
+impl Serialize for MachineType {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.is_i440fx() {
+            true => VariantSince::<3>::serialize(&self.0, serializer),
+            false => self.0.serialize(serializer),
+        }
+    }
 }
 
 impl Default for MachineType {
@@ -479,7 +543,8 @@ impl FromStr for MachineType {
 
     fn from_str(text: &str) -> Result<Self, HardwareError> {
         let plain = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
-        match text.starts_with("pc-q35-") && text.len() <= MachineType::LEN_MAX && text.bytes().all(plain) {
+        let has_chipset = text.starts_with("pc-q35-") || text.starts_with("pc-i440fx-");
+        match has_chipset && text.len() <= MachineType::LEN_MAX && text.bytes().all(plain) {
             true => Ok(MachineType(text.to_owned())),
             false => Err(HardwareError::Machine),
         }
@@ -567,12 +632,23 @@ pub struct Disk {
     /// The image to which it is being copied, and which then replaces [`Disk::image`].
     #[serde(default, with = "Since::<2>")]
     pub moves_to: Option<ImageId>,
+    /// It is on the virtio-scsi controller, with its slot as target.
+    #[serde(default, with = "Since::<3>")]
+    pub is_scsi: bool,
 }
 
 impl Disk {
     /// A virtio disk or a CD, without limits.
     pub fn new(image: ImageId, kind: DiskKind) -> Disk {
-        Disk { image, kind, slot: None, sata_port: None, limits: IoLimits::default(), moves_to: None }
+        Disk {
+            image,
+            kind,
+            slot: None,
+            sata_port: None,
+            limits: IoLimits::default(),
+            moves_to: None,
+            is_scsi: false,
+        }
     }
 }
 
@@ -770,7 +846,10 @@ pub enum HardwareError {
     Image,
     #[error("invalid kernel command line: must be one line of at most {APPEND_LEN_MAX} bytes")]
     Append,
-    #[error("invalid machine type: must be one of QEMU's pc-q35 types, such as {}", MachineType::default())]
+    #[error(
+        "invalid machine type: must be one of QEMU's pc-q35 or pc-i440fx types, such as {}",
+        MachineType::default()
+    )]
     Machine,
     #[error("invalid MAC address: must be like 02:5e:10:00:00:01, and each card needs its own")]
     Mac,
@@ -784,6 +863,16 @@ pub enum HardwareError {
     Mismatch(&'static str),
     #[error("a VM has at most {max} {what}; take one out first")]
     Full { what: &'static str, max: usize },
+    #[error(
+        "invalid tag: must have 1 to {TAG_LEN_MAX} of a-z, 0-9, '_', '-', '+' and '.', and none of the last three first"
+    )]
+    Tag,
+    #[error("invalid notes: must be at most {NOTES_LEN_MAX} bytes of text, without control characters")]
+    Notes,
+    #[error(
+        "invalid user name: must have 1 to 32 letters, digits, '_', '-' and '.', and start with a letter or '_'"
+    )]
+    User,
 }
 
 #[cfg(test)]
@@ -889,7 +978,7 @@ mod tests {
             assert_eq!(bad.parse::<Mac>(), Err(HardwareError::Mac), "{bad}");
         }
         assert_eq!("pc-q35-10.0".parse::<MachineType>().unwrap().to_string(), "pc-q35-10.0");
-        for bad in ["", "q35", "pc-i440fx-7.2", "pc-q35-7.2,accel=kvm"] {
+        for bad in ["", "q35", "microvm", "pc-q35-7.2,accel=kvm"] {
             assert_eq!(bad.parse::<MachineType>(), Err(HardwareError::Machine), "{bad}");
         }
     }

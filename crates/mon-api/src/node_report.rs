@@ -57,6 +57,9 @@ pub struct NodeReport {
     /// The file system with its data directory.
     #[serde(default, with = "Since::<3>")]
     pub system_disk: Option<FileSystem>,
+    /// What its QEMU and firmware give guests, except machine types.
+    #[serde(default, with = "Since::<3>")]
+    pub guest_features: std::collections::BTreeSet<cairn_ha::Feature>,
 }
 
 /// The space of a file system.
@@ -124,6 +127,7 @@ impl NodeReport {
         };
         let devices = || self.disks.iter().flat_map(|disk| &disk.osds).map(|(_, device)| device);
         fits(&self.kernel)
+            && self.guest_features.len() <= cairn_ha::limits::MAX_FEATURES
             && self.system_disk.iter().all(|space| fits(&space.path))
             && self.load.as_ref().is_none_or(crate::load::Load::is_valid)
             && devices().count() <= DISK_OSDS_MAX

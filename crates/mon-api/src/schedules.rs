@@ -4,7 +4,7 @@
 use crate::hardware::ImageId;
 pub use crate::keep::{Keep, ParseKeepError};
 use crate::notices::Secret;
-use crate::vm_schedules::{BackupTarget, VmJob, VmSchedule, VmScheduleCommand};
+use crate::vm_schedules::{BackupJob, BackupState, BackupTarget, Plan, VmJob, VmSchedule, VmScheduleCommand};
 use cairn_types::{Fsid, PoolId, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -173,6 +173,12 @@ pub struct ScheduleMap {
     /// Directories for backups, by name.
     #[serde(default, with = "Since::<2>")]
     pub targets: SharedMap<String, BackupTarget>,
+    /// The backup jobs. Each VM that one covers has an entry in `vms`.
+    #[serde(default, with = "Since::<3>")]
+    pub jobs: SharedMap<BackupJob, Plan>,
+    /// What is known of the backups of each VM in each target, scheduled or not.
+    #[serde(default, with = "Since::<3>")]
+    pub backups: SharedMap<VmJob, BackupState>,
 }
 
 impl ScheduleMap {
@@ -190,6 +196,7 @@ impl ScheduleMap {
         ScheduleMap {
             schedules: self.schedules.iter().map(reset).collect(),
             vms: vms.collect(),
+            backups: SharedMap::new(),
             ..self.clone()
         }
     }
@@ -199,7 +206,17 @@ impl ScheduleMap {
         let hide = |(name, peer): (&String, &Peer)| {
             (name.clone(), Peer { key_pem: Secret(String::new()), ..peer.clone() })
         };
-        ScheduleMap { peers: self.peers.iter().map(hide).collect(), ..self.clone() }
+        let targets = self.targets.iter().map(|(name, target)| {
+            (
+                name.clone(),
+                BackupTarget { key: target.key.as_ref().map(|_| Secret(String::new())), ..target.clone() },
+            )
+        });
+        ScheduleMap {
+            peers: self.peers.iter().map(hide).collect(),
+            targets: targets.collect(),
+            ..self.clone()
+        }
     }
 }
 

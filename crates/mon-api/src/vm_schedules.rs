@@ -1,14 +1,19 @@
 //! Schedules of whole VMs, and the directories that take their backups.
 
+use crate::notices::Secret;
 use crate::schedules::{Destination, Keep, ScheduleFailure};
 use cairn_ha::VmName;
-use cairn_types::{PoolId, Timestamp};
+use cairn_types::{PoolId, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Most schedules of VMs in a cluster.
 pub const VM_SCHEDULES_MAX: usize = 1 << 11;
 /// Most backup targets in a cluster.
 pub const TARGETS_MAX: usize = 16;
+/// Most backup jobs in a cluster.
+pub const JOBS_MAX: usize = 64;
+/// The tag of VMs that no backup job covers.
+pub const NO_BACKUP: &str = "no-backup";
 /// Length of the path of a backup target in bytes.
 pub const PATH_LEN_MAX: usize = 1024;
 
@@ -19,6 +24,29 @@ pub struct BackupTarget {
     pub path: String,
     /// The number in its marker file. An empty mount point lacks it.
     pub id: u64,
+    /// The key that encrypts its backups, in hexadecimal digits. It is empty for those who may not read secrets.
+    #[serde(default, with = "Since::<3>")]
+    pub key: Option<Secret>,
+}
+
+/// Identifies a job that backs up many VMs, also those that are created later.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct BackupJob {
+    /// Name of the backup target.
+    pub target: String,
+    /// The tag of its VMs; `None` for all VMs.
+    pub tag: Option<String>,
+}
+
+/// The backups of a VM in a target, as the last command or schedule that worked on them has found them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupState {
+    /// When that was.
+    pub checked: Timestamp,
+    /// The moment that the newest backup without known damage shows.
+    pub newest: Option<Timestamp>,
+    /// Number of backups that cannot be restored.
+    pub damaged: u32,
 }
 
 /// Checks the name of a backup target, which may become part of a path.
@@ -53,6 +81,18 @@ pub struct Plan {
     pub keep: Keep,
     /// The pool of another cluster that gets the snapshots, with its number there.
     pub to: Option<(Destination, PoolId)>,
+    /// How its backups are kept restorable.
+    #[serde(default, with = "Since::<3>")]
+    pub upkeep: Upkeep,
+}
+
+/// Intervals of a backup schedule in milliseconds. `None` means never.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Upkeep {
+    /// A run makes a full backup if the last one is this old.
+    pub full_every_ms: Option<u64>,
+    /// A run verifies all backups if one has not been verified for this long.
+    pub verify_every_ms: Option<u64>,
 }
 
 /// A run that has made its snapshot or backup, or had nothing to do.
@@ -77,6 +117,16 @@ pub struct VmSchedule {
     pub last: Option<LastRun>,
     /// What fails.
     pub failure: Option<ScheduleFailure>,
+    /// Whether a [`BackupJob`] has added it, and changes and ends it.
+    #[serde(default, with = "Since::<3>")]
+    pub is_of_job: bool,
+}
+
+impl VmSchedule {
+    /// A schedule that has not run yet.
+    pub fn new(plan: Plan, since: Timestamp) -> VmSchedule {
+        VmSchedule { plan, since, requests: 0, last: None, failure: None, is_of_job: false }
+    }
 }
 
 /// A change to the schedules of VMs, or to backup targets.
@@ -94,6 +144,12 @@ pub enum VmScheduleCommand {
     SetTarget(String, BackupTarget),
     /// Forgets a backup target. No schedule may use it.
     RemoveTarget(String),
+    /// Adds or changes a backup job, or with `None` ends it.
+    #[serde(with = "VariantSince::<3>")]
+    Job((BackupJob, Option<Plan>)),
+    /// Records the state of a VM's backups in a target.
+    #[serde(with = "VariantSince::<3>")]
+    Checked((VmJob, BackupState)),
 }
 
 impl From<VmScheduleCommand> for crate::Request {

@@ -63,6 +63,10 @@ pub struct VmOutline {
     pub is_container: bool,
     /// Its guest lacks some change.
     pub has_pending: bool,
+    #[serde(default, with = "Since::<3>")]
+    pub tags: BTreeSet<String>,
+    #[serde(default, with = "Since::<3>")]
+    pub startup: cairn_ha::Startup,
 }
 
 impl VmOutline {
@@ -78,6 +82,8 @@ impl VmOutline {
             hold: next.hold.clone(),
             is_container,
             has_pending: running.is_some(),
+            tags: next.tags.clone(),
+            startup: next.startup,
         }
     }
 }

@@ -20,6 +20,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         system_disk: None,
         unreachable: Vec::new(),
         best_cpu: None,
+        guest_features: Default::default(),
         interfaces: Vec::new(),
         // As proc_pid_exe(5) describes it.
         is_program_replaced: std::fs::read_link("/proc/self/exe")

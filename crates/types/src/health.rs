@@ -186,6 +186,10 @@ codes! {
     OsdLocked = "OSD_LOCKED",
     /// Key protection is on, but does not cover all OSDs, or has too few machines.
     KeyProtection = "KEY_PROTECTION",
+    /// A backup of a VM cannot be restored.
+    BackupDamaged = "BACKUP_DAMAGED",
+    /// A VM that is backed up has no recent backup that can be restored.
+    BackupMissing = "BACKUP_MISSING",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

@@ -39,5 +39,7 @@ mod tpm;
 
 pub use disks::unusable_images;
 pub use error::StartError;
+pub use guest::seed::user_data;
 pub use host::probe::Probe;
 pub use program::ProgramError;
+pub use tpm::state::encode as encode_tpm_state;

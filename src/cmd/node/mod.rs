@@ -34,7 +34,7 @@ use crate::local::store::Disk;
 use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
 use cairn_admin::Call;
-use cairn_admin::actions::node;
+use cairn_admin::actions::{node, node_check};
 use cairn_admin::local::adopt::{adopt, identify};
 use cairn_admin::local::unlock::RecoveryArg;
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
@@ -73,6 +73,7 @@ pub enum Command {
     #[command(subcommand)]
     Bridge(network::Bridge),
     Blink(Call<node::Blink>),
+    Check(Call<node_check::Check>),
     Run(run::Args),
     SafeToStop(safe_to_stop::Args),
     Maintenance(Call<node::Maintenance>),
@@ -93,6 +94,11 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Disks(args) => disks::run(context, &args)?,
         Command::Interfaces(args) => network::list(context, &args)?,
         Command::Bridge(command) => network::change(context, command)?,
+        Command::Check(args) => {
+            if super::output_of(context, &args)?.nodes.iter().any(|node| node.problem.is_some()) {
+                return Ok(ExitCode::FAILURE);
+            }
+        }
         Command::Blink(args) => act(context, &args)?,
         Command::Run(args) => run::run(context, &args)?,
         Command::SafeToStop(args) => return safe_to_stop::run(context, &args),

@@ -10,15 +10,16 @@ mod whole;
 use super::Context;
 use crate::cmd::act;
 use cairn_admin::Call;
-use cairn_admin::actions::{vm, vm_container, vm_create, vm_settings};
+use cairn_admin::actions::{vm, vm_bulk, vm_container, vm_create, vm_guest, vm_import, vm_settings};
 use cairn_mon_api::history::Subject;
 
 /// Subcommands of `cairn vm`.
 #[derive(clap::Subcommand)]
 pub enum Command {
     Create(Box<Call<vm_create::Create>>),
+    Import(Call<vm_import::Import>),
     /// List the VMs
-    Ls,
+    Ls(show::Filter),
     /// List the load of the running VMs, the busiest first
     Top,
     /// Show the availability and the outages of a VM
@@ -37,6 +38,8 @@ pub enum Command {
     Pause(Call<vm::Pause>),
     Resume(Call<vm::Resume>),
     Migrate(Call<vm::Migrate>),
+    Bulk(Call<vm_bulk::Bulk>),
+    UserData(Call<vm_guest::ShowUserData>),
     Console(console::Args),
     Set(Box<Call<vm_settings::Set>>),
     #[command(flatten)]
@@ -62,8 +65,11 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create(call) => act(context, &call),
         Command::History { name } => super::history::run(context, Subject::Vm(name)),
+        Command::Import(call) => act(context, &call),
         Command::Top => top::run(context),
-        Command::Ls => show::ls(context),
+        Command::Ls(filter) => show::ls(context, &filter),
+        Command::Bulk(call) => act(context, &call),
+        Command::UserData(call) => act(context, &call),
         Command::Show(args) => show::show(context, &args),
         Command::Why(args) => show::why(context, &args),
         Command::Start(call) => act(context, &call),

@@ -21,15 +21,27 @@ pub struct One {
     name: VmName,
 }
 
-pub fn ls(context: &Context) -> anyhow::Result<()> {
-    let all = block_on(async { Ok(vm_detail::list(&context.session().await?.mon).await?) })?;
+/// Selects VMs.
+#[derive(clap::Args)]
+pub struct Filter {
+    /// Only VMs with this tag; may be repeated
+    #[arg(long, value_parser = cairn_mon_api::hardware::parse_tag)]
+    tag: Vec<String>,
+    /// Only VMs on this machine
+    #[arg(long)]
+    node: Option<cairn_types::HostName>,
+}
+
+pub fn ls(context: &Context, Filter { tag, node }: &Filter) -> anyhow::Result<()> {
+    let mut all = block_on(async { Ok(vm_detail::list(&context.session().await?.mon).await?) })?;
+    all.retain(|it| tag.iter().all(|tag| it.tags.contains(tag)) && (node.is_none() || *node == it.vm.node));
     if context.format == Format::Json {
         return print_json(&all);
     }
     let now = Timestamp(now_ms());
     print(&columns(
         ["NAME", "STATE", "NODE", ">SINCE", "CONDITION", "ADDRESS", "REASON"],
-        all.into_iter().map(|ListedVm { vm, hold, addresses, .. }| {
+        all.into_iter().map(|ListedVm { vm, hold, addresses, tags, .. }| {
             [
                 vm.name.to_string(),
                 vm.state.to_string(),
@@ -37,7 +49,7 @@ pub fn ls(context: &Context) -> anyhow::Result<()> {
                 text::age(now.since_ms(vm.since_ms)),
                 hold.map_or(vm.condition, str::to_owned),
                 addresses.into_iter().next().unwrap_or("-".to_owned()),
-                vm.reason,
+                if tags.is_empty() { vm.reason } else { format!("{} [{}]", vm.reason, tags.join(", ")) },
             ]
         }),
     ))
@@ -103,11 +115,20 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
         ("static addresses", &setup.ip),
         ("gateway", &setup.gateway),
         ("DNS", &setup.dns),
+        ("CPU flags", &now.cpu_flags),
+        ("tags", &listed.tags),
     ];
     rows.extend(
         lists.into_iter().filter(|(_, list)| !list.is_empty()).map(|(name, list)| (name, list.join(", "))),
     );
     rows.extend((!setup.ssh_keys.is_empty()).then(|| ("SSH keys", setup.ssh_keys.len().to_string())));
+    rows.extend(setup.user.clone().map(|user| ("user", user)));
+    rows.extend(setup.has_password.then(|| ("password", "set".to_owned())));
+    rows.extend(setup.has_user_data.then(|| ("user data", format!("see `cairn vm user-data {name}`"))));
+    rows.extend(
+        listed.start_order.map(|order| ("start order", format!("{order}, then {} s", listed.start_delay_s))),
+    );
+    rows.extend(detail.notes.lines().map(|line| ("notes", line.to_owned())));
     rows.extend(now.kernel.clone().map(|kernel| ("kernel", kernel)));
     rows.extend([
         ("disk transport", now.disk_transport.to_owned()),

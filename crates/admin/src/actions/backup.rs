@@ -6,7 +6,7 @@ use crate::vm::Subject;
 use crate::vm::backup::{Made, Options};
 use crate::vm::snapshots::parse_note;
 use crate::vm::targets::{self, Place, Selection};
-use cairn_backup::{BackupId, Target};
+use cairn_backup::{Backup, BackupId, Folder, Target};
 use cairn_ha::VmName;
 use cairn_mon_api::vm_schedules::parse_target_name;
 use cairn_types::Timestamp;
@@ -53,7 +53,7 @@ impl Action for Create {
         let name = &self.name;
         let vm = Subject::read(admin, name).await?;
         let (target, known) = targets::named(admin.mon(), self.target.as_deref()).await?;
-        let writer = targets::open(&target, &known)?.folder_for(name, vm.uuid())?.writer()?;
+        let folder = targets::open(&target, &known)?.folder_for(name, vm.uuid())?;
         let note = self.note.as_deref().unwrap_or_default();
         let options = Options {
             target: known.id,
@@ -62,7 +62,9 @@ impl Action for Create {
             is_scheduled: false,
             freezes: !self.no_freeze,
         };
-        let Made { id, manifest, read, .. } = vm.back_up(&writer, &options).await?;
+        let made = vm.back_up(&folder.writer()?, &options).await;
+        targets::report(admin, &target, &folder).await;
+        let Made { id, manifest, read, .. } = made?;
         let (stored, frozen) = (manifest.stored, manifest.frozen);
         let text = format!(
             "Created backup {id} of VM {name} in {target}: {} read, {} stored.{}",
@@ -91,13 +93,17 @@ pub struct Verify {
 impl Verify {
     /// Does the work without a cluster; `None` unless the request has a path.
     pub async fn offline(&self) -> anyhow::Result<Option<Done<Verified>>> {
-        let Some(path) = &self.place.path else { return Ok(None) };
+        let Some(directory) = self.place.directory()? else { return Ok(None) };
         let selection = Selection { name: self.name.clone(), uuid: None, id: self.backup };
-        verify(&Target::open(path)?, &selection).await.map(Some)
+        verify(&directory, &selection, async |_| {}).await.map(Some)
     }
 }
 
-async fn verify(target: &Target, selection: &Selection) -> anyhow::Result<Done<Verified>> {
+async fn verify(
+    target: &Target,
+    selection: &Selection,
+    report: impl AsyncFn(&Folder),
+) -> anyhow::Result<Done<Verified>> {
     let (mut verified, mut failed) = (0, Vec::new());
     for folder in selection.folders(target)? {
         let reader = folder.reader()?;
@@ -107,13 +113,14 @@ async fn verify(target: &Target, selection: &Selection) -> anyhow::Result<Done<V
         let damaged = reader.verify(&backups, Timestamp(now_ms()), progress.counter()).await;
         failed.extend(damaged.iter().map(|(id, why)| format!("{id} of VM {vm}: {why}")));
         verified += backups.len();
+        report(&folder).await;
     }
     let all = text::counted(verified as u64, "backup");
     match failed.first() {
-        Some(first) => bail!(
+        Some(first) => bail!(crate::error::Fault(format!(
             "{} of {all} cannot be restored, first {first}; `cairn backup ls` shows which; make a new one now",
             failed.len()
-        ),
+        ))),
         None if verified == 0 => {
             Err(missing("there is no such backup to verify; `cairn backup ls` lists all".to_owned()))
         }
@@ -136,7 +143,10 @@ impl Action for Verify {
             Some(name) => Selection::of(admin, name, self.backup).await?,
             None => Selection { id: self.backup, ..Selection::default() },
         };
-        verify(&self.place.open(admin).await?, &selection).await
+        verify(&self.place.open(admin).await?, &selection, async |folder| {
+            self.place.report(admin, folder).await
+        })
+        .await
     }
 }
 
@@ -146,7 +156,11 @@ pub struct Remove {
     /// Name of the VM
     name: VmName,
     /// The backup, as `cairn backup ls` names it
-    backup: BackupId,
+    #[arg(required_unless_present = "damaged")]
+    backup: Option<BackupId>,
+    /// Remove all of its backups that are known to be damaged
+    #[arg(long, conflicts_with = "backup")]
+    damaged: bool,
     #[command(flatten)]
     place: Place,
 }
@@ -162,15 +176,25 @@ impl Action for Remove {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Remove { name, backup: id, place } = self;
+        let Remove { name, backup: id, place, .. } = self;
         let (folder, backup) =
-            Selection::of(admin, name, Some(*id)).await?.newest(&place.open(admin).await?, name)?;
+            Selection::of(admin, name, *id).await?.newest(&place.open(admin).await?, name)?;
         let writer = folder.writer()?;
-        writer.remove(&backup)?;
+        let contents = writer.contents()?;
+        let is_meant =
+            |it: &&Backup| if self.damaged { contents.problem(it).is_some() } else { it.id == backup.id };
+        let ids =
+            contents.backups.iter().filter(is_meant).map(|it| writer.remove(it).map(|()| it.id.to_string()));
+        let ids = ids.collect::<anyhow::Result<Vec<_>>>();
+        place.report(admin, &folder).await;
+        let id = Some(ids?.join(", ")).filter(|ids| !ids.is_empty());
+        let id = id.ok_or_else(|| {
+            missing(format!("VM {name} has no such backup; `cairn backup ls {name}` lists all"))
+        })?;
         let mut text = format!("Removed backup {id} of VM {name}.");
         if let Err(error) = admin.interruptible(writer.compact()).await {
             text += &format!(" Not all of its space is free yet: {}.", crate::sentence(&error));
         }
-        done(text, Removed { removed: id.to_string() })
+        done(text, Removed { removed: id })
     }
 }

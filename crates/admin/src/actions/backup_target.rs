@@ -1,11 +1,13 @@
 //! The directories that take backups.
 
 use super::prelude::*;
-use crate::dependants::schedules;
-use cairn_backup::Target;
-use cairn_mon_api::Query;
+use crate::vm::targets;
+use cairn_backup::{Key, Target};
+use cairn_mon_api::notices::Secret;
 use cairn_mon_api::vm_schedules::{BackupTarget, VmScheduleCommand, parse_target_name};
-use std::os::unix::fs::MetadataExt;
+use cairn_types::Level;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The API reaches only directories that the machine's owner has made here.
@@ -28,6 +30,18 @@ pub struct Add {
     /// The directory [default: the one that it has, or /mnt/cairn/NAME]
     #[arg(long, value_name = "DIR")]
     path: Option<PathBuf>,
+    /// Encrypt its backups with the key in this file
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    /// Make a new key, and save it to --key-file, which must not exist
+    #[arg(long, requires = "key_file")]
+    new_key: bool,
+}
+
+fn save(key: &Key, path: &Path) -> std::io::Result<()> {
+    let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
+    writeln!(file, "{}", key.reveal())?;
+    file.sync_all()
 }
 
 impl Action for Add {
@@ -39,18 +53,35 @@ impl Action for Add {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         crate::vm::require_level(admin).await?;
-        let known = schedules(admin.mon(), Query::Schedules)
-            .await?
-            .targets
-            .get(name)
-            .map(|it| PathBuf::from(&it.path));
-        let path =
-            std::path::absolute(self.path.clone().or(known).unwrap_or_else(|| Path::new(MOUNTS).join(name)))?;
+        let known = targets::all(admin.mon()).await?.get(name).cloned();
+        let path = self.path.clone().or(known.as_ref().map(|it| PathBuf::from(&it.path)));
+        let path = std::path::absolute(path.unwrap_or_else(|| Path::new(MOUNTS).join(name)))?;
         let path = path.into_os_string().into_string().map_err(|_| invalid("invalid path: must be UTF-8"))?;
-        let id = Target::open(path.as_ref())?.mark(cairn_net::random_u64())?;
+        let is_level_3 = admin.mon().osd_map().await?.levels.cluster >= Level(3);
+        anyhow::ensure!(
+            is_level_3 || self.key_file.is_none(),
+            "encrypted backups need cluster level 3: run `cairn upgrade finish` first"
+        );
+        let key = match &self.key_file {
+            Some(_) if self.new_key => Some(Key::generate()?),
+            Some(file) => Some(targets::read_key(file).context("--new-key would make a key")?),
+            None => known.as_ref().and_then(targets::key_of),
+        };
+        let target = Target::open(path.as_ref())?.with_key(key.clone())?;
+        let mut remark =
+            key.as_ref().map(|key| format!(" It is encrypted with key {}.", key.id())).unwrap_or_default();
+        if let Some((file, key)) = self.key_file.as_ref().zip(key.as_ref()).filter(|_| self.new_key) {
+            save(key, file).with_context(|| format!("cannot create {}", file.display()))?;
+            remark += &format!(
+                " Keep {} outside this cluster: a new cluster cannot restore without it.",
+                file.display()
+            );
+        }
+        let (id, key) = (target.mark(cairn_net::random_u64())?, key.map(|key| Secret(key.reveal())));
         admin
             .change(
-                VmScheduleCommand::SetTarget(name.clone(), BackupTarget { path: path.clone(), id }).into(),
+                VmScheduleCommand::SetTarget(name.clone(), BackupTarget { path: path.clone(), id, key })
+                    .into(),
             )
             .await?;
         let device = |path: &str| std::fs::metadata(path).ok().map(|found| found.dev());
@@ -60,7 +91,10 @@ impl Action for Add {
             }
             false => "Schedules and the web UI need it at this path on every machine.",
         };
-        done(format!("Backup target {name} is {path}. {advice}"), AddedTarget { name: name.clone(), path })
+        done(
+            format!("Backup target {name} is {path}.{remark} {advice}"),
+            AddedTarget { name: name.clone(), path },
+        )
     }
 }
 
@@ -70,6 +104,9 @@ pub struct Remove {
     /// Name of the target
     #[arg(value_parser = parse_target_name)]
     name: String,
+    /// Remove it although the cluster then forgets the key of its backups
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Remove {
@@ -79,6 +116,11 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
+        if targets::all(admin.mon()).await?.get(name).is_some_and(|it| it.key.is_some()) && !self.force {
+            bail!(
+                "the cluster would forget the key of {name}: make sure that you have the key file, and add --force"
+            );
+        }
         admin.change(VmScheduleCommand::RemoveTarget(name.clone()).into()).await?;
         let text = format!(
             "Backup target {name} is removed. Its files stay, and so does the snapshot of each VM's last backup."
@@ -95,14 +137,14 @@ mod tests {
     #[test]
     fn no_request_of_the_api_names_a_path() {
         let actions: Vec<_> = ALL.iter().filter(|action| action.command.starts_with("backup ")).collect();
-        assert_eq!(actions.len(), 6);
+        assert_eq!(actions.len(), 8);
         for action in actions {
-            let mut valid = json!({"name": "web"});
+            let mut valid = if action.command.contains(" job ") { json!({}) } else { json!({"name": "web"}) };
             if action.command == "backup rm" {
                 valid["backup"] = "2026-12-24T05-00-00Z".into();
             }
             assert!((action.parse)(&valid).is_ok(), "{}", action.command);
-            for field in ["path", "name", "target", "backup", "as"] {
+            for field in ["path", "key", "name", "target", "backup", "as"] {
                 for path in ["/srv", "..", "a/../b", "--path=/srv"] {
                     let mut request = valid.clone();
                     request[field] = path.into();

@@ -2,10 +2,10 @@
 
 use super::prelude::*;
 use crate::call::Hidden;
-use crate::dependants::{if_allowed, schedules};
+use crate::dependants::{if_allowed, is_forbidden};
 use crate::local::DEFAULT_DIR;
-use crate::session::{OPERATION_TIMEOUT, connect};
-use cairn_client::{Client, Pool, image};
+use crate::session::reach;
+use cairn_client::{Client, Pool};
 use cairn_conf::ClientConf;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::schedules::{Destination, Peer};
@@ -19,8 +19,6 @@ use std::path::{Path, PathBuf};
 
 /// Start of the string that joins two clusters.
 const PREFIX: &str = "cairn-peer-1";
-/// Time within which another cluster has to answer when it is added.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 outputs! {
     /// What another cluster needs to connect.
@@ -29,33 +27,11 @@ outputs! {
     Added { name: String, fsid: String }
 }
 
-pub(crate) async fn reach(peer: &Peer) -> anyhow::Result<Client> {
-    let connected = tokio::time::timeout(CONNECT_TIMEOUT, connect(peer))
-        .await
-        .context("the other cluster does not answer")?;
-    // As text, so that nobody takes it for an error of this cluster's monitors.
-    connected
-        .map_err(|error| anyhow::anyhow!("cannot connect to the other cluster: {}", crate::sentence(&error)))
-}
-
-/// A pool of another cluster, by its number there if that is known.
-pub(crate) async fn pool_of(admin: &Admin, to: &Destination, id: Option<PoolId>) -> anyhow::Result<Pool> {
-    let map = schedules(admin.mon(), Query::SchedulesToRun).await?;
-    let peer = map.peers.get(&to.peer).with_context(|| format!("there is no cluster '{}'", to.peer))?;
-    Ok(open(&reach(peer).await?, to, id).await?.with_timeout(OPERATION_TIMEOUT))
-}
-
 async fn open(client: &Client, to: &Destination, id: Option<PoolId>) -> anyhow::Result<Pool> {
     Ok(match id {
         Some(id) => client.pool_with_id(id).await?,
         None => client.pool(&to.pool).await?,
     })
-}
-
-/// Whether another cluster refuses the use of a pool. Other errors may pass by themselves.
-pub(crate) async fn is_forbidden(pool: &Pool) -> bool {
-    let pool = pool.with_timeout(super::vm::IMAGE_TIMEOUT);
-    image::list(&pool).await.is_err_and(|error| error.code() == cairn_wire::ErrorCode::PERM)
 }
 
 /// A string is for one pool, and replaces the former one of its peer.

@@ -1,11 +1,11 @@
 //! Images that get snapshots by themselves.
 
 use super::image::{NamedImage, RemovedImage, named};
-use super::peer::reach;
 use super::prelude::*;
 use super::target::Target;
 use crate::dependants::schedules;
 use crate::name::ImageName;
+use crate::session::reach;
 use cairn_client::image;
 use cairn_mon_api::schedules::{Destination, ImagePath, Keep, SchedulePatch};
 use cairn_mon_api::{Query, ScheduleCommand};
@@ -63,7 +63,7 @@ pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Resul
         ))
     })?;
     let pool = reach(peer).await?.pool(&to.pool).await.with_context(|| format!("cannot use {to}"))?;
-    if super::peer::is_forbidden(&pool).await {
+    if crate::dependants::is_forbidden(&pool).await {
         let word = cairn_types::ShellWord(&to.pool);
         bail!(
             "this cluster may not use {to}: run `cairn peer invite --pool {word}` there, and `cairn peer add` here with a further name"

@@ -2,8 +2,9 @@
 
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, readers, refuse, spare_vm_snapshots, spare_writer};
+use crate::dependants::{Dependant, readers, refuse, spare_writer};
 use crate::name::{ImageAt, SnapName};
+use crate::vm::needed::spare_vm_snapshots;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
 use cairn_mon_api::schedules::snapshot_time;
 

@@ -1,8 +1,10 @@
 //! The image that an action changes, with the references to it.
 
 use super::prelude::*;
-use crate::dependants::{Dependant, References, or_gone, refuse, spare_vm_snapshots};
+use crate::dependants::{Dependant, References, or_gone, refuse};
 use crate::name::ImageName;
+pub use crate::vm::copies::check_plain_pool;
+use crate::vm::needed::spare_vm_snapshots;
 use crate::vm::snapshots::Snapshot;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
 use cairn_client::{ObjectIo, Pool};
@@ -126,16 +128,6 @@ impl<'a> Target<'a> {
         }
         Ok(())
     }
-}
-
-/// Fails for `POOL/NAMESPACE`: the references of VMs and schedules have no namespace.
-pub fn check_plain_pool(pool: &str) -> anyhow::Result<()> {
-    if pool.contains('/') {
-        return Err(invalid(format!(
-            "VMs and schedules cannot use images in the namespace {pool}; copy the image to the pool itself"
-        )));
-    }
-    Ok(())
 }
 
 /// Opens an image for work that the client of a running VM may have to do, and closes it afterwards.

@@ -5,10 +5,10 @@ use super::prelude::*;
 use crate::dependants::spare_writer;
 use crate::name::ImageName;
 use crate::progress::Progress;
+pub(crate) use crate::vm::copies::discard;
 use cairn_client::image::{self, CreateOptions, DiffHeader, Image, LockPolicy, OpenMode, check_diff};
 use cairn_client::{ObjectIo, Pool};
 use cairn_files::{Origin, is_standard};
-use cairn_types::ShellWord;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -105,26 +105,6 @@ pub(super) async fn fill(
     }
     image.close().await?;
     Ok(image.size())
-}
-
-/// Removes an image that a failed action has created, but not a namesake.
-pub(crate) async fn discard(admin: &Admin, pool: &Pool, image: &Image<Pool>) {
-    let info = image.info();
-    let removed = admin.interruptible(async {
-        // The removal says what is wrong, if this fails.
-        let _ = image.close().await;
-        match image::name_by_id(pool, &info.id).await? {
-            Some(name) => image::remove(pool, &name, |_, _| {}).await,
-            None => Ok(()),
-        }
-    });
-    if let Err(why) = removed.await {
-        let name = format!("{}/{}", pool.pool_name(), info.name);
-        let word = ShellWord(&name);
-        progress::note(&format!(
-            "cannot remove the incomplete image {name} ({why}); remove it with `cairn image rm {word}`"
-        ));
-    }
 }
 
 /// Apply a file of export-diff to an image that is not in use

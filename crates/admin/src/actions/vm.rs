@@ -6,9 +6,10 @@ pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
 use crate::dependants::{clients, or_gone};
 use crate::name::ImageName;
+pub use crate::session::IMAGE_TIMEOUT;
 use crate::vm::owner::{is_named_after, owner, unused_of};
+use crate::vm::promotions;
 use crate::vm::snapshots::{self, Kind, Snapshot};
-use crate::vm::{mirror, promotions};
 use cairn_client::image::{self, ImageError};
 use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
 use cairn_ha::{Command, Phase, Vm, VmName};
@@ -46,9 +47,6 @@ async fn as_it_is(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> 
     let vm = admin.mon().vm(name).await?.vm;
     done(format!("VM {name} is {}.", vm.placement.phase.in_words()), placed(name, &vm))
 }
-
-/// Longest wait for one operation while the images of a VM are checked.
-pub const IMAGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn unusable_images(
     admin: &Admin,
@@ -336,9 +334,9 @@ impl Action for Remove {
         } else {
             Vec::new()
         };
-        let has_twin = mirror::has_twin(&hardware, &own).await?;
+        let has_twin = snapshots::has_twin(&hardware, &own).await?;
         if has_twin {
-            own = mirror::one_side(own, false).await?;
+            own = snapshots::one_side(own, false).await?;
         }
         let (mut images, mut doomed, mut left) = (Vec::new(), Vec::new(), Vec::new());
         for reference in hardware.images().filter(|reference| map.pools.contains_key(&reference.pool)) {

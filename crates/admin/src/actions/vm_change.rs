@@ -3,9 +3,10 @@
 use super::prelude::*;
 use super::vm::{Placed, placed};
 use crate::task;
-use crate::vm::unclaimed;
+use crate::vm::identity::{self, claims};
+use crate::vm::{first_boot, unclaimed};
 use cairn_ha::{NoPlace, Phase, Spec, VmName};
-use cairn_mon_api::hardware::{Bus, Change, Hold};
+use cairn_mon_api::hardware::{Bus, Change, DiskKind, Hold};
 use cairn_mon_api::{Hardware, VmAction, VmCommand, VmPatch, WholeVm, Work};
 use cairn_mon_client::CallError;
 use cairn_types::Level;
@@ -28,6 +29,16 @@ pub(crate) async fn edit<T>(
     name: &VmName,
     change: impl AsyncFn(&WholeVm, &mut Hardware, &mut Spec) -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    edit_with(admin, name, false, change).await
+}
+
+/// Like [`edit`]. `force` accepts an address that another VM has, and a VM that has nothing to boot from.
+pub(crate) async fn edit_with<T>(
+    admin: &Admin,
+    name: &VmName,
+    force: bool,
+    change: impl AsyncFn(&WholeVm, &mut Hardware, &mut Spec) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let level = admin.mon().osd_map().await?.levels.cluster;
     for _ in 0..ATTEMPTS {
         let whole = admin.mon().vm(name).await?;
@@ -39,6 +50,13 @@ pub(crate) async fn edit<T>(
         }
         check(&hardware, level)?;
         spare_root(name, &whole, &hardware)?;
+        if !force && whole.vm.is_wanted() && can_boot(&whole.hardware) && !can_boot(&hardware) {
+            bail!(
+                "VM {name} would have nothing to boot from after a failover: stop it first, or use `cairn vm set` with --force"
+            );
+        }
+        identity::check(admin, name, &(&claims(&hardware) - &claims(&whole.hardware)), force).await?;
+        first_boot::follow_change(&whole, &mut hardware, level);
         if changes_disks(&whole.hardware, &hardware) {
             spare_held(name, &whole.hardware)?;
         }
@@ -59,12 +77,16 @@ pub(crate) async fn edit<T>(
     bail!("VM {name} is being changed by other requests; retry")
 }
 
+fn can_boot(hardware: &Hardware) -> bool {
+    hardware.kernel.is_some() || hardware.disks.iter().any(|disk| disk.kind != DiskKind::ReadOnly)
+}
+
 /// A container mounts its first virtio disk, and a failover applies pending changes without anybody watching.
 fn spare_root(name: &VmName, whole: &WholeVm, after: &Hardware) -> anyhow::Result<()> {
     let root = |it: &Hardware| it.disk_slots().find(|(slot, _)| *slot == 0).map(|(_, disk)| disk.bus());
     let remedy = match root(after) {
         bus if !after.is_container || bus == root(&whole.hardware) => return Ok(()),
-        Some(Bus::Sata) => "it must use virtio",
+        Some(Bus::Sata | Bus::Scsi) => "it must use virtio",
         None if whole.vm.is_wanted() => "stop the container to replace it",
         _ => return Ok(()),
     };
@@ -128,8 +150,11 @@ fn is_under_way(whole: &WholeVm) -> bool {
 }
 
 /// Says if no machine has what a VM needs. That is no reason to refuse a change: the machines may get it next.
-async fn lack(admin: &Admin, name: &VmName, whole: &WholeVm) -> Option<String> {
+pub(super) async fn lack(admin: &Admin, name: &VmName, whole: &WholeVm) -> Option<String> {
     let why = admin.mon().vm_destination(name, None).await.ok()?.err()?;
+    if super::vm_wait::other_processor(&why).is_some() {
+        return None;
+    }
     let effect = if whole.vm.placement.occupies().is_some() { "cannot fail over" } else { "cannot start" };
     matches!(why, NoPlace::Bridge(_) | NoPlace::Feature(_) | NoPlace::Memory(_))
         .then(|| format!("It {effect} now: it {why}."))

@@ -2,19 +2,14 @@
 
 use super::prelude::*;
 use super::vm::{Placed, placed};
-use super::vm_guest::GuestOptions;
+use super::vm_guest::{GuestOptions, UserData};
 use super::vm_snap::conclude;
-use crate::vm::copies::{NewImages, name_for, renew_identity};
+use crate::vm::clone::Cloning;
 use crate::vm::lease::Lease;
-use crate::vm::owner::{is_named_after, owner};
-use crate::vm::rollback::hardware_of;
-use crate::vm::snapshots::{Kind, Snapshot, unique_name};
-use crate::vm::{Found, Subject, vm_named};
-use cairn_client::ObjectIo;
-use cairn_client::image::{self, Image, OpenMode};
+use crate::vm::snapshots::{Kind, unique_name};
+use crate::vm::{Subject, identity};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
-use cairn_mon_api::{Hardware, VmCommand};
 
 /// Clone a VM, a template or a snapshot
 ///
@@ -37,79 +32,11 @@ pub struct CloneVm {
     pool: Option<String>,
     #[command(flatten)]
     guest: GuestOptions,
+    #[command(flatten)]
+    user_data: UserData,
     /// Start it afterwards
     #[arg(long)]
     start: bool,
-}
-
-/// The snapshot of a template with its current settings, unless its disks were changed since.
-async fn of_template(vm: &Subject<'_>) -> anyhow::Result<Option<Snapshot>> {
-    let fits =
-        |it: &Snapshot| it.record.kind == Kind::Template && it.is_complete() && vm.has_disks_of(&it.record);
-    let found = vm.snapshots().await?.into_iter().rfind(fits).filter(|_| vm.hold() == Some(&Hold::Template));
-    let Some(mut snapshot) = found else { return Ok(None) };
-    for (disk, part) in snapshot.existing().await? {
-        if image::info(&disk.pool, &disk.name).await?.size != part.size {
-            return Ok(None);
-        }
-    }
-    snapshot.record.vm = vm.definition().await?;
-    Ok(Some(snapshot))
-}
-
-impl CloneVm {
-    async fn make(&self, vm: &Subject<'_>, snapshot: &Snapshot, is_full: bool) -> anyhow::Result<()> {
-        snapshot.parts().await?;
-        let mut hardware = hardware_of(vm.client, snapshot, &vm.whole.hardware).await?;
-        renew_identity(&mut hardware);
-        self.guest.for_clone(vm.admin, &mut hardware).await?;
-        let mut images = NewImages::new(vm.admin);
-        let filled = self.fill(vm, snapshot, is_full, &mut hardware, &mut images).await;
-        images.keep_if(filled).await?;
-        let (uuid, spec) = (hardware.uuid, snapshot.record.vm.spec.clone());
-        images
-            .hand_over(
-                &self.new,
-                uuid,
-                VmCommand::Create { vm: self.new.clone(), hardware: Box::new(hardware), spec },
-            )
-            .await
-    }
-
-    async fn fill(
-        &self,
-        vm: &Subject<'_>,
-        snapshot: &Snapshot,
-        is_full: bool,
-        hardware: &mut Hardware,
-        images: &mut NewImages<'_>,
-    ) -> anyhow::Result<()> {
-        let snap = &snapshot.record.name;
-        let disks: Vec<_> = hardware.disks.iter().map(|disk| disk.image.clone()).collect();
-        // Firmware state is small, and copied so that flattening the disks frees a clone.
-        let is_linked = |image: &_| !is_full && snapshot.part_of(image).is_some() && disks.contains(image);
-        let mut references: Vec<_> = hardware.images_mut().collect();
-        // A linked image exists at once, so it comes after all that takes time.
-        references.sort_by_key(|image| is_linked(image));
-        for reference in references {
-            let from = Found::get(vm.client, reference).await?;
-            vm.admin.require(POOLS, Some(from.pool.pool_name()))?;
-            let pool = vm.admin.pool(self.pool.as_deref().unwrap_or(from.pool.pool_name())).await?;
-            let name = name_for(&from.name, &self.name, disks.first().map(|it| it.name.as_str()), &self.new);
-            let owner = owner(&from.pool, &from.id).await?;
-            if is_linked(reference) {
-                *reference = images.link(&from, snap, &pool, &name).await?;
-            } else if snapshot.part_of(reference).is_some() {
-                *reference = images
-                    .copy(&Image::open_snapshot(&from.pool, &from.name, snap).await?, &pool, &name)
-                    .await?;
-            } else if owner.map_or(is_named_after(&from.name, &self.name), |owner| owner == vm.uuid()) {
-                // It is removed with the original. Other images that guests only read stay shared.
-                *reference = images.copy(&from.open(OpenMode::ReadOnly).await?, &pool, &name).await?;
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Action for CloneVm {
@@ -125,30 +52,18 @@ impl Action for CloneVm {
             admin.require(POOLS, Some(pool))?;
         }
         let vm = Subject::read(admin, name).await?;
-        if vm_named(admin, new).await?.is_some() {
-            bail!("VM {new} exists: choose another name");
-        }
-        let snapshot = match &self.snapshot {
-            Some(snapshot) => Some(vm.snapshot(snapshot).await?),
-            None => of_template(&vm).await?,
+        let user_data = self.user_data.read(admin)?;
+        let cloning = Cloning {
+            new,
+            snapshot: self.snapshot.as_deref(),
+            is_full: self.full,
+            pool: self.pool.as_deref(),
+            user_data: user_data.as_ref().map(Option::as_deref),
+            force: self.guest.force,
         };
-        if snapshot.is_none() && !self.full && vm.hold() == Some(&Hold::Template) {
-            progress::note(&format!(
-                "the disks of {name} differ from its snapshot, so they are copied; `cairn vm template {name}` renews it"
-            ));
-        }
-        let copy = async |vm: Subject<'_>| {
-            let snapshot =
-                vm.take(&unique_name("clone"), Kind::Clone, &format!("for VM {new}"), true).await?;
-            let made = self.make(&vm, &snapshot, true).await;
-            // With those of killed commands.
-            made.and(vm.discard_all(|it| it.record.kind == Kind::Clone).await)
-        };
-        match &snapshot {
-            Some(snapshot) => self.make(&vm, snapshot, self.full).await?,
-            None => vm.alone(Lease::Clone, copy).await?,
-        }
-        let kind = if snapshot.is_some() && !self.full { "linked" } else { "full" };
+        let is_linked =
+            cloning.run(&vm, async |hardware| self.guest.for_clone(admin, hardware).await).await?;
+        let kind = if is_linked { "linked" } else { "full" };
         conclude(admin, new, format!("VM {new} is a {kind} clone of {name}."), self.start).await
     }
 }
@@ -192,10 +107,13 @@ impl Action for Template {
         });
         let held = changed.await?;
         if self.undo {
+            // Only as a VM can it get other addresses, so a duplicate is no reason to refuse.
+            identity::check(admin, name, &identity::claims(&held.whole.hardware), true).await?;
             return conclude(admin, name, format!("VM {name} is not a template any more."), false).await;
         }
-        if let Err(error) =
-            held.take(&unique_name("template"), Kind::Template, "linked clones share it", false).await
+        if let Err(error) = held
+            .take(&unique_name(vm.client, "template"), Kind::Template, "linked clones share it", false)
+            .await
         {
             held.set_hold(vm.hold().cloned()).await?;
             return Err(error);

@@ -5,15 +5,16 @@ use super::target::Target;
 use super::vm::{Placed, placed, start};
 use super::vm_container::find_kernel;
 use super::vm_disk::BusName;
-use super::vm_guest::{GuestOptions, adopt_user_data};
+use super::vm_guest::{GuestOptions, read_user_data};
 use super::vm_images::Images;
 use super::vm_net::{CreateNet, parse_net};
 use super::vm_settings::{Settings, Switch, existing};
 use crate::call::Content;
 use crate::name::{ImageAt, ImageName};
+use crate::vm::first_boot;
+use crate::vm::identity::{self, Claim};
 use cairn_client::image;
 use cairn_files::Origin;
-use cairn_files::text::{TEXT_LEN_MAX, bytes};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{Bus, Disk, DiskKind, Firmware, Kernel, Os, TPM_STATE_LEN, UEFI_VARIABLES_LEN};
 use cairn_mon_api::{Hardware, VmCommand};
@@ -144,14 +145,11 @@ impl Create {
             bail!("{error}; remove it, or make it the disk with --from {}", own(""));
         }
         let mut seed = None;
-        if let Some(Content(given)) = &self.user_data {
-            let user_data = if admin.is_local() {
-                bytes(given.as_ref(), TEXT_LEN_MAX)?
-            } else {
-                given.as_encoded_bytes().to_vec()
-            };
-            let content =
-                cairn_vm::cloud_init::disk(&self.name, hardware.uuid, &user_data).map_err(invalid)?;
+        if let Some(given) = &self.user_data {
+            let content = first_boot::seed(&self.name, hardware, &read_user_data(admin, given)?)?;
+            if hardware.cloud_init.is_on_usb {
+                hardware.guest.init.get_or_insert_default();
+            }
             seed = Some(Disk::new(images.bytes(".seed", content).await?, DiskKind::ReadOnly));
         }
         if let Some(file) = &self.kernel {
@@ -165,6 +163,9 @@ impl Create {
         let (is_windows, heir) = (hardware.os == Os::Windows, is_adopted.then_some(hardware.uuid));
         let boots_windows = is_windows && hardware.kernel.is_none();
         hardware.has_secure_boot = self.secure_boot.map_or(boots_windows, |it| it == Switch::On);
+        if hardware.has_secure_boot {
+            super::vm_defaults::warn_of_old_certificates(admin).await?;
+        }
         if self.uefi || boots_windows || hardware.has_secure_boot {
             hardware.firmware =
                 Firmware::Uefi { variables: images.state(".uefi", UEFI_VARIABLES_LEN, heir).await? };
@@ -207,7 +208,7 @@ impl Create {
         if let Some(kernel) = kernel {
             kernel.give_to(hardware)?;
         }
-        adopt_user_data(hardware);
+        first_boot::adopt_seed_disk(hardware);
         // A drive cannot be added while the guest runs.
         if hardware.has_hotplug && hardware.kernel.is_none() && self.iso.is_none() {
             hardware.empty_drives.insert(hardware.free_port()?);
@@ -243,6 +244,10 @@ impl Action for Create {
             hardware.memory_mib = CONTAINER_MEMORY_MIB;
         }
         self.guest.apply(admin, &mut hardware).await?;
+        let mut given = identity::claims(&hardware);
+        let is_given = |mac| self.net.iter().flat_map(|net| &net.0).any(|card| card.mac == Some(mac));
+        given.retain(|claim| !matches!(claim, Claim::Mac(mac) if !is_given(*mac)));
+        identity::check(admin, name, &given, self.guest.force).await?;
         let mut images = Images::new(admin, &self.pool, name).await?;
         if let Err(error) = self.add_images(admin, &mut images, &mut hardware, from, [iso, drivers]).await {
             images.discard().await;

@@ -137,11 +137,17 @@ pub(super) enum BusName {
     Virtio,
     /// Needs no special driver
     Sata,
+    /// virtio-scsi, for guests that were installed on it
+    Scsi,
 }
 
 impl From<BusName> for Bus {
     fn from(bus: BusName) -> Bus {
-        if bus == BusName::Sata { Bus::Sata } else { Bus::Virtio }
+        match bus {
+            BusName::Virtio => Bus::Virtio,
+            BusName::Sata => Bus::Sata,
+            BusName::Scsi => Bus::Scsi,
+        }
     }
 }
 
@@ -281,6 +287,7 @@ impl Action for Set {
             limits.bytes_per_s = self.bandwidth.or(limits.bytes_per_s).filter(|bytes| *bytes > 0);
             if let Some(bus) = self.bus.map(Bus::from).filter(|bus| *bus != disk.bus()) {
                 check_written(name, slot, disk)?;
+                disk.is_scsi = bus == Bus::Scsi;
                 disk.sata_port = (bus == Bus::Sata).then_some(port).transpose().map_err(invalid)?;
             }
             Ok(slot)

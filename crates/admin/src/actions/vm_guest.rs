@@ -3,10 +3,14 @@
 use super::prelude::*;
 use super::vm_container::find_kernel;
 use crate::call::Content;
+use crate::vm::{Found, first_boot};
 use base64::prelude::{BASE64_STANDARD, Engine};
+use cairn_client::image::{OpenMode, Piece};
+use cairn_files::text::{TEXT_LEN_MAX, bytes};
+use cairn_ha::VmName;
 use cairn_mon_api::Hardware;
 use cairn_mon_api::guest::{Address, Init};
-use cairn_mon_api::hardware::{DiskKind, ImageId};
+use cairn_mon_api::notices::Secret;
 use std::net::IpAddr;
 use std::sync::OnceLock;
 
@@ -16,6 +20,12 @@ pub struct GuestOptions {
     /// File with the public SSH keys that may log in, set by cloud-init or for root of a container
     #[arg(long, value_name = "FILE")]
     ssh_key: Option<Content>,
+    /// Name of the user that cloud-init sets up, instead of the image's default
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// File with that user's password, for the console; only a hash is stored
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<Content>,
     /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp
     #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
     ip: Vec<Ip>,
@@ -34,6 +44,76 @@ pub struct GuestOptions {
     /// A pipe can be read only once, and a change may take several attempts.
     #[arg(skip)]
     keys: OnceLock<Vec<String>>,
+    #[arg(skip)]
+    password_hash: OnceLock<Secret>,
+    /// Accept a MAC or static address that another VM has
+    #[arg(long)]
+    pub(super) force: bool,
+}
+
+// The options of `vm set` and `vm clone`.
+#[derive(clap::Args)]
+pub(super) struct UserData {
+    /// File with cloud-init user data, which run once at its next start
+    #[arg(long, value_name = "FILE")]
+    user_data: Option<Content>,
+    /// Drop the user data
+    #[arg(long, conflicts_with = "user_data")]
+    no_user_data: bool,
+}
+
+pub(super) fn read_user_data(admin: &Admin, Content(given): &Content) -> anyhow::Result<Vec<u8>> {
+    if admin.is_local() { bytes(given.as_ref(), TEXT_LEN_MAX) } else { Ok(given.as_encoded_bytes().to_vec()) }
+}
+
+impl UserData {
+    /// `Some(None)` drops them.
+    pub(super) fn read(&self, admin: &Admin) -> anyhow::Result<Option<Option<Vec<u8>>>> {
+        let given = self.user_data.as_ref().map(|content| read_user_data(admin, content)).transpose()?;
+        Ok((given.is_some() || self.no_user_data).then_some(given))
+    }
+}
+
+outputs! {
+    /// The user data of a VM, in Base64 if they are not text.
+    ShownUserData { user_data: String, base64: bool }
+}
+
+/// Show the cloud-init user data of a VM
+///
+/// They often hold secrets, so this needs the right to change the VM, and is audited.
+#[derive(clap::Args)]
+pub struct ShowUserData {
+    /// Name of the VM
+    name: VmName,
+}
+
+impl Action for ShowUserData {
+    const COMMAND: &str = "vm user-data";
+    const RIGHT: &str = VMS;
+    type Output = ShownUserData;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let hardware = admin.mon().vm(&self.name).await?.hardware;
+        let image = first_boot::user_data(&hardware)
+            .ok_or_else(|| missing(format!("VM {} has no user data", self.name)))?;
+        let image = Found::get(admin.client().await?, image).await?.open(OpenMode::ReadOnly).await?;
+        let disk =
+            Piece::concat(image.read(0, image.size().min(cairn_vm::cloud_init::DISK_LEN as u64)).await?);
+        let content = cairn_vm::user_data(&disk[..])?;
+        let text = str::from_utf8(&content)
+            .ok()
+            .filter(|it| it.chars().all(|c| !c.is_control() || c.is_ascii_whitespace()));
+        let user_data = text.map_or_else(|| BASE64_STANDARD.encode(&content), str::to_owned);
+        done(
+            user_data.strip_suffix('\n').unwrap_or(&user_data).to_owned(),
+            ShownUserData { user_data, base64: text.is_none() },
+        )
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -83,7 +163,7 @@ fn is_key(kind: &str, encoded: &str) -> bool {
     rest.is_empty() && fields.len() > 1 && fields[0] == kind.as_bytes()
 }
 
-fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
+pub(super) fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
     if text.contains("PRIVATE KEY") || text.starts_with("PuTTY-User-Key") {
         return Err(invalid(
             "--ssh-key has a private key: give the public one, such as ~/.ssh/id_ed25519.pub",
@@ -103,23 +183,6 @@ fn parse_keys(text: &str) -> anyhow::Result<Vec<String>> {
     lines.map(key).collect()
 }
 
-/// Takes over the disk of `--user-data`, because cloud-init reads only one.
-pub(super) fn adopt_user_data(hardware: &mut Hardware) {
-    if hardware.guest.init.as_ref().is_some_and(|init| init.user_data.is_none())
-        && let Some((slot, image)) = seed_of(hardware)
-    {
-        hardware.remove_disk(slot);
-        hardware.guest.init.get_or_insert_default().user_data = Some(image);
-    }
-}
-
-/// No other command gives a VM a read-only disk, unless it is a container.
-fn seed_of(hardware: &Hardware) -> Option<(u8, ImageId)> {
-    let seed =
-        hardware.disk_slots().find(|(_, disk)| disk.kind == DiskKind::ReadOnly && !hardware.is_container);
-    seed.map(|(slot, disk)| (slot, disk.image.clone()))
-}
-
 impl GuestOptions {
     /// Sets what was given, and leaves the rest.
     pub(super) async fn apply(&self, admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
@@ -127,6 +190,11 @@ impl GuestOptions {
             && let Some(text) = admin.read(self.ssh_key.as_ref(), cairn_files::text::read)?
         {
             let _ = self.keys.set(parse_keys(&text.0)?);
+        }
+        if self.password_hash.get().is_none()
+            && let Some(text) = admin.read(self.password_file.as_ref(), cairn_files::text::secret)?
+        {
+            let _ = self.password_hash.set(crate::passwords::hash_for_guest(&text.0).map_err(invalid)?);
         }
         self.change(hardware)?;
         if (hardware.is_container || hardware.guest != Default::default()) && !admin.has_ids().await? {
@@ -150,11 +218,9 @@ impl GuestOptions {
         self.container_kernel.as_deref()
     }
 
-    /// Sets what was given for a copy of a VM, which must not have the addresses and the identity of the original.
+    /// Sets what was given for a copy of a VM, which has lost the addresses of the original.
     pub async fn for_clone(&self, admin: &Admin, hardware: &mut Hardware) -> anyhow::Result<()> {
-        if hardware.guest.init.is_some() || seed_of(hardware).is_some() {
-            let init = hardware.guest.init.get_or_insert_default();
-            init.addresses.clear();
+        if let Some(init) = &mut hardware.guest.init {
             init.gateways.retain(|_| !self.ip.is_empty());
         }
         self.apply(admin, hardware).await
@@ -191,10 +257,22 @@ impl GuestOptions {
                 "gateway {far} is not in the network of any --ip: give another --gateway, or none"
             )));
         }
-        if init != before {
+        if !self.dns.is_empty() && !init.dns.is_empty() && init.addresses.is_empty() && !hardware.is_container
+        {
+            progress::note("guests with netplan, such as Ubuntu, ignore --dns without --ip");
+        }
+        let (login, known) = (&mut hardware.cloud_init.clone(), &hardware.cloud_init);
+        login.user = self.user.clone().or(login.user.take());
+        login.password_hash = self.password_hash.get().cloned().or(login.password_hash.take());
+        login.check().map_err(invalid)?;
+        if login != known && hardware.is_container {
+            return Err(invalid("a container has no cloud-init: --ssh-key lets root log in"));
+        }
+        if init != before || login != known {
+            hardware.cloud_init = login.clone();
             hardware.guest.init = Some(Init { generation: init.generation.wrapping_add(1), ..init });
         }
-        adopt_user_data(hardware);
+        first_boot::adopt_seed_disk(hardware);
         Ok(())
     }
 }

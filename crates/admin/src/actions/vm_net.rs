@@ -1,7 +1,7 @@
 //! The network cards of a VM.
 
 use super::prelude::*;
-use super::vm_change::{ChangedVm, edit, outcome};
+use super::vm_change::{ChangedVm, edit, edit_with, outcome};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{Forward, Link, Mac, Net, NetModel, Os, Protocol};
 use cairn_mon_api::{Hardware, HardwareError};
@@ -14,7 +14,7 @@ pub(super) struct CreateNet(pub Option<Card>);
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Card {
     link: Link,
-    mac: Option<Mac>,
+    pub mac: Option<Mac>,
     model: Option<NetModel>,
     vlan: Option<u16>,
     mtu: Option<u16>,
@@ -51,6 +51,9 @@ pub struct Add {
     /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
+    /// Accept a MAC address that another VM has
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Add {
@@ -64,7 +67,7 @@ impl Action for Add {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        let text = edit(admin, name, async |_, hardware, _| {
+        let text = edit_with(admin, name, self.force, async |_, hardware, _| {
             let net = self.net.new_for(hardware.os);
             Ok(format!("net{} of VM {name} is {net}.", hardware.add_net(net.clone()).map_err(invalid)?))
         })
@@ -87,6 +90,9 @@ pub struct Set {
     /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
+    /// Accept a MAC address that another VM has
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Set {
@@ -100,8 +106,14 @@ impl Action for Set {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        let net = edit(admin, name, async |_, hardware, _| {
+        let net = edit_with(admin, name, self.force, async |_, hardware, _| {
             let net = find(name, hardware, self.card).map(|old| self.net.or(old.mac, old.model))?;
+            let old = find(name, hardware, self.card)?.mac;
+            // Static addresses belong to the card, and cloud-init has to find it anew.
+            if let Some(init) = hardware.guest.init.as_mut().filter(|_| old != net.mac) {
+                init.addresses.iter_mut().filter(|(mac, _)| *mac == old).for_each(|(mac, _)| *mac = net.mac);
+                init.generation = init.generation.wrapping_add(1);
+            }
             hardware.set_net(self.card, Some(net.clone()));
             Ok(net)
         })

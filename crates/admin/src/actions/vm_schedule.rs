@@ -9,10 +9,13 @@ use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Destination, Keep};
-use cairn_mon_api::vm_schedules::{Plan, VmJob, VmScheduleCommand, parse_target_name};
+use cairn_mon_api::vm_schedules::{Plan, Upkeep, VmJob, VmScheduleCommand, parse_target_name};
 
 /// The retention of backups for which none is given: `24h,7d,4w,6mo`.
 const BACKUPS_KEPT: Keep = Keep { all_ms: 24 * 3_600_000, days: 7, weeks: 4, months: 6 };
+
+const DAY_MS: u64 = 86_400_000;
+const USUAL_UPKEEP: Upkeep = Upkeep { full_every_ms: Some(90 * DAY_MS), verify_every_ms: Some(7 * DAY_MS) };
 
 outputs! {
     /// The schedule of a VM.
@@ -49,13 +52,18 @@ fn parse_time_of_day(text: &str) -> Result<u64, &'static str> {
     }
 }
 
-/// Add or change the snapshot or backup schedule of a VM
-///
-/// The first run begins at once. Options that are left out keep their value. A schedule removes only what it has made.
+/// Milliseconds; `None` is never.
+#[derive(Clone, Copy)]
+struct Interval(Option<u64>);
+
+fn parse_interval(text: &str) -> Result<Interval, String> {
+    let time = (text != "never").then(|| text::parse_duration(text)).transpose();
+    time.map(|time| Interval(time.map(text::millis))).map_err(|why| format!("{why}; or never"))
+}
+
+// The options that schedules and backup jobs share.
 #[derive(clap::Args)]
-pub struct Add {
-    #[command(flatten)]
-    which: Which,
+pub(super) struct Timing {
     /// Interval between runs, such as 15min or 1d
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     every: Option<Duration>,
@@ -66,6 +74,55 @@ pub struct Add {
     /// many hours, and one of each day, week and month
     #[arg(long, value_name = "TIMES")]
     keep: Option<Keep>,
+    /// Interval between full backups, or never; a new schedule has 90d
+    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+    full_every: Option<Interval>,
+    /// Interval at which a run verifies all backups of its VM, or never; a new schedule has 7d
+    #[arg(long, value_name = "TIME", value_parser = parse_interval)]
+    verify_every: Option<Interval>,
+}
+
+impl Timing {
+    /// A plan without a mirror. What was not given is that of the `known` one.
+    pub(super) async fn plan(
+        &self,
+        admin: &Admin,
+        known: Option<&Plan>,
+        is_backup: bool,
+    ) -> anyhow::Result<Plan> {
+        let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
+        let every_ms =
+            every_ms.ok_or_else(|| invalid("a new schedule needs an interval, such as --every 1d"))?;
+        self.keep.iter().try_for_each(|keep| keep.check(every_ms)).map_err(invalid)?;
+        if !is_backup && self.full_every.or(self.verify_every).is_some() {
+            return Err(invalid("--full-every and --verify-every need --backup"));
+        }
+        let has_upkeep = is_backup && admin.mon().osd_map().await?.levels.cluster >= cairn_types::Level(3);
+        let new = Plan {
+            every_ms,
+            at_ms: 0,
+            keep: if is_backup { BACKUPS_KEPT } else { Keep::USUAL },
+            to: None,
+            upkeep: if has_upkeep { USUAL_UPKEEP } else { Upkeep::default() },
+        };
+        let Plan { at_ms, keep, upkeep, .. } = *known.unwrap_or(&new);
+        let upkeep = Upkeep {
+            full_every_ms: self.full_every.map_or(upkeep.full_every_ms, |it| it.0),
+            verify_every_ms: self.verify_every.map_or(upkeep.verify_every_ms, |it| it.0),
+        };
+        Ok(Plan { at_ms: self.at.unwrap_or(at_ms), keep: self.keep.unwrap_or(keep), upkeep, ..new })
+    }
+}
+
+/// Add or change the snapshot or backup schedule of a VM
+///
+/// The first run begins at once. Options that are left out keep their value. A schedule removes only what it has made.
+#[derive(clap::Args)]
+pub struct Add {
+    #[command(flatten)]
+    which: Which,
+    #[command(flatten)]
+    timing: Timing,
     /// Mirror the VM to this pool of a peer cluster, such as west:vms
     #[arg(long, value_name = "CLUSTER:POOL", value_parser = parse_destination, conflicts_with = "backup")]
     to: Option<Destination>,
@@ -91,12 +148,6 @@ impl Action for Add {
         }
         let map = schedules(admin.mon(), Query::Schedules).await?;
         let known = map.vms.get(&job).map(|known| &known.plan);
-        let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
-        let every_ms =
-            every_ms.ok_or_else(|| invalid("a new schedule needs an interval, such as --every 1d"))?;
-        self.keep.iter().try_for_each(|keep| keep.check(every_ms)).map_err(invalid)?;
-        let usual = if backup.is_some() { BACKUPS_KEPT } else { Keep::USUAL };
-        let keep = self.keep.or(known.map(|known| known.keep)).unwrap_or(usual);
         let to = match &self.to {
             Some(to) => {
                 // As for the mirror of an image: the data leaves the cluster.
@@ -108,8 +159,8 @@ impl Action for Add {
             }
             None => known.and_then(|known| known.to.clone()).filter(|_| !self.no_copy),
         };
-        let plan =
-            Plan { every_ms, at_ms: self.at.or(known.map(|known| known.at_ms)).unwrap_or(0), keep, to };
+        let plan = Plan { to, ..self.timing.plan(admin, known, backup.is_some()).await? };
+        let Plan { every_ms, keep, .. } = plan;
         let to = plan.to.as_ref().map(|(to, _)| to.to_string());
         admin.change(VmScheduleCommand::Set(job, plan).into()).await?;
         let (what, every) = (self.which.what(), text::time_in_words(Duration::from_millis(every_ms)));
@@ -179,6 +230,9 @@ impl Action for Remove {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         admin.change(VmScheduleCommand::Remove(self.which.job()).into()).await?;
         let removed = self.which.name.to_string();
+        if schedules(admin.mon(), Query::Schedules).await?.vms.contains_key(&self.which.job()) {
+            return done(format!("VM {removed} follows a backup job again."), Removed { removed });
+        }
         done(
             format!("VM {removed} gets no further scheduled {}. Those that it has stay.", self.which.what()),
             Removed { removed },

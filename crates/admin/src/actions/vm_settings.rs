@@ -3,24 +3,25 @@
 use super::prelude::*;
 use super::target::Target;
 use super::vm_cd::eject_all;
-use super::vm_change::{ChangedVm, check, edit, outcome};
-use super::vm_disk::{DiskName, attach, check_settled, writable};
-use super::vm_guest::GuestOptions;
+use super::vm_change::{ChangedVm, check, edit_with, has_no_effect, outcome};
+use super::vm_defaults::{new_hardware, renew};
+use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
+use super::vm_guest::{GuestOptions, UserData};
 use super::vm_tpm;
 use crate::dependants::leads_to;
 use crate::document::vms::{LeaveHow, RestartWhen};
-use crate::local::device::random_uuid;
 use crate::name::ImageName;
+use crate::vm::copies::NewImages;
+use crate::vm::first_boot;
 use crate::vm::owner::{NOBODY, owner, set_owner};
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
-use cairn_mon_api::hardware::{CpuModel, Disk, DiskKind, DiskTransport, MachineType, Net, Os};
-use cairn_mon_api::{Hardware, NodeStatus};
+use cairn_mon_api::Hardware;
+use cairn_mon_api::hardware::{
+    CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, parse_tag,
+};
 use cairn_types::Level;
 
-const CPUS: u16 = 2;
-/// Longest wait for the first report of a machine to the leading monitor.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The least with which Windows 11 installs.
 const WINDOWS_MEMORY_MIB: u64 = 4096;
 
@@ -36,7 +37,7 @@ pub(super) struct Settings {
     /// CPU model; a new VM has the highest level that all machines support
     #[arg(long, value_name = "MODEL")]
     cpu: Option<Cpu>,
-    /// QEMU's machine type; a new VM has pc-q35-7.2
+    /// QEMU's machine type, of q35 or i440fx; a new VM has pc-q35-7.2
     #[arg(long, value_name = "TYPE")]
     machine_type: Option<MachineType>,
     /// Add a pvpanic device, which reports kernel panics; on for a new VM
@@ -81,6 +82,25 @@ pub(super) struct Settings {
     /// What happens when its machine goes into maintenance
     #[arg(long, value_name = "HOW")]
     maintenance: Option<LeaveHow>,
+    /// Add a tag, by which commands and backup jobs select it; may be repeated
+    #[arg(long, value_parser = parse_tag, value_delimiter = ',')]
+    tag: Vec<String>,
+    /// Notes about it
+    #[arg(long, value_name = "TEXT")]
+    notes: Option<String>,
+    /// Start order: it waits while VMs with a lower number boot; or none
+    #[arg(long, value_name = "NUMBER", value_parser = parse_order)]
+    start_order: Option<Order>,
+    /// Start delay: seconds for which VMs with a higher start order wait when it runs
+    #[arg(long, value_name = "SECONDS")]
+    start_delay: Option<u16>,
+}
+
+#[derive(Clone, Copy)]
+struct Order(Option<u16>);
+
+fn parse_order(text: &str) -> Result<Order, &'static str> {
+    (text != "none").then(|| text.parse()).transpose().map(Order).map_err(|_| "must be 0 to 65535, or none")
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -94,7 +114,7 @@ enum Cpu {
     /// Also AVX-512
     #[value(name = "x86-64-v4")]
     V4,
-    /// Host CPU passthrough; prevents live migration
+    /// Host CPU passthrough; migrates only between equal processors
     Host,
 }
 
@@ -112,26 +132,6 @@ enum System {
     Windows,
     /// SATA and e1000, for appliances
     Other,
-}
-
-async fn reports(admin: &Admin) -> anyhow::Result<Vec<NodeStatus>> {
-    let is_due =
-        |it: &NodeStatus| it.report.is_none() && Duration::from_millis(it.silent_ms) < REPORT_TIMEOUT;
-    loop {
-        let machines = admin.mon().node_reports().await?;
-        if !machines.iter().any(is_due) {
-            return Ok(machines);
-        }
-        sleep(super::vm_change::POLL_INTERVAL).await;
-    }
-}
-
-/// The highest level that all machines with QEMU have. One that has not reported may be the oldest.
-fn shared_cpu(machines: &[NodeStatus]) -> CpuModel {
-    let best = machines
-        .iter()
-        .filter_map(|it| it.report.as_ref().map_or(Some(CpuModel::Common), |report| report.best_cpu));
-    best.min_by_key(|model| model.flags().count()).unwrap_or_default()
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -170,16 +170,8 @@ impl Settings {
     /// A new VM, as yet without images. What is wrong is better said before gigabytes are copied.
     pub(super) async fn new_vm(&self, admin: &Admin, nets: Vec<Net>) -> anyhow::Result<(Hardware, Spec)> {
         let level = admin.mon().osd_map().await?.levels.cluster;
-        let mut hardware = Hardware { cpus: CPUS, nets, ..Hardware::new(u128::from_le_bytes(random_uuid())) };
-        if level > Level::FIRST {
-            hardware.has_panic_device = true;
-            hardware.guest.restarts_on_panic = true;
-            hardware.disk_transport = DiskTransport::VhostUser;
-            hardware.has_4k_blocks = true;
-            hardware.has_vhost_net = true;
-            (hardware.has_guest_agent, hardware.has_watchdog, hardware.has_hotplug) = (true, true, true);
-            hardware.cpu = shared_cpu(&reports(admin).await?);
-        }
+        let mut hardware = Hardware { nets, ..new_hardware(admin).await? };
+        hardware.cloud_init.is_on_usb = level >= Level(3) && self.os().is_some_and(|os| os != Os::Linux);
         if self.os() == Some(Os::Windows) {
             hardware.memory_mib = WINDOWS_MEMORY_MIB;
         }
@@ -190,7 +182,7 @@ impl Settings {
     }
 
     /// Sets what was given, and leaves the rest.
-    fn apply(&self, hardware: &mut Hardware, spec: &mut Spec) {
+    pub(super) fn apply(&self, hardware: &mut Hardware, spec: &mut Spec) {
         let Settings {
             memory,
             cpus,
@@ -210,7 +202,17 @@ impl Settings {
             max_restart,
             max_relocate,
             maintenance,
+            ref tag,
+            ref notes,
+            start_order,
+            start_delay,
         } = *self;
+        hardware.tags.extend(tag.iter().cloned());
+        if let Some(notes) = notes {
+            hardware.notes = notes.trim().replace("\r\n", "\n");
+        }
+        hardware.startup.order = start_order.map_or(hardware.startup.order, |it| it.0);
+        hardware.startup.delay_s = start_delay.unwrap_or(hardware.startup.delay_s);
         hardware.memory_mib = memory.map_or(hardware.memory_mib, |bytes| bytes >> 20);
         hardware.cpus = cpus.unwrap_or(hardware.cpus);
         hardware.cpu = match cpu {
@@ -285,6 +287,14 @@ pub struct Set {
     settings: Settings,
     #[command(flatten)]
     guest: GuestOptions,
+    #[command(flatten)]
+    user_data: UserData,
+    /// Remove a tag; may be repeated
+    #[arg(long, value_name = "TAG", value_parser = parse_tag, value_delimiter = ',')]
+    untag: Vec<String>,
+    /// Give it the CPU model, CPU flags and devices that a new VM would get on the present machines
+    #[arg(long)]
+    renew_hardware: bool,
     /// Add this image as a disk
     #[arg(long, value_name = "POOL/NAME")]
     attach: Vec<ImageName>,
@@ -306,6 +316,24 @@ pub struct Set {
 }
 
 impl Set {
+    async fn store_user_data(
+        &self,
+        admin: &Admin,
+        images: &mut NewImages<'_>,
+        content: Option<Vec<u8>>,
+    ) -> anyhow::Result<Option<ImageId>> {
+        let Some(content) = content else { return Ok(None) };
+        let hardware = admin.mon().vm(&self.name).await?.hardware;
+        let (seed, pool) =
+            (first_boot::seed(&self.name, &hardware, &content)?, home_pool(admin, &hardware).await?);
+        admin.require(POOLS, Some(&pool))?;
+        let image = images
+            .store(&admin.pool(&pool).await?, &format!("{}.seed", self.name), seed.len() as u64, seed)
+            .await?;
+        images.finish(hardware.uuid).await?;
+        images.release().await.map(|()| Some(image))
+    }
+
     async fn change_disks(&self, admin: &Admin, hardware: &mut Hardware, new: &[Disk]) -> anyhow::Result<()> {
         for image in &self.detach {
             DiskName::Image(image.clone()).detach(admin, &self.name, hardware).await?;
@@ -347,15 +375,27 @@ impl Action for Set {
         if let Some(image) = &self.iso {
             new.push(existing(admin, name, image, DiskKind::Cdrom).await?);
         }
+        let (mut seeds, mut user_data) = (NewImages::new(admin), None);
+        if let Some(content) = self.user_data.read(admin)? {
+            let stored = self.store_user_data(admin, &mut seeds, content).await;
+            user_data = Some(seeds.keep_if(stored).await?);
+        }
         let (tpm, images) = match self.settings.has_tpm() {
             Some(true) => vm_tpm::find_or_make(admin, name).await.map(|(tpm, images)| (Some(tpm), images))?,
             _ => (None, None),
         };
-        let edited = edit(admin, name, async |whole, hardware, spec| {
+        let edited = edit_with(admin, name, self.guest.force, async |whole, hardware, spec| {
             if self.revert {
                 hardware.disk_slots().try_for_each(|(slot, disk)| check_settled(name, slot, disk))?;
-                hardware.clone_from(whole.current());
+                *hardware = whole.current().with_labels_of(&whole.hardware);
             }
+            if self.renew_hardware {
+                renew(admin, hardware).await?;
+            }
+            if let Some(image) = &user_data {
+                first_boot::set_user_data(hardware, image.clone());
+            }
+            hardware.tags.retain(|tag| !self.untag.contains(tag));
             self.settings.apply(hardware, spec);
             self.guest.apply(admin, hardware).await?;
             if self.settings.tpm.is_some() {
@@ -367,9 +407,13 @@ impl Action for Set {
             self.change_disks(admin, hardware, &new).await
         });
         let state = if images.is_some() { "new image" } else { "image" };
+        let edited = match edited.await {
+            Err(error) if has_no_effect(&error) => seeds.keep_if(Err(error)).await,
+            edited => edited,
+        };
         match images {
-            Some(images) => images.keep_if(edited.await).await?,
-            None => edited.await?,
+            Some(images) => images.keep_if(edited).await?,
+            None => edited?,
         }
         let mut text = format!("VM {name} is changed.");
         text.extend(tpm.map(|tpm| format!(" Its TPM has the {state} {}.", tpm.name)));
@@ -380,18 +424,4 @@ impl Action for Set {
         );
         outcome(admin, name, text).await
     }
-}
-
-#[test]
-fn a_new_vm_gets_the_processor_of_the_oldest_machine() {
-    use CpuModel::{Common, V3, V4};
-    let machine = |best: Option<Option<CpuModel>>| NodeStatus {
-        id: cairn_mon_api::NodeId(1),
-        name: "n1".parse().unwrap(),
-        silent_ms: 0,
-        clock_ahead_ms: 0,
-        report: best.map(|best_cpu| cairn_mon_api::NodeReport { best_cpu, ..Default::default() }),
-    };
-    assert_eq!(shared_cpu(&[Some(Some(V4)), Some(Some(V3)), Some(None)].map(machine)), V3);
-    assert_eq!(shared_cpu(&[Some(Some(V4)), None].map(machine)), Common);
 }

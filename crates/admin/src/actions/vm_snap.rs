@@ -3,8 +3,8 @@
 use super::prelude::*;
 use super::vm::{Placed, placed, start};
 use crate::vm::Subject;
+use crate::vm::heads::Link;
 use crate::vm::lease::Lease;
-use crate::vm::mirror::Link;
 use crate::vm::snapshots::{Kind, parse_note};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
@@ -141,7 +141,7 @@ pub struct Rollback {
     /// Start it afterwards
     #[arg(long)]
     start: bool,
-    /// Also roll back disks that the VM no longer has
+    /// Also roll back disks that the VM no longer has, and accept an address that another VM has by now
     #[arg(long)]
     force: bool,
 }
@@ -159,34 +159,10 @@ impl Action for Rollback {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Rollback { name, snapshot, start, force } = self;
         let roll_back = async |vm: Subject<'_>| {
-            match vm.hold() {
-                Some(Hold::Template) => {
-                    bail!("VM {name} is a template: run `cairn vm template {name} --undo` first")
-                }
-                Some(Hold::Rollback(_)) => {}
-                _ => vm.check_whole()?,
-            }
-            let found = vm.snapshot(snapshot).await?;
-            let is_repeated = matches!(vm.hold(), Some(Hold::Rollback(begun)) if begun == snapshot);
-            if !force && !is_repeated {
-                vm.spare_detached(&found).await?;
-            }
-            vm.roll_back(&found).await?;
-            detached(&vm).await
+            vm.roll_back_to(snapshot, *force).await?;
+            vm.detached().await
         };
         let left = Subject::read(admin, name).await?.alone(Lease::Snapshots, roll_back).await?;
         conclude(admin, name, format!("VM {name} is rolled back to snapshot {snapshot}.{left}"), *start).await
     }
-}
-
-/// Names the images that a VM has lost since it was read.
-pub(super) async fn detached(before: &Subject<'_>) -> anyhow::Result<String> {
-    let (now, map) = (before.again().await?.whole.hardware, before.client.refresh().await?);
-    let lost = before.whole.hardware.images().filter(|image| !now.images().any(|kept| kept.is_same(image)));
-    let lost: Vec<String> = lost.map(|image| crate::name::ImageName::of(image, &map).to_string()).collect();
-    Ok(if lost.is_empty() {
-        String::new()
-    } else {
-        format!(" These images are detached and kept: {}.", lost.join(", "))
-    })
 }

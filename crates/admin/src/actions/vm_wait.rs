@@ -47,6 +47,19 @@ pub async fn confirm_machine(session: &Session, name: &VmName, node: &HostName) 
 /// Waits until a VM runs.
 pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<Vm> {
     let (progress, since) = (spinner(), Instant::now());
+    let mut timeout = START_TIMEOUT;
+    if let Some(order) = session.mon.vm(name).await?.hardware.startup.order {
+        let earlier = session
+            .mon
+            .vm_outlines()
+            .await?
+            .into_iter()
+            .filter(|it| it.startup.order.is_some_and(|it| it < order));
+        timeout += earlier
+            .map(|it| START_TIMEOUT + Duration::from_secs(it.startup.delay_s.into()))
+            .max()
+            .unwrap_or_default();
+    }
     loop {
         let vm = session.mon.vm(name).await?.vm;
         let (phase, why) = (vm.placement.phase, vm.describe());
@@ -69,7 +82,7 @@ pub async fn until_it_runs(session: &Session, name: &VmName) -> anyhow::Result<V
             _ if vm.placement.waits_for.is_some() && since.elapsed() > LACK_TIMEOUT => {
                 bail!("VM {name} does not run yet, and starts as soon as it can: {why}")
             }
-            _ if since.elapsed() > START_TIMEOUT => {
+            _ if since.elapsed() > timeout => {
                 bail!("VM {name} does not run yet: {why}; `cairn vm why {name}` shows how far it is")
             }
             _ => progress.set_message(format!("VM {name} is {phase}: {why}")),
@@ -119,6 +132,14 @@ pub async fn until_all_stop(session: &Session, timeout: Duration) -> anyhow::Res
     }
 }
 
+/// What keeps a VM from a live migration, although it could restart on another machine.
+pub fn other_processor(why: &NoPlace) -> Option<&cairn_ha::Feature> {
+    match why {
+        NoPlace::Feature(feature) if cairn_ha::Processor::is_named_by(feature) => Some(feature),
+        _ => None,
+    }
+}
+
 /// Has the monitors choose the machine, or check the one that was asked for.
 pub async fn destination(
     session: &Session,
@@ -139,6 +160,11 @@ pub async fn destination(
             }
             Ok(Reading::VmDestination(Err(why))) => {
                 let there = to.map(|to| format!(" to {to}")).unwrap_or_default();
+                if let Some(needed) = other_processor(&why) {
+                    bail!(
+                        "VM {name} cannot migrate live{there}: its guest has booted with {needed}; shut it down to move it"
+                    );
+                }
                 bail!("VM {name} cannot move{there} and stays on {from}: it {why}")
             }
             Ok(other) => return Err(unexpected(&other)),
@@ -188,6 +214,15 @@ pub async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<
             return Ok(Vec::new());
         }
         for (name, vm) in &there {
+            if !failed_before.contains_key(*name)
+                && state.way_to_leave(name) == Leave::Migrate
+                && let Ok(Err(why)) = session.mon.vm_destination(name, None).await
+                && let Some(needed) = other_processor(&why)
+            {
+                progress::note(&format!(
+                    "VM {name} is shut down and restarted elsewhere: no machine with room has {needed}"
+                ));
+            }
             failed_before.entry((*name).clone()).or_insert(vm.placement.failed_moves);
         }
         let mut stuck = Vec::new();
@@ -203,6 +238,7 @@ pub async fn wait_for_vms(session: &Session, node: &HostName) -> anyhow::Result<
             let asked = session.mon.vm_destination(name, None).await;
             let unknown_since = unknown.take().unwrap_or_else(Instant::now);
             match asked {
+                Ok(Err(why)) if other_processor(&why).is_some() => {}
                 Ok(Err(why)) if vm.placement.migration.is_none() => {
                     stuck.push(format!("VM {name} stays: it {why}"));
                     continue;

@@ -17,6 +17,8 @@ pub struct BackupTarget {
     pub path: String,
     /// Free space in bytes.
     pub free: Option<u64>,
+    /// Whether the cluster has a key with which it encrypts the backups there.
+    pub encrypted: bool,
     /// Why it cannot be used.
     pub problem: Option<String>,
 }
@@ -66,13 +68,20 @@ impl Backups {
     pub fn of(name: &str, known: &vm_schedules::BackupTarget, selection: Option<&Selection>) -> Backups {
         let read = targets::open(name, known)
             .and_then(|target| Backups::read(name, &known.path, &target, selection));
-        read.unwrap_or_else(|error| Backups::unreadable(name, &known.path, sentence(&error)))
+        let mut all = read.unwrap_or_else(|error| Backups::unreadable(name, &known.path, sentence(&error)));
+        all.targets[0].encrypted = known.key.is_some();
+        all
     }
 
     /// A target with a problem.
     pub fn unreadable(name: &str, path: &str, problem: String) -> Backups {
-        let target =
-            BackupTarget { name: name.to_owned(), path: path.to_owned(), free: None, problem: Some(problem) };
+        let target = BackupTarget {
+            name: name.to_owned(),
+            path: path.to_owned(),
+            free: None,
+            encrypted: false,
+            problem: Some(problem),
+        };
         Backups { targets: vec![target], backups: Vec::new() }
     }
 
@@ -91,14 +100,20 @@ impl Backups {
         Backups::read(&name, &name, &Target::open(path)?, Some(selection))
     }
 
-    fn read(
+    /// Reads a directory that is open.
+    pub fn read(
         name: &str,
         path: &str,
         target: &Target,
         selection: Option<&Selection>,
     ) -> anyhow::Result<Backups> {
-        let state =
-            BackupTarget { name: name.to_owned(), path: path.to_owned(), free: target.free(), problem: None };
+        let state = BackupTarget {
+            name: name.to_owned(),
+            path: path.to_owned(),
+            free: target.free(),
+            encrypted: false,
+            problem: None,
+        };
         let mut all = Backups { targets: vec![state], backups: Vec::new() };
         let Some(selection) = selection else { return Ok(all) };
         for folder in selection.folders(target)? {
@@ -139,4 +154,37 @@ impl FromIterator<Backups> for Backups {
         }
         all
     }
+}
+
+/// A job that backs up many VMs.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BackupJob {
+    /// Name of its target.
+    pub target: String,
+    /// The tag of its VMs; none for all VMs.
+    pub tag: Option<String>,
+    /// Time between two runs, milliseconds.
+    pub every_ms: u64,
+    /// Time of day in UTC from which intervals count, such as 02:30.
+    pub at: String,
+    /// Its retention, such as 24h,7d,4w.
+    pub keep: String,
+    /// Time between two full backups, milliseconds; none for never.
+    pub full_every_ms: Option<u64>,
+    /// Time between two verifications, likewise.
+    pub verify_every_ms: Option<u64>,
+}
+
+/// All backup jobs.
+pub fn jobs(map: &cairn_mon_api::ScheduleMap) -> Vec<BackupJob> {
+    let describe = |(job, plan): (&vm_schedules::BackupJob, &vm_schedules::Plan)| BackupJob {
+        target: job.target.clone(),
+        tag: job.tag.clone(),
+        every_ms: plan.every_ms,
+        at: super::vm_snapshots::time_of_day(plan.at_ms),
+        keep: plan.keep.to_string(),
+        full_every_ms: plan.upkeep.full_every_ms,
+        verify_every_ms: plan.upkeep.verify_every_ms,
+    };
+    map.jobs.iter().map(describe).collect()
 }

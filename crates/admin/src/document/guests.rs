@@ -74,6 +74,12 @@ pub struct GuestSetup {
     pub gateway: Vec<String>,
     /// Name servers.
     pub dns: Vec<String>,
+    /// Name of the default user, if it is not the image's.
+    pub user: Option<String>,
+    /// Whether that user is given a password.
+    pub has_password: bool,
+    /// Whether it has user data, which `cairn vm user-data` shows.
+    pub has_user_data: bool,
 }
 
 impl GuestSetup {
@@ -87,6 +93,9 @@ impl GuestSetup {
         let on_panic = if hardware.guest.restarts_on_panic { "restart" } else { "stay" }.to_owned();
         GuestSetup {
             on_panic,
+            user: hardware.cloud_init.user.clone(),
+            has_password: hardware.cloud_init.password_hash.is_some(),
+            has_user_data: crate::vm::first_boot::user_data(hardware).is_some(),
             ip,
             gateway: texts(&init.gateways),
             dns: texts(&init.dns),

@@ -44,6 +44,12 @@ pub struct ListedVm {
     pub max_relocate: u8,
     /// Its IP addresses, as its guest agent says.
     pub addresses: Vec<String>,
+    /// Its tags.
+    pub tags: Vec<String>,
+    /// It waits while VMs with a lower number boot.
+    pub start_order: Option<u16>,
+    /// Seconds for which VMs with a higher number wait when it runs.
+    pub start_delay_s: u16,
 }
 
 /// All that is known of a VM.
@@ -52,6 +58,8 @@ pub struct VmDetail {
     /// What the list has.
     #[serde(flatten)]
     pub listed: ListedVm,
+    /// Text of its owner.
+    pub notes: String,
     /// Its last start or interruption.
     pub timeline: Vec<VmMoment>,
     /// The changes that its guest does not have yet.
@@ -120,6 +128,10 @@ pub struct VmHardware {
     pub nets: Vec<VmCard>,
     /// How its operating system is set up.
     pub guest: GuestSetup,
+    /// Flags that its processors have beyond their model.
+    pub cpu_flags: Vec<String>,
+    /// Its VM generation ID.
+    pub vmgenid: Option<String>,
 }
 
 /// A disk or CD of a VM.
@@ -185,6 +197,9 @@ impl ListedVm {
             has_pending: outline.is_some_and(|it| it.has_pending),
             priority: vm.spec.priority,
             addresses: Vec::new(),
+            tags: outline.iter().flat_map(|it| it.tags.clone()).collect(),
+            start_order: outline.and_then(|it| it.startup.order),
+            start_delay_s: outline.map_or(0, |it| it.startup.delay_s),
             max_restart: vm.spec.max_restart,
             max_relocate: vm.spec.max_relocate,
         }
@@ -207,6 +222,7 @@ impl VmDetail {
     pub fn new(name: &VmName, whole: &WholeVm, map: &OsdMap) -> VmDetail {
         let (running, timeline) = (whole.running.as_ref(), whole.vm.placement.describe_timeline());
         VmDetail {
+            notes: whole.hardware.notes.clone(),
             listed: ListedVm::new(name, &whole.vm, Some(&VmOutline::new(name, &whole.hardware, running))),
             timeline: timeline.into_iter().map(|(at, what)| VmMoment { at_ms: at.0, what }).collect(),
             pending: whole.pending().iter().map(ToString::to_string).collect(),
@@ -284,6 +300,8 @@ impl VmHardware {
             panic_device: hardware.has_panic_device,
             hotplug: hardware.has_hotplug,
             guest: GuestSetup::new(hardware),
+            cpu_flags: hardware.cpu_extras.iter().cloned().collect(),
+            vmgenid: hardware.generation_id.map(|id| format!("{id:032x}")),
             template: hardware.hold == Some(Hold::Template),
             container: hardware.is_container,
             disk_transport: hardware.disk_transport.name(),

@@ -3,7 +3,7 @@
 use crate::dependants::or_gone;
 use crate::name::ImageName;
 use crate::vm::Found;
-use crate::vm::mirror::{Head, Origin};
+use crate::vm::heads::{Head, Origin};
 pub use crate::vm::snapshots::Kind;
 use crate::vm::snapshots::{Record, Snapshot, list};
 use cairn_client::{Client, ObjectIo, image};
@@ -85,6 +85,16 @@ pub struct VmSchedule {
     pub newest_ms: Option<u64>,
     /// Why the last run failed.
     pub failure: Option<String>,
+    /// Whether it comes from a backup job.
+    pub job: bool,
+    /// Time between two full backups, milliseconds; none for never.
+    pub full_every_ms: Option<u64>,
+    /// Time between two verifications of its backups, likewise.
+    pub verify_every_ms: Option<u64>,
+}
+
+pub(super) fn time_of_day(ms: u64) -> String {
+    format!("{:02}:{:02}", ms / 3_600_000, ms / 60_000 % 60)
 }
 
 /// The schedules of one VM, or of all.
@@ -95,10 +105,13 @@ pub fn schedules(map: &ScheduleMap, vm: Option<&VmName>) -> Vec<VmSchedule> {
         backup: job.backup.clone(),
         to: schedule.plan.to.as_ref().map(|(to, _)| to.to_string()),
         every_ms: schedule.plan.every_ms,
-        at: format!("{:02}:{:02}", schedule.plan.at_ms / 3_600_000, schedule.plan.at_ms / 60_000 % 60),
+        at: time_of_day(schedule.plan.at_ms),
         keep: schedule.plan.keep.to_string(),
         newest_ms: schedule.last.map(|last| last.at.0),
         failure: schedule.failure.as_ref().map(|failure| failure.why.clone()),
+        job: schedule.is_of_job,
+        full_every_ms: schedule.plan.upkeep.full_every_ms,
+        verify_every_ms: schedule.plan.upkeep.verify_every_ms,
     })
     .collect()
 }

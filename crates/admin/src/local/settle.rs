@@ -82,6 +82,8 @@ pub fn is_settled(health: &Health) -> bool {
         HealthCode::PgNotScrubbed,
         HealthCode::NotifyFailed,
         HealthCode::ScheduleFailed,
+        HealthCode::BackupDamaged,
+        HealthCode::BackupMissing,
         HealthCode::ImageMissing,
         HealthCode::VmEmulated,
     ];

@@ -1,13 +1,18 @@
 //! Writes the backup of a VM. Its snapshot stays in the cluster, so that the next backup reads only what has changed.
 
+use super::canary::Canary;
 use super::snapshots::{Kind, Snapshot, unique_name};
 use super::{Found, Subject};
+use crate::dependants::schedules;
+use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::{progress, sentence};
 use anyhow::{Context as _, ensure};
-use cairn_backup::{BackupId, Chains, FORMAT, Manifest, SavedImage, State, Writer};
+use cairn_backup::{BackupId, Chains, Contents, FORMAT, Manifest, SavedImage, State, Surroundings, Writer};
 use cairn_client::ObjectIo;
 use cairn_client::image::{self, Comparison, export_diff_as};
 use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::{Query, Reading};
+use cairn_types::Timestamp;
 
 /// How a backup is made.
 pub struct Options<'a> {
@@ -30,15 +35,15 @@ pub struct Made {
 }
 
 /// The name of the snapshot is random, so no other content has this state, in whatever cluster.
-fn state_of(snapshot: &Snapshot, image: &ImageId) -> Option<State> {
+fn state_of<P: PoolIo>(snapshot: &Snapshot<P>, image: &ImageId) -> Option<State> {
     let (number, id) = (snapshot.part_of(image)?.0, image.id.as_ref()?);
     Some(State::of(format!("{}/{}/{id}/{number}", snapshot.record.name, image.pool.0).as_bytes()))
 }
 
 /// Returns the newest snapshot that both an image and the target have.
-async fn base_of<'a>(
-    image: &Found,
-    earlier: &'a [Snapshot],
+async fn base_of<'a, P: PoolIo>(
+    image: &Found<P>,
+    earlier: &'a [Snapshot<P>],
     chains: &Chains,
 ) -> anyhow::Result<Option<(&'a str, State)>> {
     let (parts, reference) = (image::snapshots(&image.pool, &image.name).await?, image.reference());
@@ -51,15 +56,40 @@ async fn base_of<'a>(
     }))
 }
 
-impl Subject<'_> {
+/// The time of the last full backup. Older releases did not record it.
+pub fn last_full(contents: &Contents) -> Option<Timestamp> {
+    let recorded = contents.backups.iter().filter_map(|it| it.manifest.as_ref().ok()?.full_at).max();
+    recorded.or(contents.backups.first().map(|it| it.id.time()))
+}
+
+impl<A: AdminIo> Subject<'_, A> {
+    async fn surroundings(&self) -> anyhow::Result<Surroundings> {
+        let map = schedules(self.admin.mon(), Query::Schedules).await?;
+        let own = map.vms.iter().filter(|(job, it)| job.vm == self.name && !it.is_of_job);
+        let rules = match self.admin.mon().read(Query::Vms).await? {
+            Reading::Vms(state) => {
+                state.rules.values().filter(|rule| rule.vms().contains(&self.name)).count()
+            }
+            other => return Err(crate::session::unexpected(&other)),
+        };
+        Ok(Surroundings {
+            schedules: own.map(|(job, it)| (job.backup.clone(), it.plan.clone())).collect(),
+            rules,
+        })
+    }
+
     pub async fn back_up(&self, writer: &Writer, options: &Options<'_>) -> anyhow::Result<Made> {
         let start = format!("backup-{:08x}", options.target as u32);
-        let is_own = |it: &Snapshot| it.record.kind == Kind::Backup && it.record.name.starts_with(&start);
+        let is_own =
+            |it: &Snapshot<A::Pool>| it.record.kind == Kind::Backup && it.record.name.starts_with(&start);
         // Neither must keep a VM from its backup.
         let warn = |error: anyhow::Error| progress::note(&sentence(&error));
+        if !Canary::TrustBackupBase.is_on() {
+            self.admin.interruptible(writer.check_touched()).await?.into_iter().for_each(warn);
+        }
         writer.collect().map(drop).unwrap_or_else(warn);
         let chains = writer.contents()?.chains;
-        let is_base = |it: &Snapshot| {
+        let is_base = |it: &Snapshot<A::Pool>| {
             it.record
                 .parts
                 .iter()
@@ -70,34 +100,37 @@ impl Subject<'_> {
         let mut earlier = self.snapshots().await?;
         earlier.retain(|it| is_own(it) && !options.is_full);
         let note = "the next backup reads what has changed since";
-        let snapshot = self.take(&unique_name(&start), Kind::Backup, note, options.freezes).await?;
+        let snapshot =
+            self.take(&unique_name(self.client, &start), Kind::Backup, note, options.freezes).await?;
         let made = self.admin.interruptible(Box::pin(self.save(writer, &snapshot, &earlier, options))).await;
         if made.is_err() {
             // The first error says what is wrong with the target.
             let _ = writer.collect();
         }
         let is_useless =
-            |it: &Snapshot| is_own(it) && (it.record.name == snapshot.record.name) == made.is_err();
+            |it: &Snapshot<A::Pool>| is_own(it) && (it.record.name == snapshot.record.name) == made.is_err();
         self.discard_all(is_useless).await.unwrap_or_else(warn);
-        made.with_context(|| format!("cannot back up VM {}", self.name))
+        made.with_context(|| crate::error::Fault(format!("cannot back up VM {}", self.name)))
     }
 
     async fn save(
         &self,
         writer: &Writer,
-        snapshot: &Snapshot,
-        earlier: &[Snapshot],
+        snapshot: &Snapshot<A::Pool>,
+        earlier: &[Snapshot<A::Pool>],
         options: &Options<'_>,
     ) -> anyhow::Result<Made> {
-        let (record, chains) = (&snapshot.record, writer.contents()?.chains);
+        let (record, contents) = (&snapshot.record, writer.contents()?);
+        let (chains, mut is_full) = (&contents.chains, true);
         let (mut images, mut read, mut stored) = (Vec::new(), 0, 0);
         let mut sources = Vec::new();
         for reference in std::collections::BTreeSet::from_iter(record.vm.hardware.images()) {
             let found = Found::get(self.client, reference).await?;
             let (at, state, base) = match state_of(snapshot, reference) {
-                Some(state) => (Some(record.name.as_str()), state, base_of(&found, earlier, &chains).await?),
+                Some(state) => (Some(record.name.as_str()), state, base_of(&found, earlier, chains).await?),
                 None => (None, found.state().await?, None),
             };
+            is_full &= base.is_none();
             let comparison =
                 Comparison::open(&found.pool, &found.name, base.map(|(name, _)| name), at).await?;
             let (size, from) = (comparison.size(), base.map_or(State::EMPTY, |(_, state)| state));
@@ -123,7 +156,7 @@ impl Subject<'_> {
             sources.push(found);
         }
         let map = self.client.refresh().await?;
-        sources.retain(|found| crate::last_replicas::has_holes(&map, found.pool.id(), &found.id));
+        sources.retain(|found| crate::last_replicas::has_holes(&map, found.pool.pool_id(), &found.id));
         let mut note = options.note.to_owned();
         if !sources.is_empty() {
             note = format!("LOST DATA in {}. {note}", crate::last_replicas::names(sources.iter()))
@@ -140,6 +173,8 @@ impl Subject<'_> {
             stored,
             vm: record.vm.clone(),
             images,
+            full_at: if is_full { Some(record.created) } else { last_full(&contents) },
+            surroundings: Some(self.surroundings().await?),
         };
         Ok(Made {
             id: writer.commit(record.created, &manifest)?,

@@ -1,17 +1,18 @@
 //! The images of a clone or of a restored VM. Nobody can open them before all are filled.
 
+use super::owner::set_owner;
 use super::{Found, unclaimed};
-use crate::Admin;
-use crate::actions::transfer::discard;
-use crate::local::device::random_uuid;
-use crate::vm::owner::set_owner;
+use crate::error::invalid;
+use crate::io::{AdminIo, PoolIo};
+use crate::progress;
 use anyhow::{Context as _, bail};
-use cairn_client::Pool;
+use cairn_client::ObjectIo;
 use cairn_client::image::{self, CreateOptions, Image, ImageError};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::{ImageId, Link, Mac};
-use cairn_mon_api::{Hardware, Request, VmCommand};
+use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::{Request, VmCommand};
 use cairn_mon_client::CallError;
+use cairn_types::ShellWord;
 
 /// Most names that are tried for one image.
 const NAMES_MAX: u32 = 100;
@@ -28,40 +29,61 @@ pub fn name_for(image: &str, from: &VmName, first_disk: Option<&str>, to: &VmNam
     }
 }
 
-/// Lets a copy run beside its original.
-pub fn renew_identity(hardware: &mut Hardware) {
-    hardware.uuid = u128::from_le_bytes(random_uuid());
-    for net in &mut hardware.nets {
-        net.mac = Mac::from_random(cairn_net::random_u64());
-        if let Link::User { forwards } = &mut net.link {
-            forwards.clear();
+/// Fails for `POOL/NAMESPACE`: the references of VMs and schedules have no namespace.
+pub fn check_plain_pool(pool: &str) -> anyhow::Result<()> {
+    if pool.contains('/') {
+        return Err(invalid(format!(
+            "VMs and schedules cannot use images in the namespace {pool}; copy the image to the pool itself"
+        )));
+    }
+    Ok(())
+}
+
+/// Removes an image that a failed action has created, but not a namesake.
+pub(crate) async fn discard<A: AdminIo>(admin: &A, pool: &A::Pool, image: &Image<A::Pool>) {
+    let info = image.info();
+    let removed = admin.interruptible(async {
+        // The removal says what is wrong, if this fails.
+        let _ = image.close().await;
+        match image::name_by_id(pool, &info.id).await? {
+            Some(name) => image::remove(pool, &name, |_, _| {}).await,
+            None => Ok(()),
         }
+    });
+    if let Err(why) = removed.await {
+        let name = format!("{}/{}", pool.pool_name(), info.name);
+        let word = ShellWord(&name);
+        progress::note(&format!(
+            "cannot remove the incomplete image {name} ({why}); remove it with `cairn image rm {word}`"
+        ));
     }
 }
 
-struct NewImage {
-    found: Found,
-    image: Image<Pool>,
+struct NewImage<P: PoolIo> {
+    found: Found<P>,
+    image: Image<P>,
 }
 
 /// Images that are kept or removed together.
-pub struct NewImages<'a> {
-    admin: &'a Admin,
-    images: Vec<NewImage>,
+pub struct NewImages<'a, A: AdminIo = crate::Admin> {
+    admin: &'a A,
+    images: Vec<NewImage<A::Pool>>,
 }
 
-impl<'a> NewImages<'a> {
-    pub fn new(admin: &'a Admin) -> NewImages<'a> {
+impl<'a, A: AdminIo> NewImages<'a, A> {
+    pub fn new(admin: &'a A) -> NewImages<'a, A> {
         NewImages { admin, images: Vec::new() }
     }
 
     /// No image is ever replaced: a name that is taken gets a number.
-    async fn free_name(&self, pool: &Pool, wanted: &str) -> anyhow::Result<String> {
+    async fn free_name(&self, pool: &A::Pool, wanted: &str) -> anyhow::Result<String> {
         for name in std::iter::once(wanted.to_owned())
             .chain((2..NAMES_MAX).map(|number| format!("{wanted}.{number}")))
         {
-            let is_own =
-                self.images.iter().any(|new| new.found.pool.id() == pool.id() && new.found.name == name);
+            let is_own = self
+                .images
+                .iter()
+                .any(|new| new.found.pool.pool_id() == pool.pool_id() && new.found.name == name);
             if is_own {
                 continue;
             }
@@ -75,7 +97,7 @@ impl<'a> NewImages<'a> {
         bail!("there are {NAMES_MAX} images named after {wanted}: remove some")
     }
 
-    fn add(&mut self, pool: &Pool, image: &Image<Pool>) -> ImageId {
+    fn add(&mut self, pool: &A::Pool, image: &Image<A::Pool>) -> ImageId {
         let image::ImageInfo { name, id, .. } = image.info();
         let found = Found { pool: pool.clone(), name, id };
         let reference = found.reference();
@@ -86,19 +108,39 @@ impl<'a> NewImages<'a> {
     /// An empty image for the caller to fill.
     pub async fn begin(
         &mut self,
-        pool: &Pool,
+        pool: &A::Pool,
         wanted: &str,
         options: CreateOptions,
-    ) -> anyhow::Result<(ImageId, Image<Pool>)> {
+    ) -> anyhow::Result<(ImageId, Image<A::Pool>)> {
         let name = self.free_name(pool, wanted).await?;
         let image = unclaimed::make(pool, &name, image::begin(pool, &name, options)).await?;
         Ok((self.add(pool, &image), image))
     }
 
-    pub async fn copy(&mut self, from: &Image<Pool>, pool: &Pool, wanted: &str) -> anyhow::Result<ImageId> {
+    /// An image with this content, which is padded with zeros to `size`.
+    pub async fn store(
+        &mut self,
+        pool: &A::Pool,
+        wanted: &str,
+        size: u64,
+        content: Vec<u8>,
+    ) -> anyhow::Result<ImageId> {
+        let (reference, image) = self.begin(pool, wanted, CreateOptions::of_size(size)).await?;
+        if !content.is_empty() {
+            image.write(0, content.into()).await?;
+        }
+        Ok(reference)
+    }
+
+    pub async fn copy(
+        &mut self,
+        from: &Image<A::Pool>,
+        pool: &A::Pool,
+        wanted: &str,
+    ) -> anyhow::Result<ImageId> {
         let image::ImageInfo { name, size, order, .. } = from.info();
         let (reference, to) = self.begin(pool, wanted, CreateOptions { size, order }).await?;
-        let progress = crate::progress::bar(&format!("copying {name}"), "bytes");
+        let progress = progress::bar(&format!("copying {name}"), "bytes");
         self.admin.interruptible(image::copy(from, &to, &|done| progress.counter()(done, size))).await?;
         Ok(reference)
     }
@@ -106,9 +148,9 @@ impl<'a> NewImages<'a> {
     /// A clone that shares the data of a snapshot.
     pub async fn link(
         &mut self,
-        from: &Found,
+        from: &Found<A::Pool>,
         snap: &str,
-        pool: &Pool,
+        pool: &A::Pool,
         wanted: &str,
     ) -> anyhow::Result<ImageId> {
         let name = self.free_name(pool, wanted).await?;

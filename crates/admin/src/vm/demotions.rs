@@ -1,13 +1,13 @@
 //! Tells other clusters that a demotion is cancelled. They would otherwise promote a mirror without `--force`, as if that
 //! had the last state. Schedules may have changed since the demotion, so all pools of all peers are searched.
 
-use super::mirror::{Head, Origin};
+use super::heads::{Head, Origin};
 use super::{Found, promotions};
-use crate::actions::peer::{is_forbidden, reach};
-use crate::dependants::{or_gone, schedules};
+use crate::dependants::{is_forbidden, or_gone, schedules};
+use crate::io::{AdminIo, ClientIo, PoolIo, within};
 use crate::session::OPERATION_TIMEOUT;
-use crate::{Admin, progress, sentence};
-use cairn_client::{ObjectIo, Pool, image};
+use crate::{progress, sentence};
+use cairn_client::image;
 use cairn_mon_api::Query;
 use cairn_mon_api::schedules::Peer;
 use futures_util::future::join_all;
@@ -17,18 +17,19 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(15);
 
 /// What was demoted here, and is about to be promoted.
-pub struct Demotion<'a> {
+pub struct Demotion<'a, P = cairn_client::Pool> {
     /// The UUID of their VM, unless it is a single image.
     pub vm: Option<u128>,
-    pub images: &'a [Found],
+    pub images: &'a [Found<P>],
     /// Name of the last snapshot.
     pub last: &'a str,
 }
 
-impl Demotion<'_> {
+impl<P: PoolIo> Demotion<'_, P> {
     /// Returns false if a cluster was not told. The next transfer makes up for that, so the caller asks for one.
-    pub async fn cancel(&self, admin: &Admin) -> anyhow::Result<bool> {
-        let cluster = admin.mon().osd_map().await?.fsid.to_string();
+    pub async fn cancel(&self, admin: &impl AdminIo<Pool = P>) -> anyhow::Result<bool> {
+        let client = admin.client().await?;
+        let cluster = client.refresh().await?.fsid.to_string();
         let untold = |name: &str, why: String| {
             progress::note(&format!(
                 "cannot tell {name} that the demotion is cancelled, so make sure that no mirror is promoted there \
@@ -41,17 +42,23 @@ impl Demotion<'_> {
             Err(error) => return Ok(untold("other clusters", sentence(&error))),
         };
         let told = map.peers.iter().map(async |(name, peer)| {
-            match tokio::time::timeout(PATIENCE, Box::pin(self.tell(&cluster, name, peer))).await {
-                Ok(Ok(())) => true,
-                Ok(Err(error)) => untold(name, sentence(&error)),
-                Err(_) => untold(name, "it does not answer".to_owned()),
+            match within(client, PATIENCE, Box::pin(self.tell(admin, &cluster, name, peer))).await {
+                Some(Ok(())) => true,
+                Some(Err(error)) => untold(name, sentence(&error)),
+                None => untold(name, "it does not answer".to_owned()),
             }
         });
         Ok(join_all(told).await.into_iter().all(|is_told| is_told))
     }
 
-    async fn tell(&self, cluster: &str, name: &str, peer: &Peer) -> anyhow::Result<()> {
-        let client = reach(peer).await?;
+    async fn tell(
+        &self,
+        admin: &impl AdminIo<Pool = P>,
+        cluster: &str,
+        name: &str,
+        peer: &Peer,
+    ) -> anyhow::Result<()> {
+        let client = admin.reach(peer).await?;
         let map = client.refresh().await?;
         let told = map.pools.keys().map(async |id| {
             let pool = client.pool_with_id(*id).await?.with_timeout(OPERATION_TIMEOUT);
@@ -68,7 +75,7 @@ impl Demotion<'_> {
     }
 
     /// Returns what was promoted there.
-    async fn tell_pool(&self, cluster: &str, there: &Pool) -> anyhow::Result<Option<String>> {
+    async fn tell_pool(&self, cluster: &str, there: &P) -> anyhow::Result<Option<String>> {
         if let Some(uuid) = self.vm {
             if promotions::since(there, uuid).await?.is_some() {
                 return Ok(Some("the VM".to_owned()));

@@ -4,10 +4,11 @@
 use super::Subject;
 use super::records::Shelf;
 use crate::Refused;
+use crate::io::{AdminIo, ClientIo, PoolIo};
 use cairn_client::{Ack, Notice, ObjectIo, OpError, WatchHandler};
 use cairn_wire::op::{OpKind, OpOutput};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Longer than the watch of a lost machine lasts.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -31,7 +32,7 @@ impl Lease {
         }
     }
 
-    pub fn object(self, shelf: &Shelf) -> Shelf {
+    pub fn object<P: PoolIo>(self, shelf: &Shelf<P>) -> Shelf<P> {
         Shelf::new(&shelf.pool, &format!("{}.{}", shelf.object, self.name()))
     }
 }
@@ -44,14 +45,14 @@ impl WatchHandler for Silent {
     fn ended(&self, _: OpError) {}
 }
 
-impl<'a> Subject<'a> {
+impl<'a, A: AdminIo> Subject<'a, A> {
     /// Does work under a lease, on the VM as it is by then.
     pub async fn alone<T>(
         &self,
         lease: Lease,
-        work: impl AsyncFnOnce(Subject<'a>) -> anyhow::Result<T>,
+        work: impl AsyncFnOnce(Subject<'a, A>) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let (shelf, begun) = (lease.object(&self.shelf().await?), Instant::now());
+        let (shelf, mut waited) = (lease.object(&self.shelf().await?), Duration::ZERO);
         shelf.run(OpKind::Create { exclusive: false }).await?;
         loop {
             let watch = shelf.pool.watch(&shelf.object, Arc::new(Silent)).await?;
@@ -63,7 +64,7 @@ impl<'a> Subject<'a> {
                 return outcome;
             }
             shelf.pool.unwatch(&watch).await?;
-            if begun.elapsed() > PATIENCE {
+            if waited > PATIENCE {
                 let why = format!(
                     "another command or a schedule works on a {} of VM {}; retry",
                     lease.name(),
@@ -72,7 +73,9 @@ impl<'a> Subject<'a> {
                 return Err(Refused::Later(why).into());
             }
             // Two that have seen each other must not come back together.
-            tokio::time::sleep(Duration::from_millis(100 + cairn_net::random_u64() % 400)).await;
+            let pause = Duration::from_millis(100 + self.client.random() % 400);
+            self.client.sleep(pause).await;
+            waited += pause;
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use crate::Admin;
 use crate::dependants::References;
-use cairn_client::{ObjectIo, OpError, Pool, image};
+use crate::io::PoolIo;
+use cairn_client::{OpError, image};
 use cairn_ha::VmName;
 use cairn_wire::Payload;
 use cairn_wire::op::{OpFlags, OpKind, OpOutput};
@@ -23,7 +24,7 @@ fn header(id: &str) -> String {
 }
 
 /// `None` if that was never recorded.
-pub async fn owner(pool: &Pool, id: &str) -> Result<Option<u128>, OpError> {
+pub async fn owner<P: PoolIo>(pool: &P, id: &str) -> Result<Option<u128>, OpError> {
     let get = OpKind::OmapGetValsByKeys { keys: vec![KEY.into()].into() };
     let answer = match pool.operate(&header(id), vec![get.into()], Payload::none(), OpFlags::default()).await
     {
@@ -38,7 +39,7 @@ pub async fn owner(pool: &Pool, id: &str) -> Result<Option<u128>, OpError> {
         .map(|(_, value)| u128::from_str_radix(&String::from_utf8_lossy(value), 16).unwrap_or(NOBODY)))
 }
 
-pub async fn set_owner(pool: &Pool, id: &str, uuid: u128) -> Result<(), OpError> {
+pub async fn set_owner<P: PoolIo>(pool: &P, id: &str, uuid: u128) -> Result<(), OpError> {
     let set = OpKind::OmapSet { entries: vec![(KEY.into(), format!("{uuid:032x}").into())].into() };
     // The first keeps it from creating the header of an image that was just removed.
     let ops = vec![OpKind::Stat.into(), set.into()];

@@ -2,8 +2,8 @@
 //! since, and then a transfer would go through and prune the snapshots of the VM here.
 
 use super::records::Shelf;
+use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use cairn_client::image::ImageError;
-use cairn_client::{Client, Pool};
 use cairn_mon_api::hardware::Hold;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -24,17 +24,17 @@ fn key(uuid: u128) -> String {
 }
 
 /// The VM must no longer be held as a mirror.
-pub async fn record(pool: &Pool, uuid: u128, snapshot: &str) -> anyhow::Result<()> {
+pub async fn record<P: PoolIo>(pool: &P, uuid: u128, snapshot: &str) -> anyhow::Result<()> {
     Shelf::new(pool, OBJECT).put(&key(uuid), &Promotion { uuid, snapshot: snapshot.to_owned() }).await
 }
 
 /// The snapshot at which the cluster of this pool has promoted a VM that it still uses.
-pub async fn since(pool: &Pool, uuid: u128) -> anyhow::Result<Option<String>> {
+pub async fn since<P: PoolIo>(pool: &P, uuid: u128) -> anyhow::Result<Option<String>> {
     Ok(Shelf::new(pool, OBJECT).get::<Promotion>(&key(uuid)).await?.map(|it| it.snapshot))
 }
 
 /// Fails if the cluster of this pool uses the VM.
-pub async fn check(pool: &Pool, vm: &super::Subject<'_>) -> anyhow::Result<()> {
+pub async fn check<A: AdminIo>(pool: &A::Pool, vm: &super::Subject<'_, A>) -> anyhow::Result<()> {
     match since(pool, vm.uuid()).await? {
         Some(since) => Err(ImageError::SplitBrain { image: vm.name.to_string(), since }.into()),
         None => Ok(()),
@@ -42,7 +42,7 @@ pub async fn check(pool: &Pool, vm: &super::Subject<'_>) -> anyhow::Result<()> {
 }
 
 /// Forgets the promotions of VMs that were removed or demoted.
-pub async fn forget_promotions(pool: &Pool) -> anyhow::Result<()> {
+pub async fn forget_promotions<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
     let (shelf, mon) = (Shelf::new(pool, OBJECT), pool.client().mon());
     let promotions: Vec<Promotion> = shelf.all("").await?;
     if promotions.is_empty() {
@@ -62,9 +62,9 @@ pub async fn forget_promotions(pool: &Pool) -> anyhow::Result<()> {
 }
 
 /// Forgets the promotion of a VM. Where that fails, the mgr makes up for it with [`forget_promotions`].
-pub async fn end(client: &Client, uuid: u128) {
+pub async fn end<P: PoolIo>(client: &impl ClientIo<Pool = P>, uuid: u128) {
     let end = async |pool| Shelf::new(&client.pool_with_id(pool).await?, OBJECT).remove(&key(uuid)).await;
     if let Ok(map) = client.refresh().await {
-        join_all(map.pools.keys().map(|pool| tokio::time::timeout(POOL_TIMEOUT, end(*pool)))).await;
+        join_all(map.pools.keys().map(|pool| crate::io::within(client, POOL_TIMEOUT, end(*pool)))).await;
     }
 }

@@ -1,10 +1,11 @@
 //! What pools keep about whole VMs, as JSON in omaps. It is there, and not with the monitors, because another cluster may
 //! write only to a pool. `docs/format/vm-records.md` lists the objects.
 
+use crate::io::PoolIo;
 use crate::session::OPERATION_TIMEOUT;
 use anyhow::Context as _;
 use bytes::Bytes;
-use cairn_client::{ObjectIo, OpError, Pool};
+use cairn_client::OpError;
 use cairn_wire::Payload;
 use cairn_wire::op::{OpFlags, OpKind, OpOutput};
 use serde::Serialize;
@@ -15,17 +16,17 @@ const PAGE: u32 = 64;
 
 /// An object with records.
 #[derive(Clone)]
-pub struct Shelf {
-    pub pool: Pool,
+pub struct Shelf<P = cairn_client::Pool> {
+    pub pool: P,
     pub object: String,
 }
 
-impl Shelf {
-    pub fn new(pool: &Pool, object: &str) -> Shelf {
+impl<P: PoolIo> Shelf<P> {
+    pub fn new(pool: &P, object: &str) -> Shelf<P> {
         Shelf { pool: pool.with_timeout(OPERATION_TIMEOUT), object: object.to_owned() }
     }
 
-    pub fn of_vm(pool: &Pool, uuid: u128) -> Shelf {
+    pub fn of_vm(pool: &P, uuid: u128) -> Shelf<P> {
         Shelf::new(pool, &format!("cairn_vm.{uuid:032x}"))
     }
 

@@ -1,19 +1,26 @@
 //! Makes a VM what it was at a snapshot. The monitors hold it meanwhile, so it never starts with disks of two moments.
 
+use super::canary::Canary;
+use super::identity::{self, claims};
+use super::owner::owner;
 use super::snapshots::Snapshot;
-use super::{Found, Subject};
+use super::{Found, Subject, first_boot};
 use crate::dependants::{References, leads_to, spare_writer};
+use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::progress;
-use crate::vm::owner::owner;
 use anyhow::{Context as _, bail};
-use cairn_client::{Client, ObjectIo, image};
+use cairn_client::{ObjectIo, image};
 use cairn_mon_api::hardware::{DiskKind, Hold};
 use cairn_mon_api::{Hardware, Request};
 use cairn_types::ShellWord;
 
 /// The hardware of a snapshot with the current names of its images. A CD that was removed since is left out, and a
 /// kernel or user data is replaced by what the VM has `now`.
-pub async fn hardware_of(client: &Client, snapshot: &Snapshot, now: &Hardware) -> anyhow::Result<Hardware> {
+pub async fn hardware_of<P: PoolIo>(
+    client: &impl ClientIo<Pool = P>,
+    snapshot: &Snapshot<P>,
+    now: &Hardware,
+) -> anyhow::Result<Hardware> {
     let then = &snapshot.record.vm.hardware;
     snapshot.record.vm.check(client.refresh().await?.levels.cluster)?;
     let mut hardware = Hardware { hold: None, ..then.settled() };
@@ -41,7 +48,7 @@ pub async fn hardware_of(client: &Client, snapshot: &Snapshot, now: &Hardware) -
     Ok(hardware)
 }
 
-impl Subject<'_> {
+impl<A: AdminIo> Subject<'_, A> {
     /// Checks that it may have images again that it has had. They may serve somebody else by now.
     async fn check_images(&self, hardware: &Hardware) -> anyhow::Result<()> {
         let references = References::read(self.admin.mon()).await?;
@@ -65,7 +72,7 @@ impl Subject<'_> {
     }
 
     /// Fails if a rollback would overwrite an image that has left the VM, and may hold other data by now.
-    pub async fn spare_detached(&self, snapshot: &Snapshot) -> anyhow::Result<()> {
+    pub async fn spare_detached(&self, snapshot: &Snapshot<A::Pool>) -> anyhow::Result<()> {
         for part in snapshot.parts().await? {
             if !self.whole.hardware.images().any(|own| leads_to(own, &part.pool, &part.name, &part.id)) {
                 bail!(
@@ -77,15 +84,42 @@ impl Subject<'_> {
         Ok(())
     }
 
+    /// Rolls it back, or completes a rollback. `force` also overwrites detached disks, and accepts duplicate addresses.
+    pub async fn roll_back_to(&self, snapshot: &str, force: bool) -> anyhow::Result<()> {
+        let name = &self.name;
+        match self.hold() {
+            Some(Hold::Template) => {
+                bail!("VM {name} is a template: run `cairn vm template {name} --undo` first")
+            }
+            Some(Hold::Rollback(_)) => {}
+            _ => self.check_whole()?,
+        }
+        let found = self.snapshot(snapshot).await?;
+        let force = force || matches!(self.hold(), Some(Hold::Rollback(begun)) if begun == snapshot);
+        if !force {
+            self.spare_detached(&found).await?;
+        }
+        let regained = &claims(&found.record.vm.hardware) - &claims(&self.whole.hardware);
+        identity::check(self.admin, name, &regained, force).await?;
+        self.roll_back(&found).await
+    }
+
     /// The caller has the lease for snapshots.
-    pub async fn roll_back(&self, snapshot: &Snapshot) -> anyhow::Result<()> {
+    pub async fn roll_back(&self, snapshot: &Snapshot<A::Pool>) -> anyhow::Result<()> {
         let (name, snap) = (&self.name, &snapshot.record.name);
         self.check_stopped()?;
         let parts = snapshot.parts().await?;
         let hardware = hardware_of(self.client, snapshot, &self.whole.hardware).await?;
+        // A backup job may depend on a newer tag.
+        let mut hardware = hardware.with_labels_of(&self.whole.hardware);
+        identity::renew_generation(self.client, &mut hardware);
+        let (incarnation, level) = (self.whole.vm.placement.incarnation, self.admin.mon().level().await?);
+        first_boot::follow_return(&snapshot.record.vm, &mut hardware, incarnation, level);
         self.check_images(&hardware).await?;
         super::unclaimed::spare(self.admin, self.whole.hardware.images()).await;
-        let held = self.set_hold(Some(Hold::Rollback(snap.clone()))).await?;
+        let held = self
+            .set_hold(Some(Hold::Rollback(snap.clone())).filter(|_| !Canary::RollBackUnheld.is_on()))
+            .await?;
         let rolled_back = self.admin.interruptible(async {
             for part in &parts {
                 let progress = progress::bar(&format!("rolling back {part}"), "objects");

@@ -1,17 +1,19 @@
 //! One run of the schedule of a VM.
 
-use super::backup::Options;
+use super::backup::{Made, Options, last_full};
+use super::heads::{Link, Origin};
 use super::lease::Lease;
-use super::mirror::{Link, Origin, one_side};
-use super::snapshots::{self, Kind, Snapshot};
+use super::snapshots::{self, Kind, Snapshot, one_side};
 use super::{Found, Subject, targets};
 use crate::Admin;
 use crate::dependants::References;
+use crate::session::now_ms;
 use anyhow::{Context as _, anyhow, bail};
+use cairn_backup::{Backup, Folder, Writer};
 use cairn_client::image::ImageError;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::snapshot_name;
-use cairn_mon_api::vm_schedules::{Plan, VmJob};
+use cairn_mon_api::vm_schedules::{Plan, Upkeep, VmJob};
 use cairn_types::{ShellWord, Timestamp};
 use std::collections::BTreeSet;
 
@@ -36,7 +38,13 @@ pub async fn run(
     match &job.backup {
         // The other cluster has the VM, and its own schedules.
         _ if vm.hold() == Some(&Hold::Mirror) => Ok(Ok(())),
-        Some(target) => back_up(&vm, target, surplus).await,
+        Some(name) => {
+            let (_, target) = targets::named(admin.mon(), Some(name)).await?;
+            let folder = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?;
+            let outcome = back_up(&vm, (name, target.id), &folder, plan, surplus).await;
+            targets::report(admin, name, &folder).await;
+            outcome
+        }
         None => {
             let made = vm.alone(Lease::Mirror, async |vm| snapshot(&vm, plan, at, surplus).await).await;
             // Also after a failure: old snapshots may be what fills the cluster.
@@ -110,29 +118,55 @@ async fn prune(mut all: Vec<Snapshot>, link: &Link, surplus: Surplus<'_>) -> Pru
     Ok(())
 }
 
-async fn back_up(vm: &Subject<'_>, name: &str, surplus: Surplus<'_>) -> anyhow::Result<Pruned> {
-    let (_, target) = targets::named(vm.admin.mon(), Some(name)).await?;
-    let writer = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?.writer()?;
-    let options = Options { target: target.id, note: "", is_full: false, is_scheduled: true, freezes: true };
+async fn back_up(
+    vm: &Subject<'_>,
+    (name, target): (&str, u64),
+    folder: &Folder,
+    plan: &Plan,
+    surplus: Surplus<'_>,
+) -> anyhow::Result<Pruned> {
+    let (writer, now) = (folder.writer()?, Timestamp(now_ms()));
+    let Upkeep { full_every_ms, verify_every_ms } = plan.upkeep;
+    // The nearest run does it, even if that begins a little early.
+    let is_due =
+        |every_ms: Option<u64>, last| every_ms.is_some_and(|ms| now.since_ms(last) + plan.every_ms / 2 >= ms);
+    let before = writer.contents()?;
+    let is_full = last_full(&before).is_some_and(|last| is_due(full_every_ms, last));
+    let options = Options { target, note: "", is_full, is_scheduled: true, freezes: true };
     // Without a new backup, no old one is removed.
-    let made = vm.back_up(&writer, &options).await?;
+    let mut made = vm.back_up(&writer, &options).await?;
+    let is_stale = |it: &Backup| {
+        before.problem(it).is_none() && is_due(verify_every_ms, it.verified.unwrap_or(it.id.time()))
+    };
+    if before.backups.iter().any(is_stale) {
+        let reader = folder.reader()?;
+        let damaged = reader.verify(&Vec::from_iter(&reader.contents.backups), now, |_, _| {}).await;
+        if damaged.iter().any(|(id, _)| *id == made.id) {
+            targets::report(vm.admin, name, folder).await;
+            made = vm.back_up(&writer, &Options { is_full: true, ..options }).await?;
+        }
+    }
     // The older ones may be the last with all data.
     if made.has_holes {
         return Ok(Ok(()));
     }
-    let pruned = async {
-        let mut own = writer.contents()?.backups;
-        // A cluster into which the VM was restored for a test must not prune the backups of the original.
-        own.retain(|it| {
-            it.manifest.as_ref().is_ok_and(|it| it.scheduled && it.cluster == made.manifest.cluster)
-        });
-        let old = surplus(&own.iter().map(|backup| backup.id.time()).collect());
-        for backup in
-            own.iter().filter(|it| it.id != made.id && old.contains(&it.id.time())).take(REMOVED_MAX)
-        {
-            writer.remove(backup)?;
-        }
-        writer.compact().await
+    Ok(prune_backups(&writer, &made, surplus)
+        .await
+        .context("the backup is made, but old ones cannot be pruned"))
+}
+
+async fn prune_backups(writer: &Writer, made: &Made, surplus: Surplus<'_>) -> Pruned {
+    let contents = writer.contents()?;
+    // A cluster into which the VM was restored for a test must not prune the backups of the original.
+    let is_own = |it: &&Backup| {
+        it.manifest.as_ref().is_ok_and(|it| it.scheduled && it.cluster == made.manifest.cluster)
     };
-    Ok(pruned.await.context("the backup is made, but old ones cannot be pruned"))
+    // A damaged backup must not take the place of an intact one, and stays until the operator has seen it.
+    let own: Vec<&Backup> =
+        contents.backups.iter().filter(is_own).filter(|it| contents.problem(it).is_none()).collect();
+    let old = surplus(&own.iter().map(|backup| backup.id.time()).collect());
+    for backup in own.iter().filter(|it| it.id != made.id && old.contains(&it.id.time())).take(REMOVED_MAX) {
+        writer.remove(backup)?;
+    }
+    writer.compact().await
 }

@@ -3,23 +3,24 @@
 //! The record comes first and goes last, and is complete only in between. So what a killed command leaves is never
 //! used, and the next snapshot finds and removes it.
 
+use super::canary::Canary;
+use super::heads::{Head, Origin};
 use super::lease::Lease;
 use super::records::Shelf;
-use super::{Found, Subject, mirror};
+use super::{Found, Subject};
 use crate::error::{invalid, missing};
-use crate::session::now_ms;
+use crate::io::{AdminIo, ClientIo, PoolIo, within};
 use crate::{progress, sentence};
 use anyhow::{Context as _, bail, ensure};
 use cairn_backup::Definition;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED};
-use cairn_client::{Client, Pool};
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::ImageId;
-use cairn_types::{SnapId, Timestamp};
+use cairn_mon_api::hardware::{Hold, ImageId};
+use cairn_types::{PoolId, SnapId, Timestamp};
 use cairn_wire::op::OpKind;
-use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const PREFIX: &str = "snapshot/";
@@ -59,10 +60,24 @@ pub struct Record {
     pub parts: Vec<(ImageId, SnapId)>,
 }
 
+impl Record {
+    /// The head of a mirror whose newest snapshot this is.
+    pub fn head(&self, origin: Origin) -> Head {
+        let Record { name, created, vm, .. } = self;
+        Head {
+            uuid: vm.hardware.uuid,
+            name: vm.name.clone(),
+            snapshot: name.clone(),
+            created: *created,
+            origin,
+        }
+    }
+}
+
 /// A record, and where it is.
 #[derive(Clone)]
-pub struct Snapshot {
-    pub shelf: Shelf,
+pub struct Snapshot<P = cairn_client::Pool> {
+    pub shelf: Shelf<P>,
     pub record: Record,
 }
 
@@ -74,43 +89,47 @@ pub fn parse_note(text: &str) -> Result<String, String> {
 }
 
 /// A name for a snapshot that cairn makes for itself.
-pub fn unique_name(start: &str) -> String {
-    format!("{start}-{:016x}", cairn_net::random_u64())
+pub fn unique_name(client: &impl ClientIo, start: &str) -> String {
+    format!("{start}-{:016x}", client.random())
 }
 
-pub async fn part(image: &Found, snap: &str) -> Result<Option<image::Snapshot>, ImageError> {
+pub async fn part<P: PoolIo>(image: &Found<P>, snap: &str) -> Result<Option<image::Snapshot>, ImageError> {
     let all = image::snapshots(&image.pool, &image.name).await?;
     Ok(all.into_iter().find(|found| found.is_users() && found.name == snap))
 }
 
-pub async fn remove_part(image: &Found, snap: &str) -> Result<(), ImageError> {
+pub async fn remove_part<P: PoolIo>(image: &Found<P>, snap: &str) -> Result<(), ImageError> {
     let opened = Image::open_for_removal(&image.pool, &image.name).await?;
     opened.remove_snapshot(snap).await.and(opened.close().await)
 }
 
-pub async fn on(shelf: &Shelf) -> anyhow::Result<Vec<Snapshot>> {
+pub async fn on<P: PoolIo>(shelf: &Shelf<P>) -> anyhow::Result<Vec<Snapshot<P>>> {
     Ok(shelf.all(PREFIX).await?.into_iter().map(|record| Snapshot { shelf: shelf.clone(), record }).collect())
 }
 
 /// The snapshots of a VM, oldest first.
-pub async fn list(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<Snapshot>> {
+pub async fn list<P: PoolIo>(
+    client: &impl ClientIo<Pool = P>,
+    hardware: &Hardware,
+) -> anyhow::Result<Vec<Snapshot<P>>> {
     let all = with_uuid(client, hardware).await?;
-    if mirror::has_twin(hardware, &all).await? { mirror::one_side(all, false).await } else { Ok(all) }
+    if has_twin(hardware, &all).await? { one_side(all, false).await } else { Ok(all) }
 }
 
-/// Like [`list`], with those of a [mirror of the same UUID](mirror::has_twin).
-pub async fn with_uuid(client: &Client, hardware: &Hardware) -> anyhow::Result<Vec<Snapshot>> {
+/// Like [`list`], with those of a [mirror of the same UUID](has_twin).
+pub async fn with_uuid<P: PoolIo>(
+    client: &impl ClientIo<Pool = P>,
+    hardware: &Hardware,
+) -> anyhow::Result<Vec<Snapshot<P>>> {
     let map = client.refresh().await?;
     let read = |pool| async move {
         let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
         match hardware.pools().contains(&pool) {
             true => on(&shelf).await,
-            false => Ok(tokio::time::timeout(OTHER_POOL_TIMEOUT, on(&shelf))
+            false => Ok(within(client, OTHER_POOL_TIMEOUT, on(&shelf))
                 .await
-                .into_iter()
-                .flatten()
-                .flatten()
-                .collect()),
+                .and_then(Result::ok)
+                .unwrap_or_default()),
         }
     };
     let reads: Vec<_> = map.pools.keys().copied().map(read).collect();
@@ -119,8 +138,52 @@ pub async fn with_uuid(client: &Client, hardware: &Hardware) -> anyhow::Result<V
     Ok(all)
 }
 
-impl Snapshot {
-    pub async fn load(shelf: &Shelf, name: &str) -> anyhow::Result<Option<Snapshot>> {
+/// Whether a mirror with other images has the UUID of this VM, as after a trial restore. They share their records.
+pub async fn has_twin<P: PoolIo>(hardware: &Hardware, snapshots: &[Snapshot<P>]) -> anyhow::Result<bool> {
+    if hardware.hold == Some(Hold::Mirror) {
+        return Ok(false);
+    }
+    let shelves: BTreeMap<PoolId, &Shelf<P>> =
+        snapshots.iter().map(|it| (it.shelf.pool.pool_id(), &it.shelf)).collect();
+    for shelf in shelves.into_values() {
+        if let Some(head) = Head::load(&shelf.pool, hardware.uuid).await?
+            && let Some(snapshot) = Snapshot::load(shelf, &head.snapshot).await?
+            && let Some((part, _)) = snapshot.existing().await?.first()
+            && part.is_mirror().await?
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Drops the snapshots of a mirror, or with `keeps_mirror` those of its twin. One whose images are all gone stays.
+pub async fn one_side<P: PoolIo>(
+    all: Vec<Snapshot<P>>,
+    keeps_mirror: bool,
+) -> anyhow::Result<Vec<Snapshot<P>>> {
+    let (mut is_mirror, mut kept) = (BTreeMap::<ImageId, Option<bool>>::new(), Vec::new());
+    for snapshot in all {
+        let mut side = None;
+        for image in snapshot.record.vm.hardware.written_images() {
+            if !is_mirror.contains_key(image) {
+                let known = match Found::find(snapshot.shelf.pool.client(), image).await? {
+                    Some(found) => Some(found.is_mirror().await?),
+                    None => None,
+                };
+                is_mirror.insert(image.clone(), known);
+            }
+            side = side.max(is_mirror[image]);
+        }
+        if side.is_none_or(|side| side == keeps_mirror) {
+            kept.push(snapshot);
+        }
+    }
+    Ok(kept)
+}
+
+impl<P: PoolIo> Snapshot<P> {
+    pub async fn load(shelf: &Shelf<P>, name: &str) -> anyhow::Result<Option<Snapshot<P>>> {
         Ok(shelf
             .get(&format!("{PREFIX}{name}"))
             .await?
@@ -146,7 +209,7 @@ impl Snapshot {
     }
 
     /// Those of its images that have their snapshot.
-    pub async fn existing(&self) -> anyhow::Result<Vec<(Found, image::Snapshot)>> {
+    pub async fn existing(&self) -> anyhow::Result<Vec<(Found<P>, image::Snapshot)>> {
         let mut all = Vec::new();
         for image in self.record.vm.hardware.written_images() {
             if let Some(found) = Found::find(self.shelf.pool.client(), image).await?
@@ -160,10 +223,10 @@ impl Snapshot {
     }
 
     /// All of its images, or an error if it cannot be used.
-    pub async fn parts(&self) -> anyhow::Result<Vec<Found>> {
+    pub async fn parts(&self) -> anyhow::Result<Vec<Found<P>>> {
         let Record { name, vm, .. } = &self.record;
         ensure!(self.is_complete(), "snapshot {name} of VM {} is incomplete: use another one", vm.name);
-        let all: Vec<Found> = self.existing().await?.into_iter().map(|(found, _)| found).collect();
+        let all: Vec<Found<P>> = self.existing().await?.into_iter().map(|(found, _)| found).collect();
         if let Some(lost) =
             vm.hardware.written_images().find(|it| !all.iter().any(|one| one.reference().is_same(it)))
         {
@@ -236,12 +299,12 @@ impl Snapshot {
     }
 }
 
-impl Subject<'_> {
-    pub async fn snapshots(&self) -> anyhow::Result<Vec<Snapshot>> {
+impl<A: AdminIo> Subject<'_, A> {
+    pub async fn snapshots(&self) -> anyhow::Result<Vec<Snapshot<A::Pool>>> {
         list(self.client, &self.whole.hardware).await
     }
 
-    pub async fn snapshot(&self, name: &str) -> anyhow::Result<Snapshot> {
+    pub async fn snapshot(&self, name: &str) -> anyhow::Result<Snapshot<A::Pool>> {
         let (vm, shown) = (&self.name, name.escape_debug());
         let found = self.snapshots().await?.into_iter().find(|snapshot| snapshot.record.name == name);
         found.ok_or_else(|| {
@@ -250,21 +313,29 @@ impl Subject<'_> {
     }
 
     /// An incomplete snapshot of this moment, which is not stored yet.
-    pub async fn draft(&self, name: &str, kind: Kind, note: &str) -> anyhow::Result<Snapshot> {
+    pub async fn draft(&self, name: &str, kind: Kind, note: &str) -> anyhow::Result<Snapshot<A::Pool>> {
         let (name, note, vm) = (name.to_owned(), note.to_owned(), self.definition().await?);
         let record =
-            Record { name, kind, created: Timestamp(now_ms()), note, frozen: false, vm, parts: Vec::new() };
+            Record { name, kind, created: self.client.now(), note, frozen: false, vm, parts: Vec::new() };
         Ok(Snapshot { shelf: self.shelf().await?, record })
     }
 
     /// Takes a snapshot. `freezes` asks the guest agent, if there is one, to freeze the file systems meanwhile.
-    pub async fn take(&self, name: &str, kind: Kind, note: &str, freezes: bool) -> anyhow::Result<Snapshot> {
+    pub async fn take(
+        &self,
+        name: &str,
+        kind: Kind,
+        note: &str,
+        freezes: bool,
+    ) -> anyhow::Result<Snapshot<A::Pool>> {
         image::check_snapshot_name(name).map_err(invalid)?;
         let taken = self.alone(Lease::Snapshots, async |vm| {
             vm.check_whole()?;
             let mut snapshot = vm.draft(name, kind, note).await?;
             vm.make_way(&snapshot.record).await?;
-            snapshot.store().await?;
+            if !Canary::RecordSnapshotLast.is_on() {
+                snapshot.store().await?;
+            }
             let mut images = Vec::new();
             let taken = vm.capture(&mut snapshot, &mut images, freezes).await;
             for (image, _) in &images {
@@ -300,38 +371,31 @@ impl Subject<'_> {
     /// Nothing here depends on this process to end: the VM's process thaws the guest and releases its writes by itself.
     async fn capture(
         &self,
-        snapshot: &mut Snapshot,
-        images: &mut Vec<(Image<Pool>, String)>,
+        snapshot: &mut Snapshot<A::Pool>,
+        images: &mut Vec<(Image<A::Pool>, String)>,
         freezes: bool,
     ) -> anyhow::Result<()> {
-        let (record, session) = (&mut snapshot.record, &self.admin.session);
+        let record = &mut snapshot.record;
         for image in record.vm.hardware.written_images() {
             let opened =
                 Found::get(self.client, image).await?.open(OpenMode::ReadWrite(LockPolicy::HandOver)).await?;
             images.push((opened, record.name.clone()));
         }
-        // Ctrl-C waits for the thaw.
-        let stop = self.admin.is_local().then(crate::stopping::asked_to).transpose()?;
-        let frozen = if freezes { Some(crate::freeze::freeze(session, &self.name).await) } else { None };
-        let created = image::create_snapshots(images).await;
-        if let Some(frozen) = frozen {
-            record.frozen = frozen.thaw(session).await;
-        }
-        created?;
-        ensure!(stop.and_then(FutureExt::now_or_never).is_none(), "interrupted");
+        let create = async { Ok(image::create_snapshots(images).await?) };
+        record.frozen = self.admin.while_frozen(freezes.then_some(&self.name), create).await?;
         ensure!(self.again().await?.has_disks_of(record), "its disks were changed meanwhile; retry");
         snapshot.complete().await
     }
 
     /// Whether it writes the same images as at a snapshot.
     pub fn has_disks_of(&self, record: &Record) -> bool {
-        let (now, then) = (&self.whole.hardware, &record.vm.hardware);
+        let (now, then) = (self.whole.current(), &record.vm.hardware);
         now.written_images().count() == then.written_images().count()
             && now.written_images().all(|image| then.written_images().any(|other| other.is_same(image)))
     }
 
     /// Removes snapshots that cairn has made for itself.
-    pub async fn discard_all(&self, is_useless: impl Fn(&Snapshot) -> bool) -> anyhow::Result<()> {
+    pub async fn discard_all(&self, is_useless: impl Fn(&Snapshot<A::Pool>) -> bool) -> anyhow::Result<()> {
         self.alone(Lease::Snapshots, async |vm| {
             for snapshot in vm.snapshots().await?.into_iter().filter(is_useless) {
                 snapshot.discard().await;
@@ -343,11 +407,11 @@ impl Subject<'_> {
 }
 
 /// Deletes all records of a VM that was removed.
-pub async fn forget(client: &Client, hardware: &Hardware) -> anyhow::Result<()> {
+pub async fn forget<P: PoolIo>(client: &impl ClientIo<Pool = P>, hardware: &Hardware) -> anyhow::Result<()> {
     let map = client.refresh().await?;
     for pool in hardware.pools().into_iter().filter(|pool| map.pools.contains_key(pool)) {
         let shelf = Shelf::of_vm(&client.pool_with_id(pool).await?, hardware.uuid);
-        mirror::Head::clear(&shelf.pool, hardware.uuid).await?;
+        Head::clear(&shelf.pool, hardware.uuid).await?;
         for object in Lease::ALL.map(|lease| lease.object(&shelf)).into_iter().chain([shelf]) {
             object.run(OpKind::Delete).await?;
         }

@@ -1,15 +1,18 @@
 //! Finds backup targets, and the backups in them. Only the command line can name a path.
 
-use crate::Admin;
-use crate::dependants::schedules;
-use crate::error::{invalid, missing};
+use super::subject::name_of;
+use crate::dependants::{if_allowed, schedules};
+use crate::error::{Fault, invalid, missing};
+use crate::session::now_ms;
+use crate::{Admin, progress, sentence};
 use anyhow::Context as _;
-use cairn_backup::{Backup, BackupId, Folder, Target};
+use cairn_backup::{Backup, BackupId, Folder, Key, Target};
 use cairn_ha::VmName;
-use cairn_mon_api::Query;
-use cairn_mon_api::vm_schedules::{BackupTarget, parse_target_name};
+use cairn_mon_api::vm_schedules::{BackupState, BackupTarget, VmJob, VmScheduleCommand, parse_target_name};
+use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::MonClient;
-use std::path::PathBuf;
+use cairn_types::{Level, SharedMap, Timestamp};
+use std::path::{Path, PathBuf};
 
 // A doc comment would replace the help of the commands that have these options.
 #[allow(missing_docs)]
@@ -21,22 +24,80 @@ pub struct Place {
     /// A directory with backups that need not be a target
     #[arg(long, value_name = "DIR", conflicts_with = "target")]
     pub path: Option<PathBuf>,
+    /// File with the key of the backups in --path
+    #[arg(long, value_name = "FILE", requires = "path")]
+    pub key_file: Option<PathBuf>,
+}
+
+pub(crate) fn read_key(file: &Path) -> anyhow::Result<Key> {
+    Key::parse(&cairn_files::text::read(file)?).with_context(|| format!("{} has no key", file.display()))
 }
 
 impl Place {
-    pub(crate) async fn open(&self, admin: &Admin) -> anyhow::Result<Target> {
-        match &self.path {
-            Some(path) => Target::open(path),
+    /// Opens the directory of `--path`, if that was given.
+    pub fn directory(&self) -> anyhow::Result<Option<Target>> {
+        let key = self.key_file.as_deref().map(read_key).transpose()?;
+        self.path.as_ref().map(|path| Target::open(path)?.with_key(key)).transpose()
+    }
+
+    /// Opens that directory, or else the target.
+    pub async fn open(&self, admin: &Admin) -> anyhow::Result<Target> {
+        match self.directory()? {
+            Some(directory) => Ok(directory),
             None => named(admin.mon(), self.target.as_deref())
                 .await
                 .and_then(|(name, target)| open(&name, &target)),
         }
     }
+
+    /// Like [`report`], unless it is only a directory.
+    pub(crate) async fn report(&self, admin: &Admin, folder: &Folder) {
+        if self.path.is_none()
+            && let Ok((target, _)) = named(admin.mon(), self.target.as_deref()).await
+        {
+            report(admin, &target, folder).await;
+        }
+    }
+}
+
+/// Tells the monitors which backups of a VM can be restored, for health and metrics.
+pub(crate) async fn report(admin: &Admin, target: &str, folder: &Folder) {
+    let told = async {
+        let is_stored = admin.mon().osd_map().await?.levels.cluster >= Level(3);
+        let Some(vm) = name_of(admin, folder.uuid).await?.filter(|_| is_stored) else { return Ok(()) };
+        let contents = folder.contents()?;
+        let (whole, damaged): (Vec<_>, Vec<_>) =
+            contents.backups.iter().partition(|it| contents.problem(it).is_none());
+        let (newest, damaged) = (whole.last().map(|it| it.id.time()), damaged.len() as u32);
+        let state = BackupState { checked: Timestamp(now_ms()), newest, damaged };
+        admin
+            .change(VmScheduleCommand::Checked((VmJob { vm, backup: Some(target.to_owned()) }, state)).into())
+            .await?;
+        anyhow::Ok(())
+    };
+    if let Err(error) = told.await {
+        progress::note(&format!("health does not know the state of these backups yet: {}", sentence(&error)));
+    }
+}
+
+/// All targets, with their keys if this client may read secrets.
+pub async fn all(mon: &MonClient) -> anyhow::Result<SharedMap<String, BackupTarget>> {
+    let targets = schedules(mon, Query::Schedules).await?.targets;
+    if targets.values().any(|it| it.key.is_some())
+        && let Some(Reading::Schedules(map)) = if_allowed(mon.read(Query::SchedulesToRun).await)?
+    {
+        return Ok(map.targets);
+    }
+    Ok(targets)
+}
+
+pub(crate) fn key_of(target: &BackupTarget) -> Option<Key> {
+    Key::parse(&target.key.as_ref()?.0).ok()
 }
 
 /// The target with this name, or the only one.
 pub async fn named(mon: &MonClient, name: Option<&str>) -> anyhow::Result<(String, BackupTarget)> {
-    let targets = schedules(mon, Query::Schedules).await?.targets;
+    let targets = all(mon).await?;
     let mut found = targets.iter().filter(|(known, _)| name.is_none_or(|name| name == *known));
     match (found.next(), found.next(), name) {
         (Some((name, target)), None, _) => Ok((name.clone(), target.clone())),
@@ -54,11 +115,13 @@ pub async fn named(mon: &MonClient, name: Option<&str>) -> anyhow::Result<(Strin
 
 /// Opens a target on this machine. The error names the machine, since a schedule or the API may run on any.
 pub(crate) fn open(name: &str, target: &BackupTarget) -> anyhow::Result<Target> {
-    Target::open_marked(target.path.as_ref(), target.id).with_context(|| {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
-            .unwrap_or_else(|_| "this machine".to_owned());
-        format!("cannot use backup target {name} on {}", host.trim())
-    })
+    Target::open(target.path.as_ref()).and_then(|it| it.marked(target.id, key_of(target))).with_context(
+        || {
+            let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
+                .unwrap_or_else(|_| "this machine".to_owned());
+            Fault(format!("cannot use backup target {name} on {}", host.trim()))
+        },
+    )
 }
 
 /// Selects backups. The default selects all.
@@ -74,7 +137,7 @@ pub struct Selection {
 
 impl Selection {
     /// A right on one VM does not reach the backups of a former namesake.
-    pub(crate) async fn of(admin: &Admin, name: &VmName, id: Option<BackupId>) -> anyhow::Result<Selection> {
+    pub async fn of(admin: &Admin, name: &VmName, id: Option<BackupId>) -> anyhow::Result<Selection> {
         let uuid = super::vm_named(admin, name).await?.map(|vm| vm.hardware.uuid);
         match admin.require("/vms", None) {
             Err(refused) if uuid.is_none() => Err(refused.into()),
@@ -109,7 +172,7 @@ impl Selection {
     }
 
     /// The newest one. It never guesses between two VMs that had the same name.
-    pub(crate) fn newest(&self, target: &Target, name: &VmName) -> anyhow::Result<(Folder, Backup)> {
+    pub fn newest(&self, target: &Target, name: &VmName) -> anyhow::Result<(Folder, Backup)> {
         let (mut folders, mut found) = (self.folders(target)?, Vec::new());
         folders.sort_by_key(|folder| Some(folder.uuid) != self.uuid);
         for folder in folders {

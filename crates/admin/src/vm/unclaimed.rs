@@ -4,17 +4,16 @@
 //! image with the lock of its dead creator was never written by anybody else. Unless a VM has it, it is removed: when the
 //! command is repeated, or by the active mgr. In any doubt it stays.
 
+use super::canary::Canary;
+use super::owner::{NOBODY, owner};
 use super::records::Shelf;
-use crate::Admin;
-use crate::actions::vm::IMAGE_TIMEOUT;
 use crate::dependants::{if_allowed, leads_to};
-use crate::vm::owner::{NOBODY, owner};
+use crate::io::{AdminIo, ClientIo, MonIo, PoolIo, within};
+use crate::session::IMAGE_TIMEOUT;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode};
-use cairn_client::{ObjectIo, Pool};
 use cairn_mon_api::hardware::ImageId;
 use serde::{Deserialize, Serialize};
-use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use std::time::Duration;
 
 /// Longer than a killed command seems to be alive, and than a living one takes to open an image that it has listed.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -25,16 +24,16 @@ struct Entry {
     session: u64,
 }
 
-fn shelf(pool: &Pool) -> Shelf {
+fn shelf<P: PoolIo>(pool: &P) -> Shelf<P> {
     Shelf::new(pool, "cairn_unclaimed")
 }
 
 /// Lists and locks the image that `create` makes.
-pub async fn make(
-    pool: &Pool,
+pub async fn make<P: PoolIo>(
+    pool: &P,
     name: &str,
-    create: impl Future<Output = Result<Image<Pool>, ImageError>>,
-) -> anyhow::Result<Image<Pool>> {
+    create: impl Future<Output = Result<Image<P>, ImageError>>,
+) -> anyhow::Result<Image<P>> {
     make_way(pool, name).await?;
     shelf(pool).put(name, &Entry { name: name.to_owned(), session: pool.client_id() }).await?;
     let image = Box::pin(create).await?;
@@ -43,22 +42,27 @@ pub async fn make(
 }
 
 /// Closes an image, which then stays.
-pub async fn release(pool: &Pool, image: &Image<Pool>) -> anyhow::Result<()> {
+pub async fn release<P: PoolIo>(pool: &P, image: &Image<P>) -> anyhow::Result<()> {
     // Either of them is enough for that.
     let closed = image.close().await;
     shelf(pool).remove(&image.info().name).await.and(closed.map_err(Into::into))
 }
 
 /// Lets images stay that leave their VM. Their creator may have been killed before it released them.
-pub async fn spare<'a>(admin: &Admin, images: impl Iterator<Item = &'a ImageId>) {
+pub async fn spare<'a, A: AdminIo>(admin: &A, images: impl Iterator<Item = &'a ImageId>) {
+    let images: Vec<&ImageId> = images.filter(|image| image.id.is_some()).collect();
+    if images.is_empty() {
+        return;
+    }
+    let Ok(client) = admin.client().await else { return };
     let spared = async {
-        for image in images.filter(|image| image.id.is_some()) {
-            shelf(&admin.client().await?.pool_with_id(image.pool).await?).remove(&image.name).await?;
+        for image in images {
+            shelf(&client.pool_with_id(image.pool).await?).remove(&image.name).await?;
         }
         anyhow::Ok(())
     };
     // A VM must be able to get rid of a pool that does not answer.
-    let _ = tokio::time::timeout(IMAGE_TIMEOUT, Box::pin(spared)).await;
+    within(client, IMAGE_TIMEOUT, Box::pin(spared)).await;
 }
 
 fn is_in_use(outcome: &anyhow::Result<()>) -> bool {
@@ -66,23 +70,24 @@ fn is_in_use(outcome: &anyhow::Result<()>) -> bool {
 }
 
 /// Frees a name that a killed command has taken.
-pub async fn make_way(pool: &Pool, name: &str) -> anyhow::Result<()> {
-    let begun = Instant::now();
+pub async fn make_way<P: PoolIo>(pool: &P, name: &str) -> anyhow::Result<()> {
+    let mut waited = Duration::ZERO;
     while let Some(entry) = shelf(pool).get::<Entry>(name).await? {
         let settled = entry.settle(pool).await;
-        if !is_in_use(&settled) || begun.elapsed() > PATIENCE {
+        if !is_in_use(&settled) || waited > PATIENCE {
             return settled;
         }
-        sleep(PATIENCE / 20).await;
+        pool.client().sleep(PATIENCE / 20).await;
+        waited += PATIENCE / 20;
     }
     Ok(())
 }
 
 /// Removes the images that killed commands have left in a pool.
-pub async fn remove_abandoned(pool: &Pool) -> anyhow::Result<()> {
+pub async fn remove_abandoned<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
     let earlier: Vec<Entry> = shelf(pool).all("").await?;
     if !earlier.is_empty() {
-        sleep(PATIENCE).await;
+        pool.client().sleep(PATIENCE).await;
     }
     let mut outcome = Ok(());
     for entry in earlier {
@@ -98,7 +103,7 @@ pub async fn remove_abandoned(pool: &Pool) -> anyhow::Result<()> {
 
 impl Entry {
     /// Removes the entry, and its image if that is abandoned. [`ImageError::InUse`] while its command runs.
-    async fn settle(&self, pool: &Pool) -> anyhow::Result<()> {
+    async fn settle<P: PoolIo>(&self, pool: &P) -> anyhow::Result<()> {
         match image::id_of(pool, &self.name).await {
             Ok(id) if image::creator(&id) == Some(self.session) => Box::pin(self.remove(pool, &id)).await?,
             Ok(_) | Err(ImageError::NotFound { .. }) => {}
@@ -107,7 +112,7 @@ impl Entry {
         shelf(pool).remove(&self.name).await
     }
 
-    async fn remove(&self, pool: &Pool, id: &str) -> anyhow::Result<()> {
+    async fn remove<P: PoolIo>(&self, pool: &P, id: &str) -> anyhow::Result<()> {
         let name = &self.name;
         if let Some(&image::Opener { client, addr, .. }) = image::openers(pool, name).await?.first() {
             anyhow::ensure!(client != self.session, ImageError::InUse { name: name.clone(), client, addr });
@@ -130,7 +135,7 @@ impl Entry {
     }
 
     /// For an image that is finished.
-    async fn is_abandoned(&self, pool: &Pool, id: &str) -> anyhow::Result<bool> {
+    async fn is_abandoned<P: PoolIo>(&self, pool: &P, id: &str) -> anyhow::Result<bool> {
         if image::locker(pool, id).await? != Some(self.session)
             || owner(pool, id).await? == Some(NOBODY)
             || self.may_have_vm(pool, id).await?
@@ -143,8 +148,9 @@ impl Entry {
         Ok(!self.may_have_vm(pool, id).await?)
     }
 
-    async fn may_have_vm(&self, pool: &Pool, id: &str) -> anyhow::Result<bool> {
+    async fn may_have_vm<P: PoolIo>(&self, pool: &P, id: &str) -> anyhow::Result<bool> {
         let all = if_allowed(pool.client().mon().vm_images().await)?;
-        Ok(all.is_none_or(|all| all.iter().any(|(_, image)| leads_to(image, pool, &self.name, id))))
+        Ok(!Canary::RemoveClaimedImages.is_on()
+            && all.is_none_or(|all| all.iter().any(|(_, image)| leads_to(image, pool, &self.name, id))))
     }
 }

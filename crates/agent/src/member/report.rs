@@ -38,6 +38,7 @@ impl Reporter {
             unreachable: unreachable(others),
             load: Some(self.meter.load(layout)),
             best_cpu: Handle::current().block_on(self.probe.best_cpu()),
+            guest_features: Handle::current().block_on(self.probe.guest_features()),
             ..cairn_node::load::report(cairn_clock::now().wall)
         }
     }

@@ -10,10 +10,10 @@ use axum::routing::post;
 use cairn_admin::catalog::{ALL, Entry};
 use serde::Deserialize;
 use serde_json::Value;
-use utoipa::IntoParams;
 use utoipa::openapi::path::{Operation, OperationBuilder};
 use utoipa::openapi::request_body::RequestBodyBuilder;
-use utoipa::openapi::{Content, HttpMethod, Paths, Required, ResponseBuilder};
+use utoipa::openapi::{Content, HttpMethod, Paths, RefOr, Required, ResponseBuilder, Schema};
+use utoipa::{IntoParams, PartialSchema};
 
 const JSON: &str = "application/json";
 
@@ -45,8 +45,11 @@ fn describe(action: &Entry) -> Operation {
     let request = RequestBodyBuilder::new()
         .required(Some(Required::True))
         .content(JSON, Content::new(Some(action.request())));
-    let answer =
-        ResponseBuilder::new().description("It is done").content(JSON, Content::new(Some((action.output)())));
+    let mut output = (action.output)();
+    if let RefOr::T(Schema::Object(object)) = &mut output {
+        object.properties.entry("warnings".to_owned()).or_insert_with(Vec::<String>::schema);
+    }
+    let answer = ResponseBuilder::new().description("It is done").content(JSON, Content::new(Some(output)));
     OperationBuilder::new()
         .tag("actions")
         .operation_id(Some(action.command.replace([' ', '-'], "_")))

@@ -3,13 +3,13 @@
 use super::Routes;
 use crate::Problem;
 use crate::cluster::Cluster;
-use crate::document::backups::Backups;
+use crate::document::backups::{self, BackupJob, Backups};
 use crate::document::vm_snapshots::{self, VmMirror, VmSchedule, VmSnapshot};
 use crate::rights::Need;
 use axum::Json;
 use axum::extract::{Path, State};
 use cairn_admin::dependants::schedules;
-use cairn_admin::vm::targets::Selection;
+use cairn_admin::vm::targets::{self, Selection};
 use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use cairn_mon_api::vm_schedules::{BackupTarget, TARGETS_MAX};
@@ -30,6 +30,7 @@ pub fn add(routes: Routes) -> Routes {
         .add(Need::view("/vms/{name}"), routes!(schedules_of_vm))
         .add(Need::view("/vms/{name}"), routes!(backups_of_vm))
         .add(Need::view("/vms"), routes!(all_backups))
+        .add(Need::view("/vms"), routes!(all_backup_jobs))
         .add(Need::view("/vms"), routes!(all_mirrors))
 }
 
@@ -83,8 +84,14 @@ async fn all_backups(State(cluster): State<Cluster>) -> Answer<Backups> {
     list(&cluster, Selection::default()).await
 }
 
+/// List the backup jobs
+#[utoipa::path(get, path = "/backup-jobs", responses((status = 200, body = Vec<BackupJob>)))]
+async fn all_backup_jobs(State(cluster): State<Cluster>) -> Answer<Vec<BackupJob>> {
+    Ok(Json(backups::jobs(&schedules(&cluster.mon, Query::Schedules).await?)))
+}
+
 async fn list(cluster: &Cluster, selection: Selection) -> Answer<Backups> {
-    let (targets, mut reads) = (schedules(&cluster.mon, Query::Schedules).await?.targets, Vec::new());
+    let (targets, mut reads) = (targets::all(&cluster.mon).await?, Vec::new());
     for ((name, target), readers) in targets.iter().zip(&READERS) {
         reads.push(read(name.clone(), target.clone(), selection.clone(), readers));
     }

@@ -87,7 +87,7 @@ fn script(name: &str) -> Option<&'static str> {
         "screens/figures" "screens/image" "screens/machine" "screens/machines" "screens/network"
         "screens/clients"
         "screens/overview" "screens/rules" "screens/screen" "screens/storage" "screens/users" "screens/vm"
-        "screens/vms" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
+        "screens/vms" "vm/bulk" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
         "vm/snapshots" "vm/summary"
     }
 }

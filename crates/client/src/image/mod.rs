@@ -88,8 +88,8 @@ pub use snapshots::{
     check_name as check_snapshot_name, protect_snapshot, rename_snapshot, rollback, snapshots,
 };
 pub use stream::{
-    DiffHeader, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
-    export_image, fill_from_diff, import_diff, merge_diffs,
+    DiffHeader, DiffPart, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
+    export_image, fill_from_diff, import_diff, merge_diffs, read_diff,
 };
 pub use together::create_snapshots;
 pub use transfer::{CHUNK_LEN, Chunk, Destination, Pipe, Progress, Source, copy, export, import};

@@ -30,9 +30,6 @@ const BATCH_FILES: usize = 256;
 const BATCH_LEN: u64 = 64 << 20;
 const BATCH_COMMANDS_LEN: usize = 1 << 20;
 
-/// An empty file that tells the first start of a container to keep its machine ID and SSH host keys.
-pub const IMPORTED_MARK: &str = "/.cairn-imported";
-
 /// What an archive stands for.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Role {
@@ -121,10 +118,6 @@ pub fn translate(
         has_init,
         "it has no /sbin/init; a template is the root file system of a whole system, not a Docker image"
     );
-    if role == Role::Backup && !tree.has(IMPORTED_MARK) {
-        let empty = stage(&mut staged, spool.create(0)?)?;
-        tree.add(IMPORTED_MARK.as_bytes(), &Kind::File(&empty), &Attributes::default())?;
-    }
     run(&tree.commands)
 }
 

@@ -145,6 +145,4 @@ async fn the_backup_of_a_container_keeps_its_identity() {
     std::fs::write(&file, &images["rootfs"]).unwrap();
     assert_eq!(ask(file.as_file(), "cat /etc/machine-id"), "mine");
     assert!(!ask(file.as_file(), "ls /etc").contains("vzdump"));
-    assert!(ask(file.as_file(), "ls /").contains(&IMPORTED_MARK[1..]));
-    assert!(!ask(&disk(backup).unwrap(), "ls /").contains(&IMPORTED_MARK[1..]));
 }

@@ -219,7 +219,7 @@ fn add_state(vm: &mut Definition, domain: Element<'_>) {
 
 fn add_nic(vm: &mut Definition, interface: Element<'_>) -> anyhow::Result<()> {
     let (key, source, vlan) =
-        (format!("net{}", vm.nics.len()), interface.child("source"), interface.child("vlan"));
+        (format!("nic{}", vm.nics.len()), interface.child("source"), interface.child("vlan"));
     let network = match (interface.get("type").unwrap_or_default(), source.get("bridge")) {
         ("user", _) => Network::Nat,
         ("bridge", Some(bridge)) => Network::Bridge(bridge.into()),

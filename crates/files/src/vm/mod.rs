@@ -25,7 +25,6 @@ mod vma_copy;
 mod vmx;
 mod xml;
 
-pub use crate::rootfs::IMPORTED_MARK;
 pub use contents::Contents;
 pub use definition::{Bus, Chipset, Definition, Disk, DiskKind, DiskSource, Firmware, Network, Nic, Os};
 pub use source::Source;

@@ -210,7 +210,7 @@ fn add_nic(vm: &mut Definition, item: Item<'_>) -> anyhow::Result<()> {
     let name = item.get("Connection").filter(|name| !name.eq_ignore_ascii_case("nat"));
     vm.left_out.extend(name.map(|name| format!("the VLAN of network {name:?}, if it has one")));
     vm.nics.push(Nic {
-        key: format!("net{}", vm.nics.len()),
+        key: format!("nic{}", vm.nics.len()),
         mac: values::mac(item.get("Address"))?,
         model: item.subtype(),
         network: name.map_or(Network::Nat, |name| Network::Named(name.into())),

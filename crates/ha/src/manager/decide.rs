@@ -110,7 +110,12 @@ impl Manager {
     /// The planned machine of a VM, if it is still a place for it.
     fn planned(&self, state: &State, machines: &Machines, name: &VmName, moves: bool) -> Option<HostName> {
         let from = self.nodes.get(state.vms[name].placement.node.as_ref()?)?;
-        choose(state, &only(machines, from.plan.as_ref()?.get(name)?), name, moves).ok()
+        let to = from
+            .plan
+            .as_ref()?
+            .get(name)
+            .filter(|to| !moves || state.processor_mismatch(name, to).is_none())?;
+        choose(state, &only(machines, to), name, moves).ok()
     }
 
     /// Whether a machine shuts down so soon that guests have to shut down as well instead of moving.
@@ -334,7 +339,10 @@ impl Manager {
         };
         let joins_others = matches!(why, Reason::Rule(rule) if Some(rule) == together);
         let leaving = if joins_others { vec![name.clone()] } else { group };
-        let on = on.filter(|_| draft.state.way_to_leave(name) == Leave::Migrate);
+        let on = on.filter(|on| {
+            draft.state.way_to_leave(name) == Leave::Migrate
+                && draft.state.processor_mismatch(name, on).is_none()
+        });
         if on.is_some()
             && let Some((_, _, since)) = self.unsettled.get(name)
             && draft.now.steady < *since + doubling(vm.placement.failed_moves.into())
@@ -404,7 +412,10 @@ impl Manager {
         let is_back =
             |name: &HostName| self.nodes.get(name).is_some_and(|node| now >= node.up_since + RETURN_AFTER);
         let mut back = machines.clone();
-        back.retain(|name, _| is_back(name));
+        // A return is not worth the restart of a guest that was meant to migrate.
+        back.retain(|to, _| {
+            is_back(to) && (way != Leave::Migrate || state.processor_mismatch(name, to).is_none())
+        });
         let present = preference(state, name, node);
         let best = || elsewhere(&back, true).ok().filter(|node| preference(state, name, node) >= present);
         if let Some(home) = vm.placement.home.as_ref().filter(|home| back.contains_key(*home)) {

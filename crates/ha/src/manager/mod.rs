@@ -11,6 +11,7 @@ mod decide;
 mod observe;
 mod orders;
 mod shutdown;
+mod startup;
 mod storage;
 #[cfg(test)]
 mod tests;
@@ -122,6 +123,7 @@ pub struct Manager {
     storage: Storage,
     /// Whether machines are asked to probe the OSDs.
     wants_probes: bool,
+    boots: startup::Boots,
     proposal: Option<Proposal>,
     /// Time since which each VM with failures, or that moves, is as it is.
     unsettled: BTreeMap<VmName, (Incarnation, crate::Phase, Steady)>,
@@ -147,6 +149,7 @@ impl Manager {
             pools_down: BTreeSet::new(),
             storage: Storage::default(),
             wants_probes: false,
+            boots: startup::Boots::default(),
             proposal: None,
             unsettled: BTreeMap::new(),
             leases_since: now,

@@ -1,13 +1,16 @@
 //! What the leader knows of guests beyond the stored state.
 
 use super::Manager;
-use crate::{Guest, Halt, Note, State, Status, Vm};
+use crate::{Guest, Halt, Note, Processor, State, Status, Vm};
 use cairn_core::Steady;
 
 impl Manager {
-    /// Returns the state with the status of each guest.
+    /// Returns the state with the status of each guest, and the processor of each machine.
     pub fn observe(&self, state: &State, now: Steady) -> State {
-        let mut observed = state.clone();
+        let processors = self.nodes.iter().filter_map(|(name, node)| {
+            Some((name.clone(), Processor::among(&node.heard.as_ref()?.capacity.host.as_ref()?.features)?))
+        });
+        let mut observed = State { processors: processors.collect(), ..state.clone() };
         for (name, vm) in &state.vms {
             let status = self.status(vm, now);
             if status != vm.placement.status

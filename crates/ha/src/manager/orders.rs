@@ -16,7 +16,8 @@ impl Manager {
         if !self.is_in_office() || (moves && !canary_on!(AnswerWhileMoving)) {
             return;
         }
-        let orders = self.orders(name);
+        self.boots.follow(&self.state, now);
+        let orders = self.orders(name, now);
         let (level, may_stop) = (self.level, self.may_stop(name, now));
         let lease_ms = self.state.lease_ms;
         let wait = if canary_on!(StartBeforeLeaseEnds) {
@@ -47,10 +48,10 @@ impl Manager {
         });
     }
 
-    fn orders(&self, node: &HostName) -> BTreeMap<Incarnation, Assignment> {
+    fn orders(&self, node: &HostName, now: Steady) -> BTreeMap<Incarnation, Assignment> {
         let there = self.state.vms.iter().filter(|(_, vm)| vm.placement.occupies() == Some(node));
         let there: Vec<_> = there.collect();
-        let starts = self.starts(&there);
+        let starts = self.starts(&there, now);
         let of_vm = |(name, vm): &(&crate::VmName, &Vm)| {
             let is_started = vm.placement.session.is_some();
             let order = match (vm.placement.phase, vm.requested) {
@@ -78,14 +79,16 @@ impl Manager {
     }
 
     /// The incarnations that may start now: a few at once, by priority, and only if their pools serve.
-    fn starts(&self, there: &[(&crate::VmName, &Vm)]) -> BTreeSet<Incarnation> {
+    fn starts(&self, there: &[(&crate::VmName, &Vm)], now: Steady) -> BTreeSet<Incarnation> {
         // A VM whose machine was lost before it started is to start there if the machine comes back first.
         let starting = |vm: &Vm| matches!(vm.placement.phase, Phase::Starting | Phase::Recovery);
         // VMs that wait for a pool keep nobody else waiting.
         let serves = |vm: &Vm| vm.spec.pools.is_disjoint(&self.pools_down);
         let is_busy = |vm: &Vm| starting(vm) && vm.placement.session.is_some() && serves(vm);
         let busy = there.iter().filter(|(_, vm)| is_busy(vm)).count();
-        let can_start = |vm: &Vm| starting(vm) && vm.placement.session.is_none() && serves(vm);
+        let can_start = |vm: &Vm| {
+            starting(vm) && vm.placement.session.is_none() && serves(vm) && self.boots.has_turn(vm, now)
+        };
         let mut ready: Vec<_> = there.iter().filter(|(_, vm)| can_start(vm)).collect();
         ready.sort_by_cached_key(|(name, _)| self.state.rank(name));
         let free = STARTS_AT_ONCE.saturating_sub(busy);

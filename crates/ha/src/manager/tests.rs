@@ -501,3 +501,79 @@ fn a_shutdown_ends_when_half_of_the_machines_have_restarted() {
         assert_eq!(cluster.state.vms[&vm(0)].placement.is_gone, restarted < 2);
     }
 }
+
+fn ordered(orders: &[Option<u16>]) -> Cluster {
+    let mut state = vms(orders.len());
+    for (index, order) in orders.iter().copied().enumerate() {
+        state.vms.get_mut(&vm(index)).unwrap().spec.startup = crate::Startup { order, delay_s: 90 };
+    }
+    Cluster::new(1, state)
+}
+
+/// Lets all VMs but `stuck` come up when they may. Returns the second in which each got its order.
+fn start_times(cluster: &mut Cluster, stuck: Option<usize>) -> Vec<u64> {
+    let (mut times, mut guests) = (BTreeMap::new(), Vec::new());
+    for second in 0..400 {
+        cluster.renew(0, &guests);
+        for (name, _) in cluster.orders(0).into_iter().filter(|(_, order)| *order == Order::Start) {
+            if !times.contains_key(&name) && stuck.map(vm) != Some(name.clone()) {
+                guests.push((cluster.state.vms[&name].placement.incarnation, Guest::Running));
+            }
+            times.entry(name).or_insert(second);
+        }
+        cluster.sleep(1_000);
+    }
+    times.into_values().collect()
+}
+
+#[test]
+fn vms_start_in_their_order_and_wait_only_a_minute_for_one_that_hangs() {
+    let orders = [Some(1), Some(2), Some(2), Some(3), None];
+    assert_eq!(start_times(&mut ordered(&orders), None), [0, 91, 91, 182, 0]);
+    assert_eq!(start_times(&mut ordered(&orders), Some(0)), [0, 60, 60, 151, 0]);
+}
+
+#[test]
+fn maintenance_migrates_to_a_fitting_processor_and_otherwise_restarts() {
+    let cases = [
+        (["AMD a", "Intel b"], false, Some(2)),
+        (["AMD a", "AMD a"], false, None),
+        (["Intel b", "Intel a"], true, Some(2)),
+        (["Intel b", "Intel b"], true, None),
+    ];
+    for (others, has_host_cpu, expected) in cases {
+        let mut state = vms(1);
+        state.vms.get_mut(&vm(0)).unwrap().spec.has_host_cpu = has_host_cpu;
+        let mut cluster = Cluster::new(3, state);
+        for _ in 0..3 {
+            for (index, processor) in ["Intel a"].iter().chain(&others).enumerate() {
+                let (vendor, model) = processor.split_once(' ').unwrap();
+                let features = crate::Processor::new(vendor, model).features().into();
+                let host = Some(crate::Host { features, ..crate::Host::default() });
+                let capacity = Capacity { memory_mib: 64_000 - index as u64, host, ..Capacity::default() };
+                let placement = &cluster.state.vms[&vm(0)].placement;
+                let guests = placement.is_on(&node(index)).then_some((placement.incarnation, Guest::Running));
+                let (sent, guests) = (cluster.driver.now().steady, guests.into_iter().collect());
+                let renewal = Renewal { boot: BootId(1), sent, capacity, guests, ..Renewal::default() };
+                cluster.hand(Event::Renewal { from: node(index), renewal });
+            }
+            cluster.sleep(500);
+        }
+        let (incarnation, session) =
+            (cluster.state.vms[&vm(0)].placement.incarnation, cairn_types::SessionId(5));
+        cluster
+            .state
+            .run(
+                &Command::Register { vm: vm(0), node: node(0), incarnation, session },
+                &BTreeSet::new(),
+                Timestamp(0),
+            )
+            .unwrap();
+        cluster.hand(Event::Applied(cluster.state.clone()));
+        assert!(cluster.state.vms[&vm(0)].placement.is_on(&node(0)));
+        cluster.hand(Event::Nodes((0..3).map(|index| (node(index), index == 0)).collect()));
+        let placement = &cluster.state.vms[&vm(0)].placement;
+        assert_eq!(placement.migration.as_ref().map(|it| it.to.clone()), expected.map(node), "{others:?}");
+        assert_eq!(placement.phase, if expected.is_some() { Phase::Migrate } else { Phase::Relocate });
+    }
+}

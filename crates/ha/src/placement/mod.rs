@@ -174,8 +174,15 @@ fn choose_under(
         let is_sound = flaws_of(capacity).map_or((true, true), |host| {
             (vms.iter().all(|vm| host.fault_of(&vm.spec.bridges).is_none()), !host.emulates)
         });
-        let rank =
-            Some((is_sound, preferred.and_then(|nodes| nodes.get(node)), is_known, free_mib, Reverse(node)));
+        let stays_up = !moves || state.processor_mismatch(vm, node).is_none();
+        let rank = Some((
+            is_sound,
+            stays_up,
+            preferred.and_then(|nodes| nodes.get(node)),
+            is_known,
+            free_mib,
+            Reverse(node),
+        ));
         if rank < best {
             continue;
         }
@@ -222,7 +229,11 @@ pub fn destination(
     let present = state.vms.get(vm).and_then(|vm| vm.placement.occupies());
     let mut machines = machines.clone();
     machines.retain(|node, _| Some(node) != present && to.is_none_or(|to| to == node));
-    choose(state, &machines, vm, true)
+    let place = choose(state, &machines, vm, true);
+    match place.clone().or_else(NoPlace::last_resort).ok().and_then(|to| state.processor_mismatch(vm, &to)) {
+        Some(feature) => Err(NoPlace::Feature(feature.clone())),
+        None => place,
+    }
 }
 
 /// The priority that a rule gives a machine for a VM. `None` is the lowest.

@@ -6,6 +6,7 @@
 
 mod command;
 mod migration;
+mod processors;
 mod rule;
 mod step;
 #[cfg(test)]
@@ -13,9 +14,12 @@ mod tests;
 mod vm;
 
 pub use command::{Command, Done};
+pub use processors::Processor;
 pub use rule::Rule;
 pub use step::{Batch, Step};
-pub use vm::{End, Leave, Migration, Moment, Phase, Placement, Reason, Requested, Restart, Spec, Vm};
+pub use vm::{
+    End, Leave, Migration, Moment, Phase, Placement, Reason, Requested, Restart, Spec, Startup, Vm,
+};
 
 use crate::timing::LEASE_MS_DEFAULT;
 use crate::{Incarnation, Refusal, RuleId, VmName};
@@ -73,6 +77,9 @@ pub struct State {
     /// Set while the cluster is shut down.
     #[serde(default, with = "Since::<2>")]
     pub shutdown: Option<Shutdown>,
+    /// The processors of the machines. They are neither stored nor sent: the leader has them from the renewals.
+    #[serde(skip)]
+    pub processors: std::collections::BTreeMap<HostName, Processor>,
 }
 
 impl Default for State {
@@ -89,6 +96,7 @@ impl Default for State {
             rules: SharedMap::new(),
             fenced: SharedMap::new(),
             shutdown: None,
+            processors: Default::default(),
         }
     }
 }

@@ -33,6 +33,21 @@ pub struct Spec {
     /// What no other VM on its machine may use, such as "a free TCP port 2222". It is derived like `needs`.
     #[serde(skip)]
     pub ports: BTreeSet<Feature>,
+    /// Its guest has all flags of its machine's processor. It is derived like `needs`.
+    #[serde(skip)]
+    pub has_host_cpu: bool,
+    /// It is derived like `needs`.
+    #[serde(skip)]
+    pub startup: Startup,
+}
+
+/// The turn of a VM among others that start at the same time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Startup {
+    /// It waits for VMs with a lower number. Without one it waits for none, and none waits for it.
+    pub order: Option<u16>,
+    /// Seconds for which those with a higher number still wait when it runs.
+    pub delay_s: u16,
 }
 
 impl Default for Spec {
@@ -49,6 +64,8 @@ impl Default for Spec {
             leave: Leave::Migrate,
             needs: BTreeSet::new(),
             ports: BTreeSet::new(),
+            has_host_cpu: false,
+            startup: Startup::default(),
         }
     }
 }

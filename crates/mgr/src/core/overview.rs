@@ -24,6 +24,8 @@ pub struct Overview {
     pub tasks: Vec<(TaskId, Task)>,
     /// The availability of VMs and machines.
     pub history: Vec<cairn_mon_api::history::Record>,
+    /// Schedules, and the state of backups.
+    pub schedules: cairn_mon_api::ScheduleMap,
 }
 
 /// The end of a VM's interruption that nobody had asked for: it was started again by itself.

@@ -230,6 +230,14 @@ pub(crate) fn overview(health: Health) -> Overview {
         reports: vec![status(1, "n1", 60_000), status(2, "n2", 2_000)],
         stop_checks: [("n2".to_owned(), StopCheck { is_down: false, risks: Vec::new() })].into(),
         vms: failed_over(1),
+        schedules: {
+            use cairn_mon_api::vm_schedules::{BackupState, VmJob};
+            let (job, at) =
+                (VmJob { vm: guest.vm.clone(), backup: Some("nas".into()) }, cairn_types::Timestamp(5_000));
+            let backups =
+                [(job, BackupState { checked: at, newest: Some(at), damaged: 0 })].into_iter().collect();
+            cairn_mon_api::ScheduleMap { backups, ..Default::default() }
+        },
         history: vec![record(Subject::Vm(guest.vm.clone())), record(Subject::Node(host("n1")))],
         tasks: Vec::new(),
     }

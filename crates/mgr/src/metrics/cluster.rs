@@ -8,7 +8,7 @@ use cairn_mon_api::{Content, NodeMap, NodeStatus, Outcome, TaskState};
 use cairn_types::{HealthStatus, Timestamp};
 
 pub(super) fn add(page: &mut Page, overview: &Overview) {
-    let Overview { status, mons, nodes, reports, stop_checks, vms, tasks, history } = overview;
+    let Overview { status, mons, nodes, reports, stop_checks, vms, tasks, history, schedules } = overview;
     page.add(&HEALTH_STATUS, [], status.health.status as u64);
     for (code, check) in &status.health.checks {
         let severity = HealthStatus::from(check.severity).to_string();
@@ -27,6 +27,7 @@ pub(super) fn add(page: &mut Page, overview: &Overview) {
         add_node(page, nodes, report);
     }
     add_vms(page, vms);
+    add_backups(page, schedules);
     super::load::add(page, reports, history);
     let states = ["waiting", "running", "done", "failed", "stopped", "expired"];
     for state in states {
@@ -73,6 +74,17 @@ fn add_node(page: &mut Page, nodes: &NodeMap, status: &NodeStatus) {
     }
     if let Some(space) = &report.system_disk {
         page.add(&NODE_SYSTEM_FREE, [node], space.free_bytes);
+    }
+}
+
+fn add_backups(page: &mut Page, map: &cairn_mon_api::ScheduleMap) {
+    for job in std::collections::BTreeSet::from_iter(map.backups.keys().chain(map.vms.keys())) {
+        let Some(target) = &job.backup else { continue };
+        let (vm, state) = (&job.vm.to_string(), map.backups.get(job));
+        // Below level 3, only the last good run is known.
+        let newest = state.map_or_else(|| Some(map.vms.get(job)?.last?.at), |state| state.newest);
+        page.add(&VM_BACKUP_TIME, [vm, target], newest.map_or(0.0, |at| at.0 as f64 / 1e3));
+        page.add(&VM_BACKUPS_DAMAGED, [vm, target], f64::from(state.map_or(0, |state| state.damaged)));
     }
 }
 

@@ -133,6 +133,8 @@ metrics! {
     VM_STATE_TIME = Gauge "vm_state_time_seconds" ["vm"] "Time since which a VM is in its state, as seconds since 1970";
     VM_FAILOVER_TIME = Gauge "vm_failover_time_seconds" ["vm" "node"] "Time at which a VM ran again after its last failure, as seconds since 1970";
     VM_FAILOVER_DURATION = Gauge "vm_failover_duration_seconds" ["vm" "node"] "Time from the last failure of a VM until it ran again";
+    VM_BACKUP_TIME = Gauge "vm_backup_time_seconds" ["vm" "target"] "Time of a VM's newest restorable backup, as seconds since 1970; 0 for none";
+    VM_BACKUPS_DAMAGED = Gauge "vm_backups_damaged" ["vm" "target"] "Backups of a VM that cannot be restored";
     VM_CPU = Gauge "vm_cpu_usage_ratio" ["vm"] "Use of all processors of a VM, 0 to 1";
     VM_DISK_RATE = Gauge "vm_disk_bytes_per_second" ["vm" "direction"] "Throughput of a VM's disks: read or write";
     VM_NETWORK_RATE = Gauge "vm_network_bytes_per_second" ["vm" "direction"] "Throughput of a VM's network cards: in or out";

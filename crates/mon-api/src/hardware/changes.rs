@@ -71,7 +71,12 @@ impl Hardware {
         changes.iter().for_each(|change| after.apply(change));
         let others = [
             (now.firmware != next.firmware, "other firmware"),
-            (now.guest.init != next.guest.init, "other SSH keys or addresses"),
+            (
+                now.guest.init != next.guest.init || now.cloud_init != next.cloud_init,
+                "other SSH keys or addresses",
+            ),
+            (now.cpu_extras != next.cpu_extras, "other CPU flags"),
+            (now.generation_id != next.generation_id, "another VM generation ID"),
             (now.kernel != next.kernel, "another kernel or command line"),
             (now.tpm.is_some() && next.tpm.is_some() && now.tpm != next.tpm, "another TPM"),
             (after.empty_drives != next.empty_drives, "other CD drives"),
@@ -108,6 +113,13 @@ impl Hardware {
             empty_drives: _,
             hold: _,
             is_container: _,
+            cloud_init: _,
+            unbooted_at: _,
+            generation_id: _,
+            cpu_extras: _,
+            tags: _,
+            notes: _,
+            startup: _,
         } = self;
         let switch = |is_on: &bool| if *is_on { "on" } else { "off" }.to_owned();
         vec![
@@ -134,6 +146,11 @@ impl Hardware {
         // A read-only disk has the modules of the running kernel, or data for cloud-init.
         let is_pluggable =
             |disk: &Disk| self.has_hotplug && disk.kind == DiskKind::Disk && disk.bus() == Bus::Virtio;
+        // QEMU numbers user-mode networks as they are created, and a migration needs the same numbers on both sides.
+        let is_last = |slot: u8, net: &Net| {
+            net.bridge().is_some()
+                || self.net_slots().all(|(other, it)| other <= slot || it.bridge().is_some())
+        };
         let is_possible = match change {
             Change::AddDisk(_, cd) if cd.kind == DiskKind::Cdrom => {
                 cd.sata_port.is_some_and(|port| self.empty_drives.contains(&port))
@@ -141,8 +158,10 @@ impl Hardware {
             Change::AddDisk(_, disk) | Change::RemoveDisk(_, disk) => {
                 disk.kind == DiskKind::Cdrom || is_pluggable(disk)
             }
-            Change::AddNet(slot, _) => self.has_hotplug && self.net(*slot).is_none(),
-            Change::RemoveNet(_) => self.has_hotplug,
+            Change::AddNet(slot, net) => self.has_hotplug && self.net(*slot).is_none() && is_last(*slot, net),
+            Change::RemoveNet(slot) => {
+                self.has_hotplug && self.net(*slot).is_none_or(|net| is_last(*slot, net))
+            }
             Change::Limit(..) | Change::MoveDisk(..) | Change::Boot(_) | Change::Reconnect(..) => true,
             Change::AtStart(_) => false,
         };
@@ -199,7 +218,7 @@ fn disk_changes(now: &Hardware, next: &Hardware) -> Vec<Change> {
             continue;
         };
         order.push(slot);
-        if (slot, old.sata_port) != (next_slot, disk.sata_port) {
+        if (slot, old.sata_port, old.is_scsi) != (next_slot, disk.sata_port, disk.is_scsi) {
             changes.push(Change::AtStart(format!(
                 "{} as disk{next_slot} on {}",
                 disk.image.name,

@@ -4,6 +4,20 @@ use super::{Firmware, Hardware, Link, MachineType};
 use cairn_ha::Feature;
 use std::collections::BTreeSet;
 
+/// QEMU's names of the flags that a new VM gets if all machines have them. No level of x86-64 includes them.
+#[rustfmt::skip]
+pub const CPU_EXTRAS: &[&str] = &[
+    // Defences against speculative execution, of Intel and of AMD.
+    "spec-ctrl", "stibp", "ssbd", "md-clear", "arch-capabilities", "ibpb", "amd-stibp", "amd-ssbd", "virt-ssbd",
+    // Which of them the processor does not need.
+    "rdctl-no", "ibrs-all", "mds-no", "taa-no", "pschange-mc-no", "amd-no-ssb",
+    // Defences of the guest's kernel, and what makes page table isolation cheap.
+    "smep", "smap", "pcid", "invpcid",
+    // Paravirtual features.
+    "kvm-pv-unhalt", "kvm-pv-tlb-flush", "kvm-pv-ipi",
+    "rdrand", "erms", "fsgsbase", "pdpe1gb",
+];
+
 /// One thing that a VM needs, and a machine may have.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Need {
@@ -11,7 +25,7 @@ pub enum Need {
     Qemu,
     /// A machine type of QEMU.
     Machine(MachineType),
-    /// One of [`super::CpuModel::flags`].
+    /// One of [`super::CpuModel::flags`] or of [`CPU_EXTRAS`].
     CpuFlag(&'static str),
     /// The files of OVMF.
     Uefi,
@@ -27,6 +41,8 @@ pub enum Need {
     Tpm,
     /// A bridge that keeps VLANs apart.
     Vlans(String),
+    /// Variables for Secure Boot that also have Microsoft's certificates of 2023. No VM waits for them.
+    SecureBoot2023,
 }
 
 impl From<Need> for Feature {
@@ -38,6 +54,7 @@ impl From<Need> for Feature {
             Need::CpuFlag(flag) => format!("CPU flag {flag}").into(),
             Need::Uefi => Feature::new("UEFI firmware (package ovmf)"),
             Need::SecureBoot => Feature::new("Secure Boot firmware (package ovmf)"),
+            Need::SecureBoot2023 => Feature::new("Secure Boot certificates of 2023"),
             Need::Tpm => Feature::new("swtpm (package swtpm)"),
             Need::Vlans(bridge) => format!("VLAN filtering on bridge {bridge}").into(),
             Need::Nft => Feature::new("nft (package nftables)"),
@@ -61,10 +78,16 @@ impl Hardware {
             .collect()
     }
 
+    /// The flags that its processors have beyond `qemu64`. With the host's model there is none to name.
+    pub fn cpu_flags(&self) -> impl Iterator<Item = &'static str> {
+        let has = |flag: &&str| self.cpu != super::CpuModel::Host && self.cpu_extras.contains(*flag);
+        self.cpu.flags().chain(CPU_EXTRAS.iter().copied().filter(has))
+    }
+
     /// What its machine must have, besides memory and bridges.
     pub fn needs(&self) -> BTreeSet<Feature> {
         let mut needs = vec![Need::Qemu, Need::Machine(self.machine.clone())];
-        needs.extend(self.cpu.flags().map(Need::CpuFlag));
+        needs.extend(self.cpu_flags().map(Need::CpuFlag));
         needs.extend((self.firmware != Firmware::Bios).then_some(Need::Uefi));
         needs.extend(self.has_secure_boot.then_some(Need::SecureBoot));
         needs.extend(self.tpm.as_ref().map(|_| Need::Tpm));

@@ -11,6 +11,8 @@ pub enum Bus {
     Virtio,
     /// Needs no special driver. It cannot be plugged in while the guest runs.
     Sata,
+    /// virtio-scsi, for guests that were installed on it. It cannot be plugged in while the guest runs.
+    Scsi,
 }
 
 impl Bus {
@@ -19,6 +21,7 @@ impl Bus {
         match self {
             Bus::Virtio => "virtio",
             Bus::Sata => "sata",
+            Bus::Scsi => "scsi",
         }
     }
 }
@@ -26,7 +29,13 @@ impl Bus {
 impl Disk {
     /// Its controller.
     pub fn bus(&self) -> Bus {
-        if self.kind == DiskKind::Cdrom || self.sata_port.is_some() { Bus::Sata } else { Bus::Virtio }
+        if self.kind == DiskKind::Cdrom || self.sata_port.is_some() {
+            Bus::Sata
+        } else if self.is_scsi {
+            Bus::Scsi
+        } else {
+            Bus::Virtio
+        }
     }
 }
 
@@ -115,7 +124,8 @@ impl Hardware {
             (DiskKind::Disk, Bus::Sata) => Some(self.free_port()?),
             _ => None,
         };
-        self.rearrange(|it| it.disks.push(Disk { slot: Some(slot), sata_port, ..disk }));
+        let is_scsi = (disk.kind, bus) == (DiskKind::Disk, Bus::Scsi);
+        self.rearrange(|it| it.disks.push(Disk { slot: Some(slot), sata_port, is_scsi, ..disk }));
         Ok(slot)
     }
 
@@ -157,6 +167,12 @@ impl Hardware {
             "each device needs a slot or port of its own"
         } else if self.disks.iter().any(|disk| disk.kind == DiskKind::ReadOnly && disk.sata_port.is_some()) {
             "a read-only disk cannot use SATA"
+        } else if self
+            .disks
+            .iter()
+            .any(|disk| disk.is_scsi && (disk.kind != DiskKind::Disk || disk.sata_port.is_some()))
+        {
+            "only a disk that the guest writes can use SCSI, and not beside SATA"
         } else if self.disks.iter().any(|disk| disk.kind != DiskKind::Disk && disk.moves_to.is_some()) {
             "only a disk that the guest writes can move to another pool"
         } else {

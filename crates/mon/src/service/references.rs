@@ -5,6 +5,7 @@ use super::services::Drafts;
 use super::vms::images;
 use super::{Refusal, schedules, tasks, users};
 use cairn_ha::Command as HaCommand;
+use cairn_mon_api::vm_schedules::VmScheduleCommand;
 use cairn_mon_api::{NodeCommand, PoolCommand, PoolSetting, Request, ScheduleCommand, VmCommand};
 use cairn_types::Timestamp;
 use std::borrow::Cow;
@@ -46,6 +47,19 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
                 schedules::names::name_image(&mut next.schedules, &pool, named);
             }
         }
+        Request::Vm(VmCommand::Create { vm, .. } | VmCommand::Set { vm, .. }) => {
+            return follow_jobs(next, vm, now);
+        }
+        Request::Vm(VmCommand::Patch(patch)) => return follow_jobs(next, &patch.vm, now),
+        Request::Schedule(ScheduleCommand::Vm(command)) => {
+            return match &**command {
+                VmScheduleCommand::Remove(job) => follow_jobs(next, &job.vm, now),
+                VmScheduleCommand::Job(_) => {
+                    next.vms.hardware.clone().keys().map(|vm| follow_jobs(next, vm, now)).sum()
+                }
+                _ => 0,
+            };
+        }
         Request::Vm(VmCommand::Ha(HaCommand::Remove { vm })) => {
             schedules::vms::move_vm(&mut next.schedules, vm, None);
             users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
@@ -65,4 +79,11 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         + next.vms.hardware.len()
         + next.users.users.len()
         + next.users.tokens.len()
+}
+
+fn follow_jobs(next: &mut Drafts, vm: &cairn_ha::VmName, now: Timestamp) -> usize {
+    if let Some(hardware) = next.vms.hardware.get(vm) {
+        schedules::backups::follow_jobs(&mut next.schedules, vm, hardware, now);
+    }
+    next.schedules.targets.len() + next.schedules.jobs.len()
 }

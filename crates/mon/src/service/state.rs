@@ -59,6 +59,11 @@ impl ClusterState {
         self.version
     }
 
+    /// Answers a query that needs only the stored state of one service.
+    pub fn read(&self, query: cairn_mon_api::Query) -> Result<cairn_mon_api::Reading, super::Refusal> {
+        self.services.read(query)
+    }
+
     /// The monitor map.
     pub fn mon_map(&self) -> &MonMap {
         &self.services.mon

@@ -17,6 +17,7 @@ mod readers;
 mod streams;
 mod trash;
 
+use crate::store;
 use bytes::Bytes;
 use cairn_client::ObjectIo;
 use cairn_client::image::*;

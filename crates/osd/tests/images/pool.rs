@@ -1,7 +1,7 @@
 //! A pool in memory, in which requests are executed as by OSDs. Clients of it die in the middle of their work if a
 //! test wants it.
 
-use crate::store::{Group, Object, operate};
+use super::store::{Group, Object, operate};
 use bytes::Bytes;
 use cairn_client::{Ack, At, Listing, Notice, ObjectIo, OpAnswer, OpError, Watch, WatchHandler};
 use cairn_core::kit::Rng;
@@ -316,12 +316,17 @@ impl MemPool {
         *self.left.lock().unwrap() = None;
     }
 
+    #[allow(dead_code, reason = "the simulation of VM procedures counts their steps with it")]
+    pub fn turns_left(&self) -> Option<u64> {
+        *self.left.lock().unwrap()
+    }
+
     pub fn is_dead(&self) -> bool {
         self.pools.state().dead.contains(&self.client)
     }
 
     /// Lets other tasks run. Never returns if the client dies here.
-    async fn turn(&self) {
+    pub async fn turn(&self) {
         let mut turns = self.pools.state().rng.below(4);
         {
             let mut left = self.left.lock().unwrap();

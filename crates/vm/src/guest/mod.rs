@@ -42,11 +42,12 @@ pub(crate) async fn prepare(client: &Client, start: &Start, run: &RunDir) -> Res
     }
     let Some(init) = &start.hardware.guest.init else { return Ok(()) };
     let path = run.file(SEED);
-    if let Some(image) = &init.user_data {
+    let image = init.user_data.as_ref().filter(|_| !start.hardware.cloud_init.skips_user_data);
+    if let Some(image) = image {
         crate::disks::copy(client, image, &path).await?;
     }
     let write = || {
-        let user_data = match init.user_data {
+        let user_data = match image {
             Some(_) => seed::user_data(std::fs::File::open(&path)?)?,
             None => b"#cloud-config\n{}\n".to_vec(),
         };

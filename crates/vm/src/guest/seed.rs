@@ -2,7 +2,7 @@
 
 use crate::cloud_init::{DISK_LEN, USER_DATA_LEN_MAX, volume};
 use crate::run_dir::Start;
-use cairn_mon_api::guest::{Address, Init};
+use cairn_mon_api::guest::{Address, CloudInit, Init};
 use cairn_mon_api::hardware::Net;
 use fatfs::{FileSystem, FsOptions};
 use serde_json::{Value, json};
@@ -11,14 +11,51 @@ use std::io::{self, Cursor, Read};
 /// JSON is YAML, and needs no care with quotes.
 pub fn disk(start: &Start, init: &Init, user_data: &[u8]) -> io::Result<Vec<u8>> {
     let instance = format!("{:032x}-{}", start.hardware.uuid, init.generation);
-    let meta = json!({"instance-id": instance, "local-hostname": start.vm, "public-keys": init.ssh_keys})
-        .to_string();
+    let mut meta = json!({"instance-id": instance, "local-hostname": start.vm, "public-keys": init.ssh_keys});
+    let settings = &start.hardware.cloud_init;
+    if settings.is_copy && (init.user_data.is_none() || settings.skips_user_data) {
+        // The new machine ID then comes before the first DHCP request. User data may need the network.
+        meta["dsmode"] = "local".into();
+    }
+    let (meta, vendor_data) = (meta.to_string(), vendor_data(settings));
     let network = network(&start.hardware.nets, init).to_string();
     let mut files = vec![("meta-data", meta.as_bytes()), ("user-data", user_data)];
     if !init.addresses.is_empty() || !init.dns.is_empty() {
         files.push(("network-config", network.as_bytes()));
     }
+    files.extend(vendor_data.iter().map(|text| ("vendor-data", text.as_bytes())));
     volume(&files)
+}
+
+/// Settings of cairn. The user data override them.
+fn vendor_data(settings: &CloudInit) -> Option<String> {
+    let mut config = Value::Null;
+    if settings.is_in_service {
+        config["ssh_deletekeys"] = false.into();
+        config["preserve_hostname"] = settings.skips_user_data.into();
+    }
+    if settings.is_in_service || settings.skips_user_data {
+        // cloud-init's defaults would undo what the user data or the guest's owner have set.
+        config["apt"]["preserve_sources_list"] = true.into();
+        config["user"]["lock_passwd"] = false.into();
+    }
+    if let Some(name) = &settings.user {
+        config["user"]["name"] = json!(name);
+    }
+    if let Some(hash) = &settings.password_hash {
+        config["user"]["hashed_passwd"] = json!(hash.0);
+        config["user"]["lock_passwd"] = false.into();
+    }
+    let mut parts = Vec::new();
+    parts.extend(
+        config.is_object().then(|| json!({"type": "text/cloud-config", "content": config.to_string()})),
+    );
+    parts.extend(
+        settings
+            .is_copy
+            .then(|| json!({"type": "text/cloud-boothook", "content": include_str!("new-identity.sh")})),
+    );
+    (!parts.is_empty()).then(|| format!("#cloud-config-archive\n{}\n", json!(parts)))
 }
 
 /// Version 1, which cloud-init translates for every distribution.

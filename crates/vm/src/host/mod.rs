@@ -6,6 +6,7 @@ pub(crate) mod devices;
 pub(crate) mod firewall;
 mod ports;
 pub(crate) mod probe;
+pub(crate) mod processor;
 
 use crate::qemu::command::Accelerator;
 use crate::run_dir::RunDir;

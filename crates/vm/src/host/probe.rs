@@ -2,10 +2,10 @@
 
 use super::devices::Devices;
 use crate::program::{find, output};
-use crate::qemu::command::{Accelerator, PROGRAM, has_uefi, has_uefi_files};
+use crate::qemu::command::{Accelerator, PROGRAM, has_uefi, has_uefi_files, uefi_files};
 use crate::qemu::fence::Fence;
-use cairn_ha::Feature;
-use cairn_mon_api::hardware::{CpuModel, Need};
+use cairn_ha::{Feature, Processor};
+use cairn_mon_api::hardware::{CPU_EXTRAS, CpuModel, Need};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::os::unix::fs::MetadataExt;
@@ -41,6 +41,14 @@ impl Probe {
         best_of(self.ask_qemu().await?)
     }
 
+    /// What its processor and its firmware give guests.
+    pub async fn guest_features(&mut self) -> BTreeSet<Feature> {
+        let flags = CPU_EXTRAS.iter().map(|flag| Need::CpuFlag(flag));
+        let wanted: BTreeSet<Feature> = flags.chain([Need::SecureBoot2023]).map(Feature::from).collect();
+        let all = self.ask_qemu().await.into_iter().flatten();
+        all.filter(|it| wanted.contains(it) || Processor::is_named_by(it)).cloned().collect()
+    }
+
     /// Runs QEMU only if it may have changed.
     async fn ask_qemu(&mut self) -> Option<&BTreeSet<Feature>> {
         let qemu = find(PROGRAM)?;
@@ -58,6 +66,8 @@ impl Probe {
             }
             self.of_qemu = features(&answers.unwrap_or_default());
             self.failed_at = self.of_qemu.is_empty().then(Instant::now);
+            let variables = std::fs::read(uefi_files(true)[1]).unwrap_or_default();
+            self.of_qemu.extend(trusts_2023(&variables).then(|| Need::SecureBoot2023.into()));
         }
         Some(&self.of_qemu)
     }
@@ -87,6 +97,12 @@ impl Probe {
     }
 }
 
+/// Whether UEFI variables have the certificates with which Microsoft signs Windows and other boot loaders since 2023.
+fn trusts_2023(variables: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(variables);
+    ["Windows UEFI CA 2023", "Microsoft UEFI CA 2023"].iter().all(|subject| text.contains(subject))
+}
+
 fn best_of(features: &BTreeSet<Feature>) -> Option<CpuModel> {
     let is_offered =
         |model: &CpuModel| model.flags().all(|flag| features.contains(&Need::CpuFlag(flag).into()));
@@ -103,7 +119,10 @@ pub fn features(answers: &str) -> BTreeSet<Feature> {
                 returned.as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()?.parse().ok());
             found.extend(types.map(Need::Machine).chain([Need::Qemu]).map(Feature::from));
         } else if answer["id"] == "cpu" {
-            let flags = CpuModel::V4.flags().filter(|flag| returned["model"]["props"][flag] == true);
+            let props = &returned["model"]["props"];
+            found.extend(super::processor::of_expansion(props).iter().flat_map(Processor::features));
+            let flags =
+                CpuModel::V4.flags().chain(CPU_EXTRAS.iter().copied()).filter(|flag| props[flag] == true);
             found.extend(flags.map(Need::CpuFlag).map(Feature::from));
         }
     }
@@ -114,6 +133,24 @@ pub fn features(answers: &str) -> BTreeSet<Feature> {
 mod tests {
     use super::*;
     use cairn_mon_api::Hardware;
+
+    #[test]
+    fn qemu_knows_each_extra_flag_and_names_its_processor() {
+        let answers = include_str!("../../tests/data/qemu-7.2.jsonl");
+        assert_eq!(CPU_EXTRAS.iter().find(|flag| !answers.contains(&format!("\"{flag}\": "))), None);
+        let offered = features(answers);
+        assert_eq!(
+            ["smep", "spec-ctrl"].map(|flag| offered.contains(&Need::CpuFlag(flag).into())),
+            [true, false]
+        );
+        assert_eq!(Processor::among(&offered).unwrap().features()[0].as_str(), "CPU vendor AuthenticAMD");
+    }
+
+    #[test]
+    fn secure_boot_needs_both_new_certificates() {
+        assert!(trusts_2023(b"\x13\x14Windows UEFI CA 20230\x82\x13\x16Microsoft UEFI CA 20230"));
+        assert!(!trusts_2023(b"Windows UEFI CA 2023 Microsoft Corporation UEFI CA 2011"));
+    }
 
     #[test]
     fn an_emulator_of_debian_12_lacks_avx512_and_later_machine_types() {

@@ -47,6 +47,9 @@ pub enum Message {
         /// The size that it knows of the disk in each slot, in bytes. A paused guest has not learnt of a new one.
         #[serde(default, with = "Since::<2>")]
         sizes: BTreeMap<u8, u64>,
+        /// The processor on which it runs with KVM.
+        #[serde(default, with = "Since::<3>")]
+        processor: Option<cairn_ha::Processor>,
     },
     /// QEMU waits for the guest.
     Ready,
@@ -81,7 +84,7 @@ pub enum MoveError {
     #[error("the other machine cannot take it: {0}")]
     Refused(String),
     /// Its processors are those of its machine.
-    #[error("its processors have all that those of this machine have; the other machine may lack some")]
+    #[error("the CPU model host migrates only at cluster level 3: run `cairn upgrade finish`")]
     HostCpu,
     /// QEMU waits to write UEFI variables, and takes no commands.
     #[error("{0}; `cairn health` shows more")]

@@ -54,7 +54,10 @@ pub(crate) async fn prepare_with(
     qmp: &Qmp,
     sizes: Sizes,
 ) -> Result<Sent, MoveError> {
-    if start.hardware.cpu == CpuModel::Host {
+    // Older machines do not compare their processors.
+    if start.hardware.cpu == CpuModel::Host
+        && client.mon().osd_map().await?.levels.cluster < cairn_types::Level(3)
+    {
         return Err(MoveError::HostCpu);
     }
     let Reading::Vm(whole) = client.mon().read(Query::Vm(start.vm.clone())).await? else {
@@ -72,6 +75,7 @@ pub(crate) async fn prepare_with(
         accelerator: Accelerator::select(),
         is_paused,
         sizes,
+        processor: crate::host::processor::physical(),
     });
     match timeout(READY_TIMEOUT, news.recv()).await {
         Ok(Some(News::Message(Message::Ready))) => {}

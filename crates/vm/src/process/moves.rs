@@ -86,12 +86,19 @@ impl Driver {
     /// Handles what the process on the other machine says.
     pub(super) fn follow_link(&mut self, news: News) -> Option<Event> {
         match news {
-            News::Message(Message::Guest { hardware, accelerator, is_paused, sizes }) => {
+            News::Message(Message::Guest { hardware, accelerator, is_paused, sizes, processor }) => {
+                let has_host_cpu = hardware.cpu == cairn_mon_api::hardware::CpuModel::Host;
                 self.set_hardware(*hardware);
                 self.is_paused = is_paused;
                 let own = Accelerator::select();
                 if own != accelerator {
                     let why = format!("its processors are {accelerator:?}, and here they would be {own:?}");
+                    return Some(self.cannot_receive(&StartError::Move(MoveError::Refused(why))));
+                }
+                if let Some((there, here)) = processor.zip(crate::host::processor::physical())
+                    && let Some(needed) = there.mismatch(&here, has_host_cpu)
+                {
+                    let why = format!("it runs with {needed}, which this machine does not have");
                     return Some(self.cannot_receive(&StartError::Move(MoveError::Refused(why))));
                 }
                 self.open_disks(Some(sizes));

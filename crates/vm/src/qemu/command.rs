@@ -146,7 +146,7 @@ fn arguments_with(
         machine += ",memory-backend=ram";
     }
     line.add("-machine", machine);
-    let mut cpu = cpu(hardware.cpu, accelerator);
+    let mut cpu = cpu(hardware, accelerator);
     if hardware.os == Os::Windows {
         // The emulator does not start with them.
         cpu.extend((accelerator == Accelerator::Kvm).then_some(HYPER_V));
@@ -163,15 +163,17 @@ fn arguments_with(
     line.add("-msg", "timestamp=on");
     line.add("-boot", "strict=on");
     // A guest that sleeps would look like one that hangs.
-    line.add("-global", "ICH9-LPC.disable_s3=1");
-    line.add("-global", "ICH9-LPC.disable_s4=1");
+    let (power, screen) =
+        if hardware.machine.is_i440fx() { ("PIIX4_PM", "0x1f") } else { ("ICH9-LPC", "0x1") };
+    line.add("-global", format!("{power}.disable_s3=1"));
+    line.add("-global", format!("{power}.disable_s4=1"));
     line.add("-chardev", format!("socket,id=qmp,path={QMP},server=on,wait=off"));
     line.add("-mon", "chardev=qmp,mode=control");
     line.add("-chardev", format!("socket,id=serial,path={SERIAL},server=on,wait=off"));
     line.add("-device", "isa-serial,chardev=serial");
     line.add("-display", "none");
     line.add("-vnc", format!("unix:{VNC}"));
-    line.add("-device", "VGA,addr=0x1");
+    line.add("-device", format!("VGA,addr={screen}"));
     line.add("-device", "qemu-xhci,id=usb,addr=0x2");
     // Unlike a mouse, it points where the pointer of the VNC client is.
     line.add("-device", "usb-tablet,bus=usb.0");
@@ -201,7 +203,16 @@ fn arguments_with(
 }
 
 fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
-    if hardware.has_hotplug {
+    if let Some(id) = hardware.generation_id {
+        line.add("-device", format!("vmgenid,guid={}", uuid(id)));
+    }
+    if hardware.machine.is_i440fx() {
+        line.add("-device", "ahci,id=ahci,addr=0x1b");
+    }
+    if hardware.disks.iter().any(|disk| disk.is_scsi) {
+        line.add("-device", "virtio-scsi-pci,id=scsi,addr=0x1c");
+    }
+    if devices::has_bridge(hardware) {
         // The root bus of Q35 takes no device while the guest runs. Behind a bridge, ACPI announces them.
         // An empty bridge would get no addresses for them. OVMF reserves these only for one with SHPC.
         let room = "io-reserve=4K,mem-reserve=2M,pref64-reserve=2M";
@@ -218,12 +229,20 @@ fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
     }
     if has_seed(hardware) {
         // After all other disks, so that it does not take the name of one in the guest.
-        let bus = if hardware.has_hotplug { devices::BRIDGE } else { "pcie.0" };
+        let bus = match hardware.machine.is_i440fx() {
+            true => "pci.0",
+            false if hardware.has_hotplug => devices::BRIDGE,
+            false => "pcie.0",
+        };
         line.add(
             "-blockdev",
             json!({"driver": "file", "node-name": SEED, "filename": SEED, "read-only": true}),
         );
-        line.add("-device", format!("virtio-blk-pci,drive={SEED},serial={SEED},bus={bus},addr=0x1e"));
+        let device = match hardware.cloud_init.is_on_usb {
+            true => format!("usb-storage,drive={SEED},serial={SEED},bus=usb.0,removable=on"),
+            false => format!("virtio-blk-pci,drive={SEED},serial={SEED},bus={bus},addr=0x1e"),
+        };
+        line.add("-device", device);
     }
     if hardware.has_watchdog {
         line.add("-device", "i6300esb,addr=0x1a");
@@ -250,14 +269,16 @@ fn add_disks(line: &mut Line, pinned: &Hardware) {
         line.add("-device", device);
     }
     for &port in &pinned.empty_drives {
-        line.add("-device", devices::cd_drive(port));
+        line.add("-device", devices::cd_drive(pinned, port));
     }
 }
 
 /// The names of processor models differ between KVM and emulation; flags do not.
-fn cpu(model: CpuModel, accelerator: Accelerator) -> String {
-    let flags: String = model.flags().map(|flag| format!(",+{flag}")).collect();
-    match (model, accelerator) {
+fn cpu(hardware: &Hardware, accelerator: Accelerator) -> String {
+    let mut flags: String = hardware.cpu_flags().map(|flag| format!(",+{flag}")).collect();
+    // The 40 bits of qemu64 do not reach that far. Machines with so much memory have at least 46.
+    flags.extend((hardware.memory_mib >= 1_000 << 10).then_some(",phys-bits=46"));
+    match (hardware.cpu, accelerator) {
         (CpuModel::Host, Accelerator::Kvm) => "host".to_owned(),
         (CpuModel::Host, Accelerator::Tcg) => "max".to_owned(),
         // Without `enforce`, QEMU drops what the machine lacks, even from a guest that arrives and uses it.
@@ -329,8 +350,12 @@ mod tests {
     #[test]
     fn processors_have_their_flags_or_do_not_start() {
         let common = "qemu64,+aes,+cx16,+lahf-lm,+pclmulqdq,+popcnt,+sse4.1,+sse4.2,+ssse3,-svm,enforce";
-        assert_eq!(cpu(CpuModel::Common, Accelerator::Kvm), common);
-        let v3 = cpu(CpuModel::V3, Accelerator::Kvm);
+        assert_eq!(cpu(&Hardware::new(1), Accelerator::Kvm), common);
+        let v3 = cpu(
+            &Hardware { cpu: CpuModel::V3, cpu_extras: ["ssbd".into()].into(), ..Hardware::new(1) },
+            Accelerator::Kvm,
+        );
+        assert!(v3.contains(",+ssbd,"), "{v3}");
         assert!(v3.contains(",+avx2,") && !v3.contains("avx512") && v3.ends_with(",enforce"), "{v3}");
     }
 

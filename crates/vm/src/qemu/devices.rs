@@ -15,9 +15,14 @@ const QUEUES_MAX: u16 = 8;
 const FIRST_DISK_ADDRESS: u8 = 0x4;
 const FIRST_NET_ADDRESS: u8 = 0x10;
 
+/// The root bus of i440fx takes devices while the guest runs. That of Q35 does not.
+pub(super) fn has_bridge(hardware: &Hardware) -> bool {
+    hardware.has_hotplug && !hardware.machine.is_i440fx()
+}
+
 fn pci(hardware: &Hardware, id: &str, address: u8) -> Value {
     let mut device = json!({"id": id, "addr": format!("{address:#x}")});
-    if hardware.has_hotplug {
+    if has_bridge(hardware) {
         device["bus"] = BRIDGE.into();
     }
     device
@@ -27,12 +32,13 @@ fn sata_id(port: u8) -> String {
     format!("sata{port}")
 }
 
-fn sata(driver: &str, port: u8) -> Value {
-    json!({"driver": driver, "id": sata_id(port), "bus": format!("ide.{port}")})
+fn sata(hardware: &Hardware, driver: &str, port: u8) -> Value {
+    let controller = if hardware.machine.is_i440fx() { "ahci" } else { "ide" };
+    json!({"driver": driver, "id": sata_id(port), "bus": format!("{controller}.{port}")})
 }
 
-pub(super) fn cd_drive(port: u8) -> Value {
-    sata("ide-cd", port)
+pub(super) fn cd_drive(hardware: &Hardware, port: u8) -> Value {
+    sata(hardware, "ide-cd", port)
 }
 
 pub fn disk_id(slot: u8, disk: &Disk) -> String {
@@ -48,9 +54,15 @@ pub(super) fn disk(hardware: &Hardware, slot: u8, disk: &Disk) -> Value {
         "werror": "stop", "rerror": "stop",
     });
     match disk.sata_port {
-        Some(port) if disk.kind == DiskKind::Cdrom => merged([cd_drive(port), json!({"drive": name})]),
+        Some(port) if disk.kind == DiskKind::Cdrom => {
+            merged([cd_drive(hardware, port), json!({"drive": name})])
+        }
         // A guest takes it for an SSD, so it discards and does not defragment.
-        Some(port) => merged([sata("ide-hd", port), drive, json!({"rotation_rate": 1})]),
+        Some(port) => merged([sata(hardware, "ide-hd", port), drive, json!({"rotation_rate": 1})]),
+        None if disk.is_scsi => {
+            let place = json!({"id": disk_id(slot, disk), "bus": "scsi.0", "scsi-id": slot, "lun": 0});
+            merged([place, drive, json!({"driver": "scsi-hd", "rotation_rate": 1})])
+        }
         None if is_vhost(hardware, disk) => {
             let queues = json!({"num-queues": hardware.cpus.min(QUEUES_MAX), "queue-size": QUEUE_LEN});
             merged([pci, queues, json!({"driver": "vhost-user-blk-pci", "chardev": name})])

@@ -3,6 +3,7 @@
 
 const MAGIC: &[u8] = b"cairnTPM";
 
+/// The start of the image of a TPM whose swtpm has this permanent state.
 pub fn encode(state: &[u8]) -> Vec<u8> {
     [MAGIC, &(state.len() as u32).to_le_bytes(), state].concat()
 }

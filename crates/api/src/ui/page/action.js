@@ -5,7 +5,7 @@ import { h } from './draw.js';
 import { words } from './parts.js';
 
 /** Options that take a file on the command line, and its text in the API. */
-const FILES = ['ssh_key', 'user_data'];
+const FILES = ['ssh_key', 'user_data', 'password'];
 
 /**
  * A command: its words, its positional arguments by name, and its options. Empty values are left out.
@@ -24,7 +24,7 @@ const given = (values) => Object.entries(values).filter(([, value]) => ![undefin
  */
 export function commandLine([command, positional, options = {}]) {
   const named = given(options).flatMap(([name, values]) => [values].flat().map((value) => {
-    const option = `--${name.replaceAll('_', '-')}`;
+    const option = `--${name.replace(/^password$/, 'password-file').replaceAll('_', '-')}`;
     return value === true ? option : `${option} ${FILES.includes(name) ? 'FILE' : quote(value)}`;
   }));
   const placed = Object.entries(positional).flatMap(([name, value]) => (value === '' ? name.toUpperCase() : value ?? [])).map(quote);

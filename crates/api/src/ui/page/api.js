@@ -5,7 +5,7 @@
 export async function ask(path, options) {
   const answer = await fetch(`/api/v1/${path}`, options);
   const document = answer.status === 204 ? null : await answer.json();
-  if (!answer.ok) throw Object.assign(new Error(document.detail), { status: answer.status });
+  if (!answer.ok) throw Object.assign(new Error(document.detail), { status: answer.status, warnings: document.warnings });
   return document;
 }
 

@@ -61,11 +61,11 @@ export function open(question) {
         return isOpen();
       });
       if (isOpen()) box.close();
-      tell(done?.(values, answer) ?? '');
+      tell(done?.(values, answer) ?? '', answer?.warnings);
       if (shows) open(shows(answer));
     } catch (error) {
       failure = error instanceof TypeError ? 'The server does not answer. It may have done it: look before you try again.' : String(/** @type {Error} */ (error).message);
-      failure = withLabels(failure, shown);
+      failure = withLabels([failure, ...Object(error).warnings ?? []].join('. '), shown);
       if (!isOpen()) tell(failure);
     }
     [isBusy, label] = [false, verb];
@@ -134,8 +134,10 @@ function input({ name, label, type = 'text', options, only, hint, optional, min,
       pattern: only && only.replace(/[\\^$.*+?()[\]{}|/]/g, '\\$&'), title: only && `Type ${only}` }), explained);
 }
 
-/** Shows what has happened for a moment, also to those who listen. @param {string} text */
-function tell(text) {
-  draw(news, text);
+/** Shows what has happened for a moment, also to those who listen. Warnings stay until they are dismissed.
+ * @param {string} text @param {string[]} [warnings] */
+function tell(text, warnings = []) {
+  draw(news, text, warnings.map((warning) => h('span', null, 'Warning: ', words(warning))),
+    warnings.length > 0 && h('button', { type: 'button', onclick: () => draw(news) }, 'Dismiss'));
   setTimeout(() => news.textContent === text && draw(news), NEWS_MS);
 }

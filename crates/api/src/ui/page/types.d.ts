@@ -25,17 +25,17 @@ interface Vm {
   name: string; state: string; condition: string; node: string | null; since_ms: number; reason: string;
   error: string | null; network_fault: string | null; emulated: boolean; migration: { to: string; percent: number } | null;
   restart: string; maintenance: string; memory: number; cpus: number; template: boolean; container: boolean; has_pending: boolean;
-  hold: string | null;
+  hold: string | null; tags: string[]; start_order: number | null; start_delay_s: number;
 }
 interface VmDetail extends Vm {
   priority: number; max_restart: number; max_relocate: number; timeline: { at_ms: number; what: string }[];
-  pending: string[]; pending_reason: string | null; current: Hardware; next: Hardware | null;
+  notes: string; pending: string[]; pending_reason: string | null; current: Hardware; next: Hardware | null;
 }
 interface Hardware {
   cpus: number; cpu: string; memory: number; machine_type: string; os: string; firmware: string; secure_boot: boolean;
   tpm: string | null; guest_agent: boolean; watchdog: boolean; hotplug: boolean; kernel: string | null; empty_drives: number;
   disks: Disk[]; nets: Card[];
-  guest: { on_panic: string; ssh_keys: string[]; ip: string[]; gateway: string[]; dns: string[] };
+  guest: { on_panic: string; ssh_keys: string[]; ip: string[]; gateway: string[]; dns: string[]; user: string | null; has_password: boolean; has_user_data: boolean };
 }
 interface Disk {
   id: string; image: string; kind: string; bus: string; size: number | null; iops: number | null; bandwidth: number | null;

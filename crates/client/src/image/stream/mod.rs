@@ -22,7 +22,7 @@ pub(super) use import::write;
 pub use import::{ImageReader, fill_from_diff, import_diff};
 pub use merge::merge_diffs;
 pub(super) use note::ImportNote;
-pub use read::check_diff;
+pub use read::{DiffPart, check_diff, read_diff};
 
 use super::ImageError;
 use cairn_types::ShellWord;

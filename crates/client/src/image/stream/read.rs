@@ -252,3 +252,38 @@ pub async fn check_diff<R: AsyncRead + AsyncSeek + Unpin + Send>(
     file.seek(io::SeekFrom::Start(start)).await.map_err(StreamError::Read)?;
     Ok(header)
 }
+
+/// A part of a diff. Offsets and lengths are in bytes.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum DiffPart<'a> {
+    /// The new size of the image. It comes first.
+    Size(u64),
+    /// Data at an offset.
+    Data(u64, &'a [u8]),
+    /// Zeros at an offset, and their number.
+    Zeros(u64, u64),
+}
+
+/// Reads a diff for a receiver that is not an image.
+///
+/// # Errors
+/// If it is incomplete or damaged, or if `write` fails.
+pub async fn read_diff(
+    source: impl AsyncRead + Unpin + Send,
+    mut write: impl FnMut(DiffPart<'_>) -> io::Result<()>,
+) -> Result<DiffHeader, StreamError> {
+    let mut diff = DiffReader::begin(Stream::new(source), Version::One).await?;
+    write(DiffPart::Size(diff.header.size)).map_err(StreamError::Write)?;
+    while let Some(Change { offset, len, has_data }) = diff.next().await? {
+        if !has_data {
+            write(DiffPart::Zeros(offset, len)).map_err(StreamError::Write)?;
+        }
+        while diff.left > 0 {
+            let at = offset + len - diff.left;
+            write(DiffPart::Data(at, &diff.data(crate::image::CHUNK_LEN).await?))
+                .map_err(StreamError::Write)?;
+        }
+    }
+    Ok(diff.header)
+}

@@ -203,8 +203,9 @@ mod tests {
     }
 
     fn nightly(jobs: &[VmJob], requests: u32) -> Event {
-        let plan = Plan { every_ms: DAY_MS, at_ms: AT_MS, keep: Keep::USUAL, to: None };
-        let schedule = VmSchedule { plan, since: Timestamp(1), requests, last: None, failure: None };
+        let plan =
+            Plan { every_ms: DAY_MS, at_ms: AT_MS, keep: Keep::USUAL, to: None, upkeep: Default::default() };
+        let schedule = VmSchedule { requests, ..VmSchedule::new(plan, Timestamp(1)) };
         Event::Schedules(jobs.iter().map(|job| (job.clone(), schedule.clone())).collect())
     }
 

@@ -1,5 +1,6 @@
 //! The service for schedules of snapshots. The active mgr carries them out.
 
+pub(super) mod backups;
 pub(super) mod names;
 pub(super) mod vms;
 
@@ -16,7 +17,7 @@ use cairn_mon_api::schedules::{
     PEER_MONITORS_MAX, PEERS_MAX, PEM_LEN_MAX, Peer, SCHEDULES_MAX, Schedule, ScheduleFailure, SchedulePatch,
     WHY_LEN_MAX,
 };
-use cairn_mon_api::vm_schedules::{BackupTarget, VmJob, VmSchedule};
+use cairn_mon_api::vm_schedules::{BackupJob, BackupState, BackupTarget, Plan, VmJob, VmSchedule};
 use cairn_mon_api::{Publication, Query, Reading, Reply, ScheduleCommand, ScheduleMap};
 use cairn_types::{EntityName, Health, HealthCode, PoolId, Severity, ShellWord, Since, Timestamp};
 use cairn_wire::ErrorCode;
@@ -96,6 +97,10 @@ pub struct SchedulesChange {
     vms: BTreeMap<VmJob, Option<VmSchedule>>,
     #[serde(default, with = "Since::<2>")]
     targets: BTreeMap<String, Option<BackupTarget>>,
+    #[serde(default, with = "Since::<3>")]
+    jobs: BTreeMap<BackupJob, Option<Plan>>,
+    #[serde(default, with = "Since::<3>")]
+    backups: BTreeMap<VmJob, Option<BackupState>>,
 }
 
 impl Service for ScheduleMap {
@@ -119,9 +124,19 @@ impl Service for ScheduleMap {
         // Each change to the other clusters or the targets also changes the version.
         let schedules = changes(&self.schedules, &next.schedules);
         let (vms, targets) = (changes(&self.vms, &next.vms), changes(&self.targets, &next.targets));
-        let is_same = next.version == self.version && schedules.is_empty() && vms.is_empty();
+        let (jobs, backups) = (changes(&self.jobs, &next.jobs), changes(&self.backups, &next.backups));
+        let is_same =
+            next.version == self.version && schedules.is_empty() && vms.is_empty() && backups.is_empty();
         let peers = changes(&self.peers, &next.peers);
-        (!is_same).then_some(SchedulesChange { version: next.version, schedules, peers, vms, targets })
+        (!is_same).then_some(SchedulesChange {
+            version: next.version,
+            schedules,
+            peers,
+            vms,
+            targets,
+            jobs,
+            backups,
+        })
     }
 
     fn apply(&mut self, change: &SchedulesChange) -> Result<(), ApplyError> {
@@ -130,6 +145,8 @@ impl Service for ScheduleMap {
         set(&mut self.peers, &change.peers);
         set(&mut self.vms, &change.vms);
         set(&mut self.targets, &change.targets);
+        set(&mut self.jobs, &change.jobs);
+        set(&mut self.backups, &change.backups);
         Ok(())
     }
 
@@ -174,6 +191,7 @@ impl Service for ScheduleMap {
             all => format!("{} scheduled snapshots or backups fail or are late", all.len()),
         };
         add(health, HealthCode::ScheduleFailed, Severity::Warning, summary, detail, &step);
+        backups::health(&view.state.services.schedules, view.now, health);
     }
 }
 

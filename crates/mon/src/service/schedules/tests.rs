@@ -57,6 +57,10 @@ impl Cluster {
 
     /// What health says about schedules now.
     fn problem(&self) -> Option<String> {
+        self.check(HealthCode::ScheduleFailed)
+    }
+
+    fn check(&self, code: HealthCode) -> Option<String> {
         let (quorum, state) = (&Quorum::default(), &self.state);
         let view = View {
             state,
@@ -69,7 +73,7 @@ impl Cluster {
         };
         let mut health = Health::default();
         ScheduleMap::health(view, &mut health);
-        health.checks.remove(&HealthCode::ScheduleFailed).map(|check| check.summary + "|" + &check.next_step)
+        health.checks.remove(&code).map(|check| check.summary + "|" + &check.next_step)
     }
 
     /// The version that a subscriber with this one is told.
@@ -229,13 +233,14 @@ fn a_copy_that_fails_or_is_late_is_reported() {
 #[test]
 fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
     use cairn_ha::Command::{Remove, Rename};
-    use cairn_mon_api::vm_schedules::{LastRun, Plan, VmScheduleCommand as Of};
+    use cairn_mon_api::vm_schedules::{LastRun, VmScheduleCommand as Of};
     use cairn_mon_api::{Hardware, VmCommand};
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     let name = |name: &str| name.parse().unwrap();
     let job = |vm| VmJob { vm: name(vm), backup: Some("nas".into()) };
-    let plan = Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, to: None };
-    let target = |path: &str| BackupTarget { path: path.into(), id: 1 };
+    let plan =
+        Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, to: None, upkeep: Default::default() };
+    let target = |path: &str| BackupTarget { path: path.into(), id: 1, key: None };
     let mut cluster = Cluster::new();
     assert_eq!(cluster.ask(Of::SetTarget("nas".into(), target("nas"))), Err(ErrorCode::INVAL));
     cluster.ask(Of::SetTarget("nas".into(), target("/nas"))).unwrap();
@@ -256,4 +261,92 @@ fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
     assert_eq!(cluster.ask(Of::RemoveTarget("nas".into())), Err(ErrorCode::BUSY));
     cluster.ask(Request::Vm(VmCommand::Ha(Remove { vm: name("shop") }))).unwrap();
     assert_eq!((cluster.problem(), cluster.ask(Of::RemoveTarget("nas".into()))), (None, Ok(Reply::Done)));
+}
+
+mod backups {
+    use super::*;
+    use cairn_mon_api::hardware::{Disk, DiskKind, ImageId};
+    use cairn_mon_api::notices::Secret;
+    use cairn_mon_api::vm_schedules::{LastRun, VmScheduleCommand as Of};
+    use cairn_mon_api::{Hardware, VmCommand};
+
+    fn job(vm: &str) -> VmJob {
+        VmJob { vm: vm.parse().unwrap(), backup: Some("nas".into()) }
+    }
+
+    fn plan(hours: u64) -> Plan {
+        let every_ms = hours * 60 * MINUTE_MS;
+        Plan { every_ms, at_ms: 0, keep: Keep::USUAL, to: None, upkeep: Default::default() }
+    }
+
+    fn hardware(tag: &str) -> Box<Hardware> {
+        let disk =
+            Disk::new(ImageId { pool: cairn_types::PoolId(1), name: "a".into(), id: None }, DiskKind::Disk);
+        Box::new(Hardware { disks: vec![disk], tags: [tag.to_owned()].into(), ..Hardware::new(1) })
+    }
+
+    fn create(vm: &str, tag: &str) -> Request {
+        Request::Vm(VmCommand::Create { vm: job(vm).vm, hardware: hardware(tag), spec: Default::default() })
+    }
+
+    fn with_target() -> Cluster {
+        let (mut cluster, key) = (Cluster::new(), Some(Secret("a".repeat(64))));
+        cluster.ask(Of::SetTarget("nas".into(), BackupTarget { path: "/nas".into(), id: 1, key })).unwrap();
+        cluster.ask(create("a", "test")).unwrap();
+        cluster
+    }
+
+    #[test]
+    fn a_job_covers_vms_as_they_come_and_change_their_tags() {
+        let mut cluster = with_target();
+        let of_tag = |tag: Option<&str>, plan| {
+            Of::Job((BackupJob { target: "nas".into(), tag: tag.map(Into::into) }, plan))
+        };
+        let mut hours_after = |request: Request| {
+            cluster.ask(request)?;
+            Ok(cluster
+                .state
+                .services
+                .schedules
+                .vms
+                .values()
+                .map(|it| it.plan.every_ms / MINUTE_MS / 60)
+                .collect())
+        };
+        assert_eq!(hours_after(of_tag(Some("prod"), Some(plan(2))).into()), Ok(vec![]));
+        assert_eq!(hours_after(create("b", "prod")), Ok(vec![2]));
+        assert_eq!(hours_after(of_tag(None, Some(plan(1))).into()), Ok(vec![1, 2]));
+        assert_eq!(hours_after(Of::Remove(job("a")).into()), Err(ErrorCode::BUSY));
+        assert_eq!(hours_after(Of::Set(job("a"), plan(5)).into()), Ok(vec![5, 2]));
+        let untag = VmCommand::Set { vm: job("b").vm, hardware: hardware("old"), spec: Default::default() };
+        assert_eq!(hours_after(Request::Vm(untag)), Ok(vec![5, 1]));
+        assert_eq!(hours_after(Of::Remove(job("a")).into()), Ok(vec![1, 1]));
+        assert_eq!(hours_after(of_tag(None, None).into()), Ok(vec![]));
+        assert_eq!(hours_after(Of::RemoveTarget("nas".into()).into()), Err(ErrorCode::BUSY));
+    }
+
+    #[test]
+    fn health_tells_of_damaged_and_of_missing_backups() {
+        let mut cluster = with_target();
+        let (old, now) = (cluster.now, cluster.now.plus_ms(3 * 24 * 60 * MINUTE_MS));
+        cluster.now = now;
+        cluster.ask(Of::Set(job("a"), plan(24))).unwrap();
+        cluster.ask(Of::Record(job("a"), Some(LastRun { at: now, requests: 0 }), None)).unwrap();
+        let mut warnings = |newest, damaged| {
+            cluster.ask(Of::Checked((job("a"), BackupState { checked: now, newest, damaged }))).unwrap();
+            [HealthCode::BackupDamaged, HealthCode::BackupMissing].map(|code| cluster.check(code).is_some())
+        };
+        assert_eq!(warnings(Some(now), 0), [false, false]);
+        assert_eq!(warnings(Some(now), 2), [true, false]);
+        assert_eq!(warnings(Some(old), 2), [true, true]);
+        assert_eq!(warnings(None, 0), [false, true]);
+        cluster.ask(Request::Vm(VmCommand::Ha(cairn_ha::Command::Remove { vm: job("a").vm }))).unwrap();
+        assert!(cluster.state.services.schedules.backups.is_empty());
+    }
+
+    #[test]
+    fn only_those_who_run_schedules_read_a_key() {
+        let map = with_target().state.services.schedules;
+        assert_eq!(map.hidden().targets.values().next().unwrap().key, Some(Secret(String::new())));
+    }
 }

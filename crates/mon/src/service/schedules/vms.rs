@@ -1,6 +1,6 @@
 //! Schedules of whole VMs, and backup targets.
 
-use super::{LATE_INTERVALS, LATE_MIN_MS, check_destination, check_times, failed, failure};
+use super::{LATE_INTERVALS, LATE_MIN_MS, backups, check_destination, check_times, failed, failure};
 use crate::service::Refusal;
 use crate::service::draft::clip_to;
 use crate::service::nodes::health::duration;
@@ -16,11 +16,11 @@ use cairn_wire::ErrorCode;
 
 const DAY_MS: u64 = 86_400_000;
 
-fn refusal(code: ErrorCode, why: impl Into<String>) -> Refusal {
+pub(super) fn refusal(code: ErrorCode, why: impl Into<String>) -> Refusal {
     Refusal::OfService { code, why: why.into() }
 }
 
-fn no_target(name: &str) -> Refusal {
+pub(super) fn no_target(name: &str) -> Refusal {
     let name = clip_to(name, NAME_LEN_MAX);
     refusal(
         ErrorCode::NOENT,
@@ -35,6 +35,15 @@ fn no_schedule(VmJob { vm, .. }: &VmJob) -> Refusal {
 pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Timestamp) -> Result<(), Refusal> {
     match command {
         VmScheduleCommand::Set(job, plan) => set(map, job, plan, now)?,
+        VmScheduleCommand::Job((job, plan)) => backups::set_job(map, job, plan.as_ref())?,
+        VmScheduleCommand::Checked((job, state)) => return backups::record(map, job, *state),
+        VmScheduleCommand::Remove(job) if map.vms.get(job).is_some_and(|it| it.is_of_job) => {
+            let why = format!(
+                "a backup job covers VM {}: give it the tag no-backup, or see `cairn backup job ls`",
+                job.vm
+            );
+            return Err(refusal(ErrorCode::BUSY, why));
+        }
         VmScheduleCommand::Remove(job) => drop(map.vms.remove(job).ok_or_else(|| no_schedule(job))?),
         VmScheduleCommand::Run(job) => {
             let schedule = map.vms.get_mut(job).ok_or_else(|| no_schedule(job))?;
@@ -55,6 +64,12 @@ pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Times
                     format!("invalid path: must be absolute, on one line, and at most {PATH_LEN_MAX} bytes");
                 return Err(refusal(ErrorCode::INVAL, why));
             }
+            if target.key.as_ref().is_some_and(|key| key.0.len() != 64) {
+                return Err(refusal(ErrorCode::INVAL, "invalid backup key: must have 64 hexadecimal digits"));
+            }
+            if map.targets.get(name).is_some_and(|known| known.id != target.id) {
+                forget_backups(map, name);
+            }
             // Two schedules in one directory would prune each other's backups.
             if let Some((other, _)) =
                 map.targets.iter().find(|(other, it)| it.id == target.id && *other != name)
@@ -69,6 +84,11 @@ pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Times
             }
         }
         VmScheduleCommand::RemoveTarget(name) => {
+            if map.jobs.keys().any(|job| job.target == *name) {
+                let why =
+                    format!("a backup job uses '{name}': end it first; `cairn backup job ls` lists all");
+                return Err(refusal(ErrorCode::BUSY, why));
+            }
             if let Some(VmJob { vm, .. }) = map.vms.keys().find(|job| job.backup.as_ref() == Some(name)) {
                 let why = format!(
                     "VM {vm} is backed up to '{name}': end that first with `cairn vm schedule rm {vm} --backup {name}`"
@@ -76,27 +96,41 @@ pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Times
                 return Err(refusal(ErrorCode::BUSY, why));
             }
             map.targets.remove(name).ok_or_else(|| no_target(name))?;
+            forget_backups(map, name);
         }
     }
     map.version += 1;
     Ok(())
 }
 
-fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Result<(), Refusal> {
+fn forget_backups(map: &mut ScheduleMap, target: &str) {
+    for job in map.backups.clone().keys().filter(|job| job.backup.as_deref() == Some(target)) {
+        map.backups.remove(job);
+    }
+}
+
+pub(super) fn check_plan(map: &ScheduleMap, target: Option<&String>, plan: &Plan) -> Result<(), Refusal> {
     check_times(plan.every_ms, &plan.keep)?;
     if plan.at_ms >= DAY_MS || !plan.at_ms.is_multiple_of(60_000) {
         return Err(refusal(ErrorCode::INVAL, "invalid time of day: must be 00:00 to 23:59"));
     }
-    match (&job.backup, &plan.to) {
+    match (target, &plan.to) {
         (Some(_), Some(_)) => return Err(refusal(ErrorCode::INVAL, "a schedule of backups has no mirror")),
         (Some(name), None) if !map.targets.contains_key(name) => return Err(no_target(name)),
         (None, Some((to, _))) => check_destination(map, to)?,
         _ => {}
     }
-    let new = VmSchedule { plan: plan.clone(), since: now, requests: 0, last: None, failure: None };
+    Ok(())
+}
+
+fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Result<(), Refusal> {
+    check_plan(map, job.backup.as_ref(), plan)?;
+    let new = VmSchedule::new(plan.clone(), now);
     let schedule = match map.vms.get(job) {
         // Results say nothing about another mirror.
-        Some(known) if known.plan.to == plan.to => VmSchedule { plan: new.plan, ..known.clone() },
+        Some(known) if known.plan.to == plan.to => {
+            VmSchedule { plan: new.plan, is_of_job: false, ..known.clone() }
+        }
         None if map.vms.len() >= VM_SCHEDULES_MAX => {
             return Err(Refusal::TooMany { what: "schedules of VMs", limit: VM_SCHEDULES_MAX });
         }
@@ -109,7 +143,9 @@ fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Resul
 /// Refuses a schedule for a VM that does not exist.
 pub(in crate::service) fn check_vm(vms: &VmMap, command: &VmScheduleCommand) -> Result<(), Refusal> {
     match command {
-        VmScheduleCommand::Set(VmJob { vm, .. }, _) if !vms.hardware.contains_key(vm) => {
+        VmScheduleCommand::Set(VmJob { vm, .. }, _) | VmScheduleCommand::Checked((VmJob { vm, .. }, _))
+            if !vms.hardware.contains_key(vm) =>
+        {
             Err(refusal(ErrorCode::NOENT, cairn_ha::Refusal::NoVm { vm: vm.clone() }.to_string()))
         }
         _ => Ok(()),
@@ -133,6 +169,11 @@ pub(in crate::service) fn move_vm(map: &mut ScheduleMap, from: &VmName, to: Opti
         }
         map.version += 1;
     }
+    for job in map.backups.clone().keys().filter(|job| job.vm == *from) {
+        if let Some((state, to)) = map.backups.remove(job).zip(to) {
+            map.backups.insert(VmJob { vm: to.clone(), ..job.clone() }, state);
+        }
+    }
 }
 
 /// Returns what is wrong with a schedule.
@@ -150,8 +191,10 @@ pub(super) fn problem(VmJob { vm, backup }: &VmJob, schedule: &VmSchedule, now: 
     if let Some(why) = failure(schedule.failure.as_ref()) {
         return Some(format!("{what} fails: {why}; {newest}"));
     }
-    // A weekly backup must not be missing for another week before anybody is told.
-    let every_ms = schedule.plan.every_ms;
-    let late_ms = (LATE_INTERVALS * every_ms).min(every_ms + DAY_MS / 2).max(LATE_MIN_MS);
-    (age_ms > late_ms).then(|| format!("{what} is late: {newest}"))
+    (age_ms > late_ms(&schedule.plan)).then(|| format!("{what} is late: {newest}"))
+}
+
+/// A weekly backup must not be missing for another week before anybody is told.
+pub(super) fn late_ms(Plan { every_ms, .. }: &Plan) -> u64 {
+    (LATE_INTERVALS * every_ms).min(every_ms + DAY_MS / 2).max(LATE_MIN_MS)
 }

@@ -5,7 +5,7 @@ use super::{images, misfit, refused, spec_of};
 use crate::service::Refusal;
 use crate::service::services::ServiceDraft;
 use cairn_ha::{Command, Incarnation, Phase, Spec, Vm, VmName};
-use cairn_mon_api::hardware::{Change, Disk, DiskKind};
+use cairn_mon_api::hardware::{Change, CpuModel, Disk, DiskKind};
 use cairn_mon_api::{Hardware, MovedDisk, Running, VmMap, VmPatch};
 use cairn_types::Level;
 use cairn_wire::ErrorCode;
@@ -149,6 +149,8 @@ pub(super) fn set_needs(vm: &mut Vm, next: &Hardware, running: Option<&Running>)
     let running = running.filter(|_| matches!(vm.placement.phase, Phase::Started | Phase::Migrate));
     vm.spec.needs = next.needs();
     vm.spec.ports = next.host_ports();
+    vm.spec.startup = next.startup;
+    vm.spec.has_host_cpu = running.map_or(next, |it| &it.hardware).cpu == CpuModel::Host;
     if let Some(Running { hardware, .. }) = running {
         vm.spec.memory_mib = vm.spec.memory_mib.max(hardware.total_memory_mib());
         vm.spec.bridges.extend(hardware.bridges());

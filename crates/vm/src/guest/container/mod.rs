@@ -22,6 +22,9 @@ pub fn archive(start: &Start) -> Vec<u8> {
     SCRIPTS.iter().for_each(|(path, script)| archive.add(path, script.as_bytes()));
     let mut add = |name: &str, text: String| archive.add(&format!("cairn/{name}"), text.as_bytes());
     add("instance", format!("{:032x}\n", start.hardware.uuid));
+    if start.hardware.cloud_init.is_in_service {
+        add("in-service", String::new());
+    }
     add("hostname", lines([&start.vm]));
     add("keys", lines(&init.ssh_keys));
     add("resolv.conf", lines(init.dns.iter().map(|ip| format!("nameserver {ip}"))));

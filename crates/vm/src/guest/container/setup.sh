@@ -19,8 +19,11 @@ mount_modules() {
 
 # Runs at the first start, and at that of each clone.
 set_identity() {
-  put /etc/machine-id <$own/instance
-  rm -f /etc/ssh/ssh_host_*_key /etc/ssh/ssh_host_*_key.pub /var/lib/dbus/machine-id /var/lib/systemd/random-seed
+  # An imported container stays the machine that it was.
+  if [ ! -e $own/in-service ]; then
+    put /etc/machine-id <$own/instance
+    rm -f /etc/ssh/ssh_host_*_key /etc/ssh/ssh_host_*_key.pub /var/lib/dbus/machine-id /var/lib/systemd/random-seed
+  fi
   if [ -x /usr/sbin/sshd ]; then ssh-keygen -A || return; fi
   if [ ! -e $kept/instance ]; then
     [ ! -d /etc/network ] || printf 'auto lo\niface lo inet loopback\n' | put /etc/network/interfaces

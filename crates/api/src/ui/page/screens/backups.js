@@ -2,12 +2,13 @@
 import { confirm, plainOptions, retype } from '../action.js';
 import { at } from '../api.js';
 import { h } from '../draw.js';
+import { duration } from '../history.js';
 import { count, linkTo, moment, remark, tile } from '../layout.js';
 import { bytes, button, may, state, table, words } from '../parts.js';
 import { badge } from '../status.js';
 import { ownPools } from '../vm/fields.js';
 import { schedules } from '../vm/schedules.js';
-import { RARE_MS, watched } from '../watch.js';
+import { RARE_MS, watch, watched } from '../watch.js';
 
 const GOES_ON = 'It continues if you close this dialog. Activity shows the result.';
 /** Most names of VMs without a backup that are shown. */
@@ -34,9 +35,41 @@ export function backups(cluster) {
           call: () => ['backup target rm', { name }], done: 'The target is removed',
         }), `target ${name}`),
       ]), 'There is no target. A target is a directory that every machine has, such as a mounted NAS.', isAdmin && button('Add a target', addTarget)),
+      targets.length > 0 && jobs(targets, cluster),
       list('All backups', all, cluster),
     ];
   })];
+}
+
+/**
+ * The jobs that back up many VMs.
+ * @param {Backups['targets']} targets
+ * @param {Cluster} cluster
+ */
+function jobs(targets, { me, vms }) {
+  /** @type {{ target: string, tag: string | null, every_ms: number, at: string, keep: string }[]} */
+  const all = watch('backup-jobs', RARE_MS) ?? [];
+  const rows = all.map(({ target, tag, every_ms, at: time, keep }) => {
+    const which = tag ? `VMs with tag ${tag}` : 'all VMs';
+    return [which, target, duration(every_ms), time, keep, may(me, '/vms') && button('Remove', () => confirm({
+      title: `Remove the job for ${which}`, verb: 'Remove', isDangerous: true, note: 'Its backups stay.',
+      call: () => ['backup job rm', {}, { tag, target }], done: 'The job is removed',
+    }), `the job for ${which} in ${target}`)];
+  });
+  return table('Jobs', ['For', 'Target', 'Every', 'From (UTC)', 'Retention', ''], rows, 'There is no job. A job also backs up VMs that are created later.',
+    may(me, '/vms') && button('Add a job', () => confirm({
+      title: 'Add a backup job',
+      verb: 'Add',
+      fields: [
+        { name: 'tag', label: 'VMs with tag', options: [['', 'All VMs'], ...plainOptions([...new Set(vms.flatMap(({ tags }) => tags))].sort())] },
+        { name: 'target', label: 'Target', options: plainOptions(targets.map(({ name }) => name)) },
+        { name: 'every', label: 'Every', value: '1d' },
+        { name: 'at', label: 'From (UTC)', type: 'time', value: '02:00' },
+        { name: 'keep', label: 'Retention', value: '24h,7d,4w,6mo' },
+      ],
+      call: (options) => ['backup job add', {}, options],
+      done: 'The job is added',
+    })));
 }
 
 /**
@@ -75,7 +108,8 @@ function list(title, all, { me, vms }, tools) {
     const what = `backup ${backup} of ${name}`;
     return [
       moment(it.created_ms), it.vm_now ? linkTo('vm', name) : `${name} (${it.uuid.slice(0, 8)}, gone)`, target, bytes(it.size), bytes(it.stored),
-      it.problem ? state(it.problem, false) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']), remark(it.note) ?? (it.scheduled ? 'scheduled' : null),
+      it.problem ? badge(['damaged', 'bad']) : badge(it.verified_ms ? ['verified', 'good'] : ['not verified', 'off']),
+      remark(it.problem ?? it.note) ?? (it.scheduled ? 'scheduled' : null),
       may(me, `/vms/${name}`) && [
         may(me, '/vms') && button('Restore', () => restore(it, existing, me), what),
         button('Verify', () => confirm({
@@ -108,9 +142,10 @@ function restore({ vm, vm_now, id: backup, target }, existing, me) {
       { name: 'as', label: 'Name', value: existing.has(name) ? `${name}-restored` : name },
       as === name && existing.has(name) && { ...retype(as), hint: `This replaces ${as}, which must be stopped. Its present disks are detached and kept.` },
       { name: 'pool', label: 'Pool', optional: true, options: [['', 'As in the backup'], ...plainOptions(ownPools(me))] },
+      !(as === name && existing.has(name)) && { name: 'unique', label: 'New UUID and addresses, as for a test', type: 'checkbox', value: false },
       { name: 'start', label: 'Start it afterwards', type: 'checkbox', value: false },
     ],
-    call: ({ as, pool, start }) => ['backup restore', { name }, { backup, target, as: as !== name && as, replace: as === name && existing.has(name), pool, start }],
+    call: ({ as, pool, unique, start }) => ['backup restore', { name }, { backup, target, as: as !== name && as, replace: as === name && existing.has(name), pool, unique, start }],
     done: 'The VM is restored',
   });
 }

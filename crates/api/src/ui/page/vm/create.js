@@ -2,7 +2,7 @@
 import { confirm } from '../action.js';
 import { h } from '../draw.js';
 import { may } from '../parts.js';
-import { SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, netOption, poolField, size, sizeField } from './fields.js';
+import { SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, loginFields, netOption, poolField, size, sizeField } from './fields.js';
 
 /**
  * How an image is used, by the option that says so.
@@ -66,6 +66,7 @@ export function create(me, snapshot) {
         { ...link, group: 'Connection' },
         detail,
         ...(use && use !== 'iso' ? [{ ...key, group: use === 'from' ? 'Cloud-init' : 'Access' }, ...addresses] : []),
+        ...(use === 'from' ? loginFields() : []),
         { name: 'start', label: 'Start it now', type: 'checkbox', value: true },
       ];
     },
@@ -86,7 +87,7 @@ export function create(me, snapshot) {
  * @param {Vm} vm
  * @param {string} [snapshot]
  */
-export function clone({ name, template }, snapshot) {
+export function clone({ name, template, container }, snapshot) {
   const [key, ...addresses] = initFields();
   confirm({
     title: `Clone ${name}${snapshot ? ` at ${snapshot}` : ''}`,
@@ -98,6 +99,7 @@ export function clone({ name, template }, snapshot) {
       { name: 'full', label: 'Mode', optional: true, options: MODES.slice(template || snapshot ? 0 : 1) },
       { ...key, group: 'Cloud-init', placeholder: 'as the original' },
       ...addresses,
+      ...(container ? [] : loginFields()),
       { name: 'start', label: 'Start it now', type: 'checkbox', value: false },
     ],
     call: (values) => ['vm clone', { name, new: values.clone }, { snapshot, full: Boolean(values.full), ...initOptions(values), start: values.start }],

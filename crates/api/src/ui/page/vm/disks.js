@@ -5,7 +5,7 @@ import { bytes, button, may, table } from '../parts.js';
 import { GIB, MIB, freeImages, isIso, ownPools, poolField, size, sizeField } from './fields.js';
 
 /** @type {Record<string, string>} */
-const BUSES = { virtio: 'VirtIO', sata: 'SATA' };
+const BUSES = { virtio: 'VirtIO', sata: 'SATA', scsi: 'VirtIO SCSI' };
 /** @type {Record<string, string>} */
 const KINDS = { disk: 'Hard disk', cdrom: 'CD', 'read-only': 'Read-only disk' };
 

@@ -126,7 +126,19 @@ export const initFields = (guest) => [
 ];
 
 /**
+ * The login and the user data. A container has neither.
+ * @param {Hardware['guest']} [guest]
+ * @returns {Field[]}
+ */
+export const loginFields = (guest) => [
+  { name: 'user', label: 'Login user', optional: true, placeholder: 'The default of the image', value: guest?.user ?? '' },
+  { name: 'password', label: 'Console password', type: 'password', optional: true, placeholder: guest?.has_password ? 'Unchanged' : undefined },
+  { name: 'user_data', label: 'User data', type: 'textarea', optional: true, placeholder: guest?.has_user_data ? 'Unchanged' : '#cloud-config', hint: 'They run once, at the next start.' },
+];
+
+/**
  * The options for those fields.
  * @param {Values} values
  */
-export const initOptions = ({ ssh_key, ip, gateway, dns }) => ({ ssh_key, ip: listOf(ip), gateway: listOf(gateway), dns: listOf(dns) });
+export const initOptions = ({ ssh_key, ip, gateway, dns, user, password, user_data }) => (
+  { ssh_key, ip: listOf(ip), gateway: listOf(gateway), dns: listOf(dns), user, password, user_data });

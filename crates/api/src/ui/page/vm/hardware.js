@@ -4,7 +4,7 @@ import { h } from '../draw.js';
 import { card, count, facts } from '../layout.js';
 import { bytes, button, may, table, words } from '../parts.js';
 import { disks } from './disks.js';
-import { GIB, SYSTEMS, initFields, initOptions, linkFields, netOption, size, sizeField } from './fields.js';
+import { GIB, SYSTEMS, initFields, initOptions, linkFields, loginFields, netOption, size, sizeField } from './fields.js';
 
 /** @type {Record<string, string>} */
 const MODELS = { virtio: 'VirtIO', e1000: 'Intel E1000' };
@@ -46,7 +46,10 @@ export function hardware(vm, { me }) {
         'IP address': guest.ip.join(', '),
         Gateway: guest.gateway.join(', '),
         'DNS servers': guest.dns.join(', '),
-      }), isMine && button('Edit', () => editInit(name, guest), 'keys and addresses'))),
+        'Login user': !vm.container && guest.user,
+        Password: guest.has_password && 'set',
+        'User data': guest.has_user_data && h('code', null, `cairn vm user-data ${name}`),
+      }), isMine && button('Edit', () => editInit(vm, guest), 'keys and addresses'))),
     disks(name, next, me),
     table('Network devices', ['Device', 'Network', '>VLAN tag', 'MAC address', 'Model', '>MTU', ''], next.nets.map((net) => [
       net.id, net.bridge ?? ['NAT', ...net.forwards].join(', '), net.vlan, net.mac, MODELS[net.model], net.mtu,
@@ -101,13 +104,13 @@ function editOptions(name, now) {
 
 /**
  * Changes what cloud-init sets up.
- * @param {string} name
+ * @param {Vm} vm
  * @param {Hardware['guest']} guest
  */
-function editInit(name, guest) {
+function editInit({ name, container }, guest) {
   /** @type {Values} */
   const cleared = { ssh_key: '\n', ip: 'dhcp', gateway: 'none', dns: 'none' };
-  edit('Keys and addresses', name, initFields(guest),
+  edit('Keys and addresses', name, [...initFields(guest), ...(container ? [] : loginFields(guest))],
     (changed) => initOptions(Object.fromEntries(Object.entries(changed).map(([field, value]) => [field, value || cleared[field]]))));
 }
 

@@ -1,9 +1,10 @@
 /** @file A table of VMs. */
 import { REUSED, h } from '../draw.js';
 import { linkTo } from '../layout.js';
-import { age, bytes, table } from '../parts.js';
+import { age, bytes, button, may, table } from '../parts.js';
 import { badge, byName, vmStatus } from '../status.js';
 import { repaint, watch } from '../watch.js';
+import { bulk } from './bulk.js';
 import { actions } from './power.js';
 
 /**
@@ -18,6 +19,7 @@ const ORDERS = {
   'Last change': (vm) => -vm.since_ms,
 };
 let order = 'Name';
+let tag = '';
 /**
  * The buttons of the last picture. They are most of its nodes.
  * @type {Map<string, View>}
@@ -34,6 +36,15 @@ function sort({ target }) {
 }
 
 /**
+ * Takes the choice of a tag.
+ * @param {{ target: HTMLSelectElement }} event
+ */
+function filter({ target }) {
+  tag = target.value;
+  repaint();
+}
+
+/**
  * The table.
  * @param {Vm[]} vms
  * @param {Cluster} cluster
@@ -44,16 +55,24 @@ export function list(vms, cluster, empty) {
   const rank = (/** @type {Vm} */ vm) => ORDERS[order](vm, guests.get(vm.name));
   const before = drawn;
   drawn = new Map();
-  const rows = vms.toSorted((a, b) => rank(a) - rank(b) || byName(a, b)).map((vm) => {
+  const tags = [...new Set(vms.flatMap((vm) => vm.tags))].sort();
+  const shown = vms.filter((vm) => !tags.includes(tag) || vm.tags.includes(tag));
+  const rows = shown.toSorted((a, b) => rank(a) - rank(b) || byName(a, b)).map((vm) => {
     const guest = vm.condition === 'running' ? guests.get(vm.name) : undefined;
     const key = [vm.name, vm.state, vm.node, vm.template, vm.hold, vm.restart, vm.maintenance, cluster.me.changes].join();
     drawn.set(key, before.get(key) ?? h('span', { key: REUSED }, actions(vm, cluster, true)));
     return [
-      linkTo('vm', vm.name), badge(vmStatus(vm)), h('span', { title: vm.reason }, vm.state), vm.node, guest?.addresses[0],
+      vm.tags.length ? [linkTo('vm', vm.name), ' ', h('span', { class: 'dim' }, vm.tags.join(', '))] : linkTo('vm', vm.name),
+      badge(vmStatus(vm)), h('span', { title: vm.reason }, vm.state), vm.node, guest?.addresses[0],
       guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), age(vm.since_ms, cluster.status.time), drawn.get(key),
     ];
   });
-  const tools = vms.length > 1 && h('label', { key: 'order' }, 'Sort by ',
-    h('select', { onchange: sort }, Object.keys(ORDERS).map((name) => h('option', { selected: name === order }, name))));
+  const tools = vms.length > 1 && [
+    tags.length > 0 && h('label', { key: 'tag' }, 'Tag ',
+      h('select', { onchange: filter }, ['', ...tags].map((name) => h('option', { key: name, value: name, selected: name === tag }, name || 'Any')))),
+    h('label', { key: 'order' }, 'Sort by ',
+      h('select', { onchange: sort }, Object.keys(ORDERS).map((name) => h('option', { selected: name === order }, name)))),
+    may(cluster.me, '/vms') && button('Bulk action', () => bulk(shown.toSorted(byName), cluster)),
+  ];
   return table('Virtual machines', ['Name', 'Status', 'HA state', 'Machine', 'IP address', '>CPUs', '>Memory', '>Since', ''], rows, empty, tools);
 }

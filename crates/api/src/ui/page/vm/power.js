@@ -98,6 +98,8 @@ export function haSettings(vm) {
     { name: 'maintenance', label: 'Before maintenance', value: vm.maintenance, options: Object.entries(MAINTENANCE) },
     ...('priority' in vm ? [
       { name: 'priority', label: 'Start priority', type: 'number', value: vm.priority, hint: 'VMs with a higher one are placed and started first.' },
+      { name: 'start_order', label: 'Start order', value: vm.start_order ?? 'none', hint: 'It waits while VMs with a lower number boot.' },
+      { name: 'start_delay', label: 'Start delay (seconds)', type: 'number', min: 0, max: 600, value: vm.start_delay_s },
       { name: 'max_restart', label: 'Max. restarts', type: 'number', min: 0, value: vm.max_restart },
       { name: 'max_relocate', label: 'Max. relocations', type: 'number', min: 0, value: vm.max_relocate },
     ] : []),

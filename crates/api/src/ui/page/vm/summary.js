@@ -1,10 +1,11 @@
 /** @file The first tab of a VM. */
+import { confirm, listOf } from '../action.js';
 import { at } from '../api.js';
 import { metrics } from '../chart.js';
 import { h } from '../draw.js';
 import { duration } from '../history.js';
 import { card, count, facts, gauge, linkTo, moment } from '../layout.js';
-import { age, bytes, words } from '../parts.js';
+import { age, bytes, button, may, words } from '../parts.js';
 import { watch } from '../watch.js';
 
 /**
@@ -12,7 +13,7 @@ import { watch } from '../watch.js';
  * @param {VmDetail} vm
  * @param {Cluster} cluster
  */
-export function summary(vm, { status, nodes }) {
+export function summary(vm, { status, nodes, me }) {
   const { cpus, memory, disks, nets, firmware, tpm, secure_boot } = vm.current;
   const guest = /** @type {Guest[] | undefined} */ (watch('guests'))?.find(({ name }) => vm.condition === 'running' && name === vm.name);
   /** @type {Availability | undefined} */
@@ -40,7 +41,31 @@ export function summary(vm, { status, nodes }) {
         Boot: vm.container ? 'container in a light VM' : [firmware.toUpperCase(), secure_boot && ', Secure Boot', tpm && ', TPM'],
         Disks: lines(disks.filter(({ kind }) => kind === 'disk').map(({ image, size }) => `${image}, ${bytes(size)}`)),
         Network: lines(nets.map(({ bridge, vlan }) => `${bridge ?? 'NAT'}${vlan ? `, VLAN ${vlan}` : ''}`)),
-      }))),
+        Tags: vm.tags.join(', '),
+        Notes: vm.notes.trim() !== '' && lines(vm.notes.split('\n')),
+      }), may(me, `/vms/${vm.name}`) && button('Tags and notes', () => editLabels(vm)))),
     !vm.template && metrics(`vm ${vm.name}`),
   ];
+}
+
+/**
+ * Changes the tags and the notes.
+ * @param {VmDetail} vm
+ */
+function editLabels({ name, tags, notes }) {
+  confirm({
+    title: `Tags and notes of ${name}`,
+    verb: 'Save',
+    fields: [
+      { name: 'tags', label: 'Tags', optional: true, value: tags.join(' '), placeholder: 'prod web' },
+      { name: 'notes', label: 'Notes', type: 'textarea', optional: true, value: notes },
+    ],
+    call: (values) => ['vm set', { name }, {
+      tag: listOf(values.tags).filter((tag) => !tags.includes(tag)),
+      untag: tags.filter((tag) => !listOf(values.tags).includes(tag)),
+      // An empty text would be left out.
+      notes: values.notes !== notes && (values.notes || ' '),
+    }],
+    done: 'Saved',
+  });
 }

@@ -1,0 +1,230 @@
+//! Tries what VMs need on each machine, with a guest that consists of one boot sector.
+
+use super::prelude::*;
+use super::vm::{ask, start};
+use super::vm_defaults::{new_hardware, reports};
+use super::vm_wait::{destination, until_it_has_moved, until_it_stops};
+use crate::sentence;
+use crate::vm::Found;
+use crate::vm::copies::NewImages;
+use cairn_client::image::{self, OpenMode, Piece};
+use cairn_ha::{Command, Processor, Restart, Rule, Spec, VmName};
+use cairn_mon_api::hardware::{Bus, CPU_EXTRAS, Disk, DiskKind, MEMORY_MIB_MIN, Need};
+use cairn_mon_api::{Hardware, NodeStatus, VmCommand};
+use cairn_types::HostName;
+
+const NAME: &str = "cairn-node-check";
+/// Marks the VM as one that this command may remove.
+const NOTES: &str = "Made by `cairn node check`, which also removes it.";
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Counts in memory, and writes the count and the hypervisor's signature to the second sector, 18 times a second.
+#[rustfmt::skip]
+const PROGRAM: &[u8] = &[
+    0x31, 0xc0, 0x8e, 0xd8, 0x8e, 0xc0,       // xor ax,ax; mov ds,ax; mov es,ax
+    0x66, 0xb8, 0, 0, 0, 0x40, 0x0f, 0xa2,    // mov eax,0x40000000; cpuid
+    0x66, 0x89, 0x1e, 0x04, 0x80,             // mov [0x8004],ebx
+    0x66, 0xc7, 0x06, 0x00, 0x80, 0, 0, 0, 0, // mov dword [0x8000],0
+    0x66, 0xff, 0x06, 0x00, 0x80,             // again: inc dword [0x8000]
+    0xb8, 0x01, 0x03, 0xbb, 0x00, 0x80,       // mov ax,0x0301; mov bx,0x8000
+    0xb9, 0x02, 0x00, 0xba, 0x80, 0x00,       // mov cx,2; mov dx,0x80
+    0xcd, 0x13, 0xfb, 0xf4, 0xeb, 0xe9,       // int 0x13; sti; hlt; jmp again
+];
+
+outputs! {
+    /// What a machine does for guests. `accelerator` is what the guest has seen: `kvm` or `tcg`.
+    CheckedNode {
+        node: String,
+        accelerator: Option<String>,
+        processor: Vec<String>,
+        cpu_flags: Vec<String>,
+        secure_boot_2023: bool,
+        migrated_to: Option<String>,
+        migration_ms: Option<u64>,
+        problem: Option<String>,
+    }
+    /// The machines that can run VMs.
+    Checked { #[schema(inline)] nodes: Vec<CheckedNode> }
+}
+
+/// Boot a tiny guest on each machine, live-migrate it, and report what works
+///
+/// The guest has the hardware of a new VM, without a network, and writes to its disk all the time. The exit code is 1
+/// if a machine has a problem.
+#[derive(clap::Args)]
+pub struct Check {
+    /// Pool for its disk
+    #[arg(long, default_value = "vms")]
+    pool: String,
+}
+
+struct Trial<'a> {
+    admin: &'a Admin,
+    name: VmName,
+}
+
+impl Trial<'_> {
+    async fn create(&self, pool: &str) -> anyhow::Result<Found> {
+        let Trial { admin, name } = self;
+        let mut hardware =
+            Hardware { memory_mib: MEMORY_MIB_MIN, notes: NOTES.to_owned(), ..new_hardware(admin).await? };
+        hardware.tags.insert(cairn_mon_api::vm_schedules::NO_BACKUP.to_owned());
+        super::vm_change::check(&hardware, admin.mon().osd_map().await?.levels.cluster)?;
+        let sector = [PROGRAM, &vec![0; 510 - PROGRAM.len()], &[0x55, 0xaa]].concat();
+        let mut images = NewImages::new(*admin);
+        let stored = images.store(&admin.pool(pool).await?, NAME, 4 << 20, sector).await;
+        let disk = images.keep_if(stored).await?;
+        hardware.add_disk(Disk::new(disk.clone(), DiskKind::Disk), Bus::Virtio)?;
+        let (uuid, spec) = (hardware.uuid, Spec { restart: Restart::Never, ..Spec::default() });
+        images
+            .hand_over(name, uuid, VmCommand::Create { vm: name.clone(), hardware: Box::new(hardware), spec })
+            .await?;
+        Found::get(admin.client().await?, &disk).await
+    }
+
+    async fn unpin(&self) -> anyhow::Result<()> {
+        for (rule, _) in
+            self.admin.mon().vms().await?.rules.iter().filter(|(_, it)| it.vms().contains(&self.name))
+        {
+            ask(self.admin, Command::RemoveRule { rule: *rule }).await?;
+        }
+        Ok(())
+    }
+
+    /// Also removes what a killed check has left.
+    async fn remove(&self) -> anyhow::Result<()> {
+        let Trial { admin, name } = self;
+        let Some(whole) = crate::vm::vm_named(*admin, name).await? else { return Ok(()) };
+        anyhow::ensure!(whole.hardware.notes == NOTES, "another VM has the name {name}: rename it");
+        ask(admin, Command::Stop { vm: name.clone(), at_once: true }).await?;
+        until_it_stops(&admin.session, name, Duration::ZERO).await?;
+        self.unpin().await?;
+        for reference in whole.hardware.written_images().filter(|image| image.name.starts_with(NAME)) {
+            if let Some(disk) = Found::find(admin.client().await?, reference).await? {
+                image::remove(&disk.pool, &disk.name, |_, _| {}).await?;
+            }
+        }
+        ask(admin, Command::Remove { vm: name.clone() }).await.map(drop)
+    }
+
+    /// Waits for the guest's next write. Returns its count and the accelerator.
+    async fn next_write(disk: &Found) -> anyhow::Result<(u32, String)> {
+        let (image, since) = (disk.open(OpenMode::ReadOnly).await?, Instant::now());
+        let before = Piece::concat(image.read(512, 8).await?);
+        while since.elapsed() < WRITE_TIMEOUT {
+            let now = Piece::concat(image.read(512, 8).await?);
+            if now != before {
+                return Ok((
+                    u32::from_le_bytes(now[..4].try_into()?),
+                    now[4..7].escape_ascii().to_string().to_lowercase(),
+                ));
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        bail!("the guest has not written to its disk for {} s", WRITE_TIMEOUT.as_secs())
+    }
+
+    async fn run(
+        &self,
+        pool: &str,
+        from: &HostName,
+        to: &HostName,
+        result: &mut CheckedNode,
+    ) -> anyhow::Result<()> {
+        let (Trial { admin, name }, disk) = (self, self.create(pool).await?);
+        let pin = Rule::Nodes {
+            vms: [name.clone()].into(),
+            nodes: [(from.clone(), 0)].into(),
+            is_strict: true,
+            has_failback: false,
+        };
+        ask(admin, Command::AddRule { rule: pin, accepts_moves: false }).await?;
+        start(admin, name).await?;
+        let (count, accelerator) = Trial::next_write(&disk).await?;
+        result.accelerator = Some(accelerator);
+        if from != to {
+            self.unpin().await?;
+            let (to, since) = (destination(&admin.session, name, Some(to), from).await?, Instant::now());
+            ask(admin, Command::Migrate { vm: name.clone(), to: to.clone() }).await?;
+            until_it_has_moved(&admin.session, name, &to).await?;
+            result.migration_ms = Some(text::millis(since.elapsed()));
+            let after =
+                Trial::next_write(&disk).await.with_context(|| format!("after its migration to {to}"))?.0;
+            anyhow::ensure!(after > count, "the guest has lost its memory in the migration to {to}");
+            result.migrated_to = Some(to.to_string());
+        }
+        Ok(())
+    }
+}
+
+impl CheckedNode {
+    fn new(machine: &NodeStatus) -> CheckedNode {
+        let features = machine.report.as_ref().map(|it| it.guest_features.clone()).unwrap_or_default();
+        let flags = CPU_EXTRAS.iter().filter(|flag| features.contains(&Need::CpuFlag(flag).into()));
+        CheckedNode {
+            node: machine.name.to_string(),
+            processor: Processor::among(&features)
+                .iter()
+                .flat_map(Processor::features)
+                .map(Into::into)
+                .collect(),
+            cpu_flags: flags.map(ToString::to_string).collect(),
+            secure_boot_2023: features.contains(&Need::SecureBoot2023.into()),
+            ..CheckedNode::default()
+        }
+    }
+
+    fn describe(&self) -> String {
+        let mut lines = vec![format!(
+            "{}: {}",
+            self.node,
+            self.problem.as_ref().map_or("ok".into(), |why| format!("FAILED: {why}"))
+        )];
+        let how = |it: &String| if it == "kvm" { "with KVM" } else { "emulated, without KVM" };
+        lines.extend(self.accelerator.iter().map(|it| format!("a guest boots and writes, {}", how(it))));
+        lines.extend(
+            self.migrated_to
+                .iter()
+                .zip(self.migration_ms)
+                .map(|(to, ms)| format!("it migrates to {to} in {ms} ms")),
+        );
+        if !self.processor.is_empty() {
+            lines.push(self.processor.join(", "));
+            lines.push(format!("further CPU flags: {}", self.cpu_flags.join(" ")));
+            lines.push(format!(
+                "Secure Boot certificates of 2023: {}",
+                if self.secure_boot_2023 { "yes" } else { "no" }
+            ));
+        }
+        lines.join("\n  ")
+    }
+}
+
+impl Action for Check {
+    const COMMAND: &str = "node check";
+    const RIGHT: &str = NODES;
+    const IS_LONG: bool = true;
+    type Output = Checked;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.require(VMS, None)?;
+        admin.require(POOLS, Some(&self.pool))?;
+        admin.pool(&self.pool).await?;
+        crate::local::nodes::require(admin).await?;
+        let mut machines = reports(admin).await?;
+        machines.retain(|it| it.report.as_ref().is_none_or(|report| report.best_cpu.is_some()));
+        anyhow::ensure!(!machines.is_empty(), "no machine can run VMs: install qemu-system-x86");
+        let (trial, mut nodes) = (Trial { admin, name: NAME.parse()? }, Vec::new());
+        let tried = admin.interruptible(async {
+            for (machine, next) in machines.iter().zip(machines.iter().cycle().skip(1)) {
+                trial.remove().await?;
+                let mut result = CheckedNode::new(machine);
+                let outcome = trial.run(&self.pool, &machine.name, &next.name, &mut result).await;
+                nodes.push(CheckedNode { problem: outcome.err().as_ref().map(sentence), ..result });
+            }
+            anyhow::Ok(())
+        });
+        tried.await.and(trial.remove().await)?;
+        done(nodes.iter().map(CheckedNode::describe).collect::<Vec<_>>().join("\n"), Checked { nodes })
+    }
+}
