@@ -60,7 +60,7 @@ function details(vm, note) {
   };
   return {
     'vms/web-1': {
-      ...vm, priority: 0, max_restart: 1, max_relocate: 1, current, next: vm.has_pending ? { ...current, memory: 8 * GIB } : null,
+      ...vm, notes: '', priority: 0, max_restart: 1, max_relocate: 1, current, next: vm.has_pending ? { ...current, memory: 8 * GIB } : null,
       pending: vm.has_pending ? ['memory: 4 GiB to 8 GiB'] : [], pending_reason: null,
       timeline: ['n2 is silent', 'fenced', 'placed on n1', 'started'].map((what, at) => ({ what, at_ms: now - 5 * HOUR + at * 1600 })),
     },
@@ -95,7 +95,8 @@ export function sample(size, note = 'Debian 13') {
   const vms = many(size, (at) => ({
     name: `${ROLES[at % 6]}-${Math.floor(at / 6) + 1}`, state: 'started', condition: 'running', node: `n${(at % 7) + 1}`, since_ms: now - 5 * HOUR * (at + 1),
     reason: 'requested', error: null, network_fault: null, emulated: false, migration: null, restart: 'always', maintenance: 'migrate',
-    memory: 4 * GIB * (1 + (at % 4)), cpus: 2 + 2 * (at % 4), template: false, container: false, has_pending: isLarge, hold: null, ...unusual[((at % 96) - 9) / 6],
+    memory: 4 * GIB * (1 + (at % 4)), cpus: 2 + 2 * (at % 4), template: false, container: false, has_pending: isLarge, hold: null,
+    tags: at % 3 === 2 ? ['prod'] : [], start_order: null, start_delay_s: 0, ...unusual[((at % 96) - 9) / 6],
   }));
   const osds = nodes.flatMap(({ name, state, osds: ids }) => ids.map((id) => ({
     id, state, machine: name, device: `/dev/nvme${id % 2}n1`, total_bytes: 3.5 * TIB, used_bytes: (1.2 + noise(id) / 4) * TIB, pgs: 96, commit_latency_us: 400,
@@ -169,6 +170,7 @@ export function sample(size, note = 'Debian 13') {
     'nodes/n1/history': history,
     'vms/web-1/history': history,
     backups: { targets, backups },
+    'backup-jobs': [{ target: targets[0].name, tag: 'prod', every_ms: 86_400_000, at: '02:00', keep: '24h,7d,4w,6mo' }],
     'vms/web-1/backups': { targets, backups: backups.filter(({ vm }) => vm === 'web-1') },
     ...details(vms[0], note),
   };

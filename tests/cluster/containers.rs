@@ -52,15 +52,31 @@ pub fn type_on_screen(host: &Host, line: &str) {
     }
 }
 
+fn import_kernel(host: &Host) {
+    let kernel = tools::cached("CAIRN_GUEST_KERNEL", "guest-kernel");
+    sh(host, &format!("mkdir -p lib/modules && cp -r {} lib/modules/6.1 && mkdir boot", kernel.display()));
+    sh(host, "mv lib/modules/6.1/vmlinuz boot/vmlinuz-6.1 && cairn vm kernel import --root .");
+}
+
+#[test]
+fn a_container_of_proxmox_keeps_its_identity() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    import_kernel(host);
+    let config = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/files/tests/samples/pct.conf");
+    sh(host, &format!("{TEMPLATE} && echo mine >root/etc/machine-id && install -D {config} dump/etc/vzdump/pct.conf"));
+    sh(host, "truncate -s 1G root/lastlog && tar --sparse -czf vzdump.tar.gz -C dump ./etc/vzdump/pct.conf -C ../root .");
+    sh(host, "cairn vm import vzdump.tar.gz --name web --bridge user --start");
+    assert_eq!(typed(host, "cat /etc/machine-id /sys/class/net/eth0/address", ":"), "mine bc:24:11:00:00:01");
+}
+
 #[test]
 fn a_container_is_set_up_measured_and_restarted_after_a_panic() {
     let hosts = one_machine();
     let (host, neighbour) = (&hosts.all()[0], hosts.connect_guests());
-    let kernel = tools::cached("CAIRN_GUEST_KERNEL", "guest-kernel");
     let key = |name: &str| format!("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI{} {name}", "A".repeat(43));
     sh(host, &format!("{TEMPLATE} && echo {} >ann && echo {} >bob", key("ann"), key("bob")));
-    sh(host, &format!("mkdir -p lib/modules && cp -r {} lib/modules/6.1 && mkdir boot", kernel.display()));
-    sh(host, "mv lib/modules/6.1/vmlinuz boot/vmlinuz-6.1 && cairn vm kernel import --root .");
+    import_kernel(host);
     host.refused(&["vm", "create", "web", "--template", "ann"], "not a tar archive");
     host.refused(
         &["vm", "create", "web", "--template", "tiny.tar.gz", "--container-kernel", "5"],

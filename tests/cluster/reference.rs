@@ -166,6 +166,9 @@ const COMMANDS: &str = "
     backup verify
     backup restore web --replace
     backup rm web TOKEN
+    backup job add --every 1d --tag none
+    backup job ls
+    backup job rm --tag none
     backup target rm nas
     vm schedule add web --every 1d
     vm schedule ls
@@ -212,6 +215,7 @@ const NEED_MORE: &[&str] = &[
     "notify rm",
     "metrics alerts",
     "metrics grafana",
+    "backup serve",
     "cluster shutdown",
     "encryption unlock",
     "ha lease",
@@ -220,6 +224,7 @@ const NEED_MORE: &[&str] = &[
     "node blink",
     "node bridge create",
     "node bridge rm",
+    "node check",
     "node restart",
     "node rm",
     "osd replace",
@@ -230,6 +235,10 @@ const NEED_MORE: &[&str] = &[
     "rule rm",
     "task stop",
     "user log",
+    "vm bulk backup",
+    "vm bulk migrate",
+    "vm bulk shutdown",
+    "vm bulk start",
     "vm cd eject",
     "vm cd insert",
     "vm console",
@@ -239,6 +248,7 @@ const NEED_MORE: &[&str] = &[
     "vm disk move",
     "vm disk resize",
     "vm disk set",
+    "vm import",
     "vm kernel import",
     "vm ls",
     "vm migrate",
@@ -256,6 +266,7 @@ const NEED_MORE: &[&str] = &[
     "vm start",
     "vm stop",
     "vm top",
+    "vm user-data",
     "vm why",
 ];
 

@@ -108,13 +108,20 @@ fn uefi_variables_wait_for_space() {
 fn a_paused_guest_migrates_and_loses_its_machine() {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, first) = (hosts.all(), &hosts.all()[0]);
-    sh(first, &format!("{BLANK} --net none --restart never --cpu host"));
+    sh(first, &format!("{BLANK} --net user,forward=tcp:2222:22 --restart never --cpu host"));
+    let listen = |host: &Host| host.program("busybox").args(["httpd", "-f", "-p", "0.0.0.0:2222"]).spawn().unwrap();
+    let elsewhere = all.iter().filter(|host| shown(first)["node"] != host.name.as_str());
+    let listeners: Vec<_> = elsewhere.map(|host| (host, listen(host))).collect();
+    soon("their port is taken", || listeners.iter().all(|(host, _)| sh(host, "ss -ltn").contains(":2222")));
     assert!(!first.run(&["vm", "migrate", "web"]).status.success());
     // A refused migration is over.
     first.ok(&["vm", "pause", "web"]);
-    explains(first, "the other machine may lack some");
+    explains(first, "2222");
+    for (_, mut listener) in listeners {
+        listener.kill().and_then(|()| listener.wait()).unwrap();
+    }
 
-    sh(first, "cairn vm stop web && cairn vm set web --cpu x86-64-v2 && cairn vm start web");
+    sh(first, "cairn vm stop web && cairn vm start web");
     sh(first, "cairn vm pause web && cairn vm migrate web");
     becomes(first, "paused");
     let node = shown(first)["node"].clone();

@@ -13,8 +13,9 @@ part partial 4 "simulated clusters that must serve during a partial fault of the
 part thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 part ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
 part sectors 3 "1,000 bad sectors in simulated clusters, and 30 in real ones"
+part procedures 2 "2,000 simulated runs that kill snapshots, rollbacks, clones, backups, restores and promotions of VMs"
 part guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 snapshots and a replaced disk"
-part real-guests 2 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clone, watchdog"
+part real-guests 3 "Debian as a VM and as a container: SSH, a new disk, snapshot, migration, failover, clones, DHCP, watchdog"
 part growth 1 "a cluster grows from 3 to 12 unequal OSDs under fio, and is filled to 85 % of its raw space"
 part ceph 5 "Ceph's own tests of RBD, and a storage pool of libvirt, over the Ceph protocol"
 part openstack 1 "the RBD drivers of Glance and Cinder, with the keys of Ceph's guide"
@@ -25,6 +26,7 @@ part disks 1 "guests on vhost-user-blk and NBD: a killed gateway, live migration
 part bridges 1 "a bridge on the card that carries the cluster: a reboot, lost contact, a killed agent"
 part browser 2 "in Chromium alone, from empty disks to a failover; and every screen with 3 and with 300 VMs"
 part hardware 1 "disks, cards and CDs change under guests, which then migrate and fail over; TPM and Secure Boot"
+part qemu-10 4 "the tests of VMs with the QEMU of Debian 13"
 part backups 3 "a guest with a TPM is restored into a new cluster; killed snapshots, backups and restores; schedules"
 part operators 1 "2,000 random operator actions by command and API, on a fresh seed"
 part package 1 "the Debian package, with lintian's checks of the man pages"
@@ -115,6 +117,7 @@ run_round() {
     ageing:*) simulate ageing ;;
     sectors:3) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_CASES=30 long -E 'test(/^disks::sectors::/)' ;;
     sectors:*) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_RUNS=28 long -p sim bad_sectors --no-capture ;;
+    procedures:*) CAIRN_VM_FIRST=$((seed + 1000 * round)) CAIRN_VM_SEEDS=1000 long -p cairn-admin vm::simulation ;;
     guest:*) SEED=$seed tests/run/guest ;;
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;
@@ -127,6 +130,13 @@ run_round() {
     bridges:*) ignored 'test(/^bridges::/)' ;;
     browser:*) ignored 'test(/^ui::/)' --no-capture ;;
     hardware:*) ignored 'test(/^vm_changes::/)' ;;
+    qemu-10:*)
+      # shellcheck source=tests/run/needs.sh
+      . tests/run/needs.sh
+      provide qemu-10 || { echo "this needs $(advice qemu-10)" >&2 && return 1; }
+      PATH=$qemu_10/path:$PATH long -p cairn --test cluster --partition "count:$round/$rounds" \
+        -E 'test(/^(containers|guests|migration|vm_[a-z]*|vms|whole_vms)::/)'
+      ;;
     backups:*) ignored 'test(/^whole_vms::/)' --no-capture ;;
     operators:*) CAIRN_OPERATOR_SEED=$seed CAIRN_OPERATOR_STEPS=2000 long -E 'test(/^operators::what_was/)' ;;
     package:*) CAIRN_LINT_MANUAL=1 long -p cairn -E 'test(/^debian::/)' ;;

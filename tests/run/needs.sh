@@ -25,13 +25,13 @@ tests_of() {
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::disaster|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
+      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
     e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|disks::.*_guest)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
-    time) echo 'whole_vms::backups::a_huge' ;;
+    time) echo 'whole_vms::(backups|imports)::a_huge' ;;
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|disks::.*_guest)" ;;
@@ -39,7 +39,7 @@ tests_of() {
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
-    installer) echo "${CLUSTER}ui::the_page_manages" ;;
+    installer) echo "${CLUSTER}(ui::the_page_manages|whole_vms::imports::each)" ;;
     cloud) echo "${CLUSTER}real_guests::" ;;
     package) echo "${CLUSTER}debian::" ;;
   esac
@@ -73,7 +73,8 @@ programs_of() {
     javascript) echo node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
-    cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl ;;
+    cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl dnsmasq:dnsmasq-base ;;
+    qemu-10) echo mmdebstrap:mmdebstrap patchelf:patchelf ;;
     linters) echo shellcheck:shellcheck flake8:flake8 mypy:mypy ;;
     python) echo python3:python3 ;;
   esac
@@ -97,6 +98,7 @@ schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
+qemu_10=$cache/debian-13-qemu
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
@@ -124,6 +126,7 @@ advice() {
       package) echo "a fresh Debian 12 in $debian: run ./test as root on Debian" ;;
       ceph-clients) echo "a Debian 13 with Ceph's clients in $ceph_clients: run this as root on Debian" ;;
       openstack) echo "a Debian 13 with Glance's and Cinder's drivers in $openstack: run this as root on Debian" ;;
+      qemu-10) echo "the QEMU of Debian 13 in $qemu_10: run this as root on Debian" ;;
       ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
       cloud) echo "a Debian 12 with cloud-init in $cloud: run this as root on Debian" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
@@ -216,6 +219,15 @@ make_cloud() {
     : >result/etc/resolv.conf
 }
 
+# The program is bound to the libraries beside it, so that it runs outside a chroot. `path` has nothing else.
+make_qemu_10() {
+  local libraries=$qemu_10/usr/lib/x86_64-linux-gnu
+  mmdebstrap --quiet --variant=extract --include=qemu-system-x86 trixie result "deb $(debian_mirror) trixie main" &&
+    patchelf --set-interpreter "$libraries/ld-linux-x86-64.so.2" --force-rpath --set-rpath "$libraries" \
+      result/usr/bin/qemu-system-x86_64 &&
+    mkdir result/path && ln -s ../usr/bin/qemu-system-x86_64 result/path && rm -rf result/var/cache/apt
+}
+
 make_ceph_clients() {
   mmdebstrap --quiet --variant=essential --dpkgopt=force-unsafe-io --include=ceph-common,python3-pytest,python3-pytest-timeout \
     --include=libvirt-daemon,libvirt-daemon-driver-storage-rbd,libvirt-daemon-driver-secret,libvirt-clients \
@@ -266,6 +278,7 @@ provide() {
     server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
+    qemu-10) [ -e "$qemu_10" ] || { is_root && fetch_from_apt "$qemu_10" make_qemu_10; } ;;
     openstack) [ -e "$openstack" ] || { is_root && fetch_from_apt "$openstack" make_openstack; } ;;
     ceph-tests) [ -e "$ceph_tests" ] || fetch_from_apt "$ceph_tests" make_ceph_tests ;;
   esac

@@ -2,10 +2,14 @@
 
 mod backups;
 mod disaster;
+mod fleet;
+mod identities;
+mod imports;
 mod killed;
 mod mirrors;
 mod moves;
 mod snapshots;
+mod upkeep;
 
 use crate::harness::hosts::Host;
 use crate::harness::is_clean;
