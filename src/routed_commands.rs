@@ -17,7 +17,7 @@ const EXCEPTIONS: [(&[&str], &str); 7] = [
         "they run while this machine has no monitors to ask",
     ),
     (&["node invite", "auth replace-authority"], "they change only the authority's files"),
-    (&["ui", "nbd", "vhost", "vm console"], "they serve or connect until they are stopped"),
+    (&["ui", "nbd", "vhost", "vm console", "backup serve"], "they serve or connect until they are stopped"),
     (&["object", "bench"], "they are clients that read and write data"),
     (&["upgrade"], "it restarts the processes that serve the API"),
 ];
@@ -50,6 +50,14 @@ fn only_actions_on_the_callers_files_lack_a_route() {
         ALL.iter().filter(|action| action.no_route.is_some()).map(|action| action.command).collect();
     assert_eq!(
         local,
-        ["auth create", "auth rotate", "mon add", "peer invite", "image import", "image import-diff"]
+        [
+            "auth create",
+            "auth rotate",
+            "mon add",
+            "peer invite",
+            "image import",
+            "image import-diff",
+            "vm import"
+        ]
     );
 }

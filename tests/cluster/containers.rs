@@ -64,8 +64,16 @@ fn a_container_of_proxmox_keeps_its_identity() {
     let host = &hosts.all()[0];
     import_kernel(host);
     let config = concat!(env!("CARGO_MANIFEST_DIR"), "/crates/files/tests/samples/pct.conf");
-    sh(host, &format!("{TEMPLATE} && echo mine >root/etc/machine-id && install -D {config} dump/etc/vzdump/pct.conf"));
-    sh(host, "truncate -s 1G root/lastlog && tar --sparse -czf vzdump.tar.gz -C dump ./etc/vzdump/pct.conf -C ../root .");
+    sh(
+        host,
+        &format!(
+            "{TEMPLATE} && echo mine >root/etc/machine-id && install -D {config} dump/etc/vzdump/pct.conf"
+        ),
+    );
+    sh(
+        host,
+        "truncate -s 1G root/lastlog && tar --sparse -czf vzdump.tar.gz -C dump ./etc/vzdump/pct.conf -C ../root .",
+    );
     sh(host, "cairn vm import vzdump.tar.gz --name web --bridge user --start");
     assert_eq!(typed(host, "cat /etc/machine-id /sys/class/net/eth0/address", ":"), "mine bc:24:11:00:00:01");
 }

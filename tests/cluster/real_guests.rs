@@ -164,19 +164,25 @@ fn debian_as_a_vm() {
 #[test]
 #[ignore = "takes ten minutes"]
 fn copies_of_a_guest_with_networkd_get_their_own_leases() {
-    let site = Site::new("ann", r"cp -a root/ tree && echo 'system_info: {network: {renderers: [networkd], activators: [networkd]}}' \
+    let site = Site::new(
+        "ann",
+        r"cp -a root/ tree && echo 'system_info: {network: {renderers: [networkd], activators: [networkd]}}' \
         >tree/etc/cloud/cloud.cfg.d/99_networkd.cfg && echo 'ssh_genkeytypes: [ed25519]' >tree/etc/cloud/cloud.cfg.d/99_keys.cfg &&
         chroot tree systemctl -q enable systemd-networkd && chroot tree systemctl -q mask networking &&
         mkfs.ext4 -q -d tree disk.raw 1G && rm -r tree && echo secret >password &&
-        printf '#!/bin/sh\necho ran >>/var/runs; sync\n' >user && mkdir nas && cairn backup target add nas --path nas");
+        printf '#!/bin/sh\necho ran >>/var/runs; sync\n' >user && mkdir nas && cairn backup target add nas --path nas",
+    );
     let host = &site.hosts.all()[0];
     // Like most servers, it tells clients apart by their client ID.
     let options = "--no-daemon --conf-file=/dev/null --port=0 --interface=br0 --no-ping --dhcp-authoritative \
         --dhcp-range=10.99.0.100,10.99.0.200 --dhcp-leasefile=leases";
     let mut server = host.program("dnsmasq").args(options.split(' ')).spawn().unwrap();
-    sh(host, "cairn vm create web --from disk.raw --kernel root/boot/vmlinuz-* --initrd root/boot/initrd.img-* --memory 384MiB \
+    sh(
+        host,
+        "cairn vm create web --from disk.raw --kernel root/boot/vmlinuz-* --initrd root/boot/initrd.img-* --memory 384MiB \
         --cpus 1 --cpu x86-64-v2 --net bridge=br0 --ssh-key ../key.pub --user ann --password-file password --user-data user \
-        --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off'");
+        --append 'root=/dev/vda rw console=ttyS0 quiet no_timer_check norandmaps mitigations=off'",
+    );
     let report = &format!(
         "test -e /run/cloud-init/result.json; systemctl -q is-active systemd-networkd; hostname; cat /var/runs; \
          grep -c ^ann:.6 /etc/shadow; {HOST_KEY}"
@@ -195,7 +201,8 @@ fn copies_of_a_guest_with_networkd_get_their_own_leases() {
     let original = set_up("web");
     sh(host, "cairn vm snap create web a && cairn backup create web && cairn backup restore web --as copy");
     sh(host, "cairn vm clone web clone --snapshot a --start && cairn vm start copy");
-    let (addresses, keys): (BTreeSet<_>, BTreeSet<_>) = ["clone", "copy", "web"].map(set_up).into_iter().unzip();
+    let (addresses, keys): (BTreeSet<_>, BTreeSet<_>) =
+        ["clone", "copy", "web"].map(set_up).into_iter().unzip();
     assert_eq!((addresses.len(), keys.len()), (3, 3), "{addresses:?}");
 
     sh(host, "cairn vm stop clone && cairn vm stop copy && cairn vm stop web");

@@ -109,7 +109,8 @@ fn a_paused_guest_migrates_and_loses_its_machine() {
     let hosts = Hosts::with_cluster(3, "1GiB");
     let (all, first) = (hosts.all(), &hosts.all()[0]);
     sh(first, &format!("{BLANK} --net user,forward=tcp:2222:22 --restart never --cpu host"));
-    let listen = |host: &Host| host.program("busybox").args(["httpd", "-f", "-p", "0.0.0.0:2222"]).spawn().unwrap();
+    let listen =
+        |host: &Host| host.program("busybox").args(["httpd", "-f", "-p", "0.0.0.0:2222"]).spawn().unwrap();
     let elsewhere = all.iter().filter(|host| shown(first)["node"] != host.name.as_str());
     let listeners: Vec<_> = elsewhere.map(|host| (host, listen(host))).collect();
     soon("their port is taken", || listeners.iter().all(|(host, _)| sh(host, "ss -ltn").contains(":2222")));

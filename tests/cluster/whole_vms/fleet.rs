@@ -14,7 +14,12 @@ fn machines_are_checked_and_tagged_vms_start_in_order_and_move() {
     assert_eq!(column(&json(host, "image ls vms"), "name"), [""; 0]);
 
     let create = "cairn vm create --disk 4MiB --memory 64MiB --cpus 1 --net none --no-start";
-    sh(host, &format!("{create} app --tag prod --start-order 2 --machine-type pc-i440fx-7.2 --bus scsi && {create} other"));
+    sh(
+        host,
+        &format!(
+            "{create} app --tag prod --start-order 2 --machine-type pc-i440fx-7.2 --bus scsi && {create} other"
+        ),
+    );
     sh(host, &format!("{create} db --tag prod,sql --start-order 1 --start-delay 3 --cpu host"));
     assert!(json(host, "vm show app")["current"]["cpu_flags"].as_array().unwrap().contains(&"smep".into()));
     let done = |line: &str| json(host, &format!("vm bulk {line}"))["done"].to_string();
@@ -24,7 +29,9 @@ fn machines_are_checked_and_tagged_vms_start_in_order_and_move() {
 
     let before = column(&json(host, "vm ls --tag prod"), "node");
     assert_eq!(done("migrate --all"), r#"["db","app"]"#);
-    assert!(column(&json(host, "vm ls --tag prod"), "node").iter().zip(before).all(|(now, then)| *now != then));
+    assert!(
+        column(&json(host, "vm ls --tag prod"), "node").iter().zip(before).all(|(now, then)| *now != then)
+    );
     sh(host, "cairn vm stop app && cairn vm stop db && mkdir nas && cairn backup target add nas --path nas");
     sh(host, "cairn vm disk detach app disk0");
     refused(host, "vm bulk backup --all", "1 of 3 VMs failed");

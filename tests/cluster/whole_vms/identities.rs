@@ -24,7 +24,12 @@ fn a_duplicate_address_needs_force() {
     assert_eq!(current(host, "old")["guest"]["ip"][0], "192.0.2.5/24");
     sh(host, &format!("cairn vm set old --ip dhcp && cairn vm create new {SMALL} {NET} {IP}"));
 
-    let lines = [&format!("vm set old {IP}"), &format!("vm net add old {NET}"), "vm snap rollback old one", "backup restore old --replace"];
+    let lines = [
+        &format!("vm set old {IP}"),
+        &format!("vm net add old {NET}"),
+        "vm snap rollback old one",
+        "backup restore old --replace",
+    ];
     lines.iter().for_each(|line| refused(host, line, "as VM new"));
     let generation = current(host, "old")["vmgenid"].take();
     assert!(sh(host, "cairn vm snap rollback old one --force 2>&1").contains("do not run both"));
@@ -50,7 +55,10 @@ fn a_restored_vm_has_its_schedule_and_its_labels() {
     sh(host, "cairn vm set db --tag prod --notes 'of Ann' --start-order 2 && cairn backup create db");
     assert!(sh(host, "cairn backup restore db --as copy").contains("Left out: the schedule of snapshots."));
     let copy = json(host, "vm show copy");
-    assert_eq!(format!("{} {} {}", copy["tags"], copy["notes"], copy["start_order"]), r#"["prod"] "of Ann" 2"#);
+    assert_eq!(
+        format!("{} {} {}", copy["tags"], copy["notes"], copy["start_order"]),
+        r#"["prod"] "of Ann" 2"#
+    );
 }
 
 #[test]
@@ -65,11 +73,17 @@ fn user_data_go_to_one_instance() {
     sh(host, &format!("cairn vm create web {SMALL} --user-data 1.sh && cairn vm set web {IP}"));
     assert_eq!(script_at_start("web"), "SCRIPT-1");
     sh(host, "mkdir nas && cairn backup target add nas --path nas && cairn backup create web");
-    sh(host, "cairn vm clone web clone && cairn backup restore web --as copy && cairn vm set web --dns 192.0.2.1");
+    sh(
+        host,
+        "cairn vm clone web clone && cairn backup restore web --as copy && cairn vm set web --dns 192.0.2.1",
+    );
     assert_eq!(["web", "clone", "copy"].map(script_at_start), [""; 3]);
 
     assert!(sh(host, "cairn vm user-data web").ends_with("SCRIPT-1"));
-    sh(host, "cairn vm clone web other --user-data 2.sh && cairn vm set web --user-data 2.sh && cairn vm set web --user ann");
+    sh(
+        host,
+        "cairn vm clone web other --user-data 2.sh && cairn vm set web --user-data 2.sh && cairn vm set web --user ann",
+    );
     sh(host, "cairn vm template clone && cairn vm clone clone fresh");
     assert_eq!(["web", "other", "fresh"].map(script_at_start), ["SCRIPT-2", "SCRIPT-2", "SCRIPT-1"]);
     sh(host, "cairn vm set web --no-user-data");

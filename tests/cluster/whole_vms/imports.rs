@@ -29,8 +29,10 @@ fn an_archive_keeps_its_firmware_and_a_damaged_one_leaves_nothing() {
     let host = &hosts.all()[0];
     let mut rng = Rng::new(1);
     let disk: Vec<u8> = (0..1 << 20).flat_map(|_| rng.next().to_le_bytes()).collect();
-    let (variables, tpm) = (std::fs::read("/usr/share/OVMF/OVMF_VARS_4M.ms.fd").unwrap(), sample_bytes("tpmstate.raw"));
-    let drives = [("drive-efidisk0", &variables[..]), ("drive-scsi1", &disk), ("drive-tpmstate0-backup", &tpm)];
+    let (variables, tpm) =
+        (std::fs::read("/usr/share/OVMF/OVMF_VARS_4M.ms.fd").unwrap(), sample_bytes("tpmstate.raw"));
+    let drives =
+        [("drive-efidisk0", &variables[..]), ("drive-scsi1", &disk), ("drive-tpmstate0-backup", &tpm)];
     let archive = kit::vma(&sample("qemu-server.conf", &[]).replace("32G", "8M"), &drives);
     std::fs::write(host.path("web.vma"), &archive).unwrap();
     std::fs::write(host.path("cut.vma"), &archive[..archive.len() * 3 / 4]).unwrap();
@@ -45,7 +47,10 @@ fn an_archive_keeps_its_firmware_and_a_damaged_one_leaves_nothing() {
     sh(host, "cairn image export vms/web - | cmp - disk");
     sh(host, "cairn image export vms/web.uefi - | cmp - /usr/share/OVMF/OVMF_VARS_4M.ms.fd");
     let shown = json(host, "vm show web");
-    assert_eq!(shown["current"]["nets"][0]["spec"], format!("bridge=br0,vlan=20,mtu=9000,model=virtio,mac={MAC}"));
+    assert_eq!(
+        shown["current"]["nets"][0]["spec"],
+        format!("bridge=br0,vlan=20,mtu=9000,model=virtio,mac={MAC}")
+    );
     assert_eq!(shown["current"]["guest"]["ip"][0], "192.0.2.10/24");
     assert_eq!((&shown["current"]["secure_boot"], &shown["start_delay_s"]), (&true.into(), &30.into()));
     refused(host, "vm import web.vma --skip scsi0 --name second", "another VM has its UUID");
@@ -65,7 +70,10 @@ fn a_configuration_adopts_its_disk_unless_that_is_in_use() {
     let mut served = Served::on(host, "vms/vm-100-disk-1");
     refused(host, "vm import 100.conf", "shut the VM down");
     assert!(served.stop().success());
-    sh(host, "cairn vm import 100.conf && cairn image export vms/web.uefi - | cmp - /usr/share/OVMF/OVMF_VARS_4M.ms.fd");
+    sh(
+        host,
+        "cairn vm import 100.conf && cairn image export vms/web.uefi - | cmp - /usr/share/OVMF/OVMF_VARS_4M.ms.fd",
+    );
     assert_eq!(images(host), ["vm-100-disk-0", "vm-100-disk-1", "web.uefi"]);
     refused(host, "vm import 100.conf --name second --unique", "in use by VM web");
 }
@@ -89,7 +97,8 @@ fn each_kind_of_definition_boots_with_its_uuid() {
         qemu-img convert -O vmdk -o subformat=streamOptimized disk.raw stream.vmdk",
     );
     let [disk, stream] = ["disk.raw", "stream.vmdk"].map(|name| std::fs::read(host.path(name)).unwrap());
-    let proxmox = sample("qemu-server.conf", &["scsi0:", "tpmstate0", "efidisk0", "ovmf", "q35"]).replace("32G", "32M");
+    let proxmox =
+        sample("qemu-server.conf", &["scsi0:", "tpmstate0", "efidisk0", "ovmf", "q35"]).replace("32G", "32M");
     let ovf = sample("web.ovf", &["efi"]).replace("1152", "32768").replace("1179648", "33554432");
     let definitions = [
         ("100.conf", proxmox.replace('\n', "\r\n").into_bytes(), "0000:00:12.0"),
@@ -103,8 +112,12 @@ fn each_kind_of_definition_boots_with_its_uuid() {
         eprintln!("{}", sh(host, &format!("cairn vm import {arguments} --name web --bridge user")));
         sh(host, "cairn vm set web --memory 192MiB --cpus 1 && cairn vm start web");
         let (_keys, lines) = terminal(host, "web");
-        let said = std::iter::repeat_with(|| lines.recv_timeout(2 * SOON).unwrap()).find(|line| line.starts_with("has "));
-        assert!(said.as_ref().is_some_and(|it| it.contains(UUID) && it.contains(also_seen)), "{arguments}: {said:?}");
+        let said = std::iter::repeat_with(|| lines.recv_timeout(2 * SOON).unwrap())
+            .find(|line| line.starts_with("has "));
+        assert!(
+            said.as_ref().is_some_and(|it| it.contains(UUID) && it.contains(also_seen)),
+            "{arguments}: {said:?}"
+        );
         // The guest's kernel has no driver for e1000.
         assert_eq!(identity(host, "web")[1], MAC);
         sh(host, "cairn vm stop web && cairn vm rm web --disks");
@@ -122,7 +135,8 @@ fn a_huge_archive_needs_little_memory_and_no_copy() {
     std::thread::spawn(move || {
         let config = sample("qemu-server.conf", &["scsi0:", "tpmstate0", "efidisk0"]).replace("32G", "100G");
         let read = |_, offset: u64| if offset % (1 << 30) < 4 << 20 { vec![7; 64 << 10] } else { Vec::new() };
-        kit::write_vma(std::fs::File::create(pipe).unwrap(), &config, &[("drive-scsi1", 100 << 30)], read).unwrap();
+        kit::write_vma(std::fs::File::create(pipe).unwrap(), &config, &[("drive-scsi1", 100 << 30)], read)
+            .unwrap();
     });
     let kib: u64 = sh(host, &format!("exec <pipe; {import}")).lines().last().unwrap().parse().unwrap();
     eprintln!("peak memory: {} MiB", kib >> 10);

@@ -80,7 +80,10 @@ fn an_encrypted_backup_is_restored_and_served_only_with_its_key() {
     let mut server = host.command(&words(&format!("{serve} disk2"))).stdout(Stdio::piped()).spawn().unwrap();
     std::io::BufReader::new(server.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let uri = "'nbd+unix:///?socket=disk.sock'";
-    sh(host, &format!("cairn image export vms/web.data - >data && qemu-img compare -f raw -F raw data {uri}"));
+    sh(
+        host,
+        &format!("cairn image export vms/web.data - >data && qemu-img compare -f raw -F raw data {uri}"),
+    );
     sh(host, &format!("! qemu-io -f raw -c 'write 0 512' {uri} && kill {}", server.id()));
     assert!(server.wait().unwrap().success());
 }

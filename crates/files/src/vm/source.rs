@@ -70,7 +70,7 @@ pub fn read(mut data: Data, place: Place, meter: &Meter) -> anyhow::Result<(Defi
         Format::Zip => bail!("it is a zip archive; unpack it, and import the definition in it"),
         Format::Compressed(by, reader) => bail!("it is compressed with {by}; unpack it with `{reader}`"),
         Format::Disk(_) | Format::Descriptor | Format::WithSnaps => {
-            bail!("it is a disk without a definition; use `cairn vm create --from`")
+            bail!("it is a disk without a definition; use `cairn vm create NAME --from FILE`")
         }
         Format::Refused(what, advice) if advice != VM_IMPORT && !what.contains("XML") => {
             bail!("it is {what}: {advice}")

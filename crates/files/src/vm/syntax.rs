@@ -10,7 +10,7 @@ pub const TEXT_LEN_MAX: u64 = 1 << 20;
 pub const DISKS_MAX: usize = 128;
 const NICS_MAX: usize = 32;
 pub const UNKNOWN: &str = "it is not a Proxmox configuration, a vzdump archive, libvirt XML, a .vmx, an OVF \
-                           or an OVA; for a disk image, use `cairn vm create --from`";
+                           or an OVA; for a disk image, use `cairn vm create NAME --from FILE`";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {

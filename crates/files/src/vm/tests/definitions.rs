@@ -142,7 +142,7 @@ fn a_bad_definition_is_refused_with_its_fault() {
         (vmx[..vmx.len() - 4].into(), "line 32 is truncated"),
         (ovf.replace("2^20", "2^63"), "too large"),
         (ovf.replace("</Envelope>", "<VirtualSystem/></Envelope>"), "2 VMs"),
-        ("hello".into(), "vm create --from"),
+        ("hello".into(), "vm create NAME --from"),
     ] {
         assert_refused(syntax::parse(text.as_bytes()), cause);
     }

@@ -280,8 +280,7 @@ mod backups {
     }
 
     fn hardware(tag: &str) -> Box<Hardware> {
-        let disk =
-            Disk::new(ImageId { pool: cairn_types::PoolId(1), name: "a".into(), id: None }, DiskKind::Disk);
+        let disk = Disk::new(ImageId { pool: PoolId(1), name: "a".into(), id: None }, DiskKind::Disk);
         Box::new(Hardware { disks: vec![disk], tags: [tag.to_owned()].into(), ..Hardware::new(1) })
     }
 

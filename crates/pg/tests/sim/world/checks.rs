@@ -39,7 +39,7 @@ impl World {
             && let Some(primary) = self.authority.latest().primary
         {
             // As an OSD does when all others have answered.
-            self.drive(primary, cairn_pg::Event::SalvageUnfound);
+            self.drive(primary, Event::SalvageUnfound);
         }
         let settled = self.run_while(5_000 * MS, is_settled);
         if settled && self.violation.is_none() {
