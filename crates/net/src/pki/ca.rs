@@ -245,7 +245,11 @@ impl ClusterCa {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, name.to_string());
-        params.subject_alt_names = vec![SanType::URI(entity_uri(self.fsid, name).try_into()?)];
+        // The DNS name is for NBD clients. Beside a URI, GnuTLS does not take the common name as the host name.
+        params.subject_alt_names = vec![
+            SanType::URI(entity_uri(self.fsid, name).try_into()?),
+            SanType::DnsName(name.to_string().try_into()?),
+        ];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
