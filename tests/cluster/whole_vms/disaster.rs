@@ -88,7 +88,7 @@ fn a_running_guest_is_restored_into_a_new_cluster() {
     back_up_changes(old, 16 << 20);
     guest.run(&format!("scatter 3 32 16383; tpm {WRITE} {AUTH} 0008 0123456789abcdef 0000"));
     back_up_changes(old, 512 << 12);
-    let (state, hardware) = (guest.state(), json(old, "vm show web")["current"].take());
+    let (state, hardware) = (guest.state(), lasting_hardware(old));
     eprintln!("the guest has {state}");
     assert!(state.contains("0123456789abcdef") && state.contains(&identity(old, "web")[1]));
     guest.run("scatter 0 1 9");
@@ -102,9 +102,6 @@ fn a_running_guest_is_restored_into_a_new_cluster() {
     assert_eq!(json(new, "backup verify --path nas")["verified"], 3);
     found_cluster(new);
     json(new, "backup restore web --path nas --start");
-    assert_eq!(
-        (Console::of(new, "\"mine\" from PciRoot").state(), json(new, "vm show web")["current"].take()),
-        (state, hardware)
-    );
+    assert_eq!((Console::of(new, "\"mine\" from PciRoot").state(), lasting_hardware(new)), (state, hardware));
     json(new, "vm stop web");
 }

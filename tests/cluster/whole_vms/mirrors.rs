@@ -67,7 +67,7 @@ fn a_vm_starts_in_the_second_cluster_with_disks_of_one_moment_and_returns() {
         assert_eq!(json(west, "vm demote web")["arrived"], true);
     }
     assert_eq!(json(east, "vm promote web")["state"], "started");
-    assert_eq!(json(east, "vm show web")["current"], json(west, "vm show web")["current"]);
+    assert_eq!(lasting_hardware(east), lasting_hardware(west));
     for disk in ["web", "web.data"] {
         let sum = |host| sh(host, &format!("cairn image export vms/{disk} - >exported && cksum <exported"));
         assert_eq!(sum(east), sum(west));

@@ -84,6 +84,14 @@ fn identity(host: &Host, vm: &str) -> [String; 2] {
     [&shown["uuid"], &shown["nets"][0]["mac"]].map(|text| text.as_str().unwrap().to_owned())
 }
 
+/// The hardware of `web` without its generation ID, which is new whenever its disks go back in time.
+#[track_caller]
+fn lasting_hardware(host: &Host) -> Value {
+    let mut hardware = json(host, "vm show web")["current"].take();
+    hardware["vmgenid"].take();
+    hardware
+}
+
 /// Starts a command, and kills it as soon as a condition holds. It must not have ended by then.
 #[track_caller]
 fn kill_when(host: &Host, line: &str, condition: impl FnMut() -> bool) {

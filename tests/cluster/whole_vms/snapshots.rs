@@ -11,7 +11,7 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     let hosts = one_machine();
     let host = &hosts.all()[0];
     create_web(host);
-    let before = (content(host, "web", ""), json(host, "vm show web")["current"].take());
+    let before = (content(host, "web", ""), lasting_hardware(host));
     sh(host, "cairn vm snap create web one");
     refused(host, "vm snap create web one", "already has one");
     refused(host, "image snap rm vms/web.data@one", "snapshot one of VM web");
@@ -38,7 +38,7 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     }
     holder.stop();
     sh(host, "cairn vm snap rollback web one");
-    assert_eq!((content(host, "web", ""), json(host, "vm show web")["current"].take()), before);
+    assert_eq!((content(host, "web", ""), lasting_hardware(host)), before);
 
     assert!(sh(host, "cairn vm template web && cairn vm clone web db").contains("linked clone"));
     for line in

@@ -159,7 +159,7 @@ const CANARIES: [(Canary, u64, u64); 23] = [
     (Canary::TrustBases, 25, 2_000),
     (Canary::PatchLastChangeOnly, 1, 2_000),
     (Canary::ReplicaOutlivesLease, 17, 2_000),
-    (Canary::ReplicaReadsUncommitted, 2_000, 8_000),
+    (Canary::ReplicaReadsUncommitted, 3_221, 8_000),
 ];
 
 /// Every deliberate bug is found. This shows that the simulation can fail.
