@@ -137,7 +137,7 @@ function input({ name, label, type = 'text', options, only, hint, optional, min,
 /** Shows what has happened for a moment, also to those who listen. Warnings stay until they are dismissed.
  * @param {string} text @param {string[]} [warnings] */
 function tell(text, warnings = []) {
-  draw(news, text, warnings.map((warning) => h('span', null, 'Warning: ', words(warning))),
+  draw(news, text, ...warnings.map((warning) => h('span', null, 'Warning: ', words(warning))),
     warnings.length > 0 && h('button', { type: 'button', onclick: () => draw(news) }, 'Dismiss'));
   setTimeout(() => news.textContent === text && draw(news), NEWS_MS);
 }
