@@ -17,10 +17,11 @@ pub fn disk(start: &Start, init: &Init, user_data: &[u8]) -> io::Result<Vec<u8>>
         // The new machine ID then comes before the first DHCP request. User data may need the network.
         meta["dsmode"] = "local".into();
     }
-    let (meta, vendor_data) = (meta.to_string(), vendor_data(settings));
+    let has_network = !init.addresses.is_empty() || !init.dns.is_empty();
+    let (meta, vendor_data) = (meta.to_string(), vendor_data(settings, has_network));
     let network = network(&start.hardware.nets, init).to_string();
     let mut files = vec![("meta-data", meta.as_bytes()), ("user-data", user_data)];
-    if !init.addresses.is_empty() || !init.dns.is_empty() {
+    if has_network {
         files.push(("network-config", network.as_bytes()));
     }
     files.extend(vendor_data.iter().map(|text| ("vendor-data", text.as_bytes())));
@@ -28,7 +29,7 @@ pub fn disk(start: &Start, init: &Init, user_data: &[u8]) -> io::Result<Vec<u8>>
 }
 
 /// Settings of cairn. The user data override them.
-fn vendor_data(settings: &CloudInit) -> Option<String> {
+fn vendor_data(settings: &CloudInit, has_network: bool) -> Option<String> {
     let mut config = Value::Null;
     if settings.is_in_service {
         config["ssh_deletekeys"] = false.into();
@@ -50,11 +51,10 @@ fn vendor_data(settings: &CloudInit) -> Option<String> {
     parts.extend(
         config.is_object().then(|| json!({"type": "text/cloud-config", "content": config.to_string()})),
     );
-    parts.extend(
-        settings
-            .is_copy
-            .then(|| json!({"type": "text/cloud-boothook", "content": include_str!("new-identity.sh")})),
-    );
+    let hook = |script| json!({"type": "text/cloud-boothook", "content": script});
+    parts.extend(settings.is_copy.then(|| hook(include_str!("new-identity.sh"))));
+    let has_booted = settings.is_in_service || settings.is_copy;
+    parts.extend((has_booted && has_network).then(|| hook(include_str!("drop-fallback.sh"))));
     (!parts.is_empty()).then(|| format!("#cloud-config-archive\n{}\n", json!(parts)))
 }
 
