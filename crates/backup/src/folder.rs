@@ -39,6 +39,8 @@ pub struct Backup {
     pub vm: VmName,
     /// Its description, or why that cannot be read.
     pub manifest: Result<Manifest, String>,
+    /// Its manifest may be intact, and need another key, other permissions or a newer release.
+    pub(crate) is_unreadable: bool,
     /// When all of it was last found to be intact.
     pub verified: Option<Timestamp>,
     pub(crate) file: String,
@@ -94,31 +96,34 @@ impl Contents {
 }
 
 impl Folder {
-    fn manifest(&self, name: &str, expected: &str) -> anyhow::Result<Manifest> {
+    /// `None` if its checksum is wrong.
+    fn manifest(&self, name: &str, expected: &str) -> anyhow::Result<Option<Manifest>> {
         let path = self.path.join(name);
         let bytes = file::read(&path, Manifest::LEN_MAX)?;
-        ensure!(
-            checksum(digest(&SHA256, &bytes)) == expected,
-            "{} is damaged: its checksum is wrong",
-            path.display()
-        );
+        if checksum(digest(&SHA256, &bytes)) != expected {
+            return Ok(None);
+        }
         let is_locked = self.key.is_none() && bytes.starts_with(cipher::MAGIC);
         ensure!(!is_locked, "{} is encrypted: give its key with --key-file", path.display());
         let bytes = cipher::decrypt(&bytes, self.key.as_ref()).with_context(|| file::cannot_read(&path))?;
         let manifest = Manifest::decode(&bytes).with_context(|| file::cannot_read(&path))?;
         ensure!(manifest.vm.hardware.uuid == self.uuid, "{} belongs to another VM's folder", path.display());
-        Ok(manifest)
+        Ok(Some(manifest))
     }
 
     fn backup(&self, name: &str) -> Option<Backup> {
         let (id, checksum) = split(name, MANIFEST_EXTENSION)?;
-        let (id, manifest) =
+        let (id, read) =
             (id.parse().ok()?, self.manifest(name, checksum).map_err(|error| format!("{error:#}")));
+        let is_unreadable = read.is_err();
+        let damaged = || format!("{} is damaged: its checksum is wrong", self.path.join(name).display());
+        let manifest = read.and_then(|manifest| manifest.ok_or_else(damaged));
         let verified = file::read(&self.path.join(verified_name(id)), 64).ok();
         Some(Backup {
             id,
             vm: manifest.as_ref().map_or(&self.first_name, |manifest| &manifest.vm.name).clone(),
             manifest,
+            is_unreadable,
             verified: verified.and_then(|time| String::from_utf8_lossy(&time).trim().parse().ok()),
             file: name.to_owned(),
         })
@@ -134,6 +139,7 @@ impl Folder {
             id,
             vm: self.first_name.clone(),
             manifest: Err(format!("its manifest is missing in {}", self.path.display())),
+            is_unreadable: false,
             verified: None,
             file: name.to_owned(),
         })

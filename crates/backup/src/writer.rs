@@ -79,6 +79,26 @@ impl Writer {
         Ok(damage)
     }
 
+    /// The backups that are damaged now: files that were found damaged may have been repaired since. Fails if a file
+    /// cannot be judged.
+    pub async fn confirm_damage(&self) -> anyhow::Result<Vec<Backup>> {
+        let (Folder { path, key, .. }, before) = (&self.folder, self.contents()?);
+        for backup in before.backups.iter().filter(|it| it.is_unreadable) {
+            backup.described().with_context(|| format!("backup {} may be intact", backup.id))?;
+        }
+        for layer in before.layers.iter().filter(|it| it.is_damaged) {
+            let name = path.join(layer.name());
+            file::open(File::options().read(true), &name).with_context(|| file::cannot_read(&name))?;
+            if layer::read(path, key.as_ref(), layer, async |_| Ok(())).await.is_ok() {
+                // A full directory takes no new stamp.
+                file::remove(&path.join(layer.stamp_name()))?;
+                file::remove(&path.join(layer.mark()))?;
+            }
+        }
+        let now = self.contents()?;
+        Ok(now.backups.iter().filter(|it| !it.is_unreadable && now.problem(it).is_some()).cloned().collect())
+    }
+
     /// Stores the diff that `produce` writes.
     pub async fn add_layer<T>(
         &self,

@@ -100,3 +100,29 @@ fn a_backup_has_a_disk_whose_detachment_is_pending() {
     assert_eq!(json(host, "backup ls")["backups"][0]["size"], 12 << 20);
     refused(host, "vm disk detach web disk0", "nothing to boot from");
 }
+
+#[test]
+fn only_what_is_damaged_now_is_removed_and_a_vanished_folder_is_noticed() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    create_web(host);
+    sh(host, "mkdir nas && cairn backup target add nas --path nas --key-file key --new-key");
+    sh(host, "cairn backup create web && mkdir rescue && cp -a nas/web-* rescue && printf '%064d' 0 >wrong");
+    for key in ["", " --key-file wrong"] {
+        refused(host, &format!("backup rm web --damaged --path rescue{key}"), "may be intact");
+    }
+    sh(host, "cairn backup verify --path rescue --key-file key");
+
+    sh(host, "truncate -s 9 nas/web-*/*.zst && ! cairn backup verify && cp rescue/web-*/*.zst nas/web-*/");
+    sh(host, "cairn backup rm web --damaged");
+    assert_eq!(intact(host, "web"), [true]);
+
+    sh(host, "rm -r nas/web-*");
+    refused(host, "backup verify", "all backups of VM web have vanished");
+    host.wait_for_health("VM web has no restorable backup in nas");
+    sh(host, "cairn backup rm web --damaged");
+    health_forgets(host, "BACKUP_");
+
+    sh(host, "cairn backup create web && rm -r nas/web-* && cairn backup job add --every 7d");
+    host.wait_for_health("all earlier ones have vanished");
+}

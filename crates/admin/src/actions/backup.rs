@@ -6,7 +6,7 @@ use crate::vm::Subject;
 use crate::vm::backup::{Made, Options};
 use crate::vm::snapshots::parse_note;
 use crate::vm::targets::{self, Place, Selection};
-use cairn_backup::{Backup, BackupId, Folder, Target};
+use cairn_backup::{BackupId, Folder, Target};
 use cairn_ha::VmName;
 use cairn_mon_api::vm_schedules::parse_target_name;
 use cairn_types::Timestamp;
@@ -143,10 +143,22 @@ impl Action for Verify {
             Some(name) => Selection::of(admin, name, self.backup).await?,
             None => Selection { id: self.backup, ..Selection::default() },
         };
-        verify(&self.place.open(admin).await?, &selection, async |folder| {
+        let verified = verify(&self.place.open(admin).await?, &selection, async |folder| {
             self.place.report(admin, folder).await
         })
-        .await
+        .await;
+        let vanished = self.place.report_vanished(admin, self.name.as_ref(), 1).await?;
+        if vanished.is_empty() {
+            return verified;
+        }
+        if let Err(error) = verified {
+            progress::note(&crate::sentence(&error));
+        }
+        let vms: Vec<_> = vanished.iter().map(|vm| format!("VM {vm}")).collect();
+        bail!(crate::error::Fault(format!(
+            "all backups of {} have vanished from the target: make new ones now",
+            vms.join(", ")
+        )))
     }
 }
 
@@ -158,7 +170,7 @@ pub struct Remove {
     /// The backup, as `cairn backup ls` names it
     #[arg(required_unless_present = "damaged")]
     backup: Option<BackupId>,
-    /// Remove all of its backups that are known to be damaged
+    /// Remove all of its backups that were found damaged, and still are
     #[arg(long, conflicts_with = "backup")]
     damaged: bool,
     #[command(flatten)]
@@ -177,20 +189,25 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let Remove { name, backup: id, place, .. } = self;
+        if self.damaged && !place.report_vanished(admin, Some(name), 0).await?.is_empty() {
+            let text =
+                format!("No file of the backups of VM {name} is left. They no longer count as damaged.");
+            return done(text, Removed { removed: String::new() });
+        }
         let (folder, backup) =
             Selection::of(admin, name, *id).await?.newest(&place.open(admin).await?, name)?;
         let writer = folder.writer()?;
-        let contents = writer.contents()?;
-        let is_meant =
-            |it: &&Backup| if self.damaged { contents.problem(it).is_some() } else { it.id == backup.id };
-        let ids =
-            contents.backups.iter().filter(is_meant).map(|it| writer.remove(it).map(|()| it.id.to_string()));
+        let meant = match self.damaged {
+            true => admin.interruptible(writer.confirm_damage()).await.context("nothing is removed")?,
+            false => vec![backup],
+        };
+        let ids = meant.iter().map(|it| writer.remove(it).map(|()| it.id.to_string()));
         let ids = ids.collect::<anyhow::Result<Vec<_>>>();
         place.report(admin, &folder).await;
-        let id = Some(ids?.join(", ")).filter(|ids| !ids.is_empty());
-        let id = id.ok_or_else(|| {
-            missing(format!("VM {name} has no such backup; `cairn backup ls {name}` lists all"))
-        })?;
+        let id = ids?.join(", ");
+        if id.is_empty() {
+            return done(format!("No backup of VM {name} is known to be damaged."), Removed { removed: id });
+        }
         let mut text = format!("Removed backup {id} of VM {name}.");
         if let Err(error) = admin.interruptible(writer.compact()).await {
             text += &format!(" Not all of its space is free yet: {}.", crate::sentence(&error));

@@ -54,7 +54,15 @@ impl Action for Restore {
         crate::local::nodes::require(admin).await?;
         let (folder, backup) =
             Selection::of(admin, name, self.backup).await?.newest(&self.place.open(admin).await?, name)?;
-        let (manifest, reader, id) = (backup.described()?, folder.reader()?, backup.id);
+        let (reader, id) = (folder.reader()?, backup.id);
+        let failure = || {
+            let contents = folder.contents().ok().filter(|it| it.problem(&backup).is_some());
+            let other =
+                contents.and_then(|all| Some(all.backups.iter().rfind(|it| all.problem(it).is_none())?.id));
+            let advice = other.map(|other| format!(" (--backup {other} has no known damage)"));
+            format!("cannot restore backup {id} of VM {name}{}", advice.unwrap_or_default())
+        };
+        let manifest = backup.described().with_context(failure)?;
         let map = admin.mon().osd_map().await?;
         manifest.vm.check(map.levels.cluster)?;
         // Another cluster may have run the VM after a failover, or only have tried a restore.
@@ -82,7 +90,7 @@ impl Action for Restore {
         let restored = restoring.run(admin, &reader, manifest).await;
         // It may have found damage.
         self.place.report(admin, &folder).await;
-        let remark = restored.with_context(|| format!("cannot restore backup {id} of VM {name}"))?;
+        let remark = restored.with_context(failure)?;
         conclude(admin, new, format!("Restored backup {id} as VM {new}.{remark}"), self.start).await
     }
 }

@@ -63,6 +63,9 @@ impl Action for Add {
             "encrypted backups need cluster level 3: run `cairn upgrade finish` first"
         );
         let key = match &self.key_file {
+            Some(file) if self.new_key && file.exists() => {
+                bail!("{} exists, and backups may need it: leave out --new-key to use it", file.display())
+            }
             Some(_) if self.new_key => Some(Key::generate()?),
             Some(file) => Some(targets::read_key(file).context("--new-key would make a key")?),
             None => known.as_ref().and_then(targets::key_of),

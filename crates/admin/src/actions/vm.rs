@@ -258,7 +258,7 @@ impl Action for Migrate {
 pub struct Remove {
     /// Name of the VM
     name: VmName,
-    /// Remove the images that were made for it and its snapshots, too: all of its data is lost
+    /// Remove the images that were made or adopted for it and its snapshots, too: all of its data is lost
     #[arg(long)]
     disks: bool,
     /// With --disks: remove them even if another VM, a mirror or a protected snapshot needs them

@@ -162,9 +162,10 @@ impl Action for Bulk {
         admin.interruptible(work).await?;
         if !failures.is_empty() {
             bail!(
-                "{} of {} failed; the others are done. {}",
+                "{} of {} failed{}. {}",
                 failures.len(),
                 text::counted(due.len() as u64, "VM"),
+                if failures.len() < due.len() { "; the others are done" } else { "" },
                 failures.join(". ")
             );
         }

@@ -55,6 +55,9 @@ pub(crate) async fn edit_with<T>(
                 "VM {name} would have nothing to boot from after a failover: stop it first, or use `cairn vm set` with --force"
             );
         }
+        if can_boot(&whole.hardware) && !can_boot(&hardware) {
+            progress::note(&format!("VM {name} has nothing to boot from after this change"));
+        }
         identity::check(admin, name, &(&claims(&hardware) - &claims(&whole.hardware)), force).await?;
         first_boot::follow_change(&whole, &mut hardware, level);
         if changes_disks(&whole.hardware, &hardware) {

@@ -20,12 +20,15 @@ pub struct GuestOptions {
     /// File with the public SSH keys that may log in, set by cloud-init or for root of a container
     #[arg(long, value_name = "FILE")]
     ssh_key: Option<Content>,
-    /// Name of the user that cloud-init sets up, instead of the image's default
+    /// Name of the user that cloud-init sets up, or default for that of the image
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// File with that user's password, for the console; only a hash is stored
     #[arg(long, value_name = "FILE")]
     password_file: Option<Content>,
+    /// No longer set a password; a guest keeps the one that it has
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
     /// Static address such as 192.0.2.10/24, for another card than the first as net1=192.0.2.10/24; or dhcp
     #[arg(long, value_name = "ADDRESS", value_parser = parse_ip)]
     ip: Vec<Ip>,
@@ -262,8 +265,9 @@ impl GuestOptions {
             progress::note("guests with netplan, such as Ubuntu, ignore --dns without --ip");
         }
         let (login, known) = (&mut hardware.cloud_init.clone(), &hardware.cloud_init);
-        login.user = self.user.clone().or(login.user.take());
-        login.password_hash = self.password_hash.get().cloned().or(login.password_hash.take());
+        login.user = self.user.clone().or(login.user.take()).filter(|user| user != "default");
+        login.password_hash =
+            self.password_hash.get().cloned().or(login.password_hash.take()).filter(|_| !self.no_password);
         login.check().map_err(invalid)?;
         if login != known && hardware.is_container {
             return Err(invalid("a container has no cloud-init: --ssh-key lets root log in"));

@@ -118,7 +118,11 @@ impl Restoring<'_> {
         }
         let own = replaced.map(|vm| claims(&vm.whole.hardware)).unwrap_or_default();
         let checked = identity::check(admin, self.name, &(&claims(hardware) - &own), self.force).await;
-        checked.map(|()| Vec::new()).context("it keeps its addresses without --unique")
+        checked.map(|()| Vec::new()).context(if self.replace {
+            "it keeps its addresses"
+        } else {
+            "it keeps its addresses without --unique"
+        })
     }
 
     /// Gives a VM that takes the original's place its schedules. Returns what it does not get, in words.

@@ -6,11 +6,12 @@ use super::lease::Lease;
 use super::snapshots::{self, Kind, Snapshot, one_side};
 use super::{Found, Subject, targets};
 use crate::Admin;
-use crate::dependants::References;
+use crate::dependants::{References, schedules};
 use crate::session::now_ms;
 use anyhow::{Context as _, anyhow, bail};
 use cairn_backup::{Backup, Folder, Writer};
 use cairn_client::image::ImageError;
+use cairn_mon_api::Query;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::snapshot_name;
 use cairn_mon_api::vm_schedules::{Plan, Upkeep, VmJob};
@@ -41,9 +42,17 @@ pub async fn run(
         Some(name) => {
             let (_, target) = targets::named(admin.mon(), Some(name)).await?;
             let folder = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?;
+            let known = schedules(admin.mon(), Query::Schedules).await?.backups;
+            let have_vanished =
+                known.get(job).is_some_and(|it| it.newest.is_some()) && folder.contents()?.backups.is_empty();
             let outcome = back_up(&vm, (name, target.id), &folder, plan, surplus).await;
             targets::report(admin, name, &folder).await;
-            outcome
+            match outcome? {
+                _ if have_vanished => {
+                    Ok(Err(anyhow!("the backup is made, but all earlier ones have vanished from {name}")))
+                }
+                pruned => Ok(pruned),
+            }
         }
         None => {
             let made = vm.alone(Lease::Mirror, async |vm| snapshot(&vm, plan, at, surplus).await).await;

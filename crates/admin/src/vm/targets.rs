@@ -58,6 +58,37 @@ impl Place {
             report(admin, &target, folder).await;
         }
     }
+
+    /// The VMs of which the monitors know backups in the target, although no file of these is left. `damaged` is what
+    /// health counts for each from now on.
+    pub(crate) async fn report_vanished(
+        &self,
+        admin: &Admin,
+        only: Option<&VmName>,
+        damaged: u32,
+    ) -> anyhow::Result<Vec<VmName>> {
+        let mut vanished = Vec::new();
+        if self.path.is_some() {
+            return Ok(vanished);
+        }
+        let (name, target) = named(admin.mon(), self.target.as_deref()).await?;
+        let known = schedules(admin.mon(), Query::Schedules).await?.backups;
+        let folders = open(&name, &target)?.folders()?;
+        for (job, state) in &known {
+            if job.backup.as_ref() == Some(&name)
+                && only.is_none_or(|vm| *vm == job.vm)
+                && (state.newest.is_some() || state.damaged > 0)
+                && let Some(vm) = super::vm_named(admin, &job.vm).await?
+                && let own = folders.iter().find(|it| it.uuid == vm.hardware.uuid)
+                && own.map(Folder::contents).transpose()?.is_none_or(|it| it.backups.is_empty())
+            {
+                let state = BackupState { checked: Timestamp(now_ms()), newest: None, damaged };
+                admin.change(VmScheduleCommand::Checked((job.clone(), state)).into()).await?;
+                vanished.push(job.vm.clone());
+            }
+        }
+        Ok(vanished)
+    }
 }
 
 /// Tells the monitors which backups of a VM can be restored, for health and metrics.
@@ -101,8 +132,9 @@ pub async fn named(mon: &MonClient, name: Option<&str>) -> anyhow::Result<(Strin
     let mut found = targets.iter().filter(|(known, _)| name.is_none_or(|name| name == *known));
     match (found.next(), found.next(), name) {
         (Some((name, target)), None, _) => Ok((name.clone(), target.clone())),
-        (Some((name, _)), ..) => {
-            Err(invalid(format!("there are several backup targets: choose one, such as --target {name}")))
+        (Some(_), ..) => {
+            let choices: Vec<_> = targets.keys().map(|name| format!("--target {name}")).collect();
+            Err(invalid(format!("there are several backup targets: choose {}", choices.join(" or "))))
         }
         (None, _, Some(name)) => {
             Err(missing(format!("there is no backup target '{name}'; `cairn backup target ls` lists them")))

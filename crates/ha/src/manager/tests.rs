@@ -545,7 +545,7 @@ fn maintenance_migrates_to_a_fitting_processor_and_otherwise_restarts() {
         let mut state = vms(1);
         state.vms.get_mut(&vm(0)).unwrap().spec.has_host_cpu = has_host_cpu;
         let mut cluster = Cluster::new(3, state);
-        cluster.hand(Event::Level(cairn_types::Level::NEWEST));
+        cluster.hand(Event::Level(Level::NEWEST));
         for _ in 0..3 {
             for (index, processor) in ["Intel a"].iter().chain(&others).enumerate() {
                 let (vendor, model) = processor.split_once(' ').unwrap();

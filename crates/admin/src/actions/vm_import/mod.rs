@@ -73,7 +73,7 @@ pub struct Import {
 
 fn parse_adoption(text: &str) -> Result<(String, ImageName), String> {
     let (drive, image) = text.split_once('=').ok_or("must be such as scsi1=vms/data")?;
-    Ok((drive.to_owned(), image.parse().map_err(|why| format!("{why}"))?))
+    Ok((drive.to_owned(), image.parse::<ImageName>().map_err(|why| why.to_string())?))
 }
 
 /// Where the content of a drive comes from.
@@ -91,6 +91,12 @@ struct Drive {
     /// The firmware's variables and the TPM have none.
     slot: Option<u8>,
     content: Content,
+    /// Its name in Proxmox.
+    volume: Option<String>,
+}
+
+fn volume_of(disk: &foreign::Disk) -> Option<(&str, &str)> {
+    if let DiskSource::Volume { storage, name } = &disk.source { Some((storage, name)) } else { None }
 }
 
 impl Drive {
@@ -106,7 +112,12 @@ impl Drive {
             Content::Adopted(found) => format!("image {found}, adopted without a copy"),
             Content::Blank(_) => "new and empty".to_owned(),
         };
-        format!("{}: {}, {how}", self.slot.map_or(state.to_owned(), |slot| format!("disk{slot}")), self.key)
+        let volume = self.volume.as_ref().map(|volume| format!(" ({volume})")).unwrap_or_default();
+        format!(
+            "{}: {}{volume}, {how}",
+            self.slot.map_or(state.to_owned(), |slot| format!("disk{slot}")),
+            self.key
+        )
     }
 }
 
@@ -139,6 +150,9 @@ impl Import {
                 image: name.rsplit('/').next().unwrap_or(name).to_owned(),
             },
             (_, DiskSource::Rbd { pool, image }) => ImageName { pool: pool.clone(), image: image.clone() },
+            (_, DiskSource::Outside(path)) => {
+                bail!("{key} is {path:?}, which is not a file of its own beside the definition: {}", advice())
+            }
             _ => bail!("{key} is not in the directory of the definition: {}", advice()),
         };
         check_plain_pool(&name.pool)?;
@@ -216,8 +230,22 @@ impl Import {
                 place.map(|(kind, bus)| to.hardware.add_disk(Disk::new(placeholder.clone(), kind), bus));
             let slot =
                 slot.transpose().with_context(|| format!("no room for {key}; --skip leaves a drive out"))?;
-            let drive = Drive { key: key.clone(), kind: disk.kind, slot, content };
+            let drive = Drive {
+                key: key.clone(),
+                kind: disk.kind,
+                slot,
+                content,
+                volume: volume_of(disk).map(|(storage, name)| format!("{storage}:{name}")),
+            };
             if let Some(found) = drive.adopted() {
+                // Each storage numbers its volumes from 0, and only the operator knows which storage is this pool.
+                let namesakes =
+                    from.disks.iter().filter_map(volume_of).filter(|(_, name)| *name == found.name);
+                ensure!(
+                    namesakes.count() < 2 || self.adopt.iter().any(|(chosen, _)| chosen == key),
+                    "several storages have a volume {}: if image {found} is {key}, add --adopt {key}={found}",
+                    found.name
+                );
                 let is_shared =
                     drives.iter().filter_map(Drive::adopted).any(|it| it.reference() == found.reference());
                 ensure!(
@@ -375,8 +403,14 @@ impl Action for Import {
                 spec: Spec::default(),
             };
             images.hand_over(name, uuid, create).await?;
-            for found in drives.iter().filter(|it| it.kind == Kind::Disk).filter_map(Drive::adopted) {
+            for drive in drives.iter().filter(|it| it.kind == Kind::Disk) {
+                let Some(found) = drive.adopted() else { continue };
                 set_owner(&found.pool, &found.id, uuid).await?;
+                if drive.volume.is_some() {
+                    progress::note(&format!(
+                        "Proxmox deletes image {found} with its VM, unless you rename the image first"
+                    ));
+                }
             }
         }
         let Translation { hardware, differences } = to;

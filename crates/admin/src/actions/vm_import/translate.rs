@@ -46,6 +46,15 @@ impl Translation {
         hardware: Hardware,
         bridges: &[BridgeChoice],
     ) -> anyhow::Result<Translation> {
+        for old in bridges.iter().filter_map(|it| it.from.as_ref()) {
+            let has_it = |nic: &Nic| matches!(&nic.network, Network::Bridge(name) | Network::Named(name) if name == old);
+            // One list of bridges may serve many VMs.
+            if !from.nics.iter().any(has_it) {
+                crate::progress::note(&format!(
+                    "--bridge has no effect for {old:?}: no card of this VM is there"
+                ));
+            }
+        }
         let mut it = Translation { hardware, differences: from.left_out.clone() };
         it.machine(from);
         it.labels(from);

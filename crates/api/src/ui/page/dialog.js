@@ -138,6 +138,6 @@ function input({ name, label, type = 'text', options, only, hint, optional, min,
  * @param {string} text @param {string[]} [warnings] */
 function tell(text, warnings = []) {
   draw(news, text, ...warnings.map((warning) => h('span', null, 'Warning: ', words(warning))),
-    warnings.length > 0 && h('button', { type: 'button', onclick: () => draw(news) }, 'Dismiss'));
+    warnings.length > 0 ? h('button', { type: 'button', onclick: () => draw(news) }, 'Dismiss') : '');
   setTimeout(() => news.textContent === text && draw(news), NEWS_MS);
 }
