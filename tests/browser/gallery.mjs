@@ -21,6 +21,7 @@ const SCREENS = [
   ...['summary', 'hardware', 'snapshots', 'backups', 'ha', 'timeline'].map((tab) => [`vm-${tab}`, `/vm?name=web-1&tab=${tab}`]),
   ...['summary', 'vms', 'network', 'disks', 'timeline'].map((tab) => [`machine-${tab}`, `/machine?name=n1&tab=${tab}`]),
   ['create', '/vms', 'Create a VM'],
+  ['bulk', '/vms', 'Bulk action'],
   ['bridge', '/machine?name=n1&tab=network', 'Create a bridge'],
   ['rule', '/rules', 'Add a rule'],
 ];

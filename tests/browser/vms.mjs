@@ -43,13 +43,29 @@ test('a VM is created without a mouse, moves, stops and goes', () => visit('/vms
   await web.waitFor({ state: 'detached' });
 }));
 
+test('the VMs with a tag are started together', () => visit('/vms', async (page) => {
+  const tags = { a: 'prod', b: 'prod', c: 'test' };
+  for (const [name, tag] of Object.entries(tags)) json('vm', 'create', name, '--disk', '1MiB', '--memory', '64MiB', '--tag', tag, '--no-start');
+  await page.getByLabel(/^Tag/).selectOption('test');
+  await page.getByLabel(/^Tag/).selectOption('prod');
+  await page.getByRole('button', { name: 'Bulk action' }).click();
+  await page.getByLabel('Select all').check();
+  await page.getByRole('button', { name: 'Run', exact: true }).click();
+  await page.getByText('The bulk action is done').waitFor();
+  assert.deepEqual(Object.keys(tags).map((name) => json('vm', 'show', name).state), ['started', 'started', 'stopped']);
+  for (const name of Object.keys(tags)) {
+    json('vm', 'stop', name);
+    json('vm', 'rm', name, '--disks');
+  }
+}));
+
 test('a thousand VMs take little of the processor', (t) => visit('/vms', async (page) => {
   const now = Date.now();
   let answers = 0;
   await page.route('**/api/v1/vms', (route) => {
     // Each answer changes every row.
     const since_ms = now - 60_000 * (answers += 1);
-    return route.fulfill({ json: Array.from({ length: 1000 }, (_, at) => ({ name: `vm-${at}`, state: 'started', node: 'n1', since_ms: since_ms - 1000 * at, reason: 'it runs' })) });
+    return route.fulfill({ json: Array.from({ length: 1000 }, (_, at) => ({ name: `vm-${at}`, state: 'started', node: 'n1', since_ms: since_ms - 1000 * at, reason: 'it runs', tags: [] })) });
   });
   // A search by role computes the accessible name of each cell, on the thread that is to draw them.
   await page.waitForFunction(() => document.querySelector('main table')?.textContent?.includes('vm-999'), null, { polling: 250 });

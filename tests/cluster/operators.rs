@@ -391,7 +391,18 @@ fn commands_and_the_api_leave_the_same_state_and_the_same_audit_entries() {
             let mut seen = json!([outcome, entry, operator.list(&["image", "ls"]), vm]);
             forget(
                 &mut seen,
-                &["id", "object_prefix", "who", "at_ms", "since_ms", "mac", "spec", "uuid", "incarnation"],
+                &[
+                    "id",
+                    "object_prefix",
+                    "who",
+                    "at_ms",
+                    "since_ms",
+                    "mac",
+                    "spec",
+                    "uuid",
+                    "vmgenid",
+                    "incarnation",
+                ],
             );
             seen
         };

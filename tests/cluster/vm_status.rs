@@ -172,6 +172,16 @@ fn a_guest_gets_the_processor_and_machine_type_that_were_chosen() {
 }
 
 #[test]
+fn a_guest_of_another_os_has_protections_a_generation_id_and_no_virtio_disk() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let guest = "while sleep 1; do
+        say boot $(grep -ow smep /proc/cpuinfo) $(ls /sys/bus/acpi/devices /sys/block | grep -e VGID -e ^vd); done";
+    create(host, "--os other --net user --ip 10.0.2.15/24", guest);
+    assert_eq!(boot(&console(host, "web")), "smep QEMUVGID:00");
+}
+
+#[test]
 #[ignore = "takes a minute"]
 fn a_panic_is_shown_until_the_guest_is_reset() {
     let hosts = Hosts::with_cluster(3, "1GiB");

@@ -151,12 +151,11 @@ impl Action for Verify {
         if vanished.is_empty() {
             return verified;
         }
-        if let Err(error) = verified {
-            progress::note(&crate::sentence(&error));
-        }
+        let others = verified.err().filter(|error| error.is::<crate::error::Fault>());
+        let others = others.map(|error| format!("; besides, {error}")).unwrap_or_default();
         let vms: Vec<_> = vanished.iter().map(|vm| format!("VM {vm}")).collect();
         bail!(crate::error::Fault(format!(
-            "all backups of {} have vanished from the target: make new ones now",
+            "all backups of {} have vanished from the target: make new ones now{others}",
             vms.join(", ")
         )))
     }
