@@ -331,6 +331,8 @@ fn a_vm_for_windows_refuses_unsigned_code_and_is_made_again_from_its_images() {
     assert_eq!([&before["disks"][0]["bus"], &before["nets"][0]["model"]], ["sata", "e1000"]);
     sh(host, &format!("cairn vm rm web && {create} --from vms/web --no-start"));
     let after = shown(host)["current"].take();
-    before["uuid"] = after["uuid"].clone();
+    for random in ["uuid", "vmgenid"] {
+        before[random] = after[random].clone();
+    }
     assert_eq!((after, state()), (before, saved));
 }
