@@ -62,14 +62,14 @@ canaries! {
     free_shared_block_early: "free-shared-block-early", 1;
     wrong_overlap: "wrong-overlap", 1;
     trim_ahead_of_map: "trim-ahead-of-map", 1;
-    forget_kept_clones: "forget-kept-clones", 2;
+    forget_kept_clones: "forget-kept-clones", 3;
     discards_are_free: "discards-are-free", 17;
     child_starts_empty: "child-starts-empty", 1;
     stray_does_not_split: "stray-does-not-split", 1;
     parent_keeps_objects: "parent-keeps-objects", 1;
     child_lacks_past: "child-lacks-past", 81;
     child_lacks_leases: "child-lacks-leases", 582;
-    child_lacks_missing: "child-lacks-missing", 53;
+    child_lacks_missing: "child-lacks-missing", 74;
     child_lacks_requests: "child-lacks-requests", 39;
     upmap_survives_move: "upmap-survives-move", 16;
     accepts_stale_plan: "accepts-stale-plan", 13;
