@@ -124,5 +124,6 @@ fn only_what_is_damaged_now_is_removed_and_a_vanished_folder_is_noticed() {
     health_forgets(host, "BACKUP_");
 
     sh(host, "cairn backup create web && rm -r nas/web-* && cairn backup job add --every 7d");
-    host.wait_for_health("all earlier ones have vanished");
+    host.wait_for_health("BACKUP_DAMAGED");
+    soon("it says why", || sh(host, "cairn vm schedule ls").contains("all earlier ones have vanished"));
 }

@@ -46,7 +46,7 @@ pub async fn run(
             let have_vanished =
                 known.get(job).is_some_and(|it| it.newest.is_some()) && folder.contents()?.backups.is_empty();
             let outcome = back_up(&vm, (name, target.id), &folder, plan, surplus).await;
-            targets::report(admin, name, &folder).await;
+            targets::report_with(admin, name, &folder, have_vanished.into()).await;
             match outcome? {
                 _ if have_vanished => {
                     Ok(Err(anyhow!("the backup is made, but all earlier ones have vanished from {name}")))

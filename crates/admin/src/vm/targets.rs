@@ -93,13 +93,18 @@ impl Place {
 
 /// Tells the monitors which backups of a VM can be restored, for health and metrics.
 pub(crate) async fn report(admin: &Admin, target: &str, folder: &Folder) {
+    report_with(admin, target, folder, 0).await;
+}
+
+/// Like [`report`], with a number of lost backups of which the folder has no trace.
+pub(crate) async fn report_with(admin: &Admin, target: &str, folder: &Folder, vanished: u32) {
     let told = async {
         let is_stored = admin.mon().osd_map().await?.levels.cluster >= Level(3);
         let Some(vm) = name_of(admin, folder.uuid).await?.filter(|_| is_stored) else { return Ok(()) };
         let contents = folder.contents()?;
         let (whole, damaged): (Vec<_>, Vec<_>) =
             contents.backups.iter().partition(|it| contents.problem(it).is_none());
-        let (newest, damaged) = (whole.last().map(|it| it.id.time()), damaged.len() as u32);
+        let (newest, damaged) = (whole.last().map(|it| it.id.time()), damaged.len() as u32 + vanished);
         let state = BackupState { checked: Timestamp(now_ms()), newest, damaged };
         admin
             .change(VmScheduleCommand::Checked((VmJob { vm, backup: Some(target.to_owned()) }, state)).into())
