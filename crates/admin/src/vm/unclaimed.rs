@@ -17,6 +17,8 @@ use std::time::Duration;
 
 /// Longer than a killed command seems to be alive, and than a living one takes to open an image that it has listed.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// After the restart of an OSD, a killed command seems to be alive until its watch times out.
+const LOOKS_MAX: usize = 5;
 
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Entry {
@@ -85,16 +87,17 @@ pub async fn make_way<P: PoolIo>(pool: &P, name: &str) -> anyhow::Result<()> {
 
 /// Removes the images that killed commands have left in a pool.
 pub async fn remove_abandoned<P: PoolIo>(pool: &P) -> anyhow::Result<()> {
-    let earlier: Vec<Entry> = shelf(pool).all("").await?;
-    if !earlier.is_empty() {
-        pool.client().sleep(PATIENCE).await;
-    }
-    let mut outcome = Ok(());
-    for entry in earlier {
-        if shelf(pool).get(&entry.name).await?.as_ref() == Some(&entry) {
-            let settled = entry.settle(pool).await;
-            if !is_in_use(&settled) {
-                outcome = outcome.and(settled);
+    let (mut earlier, mut outcome) = (shelf(pool).all::<Entry>("").await?, Ok(()));
+    for _ in 0..LOOKS_MAX {
+        if !earlier.is_empty() {
+            pool.client().sleep(PATIENCE).await;
+        }
+        for entry in std::mem::take(&mut earlier) {
+            if shelf(pool).get(&entry.name).await?.as_ref() == Some(&entry) {
+                match entry.settle(pool).await {
+                    settled if is_in_use(&settled) => earlier.push(entry),
+                    settled => outcome = outcome.and(settled),
+                }
             }
         }
     }
