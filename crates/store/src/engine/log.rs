@@ -30,6 +30,8 @@ pub struct Log {
     records: VecDeque<Record>,
     /// Device offset of a record that is intact, but lacks its data.
     pub torn: Option<u64>,
+    /// Device offset of the last record that was read with damaged payload.
+    pub damaged: Option<u64>,
 }
 
 /// A record that is still needed.
@@ -54,6 +56,7 @@ impl Log {
             kept: 0,
             records: VecDeque::new(),
             torn: None,
+ damaged: None,
         }
     }
 
@@ -130,19 +133,24 @@ impl Log {
     }
 
     /// Reads the next valid record and moves past it. The record must contain transaction `next_seq`, and
-    /// with `exact` must start with it.
+    /// with `exact` must start with it. Its payload may be damaged if [`Self::damaged`] is set afterwards.
     pub fn read_next(
         &mut self,
         device: &dyn BlockingDevice,
         next_seq: u64,
         exact: bool,
     ) -> Result<Option<(Header, u64, Bytes)>, StoreError> {
-        for position in [self.head, 0] {
-            let may_be_here = position == self.head || self.head + self.longest_record() > self.len;
-            let read = self
-                .read_at(device, position)
-                .or_else(|error| if may_be_here { Err(error) } else { Ok(None) });
-            let Some((header, body)) = read? else { continue };
+        let mut failure = None;
+        for (position, salvages) in [(self.head, false), (0, false), (self.head, true), (0, true)] {
+            let read = if salvages { Ok(self.salvage_at(device, position)) } else { self.read_at(device, position) };
+            let (header, body) = match read {
+                Ok(Some(record)) => record,
+                Err(error) if position == self.head || self.head + self.longest_record() > self.len => {
+                    failure.get_or_insert(error);
+                    continue;
+                }
+                _ => continue,
+            };
             let holds = header.seq <= next_seq && next_seq < header.seq + u64::from(header.count);
             if !holds || (exact && header.seq != next_seq) {
                 continue;
@@ -157,9 +165,29 @@ impl Log {
             self.head = (position + bytes) % self.len;
             let last_seq = header.seq + u64::from(header.count) - 1;
             self.records.push_back(Record { position, last_seq, bytes: unused + bytes });
+            self.damaged = salvages.then_some(self.offset + position).or(self.damaged);
             return Ok(Some((header, self.offset + position, body)));
         }
-        Ok(None)
+        failure.map_or(Ok(None), Err)
+    }
+
+    /// A record that is intact but for its payload. Only its successor shows that no power cut has torn it.
+    fn salvage_at(&self, device: &dyn BlockingDevice, position: u64) -> Option<(Header, Bytes)> {
+        let header_at = |position| {
+            let mut first = vec![0; self.unit as usize];
+            self.read_ring(device, position, &mut first).ok()?;
+            Header::decode(&first, &self.store)
+        };
+        let header = header_at(position)?;
+        let bytes = self.record_bytes(header.body_bytes as usize);
+        let is_successor = |at| header_at(at).is_some_and(|next| next.seq == header.seq + u64::from(header.count));
+        if position + bytes > self.len || ![(position + bytes) % self.len, 0].into_iter().any(is_successor) {
+            return None;
+        }
+        let mut record = vec![0; bytes as usize];
+        self.read_leniently(device, position, &mut record).ok()?;
+        let body = Bytes::from(record).slice(HEADER_BYTES..HEADER_BYTES + header.body_bytes as usize);
+        (super::salvage::crc_with_intact_payload(&body) == Ok(header.body_crc)).then_some((header, body))
     }
 
     /// The ring as it was before the last record was read, which counts as torn.
@@ -190,7 +218,7 @@ impl Log {
             while at < end.min(self.len) {
                 let count = (end.min(self.len) - at).min(buf.len() as u64);
                 let piece = &mut buf[..count as usize];
-                self.read_unused(device, at, piece)?;
+                self.read_leniently(device, at, piece)?;
                 let found = piece.chunks_exact(self.unit as usize).position(|unit| {
                     Header::decode(unit, &self.store).is_some_and(|header| header.seq > next_seq)
                 });
@@ -236,8 +264,8 @@ impl Log {
         })
     }
 
-    /// As [`Self::read_ring`], behind the log's end. One bad block there reads as zeros.
-    fn read_unused(&self, device: &dyn BlockingDevice, at: u64, out: &mut [u8]) -> Result<(), StoreError> {
+    /// As [`Self::read_ring`], but one bad block reads as zeros.
+    fn read_leniently(&self, device: &dyn BlockingDevice, at: u64, out: &mut [u8]) -> Result<(), StoreError> {
         let Err(error) = self.read_ring(device, at, out) else { return Ok(()) };
         let mut bad_bytes = 0;
         for (at, sector) in (at..).step_by(self.unit as usize).zip(out.chunks_mut(self.unit as usize)) {
@@ -246,7 +274,7 @@ impl Log {
                 if bad_bytes > BLOCK_BYTES {
                     return Err(error);
                 }
-                tracing::warn!(offset = self.offset + at, "an unused sector of the log cannot be read");
+                tracing::warn!(offset = self.offset + at, "a sector of the log cannot be read");
                 sector.fill(0);
             }
         }

@@ -33,6 +33,7 @@ mod query;
 mod read;
 mod reshape;
 pub mod runner;
+mod salvage;
 pub(crate) mod scratch;
 mod scrub;
 #[cfg(test)]

@@ -272,7 +272,7 @@ impl<D: Device> Engine<D> {
             let failed = |source| StoreError::Flush(Arc::new(source));
             blocking.sync().map_err(failed)?;
         }
-        Ok(Engine {
+        let mut engine = Engine {
             device,
             superblock,
             state,
@@ -313,7 +313,12 @@ impl<D: Device> Engine<D> {
             stops_at_refusal: options.stops_at_refusal,
             counters: Counters::default(),
             canary: None,
-        })
+        };
+        if let Some(offset) = engine.log.damaged {
+            engine.state.index().mirroring.count_repair("the log", offset);
+            engine.request_checkpoint();
+        }
+        Ok(engine)
     }
 }
 
@@ -364,7 +369,7 @@ fn load_with(
             if seq < next_seq {
                 continue;
             }
-            replay(&mut state, transaction, seq).map_err(|misfit| match misfit {
+            replay(&mut state, transaction, seq, log.damaged.is_some()).map_err(|misfit| match misfit {
                 None => damaged("it does not decode"),
                 Some(Misfit::Contradiction(why)) => damaged(why),
                 Some(Misfit::Store(error)) => error,
@@ -386,11 +391,15 @@ pub(crate) fn take_transaction(reader: &mut Reader) -> Result<Bytes, Malformed> 
     reader.take(len)
 }
 
-fn replay(state: &mut State, transaction: Bytes, seq: u64) -> Result<(), Option<Misfit>> {
+fn replay(state: &mut State, transaction: Bytes, seq: u64, verifies: bool) -> Result<(), Option<Misfit>> {
     let mut reader = Reader::new(transaction);
     while reader.left() > 0 {
         let mutation = Mutation::decode(&mut reader).map_err(|Malformed| None)?;
         state.apply(&mutation, seq).map_err(Some)?;
+        if verifies {
+            // Reads then go to the block's place, and fail their checksum unless it was written back.
+            super::salvage::damaged_units(&mutation).into_iter().for_each(|unit| state.pending.free(unit));
+        }
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Tests bits that flip at rest: in data, in the log, in the index, and in the superblocks.
 
-use cairn_store::device::sim::{Image, SplitMix64};
+use cairn_store::device::sim::{Fault, FaultRule, Image, OpKind, SimDevice, SplitMix64};
 use cairn_store::{Damage, Edit, Op, OpenOptions, ReadError, StoreError, TransactionError};
 
 use crate::sim_store::{BLOCK, PG, Sim, blocks, fsck, image, object, open, open_with, options, write};
@@ -203,8 +203,11 @@ fn a_damaged_record_before_others_is_not_the_end_of_the_log() {
     let (image, records) = in_the_log();
     assert!(open(image.clone()).unwrap().read("logged", 0, BLOCK).unwrap() == blocks(0xf3, 1));
     let mut rng = SplitMix64::new(1);
-    for &(offset, len) in &records[..2] {
-        for within in [0, 8, 44, 60, len / 2].into_iter().chain((0..20).map(|_| rng.below(len / 2))) {
+    for (&(offset, _), byte) in records.iter().zip([0xf1, 0xf2]) {
+        let mut first = [0; 1024];
+        image.read(offset, &mut first);
+        let payload = first.windows(64).position(|bytes| bytes == [byte; 64]).unwrap() as u64;
+        for within in [0, 8, 44, 60, payload - 1].into_iter().chain((0..20).map(|_| rng.below(payload))) {
             let device = Sim::on(image.clone()).device;
             device.rot(offset + within, 1);
             let error = open(device.image()).err().expect("what was acknowledged is lost");
@@ -219,6 +222,37 @@ fn a_damaged_record_before_others_is_not_the_end_of_the_log() {
             // The check does not take it for the end of the log either.
             assert_eq!(fsck(device.image()).unwrap_err().to_string(), error.to_string());
         }
+    }
+}
+
+#[test]
+fn damaged_payload_of_a_record_costs_only_its_block() {
+    let mut store = in_place();
+    let data: Vec<u8> = (0..3 * BLOCK).map(|at| 0xe0 + (at / BLOCK) as u8).collect();
+    store.run(vec![write("victim", 0, data), write("new", 0, blocks(0xf1, 1))]).unwrap();
+    store.run(vec![write("other", 0, blocks(0xf2, 1))]).unwrap();
+    let (image, mut ring) = (store.device.image(), vec![0; options().log_bytes.unwrap() as usize]);
+    image.read(BLOCK, &mut ring);
+    let sector = BLOCK + 512 * ring.chunks(512).position(|bytes| bytes == [0xe1; 512]).unwrap() as u64;
+    for is_unreadable in [false, true] {
+        let device = SimDevice::from_image(image.clone(), Default::default());
+        device.handle().rot(sector, 1);
+        if is_unreadable {
+            device.handle().inject(FaultRule::every(OpKind::Read, Fault::Unreadable).within(sector..sector + 512));
+        }
+        let mut store = Sim::on_device(device);
+        assert_eq!(store.engine.metadata_damage().repaired, 1);
+        for _ in 0..2 {
+            assert!(matches!(store.read("victim", BLOCK, BLOCK), Err(ReadError::Corrupt { offset: BLOCK, .. })));
+            for (name, block, byte) in [("victim", 0, 0xe0), ("victim", 2, 0xe2), ("new", 0, 0xf1), ("other", 0, 0xf2)] {
+                assert!(store.read(name, block * BLOCK, BLOCK).unwrap() == blocks(byte, 1), "{name} {block}");
+            }
+            assert_eq!(fsck(store.device.image()).unwrap().findings.len(), 1);
+            store.checkpoint();
+            store = Sim::on(store.device.image());
+        }
+        store.run(vec![write("victim", BLOCK, blocks(0xe1, 1))]).unwrap();
+        assert!(fsck(store.device.image()).unwrap().is_clean());
     }
 }
 
