@@ -142,7 +142,13 @@ fn parse_ip(text: &str) -> Result<Ip, &'static str> {
         Some((card, text)) => (Some(card.parse().map_err(|_| "the card must be such as net1")?), text),
         None => (None, text),
     };
-    Ok(Ip { card, address: (text != "dhcp").then(|| text.parse()).transpose()? })
+    let address = (text != "dhcp").then(|| text.parse()).transpose()?;
+    match address {
+        Some(Address { ip: IpAddr::V4(ip), prefix: prefix @ ..31 }) if !ip.to_bits() << prefix == 0 => {
+            Err("must be the address of one host, not the broadcast address")
+        }
+        _ => Ok(Ip { card, address }),
+    }
 }
 
 fn parse_server(text: &str) -> Result<Server, &'static str> {
@@ -306,6 +312,7 @@ mod tests {
             ("--ip 192.0.2.5", "prefix length"),
             ("--ip 192.0.2.5/33", "prefix length"),
             ("--ip 192.0.2.0/24", "one host"),
+            ("--ip 192.0.2.255/24", "broadcast"),
             ("--ip net2=192.0.2.5/24", "lacks the network card"),
             ("--ip 10.0.0.5/24", "gateway 192.0.2.1 is not in"),
             ("--gateway 192.0.2.1 --gateway 192.0.2.2", "number of gateways"),
