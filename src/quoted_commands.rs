@@ -138,7 +138,8 @@ fn expand(usage: &str) -> Vec<Vec<String>> {
 fn is_hole(word: &str) -> bool {
     let bare = word.trim_matches(['\'', '"']);
     let is_name = |c: char| c.is_ascii_uppercase() || matches!(c, '_' | '/' | ':' | '.' | '-' | '@');
-    bare.contains('{') || (bare.chars().all(is_name) && bare.contains(|c: char| c.is_ascii_uppercase()))
+    bare.contains(['{', '$'])
+        || (bare.chars().all(is_name) && bare.contains(|c: char| c.is_ascii_uppercase()))
 }
 
 /// Checks that the command line accepts a command, or only misses arguments that the text omits.

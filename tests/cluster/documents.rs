@@ -102,6 +102,22 @@ fn the_disk_of_the_readme_is_made_served_filled_and_survives_a_kill() {
 }
 
 #[test]
+fn the_failover_of_the_readme_kills_the_node_of_the_vm() {
+    let cluster = Cluster::up("1GiB");
+    ok(&cluster, "qemu-img create -q -f qcow2 debian.qcow2 64M");
+    let lines = code(&document("README.md"), "## A failover");
+    ok(&cluster, &lines[0]);
+    let vm = || cluster.json(&["vm", "ls"])[0].clone();
+    if vm()["node"] == "n1" {
+        cluster.ok(&["vm", "migrate", "web"]);
+    }
+    let first = vm()["node"].as_str().unwrap().to_owned();
+    let said = ok(&cluster, &format!("set -e\n{}", lines[1..lines.len() - 1].join("\n")));
+    assert!(said.starts_with(&format!("{first} is killed")), "{said}");
+    soon("the VM runs elsewhere", || vm()["node"] != first && vm()["state"] == "started");
+}
+
+#[test]
 fn the_client_example_and_nbd_over_tls_work_as_documented() {
     let cluster = Cluster::small("1GiB");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

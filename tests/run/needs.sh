@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script tim
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|$BROWSER"
+VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
