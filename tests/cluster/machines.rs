@@ -17,6 +17,7 @@ fn three_machines_become_a_cluster_and_one_may_be_lost() {
 
     let token = first.invite();
     second.join(&token);
+    first.ok(&["node", "show", "n2"]);
     // A used join token leaves nothing behind.
     let again = ["node", "join", &token, "--address", &third.address, "--dir", "DIR"];
     third.refused(&again, "was used already");

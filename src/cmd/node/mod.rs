@@ -47,6 +47,10 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+
+const REGISTER_TIMEOUT: Duration = Duration::from_secs(60);
+const REGISTER_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Subcommands of `cairn node`.
 #[derive(clap::Subcommand)]
@@ -240,6 +244,7 @@ async fn begin(
     let mut osds = Vec::new();
     if args.returns() {
         let session = start(layout, &conf).await?;
+        wait_until_listed(&session, layout, &node.name.parse()?).await?;
         for device in &args.adopt {
             let taken = adopt(&session, layout, device, None, args.recovered.get()).await;
             osds.push(
@@ -292,6 +297,21 @@ async fn start(layout: &Layout, conf: &ClientConf) -> anyhow::Result<Session> {
         false => cairn_node::start_agent(layout)?,
     }
     wait_for_answer(conf).await
+}
+
+/// The node agent registers its machine. Until then, a command on another machine cannot name it.
+async fn wait_until_listed(session: &Session, layout: &Layout, name: &HostName) -> anyhow::Result<()> {
+    let until = Instant::now() + REGISTER_TIMEOUT;
+    while !session.mon.nodes().await?.nodes.contains_key(name) {
+        if Instant::now() > until {
+            bail!(
+                "the node agent runs, but has not registered {name}: see its log in {}/log",
+                layout.dir().display()
+            );
+        }
+        tokio::time::sleep(REGISTER_INTERVAL).await;
+    }
+    Ok(())
 }
 
 fn describe_node(NodeConf { name, address, cluster_address, .. }: &NodeConf, fsid: Fsid) -> String {
