@@ -159,7 +159,7 @@ export function sample(size, note = 'Debian 13') {
       { rule: 1, kind: 'nodes', vms: ['web-1'], nodes: { n1: 15, n2: 10, n3: 5 }, strict: false, failback: true },
       { rule: 2, kind: 'apart', vms: ['web-1', 'db-1'], nodes: null, strict: null, failback: null },
     ],
-    tasks: [{ task: 1, node: 'n1', work: 'create bridge br0 on eno1', state: 'done', asked_ms: now - DAY, asked_by: 'client.n1', command: 'cairn node bridge create n1 br0 --port eno1' }],
+    tasks: [{ task: 1, node: 'n1', work: 'create bridge br0 on eno1', state: 'done', asked_ms: now - DAY, user: 'admin', asked_by: 'client.n1', command: 'cairn node bridge create n1 br0 --port eno1' }],
     activity: ['vm migrate db-1 --to n2', 'vm disk add web-1 --size 500GiB', `vm snap create web-1 before-upgrade --note '${note}'`]
       .map((command, id) => ({ id, at_ms: now - (3 - id) * 25 * MINUTE, who: 'anna', command: `cairn ${command}`, failure: null })),
     users: [{ name: 'anna', roles: [{ path: '/', role: 'admin' }], groups: [], created_ms: now - 9 * DAY }],

@@ -437,6 +437,16 @@ fn the_cluster_empties_the_trash_except_for_the_disks_of_vms() {
 }
 
 #[test]
+fn a_task_names_the_user_of_the_api() {
+    let operator = Operator::new();
+    let create = Request("osd create", Vec::new(), json!({"node": "n1", "size": "1GiB"}));
+    operator.by_api(&create).unwrap();
+    let task = operator.list(&["task", "ls"]).pop().unwrap();
+    assert!(task["user"].as_str().is_some_and(|user| user.contains("robot")), "{task}");
+    assert_eq!(task["asked_by"], "client.n1");
+}
+
+#[test]
 #[ignore = "takes minutes: ./test --long processes"]
 fn a_request_ends_if_the_machine_of_its_task_dies() {
     let operator = Operator::of(Hosts::with_cluster(3, "1GiB"));

@@ -60,7 +60,8 @@ impl Admin {
 
     /// For a caller of the API, with the server's certificate.
     pub fn remote(mon: MonClient, options: ClientOptions, caller: Caller) -> Admin {
-        let session = Session { mon, name: options.identity.name().clone(), updates: mpsc::channel(1).1 };
+        let (name, user) = (options.identity.name().clone(), Some(caller.name.clone()));
+        let session = Session { mon, name, updates: mpsc::channel(1).1, user };
         Admin::new(session, options, Asker::Remote(caller))
     }
 
@@ -72,7 +73,7 @@ impl Admin {
     pub async fn carry_out<A: Action>(&self, call: &Call<A>) -> Outcome<A> {
         self.require(A::RIGHT, call.request.subject().as_deref())?;
         call.request.check()?;
-        self.command.replace(call.command.clone());
+        self.set_command(call.command.clone());
         let outcome = call.request.run(self).await;
         self.audit(outcome.as_ref().err()).await;
         outcome
@@ -139,6 +140,11 @@ impl Admin {
 
     pub(crate) fn command(&self) -> String {
         self.command.borrow().clone()
+    }
+
+    /// For work that is not an action: the command that would do the same.
+    pub(crate) fn set_command(&self, command: String) {
+        self.command.replace(command);
     }
 
     /// The directory in which the configuration lies.

@@ -22,13 +22,14 @@ struct Hold {
     vm: VmName,
     node: HostName,
     id: u64,
+    /// What the snapshot is for.
+    command: String,
 }
 
 impl Hold {
     async fn ask(&self, session: &Session, action: VmAction) -> anyhow::Result<()> {
         let work = Work::ActOnVm { vm: self.vm.clone(), action };
-        let task =
-            task::create(session, &self.node, work, format!("cairn vm snap create {}", self.vm)).await?;
+        let task = task::create(session, &self.node, work, self.command.clone()).await?;
         let outcome = tokio::time::timeout(TIMEOUT, task::outcome(session, task)).await;
         if outcome.is_err() {
             session.mon.change(Request::Task(TaskCommand::Stop { task })).await?;
@@ -38,11 +39,11 @@ impl Hold {
 }
 
 /// Freezes a guest if it runs and has an agent. A failure is only noted: a crash-consistent snapshot is better than none.
-pub async fn freeze(session: &Session, vm: &VmName) -> Frozen {
-    Frozen(try_freeze(session, vm).await.inspect_err(|error| note(vm, error)).unwrap_or_default())
+pub async fn freeze(session: &Session, vm: &VmName, command: String) -> Frozen {
+    Frozen(try_freeze(session, vm, command).await.inspect_err(|error| note(vm, error)).unwrap_or_default())
 }
 
-async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hold>> {
+async fn try_freeze(session: &Session, vm: &VmName, command: String) -> anyhow::Result<Option<Hold>> {
     let whole = session.mon.vm(vm).await?;
     let placement = &whole.vm.placement;
     // After an election, every machine is silent for a moment.
@@ -57,7 +58,7 @@ async fn try_freeze(session: &Session, vm: &VmName) -> anyhow::Result<Option<Hol
     if lacks_agent && Timestamp(now_ms()).since_ms(placement.since) > FIRST_REPORT_MS {
         return Ok(None);
     }
-    let hold = Hold { vm: vm.clone(), node: node.clone(), id: cairn_net::random_u64() };
+    let hold = Hold { vm: vm.clone(), node: node.clone(), id: cairn_net::random_u64(), command };
     match hold.ask(session, VmAction::Freeze(hold.id)).await {
         Err(_) if lacks_agent => Ok(None),
         asked => asked.map(|()| Some(hold)),

@@ -189,7 +189,7 @@ impl AdminIo for Admin {
         let stop = self.is_local().then(stopping::asked_to).transpose()?;
         let (outcome, was_frozen) = match vm {
             Some(vm) => {
-                let frozen = freeze::freeze(&self.session, vm).await;
+                let frozen = freeze::freeze(&self.session, vm, self.command()).await;
                 (work.await, frozen.thaw(&self.session).await)
             }
             None => (work.await, false),

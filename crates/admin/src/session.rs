@@ -7,7 +7,7 @@ use cairn_mon_api::Query;
 use cairn_mon_api::schedules::Peer;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::EntityName;
+use cairn_types::{EntityName, Level};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -68,6 +68,8 @@ pub struct Session {
     pub name: EntityName,
     /// Updates to subscribed maps.
     pub updates: mpsc::Receiver<Update>,
+    /// The user or token for whom this process serves the API.
+    pub user: Option<String>,
 }
 
 impl Session {
@@ -77,7 +79,7 @@ impl Session {
         let (endpoint, name) = endpoint(conf).await?;
         let (sender, updates) = mpsc::channel(UPDATES_MAX);
         let mon = MonClient::start(endpoint, monitors(conf), sender);
-        Ok(Session { mon, name, updates })
+        Ok(Session { mon, name, updates, user: None })
     }
 
     /// Starts a session as soon as the configuration can be read. For daemons.
@@ -98,7 +100,18 @@ impl Session {
 
     /// Another handle for the same session, without its updates.
     pub fn share(&self) -> Session {
-        Session { mon: self.mon.clone(), name: self.name.clone(), updates: mpsc::channel(1).1 }
+        Session {
+            mon: self.mon.clone(),
+            name: self.name.clone(),
+            updates: mpsc::channel(1).1,
+            user: self.user.clone(),
+        }
+    }
+
+    /// The user for a task, if the monitors can store one.
+    pub(crate) async fn task_user(&self) -> Result<Option<String>, CallError> {
+        let Some(user) = &self.user else { return Ok(None) };
+        Ok((self.mon.osd_map().await?.levels.cluster >= Level(3)).then(|| user.clone()))
     }
 
     /// A client for the same session with another timeout.

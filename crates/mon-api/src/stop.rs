@@ -1,7 +1,7 @@
 //! Whether daemons may be stopped without an outage, the reasons against it, and which job may stop them.
 
 use crate::{TaskId, Work};
-use cairn_types::{EntityName, HostName, VariantSince};
+use cairn_types::{EntityName, HostName, Since, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -107,6 +107,9 @@ pub struct StopLease {
     pub task: Option<TaskId>,
     /// The daemons that it has stopped, with their machines. Those that the cluster still has start again at its end.
     pub stopped: BTreeMap<EntityName, HostName>,
+    /// The user or token for whom `asked_by` serves the API.
+    #[serde(default, with = "Since::<3>")]
+    pub user: Option<String>,
 }
 
 /// A request about the [`StopLease`].
@@ -114,7 +117,13 @@ pub struct StopLease {
 #[allow(missing_docs, reason = "the fields are those of the lease and of a task")]
 pub enum LeaseCommand {
     /// Takes the lease. Fails with `BUSY` while another job has it.
-    Take { job: u64, command: String, asked_by: EntityName },
+    Take {
+        job: u64,
+        command: String,
+        asked_by: EntityName,
+        #[serde(default, with = "Since::<3>")]
+        user: Option<String>,
+    },
     /// Extends it. Fails with `STALE` if it has ended.
     Renew { job: u64 },
     /// Creates a task that stops or restarts a daemon. Fails with `STALE` if the lease has ended.

@@ -405,6 +405,9 @@ pub struct Task {
     pub command: String,
     /// How far it is.
     pub state: TaskState,
+    /// The user or token for whom `asked_by` serves the API.
+    #[serde(default, with = "Since::<3>")]
+    pub user: Option<String>,
 }
 
 impl Task {
@@ -443,6 +446,9 @@ pub enum TaskCommand {
         asked_by: EntityName,
         /// The command that does the same.
         command: String,
+        /// The user or token for whom `asked_by` serves the API.
+        #[serde(default, with = "Since::<3>")]
+        user: Option<String>,
     },
     /// Ends a task that waits or runs.
     Stop {

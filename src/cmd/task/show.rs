@@ -47,7 +47,7 @@ pub fn show(context: &Context, id: TaskId) -> anyhow::Result<()> {
             ("node", task.node.to_string()),
             ("work", task.work.to_string()),
             ("command", task.command.clone()),
-            ("asked by", task.asked_by.to_string()),
+            ("asked by", document::Task::new(id, &task).user),
             ("age", age(task.asked_at)),
             ("state", state(&task.state)),
         ])),

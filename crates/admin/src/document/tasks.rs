@@ -18,7 +18,9 @@ pub struct Task {
     pub work: String,
     /// The command that does the same.
     pub command: String,
-    /// Who asked for it.
+    /// Who asked for it, as in the audit log.
+    pub user: String,
+    /// The certificate with which it was asked for.
     #[schema(value_type = String)]
     pub asked_by: EntityName,
     /// Time at which it was asked for, in milliseconds since 1970.
@@ -88,6 +90,7 @@ impl Task {
             node: task.node.clone(),
             work: task.work.to_string(),
             command: task.command.clone(),
+            user: task.user.clone().unwrap_or_else(|| task.asked_by.to_string()),
             asked_by: task.asked_by.clone(),
             asked_ms: task.asked_at,
             state: progress(&task.state),

@@ -46,7 +46,8 @@ impl<'a> Lease<'a> {
         }
         if seen.osd_map.levels.cluster > Level::FIRST {
             let (command, asked_by) = (self.command.to_owned(), self.session.name.clone());
-            match self.ask(LeaseCommand::Take { job: self.job, command, asked_by }).await {
+            let user = self.session.task_user().await?;
+            match self.ask(LeaseCommand::Take { job: self.job, command, asked_by, user }).await {
                 Err(CallError::Refused { code: ErrorCode::BUSY, why }) => return Ok(Err(why)),
                 taken => taken?,
             };

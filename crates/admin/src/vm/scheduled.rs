@@ -35,6 +35,10 @@ pub async fn run(
     at: Timestamp,
     surplus: Surplus<'_>,
 ) -> anyhow::Result<Pruned> {
+    admin.set_command(match &job.backup {
+        Some(target) => format!("cairn backup create {} --target {target}", job.vm),
+        None => format!("cairn vm snap create {}", job.vm),
+    });
     let vm = Subject::read(admin, &job.vm).await?;
     match &job.backup {
         // The other cluster has the VM, and its own schedules.

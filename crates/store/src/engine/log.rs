@@ -56,7 +56,7 @@ impl Log {
             kept: 0,
             records: VecDeque::new(),
             torn: None,
- damaged: None,
+            damaged: None,
         }
     }
 
@@ -142,7 +142,8 @@ impl Log {
     ) -> Result<Option<(Header, u64, Bytes)>, StoreError> {
         let mut failure = None;
         for (position, salvages) in [(self.head, false), (0, false), (self.head, true), (0, true)] {
-            let read = if salvages { Ok(self.salvage_at(device, position)) } else { self.read_at(device, position) };
+            let read =
+                if salvages { Ok(self.salvage_at(device, position)) } else { self.read_at(device, position) };
             let (header, body) = match read {
                 Ok(Some(record)) => record,
                 Err(error) if position == self.head || self.head + self.longest_record() > self.len => {
@@ -180,7 +181,8 @@ impl Log {
         };
         let header = header_at(position)?;
         let bytes = self.record_bytes(header.body_bytes as usize);
-        let is_successor = |at| header_at(at).is_some_and(|next| next.seq == header.seq + u64::from(header.count));
+        let is_successor =
+            |at| header_at(at).is_some_and(|next| next.seq == header.seq + u64::from(header.count));
         if position + bytes > self.len || ![(position + bytes) % self.len, 0].into_iter().any(is_successor) {
             return None;
         }

@@ -256,6 +256,7 @@ fn only_the_machine_itself_does_its_tasks() {
         node,
         work: Work::RestartDaemon(name("osd.1")),
         asked_by: name("client.admin"),
+        user: None,
         command: String::new(),
     };
     for (who, claims, creates) in [

@@ -29,14 +29,23 @@ impl Command<TaskMap> for LeaseCommand {
                 .ok_or(Refusal::OfService { code: ErrorCode::STALE, why })
         };
         match self {
-            LeaseCommand::Take { job, command, asked_by } => {
+            LeaseCommand::Take { job, command, asked_by, user } => {
                 if let Some(other) = draft.next.lease.as_ref().filter(|lease| lease.job != *job) {
-                    let why = format!("`{}` of {} is stopping daemons", other.command, other.asked_by);
+                    let who = other.user.clone().unwrap_or_else(|| other.asked_by.to_string());
+                    let why = format!("`{}` of {who} is stopping daemons", other.command);
                     return Err(Refusal::OfService { code: ErrorCode::BUSY, why });
                 }
                 let (command, asked_by) = (clip_to(command, TASK_TEXT_LEN_MAX), asked_by.clone());
-                let new =
-                    StopLease { job: *job, command, asked_by, renewed, task: None, stopped: BTreeMap::new() };
+                let user = user.as_ref().map(|user| clip_to(user, TASK_TEXT_LEN_MAX));
+                let new = StopLease {
+                    job: *job,
+                    command,
+                    asked_by,
+                    renewed,
+                    task: None,
+                    stopped: BTreeMap::new(),
+                    user,
+                };
                 draft.next.lease = Some(own(job).unwrap_or(new));
             }
             LeaseCommand::Renew { job } => draft.next.lease = Some(own(job)?),
@@ -53,7 +62,8 @@ impl Command<TaskMap> for LeaseCommand {
                 if lease.stopped.len() > STOPPED_MAX {
                     return Err(Refusal::TooMany { what: "stopped daemons of a job", limit: STOPPED_MAX });
                 }
-                let reply = create(draft, node, work, &lease.asked_by, &lease.command)?;
+                let reply =
+                    create(draft, node, work, (&lease.asked_by, lease.user.as_deref()), &lease.command)?;
                 draft.next.lease = Some(StopLease { task: Some(TaskId(draft.next.last_id)), ..lease });
                 return Ok(reply);
             }
@@ -85,13 +95,15 @@ pub(super) fn expire(draft: &mut Draft<'_>, renewed: u64) {
 
 /// Ends the lease and its task, and starts what the job has left stopped.
 fn finish(draft: &mut Draft<'_>) {
-    let Some(StopLease { command, asked_by, task, stopped, .. }) = draft.next.lease.take() else { return };
+    let Some(StopLease { command, asked_by, user, task, stopped, .. }) = draft.next.lease.take() else {
+        return;
+    };
     if let Some(task) = task.filter(|task| draft.next.tasks.get(task).is_some_and(Task::is_open)) {
         end(draft, task, Outcome::Stopped);
     }
     for (daemon, node) in stopped {
         if is_member(draft.base, &daemon) {
-            add(draft, &node, &Work::StartDaemon(daemon), &asked_by, &command);
+            add(draft, &node, &Work::StartDaemon(daemon), (&asked_by, user.as_deref()), &command);
         }
     }
 }

@@ -189,8 +189,8 @@ impl Service for TaskMap {
 impl Command<TaskMap> for TaskCommand {
     fn run(&self, draft: &mut ServiceDraft<'_, TaskMap>) -> Result<Reply, Refusal> {
         match self {
-            TaskCommand::Create { node, work, asked_by, command } => {
-                create(draft, node, work, asked_by, command)
+            TaskCommand::Create { node, work, asked_by, command, user } => {
+                create(draft, node, work, (asked_by, user.as_deref()), command)
             }
             TaskCommand::Lease(command) => command.run(draft),
             TaskCommand::Stop { task } => {
@@ -226,11 +226,14 @@ impl Command<TaskMap> for TaskCommand {
     }
 }
 
+/// The sender of a request, and the user of the API for whom it asks.
+type Asker<'a> = (&'a EntityName, Option<&'a str>);
+
 fn create(
     draft: &mut ServiceDraft<'_, TaskMap>,
     node: &HostName,
     work: &Work,
-    asked_by: &EntityName,
+    asker: Asker<'_>,
     command: &str,
 ) -> Result<Reply, Refusal> {
     if !draft.base.services.nodes.nodes.contains_key(node) {
@@ -251,14 +254,14 @@ fn create(
     if open().count() >= MAX_OPEN {
         return Err(Refusal::TooMany { what: "open tasks", limit: MAX_OPEN });
     }
-    Ok(Reply::Task { task: add(draft, node, work, asked_by, command) })
+    Ok(Reply::Task { task: add(draft, node, work, asker, command) })
 }
 
 fn add(
     draft: &mut ServiceDraft<'_, TaskMap>,
     node: &HostName,
     work: &Work,
-    asked_by: &EntityName,
+    (asked_by, user): Asker<'_>,
     command: &str,
 ) -> TaskId {
     let task = Task {
@@ -268,6 +271,7 @@ fn add(
         asked_at: draft.now,
         command: command.to_owned(),
         state: TaskState::Waiting,
+        user: user.map(|user| clip_to(user, TASK_TEXT_LEN_MAX)),
     };
     draft.next.last_id += 1;
     let id = TaskId(draft.next.last_id);

@@ -59,7 +59,13 @@ impl Cluster {
 
     fn ask(&mut self, node: &str, work: Work) -> Result<Reply, ErrorCode> {
         let (node, asked_by) = (host(node), "client.n1".parse().expect("a name"));
-        self.run(TaskCommand::Create { node, work, asked_by, command: "cairn osd create".to_owned() })
+        self.run(TaskCommand::Create {
+            node,
+            work,
+            asked_by,
+            command: "cairn osd create".to_owned(),
+            user: None,
+        })
     }
 
     fn claim(&mut self, task: u64, node: &str, agent: u64, after: Option<u64>) -> Result<Reply, ErrorCode> {

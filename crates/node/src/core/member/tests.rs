@@ -26,7 +26,10 @@ fn create() -> Work {
 
 fn task(id: u64, work: Work, state: TaskState) -> (TaskId, Task) {
     let (node, asked_by) = ("n2".parse().unwrap(), "client.n1".parse().unwrap());
-    (TaskId(id), Task { node, work, asked_by, asked_at: Timestamp(0), command: String::new(), state })
+    (
+        TaskId(id),
+        Task { node, work, asked_by, asked_at: Timestamp(0), command: String::new(), state, user: None },
+    )
 }
 
 fn running(agent: u64) -> TaskState {

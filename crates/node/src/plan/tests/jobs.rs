@@ -100,7 +100,10 @@ impl World {
         match runner.job.next(&mut *runner.plan, &seen, self.now) {
             Action::Take => {
                 let asked_by = "client.admin".parse().unwrap();
-                if self.lease(LeaseCommand::Take { job, command: String::new(), asked_by }).is_some() {
+                if self
+                    .lease(LeaseCommand::Take { job, command: String::new(), asked_by, user: None })
+                    .is_some()
+                {
                     runner.job.granted();
                 }
                 runner.seen = is_canary.then_some(seen);

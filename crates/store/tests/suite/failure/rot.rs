@@ -238,13 +238,20 @@ fn damaged_payload_of_a_record_costs_only_its_block() {
         let device = SimDevice::from_image(image.clone(), Default::default());
         device.handle().rot(sector, 1);
         if is_unreadable {
-            device.handle().inject(FaultRule::every(OpKind::Read, Fault::Unreadable).within(sector..sector + 512));
+            device
+                .handle()
+                .inject(FaultRule::every(OpKind::Read, Fault::Unreadable).within(sector..sector + 512));
         }
         let mut store = Sim::on_device(device);
         assert_eq!(store.engine.metadata_damage().repaired, 1);
         for _ in 0..2 {
-            assert!(matches!(store.read("victim", BLOCK, BLOCK), Err(ReadError::Corrupt { offset: BLOCK, .. })));
-            for (name, block, byte) in [("victim", 0, 0xe0), ("victim", 2, 0xe2), ("new", 0, 0xf1), ("other", 0, 0xf2)] {
+            assert!(matches!(
+                store.read("victim", BLOCK, BLOCK),
+                Err(ReadError::Corrupt { offset: BLOCK, .. })
+            ));
+            for (name, block, byte) in
+                [("victim", 0, 0xe0), ("victim", 2, 0xe2), ("new", 0, 0xf1), ("other", 0, 0xf2)]
+            {
                 assert!(store.read(name, block * BLOCK, BLOCK).unwrap() == blocks(byte, 1), "{name} {block}");
             }
             assert_eq!(fsck(store.device.image()).unwrap().findings.len(), 1);

@@ -11,7 +11,7 @@ export function activity({ me, status, tasks, activity: changes }) {
     h('h1', null, 'Activity'),
     table('Tasks', ['>Task', 'Machine', 'Description', 'State', '>Age', 'User', 'Command', ''],
       tasks.toReversed().map((/** @type {any} */ task) => [task.task, task.node, task.work, outcome(task), age(task.asked_ms, status.time),
-        task.asked_by, h('code', null, task.command), may(me, '/tasks') && ['waiting', 'running'].includes(task.state) ? stop(task) : '']),
+        task.user, h('code', null, task.command), may(me, '/tasks') && ['waiting', 'running'].includes(task.state) ? stop(task) : '']),
       'There are none.'),
     table('Audit log', ['>Change', '>Age', 'User', 'Result', 'Command'],
       changes.toReversed().map((/** @type {any} */ { id, at_ms, who, command, failure }) => [id, age(at_ms, status.time), who,
