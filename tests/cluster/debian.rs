@@ -99,21 +99,18 @@ fn pids(machine: &Debian) -> BTreeMap<String, String> {
 #[test]
 fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
     let hosts = Hosts::new(3);
-    let packages = package();
-    let lintian = {
-        let packages = packages.clone();
-        std::thread::spawn(move || {
-            let package = std::fs::read_dir(packages).unwrap().next().unwrap().unwrap().path();
-            let mut lintian = Command::new("lintian");
-            // To format each man page takes minutes. `./test --long package` does it.
-            if std::env::var_os("CAIRN_LINT_MANUAL").is_none() {
-                lintian.args(["--dont-check-part", "documentation/manual"]);
-            }
-            let output =
-                lintian.args(["--allow-root", "--fail-on", "error,warning"]).arg(package).output().unwrap();
-            assert!(output.status.success(), "{output:?}");
-        })
-    };
+    let package = package();
+    let packages = package.parent().unwrap().to_owned();
+    let lintian = std::thread::spawn(move || {
+        let mut lintian = Command::new("lintian");
+        // To format each man page takes minutes. `./test --long package` does it.
+        if std::env::var_os("CAIRN_LINT_MANUAL").is_none() {
+            lintian.args(["--dont-check-part", "documentation/manual"]);
+        }
+        let output =
+            lintian.args(["--allow-root", "--fail-on", "error,warning"]).arg(package).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    });
     let install = "dpkg --install /mnt/*.deb";
     let boot = |host| {
         let machine = Debian::boot(host, &packages);

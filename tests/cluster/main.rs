@@ -1,6 +1,7 @@
 //! Tests with whole clusters of real processes, which are used and broken as by operators and hardware.
 
 mod addresses;
+mod ansible;
 mod bad_input;
 mod benchmark;
 mod bridges;

@@ -9,11 +9,11 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for tests/run/provide
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud ansible managed)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
+VMS="$CLUSTER(ansible|containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -42,6 +42,8 @@ tests_of() {
     installer) echo "${CLUSTER}(ui::the_page_manages|whole_vms::imports::each)" ;;
     cloud) echo "${CLUSTER}real_guests::" ;;
     package) echo "${CLUSTER}debian::" ;;
+    ansible) echo "${CLUSTER}ansible::" ;;
+    managed) echo "${CLUSTER}ansible::the_role" ;;
   esac
 }
 
@@ -72,6 +74,8 @@ programs_of() {
     installer) echo xorriso:xorriso ;;
     javascript) echo node:nodejs npm:npm ;;
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
+    ansible) echo ansible-playbook:ansible-core openssl:openssl ;;
+    managed) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
     cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl dnsmasq:dnsmasq-base ;;
     qemu-10) echo mmdebstrap:mmdebstrap patchelf:patchelf ;;
@@ -98,6 +102,7 @@ schemathesis=${CAIRN_SCHEMATHESIS:-$cache/schemathesis}
 debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
+managed=${CAIRN_GUEST_MANAGED:-$cache/debian-12-python}
 qemu_10=$cache/debian-13-qemu
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
@@ -129,6 +134,7 @@ advice() {
       qemu-10) echo "the QEMU of Debian 13 in $qemu_10: run this as root on Debian" ;;
       ceph-tests) echo "the source of Ceph 18.2.7 in $ceph_tests" ;;
       cloud) echo "a Debian 12 with cloud-init in $cloud: run this as root on Debian" ;;
+      managed) echo "a Debian 12 with Python in $managed: run this as root on Debian" ;;
       server) echo "a Debian 12 with a kernel in $server: run this as root on Debian" ;;
     esac
   fi
@@ -201,6 +207,9 @@ make_debian() {
     "deb $(debian_mirror) bookworm main" &&
     rm -f result/etc/hostname # Each machine gets a name of its own.
 }
+
+# Its machines reach no mirror.
+make_managed() { make_debian --include=python3 && : >result/etc/apt/sources.list; }
 
 make_server() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
@@ -276,6 +285,7 @@ provide() {
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
     server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    managed) [ -e "$managed" ] || { is_root && fetch_from_apt "$managed" make_managed; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;
     qemu-10) [ -e "$qemu_10" ] || { is_root && fetch_from_apt "$qemu_10" make_qemu_10; } ;;

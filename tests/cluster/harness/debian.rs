@@ -14,12 +14,17 @@ pub struct Debian<'a> {
     host: &'a Host,
     container: Child,
     /// Process of the machine's systemd.
-    init: u32,
+    pub init: u32,
 }
 
 impl<'a> Debian<'a> {
     /// Starts the machine with an empty disk, `/dev/sdb`, and a folder of packages at `/mnt`.
     pub fn boot(host: &'a Host, packages: &Path) -> Self {
+        Self::boot_from(&tools::cached("CAIRN_GUEST_DEBIAN", "debian-12"), host, packages)
+    }
+
+    /// As [`Self::boot`], with another system.
+    pub fn boot_from(root: &Path, host: &'a Host, packages: &Path) -> Self {
         let disk = host.path("disk");
         std::fs::File::create(&disk).unwrap().set_len(2 << 30).unwrap();
         let container = Command::new("systemd-nspawn")
@@ -32,7 +37,7 @@ impl<'a> Debian<'a> {
                 "--console=pipe",
             ])
             .arg("--directory")
-            .arg(tools::cached("CAIRN_GUEST_DEBIAN", "debian-12"))
+            .arg(root)
             .arg(format!("--network-namespace-path=/run/netns/{}", host.namespace))
             .arg(format!("--machine={}", host.namespace))
             .arg(format!("--hostname={}", host.name))
@@ -111,10 +116,10 @@ impl Drop for Debian<'_> {
     }
 }
 
-/// Builds the package from the program under test, and returns its folder.
+/// Builds the package from the program under test, and returns its file.
 pub fn package() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let script = root.join("package");
     let path = tools::succeed(script.to_str().unwrap(), &["--program", super::program().to_str().unwrap()]);
-    root.join(path.trim()).parent().unwrap().to_owned()
+    root.join(path.trim())
 }

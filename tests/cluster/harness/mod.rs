@@ -256,7 +256,7 @@ pub fn pause(waits_since: Instant) {
 }
 
 /// The `cairn` that clusters run. `CAIRN_TESTED_PROGRAM` names that of another build or release.
-fn program() -> &'static Path {
+pub fn program() -> &'static Path {
     static PROGRAM: std::sync::LazyLock<PathBuf> =
         std::sync::LazyLock::new(|| match std::env::var_os("CAIRN_TESTED_PROGRAM") {
             Some(path) => std::path::absolute(path).unwrap(),
