@@ -28,7 +28,7 @@ pub fn disk_file(bytes: &[u8]) {
         must_save: true,
     };
     let data = Data::Stream(Box::new(std::io::Cursor::new(bytes.to_vec())), None);
-    if let Ok(Found::Raw(disk)) = unpacker.unpack(data, Place::Alone(String::new())) {
+    if let Ok(Found::Raw(disk)) = unpacker.unpack(data, Place::Alone(String::new()), &mut false) {
         assert!(disk.len().is_some_and(|len| len <= ALLOWED));
     }
     assert!(!crate::text::decode(bytes).is_ok_and(|text| text.contains(['\r', '\0'])));

@@ -27,6 +27,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Import {
     options: CreateOptions,
     content: Content,
+    has_definition: bool,
 }
 
 enum Content {
@@ -117,6 +118,7 @@ impl Import {
         Ok(Import {
             options: CreateOptions::of_size(len),
             content: Content::File(SparseFile::new(file, 0, len)),
+            has_definition: false,
         })
     }
 
@@ -127,7 +129,11 @@ impl Import {
         told: Told<'_>,
     ) -> anyhow::Result<Import> {
         let (size, meter) = (unpacker.size, unpacker.meter.clone());
-        let found = on_thread(move || unpacker.unpack(data, place), &meter, told).await?;
+        let unpack = move || {
+            let mut has_definition = false;
+            Ok((unpacker.unpack(data, place, &mut has_definition)?, has_definition))
+        };
+        let (found, has_definition) = on_thread(unpack, &meter, told).await?;
         let (len, content) = match found {
             Found::Raw(Data::File(file, part)) => {
                 (part.end - part.start, Content::File(SparseFile::new(file, part.start, part.end)))
@@ -144,10 +150,10 @@ impl Import {
                 ensure!(size.is_none(), "it is an image with its own size; give none");
                 let reader = ImageReader::begin(Chunks::of_reader(reader)?).await?;
                 let options = CreateOptions { size: reader.size(), order: reader.order };
-                return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)) });
+                return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)), has_definition });
             }
         };
-        Ok(Import { options: CreateOptions::of_size(len), content })
+        Ok(Import { options: CreateOptions::of_size(len), content, has_definition })
     }
 
     /// Replaces the length of the disk by the size of the image.
@@ -162,6 +168,11 @@ impl Import {
     /// The options with which to begin the image.
     pub fn options(&self) -> CreateOptions {
         self.options
+    }
+
+    /// Whether the archive of the disk also describes a VM.
+    pub fn has_definition(&self) -> bool {
+        self.has_definition
     }
 
     pub(crate) fn needs_conversion(&self) -> bool {

@@ -93,8 +93,17 @@ pub struct Unpacker {
 }
 
 impl Unpacker {
-    pub fn unpack(mut self, mut data: Data, mut place: Place) -> anyhow::Result<Found> {
+    /// Sets `has_definition` if an archive also describes a VM.
+    pub fn unpack(
+        mut self,
+        mut data: Data,
+        mut place: Place,
+        has_definition: &mut bool,
+    ) -> anyhow::Result<Found> {
         for depth in 0..=LAYERS_MAX {
+            if let Place::Archive(members, _) = &place {
+                *has_definition |= ["ovf", "vmx"].iter().any(|kind| members.with_extension(kind).is_some());
+            }
             let (spool, meter) = (&mut self.spool, &self.meter);
             let mut start = data.peek()?;
             // A Proxmox configuration begins with its notes, which can be long.

@@ -79,6 +79,20 @@ fn a_configuration_adopts_its_disk_unless_that_is_in_use() {
 }
 
 #[test]
+fn a_vm_from_the_disk_of_an_appliance_is_told_what_it_lacks() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    sh(
+        host,
+        "truncate -s 1M d.img && echo '<?xml?>' >d.ovf && tar -czf app d.ovf d.img && tar -czf disk d.img",
+    );
+    for (name, is_told) in [("app", true), ("disk", false)] {
+        let said = sh(host, &format!("cairn vm create {name} --from {name} --no-start 2>&1"));
+        assert_eq!(said.contains("`cairn vm import` also takes its firmware"), is_told, "{said}");
+    }
+}
+
+#[test]
 #[ignore = "boots five guests"]
 fn each_kind_of_definition_boots_with_its_uuid() {
     let hosts = one_machine();

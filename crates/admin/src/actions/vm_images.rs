@@ -132,6 +132,11 @@ impl<'a> Images<'a> {
         let progress = progress::bar("importing", "bytes");
         let (name, told) = (format!("{}/{}", self.pool.pool_name(), self.name(suffix)), steps(&progress));
         let import = self.admin.interruptible(Import::open(origin, &name, size, raw, &told)).await?;
+        if import.has_definition() {
+            progress::note(&format!(
+                "only the disk of {origin} is used: `cairn vm import` also takes its firmware (BIOS or UEFI) and hardware"
+            ));
+        }
         self.fill(suffix, import.options(), async |image| import.copy_to(image, &told).await).await
     }
 
