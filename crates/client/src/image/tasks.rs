@@ -46,6 +46,20 @@ impl<I: ObjectIo> Image<I> {
         inner.refresh().await
     }
 
+    /// Takes the lock unless it has a living owner. That can take longer than writes are ever held back.
+    pub(super) async fn ensure_owner(&self) -> Result<(), ImageError> {
+        let inner = &self.inner;
+        inner.writable()?;
+        inner.usable()?;
+        if inner.lock.is_held() || living_owner(&inner.subject()?, &Task::Quiesce).await?.is_some() {
+            return Ok(());
+        }
+        match inner.held().await {
+            Ok(_) | Err(ImageError::InUse { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns an id for a task, which no other one has.
     pub(super) fn next_ask(&self) -> AskId {
         [self.inner.io.client_id(), 0, self.inner.io.next_number()]

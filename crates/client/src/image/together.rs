@@ -17,6 +17,7 @@ pub async fn create_snapshots<I: ObjectIo>(wanted: &[(Image<I>, String)]) -> Res
         return image.create_snapshot(snap).await;
     }
     wanted.iter().try_for_each(|(_, snap)| snapshots::check_name(snap))?;
+    first_error(join_all(wanted.iter().map(|(image, _)| image.ensure_owner())).await)?;
     let asks: Vec<_> = wanted.iter().map(|(image, _)| image.next_ask()).collect();
     let each = |task: Task| {
         let asked = wanted.iter().zip(&asks).map(move |((image, _), id)| {

@@ -359,6 +359,22 @@ fn killed_procedures_leave_whole_vms() {
 }
 
 #[test]
+fn a_snapshot_outlasts_the_dead_owner_of_one_disk() {
+    on_large_stack(|| {
+        let story = async {
+            let mut story = Story::new(0).await?;
+            let owner = story.clusters[0].connect();
+            let image = Image::open(&owner, "web", OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+            image.write(0, vec![story.moment].into()).await?;
+            owner.kill();
+            story.command(Procedure::Snapshot, None).await?;
+            story.check().await
+        };
+        block_on(story).unwrap();
+    });
+}
+
+#[test]
 fn every_canary_of_the_procedures_is_found() {
     on_large_stack(|| {
         let all = all_steps();
