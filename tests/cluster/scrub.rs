@@ -102,3 +102,37 @@ fn three_disks_that_rot_in_different_places_serve_an_image_and_are_repaired() {
         cluster.ok(&["store", "fsck", "--deep", &format!(".cairn/osd.{osd}/store")]);
     }
 }
+
+#[test]
+fn snapshots_still_share_their_blocks_after_all_replicas_were_repaired() {
+    const SNAPSHOTS: usize = 10;
+    let cluster = Cluster::new();
+    cluster.ok(&["up", "--detach", "--mons", "1", "--osd-size", "256MiB", "--no-encryption"]);
+    let content = &CONTENT[..1024 * BLOCK];
+    std::fs::write(cluster.path("raw"), content).unwrap();
+    cluster.ok(&["image", "import", "raw", "vms/disk"]);
+    let mut served = Served::start(&cluster, "vms/disk");
+    for snap in 0..SNAPSHOTS {
+        cluster.ok(&["image", "snap", "create", &format!("vms/disk@{snap}")]);
+        succeed("qemu-io", &["-f", "raw", "-c", &format!("write -P {} 0 4k", snap + 1), &served.uri()]);
+    }
+    assert!(served.stop().success());
+    for osd in 0..3 {
+        let (_, offset) =
+            positions(&cluster, osd).into_iter().find(|(number, _)| *number == 300 * (osd + 1)).unwrap();
+        let store = store(&cluster, osd);
+        store.write_all_at(b"rotten", offset).and_then(|()| store.sync_all()).unwrap();
+    }
+    assert_ne!(cluster.json(&["osd", "scrub", "osd.0"])["damaged"], 0);
+    cluster.wait_until_clean(SOON);
+    assert_eq!(cluster.json(&["osd", "scrub", "osd.0"])["damaged"], 0);
+    for snap in 0..SNAPSHOTS {
+        let found = cluster.run(&["image", "export", &format!("vms/disk@{snap}"), "-"]).stdout;
+        assert!(found[BLOCK..] == content[BLOCK..] && (snap == 0 || found[..BLOCK] == [snap as u8; BLOCK]));
+    }
+    cluster.ok(&["down"]);
+    for osd in 0..3 {
+        let report = cluster.json(&["store", "fsck", &format!(".cairn/osd.{osd}/store")]);
+        assert!(report["used_bytes"].as_u64().unwrap() < 1124 * BLOCK as u64, "{report}");
+    }
+}

@@ -128,10 +128,11 @@ impl Pg {
             && !self.recovery.lost.contains_key(object)
     }
 
-    /// Handles a piece from another copy, pulled or pushed.
+    /// Handles a piece that was pulled or pushed.
     pub(crate) fn on_piece(&mut self, from: OsdId, object: ObjectKey, version: Version, piece: Piece) {
         self.recovery.deltas.checks.retain(|_, check| check.from != from || check.object != object);
-        if piece.bases.is_empty() || self.config.canary(Bug::TrustBases) {
+        // The OSD holds back a message or the answer to a check until the piece fits. An own piece has no message.
+        if (piece.bases.is_empty() && from != self.whoami) || self.config.canary(Bug::TrustBases) {
             return self.accept_piece(from, object, version, piece);
         }
         let bases = piece.bases.iter().map(|base| base.of(&object)).collect();

@@ -378,7 +378,11 @@ impl Pg {
         if from == self.whoami {
             let (purpose, lost) =
                 (Purpose::PullHere { object: object.clone(), need }, self.lost_parts(object));
-            self.read(purpose, object.clone(), Wanted { lost, ..Wanted::all_from(next) });
+            self.read(
+                purpose,
+                object.clone(),
+                Wanted { lost, is_delta: self.wants_delta(object), ..Wanted::all_from(next) },
+            );
         } else {
             self.send(from, self.pull(object, need, next, self.wants_delta(object)));
         }
@@ -483,7 +487,7 @@ impl Pg {
             },
             Some(Purpose::PullHere { object, need }) => match found {
                 Some((version, piece)) if version == need => {
-                    self.on_pulled(self.whoami, object, version, piece)
+                    self.on_piece(self.whoami, object, version, piece)
                 }
                 _ => self.on_pull_failed(self.whoami, &object, need),
             },

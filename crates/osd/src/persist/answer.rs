@@ -411,6 +411,14 @@ fn object_step<D: Device>(engine: &mut Engine<D>, pgid: PgId, packing: Packing) 
             let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
             return Ok(Step::Again(Answering { pgid, state: State::Object(packing) }));
         }
+        let Some(reads) = unless_damaged(&object, search.add_duplicates(engine, pgid, &object))? else {
+            return absent();
+        };
+        if let Some(reads) = reads {
+            chosen.search = Some(search);
+            let packing = Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(chosen) };
+            return Ok(Step::Read(reads, Reading { then: Then::Object(pgid, packing) }));
+        }
         chosen.leave_to_bases(*search, PieceLimit::new(&chosen.stat, &from, step_bytes));
     }
     // The omap follows after all data.
@@ -577,7 +585,12 @@ impl Reading {
 
 impl Packing {
     /// Packs the piece. It ends before a damaged block, so that another copy can send the rest.
-    fn read(self, pgid: PgId, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
+    fn read(mut self, pgid: PgId, reads: Vec<Result<ReadData, ReadError>>) -> Result<Step, StoreError> {
+        if let Some(duplicates) = self.chosen.as_mut().and_then(|it| it.search.as_mut()?.duplicates.as_mut())
+        {
+            duplicates.compare(reads)?;
+            return Ok(Step::Again(Answering { pgid, state: State::Object(self) }));
+        }
         let absent = Step::Done(QueryAnswer::Object(None));
         let Packing { object, from, step_bytes, lost, is_delta, patch, chosen: Some(mut chosen) } = self
         else {

@@ -1,6 +1,7 @@
 //! Bases of deltas: how the sender finds them in its store, and how the receiver checks them in its own.
 
 use super::answer::version_of;
+use super::duplicates::Duplicates;
 use crate::object::{BASES_MAX, extend_over, whole_blocks};
 use cairn_pg::{Base, ObjectKey, Patch};
 use cairn_store::device::Device;
@@ -24,11 +25,20 @@ pub(super) struct BaseSearch {
     pub own: Vec<(u64, u64)>,
     /// Bases so far, without their digests.
     pub bases: Vec<Base>,
+    /// The comparison that follows the search for shared blocks.
+    pub duplicates: Option<Duplicates>,
 }
 
 impl BaseSearch {
     pub fn new(object: &ObjectId, span: (u64, u64), extents: Vec<(u64, u64)>) -> BaseSearch {
-        BaseSearch { span, last: object.clone(), compared: 0, own: extents, bases: Vec::new() }
+        BaseSearch {
+            span,
+            last: object.clone(),
+            compared: 0,
+            own: extents,
+            bases: Vec::new(),
+            duplicates: None,
+        }
     }
 
     /// Finished search whose base is the receiver's outdated head; `None` if all blocks of `span` have changed.
@@ -53,7 +63,11 @@ impl BaseSearch {
         object: &ObjectId,
     ) -> Result<bool, ReadError> {
         for _ in 0..STEP_CLONES {
-            if self.own.is_empty() || self.compared == CLONES_MAX || self.bases.len() == BASES_MAX {
+            if self.duplicates.is_some()
+                || self.own.is_empty()
+                || self.compared == CLONES_MAX
+                || self.bases.len() == BASES_MAX
+            {
                 return Ok(true);
             }
             let Some(clone) = engine.older_version(pgid, &self.last)? else { return Ok(true) };
@@ -62,10 +76,8 @@ impl BaseSearch {
                 && let Some(version) = version_of(&clone, &engine.stat(pgid, &clone)?)
             {
                 if self.bases.is_empty() {
-                    // With the holes that both have, a sparse object needs as few ranges as a full one.
-                    let theirs = engine.extents(pgid, &clone, self.span.0, self.span.1)?;
-                    let holes = subtract(&subtract(&[self.span], &self.own), &theirs);
-                    ranges = extend_over(&ranges, holes.into_iter().filter_map(whole_blocks));
+                    ranges =
+                        self.with_holes(&ranges, &engine.extents(pgid, &clone, self.span.0, self.span.1)?);
                 } else if let [_, .., newer] = &self.bases[..] {
                     // Each clone on the way to the origin of a rollback has all that the one before has, and more.
                     let also = engine.shared_extents(pgid, object, &clone, &newer.ranges)?;
@@ -80,6 +92,43 @@ impl BaseSearch {
             (self.last, self.compared) = (clone, self.compared + 1);
         }
         Ok(false)
+    }
+
+    /// Follows the last step. Returns reads for [`Self::duplicates`], after which it must be called again.
+    pub fn add_duplicates<D: Device>(
+        &mut self,
+        engine: &mut Engine<D>,
+        pgid: PgId,
+        object: &ObjectKey,
+    ) -> Result<Option<Vec<ReadRequest>>, ReadError> {
+        let is_patch = self.bases.iter().any(|base| base.clone == SnapId::HEAD);
+        if self.duplicates.is_none() && !is_patch && self.bases.len() < BASES_MAX {
+            self.duplicates = Duplicates::new(engine, pgid, object, &self.own)?;
+        }
+        if let Some(reads) = self.duplicates.as_ref().and_then(|it| it.reads(pgid, object)) {
+            return Ok(Some(reads));
+        }
+        let found = self.duplicates.take().map(|it| it.base).filter(|base| !base.ranges.is_empty());
+        let Some(mut base) = found else { return Ok(None) };
+        if self.bases.is_empty() {
+            base.ranges = match engine.extents(pgid, &base.of(object), self.span.0, self.span.1) {
+                // It was trimmed meanwhile.
+                Err(ReadError::NoObject { .. }) => return Ok(None),
+                theirs => self.with_holes(&base.ranges, &theirs?),
+            };
+        }
+        self.own = subtract(&self.own, &base.ranges);
+        match self.bases.iter_mut().find(|known| known.clone == base.clone) {
+            Some(known) => known.ranges = extend_over(&[&known.ranges[..], &base.ranges].concat(), []),
+            None => self.bases.push(base),
+        }
+        Ok(None)
+    }
+
+    /// With the holes that it and its first base both have, a sparse object needs as few ranges as a full one.
+    fn with_holes(&self, ranges: &[(u64, u64)], extents_of_base: &[(u64, u64)]) -> Vec<(u64, u64)> {
+        let holes = subtract(&subtract(&[self.span], &self.own), extents_of_base);
+        extend_over(ranges, holes.into_iter().filter_map(whole_blocks))
     }
 }
 

@@ -16,6 +16,7 @@ mod answer;
 mod bases;
 pub mod clone_index;
 mod clones;
+mod duplicates;
 mod export;
 mod flat;
 mod form;

@@ -60,7 +60,7 @@ fn backfill(from: &Cluster, step_bytes: usize) -> (Cluster, u64) {
 fn nineteen_snapshots_move_what_is_stored() {
     for changed in [1, 10, 50, 400] {
         let (mut from, id) = (Cluster::new(), object("o"));
-        from.write(&id, 0, vec![1; 4 << 20]);
+        from.write(&id, 0, vec![0xff; 4 << 20]);
         for round in 0..19 {
             snapshot(&mut from);
             let offsets = (0..changed).map(|n| (n * (1024 / changed) + round) % 1024 * BLOCK);
@@ -85,7 +85,7 @@ fn holes_sizes_and_rollbacks_keep_their_sharing() {
     for seed in 0..12 {
         let (mut from, id, mut rng) = (Cluster::new(), object("o"), Rng::new(seed));
         let unit = if seed % 2 == 0 { BLOCK } else { 512 };
-        from.write(&id, 0, vec![1; 300 << 12]);
+        from.write(&id, 0, vec![0xff; 300 << 12]);
         snapshot(&mut from);
         for round in 0..60 {
             let (offset, len) =
@@ -116,6 +116,19 @@ fn a_rollback_over_many_snapshots_keeps_its_sharing() {
     snapshot(&mut from);
     from.ok(&id, OpKind::Rollback { snap: SnapId(1) });
     assert_eq!(used(&backfill(&from, 1 << 20).0), 140 * BLOCK);
+}
+
+#[test]
+fn equal_blocks_are_shared_again_but_not_those_with_only_an_equal_checksum() {
+    let (mut from, id, mut data) = (Cluster::new(), object("o"), vec![1; 100 << 12]);
+    from.write(&id, 0, data.clone());
+    snapshot(&mut from);
+    // The polynomial of CRC-32.
+    data[5 << 12..].iter_mut().zip([0x41, 0x06, 0x71, 0xdb, 0x01]).for_each(|(byte, bits)| *byte ^= bits);
+    assert_eq!(crc32fast::hash(&data[5 << 12..6 << 12]), crc32fast::hash(&[1; 4096]));
+    from.write(&id, 0, data);
+    let (to, sent) = backfill(&from, 1 << 20);
+    assert_eq!([used(&from), used(&to), sent], [200, 101, 101].map(|blocks| blocks * BLOCK));
 }
 
 fn with_one_clone() -> (Cluster, ObjectKey, Piece) {
