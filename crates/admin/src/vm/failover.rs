@@ -239,12 +239,21 @@ async fn promote<A: AdminIo>(
     );
     let recorded = with_uuid(vm.client, &vm.whole.hardware).await?;
     for disk in snapshot.parts().await? {
-        if disk.is_mirror().await? {
-            let newest = image::promote(&disk.pool, &disk.name, true, line).await?;
-            // It has a snapshot that another image lacks, and that no record would ever prune.
-            if newest != *snap && recorded.iter().all(|it| it.record.name != newest) {
-                remove_part(&disk, &newest).await?;
+        let newest = match disk.is_mirror().await? {
+            true => Some(image::promote(&disk.pool, &disk.name, true, line).await?),
+            // An interrupted command has promoted it. Snapshots that were taken here have another line.
+            false => {
+                let names = image::snapshots(&disk.pool, &disk.name).await?.into_iter().map(|it| it.name);
+                names
+                    .filter(|name| snapshot_line(name).is_some_and(|line| Some(line) == snapshot_line(snap)))
+                    .max()
             }
+        };
+        // It has a snapshot that another image lacks, and that no record would ever prune.
+        if let Some(newest) =
+            newest.filter(|name| name != snap && recorded.iter().all(|it| it.record.name != *name))
+        {
+            remove_part(&disk, &newest).await?;
         }
         if owner(&disk.pool, &disk.id).await?.is_none() {
             set_owner(&disk.pool, &disk.id, vm.uuid()).await?;

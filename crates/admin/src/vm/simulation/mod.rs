@@ -375,6 +375,16 @@ fn a_snapshot_outlasts_the_dead_owner_of_one_disk() {
 }
 
 #[test]
+fn a_killed_promotion_leaves_no_snapshot_of_a_killed_transfer() {
+    on_large_stack(|| {
+        let steps = all_steps();
+        for seed in [610_000_351, 610_000_424, 610_001_968] {
+            block_on(run_seed(seed, &steps)).unwrap();
+        }
+    });
+}
+
+#[test]
 fn every_canary_of_the_procedures_is_found() {
     on_large_stack(|| {
         let all = all_steps();
