@@ -27,6 +27,7 @@ pub(super) const POOL: &str = "vms";
 
 /// A task of the operator, which may need several requests.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "nearly all are changes")]
 pub(super) enum Demand {
     Change(Request),
     /// `cairn mon add`: requests a number for the monitor, then starts it from the map that has it.

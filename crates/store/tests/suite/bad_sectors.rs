@@ -147,7 +147,8 @@ fn a_scrub_makes_a_damaged_record_needless() {
             512 * log.chunks(512).position(|sector| sector == [200; 512]).unwrap() as u64,
             is_unreadable,
         );
-        assert!(sim_store::open(store.device.image()).is_err_and(|error| error.is_disk_fault()));
+        let unscrubbed = Sim::on(store.device.image()).read("first", 0, BLOCK);
+        assert!(matches!(unscrubbed, Err(ReadError::Corrupt { .. })), "{unscrubbed:?}");
         assert_eq!(scrub(&mut store), ONE_REPAIRED);
         assert_eq!(
             Sim::on(store.device.power_cut(&Cut::LoseAll)).read("first", 0, BLOCK).unwrap(),
