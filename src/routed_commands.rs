@@ -9,7 +9,7 @@ const READS: &str = "ls show info status health watch versions tree df du diff c
     ls-unfound history top export export-diff signers get interfaces";
 
 /// Other commands that are no actions, with their subcommands.
-const EXCEPTIONS: [(&[&str], &str); 7] = [
+const EXCEPTIONS: [(&[&str], &str); 8] = [
     (&["crush", "store", "metrics", "generate", "image merge-diff"], "they need no cluster"),
     (&["up", "down", "dev", "daemon", "node run", "vm run"], "they start and stop processes of this machine"),
     (
@@ -18,6 +18,7 @@ const EXCEPTIONS: [(&[&str], &str); 7] = [
     ),
     (&["node invite", "auth replace-authority"], "they change only the authority's files"),
     (&["ui", "nbd", "vhost", "vm console", "backup serve"], "they serve or connect until they are stopped"),
+    (&["node shell"], "only who has the machine may turn it on"),
     (&["object", "bench"], "they are clients that read and write data"),
     (&["upgrade"], "it restarts the processes that serve the API"),
 ];

@@ -3,7 +3,7 @@
 import { after } from 'node:test';
 import { close } from './kit.mjs';
 
-const FILES = ['overview', 'storage', 'machines', 'vms', 'vm', 'screen', 'figures', 'users', 'safety', 'people', 'clicks', 'access', 'speed', 'failures'];
+const FILES = ['overview', 'storage', 'machines', 'vms', 'vm', 'screen', 'figures', 'users', 'safety', 'people', 'host', 'clicks', 'access', 'speed', 'failures'];
 
 after(close);
 for (const name of process.env.CAIRN_CHECKS?.split(',') ?? FILES) await import(`./${name}.mjs`);

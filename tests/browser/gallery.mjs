@@ -19,10 +19,13 @@ const SCREENS = [
   ...['vms', 'machines', 'storage', 'backups', 'rules', 'figures', 'activity', 'users'].map((name) => [name, `/${name}`]),
   ['image', '/image?name=vms/web-1'],
   ...['summary', 'hardware', 'snapshots', 'backups', 'ha', 'timeline'].map((tab) => [`vm-${tab}`, `/vm?name=web-1&tab=${tab}`]),
-  ...['summary', 'vms', 'network', 'disks', 'timeline'].map((tab) => [`machine-${tab}`, `/machine?name=n1&tab=${tab}`]),
+  ...['summary', 'vms', 'network', 'disks', 'timeline', 'logs', 'shell'].map((tab) => [`machine-${tab}`, `/machine?name=n1&tab=${tab}`]),
   ['create', '/vms', 'Create a VM'],
   ['bulk', '/vms', 'Bulk action'],
   ['bridge', '/machine?name=n1&tab=network', 'Create a bridge'],
+  ['bond', '/machine?name=n1&tab=network', 'Create a bond'],
+  ['pool', '/storage', 'Edit'],
+  ['tasks', '/vms', 'Tasks: 1 running'],
   ['rule', '/rules', 'Add a rule'],
 ];
 
@@ -62,6 +65,7 @@ async function browse(page, variant, check) {
     await page.goto(path);
     if (button) await page.getByText(button, { exact: true }).click();
     if (name === 'create') await page.getByRole('dialog').getByLabel('ISO or image').selectOption('vms/debian-13.qcow2');
+    if (name === 'tasks') await page.getByRole('table', { name: 'Recent tasks' }).waitFor();
     await inspect(page, `${name}-${variant}`);
     await check?.(name);
   }
@@ -81,8 +85,18 @@ test('text of users and guests stays text, and every screen fits a phone', async
     assert.equal(await page.locator('u').count(), 0, name);
     if (await page.getByText(text).count()) showing.push(name);
   }));
-  assert.deepEqual(showing, ['overview', 'storage', 'backups', 'activity', 'image', 'vm-summary', 'vm-snapshots', 'vm-backups', 'create']);
+  assert.deepEqual(showing, ['overview', 'storage', 'backups', 'activity', 'image', 'vm-summary', 'vm-snapshots', 'vm-backups', 'machine-logs', 'create', 'pool', 'tasks']);
 });
+
+test('a problem leads to its machine, and a damaged backup hides no button', () => show(sample(300), {}, async (page) => {
+  await page.goto('/backups');
+  const box = await page.getByRole('button', { name: /^Restore/ }).first().boundingBox();
+  assert.ok(box && box.x + box.width <= 1440);
+  await page.getByRole('banner').getByRole('link', { name: '3 things need attention' }).click();
+  assert.equal(await page.getByText('cairn node rm n8').innerText(), 'cairn node rm n8', 'advice is given once');
+  await page.getByRole('link', { name: 'Open n8' }).click();
+  await page.getByRole('heading', { name: 'n8' }).waitFor();
+}));
 
 test('the tree finds one VM of 300, whose page works without metrics', () => {
   const answer = sample(300);

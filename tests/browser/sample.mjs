@@ -2,6 +2,15 @@
 const [MIB, GIB, TIB] = [2 ** 20, 2 ** 30, 2 ** 40];
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 const ROLES = ['web', 'db', 'mail', 'build-runner', 'cache', 'customer-portal-staging'];
+const CHECKS = {
+  NODE_DOWN: {
+    summary: 'n8 does not answer: 2 OSDs. Switch it on, or remove it with `cairn node rm n8`',
+    detail: ['n8 does not answer: 2 OSDs'],
+    next_step: 'switch it on, or look at its power, network and MTU; if it is gone for good, `cairn node rm NAME` gives its work to the others',
+  },
+  VM_DOWN: { severity: 'HEALTH_ERR', summary: 'VM build-runner-6 waits for a machine', detail: [], next_step: '`cairn vm why build-runner-6` shows what happened' },
+  PG_DEGRADED: { summary: '700/9000 objects degraded', detail: ['pg 1.3 is degraded', 'and 37 more'], next_step: 'start the OSDs that are down, or replace their disks' },
+};
 
 /**
  * A list of some length.
@@ -84,9 +93,9 @@ export function sample(size, note = 'Debian 13') {
   const nodes = many(isLarge ? 8 : 3, (at) => ({
     name: `n${at + 1}`, state: at === 7 ? 'down' : 'up', address: `10.10.0.${at + 1}`, cluster_address: `10.11.0.${at + 1}`, version: '0.1.0',
     mon: ['leader', 'in quorum', 'in quorum'][at] ?? null, mgr: at ? 'standby' : 'active', osds: [2 * at, 2 * at + 1], osds_up: at === 7 ? 0 : 2,
-    kernel: '6.1.0-28-amd64', processors: 32, load: 2 + 14 * noise(at), memory_bytes: 256 * GIB, memory_available_bytes: ((isLarge ? 20 : 120) + 100 * noise(at + 9)) * GIB,
+    uptime_s: 3_000_000, kernel: '6.1.0-28-amd64', processors: 32, load: 2 + 14 * noise(at), memory_bytes: 256 * GIB, memory_available_bytes: ((isLarge ? 20 : 120) + 100 * noise(at + 9)) * GIB,
   }));
-  const off = { state: 'stopped', condition: 'off', node: null };
+  const off = { state: 'stopped', condition: 'off', node: null, up_since_ms: null };
   const unusual = [
     off, { ...off, template: true }, { condition: 'paused' }, { state: 'migrate', migration: { to: 'n1', percent: 62 } },
     { state: 'recovery', condition: 'machine-lost', node: 'n8' },
@@ -94,7 +103,7 @@ export function sample(size, note = 'Debian 13') {
   /** @type {Vm[]} */
   const vms = many(size, (at) => ({
     name: `${ROLES[at % 6]}-${Math.floor(at / 6) + 1}`, state: 'started', condition: 'running', node: `n${(at % 7) + 1}`, since_ms: now - 5 * HOUR * (at + 1),
-    reason: 'requested', error: null, network_fault: null, emulated: false, migration: null, restart: 'always', maintenance: 'migrate',
+    up_since_ms: now - 5 * HOUR * (at + 1), reason: 'requested', error: null, network_fault: null, emulated: false, migration: null, restart: 'always', maintenance: 'migrate',
     memory: 4 * GIB * (1 + (at % 4)), cpus: 2 + 2 * (at % 4), template: false, container: false, has_pending: isLarge, hold: null,
     tags: at % 3 === 2 ? ['prod'] : [], start_order: null, start_delay_s: 0, ...unusual[((at % 96) - 9) / 6],
   }));
@@ -112,18 +121,18 @@ export function sample(size, note = 'Debian 13') {
   const targets = [{ name: 'nas', path: '/mnt/cairn/nas', free: 11 * TIB, problem: null }];
   const backups = vms.slice(0, -1).flatMap(({ name }, index) => many(index ? 1 : 4, (at) => ({
     vm: name, vm_now: name, uuid: String(index), id: `b${at}`, target: 'nas', created_ms: now - 7 * HOUR - at * DAY - index * MINUTE, size: 32 * GIB, stored: noise(at + index) * GIB,
-    scheduled: true, note: at === 1 ? note : '', verified_ms: at ? now : null, problem: null,
+    scheduled: true, note: at === 1 ? note : '', verified_ms: at ? now : null,
+    problem: isLarge && index === 1 ? `/mnt/cairn/nas/${'0123456789abcdef'.repeat(8)}.diff is damaged` : null,
   })));
-  const link = { state: 'up', mac: '3c:ec:ef:10:2a:01', mtu: 1500, speed_mbit: null, master: null, ports: [], addresses: [], managed: false };
+  const link = { state: 'up', mac: '3c:ec:ef:10:2a:01', mtu: 1500, speed_mbit: null, master: null, ports: [], addresses: [], gateways: [], managed: false };
   const heals = { heals: true, reason: 'the other OSDs have room' };
   const parts = ['/nodes', '/osds', '/pools', '/vms', '/tasks', '/users', '/settings'];
   /** @type {Record<string, unknown>} */
   const answers = {
-    me: { name: 'anna', has_password: true, sees: ['/', ...parts], changes: parts },
+    me: { name: 'anna', has_password: true, may_open_shells: true, sees: ['/', ...parts], changes: parts },
     status: {
       time: now,
-      health: isLarge ? { status: 'HEALTH_WARN', checks: { NODE_DOWN: { summary: 'n8 is down', detail: [], next_step: 'Check its power and network: `cairn node show n8`.' } } }
-        : { status: 'HEALTH_OK', checks: {} },
+      health: isLarge ? { status: 'HEALTH_WARN', checks: CHECKS } : { status: 'HEALTH_OK', checks: {} },
       usage: { total_bytes: osds.length * 3.5 * TIB, used_bytes: osds.length * 1.32 * TIB, avail_bytes: osds.length * 2.18 * TIB },
       mon: { total: 3, quorum: ['n1', 'n2', 'n3'] },
       osd: { total: osds.length, up: osds.filter(({ state }) => state === 'up').length },
@@ -151,7 +160,7 @@ export function sample(size, note = 'Debian 13') {
     disks: osds.map(({ id, machine, device }) => ({ node: machine, path: device, size_bytes: 3.5 * TIB, model: 'NVMe 3840', serial: `S64H${id}`, state: 'in use', content: `osd.${id}` })),
     balancer: { state: 'idle', reason: 'the OSDs are even' },
     interfaces: nodes.flatMap(({ name: node, address, cluster_address }) => [
-      { ...link, node, name: 'br0', kind: 'bridge', ports: ['eno1'], addresses: [`${address}/24`], managed: true },
+      { ...link, node, name: 'br0', kind: 'bridge', ports: ['eno1'], addresses: [`${address}/24`], gateways: ['10.10.0.254'] },
       { ...link, node, name: 'eno1', kind: 'card', master: 'br0', speed_mbit: 10_000 },
       { ...link, node, name: 'ens1', kind: 'card', mac: '3c:ec:ef:10:2a:02', addresses: [`${cluster_address}/24`], speed_mbit: 25_000, mtu: 9000 },
     ]),
@@ -162,6 +171,15 @@ export function sample(size, note = 'Debian 13') {
     tasks: [{ task: 1, node: 'n1', work: 'create bridge br0 on eno1', state: 'done', asked_ms: now - DAY, user: 'admin', asked_by: 'client.n1', command: 'cairn node bridge create n1 br0 --port eno1' }],
     activity: ['vm migrate db-1 --to n2', 'vm disk add web-1 --size 500GiB', `vm snap create web-1 before-upgrade --note '${note}'`]
       .map((command, id) => ({ id, at_ms: now - (3 - id) * 25 * MINUTE, who: 'anna', command: `cairn ${command}`, failure: null })),
+    operations: [
+      { command: 'cairn backup create db-1', state: 'running', ended_ms: null, percent: 62, detail: 'copying vms/db-1' },
+      { command: 'cairn node interface set n2 br0 --gateway 10.10.0.99', state: 'failed', detail: 'the change was rolled back: gateway 10.10.0.99 does not answer' },
+      { command: 'cairn vm snap create web-1 before-upgrade', state: 'done', output: note },
+    ].map((it, at) => ({
+      key: `${at}`, user: 'anna', began_ms: now - (at + 1) * MINUTE, ended_ms: now - at * MINUTE, percent: null, detail: '', output: '', tasks: [], ...it,
+    })),
+    'nodes/n1/log': { source: 'node', sources: ['kernel', 'node', 'osd.0'], lines: many(80, (at) => `INFO task ${at} is done: ${note}`) },
+    'vm-schedules': [{ vm: 'web-1', job: false, backup: 'nas', every_ms: DAY, keep: '7d,4w', newest_ms: now - 7 * HOUR, failure: null }],
     users: [{ name: 'anna', roles: [{ path: '/', role: 'admin' }], groups: [], created_ms: now - 9 * DAY }],
     groups: [],
     tokens: [],

@@ -92,6 +92,11 @@ describe('the screen of a VM', () => {
     cairn('vm', 'rm', 'echo', '--disks');
   });
 
+  test('has its serial port beside it', () => visit('/vms', async (page) => {
+    await page.goto('/vm?name=echo&tab=serial');
+    await page.locator('text-terminal').getByText('type:').first().waitFor();
+  }));
+
   test('takes keys and pointer, and goes on after a reset and on another machine', (t) => visit('/vms', async (page) => {
     /** @type {number[][]} */
     const sent = [];

@@ -70,7 +70,10 @@ test('a bridged VM is installed, migrates under ping, and outlives its machine',
 
   await tree.getByRole('link', { name: 'n1', exact: true }).click();
   await go('Network');
-  await change(page, 'Create a bridge', { Port: 'eth0', 'Also on n2, n3': true });
+  await press('Create a bridge');
+  await answer(page, { Port: 'eth0', 'Also on n2, n3': true });
+  await press('Apply');
+  await dialog.waitFor({ state: 'hidden' });
   await row(page, 'br0').getByText('10.77.0.1/24').waitFor();
   await reached('bridge');
 

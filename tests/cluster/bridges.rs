@@ -48,7 +48,7 @@ fn a_bridge_returns_after_a_boot_and_one_that_cuts_contact_is_rolled_back() {
 
     // The monitors still answer: only the network between the OSDs is lost.
     block(second, "br1");
-    first.refused(&create("br1", "eth1"), "rolled back: contact with 10.78.0.1 was lost");
+    first.refused_after_steps(&create("br1", "eth1"), "rolled back: contact with 10.78.0.1 was lost");
     assert_eq!(routes(second), bridged);
 
     // A boot leaves the card as the system configures it.

@@ -184,6 +184,9 @@ const COMMANDS: &str = "
     node show two --conf one/cairn.toml
     node disks --conf one/cairn.toml
     node interfaces --conf one/cairn.toml
+    node log two mgr.two --conf one/cairn.toml
+    node shell --dir two
+    node migration-network 127.0.0.2/32 --conf one/cairn.toml
     osd create --node two --size 1GiB --conf one/cairn.toml
     task ls --conf one/cairn.toml
     task show 1 --conf one/cairn.toml
@@ -222,6 +225,14 @@ const NEED_MORE: &[&str] = &[
     "ha whatif",
     "mon rebuild",
     "node blink",
+    "image download",
+    "node bond create",
+    "node vlan create",
+    "node interface set",
+    "node interface rm",
+    "node reboot",
+    "node poweroff",
+    "node bridge convert",
     "node bridge create",
     "node bridge rm",
     "node check",

@@ -30,6 +30,11 @@ pub trait Action: clap::Args + Send + 'static {
         None
     }
 
+    /// Whether this request changes nothing, and so gets no audit entry.
+    fn only_shows(&self) -> bool {
+        false
+    }
+
     /// Refuses what is wrong whatever the cluster says, before it is asked.
     fn check(&self) -> anyhow::Result<()> {
         Ok(())

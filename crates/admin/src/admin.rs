@@ -1,6 +1,7 @@
 //! Carries out actions for somebody.
 
 use crate::action::Outcome;
+use crate::audit::Audit;
 use crate::call::Content;
 use crate::session::{OPERATION_TIMEOUT, Session, options_of};
 use crate::stopping::unless_asked_to;
@@ -8,19 +9,15 @@ use crate::{Action, Call, Refused, progress, sentence};
 use anyhow::Context as _;
 use cairn_client::{Client, ClientError, ClientOptions, Pool};
 use cairn_conf::{ClientConf, Layout};
-use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Path, Right};
 use cairn_mon_api::{Reply, Request};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_types::Level;
+use futures_util::FutureExt as _;
 use std::cell::RefCell;
 use std::path::PathBuf;
-use std::time::Duration;
 use tokio::sync::{OnceCell, mpsc};
-
-/// Longest wait for an audit entry. The action has happened by then.
-const AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Somebody who asks by the API.
 #[derive(Clone, Debug)]
@@ -74,12 +71,23 @@ impl Admin {
         self.require(A::RIGHT, call.request.subject().as_deref())?;
         call.request.check()?;
         self.set_command(call.command.clone());
-        let outcome = call.request.run(self).await;
-        self.audit(outcome.as_ref().err()).await;
+        if call.request.only_shows() {
+            return call.request.run(self).await;
+        }
+        let audit = Audit::begin(self.mon(), self.who(), A::COMMAND, self.command());
+        let mut outcome = None;
+        // Without its type, one copy of `follow` serves all actions.
+        audit.follow(async { outcome = Some(call.request.run(self).await) }.boxed_local()).await;
+        let outcome = outcome.expect("the action has ended");
+        self.audit(audit, outcome.as_ref().map_or("", |done| &done.text), outcome.as_ref().err()).await;
         outcome
     }
 
-    async fn audit(&self, error: Option<&anyhow::Error>) {
+    fn who(&self) -> String {
+        self.caller().map_or_else(|| self.session.name.to_string(), |caller| caller.name.clone())
+    }
+
+    async fn audit(&self, audit: Audit, result: &str, error: Option<&anyhow::Error>) {
         // Those without rights must not push entries out of the log, and silent monitors would be waited for twice.
         let is_skipped = |error: &anyhow::Error| {
             let of_monitors = match error.downcast_ref() {
@@ -89,14 +97,12 @@ impl Admin {
             of_monitors.is_some_and(|error| !matches!(error, CallError::Refused { .. }))
                 || matches!(error.downcast_ref(), Some(Refused::Forbidden(_)))
         };
-        let who = self.caller().map_or_else(|| self.session.name.to_string(), |caller| caller.name.clone());
         let (command, failure) = (self.command(), error.map(sentence));
-        tracing::info!(user = who, command, failure, "action");
+        tracing::info!(user = self.who(), command, failure, "action");
         if error.is_some_and(is_skipped) {
             return;
         }
-        let entry = Request::Activity(ActivityCommand::Record { who, command, failure });
-        match self.session.impatient(AUDIT_TIMEOUT).change(entry).await {
+        match audit.end(result, failure).await {
             // Old monitors take entries only from operators.
             Ok(_) | Err(CallError::Refused { .. }) => {}
             Err(why) if error.is_none() => {
@@ -163,6 +169,15 @@ impl Admin {
 
     pub(crate) async fn change(&self, request: Request) -> Result<Reply, CallError> {
         self.mon().change(request).await
+    }
+
+    /// Fails below level 3, which `what` needs.
+    pub(crate) async fn require_level_3(&self, what: &str) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.mon().osd_map().await?.levels.cluster >= Level(3),
+            "{what} needs cluster level 3: run `cairn upgrade finish` first"
+        );
+        Ok(())
     }
 
     /// Whether the monitors store ids and apply patches.

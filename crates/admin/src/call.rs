@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, ObjectBuilder, SchemaType, Type};
+use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, ObjectBuilder, Type};
 use utoipa::openapi::{RefOr, Schema};
 
 /// An option whose value is a file on the command line, and that file's text in the API. Audit entries have `FILE`.
@@ -84,7 +84,7 @@ impl<A: Action> clap::Args for Call<A> {
     }
 }
 
-fn is<T: 'static>(arg: &Arg) -> bool {
+pub(crate) fn is<T: 'static>(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<T>()
 }
 
@@ -174,7 +174,7 @@ fn spelling(arg: &Arg, value: &str) -> String {
         _ if is::<Content>(arg) => "FILE".to_owned(),
         _ if is::<Hidden>(arg) => "-".to_owned(),
         // A URL may have a password or a signature.
-        _ if is_named("FILE") => cairn_files::Origin::of(value.as_ref()).to_string(),
+        _ if is_named("FILE") || is_named("URL") => cairn_files::Origin::of(value.as_ref()).to_string(),
         Ok(Size { bytes: bytes @ Size::PLAUSIBLE_MIN.., is_relative: false, .. }) if is_named("SIZE") => {
             bytes.to_string()
         }
@@ -193,13 +193,12 @@ pub(crate) fn schema(parser: &Command) -> RefOr<Schema> {
         let choices: Vec<String> =
             arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();
         let value = ObjectBuilder::new().description(Some(help));
-        let value = match is_flag(arg) {
-            true => value.schema_type(Type::Boolean),
-            false if choices.is_empty() => {
-                value.schema_type(SchemaType::from_iter([Type::String, Type::Number]))
-            }
-            false => value.schema_type(Type::String).enum_values(Some(choices)),
-        };
+        let value =
+            match is::<bool>(arg) && choices.iter().all(|it| it.parse::<bool>().is_ok()) || is_flag(arg) {
+                true => value.schema_type(Type::Boolean),
+                false if choices.is_empty() => value.schema_type(crate::value_type::of(arg)),
+                false => value.schema_type(Type::String).enum_values(Some(choices)),
+            };
         object = match is_list(arg) {
             true => object.property(&name, ArrayBuilder::new().items(value)),
             false => object.property(&name, value),
@@ -257,6 +256,20 @@ mod tests {
             of_json::<image::Remove>(&json!({"name": "vms/a --force"})),
             "cairn image rm 'vms/a --force'"
         );
+    }
+
+    #[test]
+    fn fields_have_their_real_types_and_still_take_text() {
+        let described = json!(schema(&parser::<vm_create::Create>()));
+        for (field, kind) in [
+            ("name", json!("string")),
+            ("cpus", json!("integer")),
+            ("memory", json!(["string", "integer"])),
+            ("uefi", json!("boolean")),
+        ] {
+            assert_eq!(described["properties"][field]["type"], kind, "{field}");
+        }
+        assert_eq!(of_json::<pool::Create>(&json!({"name": 7, "size": "2"})), "cairn pool create 7 --size 2");
     }
 
     #[test]

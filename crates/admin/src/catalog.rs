@@ -7,7 +7,8 @@ use crate::actions::{
     vm_settings, vm_snap,
 };
 use crate::actions::{
-    backup_job, node_check, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest, vm_import, vm_net, vm_rename,
+    backup_job, network, node_check, power, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest, vm_import,
+    vm_net, vm_rename,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -85,7 +86,7 @@ pub static ALL: &[Entry] = entries! {
     backup_restore: Restore;
     backup_target: Add, Remove;
     balancer: On, Off;
-    bridge: Create, Remove;
+    bridge: Create, Convert, Remove;
     ceph: Enable, Disable;
     clone: CloneImage, Flatten, CopyImage;
     cluster: Shutdown;
@@ -96,6 +97,7 @@ pub static ALL: &[Entry] = entries! {
     image: Create, Resize, Remove, Rename;
     mirror: Promote, Demote;
     mon: Add, Remove;
+    network: CreateBond, CreateVlan, Set, Remove, MigrationNetwork;
     node: Maintenance, Restart, Remove, Blink, StopTask;
     node_check: Check;
     notify: Mail, Webhook, Test, Remove;
@@ -105,10 +107,11 @@ pub static ALL: &[Entry] = entries! {
     peer: Invite, Add, Remove;
     pg: Scrub, ScrubOsd, MarkLost;
     pool: Create, Set, Remove;
+    power: Reboot, PowerOff;
     rule: Nodes, Together, Apart, Remove, Lease;
     schedule: Add, Run, Remove;
     snap: Create, Remove, Rollback, Protect, Unprotect, Rename;
-    transfer: Import, ImportDiff;
+    transfer: Import, Download, ImportDiff;
     trash: Move, Restore, Remove, Purge;
     upgrade: Finish, RequireClients;
     user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;

@@ -6,7 +6,7 @@ use super::progress::spinner;
 use super::session::Session;
 use super::task;
 use anyhow::{Context as _, bail};
-use cairn_mon_api::{Request, TaskCommand, TaskId, Work};
+use cairn_mon_api::{Request, TaskCommand, TaskId, TaskState, Work};
 use cairn_node::plan::{Action, Job, Peek, STALLED_MAX, Seen, Step};
 use cairn_types::{EntityKind, HostName, OsdId};
 use lease::Lease;
@@ -91,6 +91,9 @@ async fn drive(
         if let Some(versions) = plan.versions() {
             *versions = session.mon.builds(&[EntityKind::Mon, EntityKind::Mgr]).await?;
         }
+        if let Some(checks) = plan.node_checks() {
+            *checks = session.mon.node_stop_checks().await?;
+        }
         let seen = look(session, plan.stops(), plan.needs_reports()).await?;
         let now = cairn_clock::now().steady;
         let step = match job.next(plan, &seen, now) {
@@ -114,6 +117,14 @@ async fn drive(
                 for request in requests {
                     session.mon.change(request).await?;
                 }
+            }
+            Step::Work(node, work @ Work::Shutdown(_)) => {
+                lease.renew().await?;
+                tell(&format!("shutting {node} down"));
+                let id = lease.order(&node, work).await?;
+                wait_for_shutdown(session, id)
+                    .await
+                    .with_context(|| format!("{node} stays in maintenance"))?;
             }
             Step::Work(node, work) => match last.as_ref().filter(|(done, _)| *done == work) {
                 None => {
@@ -159,6 +170,19 @@ async fn drive(
             }
         }
         sleep(INTERVAL).await;
+    }
+}
+
+/// A machine may be gone before it has reported the end of this task. Its plan looks at what happens then.
+async fn wait_for_shutdown(session: &Session, id: TaskId) -> anyhow::Result<()> {
+    loop {
+        let has_begun = task::find(session, id).await?.state != TaskState::Waiting;
+        match timeout(FOLLOW_TIMEOUT / 3, task::outcome(session, id)).await {
+            Ok(outcome) => return outcome.map(drop),
+            Err(_) if has_begun => return Ok(()),
+            // It expires if nobody claims it.
+            Err(_) => {}
+        }
     }
 }
 

@@ -18,6 +18,7 @@
 mod action;
 pub mod actions;
 mod admin;
+mod audit;
 mod call;
 pub mod catalog;
 pub mod dependants;
@@ -25,6 +26,7 @@ pub mod document;
 mod error;
 pub mod forecast;
 pub mod freeze;
+pub mod host;
 mod io;
 pub mod job;
 mod last_replicas;
@@ -39,6 +41,7 @@ pub mod table;
 pub mod task;
 pub mod text;
 mod units;
+mod value_type;
 pub mod versions;
 pub mod vm;
 

@@ -1,7 +1,7 @@
-//! Progress events. The process chooses who gets them: the command line draws bars, and a server ignores them.
+//! Progress events. The process chooses who gets them: the command line draws bars, and the audit log lists the newest.
 
 use std::cell::RefCell;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// How far a piece of work is.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +44,21 @@ pub async fn with_notes<T>(action: impl Future<Output = T>) -> (T, Vec<String>) 
     NOTES.scope(RefCell::default(), async { (action.await, NOTES.with(RefCell::take)) }).await
 }
 
+/// The notes of the current action so far.
+pub(crate) fn notes() -> Vec<String> {
+    NOTES.try_with(|notes| notes.borrow().clone()).unwrap_or_default()
+}
+
+tokio::task_local!(static MIRROR: Arc<Mutex<State>>);
+
+/// Runs an action, and keeps the newest state of its pieces of work in `latest`.
+pub(crate) fn mirrored<T>(
+    latest: Arc<Mutex<State>>,
+    action: impl Future<Output = T>,
+) -> impl Future<Output = T> {
+    MIRROR.scope(latest, action)
+}
+
 /// Tells the operator something, or else the log. An action that repeats a step says it once.
 pub fn note(text: &str) {
     let is_repeated = NOTES.try_with(|notes| {
@@ -61,6 +76,11 @@ pub fn note(text: &str) {
         Some(observer) => (observer.note)(text),
         None => tracing::warn!("{text}"),
     }
+}
+
+/// Shows the operator of a command what is about to happen. Callers of the API find that in the result.
+pub(crate) fn show(text: &str) {
+    OBSERVER.get().iter().for_each(|observer| (observer.note)(text));
 }
 
 /// A piece of work in progress, until it is dropped.
@@ -83,7 +103,14 @@ impl Progress {
     }
 
     fn begin(state: State) -> Progress {
-        let follower = OBSERVER.get().map(|observer| (observer.follow)(&state));
+        let mut follower = OBSERVER.get().map(|observer| (observer.follow)(&state));
+        if let Ok(latest) = MIRROR.try_with(Arc::clone) {
+            let mut observer = follower.take();
+            follower = Some(Box::new(move |state| {
+                latest.lock().unwrap_or_else(PoisonError::into_inner).clone_from(state);
+                observer.iter_mut().for_each(|observer| observer(state));
+            }));
+        }
         Progress(Mutex::new(follower.map(|follower| (state, follower))))
     }
 

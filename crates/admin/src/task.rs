@@ -34,17 +34,28 @@ pub async fn create(
 /// Waits until a task has ended, and fails with its reason if it did. Also fails if its machine stays silent. The task
 /// continues then, and if this is interrupted.
 pub async fn wait(session: &Session, id: TaskId) -> anyhow::Result<Output> {
-    unless_silent(session, id, outcome(session, id)).await
+    unless_silent(session, id, SILENT_MAX, outcome(session, id)).await
+}
+
+/// As [`wait`], for a task that takes its machine off the network for at most `away`, which may be this one.
+pub(crate) async fn wait_through_outage(
+    session: &Session,
+    id: TaskId,
+    away: Duration,
+) -> anyhow::Result<Output> {
+    let session = &Session { mon: session.mon.with_timeout(away), ..session.share() };
+    unless_silent(session, id, away, outcome(session, id)).await
 }
 
 /// Waits likewise until a task that lasts for a while has reached its first step, and returns that.
 pub async fn wait_for_step(session: &Session, id: TaskId) -> anyhow::Result<String> {
-    unless_silent(session, id, first_step(session, id)).await
+    unless_silent(session, id, SILENT_MAX, first_step(session, id)).await
 }
 
 async fn unless_silent<T>(
     session: &Session,
     id: TaskId,
+    silent_max: Duration,
     wait: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let silence = async {
@@ -55,7 +66,7 @@ async fn unless_silent<T>(
                 continue;
             };
             let status = session.mon.node_reports().await?.into_iter().find(|status| status.name == node);
-            if status.is_none_or(|status| Duration::from_millis(status.silent_ms) >= SILENT_MAX) {
+            if status.is_none_or(|status| Duration::from_millis(status.silent_ms) >= silent_max) {
                 bail!(
                     "{node} has stopped reporting, and task {id} is still open: start {node}, or run `cairn task stop {id}`"
                 );

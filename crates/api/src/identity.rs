@@ -28,6 +28,11 @@ impl Identity {
         self.grants.iter().any(|grant| grant.includes(right, path))
     }
 
+    /// Whether they are a person with the role admin on everything.
+    pub fn may_open_shells(&self) -> bool {
+        !self.is_program && self.grants.contains(&Grant::everything())
+    }
+
     /// Whether there is anything on a path, or below it, that they may see.
     pub fn sees_some_of(&self, path: &Path) -> bool {
         let sees = |grant: &Grant| path.contains(&grant.path) && grant.includes(Right::View, &grant.path);

@@ -24,12 +24,14 @@ mod problem;
 mod rights;
 mod routes;
 mod same_origin;
+mod terminal;
 pub mod ui;
 mod uploads;
 
 pub use cairn_admin::document;
 pub use identity::Identity;
 pub use problem::Problem;
+pub use terminal::is_panic_contained;
 
 use accounts::Accounts;
 use axum::extract::DefaultBodyLimit;

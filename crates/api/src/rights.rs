@@ -16,6 +16,8 @@ pub enum Need {
     SomeOf(&'static str),
     /// To change a path, or something below it. The action checks what its request names.
     ChangeSomeOf(&'static str),
+    /// To be a person who may do everything.
+    Shell,
     /// Nothing but to be known.
     Nothing,
     /// Not even that. For signing in.
@@ -50,6 +52,13 @@ pub async fn check(
         return Ok(next.run(request).await);
     }
     let caller = Identity::of(request.extensions())?;
+    if matches!(need, Need::Shell) && !caller.may_open_shells() {
+        let why = format!(
+            "{} may not open a shell: that takes a user with the role admin on everything, not a token",
+            caller.name
+        );
+        return Err(Problem::new(StatusCode::FORBIDDEN, why));
+    }
     if let Need::SomeOf(path) = need {
         let path = fill(path, &[]).ok_or_else(no_such_name)?;
         if !caller.sees_some_of(&path) {

@@ -1,6 +1,6 @@
 //! Mgr process: sockets and clocks around [`Mgr`]. The only decisions made here concern access control.
 
-use crate::consoles::{Consoles, Sockets};
+use crate::consoles::{Consoles, Sockets, Wanted};
 use crate::core::{Effect, Event, Mgr, Overview, Planned};
 use crate::metrics;
 use crate::recorder::{self, Question};
@@ -12,7 +12,7 @@ use cairn_mon_client::console::send;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{BindError, Config, Connection, Delivery, Endpoint, Identity, Incoming, Listen, Receive};
 use cairn_types::{EntityAddr, EntityKind, EntityName, Epoch, KeyHash, OsdId, OsdReport, Rights};
-use cairn_wire::console::{ConsoleReply, ConsoleRequest};
+use cairn_wire::console::ConsoleReply;
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{Frame, GoodbyeReason, MessageError};
 use hyper::service::service_fn;
@@ -403,10 +403,11 @@ async fn serve_reader(incoming: Incoming, questions: mpsc::Sender<Question>, con
     let (inbox, mut frames) = mpsc::channel(1);
     let Ok(connection) = incoming.accept(Receive::Channel(inbox)).await else { return };
     if let Ok(Some(Delivery::Frame { frame, .. })) = timeout(QUESTION_TIMEOUT, frames.recv()).await {
-        match (frame.message(), frame.message(), consoles) {
+        let wanted = frame.message().map(Wanted::Vm).or_else(|_| frame.message().map(Wanted::Host));
+        match (frame.message(), wanted, consoles) {
             (Ok(request), _, _) => recorder::answer(&connection, &mut frames, request, &questions).await,
             (_, Ok(request), Some(consoles)) => consoles.show(&request, &connection, &mut frames).await,
-            (_, Ok(ConsoleRequest { .. }), None) => {
+            (_, Ok(_), None) => {
                 let failure = Some("your certificate may only read".to_owned());
                 let _ = send(&connection, &ConsoleReply { failure }).await;
             }

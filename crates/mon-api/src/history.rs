@@ -103,3 +103,11 @@ pub struct Record {
     /// Its newest events, the oldest first.
     pub events: Vec<Event>,
 }
+
+impl History {
+    /// Since when something has been up without a break. A time without a quorum is none.
+    pub fn up_since(&self, key: Key) -> Option<Timestamp> {
+        let known = self.events.get(&key)?.iter().rev().filter(|event| event.standing != Standing::Unknown);
+        known.take_while(|event| event.standing == Standing::Up).last().map(|event| event.at)
+    }
+}

@@ -35,13 +35,17 @@ pub struct Interface {
     pub addresses: Vec<String>,
     /// Whether it is a bridge that cairn has created and keeps.
     pub is_managed: bool,
+    /// The default gateways that it leads to, one for each IP version.
+    #[serde(default, with = "cairn_types::Since::<3>")]
+    pub gateways: Vec<std::net::IpAddr>,
 }
 
 impl Interface {
     /// Whether it keeps the limits of a report.
     pub fn is_valid(&self) -> bool {
         let texts = [&self.name, &self.kind].into_iter().chain(&self.mac).chain(&self.master);
-        self.addresses.len() <= ADDRESSES_MAX
+        self.gateways.len() <= 2
+            && self.addresses.len() <= ADDRESSES_MAX
             && texts.chain(&self.addresses).all(|text| text.len() <= TEXT_LEN_MAX)
     }
 }

@@ -3,6 +3,7 @@
 
 use crate::NodeId;
 use crate::network::{INTERFACES_MAX, Interface};
+use crate::network_edit::Cidr;
 use cairn_types::{HostName, OsdId, Since, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -60,6 +61,9 @@ pub struct NodeReport {
     /// What its QEMU and firmware give guests, except machine types.
     #[serde(default, with = "Since::<3>")]
     pub guest_features: std::collections::BTreeSet<cairn_ha::Feature>,
+    /// Its current boot.
+    #[serde(default, with = "Since::<3>")]
+    pub boot: Option<crate::power::Boot>,
 }
 
 /// The space of a file system.
@@ -115,6 +119,13 @@ pub enum Content {
 }
 
 impl NodeReport {
+    /// The machine's address in a subnet.
+    pub fn address_in(&self, subnet: Cidr) -> Option<IpAddr> {
+        let all =
+            self.interfaces.iter().flat_map(|it| &it.addresses).filter_map(|it| it.parse::<Cidr>().ok());
+        all.map(|it| it.address).find(|address| subnet.contains(*address))
+    }
+
     /// Whether the report keeps the limits.
     pub fn is_valid(&self) -> bool {
         let fits = |text: &String| text.len() <= REPORT_TEXT_LEN_MAX;

@@ -1,6 +1,7 @@
 //! The machines of a cluster, and requests to change the list.
 
 use crate::keys::{KeyCommand, KeyMap};
+use crate::network_edit::Cidr;
 use cairn_types::{EntityName, Epoch, HostName, SharedMap, Since, SocketAddrs, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -65,6 +66,9 @@ pub struct NodeMap {
     /// The protection of disk keys.
     #[serde(default, with = "Since::<3>")]
     pub keys: KeyMap,
+    /// The subnet that live migrations prefer.
+    #[serde(default, with = "Since::<3>")]
+    pub migration_network: Option<Cidr>,
 }
 
 /// The crash of a daemon.
@@ -132,6 +136,9 @@ pub enum NodeCommand {
     /// A change to the protection of disk keys.
     #[serde(with = "VariantSince::<3>")]
     Keys(KeyCommand),
+    /// Chooses the subnet for live migrations.
+    #[serde(with = "VariantSince::<3>")]
+    MigrationNetwork(Option<Cidr>),
 }
 
 impl From<KeyCommand> for crate::Request {

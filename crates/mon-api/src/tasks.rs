@@ -4,6 +4,8 @@
 //! The machine's node agent claims a task before it begins, so that no task is done twice.
 
 use crate::network::BridgeChange;
+use crate::network_edit::NetworkEdit;
+use crate::power::{PowerJob, Shutdown};
 use crate::{LeaseCommand, StopLease};
 use cairn_ha::VmName;
 use cairn_types::{
@@ -80,6 +82,15 @@ pub enum Work {
     /// Converts all OSDs that are not encrypted, with tasks of their own. With `true`, they are not drained.
     #[serde(with = "VariantSince::<3>")]
     EncryptOsds(bool),
+    /// Changes the machine's network.
+    #[serde(with = "VariantSince::<3>")]
+    EditNetwork(Box<NetworkEdit>),
+    /// Reboots machines or powers one off, with tasks of their own.
+    #[serde(with = "VariantSince::<3>")]
+    Power(PowerJob),
+    /// Has systemd shut this machine down.
+    #[serde(with = "VariantSince::<3>")]
+    Shutdown(Shutdown),
 }
 
 /// A disk that somebody looks for.
@@ -210,7 +221,10 @@ impl Work {
     pub fn is_repeatable(&self) -> bool {
         !matches!(
             self,
-            Work::CreateOsd { .. } | Work::ActOnVm { action: VmAction::Reset, .. } | Work::ChangeBridge(_)
+            Work::CreateOsd { .. }
+                | Work::ActOnVm { action: VmAction::Reset, .. }
+                | Work::ChangeBridge(_)
+                | Work::EditNetwork(_)
         )
     }
 
@@ -229,6 +243,9 @@ impl Work {
             | Work::BlinkDisk(_)
             | Work::AdoptOsd(_)
             | Work::EncryptOsds(_)
+            | Work::EditNetwork(_)
+            | Work::Power(_)
+            | Work::Shutdown(_)
             | Work::ChangeBridge(_) => None,
         }
     }
@@ -245,7 +262,11 @@ impl Work {
     fn is_job(&self) -> bool {
         matches!(
             self,
-            Work::RestartNode(_) | Work::ReplaceOsd { .. } | Work::ReplaceOsds(_) | Work::EncryptOsds(_)
+            Work::RestartNode(_)
+                | Work::ReplaceOsd { .. }
+                | Work::ReplaceOsds(_)
+                | Work::EncryptOsds(_)
+                | Work::Power(_)
         )
     }
 
@@ -266,7 +287,9 @@ impl Work {
                 name.kind() != EntityKind::Client
             }
             Work::ChangeBridge(change) => change.is_valid(),
-            Work::EncryptOsd(_) | Work::EncryptOsds(_) => true,
+            Work::EditNetwork(edit) => edit.check().is_ok(),
+            Work::Power(job) => job.is_valid(),
+            Work::EncryptOsd(_) | Work::EncryptOsds(_) | Work::Shutdown(_) => true,
             Work::AdoptOsd(path) => is_disk(path, None),
             Work::ReplaceOsds((osds, disk)) => {
                 (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
@@ -322,6 +345,12 @@ impl fmt::Display for Work {
             Work::ReplaceOsd { osd, .. } => write!(f, "replace the disk of {osd}"),
             Work::BlinkDisk(Blink { path, .. }) => write!(f, "blink {path}"),
             Work::ChangeBridge(change) => change.fmt(f),
+            Work::EditNetwork(edit) => edit.fmt(f),
+            Work::Power(job) => {
+                let nodes: Vec<_> = job.turns.iter().map(|turn| turn.node.as_str()).collect();
+                write!(f, "{} {}", if job.stays_off { "power off" } else { "reboot" }, nodes.join(", "))
+            }
+            Work::Shutdown(_) => f.write_str("shut down"),
             Work::EncryptOsd(osd) => write!(f, "erase the disk of {osd} and encrypt it"),
             Work::EncryptOsds(_) => f.write_str("encrypt all OSDs"),
             Work::AdoptOsd(path) => write!(f, "adopt the OSD on {path}"),

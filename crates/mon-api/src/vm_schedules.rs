@@ -27,6 +27,40 @@ pub struct BackupTarget {
     /// The key that encrypts its backups, in hexadecimal digits. It is empty for those who may not read secrets.
     #[serde(default, with = "Since::<3>")]
     pub key: Option<Secret>,
+    /// What each machine mounts at the path when it needs the target.
+    #[serde(default, with = "Since::<3>")]
+    pub nfs: Option<NfsExport>,
+}
+
+/// A directory of an NFS server.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NfsExport {
+    /// As `mount` takes it: `SERVER:/PATH`.
+    pub source: String,
+    /// One of [`NfsExport::VERSIONS`]. Default: the newest that the server has.
+    pub version: Option<String>,
+}
+
+impl NfsExport {
+    /// The versions of the protocol.
+    pub const VERSIONS: [&str; 5] = ["3", "4", "4.0", "4.1", "4.2"];
+    const SOURCE_LEN_MAX: usize = 512;
+
+    /// Whether it is safe as arguments of `mount`.
+    pub fn is_valid(&self) -> bool {
+        let is_server = |server: &str| match server.strip_prefix('[').and_then(|it| it.strip_suffix(']')) {
+            Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+            None => {
+                server.starts_with(|c: char| c.is_ascii_alphanumeric())
+                    && server.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+            }
+        };
+        self.source.len() <= Self::SOURCE_LEN_MAX
+            && self.source.split_once(":/").is_some_and(|(server, path)| {
+                is_server(server) && !path.starts_with('/') && !path.contains(char::is_control)
+            })
+            && self.version.as_deref().is_none_or(|version| Self::VERSIONS.contains(&version))
+    }
 }
 
 /// Identifies a job that backs up many VMs, also those that are created later.

@@ -67,6 +67,9 @@ pub struct VmOutline {
     pub tags: BTreeSet<String>,
     #[serde(default, with = "Since::<3>")]
     pub startup: cairn_ha::Startup,
+    /// Since when its guest has run without a break, across live migrations.
+    #[serde(default, with = "Since::<3>")]
+    pub up_since: Option<cairn_types::Timestamp>,
 }
 
 impl VmOutline {
@@ -84,6 +87,7 @@ impl VmOutline {
             has_pending: running.is_some(),
             tags: next.tags.clone(),
             startup: next.startup,
+            up_since: None,
         }
     }
 }

@@ -63,6 +63,24 @@ impl MonClient {
             return Err(ConsoleError::NotRunning { vm: vm.clone(), phase: placement.phase });
         };
         let request = ConsoleRequest { incarnation: placement.incarnation.0, kind };
+        let opened = self.open_on(node, &request).await?;
+        opened.map_err(|why| ConsoleError::NotShown { vm: vm.clone(), node: node.clone(), why })
+    }
+
+    /// Connects to a service of a machine itself, such as its logs. The inner error says why its mgr does not serve.
+    pub async fn host_service(
+        &self,
+        node: &HostName,
+        request: Bytes,
+    ) -> Result<Result<UnixStream, String>, CallError> {
+        self.open_on(node, &ConsoleData { bytes: request }).await
+    }
+
+    async fn open_on(
+        &self,
+        node: &HostName,
+        request: &impl Message,
+    ) -> Result<Result<UnixStream, String>, CallError> {
         let (mgrs, mut mgr) = (self.mgr_map().await?, node.as_str());
         if address(&mgrs, mgr).is_none()
             && let Some((active, _)) = &mgrs.active
@@ -71,19 +89,13 @@ impl MonClient {
             mgr = active;
         }
         let opened = match address(&mgrs, mgr) {
-            Some(addr) => timeout(CONNECT_TIMEOUT, self.open(mgr, addr, &request)).await,
+            Some(addr) => timeout(CONNECT_TIMEOUT, self.open(mgr, addr, request)).await,
             None => Ok(Err("its mgr does not run".to_owned())),
         };
-        let opened = opened.unwrap_or_else(|_| Err("its mgr does not answer".to_owned()));
-        opened.map_err(|why| ConsoleError::NotShown { vm: vm.clone(), node: node.clone(), why })
+        Ok(opened.unwrap_or_else(|_| Err("its mgr does not answer".to_owned())))
     }
 
-    async fn open(
-        &self,
-        mgr: &str,
-        addr: SocketAddrs,
-        request: &ConsoleRequest,
-    ) -> Result<UnixStream, String> {
+    async fn open(&self, mgr: &str, addr: SocketAddrs, request: &impl Message) -> Result<UnixStream, String> {
         let name = EntityName::new(EntityKind::Mgr, mgr).map_err(|error| error.to_string())?;
         let (inbox, mut frames) = mpsc::channel(1);
         let (expect, receive) = (Expect::Entity(name), Receive::Channel(inbox));

@@ -1,7 +1,9 @@
 //! The load and the memory of this machine, as the kernel tells them.
 
+use cairn_mon_api::power::Boot;
 use cairn_mon_api::{FileSystem, NodeReport, REPORT_TEXT_LEN_MAX};
 use cairn_types::Timestamp;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 /// Returns a report without disks. What cannot be read is 0 or empty.
 pub fn report(time: Timestamp) -> NodeReport {
@@ -16,6 +18,7 @@ pub fn report(time: Timestamp) -> NodeReport {
         memory_bytes: memory_bytes(&memory, "MemTotal:"),
         memory_available_bytes: memory_bytes(&memory, "MemAvailable:"),
         disks: Vec::new(),
+        boot: boot(),
         load: None,
         system_disk: None,
         unreachable: Vec::new(),
@@ -26,6 +29,22 @@ pub fn report(time: Timestamp) -> NodeReport {
         is_program_replaced: std::fs::read_link("/proc/self/exe")
             .is_ok_and(|path| path.to_string_lossy().ends_with(" (deleted)")),
     }
+}
+
+/// The current boot of this machine.
+pub fn boot() -> Option<Boot> {
+    static IS_SERVICE: AtomicBool = AtomicBool::new(false);
+    // Only a success is remembered, since `systemctl` may fail on a busy machine.
+    if !IS_SERVICE.load(Relaxed) && std::env::var_os("NOTIFY_SOCKET").is_some() {
+        IS_SERVICE.store(crate::systemd::runs(std::process::id().cast_signed()), Relaxed);
+    }
+    let read = |path| std::fs::read_to_string(path).ok();
+    Some(Boot {
+        id: u128::from_str_radix(&read("/proc/sys/kernel/random/boot_id")?.trim().replace('-', ""), 16)
+            .ok()? as u64,
+        uptime_s: read("/proc/uptime")?.split('.').next()?.parse().ok()?,
+        is_service: IS_SERVICE.load(Relaxed),
+    })
 }
 
 /// The file system of a directory.

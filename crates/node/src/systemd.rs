@@ -98,6 +98,11 @@ pub fn stop_service() -> Result<(), NodeError> {
     systemctl(&["stop", SERVICE]).map(drop)
 }
 
+/// Begins to reboot this machine, or to power it off.
+pub fn shut_down(stays_off: bool) -> Result<(), NodeError> {
+    systemctl(&[if stays_off { "poweroff" } else { "reboot" }]).map(drop)
+}
+
 /// Runs `systemctl`, and returns its output.
 fn systemctl(arguments: &[&str]) -> Result<String, NodeError> {
     let failed = |why| NodeError::Systemd { command: arguments.join(" "), why };

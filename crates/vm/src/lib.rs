@@ -41,5 +41,5 @@ pub use disks::unusable_images;
 pub use error::StartError;
 pub use guest::seed::user_data;
 pub use host::probe::Probe;
-pub use program::ProgramError;
+pub use program::{ProgramError, output as program_output};
 pub use tpm::state::encode as encode_tpm_state;

@@ -23,6 +23,8 @@ pub fn start() {
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         print(panic);
-        std::process::abort();
+        if !cairn_api::is_panic_contained() {
+            std::process::abort();
+        }
     }));
 }

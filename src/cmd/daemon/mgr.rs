@@ -27,6 +27,7 @@ pub async fn run(
         figures: Some(conf.path.with_file_name("figures")),
         consoles: conf.path.ancestors().nth(2).map(|dir| Sockets {
             dir: dir.to_owned(),
+            serve_host: cairn_agent::host::start,
             find: |dir, request| {
                 let layout = Layout::new(dir);
                 let within =

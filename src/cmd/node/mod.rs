@@ -9,12 +9,14 @@
 //! | a machine whose addresses have changed | `rejoin` |
 //! | what is known of all machines | `ls`, `disks` |
 //! | network cards and bridges | `network` |
+//! | logs, and the switch for shells | `host` |
 //! | finding a disk in its machine | `blink` |
 //! | switching a machine off for a while, restarting its daemons | `safe_to_stop`, `maintenance`, `restart` |
 //! | removing a machine | `rm` |
 
 pub mod disks;
 mod guess;
+mod host;
 mod init;
 mod invite;
 mod join;
@@ -28,13 +30,13 @@ use super::act;
 use super::session::Session;
 use super::session::wait_for_answer;
 use super::{Context, Format, print, print_json};
-use crate::local::bring_up::create_first_pool;
+use crate::local::bring_up::{create_first_pool, wait_until_serving};
 use crate::local::osd::{NewOsd, create};
 use crate::local::store::Disk;
 use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
 use cairn_admin::Call;
-use cairn_admin::actions::{node, node_check};
+use cairn_admin::actions::{network::MigrationNetwork, node, node_check, power};
 use cairn_admin::local::adopt::{adopt, identify};
 use cairn_admin::local::unlock::RecoveryArg;
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
@@ -73,6 +75,20 @@ pub enum Command {
     },
     Disks(disks::Args),
     Interfaces(network::Args),
+    /// Configure and remove network interfaces
+    #[command(subcommand)]
+    Interface(network::Edit),
+    /// Bond network cards
+    #[command(subcommand)]
+    Bond(network::Bond),
+    /// Create VLAN interfaces
+    #[command(subcommand)]
+    Vlan(network::Vlan),
+    MigrationNetwork(Call<MigrationNetwork>),
+    Log(host::LogArgs),
+    Shell(host::ShellArgs),
+    Reboot(Call<power::Reboot>),
+    Poweroff(Call<power::PowerOff>),
     /// Create and remove bridges for VMs
     #[command(subcommand)]
     Bridge(network::Bridge),
@@ -98,6 +114,15 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Disks(args) => disks::run(context, &args)?,
         Command::Interfaces(args) => network::list(context, &args)?,
         Command::Bridge(command) => network::change(context, command)?,
+        Command::Interface(network::Edit::Set(call)) => act(context, &call)?,
+        Command::Interface(network::Edit::Rm(call)) => act(context, &call)?,
+        Command::Bond(network::Bond::Create(call)) => act(context, &call)?,
+        Command::Vlan(network::Vlan::Create(call)) => act(context, &call)?,
+        Command::MigrationNetwork(call) => act(context, &call)?,
+        Command::Log(args) => host::log(context, args)?,
+        Command::Shell(args) => host::shell(context, &args)?,
+        Command::Reboot(call) => act(context, &call)?,
+        Command::Poweroff(call) => act(context, &call)?,
         Command::Check(args) => {
             if super::output_of(context, &args)?.nodes.iter().any(|node| node.problem.is_some()) {
                 return Ok(ExitCode::FAILURE);
@@ -256,7 +281,9 @@ async fn begin(
         if args.device.is_some() {
             let new = NewOsd { device: args.device.clone(), ..NewOsd::default() };
             let created = create(&session, layout, &new).await;
-            osds.push(created.context("this machine belongs to the cluster now, but has no OSD")?);
+            let osd = created.context("this machine belongs to the cluster now, but has no OSD")?;
+            wait_until_serving(&session, osd).await?;
+            osds.push(osd);
             if has_pool {
                 create_first_pool(&session, 1).await?;
             }
@@ -299,11 +326,22 @@ async fn start(layout: &Layout, conf: &ClientConf) -> anyhow::Result<Session> {
     wait_for_answer(conf).await
 }
 
-/// The node agent registers its machine. Until then, a command on another machine cannot name it.
+/// The node agent registers its machine, reports its disks and starts its mgr. Until then, commands that name it fail.
 async fn wait_until_listed(session: &Session, layout: &Layout, name: &HostName) -> anyhow::Result<()> {
     let until = Instant::now() + REGISTER_TIMEOUT;
-    while !session.mon.nodes().await?.nodes.contains_key(name) {
+    let has_mgr = |map: cairn_types::MgrMap| {
+        map.active.iter().map(|(mgr, _)| mgr).chain(map.standbys.keys()).any(|mgr| mgr == name.as_str())
+    };
+    while !session.mon.node_reports().await?.iter().any(|it| it.name == *name && it.report.is_some())
+        || !has_mgr(session.mon.mgr_map().await?)
+    {
         if Instant::now() > until {
+            if session.mon.nodes().await?.nodes.contains_key(name) {
+                cairn_admin::progress::note(
+                    "this machine has no mgr or has not reported its disks yet: see `cairn node ls`",
+                );
+                break;
+            }
             bail!(
                 "the node agent runs, but has not registered {name}: see its log in {}/log",
                 layout.dir().display()

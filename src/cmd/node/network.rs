@@ -1,11 +1,11 @@
-//! `cairn node interfaces` and `cairn node bridge`.
+//! `cairn node interfaces` and the commands that change interfaces.
 
 use crate::cmd::output::columns;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, act, print, print_json};
 use anyhow::bail;
 use cairn_admin::Call;
-use cairn_admin::actions::bridge;
+use cairn_admin::actions::{bridge, network};
 use cairn_admin::document::interfaces::{self, Interface};
 use cairn_types::{HostName, Level};
 
@@ -13,12 +13,33 @@ use cairn_types::{HostName, Level};
 #[derive(clap::Subcommand)]
 pub enum Bridge {
     Create(Call<bridge::Create>),
+    Convert(Call<bridge::Convert>),
     Rm(Call<bridge::Remove>),
+}
+
+/// Subcommands of `cairn node interface`.
+#[derive(clap::Subcommand)]
+pub enum Edit {
+    Set(Call<network::Set>),
+    Rm(Call<network::Remove>),
+}
+
+/// Subcommands of `cairn node bond`.
+#[derive(clap::Subcommand)]
+pub enum Bond {
+    Create(Call<network::CreateBond>),
+}
+
+/// Subcommands of `cairn node vlan`.
+#[derive(clap::Subcommand)]
+pub enum Vlan {
+    Create(Call<network::CreateVlan>),
 }
 
 pub fn change(context: &Context, command: Bridge) -> anyhow::Result<()> {
     match command {
         Bridge::Create(call) => act(context, &call),
+        Bridge::Convert(call) => act(context, &call),
         Bridge::Rm(call) => act(context, &call),
     }
 }
@@ -57,12 +78,13 @@ pub fn list(context: &Context, args: &Args) -> anyhow::Result<()> {
             it.mtu.to_string(),
             list(&it.ports),
             list(&it.addresses),
+            list(&it.gateways),
         ]
     };
     match context.format {
         Format::Json => print_json(&all),
         Format::Text => print(&columns(
-            ["NODE", "NAME", "KIND", "STATE", ">MTU", "PORTS", "ADDRESSES"],
+            ["NODE", "NAME", "KIND", "STATE", ">MTU", "PORTS", "ADDRESSES", "GATEWAY"],
             all.into_iter().map(row),
         )),
     }

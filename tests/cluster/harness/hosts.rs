@@ -46,7 +46,7 @@ pub struct Host {
     /// Name of its network namespace.
     pub namespace: String,
     /// Namespace of the switches.
-    switch: String,
+    pub switch: String,
     /// Number of the machine, and of its ports at the switches.
     number: usize,
 }

@@ -1,10 +1,10 @@
 //! The directories that take backups.
 
 use super::prelude::*;
-use crate::vm::targets;
+use crate::vm::{nfs, targets};
 use cairn_backup::{Key, Target};
 use cairn_mon_api::notices::Secret;
-use cairn_mon_api::vm_schedules::{BackupTarget, VmScheduleCommand, parse_target_name};
+use cairn_mon_api::vm_schedules::{BackupTarget, NfsExport, VmScheduleCommand, parse_target_name};
 use cairn_types::Level;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -18,10 +18,10 @@ outputs! {
     AddedTarget { name: String, path: String }
 }
 
-/// Add a backup target: a directory, such as a mounted NAS
+/// Add a backup target: an NFS export, or a directory
 ///
-/// Mount it first, at the same path on all machines. It gets a marker file, so that no backup is ever written to an empty
-/// mount point. Backups that it has stay.
+/// Each machine mounts an NFS export when it needs it. Mount anything else first, at the same path on all machines. It gets a
+/// marker file, so that no backup is ever written to an empty mount point. Backups that it has stay.
 #[derive(clap::Args)]
 pub struct Add {
     /// A name for it, such as nas
@@ -30,6 +30,12 @@ pub struct Add {
     /// The directory [default: the one that it has, or /mnt/cairn/NAME]
     #[arg(long, value_name = "DIR")]
     path: Option<PathBuf>,
+    /// NFS export to mount at /mnt/cairn/NAME, such as nas:/volume1/backups
+    #[arg(long, value_name = "SERVER:/PATH", conflicts_with = "path")]
+    nfs: Option<String>,
+    /// NFS version [default: the newest that the server has]
+    #[arg(long, value_name = "VERSION", value_parser = NfsExport::VERSIONS, requires = "nfs")]
+    nfs_version: Option<String>,
     /// Encrypt its backups with the key in this file
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
@@ -54,7 +60,10 @@ impl Action for Add {
         let name = &self.name;
         crate::vm::require_level(admin).await?;
         let known = targets::all(admin.mon()).await?.get(name).cloned();
-        let path = self.path.clone().or(known.as_ref().map(|it| PathBuf::from(&it.path)));
+        let path = self
+            .path
+            .clone()
+            .or(known.as_ref().filter(|_| self.nfs.is_none()).map(|it| PathBuf::from(&it.path)));
         let path = std::path::absolute(path.unwrap_or_else(|| Path::new(MOUNTS).join(name)))?;
         let path = path.into_os_string().into_string().map_err(|_| invalid("invalid path: must be UTF-8"))?;
         let is_level_3 = admin.mon().osd_map().await?.levels.cluster >= Level(3);
@@ -70,6 +79,15 @@ impl Action for Add {
             Some(file) => Some(targets::read_key(file).context("--new-key would make a key")?),
             None => known.as_ref().and_then(targets::key_of),
         };
+        let nfs = self.nfs.clone().map(|source| NfsExport { source, version: self.nfs_version.clone() });
+        let nfs = nfs.or(known.as_ref().filter(|_| self.path.is_none()).and_then(|it| it.nfs.clone()));
+        if let Some(export) = &nfs {
+            if !export.is_valid() {
+                return Err(invalid("invalid --nfs: must be SERVER:/PATH, such as nas:/volume1/backups"));
+            }
+            admin.require_level_3("an NFS target").await?;
+            nfs::mount(export, &path)?;
+        }
         let target = Target::open(path.as_ref())?.with_key(key.clone())?;
         let mut remark =
             key.as_ref().map(|key| format!(" It is encrypted with key {}.", key.id())).unwrap_or_default();
@@ -83,12 +101,18 @@ impl Action for Add {
         let (id, key) = (target.mark(cairn_net::random_u64())?, key.map(|key| Secret(key.reveal())));
         admin
             .change(
-                VmScheduleCommand::SetTarget(name.clone(), BackupTarget { path: path.clone(), id, key })
-                    .into(),
+                VmScheduleCommand::SetTarget(
+                    name.clone(),
+                    BackupTarget { path: path.clone(), id, key, nfs: nfs.clone() },
+                )
+                .into(),
             )
             .await?;
         let device = |path: &str| std::fs::metadata(path).ok().map(|found| found.dev());
         let advice = match device(&path) == device("/") {
+            _ if nfs.is_some() => {
+                "Each machine mounts it when needed, so all need the package nfs-common and access to the export."
+            }
             true => {
                 "It is on this machine's root file system: if a NAS belongs there, mount it and repeat this."
             }
@@ -119,12 +143,16 @@ impl Action for Remove {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
-        if targets::all(admin.mon()).await?.get(name).is_some_and(|it| it.key.is_some()) && !self.force {
+        let known = targets::all(admin.mon()).await?.get(name).cloned();
+        if known.as_ref().is_some_and(|it| it.key.is_some()) && !self.force {
             bail!(
                 "the cluster would forget the key of {name}: make sure that you have the key file, and add --force"
             );
         }
         admin.change(VmScheduleCommand::RemoveTarget(name.clone()).into()).await?;
+        if let Some(Err(error)) = known.filter(|it| it.nfs.is_some()).map(|it| nfs::unmount(&it.path)) {
+            progress::note(&format!("its export is still mounted: {error}"));
+        }
         let text = format!(
             "Backup target {name} is removed. Its files stay, and so does the snapshot of each VM's last backup."
         );

@@ -1,113 +1,161 @@
 //! The bridges of machines.
 
+use super::network::{ChangedInterface, IpOptions, On, on_a_machine, parse_name};
 use super::node::job_on;
 use super::prelude::*;
 use cairn_mon_api::Work;
-use cairn_mon_api::network::{BridgeChange, is_interface_name};
-use cairn_types::HostName;
+use cairn_mon_api::network::BridgeChange;
+use cairn_mon_api::network_edit::{ALL_TAGGED, Device, NetworkEdit, Operation, Settings};
+use cairn_types::Level;
 
 outputs! {
     /// A bridge that was changed, or the task that changes it.
     ChangedBridge {
         node: String,
         bridge: String,
+        tool: String,
+        diff: String,
+        restarts: Vec<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         task: Option<u64>,
     }
 }
 
-fn parse_name(text: &str) -> Result<String, &'static str> {
-    match is_interface_name(text) {
-        true => Ok(text.to_owned()),
-        false => Err("must start with a letter, and have at most 15 letters, digits, '-', '_' or '.'"),
+fn parse_vlans(text: &str) -> Result<(u16, u16), &'static str> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    first.parse().ok().zip(last.parse().ok()).ok_or("must be a range such as 10-99")
+}
+
+/// Makes a change. Below level 3 it is sent as `former`, if that says the same.
+async fn change(admin: &Admin, on: &On, edit: NetworkEdit, former: Option<BridgeChange>) -> Outcome<Create> {
+    if let Some(former) = former.filter(|it| !on.dry_run && NetworkEdit::from(it.clone()) == edit)
+        && admin.mon().osd_map().await?.levels.cluster < Level(3)
+    {
+        on.refuse_local(admin).await?;
+        let task = job_on(admin, &on.node, Work::ChangeBridge(former)).await?;
+        let text = format!(
+            "{}: {edit}: {}.",
+            on.node,
+            task.map_or("done".to_owned(), |task| format!("task {task}"))
+        );
+        return done(
+            text,
+            ChangedBridge { node: on.node.to_string(), bridge: edit.name, task, ..ChangedBridge::default() },
+        );
+    }
+    let Done { text, output } = on.edit(admin, &edit.name, edit.operation, edit.settings).await?;
+    let ChangedInterface { node, interface: bridge, tool, diff, restarts, task } = output;
+    done(text, ChangedBridge { node, bridge, tool, diff, restarts, task })
+}
+
+/// Create a persistent network bridge for VMs on a machine
+///
+/// The bridge takes over the addresses, routes and name servers of its card. The machine rolls the change back if it loses
+/// the cluster, its gateway or name resolution. A VM can run on each machine that has a bridge of the same name.
+#[derive(clap::Args)]
+pub struct Create {
+    #[command(flatten)]
+    on: On,
+    /// Name of the bridge, such as br0
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Uplink NIC, bond or VLAN interface; without one, the bridge connects only the VMs of this machine
+    #[arg(long, value_name = "CARD", value_parser = parse_name)]
+    port: Option<String>,
+    /// Allow VLAN tags on the NICs of VMs; the port becomes a trunk
+    #[arg(long)]
+    vlan_aware: bool,
+    /// The VLANs of that trunk; some cards hold only about 120 [default: 2-4094]
+    #[arg(long, value_name = "FIRST-LAST", value_parser = parse_vlans, requires = "vlan_aware")]
+    vlans: Option<(u16, u16)>,
+    #[command(flatten)]
+    ip: IpOptions,
+}
+
+impl Action for Create {
+    on_a_machine!("node bridge create");
+    type Output = ChangedBridge;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, port) = (self.name.clone(), self.port.clone());
+        let device = Device::Bridge {
+            port: port.clone(),
+            vlans: self.vlan_aware.then(|| self.vlans.unwrap_or(ALL_TAGGED)),
+        };
+        let edit = NetworkEdit {
+            name: name.clone(),
+            operation: Operation::Create(device),
+            settings: self.ip.settings(),
+        };
+        change(
+            admin,
+            &self.on,
+            edit,
+            Some(BridgeChange::Create { name, port, is_vlan_aware: self.vlan_aware }),
+        )
+        .await
     }
 }
 
-/// A bridge of a machine.
+/// Move a bridge that the node agent keeps into the configuration of ifupdown or systemd-networkd
 #[derive(clap::Args)]
-struct Which {
-    /// Name of the machine
-    node: HostName,
+pub struct Convert {
+    #[command(flatten)]
+    on: On,
     /// Name of the bridge, such as br0
     #[arg(value_parser = parse_name)]
     name: String,
 }
 
-impl Which {
-    async fn change(&self, admin: &Admin, change: BridgeChange, result: &str) -> Outcome<Create> {
-        let Which { node, name } = self;
-        if admin.mon().nodes().await?.nodes.get(node).is_some_and(cairn_mon_api::NodeInfo::is_local) {
-            bail!(
-                "{node} is a node of `cairn up`, which leaves the network alone: use a bridge of the system"
-            );
-        }
-        let task = job_on(admin, node, Work::ChangeBridge(change)).await?;
-        let text = match task {
-            Some(task) => format!("Task {task} changes bridge {name} of {node}."),
-            None => format!("Bridge {name} of {node} is {result}."),
-        };
-        done(text, ChangedBridge { node: node.to_string(), bridge: name.clone(), task })
-    }
-}
-
-/// Create a persistent network bridge for VMs on a machine
-///
-/// The bridge takes over the addresses and routes of its card. If the machine then has no contact with the cluster for 10 s,
-/// it rolls the change back. A VM can run on each machine that has a bridge of the same name.
-#[derive(clap::Args)]
-pub struct Create {
-    #[command(flatten)]
-    bridge: Which,
-    /// Uplink NIC, bond or VLAN interface; without one, the bridge connects only the VMs of this machine
-    #[arg(long, value_name = "CARD", value_parser = parse_name)]
-    port: Option<String>,
-    /// Allow VLAN tags on the NICs of VMs; the port becomes a trunk for all VLANs
-    #[arg(long)]
-    vlan_aware: bool,
-}
-
-impl Action for Create {
-    const COMMAND: &str = "node bridge create";
-    const RIGHT: &str = NODES;
+impl Action for Convert {
+    on_a_machine!("node bridge convert");
     type Output = ChangedBridge;
 
-    fn subject(&self) -> Option<String> {
-        Some(self.bridge.node.to_string())
-    }
-
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let change = BridgeChange::Create {
-            name: self.bridge.name.clone(),
-            port: self.port.clone(),
-            is_vlan_aware: self.vlan_aware,
+        let edit = NetworkEdit {
+            name: self.name.clone(),
+            operation: Operation::Convert,
+            settings: Settings::default(),
         };
-        self.bridge.change(admin, change, "created").await
+        change(admin, &self.on, edit, None).await
     }
 }
 
-/// Remove a bridge that cairn has created; its card gets the addresses and routes back
+/// Remove a bridge; its card gets the addresses and routes back
 #[derive(clap::Args)]
 pub struct Remove {
     #[command(flatten)]
-    bridge: Which,
+    on: On,
+    /// Name of the bridge, such as br0
+    #[arg(value_parser = parse_name)]
+    name: String,
 }
 
 impl Action for Remove {
-    const COMMAND: &str = "node bridge rm";
-    const RIGHT: &str = NODES;
+    on_a_machine!("node bridge rm");
     type Output = ChangedBridge;
 
-    fn subject(&self) -> Option<String> {
-        Some(self.bridge.node.to_string())
-    }
-
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Which { node, name } = &self.bridge;
+        let (node, name) = (&self.on.node, &self.name);
         let state = admin.mon().vms().await?;
         let mut here = state.vms.iter().filter(|(_, vm)| vm.placement.occupies() == Some(node));
         if let Some((vm, _)) = here.find(|(_, vm)| vm.spec.bridges.contains(name)) {
             bail!("VM {vm} uses bridge {name} of {node}: migrate or stop it first");
         }
-        self.bridge.change(admin, BridgeChange::Remove { name: name.clone() }, "removed").await
+        let reports = admin
+            .mon()
+            .node_reports()
+            .await?
+            .into_iter()
+            .filter(|it| it.name == *node)
+            .filter_map(|it| it.report);
+        if reports
+            .flat_map(|it| it.interfaces)
+            .any(|it| it.name == *name && !it.is_managed && it.kind != "bridge")
+        {
+            bail!("{name} of {node} is no bridge: `cairn node interface rm` removes bonds and VLANs");
+        }
+        let former = BridgeChange::Remove { name: name.clone() };
+        change(admin, &self.on, former.clone().into(), Some(former)).await
     }
 }

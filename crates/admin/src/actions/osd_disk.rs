@@ -109,7 +109,8 @@ impl Action for Create {
             (Some(2..), None) => return Err(invalid("--osds-per-device needs a disk: add --device")),
             _ => None,
         };
-        let made = |osd: OsdId| {
+        let made = async |osd: OsdId| {
+            crate::local::bring_up::wait_until_serving(&admin.session, osd).await?;
             let text = match &shared {
                 Some(SharedDisk { path, count, .. }) => {
                     format!("{count} OSDs are made on {path}, and running. The first is {osd}.")
@@ -135,7 +136,8 @@ impl Action for Create {
             return made(match &shared {
                 Some(disk) => shared_disk::create(&admin.session, &admin.layout()?, disk, new).await?,
                 None => create(&admin.session, &admin.layout()?, &new).await?,
-            });
+            })
+            .await;
         };
         check_is_disk(admin, node, self.device.as_ref()).await?;
         let disk = match (&self.device, size) {
@@ -161,7 +163,7 @@ impl Action for Create {
             return done(format!("Task {task} makes the OSD."), CreatedOsd { osd: None, task: Some(task.0) });
         }
         match task::wait(&admin.session, task).await? {
-            Output::Osd(osd) => made(osd),
+            Output::Osd(osd) => made(osd).await,
             Output::Nothing | Output::Note(_) => bail!("task {task} made no OSD: update cairn on {node}"),
         }
     }

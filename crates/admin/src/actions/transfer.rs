@@ -71,6 +71,47 @@ impl Action for Import {
     }
 }
 
+/// Download an image from a URL, as `cairn image import` does
+///
+/// By the API, the server fetches it. It may reach networks that the caller does not, so this takes the right to change settings.
+#[derive(clap::Args)]
+pub struct Download {
+    /// Address that starts with http:// or https://
+    #[arg(value_name = "URL", value_parser = parse_url)]
+    url: String,
+    /// Pool and name of the new image, such as vms/debian.iso
+    #[arg(value_name = "POOL/NAME")]
+    name: ImageName,
+    /// Copy the bytes as they are, whatever their format
+    #[arg(long)]
+    raw: bool,
+}
+
+fn parse_url(text: &str) -> Result<String, &'static str> {
+    match Origin::of(text.as_ref()) {
+        Origin::Url(url) => Ok(url),
+        Origin::Path(_) => Err("must start with http:// or https://"),
+    }
+}
+
+impl Action for Download {
+    const COMMAND: &str = "image download";
+    const RIGHT: &str = POOLS;
+    const IS_LONG: bool = true;
+    type Output = SizedImage;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        admin.require(SETTINGS, None)?;
+        Import { file: self.url.clone().into(), name: self.name.clone(), size: None, raw: self.raw }
+            .run(admin)
+            .await
+    }
+}
+
 /// Fails if the name is taken, before a download of an hour finds that out.
 pub(super) async fn check_free(pool: &Pool, name: &str) -> Result<(), image::ImageError> {
     match image::info(pool, name).await {

@@ -15,6 +15,8 @@ pub struct BackupTarget {
     pub name: String,
     /// Its path on the machines.
     pub path: String,
+    /// The NFS export that they mount there.
+    pub nfs: Option<String>,
     /// Free space in bytes.
     pub free: Option<u64>,
     /// Whether the cluster has a key with which it encrypts the backups there.
@@ -70,6 +72,7 @@ impl Backups {
             .and_then(|target| Backups::read(name, &known.path, &target, selection));
         let mut all = read.unwrap_or_else(|error| Backups::unreadable(name, &known.path, sentence(&error)));
         all.targets[0].encrypted = known.key.is_some();
+        all.targets[0].nfs = known.nfs.as_ref().map(|export| export.source.clone());
         all
     }
 
@@ -80,6 +83,7 @@ impl Backups {
             path: path.to_owned(),
             free: None,
             encrypted: false,
+            nfs: None,
             problem: Some(problem),
         };
         Backups { targets: vec![target], backups: Vec::new() }
@@ -112,6 +116,7 @@ impl Backups {
             path: path.to_owned(),
             free: target.free(),
             encrypted: false,
+            nfs: None,
             problem: None,
         };
         let mut all = Backups { targets: vec![state], backups: Vec::new() };

@@ -27,8 +27,10 @@ pub struct Interface {
     pub ports: Vec<String>,
     /// Addresses with their prefix lengths.
     pub addresses: Vec<String>,
-    /// Whether it is a bridge that cairn has created and keeps.
+    /// Whether it is a bridge that the node agent keeps, outside the system's configuration.
     pub managed: bool,
+    /// The default gateways that it leads to.
+    pub gateways: Vec<String>,
 }
 
 /// The interfaces of a machine, as it has last reported them.
@@ -53,6 +55,7 @@ pub fn of(node: &NodeStatus) -> Vec<Interface> {
             .collect(),
         addresses: it.addresses.clone(),
         managed: it.is_managed,
+        gateways: it.gateways.iter().map(ToString::to_string).collect(),
     };
     all().map(describe).collect()
 }

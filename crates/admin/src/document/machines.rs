@@ -46,6 +46,8 @@ pub struct Report {
     pub clock_ahead_ms: i64,
     /// Version of the kernel.
     pub kernel: String,
+    /// Seconds since its boot.
+    pub uptime_s: Option<u64>,
     /// Number of processors.
     pub processors: u32,
     /// Mean number of processes that ran or waited in the last minute.
@@ -101,6 +103,7 @@ fn add_reports(
                 silent_ms: status.silent_ms,
                 clock_ahead_ms: status.clock_ahead_ms,
                 kernel: report.kernel,
+                uptime_s: report.boot.map(|boot| boot.uptime_s),
                 processors: report.processors,
                 load: f64::from(report.load_percent) / 100.0,
                 memory_bytes: report.memory_bytes,

@@ -12,6 +12,7 @@ pub mod history;
 pub mod images;
 pub mod interfaces;
 pub mod machines;
+pub mod operations;
 pub mod osds;
 pub mod pools;
 pub mod rules;

@@ -44,6 +44,8 @@ pub struct ListedVm {
     pub max_relocate: u8,
     /// Its IP addresses, as its guest agent says.
     pub addresses: Vec<String>,
+    /// In the list: since when its guest has run without a break, across live migrations, in milliseconds since 1970.
+    pub up_since_ms: Option<u64>,
     /// Its tags.
     pub tags: Vec<String>,
     /// It waits while VMs with a lower number boot.
@@ -197,6 +199,10 @@ impl ListedVm {
             has_pending: outline.is_some_and(|it| it.has_pending),
             priority: vm.spec.priority,
             addresses: Vec::new(),
+            up_since_ms: outline
+                .and_then(|it| it.up_since)
+                .filter(|_| vm.placement.occupies().is_some())
+                .map(|at| at.0),
             tags: outline.iter().flat_map(|it| it.tags.clone()).collect(),
             start_order: outline.and_then(|it| it.startup.order),
             start_delay_s: outline.map_or(0, |it| it.startup.delay_s),

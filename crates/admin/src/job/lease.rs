@@ -39,7 +39,9 @@ impl<'a> Lease<'a> {
         // Older commands stop daemons without a lease.
         let stops = |task: &Task| {
             let age = Duration::from_millis(seen.status.time.since_ms(task.asked_at));
-            task.is_open() && task.work.stops().is_some() && age < STOP_TIMEOUT
+            task.is_open()
+                && (task.work.stops().is_some() || matches!(task.work, Work::Shutdown(_)))
+                && age < STOP_TIMEOUT
         };
         if let Some((id, task)) = self.session.mon.tasks(None).await?.iter().find(|(_, task)| stops(task)) {
             return Ok(Err(format!("task {id} is to {}", task.work)));

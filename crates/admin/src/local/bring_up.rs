@@ -9,6 +9,7 @@ use cairn_node::core::Restart;
 use cairn_node::{Agent, release};
 use cairn_types::{EntityKind, EntityName, PoolId};
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 /// Name of the pool that a new cluster gets.
 const FIRST_POOL: &str = "vms";
@@ -125,4 +126,25 @@ pub async fn create_first_pool(session: &Session, places: u64) -> anyhow::Result
     };
     session.mon.change(Request::Pool(command)).await?;
     Ok(())
+}
+
+/// Waits until a new OSD is up, and until the first pool exists if this OSD completes it. So the next command finds both.
+pub async fn wait_until_serving(session: &Session, osd: cairn_types::OsdId) -> anyhow::Result<()> {
+    const PATIENCE: Duration = Duration::from_secs(60);
+    let begun = Instant::now();
+    loop {
+        let map = session.mon.osd_map().await?;
+        if map.flags.has(cairn_types::OsdFlag::NoUp)
+            || map.is_up(osd) && !cairn_node::core::member::is_first_pool_due(&map)
+        {
+            return Ok(());
+        }
+        if begun.elapsed() > PATIENCE {
+            crate::progress::note(&format!(
+                "{osd} was created, but does not serve yet: see `cairn health` and its log"
+            ));
+            return Ok(());
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
 }

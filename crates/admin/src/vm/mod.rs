@@ -27,6 +27,7 @@ pub(crate) mod identity;
 pub(crate) mod lease;
 pub(crate) mod mirror;
 pub(crate) mod needed;
+pub(crate) mod nfs;
 pub(crate) mod owner;
 pub(crate) mod promotions;
 pub(crate) mod records;

@@ -152,13 +152,15 @@ pub async fn named(mon: &MonClient, name: Option<&str>) -> anyhow::Result<(Strin
 
 /// Opens a target on this machine. The error names the machine, since a schedule or the API may run on any.
 pub(crate) fn open(name: &str, target: &BackupTarget) -> anyhow::Result<Target> {
-    Target::open(target.path.as_ref()).and_then(|it| it.marked(target.id, key_of(target))).with_context(
-        || {
+    let mounted = target.nfs.iter().try_for_each(|export| super::nfs::mount(export, &target.path));
+    mounted
+        .and_then(|()| Target::open(target.path.as_ref()))
+        .and_then(|it| it.marked(target.id, key_of(target)))
+        .with_context(|| {
             let host = std::fs::read_to_string("/proc/sys/kernel/hostname")
                 .unwrap_or_else(|_| "this machine".to_owned());
             Fault(format!("cannot use backup target {name} on {}", host.trim()))
-        },
-    )
+        })
 }
 
 /// Selects backups. The default selects all.

@@ -1,7 +1,7 @@
 //! This machine's session with the monitors, while its node agent runs: the driver of
 //! `cairn_node::core::member`. `work` does the tasks and duties that the core decides on, `report` looks at
 //! the machine, `addresses` at the addresses of others, `backup` keeps a copy of the monitors' data, `blink`
-//! shows where a disk is, `bridges` keeps bridges, and `vms` runs VMs.
+//! shows where a disk is, `bridges` and `uplink` check changes of the network, and `vms` runs VMs.
 
 mod addresses;
 mod backup;
@@ -10,6 +10,7 @@ mod bridges;
 mod crashes;
 mod guests;
 mod report;
+mod uplink;
 mod vms;
 mod work;
 
@@ -17,7 +18,9 @@ use anyhow::Context;
 use cairn_admin::session::{Session, block_on};
 use cairn_conf::{ClientConf, Layout, NodeConf};
 use cairn_core::Core;
-use cairn_mon_api::{DaemonNews, Need, Progress, Query, Reading, Request, Sites, TaskCommand, TaskId};
+use cairn_mon_api::{
+    DaemonNews, Need, Progress, Query, Reading, Request, Sites, Task, TaskCommand, TaskId, Work,
+};
 use cairn_mon_client::{CallError, MonClient, Update, Wants};
 use cairn_node::core::member::{Claimed, Effect, Event, Member};
 use cairn_types::{Epoch, HostName, SocketAddrs};
@@ -77,6 +80,7 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
         agent,
         machine: Machine { session: session.share(), layout, node, vms: to_vms },
         events,
+        listed: BTreeMap::new(),
         working: BTreeMap::new(),
         has_osd_maps: false,
         reporter: Arc::default(),
@@ -103,7 +107,10 @@ async fn serve(layout: Layout, node: NodeConf, stops: vms::Stops) -> anyhow::Res
                     driver.others = addresses::neighbours(driver.node.as_str(), &map);
                     Event::MgrMap(map)
                 }
-                Update::Tasks(tasks) => Event::Tasks(tasks),
+                Update::Tasks(tasks) => {
+                    driver.listed = tasks.iter().cloned().collect();
+                    Event::Tasks(tasks)
+                }
                 Update::OsdMaps(_) => {
                     driver.read_osd_map();
                     continue;
@@ -128,6 +135,8 @@ struct Driver {
     machine: Machine,
     /// Leads back to [`serve`].
     events: mpsc::UnboundedSender<Event>,
+    /// The open tasks of this machine.
+    listed: BTreeMap<TaskId, Task>,
     /// The tasks that are being done. Dropping the sender gives one up.
     working: BTreeMap<TaskId, oneshot::Sender<()>>,
     has_osd_maps: bool,
@@ -195,14 +204,36 @@ impl Driver {
                 tracing::info!(%task, "begins to {work}");
                 let (cancel, cancelled) = oneshot::channel();
                 self.working.insert(task, cancel);
-                let machine = self.machine.share();
+                let (mut machine, asked) = (self.machine.share(), self.listed.get(&task));
+                // The tasks of a job are those of who has asked for it.
+                machine.session.user =
+                    asked.map(|it| it.user.clone().unwrap_or_else(|| it.asked_by.to_string()));
+                let command = asked.map(|it| it.command.clone()).unwrap_or_default();
+                let changes_report = matches!(
+                    work,
+                    Work::EditNetwork(_)
+                        | Work::ChangeBridge(_)
+                        | Work::CreateOsd { .. }
+                        | Work::AdoptOsd(_)
+                        | Work::RemoveOsd(_)
+                );
+                let report = changes_report.then(|| self.reporting(node.clone()));
                 let (told, steps) = watch::channel(String::new());
                 tokio::spawn(tell_steps(machine.session.mon.clone(), task, node, agent, steps));
                 let work = async move {
-                    tokio::select! {
-                        result = machine.work(work, &told) => result,
+                    let result = tokio::select! {
+                        result = machine.work(work, &command, &told) => result,
                         _ = cancelled => Err(anyhow::anyhow!("it was stopped")),
+                    };
+                    // Before the end of the task, so that the next command sees the change.
+                    if let Some(report) = report {
+                        let _ = tokio::time::timeout(
+                            cairn_mon_api::REPORT_INTERVAL,
+                            tokio::task::spawn_blocking(report),
+                        )
+                        .await;
                     }
+                    result
                 };
                 self.work(work, move |result| {
                     match &result {
@@ -244,13 +275,20 @@ impl Driver {
         tokio::task::spawn_blocking(move || drop(events.send(event(runtime.block_on(work)))));
     }
 
-    fn report(&self, name: HostName) {
+    /// A function that sends a report. It blocks while a disk hangs.
+    fn reporting(&self, name: HostName) -> impl FnOnce() + Send + use<> {
         let Machine { session, layout, .. } = self.machine.share();
-        let (reporter, events, others) = (self.reporter.clone(), self.events.clone(), self.others.clone());
-        // A disk that hangs must not hold up anything else.
+        let (reporter, others) = (self.reporter.clone(), self.others.clone());
+        move || {
+            let mut reporter = reporter.lock().unwrap_or_else(PoisonError::into_inner);
+            session.mon.tell(DaemonNews::Node { name, report: Box::new(reporter.report(&layout, &others)) });
+        }
+    }
+
+    fn report(&self, name: HostName) {
+        let (report, events) = (self.reporting(name), self.events.clone());
         tokio::task::spawn_blocking(move || {
-            let report = reporter.lock().unwrap_or_else(PoisonError::into_inner).report(&layout, &others);
-            session.mon.tell(DaemonNews::Node { name, report: Box::new(report) });
+            report();
             let _ = events.send(Event::Reported);
         });
     }

@@ -14,7 +14,7 @@ use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
 use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
 use cairn_node::core::member::Duty;
-use cairn_node::plan::{EncryptOsds, ReplaceOsd, RestartNode};
+use cairn_node::plan::{EncryptOsds, Reboot, ReplaceOsd, RestartNode, STALLED_MAX};
 use cairn_types::EntityKind;
 use cairn_vm::control::Action;
 use cairn_vm::guest::remote::Request::{Freeze, Thaw};
@@ -38,7 +38,12 @@ impl Machine {
     }
 
     /// Does a task. It may be dropped while it waits. `told` gets the step that it has reached.
-    pub async fn work(&self, work: Work, told: &watch::Sender<String>) -> anyhow::Result<Output> {
+    pub async fn work(
+        &self,
+        work: Work,
+        command: &str,
+        told: &watch::Sender<String>,
+    ) -> anyhow::Result<Output> {
         let (session, cluster) = (&self.session, self.layout.local_cluster());
         let layout = cluster.as_ref().unwrap_or(&self.layout);
         match work {
@@ -81,8 +86,7 @@ impl Machine {
             }
             Work::EncryptOsd(osd) => cairn_admin::local::encrypt::encrypt(session, layout, osd, told).await?,
             Work::EncryptOsds(allows_degraded) => {
-                let command = EncryptOsds::command(allows_degraded);
-                job::steps(session, &mut EncryptOsds::new(allows_degraded), &command, told).await?;
+                job::steps(session, &mut EncryptOsds::new(allows_degraded), command, told).await?;
             }
             Work::RemoveOsd(osd) => osd::remove(session, layout, osd).await?,
             Work::ActOnVm { vm, action } => {
@@ -104,22 +108,31 @@ impl Machine {
                 outcome.context("this machine runs no VMs; its log says why")??;
             }
             Work::RestartNode(node) => {
-                let command = format!("cairn node restart {node}");
-                job::steps(session, &mut RestartNode::new(node), &command, told).await?;
+                job::steps(session, &mut RestartNode::new(node), command, told).await?;
             }
-            Work::ChangeBridge(change) => super::bridges::change(self, &change, told).await?,
+            Work::ChangeBridge(change) => super::bridges::change_unseen(self, &change.into(), told).await?,
+            Work::EditNetwork(edit) => super::bridges::change(self, &edit, told).await?,
+            Work::Power(job) => {
+                // The monitors elect a leader meanwhile, or lack their quorum until the machine is back.
+                let session = Session { mon: session.mon.with_timeout(STALLED_MAX), ..session.share() };
+                job::steps(&session, &mut Reboot::new(job), command, told).await?;
+            }
+            Work::Shutdown(shutdown) => {
+                let boot = cairn_node::load::boot()
+                    .filter(|boot| boot.is_service)
+                    .context("the node agent is no service of systemd")?;
+                if boot.id == shutdown.boot {
+                    cairn_node::systemd::shut_down(shutdown.stays_off)?;
+                }
+            }
             Work::BlinkDisk(disk) => return Ok(Output::Note(blink(&disk, told).await?)),
             Work::ReplaceOsds((osds, disk)) => {
-                let command =
-                    ReplaceOsd::command(&osds) + &disk.as_ref().map(NewDisk::options).unwrap_or_default();
                 for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
-                    job::steps(session, &mut plan, &command, told).await?;
+                    job::steps(session, &mut plan, command, told).await?;
                 }
             }
             Work::ReplaceOsd { osd, disk } => {
-                let options = disk.as_ref().map(NewDisk::options).unwrap_or_default();
-                let command = format!("cairn osd replace {}{options}", osd.0);
-                job::steps(session, &mut ReplaceOsd::new(osd, disk), &command, told).await?;
+                job::steps(session, &mut ReplaceOsd::new(osd, disk), command, told).await?;
             }
         }
         Ok(Output::Nothing)

@@ -31,6 +31,7 @@ pub fn add(routes: Routes) -> Routes {
         .add(Need::view("/vms/{name}"), routes!(backups_of_vm))
         .add(Need::view("/vms"), routes!(all_backups))
         .add(Need::view("/vms"), routes!(all_backup_jobs))
+        .add(Need::view("/vms"), routes!(all_vm_schedules))
         .add(Need::view("/vms"), routes!(all_mirrors))
 }
 
@@ -63,6 +64,12 @@ async fn schedules_of_vm(
 ) -> Answer<Vec<VmSchedule>> {
     cluster.mon.vm(&name).await?;
     Ok(Json(vm_snapshots::schedules(&schedules(&cluster.mon, Query::Schedules).await?, Some(&name))))
+}
+
+/// List the schedules of all VMs
+#[utoipa::path(get, path = "/vm-schedules", responses((status = 200, body = Vec<VmSchedule>)))]
+async fn all_vm_schedules(State(cluster): State<Cluster>) -> Answer<Vec<VmSchedule>> {
+    Ok(Json(vm_snapshots::schedules(&schedules(&cluster.mon, Query::Schedules).await?, None)))
 }
 
 /// List the mirrors of VMs that this cluster could promote

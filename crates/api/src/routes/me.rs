@@ -32,6 +32,8 @@ struct Me {
     changes: BTreeSet<Path>,
     /// Whether they have signed in with a name and a password.
     has_password: bool,
+    /// Whether they get a shell on machines that allow it.
+    may_open_shells: bool,
 }
 
 /// Show the caller's identity and permissions
@@ -43,5 +45,5 @@ async fn me(State(cluster): State<Cluster>, caller: Identity) -> Json<Me> {
     let own = caller.grants.iter().map(|grant| grant.path.clone()).filter(|path| path.as_str() != "/");
     let changes = parts.chain(own).filter(|path| caller.may(Right::Change, path)).collect();
     let has_password = cluster.accounts.is_some() && !caller.is_program;
-    Json(Me { sees, changes, has_password, name: caller.name })
+    Json(Me { sees, changes, has_password, may_open_shells: caller.may_open_shells(), name: caller.name })
 }

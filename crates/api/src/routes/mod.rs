@@ -22,6 +22,7 @@ mod session;
 mod space;
 mod status;
 mod tasks;
+mod terminals;
 #[cfg(test)]
 mod tests;
 mod uploads;
@@ -68,6 +69,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = new_vm::add(routes);
     let routes = backups::add(routes);
     let routes = screen::add(routes);
+    let routes = terminals::add(routes);
     let routes = rules::add(routes);
     let routes = tasks::add(routes);
     let routes = activity::add(routes);

@@ -10,9 +10,11 @@ use crate::document::stop::{StopAnswer, node_checks};
 use crate::rights::{Need, visible};
 use crate::{Identity, Problem};
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use cairn_admin::actions::node;
+use cairn_admin::host::{self, Log};
+use cairn_mon_api::rights::Grant;
 use cairn_types::HostName;
 use serde::Deserialize;
 use serde_json::json;
@@ -27,6 +29,8 @@ pub fn add(routes: Routes) -> Routes {
         .add(Need::list("/nodes"), routes!(safe_to_stop))
         .add(Need::change("/nodes/{name}"), routes!(maintenance))
         .add(Need::change("/nodes/{name}"), routes!(restart))
+        // A journal tells more than a viewer may know.
+        .add(Need::change("/nodes/{name}"), routes!(node_log))
 }
 
 /// List the machines that you may see
@@ -98,4 +102,35 @@ async fn restart(
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
     let fields = json!({"node": name});
     begun(cluster.act::<node::Restart>(&caller, fields).await?.task)
+}
+
+/// Selects the end of a log.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Tail {
+    /// One of the answer's `sources`. Default: `node`, the log of the node agent.
+    source: Option<String>,
+    /// Number of lines, at most 5000. Default: 200.
+    lines: Option<u32>,
+}
+
+/// Show the end of a machine's log
+#[utoipa::path(get, path = "/nodes/{name}/log", params(("name" = String, Path), Tail), responses((status = 200, body = Log)))]
+async fn node_log(
+    State(cluster): State<Cluster>,
+    caller: Identity,
+    Path(name): Path<HostName>,
+    Query(Tail { source, lines }): Query<Tail>,
+) -> Result<Json<Log>, Problem> {
+    // It has the command lines of sudo, with any secrets in them.
+    let is_allowed = |source: &String| source != "system" || caller.grants.contains(&Grant::everything());
+    if !source.iter().all(is_allowed) {
+        return Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            format!("{} may not read the whole journal: ask an admin", caller.name),
+        ));
+    }
+    let mut log = host::log(&cluster.mon, &name, source, lines.unwrap_or(200)).await?;
+    log.sources.retain(is_allowed);
+    Ok(Json(log))
 }

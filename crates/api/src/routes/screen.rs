@@ -1,10 +1,11 @@
-//! The screen of a VM.
+//! The screen of a VM, and the WebSocket that it shares with terminals.
 
 use super::Routes;
 use super::osds::{Begun, begun};
 use crate::accounts::Accounts;
 use crate::cluster::Cluster;
 use crate::rights::Need;
+use crate::terminal::Terminal;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::body::Bytes;
@@ -18,10 +19,10 @@ use cairn_mon_api::rights::{Path as Part, Right};
 use cairn_mon_client::console::ConsoleError;
 use cairn_wire::console::ConsoleKind;
 use serde_json::json;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use utoipa_axum::routes;
@@ -43,6 +44,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Longest time until somebody has taken a message.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Shortest time between two pictures of a terminal.
+const PICTURE_INTERVAL: Duration = Duration::from_millis(40);
 /// Longest reason in the last message of a WebSocket, in bytes.
 const REASON_LEN_MAX: usize = 123;
 /// Code of a WebSocket that ends for a reason of this server.
@@ -62,28 +65,39 @@ async fn screen(
     Path(name): Path<VmName>,
     upgrade: WebSocketUpgrade,
 ) -> Result<Response, Problem> {
-    let part: Part =
-        format!("/vms/{name}").parse().map_err(|why| Problem::new(StatusCode::NOT_FOUND, why))?;
-    let viewer = Viewer { accounts: cluster.accounts.clone(), headers, part };
+    let viewer = Viewer::of_vm(&cluster, headers, &name)?;
+    Ok(serve(upgrade, viewer, None, async move {
+        tracing::info!(user = caller.name, vm = %name, "uses a screen");
+        cluster.mon.console(&name, ConsoleKind::Screen).await.map_err(|error| reason(&error))
+    }))
+}
+
+/// Connects a WebSocket to a stream. With a terminal, the browser gets its pictures instead of the bytes.
+pub(super) fn serve<S: AsyncRead + AsyncWrite + Unpin + Send>(
+    upgrade: WebSocketUpgrade,
+    viewer: Viewer,
+    terminal: Option<Terminal>,
+    connect: impl Future<Output = Result<S, String>> + Send + 'static,
+) -> Response {
     let upgrade = upgrade.max_message_size(MESSAGE_LEN_MAX).max_frame_size(MESSAGE_LEN_MAX);
-    Ok(upgrade.on_upgrade(async move |mut socket| {
+    upgrade.on_upgrade(move |mut socket| async move {
         let why = match PLACES.try_acquire() {
-            Ok(_place) => match cluster.mon.console(&name, ConsoleKind::Screen).await {
-                Ok(screen) => {
-                    tracing::info!(user = caller.name, vm = %name, "uses a screen");
-                    show(&mut socket, screen, &viewer).await
+            Ok(_place) => match connect.await {
+                Ok(stream) => {
+                    let Err(why) = show(&mut socket, stream, terminal, &viewer).await;
+                    why.to_owned()
                 }
-                Err(error) => reason(&error),
+                Err(why) => why,
             },
             Err(_) => format!("{SCREENS_MAX} screens are open at this machine: close one"),
         };
         let reason = shortened(&why).into();
         // The browser may have gone.
         let _ = socket.send(Message::Close(Some(CloseFrame { code: ENDED, reason }))).await;
-    }))
+    })
 }
 
-fn reason(error: &ConsoleError) -> String {
+pub(super) fn reason(error: &ConsoleError) -> String {
     match error {
         ConsoleError::NotRunning { vm, phase } => format!("{vm} is {}", phase.in_words()),
         _ => error.to_string(),
@@ -96,58 +110,93 @@ fn shortened(why: &str) -> &str {
 }
 
 /// Who looks at a screen.
-struct Viewer {
+pub(super) struct Viewer {
     accounts: Option<Arc<Accounts>>,
     headers: HeaderMap,
-    part: Part,
+    /// The VM that they must be allowed to change. Without one, it is a shell.
+    part: Option<Part>,
 }
 
 impl Viewer {
+    pub fn of_shell(cluster: &Cluster, headers: HeaderMap) -> Viewer {
+        Viewer { accounts: cluster.accounts.clone(), headers, part: None }
+    }
+
+    pub fn of_vm(cluster: &Cluster, headers: HeaderMap, name: &VmName) -> Result<Viewer, Problem> {
+        let part = format!("/vms/{name}").parse().map_err(|why| Problem::new(StatusCode::NOT_FOUND, why))?;
+        Ok(Viewer { accounts: cluster.accounts.clone(), headers, part: Some(part) })
+    }
+
     /// Whether they still have the right. Sessions end, and roles change.
     fn may_type(&self) -> bool {
         self.accounts.as_ref().is_none_or(|accounts| {
             let identity = accounts.identify(&self.headers, cairn_clock::now().wall);
-            identity.is_some_and(|identity| identity.may(Right::Change, &self.part))
+            identity.is_some_and(|identity| {
+                self.part
+                    .as_ref()
+                    .map_or(identity.may_open_shells(), |part| identity.may(Right::Change, part))
+            })
         })
     }
 }
 
-/// Passes on what the browser and the VM say. Returns why that has ended.
-async fn show(socket: &mut WebSocket, mut screen: UnixStream, viewer: &Viewer) -> String {
-    let (mut output, mut input) = screen.split();
+/// Passes on what the browser and the stream say. Returns why that has ended.
+async fn show(
+    socket: &mut WebSocket,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    mut terminal: Option<Terminal>,
+    viewer: &Viewer,
+) -> Result<Infallible, &'static str> {
     let (mut chunk, mut checks, mut heard) = (vec![0; CHUNK_LEN], interval(CHECK_INTERVAL), Instant::now());
+    let (mut pictures, mut is_stale) = (interval(PICTURE_INTERVAL), terminal.is_some());
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pictures.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let message = tokio::select! {
-            read = output.read(&mut chunk) => match read {
-                Ok(len @ 1..) => Message::Binary(Bytes::copy_from_slice(&chunk[..len])),
-                _ => return "its screen has ended".to_owned(),
+            read = stream.read(&mut chunk) => match (read, &mut terminal) {
+                (Ok(len @ 1..), None) => Message::Binary(Bytes::copy_from_slice(&chunk[..len])),
+                (Ok(len @ 1..), Some(terminal)) => {
+                    // A few bytes can clear the whole screen, and this thread also serves the API.
+                    for piece in chunk[..len].chunks(256) {
+                        terminal.write(piece)?;
+                        tokio::task::yield_now().await;
+                    }
+                    is_stale = true;
+                    continue;
+                }
+                (_, None) => return Err("its screen has ended"),
+                (_, Some(_)) => return Err("the session has ended"),
             },
+            _ = pictures.tick(), if is_stale => {
+                is_stale = false;
+                Message::text(json!(terminal.as_mut().map(Terminal::picture).transpose()?).to_string())
+            }
             received = socket.recv() => {
                 heard = Instant::now();
-                match received {
-                    Some(Ok(Message::Binary(bytes))) => {
-                        match timeout(SEND_TIMEOUT, input.write_all(&bytes)).await {
-                            Ok(Ok(())) => continue,
-                            _ => return "it does not take any keys".to_owned(),
-                        }
-                    }
+                let rows_up = match received {
+                    Some(Ok(Message::Binary(bytes))) => match timeout(SEND_TIMEOUT, stream.write_all(&bytes)).await {
+                        Ok(Ok(())) => isize::MIN,
+                        _ => return Err("it does not take any keys"),
+                    },
+                    Some(Ok(Message::Text(rows))) if terminal.is_some() => rows.parse().unwrap_or(0),
                     Some(Ok(Message::Ping(_) | Message::Pong(_))) => continue,
-                    _ => return String::new(),
-                }
+                    _ => return Err(""),
+                };
+                is_stale = terminal.as_mut().map(|terminal| terminal.scroll(rows_up)).transpose()?.is_some();
+                continue;
             }
             _ = checks.tick() => {
                 if !viewer.may_type() {
-                    return "you may not use it any more: sign in again".to_owned();
+                    return Err("you may not use it any more: sign in again");
                 }
                 if heard.elapsed() > SILENCE_MAX {
-                    return "the browser does not answer".to_owned();
+                    return Err("the browser does not answer");
                 }
                 Message::Ping(Bytes::new())
             }
         };
         if !matches!(timeout(SEND_TIMEOUT, socket.send(message)).await, Ok(Ok(()))) {
-            return String::new();
+            return Err("");
         }
     }
 }

@@ -30,7 +30,7 @@ async fn api() -> Router {
 }
 
 /// Routes that need no right: everybody who is known may use them.
-const OWN: [&str; 2] = ["/api/v1/me", "/api/v1/me/password"];
+const OWN: [&str; 3] = ["/api/v1/operations", "/api/v1/me", "/api/v1/me/password"];
 
 /// All routes, with `x` for each name.
 fn all() -> Vec<(Method, String)> {
@@ -182,6 +182,26 @@ async fn a_screen_is_for_those_who_may_change_the_vm_and_for_pages_of_this_serve
     }
 }
 
+#[tokio::test]
+async fn a_shell_is_only_for_people_who_are_admin_of_everything() {
+    let api = api().await;
+    let parts = ["/nodes", "/nodes/x", "/users", "/settings", "/vms", "/pools", "/osds", "/tasks"];
+    for (role, paths) in Role::ALL.into_iter().flat_map(|role| [(role, &["/"][..]), (role, &parts)]) {
+        for is_program in [false, true] {
+            let caller = with_roles(&paths.iter().map(|path| (*path, role)).collect::<Vec<_>>())
+                .map(|it| Identity { is_program, ..it });
+            let (status, _) = ask(&api, &Method::GET, "/api/v1/nodes/x/shell", caller).await;
+            // The request is no WebSocket.
+            let expected = if (role, paths.len(), is_program) == (Role::Admin, 1, false) {
+                StatusCode::BAD_REQUEST
+            } else {
+                StatusCode::FORBIDDEN
+            };
+            assert_eq!(status, expected, "{role} on {paths:?}, {is_program}");
+        }
+    }
+}
+
 /// A request of a program, with a body.
 fn with_body(method: Method, path: &str, caller: Option<Identity>, body: Body) -> Request<Body> {
     let request = Request::builder().method(method).uri(path).extension(caller.expect("a caller"));
@@ -209,6 +229,7 @@ async fn an_action_needs_rights_on_all_that_it_names() {
         ("backup/verify", "{}"),
         ("backup/restore", r#"{"name": "web"}"#),
         ("backup/target/add", r#"{"name": "nas"}"#),
+        ("image/download", r#"{"url": "http://localhost:1/", "name": "vms/a"}"#),
         ("auth/revoke", r#"{"name": "hv1"}"#),
     ] {
         let caller = with_roles(&[("/vms/web", Role::VmOperator), ("/pools/vms", Role::Operator)]);

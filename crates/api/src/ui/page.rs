@@ -85,7 +85,7 @@ fn script(name: &str) -> Option<&'static str> {
         "action" "api" "chart" "dialog" "draw" "events" "history" "keys" "layout" "login" "main" "own"
         "parts" "rfb" "screens" "status" "tree" "watch" "screens/activity" "screens/backups"
         "screens/figures" "screens/image" "screens/machine" "screens/machines" "screens/network"
-        "screens/clients"
+        "screens/clients" "screens/host" "screens/pool" "problems" "tasks" "terminal"
         "screens/overview" "screens/rules" "screens/screen" "screens/storage" "screens/users" "screens/vm"
         "screens/vms" "vm/bulk" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
         "vm/snapshots" "vm/summary"
@@ -95,6 +95,13 @@ fn script(name: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use std::path::Path;
+
+    #[test]
+    fn every_health_code_has_a_plain_sentence() {
+        for code in cairn_types::HealthCode::ALL {
+            assert!(super::script("problems").unwrap().contains(&format!("  {code}: [")), "{code}");
+        }
+    }
 
     #[test]
     fn every_script_and_screen_is_served() {

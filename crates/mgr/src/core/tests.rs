@@ -221,6 +221,7 @@ pub(crate) fn overview(health: Health) -> Overview {
             change: None,
         },
         nodes: NodeMap {
+            migration_network: None,
             keys: Default::default(),
             crashes: Vec::new(),
             epoch: Epoch(2),

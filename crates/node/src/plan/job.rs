@@ -30,6 +30,8 @@ pub struct Job {
     stopped: BTreeMap<EntityName, HostName>,
     /// The OSD whose stop the map does not show yet, and the epoch since which it was up.
     stopping: Option<(OsdId, Epoch)>,
+    /// Whether the same holds for a whole machine.
+    is_shutting_down: bool,
     waiting: Option<Waiting>,
 }
 
@@ -53,7 +55,8 @@ impl Job {
             None if daemon.kind() == EntityKind::Mon => seen.mon_map.mons.contains_key(daemon.id()),
             None => seen.nodes.nodes.contains_key(node),
         });
-        let stops = matches!(plan.peek(seen), Step::Work(_, work) if work.stops().is_some());
+        self.is_shutting_down = plan.is_stopping();
+        let stops = matches!(plan.peek(seen), Step::Work(_, work) if work.stops().is_some() || matches!(work, Work::Shutdown(_)));
         if stops && !self.has_lease {
             return Action::Take;
         }
@@ -65,7 +68,7 @@ impl Job {
             Step::Wait(what) => return Action::Step(self.wait(what, seen, now)),
             step => step,
         };
-        self.waiting = None;
+        (self.waiting, self.is_shutting_down) = (None, plan.is_stopping());
         if let Step::Work(node, work) = &step
             && let Some(daemon) = work.stops()
         {
@@ -85,7 +88,7 @@ impl Job {
     /// Whether a job that ends now gives the lease back. Otherwise it has none, or lets it expire because other jobs
     /// cannot see its last stop yet.
     pub fn may_release(&self) -> bool {
-        self.has_lease && self.stopping.is_none()
+        self.has_lease && self.stopping.is_none() && !self.is_shutting_down
     }
 
     /// The daemons that have to start again if the job ends now, with their machines.

@@ -5,6 +5,7 @@
 
 mod encrypt;
 mod job;
+mod reboot;
 mod remove;
 mod replace;
 mod restart;
@@ -14,6 +15,7 @@ mod upgrade;
 
 pub use encrypt::EncryptOsds;
 pub use job::{Action, Job, STALLED_MAX};
+pub use reboot::Reboot;
 pub use remove::{DownOsds, RemoveNode};
 pub use replace::ReplaceOsd;
 pub use restart::RestartNode;
@@ -76,6 +78,16 @@ pub trait Plan {
     /// Where to put the builds of the cluster's processes before each step, if the job needs them.
     fn versions(&mut self) -> Option<&mut Versions> {
         None
+    }
+
+    /// Where to put whether each machine may be switched off before each step, if the job needs that.
+    fn node_checks(&mut self) -> Option<&mut BTreeMap<String, StopCheck>> {
+        None
+    }
+
+    /// Whether it has stopped something that other jobs cannot see yet, and so keeps its lease.
+    fn is_stopping(&self) -> bool {
+        false
     }
 
     /// Returns the requests that take back the job's preparations, for when it is blocked.

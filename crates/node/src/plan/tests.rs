@@ -2,6 +2,7 @@
 
 mod encrypt;
 mod jobs;
+mod reboot;
 mod upgrade;
 
 use super::*;

@@ -62,6 +62,17 @@ impl Devices {
         self.number(bridge, "bridge/vlan_filtering") == Some(1)
     }
 
+    /// The machine's own VLAN interface on an uplink of a port's bridge. Linux gives it the frames of that VLAN first.
+    pub fn rival(&self, port: &Port) -> Option<String> {
+        let (vlan, uplinks) = (port.vlan?.to_string(), self.uplinks(&port.bridge));
+        std::fs::read_to_string("/proc/net/vlan/config").ok()?.lines().find_map(|line| {
+            let [name, id, parent] = line.split('|').map(str::trim).collect::<Vec<_>>()[..] else {
+                return None;
+            };
+            (id == vlan && uplinks.iter().any(|it| it == parent)).then(|| name.to_owned())
+        })
+    }
+
     pub fn is_attached(&self, Port { name, bridge, vlan, .. }: &Port) -> bool {
         self.has(bridge, &format!("brif/{name}"))
             && self.is_up(name)

@@ -4,6 +4,7 @@
 pub mod bridges;
 pub(crate) mod devices;
 pub(crate) mod firewall;
+pub(crate) mod netconf;
 mod ports;
 pub(crate) mod probe;
 pub(crate) mod processor;

@@ -79,6 +79,10 @@ impl Ports {
                     Ok(()) => tracing::info!(port = name, bridge, "repaired the port of a guest"),
                     Err(error) => fault = Some(format!("its port cannot join bridge {bridge}: {error}")),
                 }
+            } else if let Some(rival) = self.devices.rival(port) {
+                fault = Some(format!(
+                    "{rival} takes the frames of its VLAN: create that VLAN interface on {bridge} instead"
+                ));
             }
         }
         fault

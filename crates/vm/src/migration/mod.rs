@@ -102,13 +102,29 @@ pub enum MoveError {
     Qmp(#[from] crate::qemu::qmp::QmpError),
 }
 
-/// Where a machine receives guests: at its addresses for traffic between OSDs if it has some, else at the others.
+/// Where a machine receives guests, the best first: in the migration network, in that between OSDs, and in the public one.
 async fn addresses(client: &Client, node: &HostName, port: u16) -> Result<Vec<SocketAddr>, MoveError> {
     let map = match client.mon().read(Query::Nodes).await? {
         Reading::Nodes(map) => map,
         _ => return Err(MoveError::NoAddress(node.clone())),
     };
-    let all = map.nodes.get(node).into_iter().flat_map(|node| node.cluster.iter().chain(&node.public));
+    let all = map.nodes.get(node).map(|node| [&node.cluster[..], &node.public].concat()).unwrap_or_default();
+    let mut chosen = None;
+    if let Some(subnet) = map.migration_network {
+        let report = client
+            .mon()
+            .node_reports()
+            .await?
+            .into_iter()
+            .find(|it| it.name == *node)
+            .and_then(|it| it.report);
+        chosen = all
+            .iter()
+            .copied()
+            .find(|it| subnet.contains(*it))
+            .or(report.and_then(|it| it.address_in(subnet)));
+    }
+    let all = chosen.iter().chain(all.iter().filter(|it| Some(**it) != chosen));
     let all: Vec<SocketAddr> = all.map(|address| SocketAddr::new(*address, port)).collect();
     if all.is_empty() { Err(MoveError::NoAddress(node.clone())) } else { Ok(all) }
 }

@@ -7,6 +7,7 @@ const TIME = new Intl.DateTimeFormat([], { dateStyle: 'medium', timeStyle: 'medi
 const ICONS = {
   machine: 'M2 2.5h12v4.5H2zM2 9h12v4.5H2zM4.5 4.7h1M4.5 11.2h1',
   console: 'M1.5 2.5h13v8.5h-13zM5 14h6M8 11v3',
+  container: 'M8 1.5l6 3v7l-6 3-6-3v-7zM2 4.5l6 3 6-3M8 7.5v7',
   start: 'M4 2.5v11L13 8z',
   power: 'M8 1.5V8M4.7 4a5.5 5.5 0 1 0 6.6 0',
   stop: 'M3.5 3.5h9v9h-9z',

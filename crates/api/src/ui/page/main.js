@@ -5,6 +5,8 @@ import { draw, h } from './draw.js';
 import { own } from './own.js';
 import { words } from './parts.js';
 import { SCREENS } from './screens.js';
+import { badge, health } from './status.js';
+import { taskPanel } from './tasks.js';
 import { reveal, tree } from './tree.js';
 import { share } from './watch.js';
 
@@ -44,7 +46,7 @@ function needs() {
   const [all, slow] = [screen.needs, screen.slow ?? []].map((names) => (typeof names === 'function' ? names(query) : names));
   const now = performance.now();
   const isDue = (/** @type {string} */ name) => !(now - asked[name] < SLOW_INTERVAL_MS);
-  return { all: ['me', ...all, ...slow], due: [...new Set([...all, ...inTree()]), ...['me', ...slow].filter(isDue)] };
+  return { all: ['me', ...all, ...slow], due: [...new Set([...all, ...inTree(), ...(data.me?.sees.includes('/') ? ['status'] : [])]), ...['me', ...slow].filter(isDue)] };
 }
 
 async function refresh() {
@@ -89,6 +91,9 @@ function menu() {
   const shown = SCREENS.filter((screen) => !screen.partOf && isOpen(screen));
   draw(nav, ...shown.map(({ path, name }) => h('a', { href: path, 'aria-current': path === (screen.partOf ?? screen.path) ? 'page' : null }, name)));
   draw(header, ...own(data.me));
+  const verdict = data.status?.health && badge(failure ? ['Health unknown', 'off'] : health(data.status));
+  draw(element('health'), verdict ? h('a', { href: '/' }, verdict) : '');
+  if (data.me) draw(element('tasks'), taskPanel(data.me));
   element('tree').parentElement?.toggleAttribute('hidden', !inTree().length);
   if (inTree().every((name) => name in data)) draw(element('tree'), ...tree(data.nodes ?? [], data.vms ?? []));
   reveal(element('tree'));

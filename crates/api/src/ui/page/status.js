@@ -66,3 +66,14 @@ export function usage({ state, load, processors = 1, memory_bytes = 0, memory_av
     gauge('Memory', used / memory_bytes, isShort ? undefined : `${bytes(used)} of ${bytes(memory_bytes)}`),
   ];
 }
+
+/**
+ * One sentence about the health of the cluster, and its colour.
+ * @param {{ health: { status: string, checks: object } }} status
+ * @returns {[string, string]}
+ */
+export function health({ health: { status, checks } }) {
+  const count = Object.keys(checks).length;
+  const text = count === 0 ? 'All is well' : `${count} ${count === 1 ? 'thing needs' : 'things need'} attention`;
+  return [text, { HEALTH_OK: 'good', HEALTH_WARN: 'warning' }[status] ?? 'bad'];
+}

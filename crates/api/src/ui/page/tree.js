@@ -95,7 +95,8 @@ function branch(name, machine, vms, startsOpen) {
       machine ? leaf('/machine', name, machineStatus(machine)) : h('span', null, name),
       failed > 0 && h('small', { class: 'bad', title: 'VMs with a problem' }, `${failed} !`),
       h('small', { title: 'VMs' }, vms.length || '')),
-    isOpen && vms.length > 0 && h('ul', null, vms.sort(byName).map((vm) => h('li', { key: vm.name }, leaf('/vm', vm.name, vmStatus(vm))))));
+    isOpen && vms.length > 0 && h('ul', null, vms.sort(byName).map((vm) => h('li', { key: vm.name }, leaf('/vm', vm.name, vmStatus(vm),
+      (vm.template && 'copy') || (vm.container ? 'container' : 'console'))))));
 }
 
 /**
@@ -103,10 +104,11 @@ function branch(name, machine, vms, startsOpen) {
  * @param {string} path
  * @param {string} name
  * @param {[string, string]} status
+ * @param {Parameters<typeof icon>[0]} [symbol]
  */
-const leaf = (path, name, [word, colour]) => h('a', {
+const leaf = (path, name, [word, colour], symbol = 'machine') => h('a', {
   href: `${path}?name=${encodeURIComponent(name)}`, title: `${name}: ${word}`, 'aria-current': isShown(path, name) && 'page',
-}, h('i', { class: colour }, icon(path === '/vm' ? 'console' : 'machine')),
+}, h('i', { class: colour }, icon(symbol)),
 // Long names are cut in the middle, since many differ only at the end.
 name.length > SHORT_LEN_MAX ? h('span', { class: 'cut' }, h('span', null, name.slice(0, -4)), name.slice(-4)) : h('span', null, name),
 !['good', 'off'].includes(colour) && h('small', { class: colour }, word));

@@ -8,16 +8,16 @@ type Content = View | string | number | null | undefined | false | Content[];
 
 /** What every screen gets. */
 interface Cluster { me: Me; vms: Vm[]; nodes: Machine[]; status: { time: number } }
-interface Me { sees: string[]; changes: string[] }
+interface Me { sees: string[]; changes: string[]; may_open_shells: boolean }
 
 interface Machine {
   name: string; state: string | null; address: string | null; cluster_address: string | null; version: string | null;
   mon: string | null; mgr: string | null; osds: number[]; osds_up: number;
-  kernel?: string; processors?: number; load?: number; memory_bytes?: number; memory_available_bytes?: number;
+  uptime_s?: number | null; kernel?: string; processors?: number; load?: number; memory_bytes?: number; memory_available_bytes?: number;
 }
 interface Interface {
   node: string; name: string; kind: string; state: string; mac: string | null; mtu: number; speed_mbit: number | null;
-  master: string | null; ports: string[]; addresses: string[]; managed: boolean;
+  master: string | null; ports: string[]; addresses: string[]; gateways: string[]; managed: boolean;
 }
 interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[]; parent?: object | null }
 
@@ -25,7 +25,7 @@ interface Vm {
   name: string; state: string; condition: string; node: string | null; since_ms: number; reason: string;
   error: string | null; network_fault: string | null; emulated: boolean; migration: { to: string; percent: number } | null;
   restart: string; maintenance: string; memory: number; cpus: number; template: boolean; container: boolean; has_pending: boolean;
-  hold: string | null; tags: string[]; start_order: number | null; start_delay_s: number;
+  hold: string | null; tags: string[]; start_order: number | null; start_delay_s: number; up_since_ms: number | null;
 }
 interface VmDetail extends Vm {
   priority: number; max_restart: number; max_relocate: number; timeline: { at_ms: number; what: string }[];
@@ -49,7 +49,7 @@ interface Snapshot { name: string; created_ms: number; kind: string; note: strin
 interface Schedule {
   backup: string | null; to: string | null; every_ms: number; at: string | null; keep: string; newest_ms: number | null; failure: string | null;
 }
-interface Target { name: string; path: string; free: number | null; problem: string | null }
+interface Target { name: string; path: string; nfs: string | null; free: number | null; problem: string | null }
 interface Backup {
   vm: string; vm_now: string | null; uuid: string; id: string; target: string; created_ms: number; size: number; stored: number; scheduled: boolean;
   note: string | null; verified_ms: number | null; problem: string | null;
@@ -59,4 +59,9 @@ interface Backups { targets: Target[]; backups: Backup[] }
 interface StateChange { kind: string; name: string; time_ms: number; state: string; node: string | null; reason: string; duration_ms: number | null }
 interface Availability { availability: { last: string; percent: number | null; down_ms: number; outages: number }[]; events: StateChange[] }
 interface AuditEntry { id: number; at_ms: number; who: string; command: string; failure: string | null }
+interface Operation {
+  key: string; user: string; command: string; state: string; began_ms: number; ended_ms: number | null; percent: number | null;
+  detail: string; output: string; tasks: { task: number; node: string; work: string; state: string }[];
+}
+interface HealthCheck { severity: string; summary: string; detail: string[]; next_step: string }
 interface Metrics { step_s: number; end_ms: number; series: Record<string, { mean: (number | null)[]; max: (number | null)[] }> }

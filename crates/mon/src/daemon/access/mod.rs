@@ -161,6 +161,7 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         Request::Cluster(ClusterCommand::BlockSilent(owner)) => Required::FenceSilent(owner.session),
         Request::Ceph(CephCommand::RefreshPoolSettings) => Required::Writer,
         Request::Activity(ActivityCommand::Record { who, .. }) => Required::WriterNamed(who),
+        Request::Activity(ActivityCommand::Report(report)) => Required::WriterNamed(&report.who),
         Request::Task(
             TaskCommand::Create { asked_by, .. } | TaskCommand::Lease(LeaseCommand::Take { asked_by, .. }),
         ) => Required::OperatorNamed(asked_by),
@@ -325,9 +326,10 @@ pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
             map.nodes = signers.map(|(name, node)| (name.clone(), bare(node))).collect();
         }
         Reading::Activity(log) if !rights.is_operator() => {
-            log.entries.retain(|_, entry| {
-                !matches!(entry.command.split(' ').nth(1), Some("user" | "group" | "token"))
-            });
+            let is_shown =
+                |command: &str| !matches!(command.split(' ').nth(1), Some("user" | "group" | "token"));
+            log.entries.retain(|_, entry| is_shown(&entry.command));
+            log.running.retain(|_, (_, report)| is_shown(&report.command));
         }
         Reading::VmWhatIf(plan) if level == Level::FIRST => {
             plan.iter_mut().for_each(|(_, place)| older(place))

@@ -71,6 +71,9 @@ pub struct NodesChange {
     crashes: Option<Vec<CrashRecord>>,
     #[serde(default, with = "Since::<3>")]
     keys: Option<keys::KeysChange>,
+    /// The migration network after the change.
+    #[serde(default, with = "Since::<3>")]
+    migration_network: Option<cairn_mon_api::network_edit::Cidr>,
 }
 
 impl Service for NodeMap {
@@ -94,13 +97,19 @@ impl Service for NodeMap {
         let crashes = Some(next.crashes).filter(|crashes| *crashes != self.crashes);
         let (nodes, keys) =
             (changes(&self.nodes, &next.nodes), keys::KeysChange::between(&self.keys, next.keys));
-        (next.last_id != self.last_id || !nodes.is_empty() || crashes.is_some() || keys.is_some())
-            .then_some(NodesChange { last_id: next.last_id, nodes, crashes, keys })
+        let migration_network = next.migration_network;
+        (next.last_id != self.last_id
+            || migration_network != self.migration_network
+            || !nodes.is_empty()
+            || crashes.is_some()
+            || keys.is_some())
+        .then_some(NodesChange { last_id: next.last_id, nodes, crashes, keys, migration_network })
     }
 
     fn apply(&mut self, change: &NodesChange) -> Result<(), ApplyError> {
         self.epoch = self.epoch.next();
         self.last_id = change.last_id;
+        self.migration_network = change.migration_network;
         set(&mut self.nodes, &change.nodes);
         change.crashes.iter().for_each(|crashes| self.crashes.clone_from(crashes));
         change.keys.iter().for_each(|keys| keys.apply(&mut self.keys));
@@ -137,6 +146,10 @@ impl Command<NodeMap> for NodeCommand {
                 let node = map.nodes.get(name).ok_or_else(|| Rejected::NoNode { name: name.clone() })?;
                 let maintenance_since = on.then(|| node.maintenance_since.unwrap_or(draft.now));
                 map.nodes.insert(name.clone(), NodeInfo { maintenance_since, ..node.clone() });
+                Ok(Reply::Done)
+            }
+            NodeCommand::MigrationNetwork(subnet) => {
+                map.migration_network = *subnet;
                 Ok(Reply::Done)
             }
             NodeCommand::Crashed(crash) => {

@@ -240,7 +240,7 @@ fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
     let job = |vm| VmJob { vm: name(vm), backup: Some("nas".into()) };
     let plan =
         Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, to: None, upkeep: Default::default() };
-    let target = |path: &str| BackupTarget { path: path.into(), id: 1, key: None };
+    let target = |path: &str| BackupTarget { path: path.into(), id: 1, key: None, nfs: None };
     let mut cluster = Cluster::new();
     assert_eq!(cluster.ask(Of::SetTarget("nas".into(), target("nas"))), Err(ErrorCode::INVAL));
     cluster.ask(Of::SetTarget("nas".into(), target("/nas"))).unwrap();
@@ -290,7 +290,9 @@ mod backups {
 
     fn with_target() -> Cluster {
         let (mut cluster, key) = (Cluster::new(), Some(Secret("a".repeat(64))));
-        cluster.ask(Of::SetTarget("nas".into(), BackupTarget { path: "/nas".into(), id: 1, key })).unwrap();
+        cluster
+            .ask(Of::SetTarget("nas".into(), BackupTarget { path: "/nas".into(), id: 1, key, nfs: None }))
+            .unwrap();
         cluster.ask(create("a", "test")).unwrap();
         cluster
     }

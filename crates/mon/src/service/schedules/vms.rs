@@ -64,6 +64,9 @@ pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Times
                     format!("invalid path: must be absolute, on one line, and at most {PATH_LEN_MAX} bytes");
                 return Err(refusal(ErrorCode::INVAL, why));
             }
+            if target.nfs.as_ref().is_some_and(|export| !export.is_valid()) {
+                return Err(refusal(ErrorCode::INVAL, "invalid NFS export: must be SERVER:/PATH"));
+            }
             if target.key.as_ref().is_some_and(|key| key.0.len() != 64) {
                 return Err(refusal(ErrorCode::INVAL, "invalid backup key: must have 64 hexadecimal digits"));
             }

@@ -146,8 +146,10 @@ impl Service for VmMap {
         match query {
             Query::Vms => Some(Ok(Reading::Vms(self.ha.clone()))),
             Query::VmOutlines => {
-                let all =
-                    self.hardware.iter().map(|(vm, next)| VmOutline::new(vm, next, self.running.get(vm)));
+                let all = self.hardware.iter().map(|(vm, next)| VmOutline {
+                    up_since: self.history.up_since(cairn_mon_api::history::Key::Vm(next.uuid)),
+                    ..VmOutline::new(vm, next, self.running.get(vm))
+                });
                 Some(Ok(Reading::VmOutlines(all.collect())))
             }
             Query::VmImages => {

@@ -30,6 +30,17 @@ pub const PAUSE: Duration = Duration::from_secs(3);
 /// Machines with an OSD from which on there is a first pool, with three copies.
 const HOSTS_FOR_POOL: usize = 3;
 
+/// Machines with an OSD that is up; `None` if there was ever a pool.
+fn hosts_without_pool(map: &OsdMap) -> Option<usize> {
+    let up = map.osds.values().filter(|osd| osd.up).filter_map(|osd| osd.public);
+    (map.pool_max == PoolId(0)).then(|| up.map(|addr| addr.socket.ip()).collect::<BTreeSet<_>>().len())
+}
+
+/// Whether the machines are about to create the first pool.
+pub fn is_first_pool_due(map: &OsdMap) -> bool {
+    hosts_without_pool(map) >= Some(HOSTS_FOR_POOL)
+}
+
 /// Something that this machine does for the cluster without being asked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Duty {
@@ -167,9 +178,7 @@ impl Member {
     }
 
     fn take_osd_map(&mut self, map: &OsdMap) {
-        let up = map.osds.values().filter(|osd| osd.up).filter_map(|osd| osd.public);
-        let hosts: BTreeSet<_> = up.map(|addr| addr.socket.ip()).collect();
-        self.hosts = (map.pool_max == PoolId(0)).then_some(hosts.len());
+        self.hosts = hosts_without_pool(map);
     }
 
     /// The duties that are due by the newest maps, the most urgent first.

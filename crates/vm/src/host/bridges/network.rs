@@ -1,19 +1,17 @@
 //! The machine's links, addresses and routes, as `ip` prints them. Without I/O.
 
+use super::route::Route;
 use crate::qemu::network::PREFIX;
 use cairn_mon_api::network::{ADDRESSES_MAX, INTERFACES_MAX, Interface};
+use cairn_mon_api::network_edit::Cidr;
 use serde::Deserialize;
 use std::net::IpAddr;
-
-/// States that `ip` prints with a route, and does not accept back.
-const ROUTE_STATES: [&str; 7] =
-    ["linkdown", "dead", "offload", "trap", "rt_offload", "rt_trap", "rt_offload_failed"];
 
 #[derive(Debug)]
 pub struct Network {
     pub links: Vec<Link>,
-    /// Those that the kernel does not derive from addresses, as arguments of `ip route`.
-    routes: Vec<Vec<String>>,
+    /// Those that the kernel does not derive from addresses.
+    routes: Vec<Route>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -21,7 +19,9 @@ pub struct Network {
 pub struct Link {
     #[serde(rename = "ifname")]
     pub name: String,
+    pub ifindex: u32,
     pub mtu: u32,
+    link: Option<String>,
     pub master: Option<String>,
     flags: Vec<String>,
     link_type: String,
@@ -33,6 +33,8 @@ pub struct Link {
 #[derive(Debug, Default, Deserialize)]
 struct LinkInfo {
     info_kind: Option<String>,
+    #[serde(default)]
+    info_data: serde_json::Value,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -51,26 +53,12 @@ pub struct Address {
 }
 
 impl Network {
-    /// Takes the output of `ip -j -d address`, and of `ip -o route show table all` for IPv4 and IPv6.
+    /// Takes the output of `ip -j -d address`, and of `ip -j route show table all` for IPv4 and IPv6.
     pub fn parse(links: &str, routes_v4: &str, routes_v6: &str) -> serde_json::Result<Network> {
-        let mut routes = Vec::new();
-        // In a batch, only an address tells the family.
-        for (listing, default) in [(routes_v4, "0.0.0.0/0"), (routes_v6, "::/0")] {
-            for line in listing.lines().filter(|line| !line.contains(" proto kernel ")) {
-                let mut route: Vec<String> = Vec::new();
-                for word in line.split_whitespace().filter(|word| !ROUTE_STATES.contains(word)) {
-                    let word = match route.last().map(String::as_str) {
-                        None if word == "default" => default,
-                        Some("expires") => word.trim_end_matches("sec"),
-                        _ => word,
-                    };
-                    route.push(word.to_owned());
-                }
-                routes.push(route);
-            }
-        }
+        let mut routes = Route::parse(routes_v4, "0.0.0.0/0")?;
+        routes.extend(Route::parse(routes_v6, "::/0")?);
         // A gateway may be reachable only by one of the other routes.
-        routes.sort_by_key(|route| route.iter().any(|word| word == "via"));
+        routes.sort_by_key(|route| route.next_hop().is_some());
         Ok(Network { links: serde_json::from_str(links)?, routes })
     }
 
@@ -80,13 +68,35 @@ impl Network {
 
     /// The routes through a link, written as if they went through `through`.
     pub fn routes(&self, link: &str, through: &str) -> Vec<String> {
-        let rewrite = |route: &Vec<String>| {
-            let at = route.windows(2).position(|pair| pair == ["dev", link])?;
-            let mut route = route.clone();
-            through.clone_into(&mut route[at + 1]);
-            Some(route.join(" "))
-        };
-        self.routes.iter().filter_map(rewrite).collect()
+        self.routes.iter().filter(|route| route.uses(link)).map(|route| route.through(through)).collect()
+    }
+
+    /// Whether [`Network::routes`] leaves nothing out for a link.
+    pub fn has_plain_routes(&self, link: &str) -> bool {
+        self.routes.iter().filter(|route| route.uses(link)).all(Route::is_plain)
+    }
+
+    /// The default gateways, with their links.
+    pub fn gateways(&self) -> impl Iterator<Item = (IpAddr, &Link)> {
+        let default = self.routes.iter().filter(|route| route.is_default());
+        default.filter_map(|route| Some((route.next_hop()?, self.link(route.dev.as_ref()?)?)))
+    }
+
+    /// The first default gateway of each IP version behind a link.
+    pub fn gateways_of(&self, link: &str) -> Vec<IpAddr> {
+        let first =
+            |is_v6| self.gateways().find(|(gateway, at)| at.name == link && gateway.is_ipv6() == is_v6);
+        [false, true].into_iter().filter_map(first).map(|(gateway, _)| gateway).collect()
+    }
+
+    /// The ports of a bond or bridge, those of guests included.
+    pub fn ports<'a>(&'a self, master: &'a str) -> impl Iterator<Item = &'a Link> {
+        self.links.iter().filter(move |link| link.master.as_deref() == Some(master))
+    }
+
+    /// The VLAN interfaces on a link.
+    pub fn vlans<'a>(&'a self, parent: &'a str) -> impl Iterator<Item = &'a Link> {
+        self.links.iter().filter(move |link| link.parent() == Some(parent))
     }
 
     /// What the machine reports. If there are too many, cards and bridges come first.
@@ -104,6 +114,7 @@ impl Network {
                 .filter_map(|address| Some(format!("{}/{}", address.local?, address.prefixlen)))
                 .take(ADDRESSES_MAX)
                 .collect(),
+            gateways: self.gateways_of(&link.name),
             ..Interface::default()
         };
         let shown = self.links.iter().filter(|link| !link.has("LOOPBACK") && !link.name.starts_with(PREFIX));
@@ -116,6 +127,25 @@ impl Network {
 }
 
 impl Link {
+    /// The link below a VLAN interface.
+    pub fn parent(&self) -> Option<&str> {
+        self.link.as_deref().filter(|_| self.kind() == "vlan")
+    }
+
+    /// Its addresses, except those from router advertisements.
+    pub fn assigned(&self) -> Vec<Cidr> {
+        let assigned = self.addresses().filter(|it| !it.dynamic || it.is_leased());
+        assigned.filter_map(|it| Some(Cidr { address: it.local?, prefix: it.prefixlen })).collect()
+    }
+
+    pub fn filters_vlans(&self) -> bool {
+        self.linkinfo.info_data["vlan_filtering"] == 1
+    }
+
+    pub fn has_address(&self, address: IpAddr) -> bool {
+        self.addresses().any(|it| it.local == Some(address))
+    }
+
     pub fn kind(&self) -> &str {
         self.linkinfo.info_kind.as_deref().unwrap_or("card")
     }

@@ -2,6 +2,7 @@
 
 use super::network::{Address, Link, Network};
 use crate::qemu::network::PREFIX;
+use cairn_mon_api::network_edit::ALL_TAGGED;
 
 /// A bridge that cairn keeps.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -9,11 +10,19 @@ use crate::qemu::network::PREFIX;
 pub struct Bridge {
     pub port: Option<String>,
     pub vlan_aware: bool,
+    /// The first and last VLAN of its port, unless it has all.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vlans: Option<(u16, u16)>,
 }
 
 impl Bridge {
     pub fn on(port: &str) -> Bridge {
-        Bridge { port: Some(port.to_owned()), vlan_aware: false }
+        Bridge { port: Some(port.to_owned()), ..Bridge::default() }
+    }
+
+    /// The tagged VLANs of its port.
+    pub fn trunk(&self) -> Option<(u16, u16)> {
+        self.vlan_aware.then(|| self.vlans.unwrap_or(ALL_TAGGED))
     }
 
     /// With the card's MAC address, neighbours notice no change.
@@ -24,9 +33,14 @@ impl Bridge {
     }
 
     fn attach(&self, name: &str, port: &str) -> impl Iterator<Item = String> {
-        let trunk = self.vlan_aware.then(|| format!("vlan add dev {port} vid 2-4094"));
+        let trunk = self.trunk().map(|vlans| format!("vlan add dev {port} vid {}", range(vlans)));
         [format!("link set dev {port} master {name} up")].into_iter().chain(trunk)
     }
+}
+
+/// VLANs as `bridge` takes them. It refuses a range of one.
+pub fn range((first, last): (u16, u16)) -> String {
+    if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
 /// Lines for `ip -batch`. Those that start with `vlan` are for `bridge -batch`.
@@ -144,9 +158,8 @@ fn check_movable(network: &Network, link @ Link { name, .. }: &Link) -> Result<(
     if link.addresses().any(Address::is_leased) {
         return Err(format!("{name} gets its address by DHCP: give it a static address, or {instead}"));
     }
-    if network.routes(name, name).iter().any(|route| route.contains(" nexthop ") || route.contains(" nhid "))
-    {
-        return Err(format!("{name} has a multipath route or a nexthop object: {instead}"));
+    if !network.has_plain_routes(name) {
+        return Err(format!("{name} has a multipath route, or another that cairn cannot move: {instead}"));
     }
     Ok(())
 }

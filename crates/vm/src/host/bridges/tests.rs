@@ -56,7 +56,7 @@ impl Machine {
     }
 
     fn network(&self) -> Network {
-        let [links, v4, v6] = ["-j -d address", "-4 -o route show table all", "-6 -o route show table all"]
+        let [links, v4, v6] = ["-j -d address", "-4 -j route show table all", "-6 -j route show table all"]
             .map(|arguments| self.ip(arguments, "").unwrap());
         Network::parse(&links, &v4, &v6).unwrap()
     }

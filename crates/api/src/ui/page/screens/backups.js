@@ -10,7 +10,7 @@ import { ownPools } from '../vm/fields.js';
 import { schedules } from '../vm/schedules.js';
 import { RARE_MS, watch, watched } from '../watch.js';
 
-const GOES_ON = 'It continues if you close this dialog. Activity shows the result.';
+const GOES_ON = 'It continues if you close this dialog. The task panel shows the result.';
 /** Most names of VMs without a backup that are shown. */
 const NAMES_MAX = 3;
 
@@ -28,14 +28,15 @@ export function backups(cluster) {
         tile('Stored', count(all.length, 'backup'), `of ${count(new Set(all.map(({ uuid }) => uuid)).size, 'VM')}`),
         tile('Without a backup', count(lacking.length, 'VM'),
           [lacking.slice(0, NAMES_MAX).map(({ name }, index) => [index > 0 && ', ', name]), lacking.length > NAMES_MAX && ', …'])),
-      table('Targets', ['Name', 'Directory', '>Free', 'State', ''], targets.map(({ name, path, free, problem }) => [
-        name, path, bytes(free), problem ? state(problem, false) : badge(['available', 'good']),
+      table('Targets', ['Name', 'Directory', '>Free', 'State', ''], targets.map(({ name, path, nfs, free, problem }) => [
+        name, remark(nfs ?? path), bytes(free), problem ? h('span', { class: 'remark' }, state(problem, false)) : badge(['available', 'good']),
         isAdmin && button('Remove', () => confirm({
           title: `Remove target ${name}`, verb: 'Remove', isDangerous: true, note: 'The backups stay in its directory.',
           call: () => ['backup target rm', { name }], done: 'The target is removed',
         }), `target ${name}`),
-      ]), 'There is no target. A target is a directory that every machine has, such as a mounted NAS.', isAdmin && button('Add a target', addTarget)),
+      ]), 'There is no target. A target is an NFS export, or a directory that every machine has.', isAdmin && button('Add a target', addTarget)),
       targets.length > 0 && jobs(targets, cluster),
+      ownSchedules(),
       list('All backups', all, cluster),
     ];
   })];
@@ -70,6 +71,16 @@ function jobs(targets, { me, vms }) {
       call: (options) => ['backup job add', {}, options],
       done: 'The job is added',
     })));
+}
+
+/** The backup schedules that single VMs have. */
+function ownSchedules() {
+  /** @type {(Schedule & { vm: string, job: boolean })[]} */
+  const all = watch('vm-schedules', RARE_MS) ?? [];
+  const rows = all.filter(({ backup, job }) => backup && !job).map(({ vm, backup, every_ms, keep, newest_ms, failure }) => [
+    linkTo('vm', vm), backup, duration(every_ms), keep, failure ? h('span', { class: 'remark bad' }, failure) : newest_ms && moment(newest_ms),
+  ]);
+  return rows.length > 0 && table('Schedules of single VMs', ['VM', 'Target', 'Every', 'Retention', 'Last run'], rows, '');
 }
 
 /**
@@ -155,9 +166,9 @@ function addTarget() {
   confirm({
     title: 'Add a backup target',
     verb: 'Add',
-    note: 'Mount the storage at `/mnt/cairn/NAME` on every machine first. For another directory, use the command with `--path`.',
-    fields: [{ name: 'name', label: 'Name' }],
-    call: ({ name }) => ['backup target add', { name }],
+    note: 'Each machine mounts an NFS export when it needs it. Mount any other storage at `/mnt/cairn/NAME` on every machine first. For another directory, use the command with `--path`.',
+    fields: [{ name: 'name', label: 'Name' }, { name: 'nfs', label: 'NFS export', optional: true, placeholder: 'nas:/volume1/backups' }],
+    call: ({ name, nfs }) => ['backup target add', { name }, { nfs }],
     done: 'The target is added',
   });
 }

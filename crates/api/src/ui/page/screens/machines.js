@@ -7,14 +7,13 @@ import { gauge, linkTo } from '../layout.js';
 import { bytes, button, may, table, words } from '../parts.js';
 import { badge, isMachine, machineStatus, usage } from '../status.js';
 import { outcome, stop } from './activity.js';
-import { health } from './overview.js';
+import { rebootAll } from './host.js';
 
 /** @param {any} data */
 export function machines(data) {
-  const { me, status, nodes, vms } = data;
-  const [title, colour] = status.health ? health(status) : [];
+  const { me, nodes, vms } = data;
   return [
-    h('div', { class: 'heading' }, h('h1', null, 'Machines and disks'), title && h('a', { href: '/', class: colour }, title)),
+    h('div', { class: 'heading' }, h('h1', null, 'Machines and disks'), may(me, '/nodes') && rebootAll()),
     work(data),
     table('Machines', ['Name', 'State', 'Address', 'Monitor', 'Manager', '>VMs', '>OSDs up', 'Memory', 'Version', ''],
       nodes.map((/** @type {Machine} */ node) => [isMachine(node) ? linkTo('machine', node.name) : node.name, node.state && badge(machineStatus(node)),

@@ -5,36 +5,21 @@ import { h } from '../draw.js';
 import { events } from '../events.js';
 import { card, count, gauge, linkTo, tile } from '../layout.js';
 import { age, bytes, state, table, words } from '../parts.js';
-import { badge, isMachine, machineStatus, usage, vmStatus } from '../status.js';
+import { problems } from '../problems.js';
+import { badge, health, isMachine, machineStatus, usage, vmStatus } from '../status.js';
 import { CALM_MS, watch, watched } from '../watch.js';
 
-/** Lines of a problem's details that are shown at once. */
-const SHOWN = 3;
 /** VMs that the overview has room for. */
 const VMS_MAX = 8;
 
-/** @type {Record<string, string>} */
-const CLASSES = { HEALTH_OK: 'good', HEALTH_WARN: 'warning' };
-
-/** One sentence about the health of the cluster, and its colour. @param {any} status @returns {[string, string]} */
-export function health({ health: { status, checks } }) {
-  const count = Object.keys(checks).length;
-  return [count === 0 ? 'All is well' : `${count} ${count === 1 ? 'thing needs' : 'things need'} attention`, CLASSES[status] ?? 'bad'];
-}
-
 /** @param {any} data */
-export function overview({ status, nodes, vms, df, 'safe-to-stop': stops }) {
-  const checks = Object.entries(status.health.checks);
+export function overview({ me, status, nodes, vms, df, 'safe-to-stop': stops }) {
   const [title, colour] = health(status);
   /** @type {Machine[]} */
   const machines = nodes.filter(isMachine);
   return [
     h('h1', { class: colour }, title),
-    checks.length > 0 && h('div', { key: 'checks', class: 'cards attention' }, checks.map(([code, check]) => h('section', { key: code, class: 'card' },
-      h('h2', null, words(check.summary)),
-      !(check.detail.length === 1 && check.summary.includes(check.detail[0])) && list(check.detail.slice(0, SHOWN)),
-      check.detail.length > SHOWN && h('details', null, h('summary', null, `${check.detail.length - SHOWN} more`), list(check.detail.slice(SHOWN))),
-      h('p', null, 'Next step: ', words(check.next_step))))),
+    problems(status.health.checks, { me, status, nodes, vms }),
     h('div', { key: 'tiles', class: 'tiles' }, totals(status, machines, vms), recovery(status)),
     h('div', { key: 'lists', class: 'cards two' },
       busiest(vms),

@@ -5,6 +5,8 @@ import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
 import { linkTo } from '../layout.js';
 import { bytes, button, may, state, table } from '../parts.js';
+import { imageKind } from '../vm/fields.js';
+import { downloadImage, editPool } from './pool.js';
 
 const GIB = 2 ** 30;
 /** Copies of a new pool, if there are OSDs for them. */
@@ -19,18 +21,20 @@ export function storage({ me, status, pools, images, df }) {
     h('div', { class: 'heading' }, h('h1', null, 'Pools and images'), h('span', { class: 'tools' },
       may(me, '/pools') && button('Create a pool', () => createPool(status)),
       own.length > 0 && button('Create an image', () => createImage(own, status)),
-      own.length > 0 && button('Upload a file', () => uploadFile(own)))),
+      own.length > 0 && button('Upload a file', () => uploadFile(own)),
+      own.length > 0 && may(me, '/settings') && button('Download from a URL', () => downloadImage(own)))),
     table('Pools', ['Name', '>Replicas', '>Min. replicas', '>PGs', '>Objects', '>Stored', '>Raw used', '>Available', 'Application', ''],
-      pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }) => [name, size, min_size, pg_num, stats?.objects,
-        bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application, changes(name) ? button('Remove', () => removePool(name, images), name) : '']),
+      pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }, /** @type {number} */ index) => [name, size, min_size, pg_num, stats?.objects,
+        bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application,
+        changes(name) ? [may(me, '/pools') && button('Edit', () => editPool(pools[index]), name), button('Remove', () => removePool(name, images), name)] : '']),
       'There are none.'),
-    table('Images', ['Name', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
+    table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
-        if (image.failure) return [`${image.pool}/*`, null, null, state(image.failure, false), null, ''];
+        if (image.failure) return [`${image.pool}/*`, null, null, null, state(image.failure, false), null, ''];
         const name = `${image.pool}/${image.name}`;
-        if (image.unfinished) return [name, null, null, 'unfinished', null, changes(image.pool) ? button('Remove', () => removeImage(image), name) : ''];
+        if (image.unfinished) return [name, null, null, null, 'unfinished', null, changes(image.pool) ? button('Remove', () => removeImage(image), name) : ''];
         const vms = image.used_by.flatMap((/** @type {string} */ user) => user.match(/^VM (\S+)$/)?.[1] ?? []);
-        return [h('a', { href: `/image?name=${encodeURIComponent(name)}` }, name), bytes(image.size), image.snapshots,
+        return [h('a', { href: `/image?name=${encodeURIComponent(name)}` }, name), imageKind(image.name), bytes(image.size), image.snapshots,
           image.parent && `${image.parent.pool}/${image.parent.name}@${image.parent.snapshot}`,
           vms.length ? h('span', { class: 'names' }, vms.map((/** @type {string} */ vm) => linkTo('vm', vm))) : image.used_by.join(', ') || null,
           // The disks of a VM are changed on its page.

@@ -72,15 +72,25 @@ const groupField = (groups, value = '') => (groups.length === 0 ? [] : [
   { name: 'group', label: 'Group', value, optional: true, options: [['', 'none'], ...groups.map(({ name }) => /** @type {[string, string]} */ ([name, name]))] },
 ]);
 
+/** The fields of a user. A new member of a group has no role of their own at first.
+ * @param {any[]} groups @param {{ roles: Role[], groups: string[] }} [user] */
+const userFields = (groups, user) => (/** @type {Values} */ values) => {
+  const [role, path] = roleFields(user?.roles[0]);
+  const hasNone = user ? !user.roles.length : Boolean(values.group);
+  /** @type {[string, string][]} */
+  const options = [['', 'none: only the roles of the group'], ...ROLES];
+  return [!user && { name: 'name', label: 'Name' }, ...groupField(groups, user?.groups[0]), { ...role, options, value: hasNone ? '' : role.value }, values.role !== '' && path];
+};
+
 /** @param {any[]} groups */
 function createUser(groups) {
   open({
     title: 'Create a user',
     verb: 'Create',
-    fields: [{ name: 'name', label: 'Name' }, ...roleFields(), ...groupField(groups)],
+    fields: userFields(groups),
     text: () => h('p', null, 'They get a random password, which you see next.'),
-    command: ({ name, group, ...values }) => `cairn user create ${quote(name || 'NAME')} --role ${quote(word(entered(values)))}${group ? ` --group ${quote(group)}` : ''}`,
-    act: ({ name, group, ...values }) => change('POST', 'users', { name, roles: [entered(values)], groups: group ? [group] : [] }),
+    command: ({ name, group, ...values }) => `cairn user create ${quote(name || 'NAME')}${values.role && ` --role ${quote(word(entered(values)))}`}${group ? ` --group ${quote(group)}` : ''}`,
+    act: ({ name, group, ...values }) => change('POST', 'users', { name, roles: values.role ? [entered(values)] : [], groups: group ? [group] : [] }),
     shows: showPassword,
     done: ({ name }) => `${name} can sign in`,
   });
@@ -91,10 +101,10 @@ function setUser({ name, roles, groups }, all) {
   open({
     title: `Change the role of ${name}`,
     verb: 'Change',
-    fields: [...roleFields(roles[0]), ...groupField(all, groups[0])],
+    fields: userFields(all, { roles, groups }),
     text: () => h('p', null, roles.length + groups.length > 1 ? `It replaces ${[words(roles), ...groups].join(', ')}. ` : '', 'It counts within two seconds, also for who has signed in.'),
-    command: ({ group, ...values }) => `cairn user set ${quote(name)} --role ${quote(word(entered(values)))}${group ? ` --group ${quote(group)}` : ' --no-groups'}`,
-    act: ({ group, ...values }) => change('PATCH', at`users/${name}`, { roles: [entered(values)], groups: group ? [group] : [] }),
+    command: ({ group, ...values }) => `cairn user set ${quote(name)} ${values.role ? `--role ${quote(word(entered(values)))}` : '--no-roles'}${group ? ` --group ${quote(group)}` : ' --no-groups'}`,
+    act: ({ group, ...values }) => change('PATCH', at`users/${name}`, { roles: values.role ? [entered(values)] : [], groups: group ? [group] : [] }),
     done: () => `${name} has another role`,
   });
 }

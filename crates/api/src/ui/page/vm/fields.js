@@ -52,7 +52,7 @@ export function freeImages(me) {
   /** @type {StoredImage[]} */
   const images = (me.sees.includes('/pools') && watch('images', RARE_MS)) || [];
   return images
-    .filter(({ id, pool, name, used_by }) => id && may(me, `/pools/${pool}`) && (isIso(name) || !used_by.some((user) => user.startsWith('VM '))))
+    .filter(({ id, pool, name, used_by }) => id && imageKind(name) !== 'Boot file' && may(me, `/pools/${pool}`) && (isIso(name) || !used_by.some((user) => user.startsWith('VM '))))
     .map((image) => [`${image.pool}/${image.name}`, `${image.pool}/${image.name} (${bytes(image.size)})`]);
 }
 
@@ -142,3 +142,13 @@ export const loginFields = (guest) => [
  */
 export const initOptions = ({ ssh_key, ip, gateway, dns, user, password, user_data }) => (
   { ssh_key, ip: listOf(ip), gateway: listOf(gateway), dns: listOf(dns), user, password, user_data });
+
+/**
+ * What an image is, judged by its name.
+ * @param {string} name
+ */
+export function imageKind(name) {
+  if (/^kernel-\d|\.(kernel|initrd|modules|seed|uefi|tpm)$/.test(name)) return 'Boot file';
+  if (/\.(tar(\.\w+)?|tgz)$/i.test(name)) return 'Container template';
+  return isIso(name) ? 'ISO' : 'Disk';
+}

@@ -64,7 +64,7 @@ export function list(vms, cluster, empty) {
     return [
       vm.tags.length ? [linkTo('vm', vm.name), ' ', h('span', { class: 'dim' }, vm.tags.join(', '))] : linkTo('vm', vm.name),
       badge(vmStatus(vm)), h('span', { title: vm.reason }, vm.state), vm.node, guest?.addresses[0],
-      guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), age(vm.since_ms, cluster.status.time), drawn.get(key),
+      guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), vm.up_since_ms && age(vm.up_since_ms, cluster.status.time), drawn.get(key),
     ];
   });
   const tools = vms.length > 1 && [
@@ -74,5 +74,5 @@ export function list(vms, cluster, empty) {
       h('select', { onchange: sort }, Object.keys(ORDERS).map((name) => h('option', { selected: name === order }, name)))),
     may(cluster.me, '/vms') && button('Bulk action', () => bulk(shown.toSorted(byName), cluster)),
   ];
-  return table('Virtual machines', ['Name', 'Status', 'HA state', 'Machine', 'IP address', '>CPUs', '>Memory', '>Since', ''], rows, empty, tools);
+  return table('Virtual machines', ['Name', 'Status', 'HA state', 'Machine', 'IP address', '>CPUs', '>Memory', '>Uptime', ''], rows, empty, tools);
 }

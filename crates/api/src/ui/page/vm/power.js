@@ -64,8 +64,9 @@ export function actions(vm, cluster, isRow) {
     })),
     (!isRow || vm.template) && may(cluster.me, '/vms') && tool('Clone', 'copy', () => clone(vm)),
     !isRow && state === 'stopped' && [button('Rename', () => rename(name), name), templateButton(vm)],
-    isOff(vm) && tool('Remove', 'remove', () => remove(name)),
     isRow && tool('HA settings', 'shield', () => haSettings(vm)),
+    // In a column of its own, so that no click that is meant for another button hits it.
+    isOff(vm) ? tool('Remove', 'remove', () => remove(name)) : isRow && h('span', { class: 'symbol' }),
   ];
 }
 

@@ -72,7 +72,7 @@ function add(name, targets) {
       targets && { name: 'backup', label: 'Target', options: plainOptions(targets.map((target) => target.name)) },
       { name: 'every', label: 'Interval', value: '1d', options: INTERVALS },
       every?.endsWith('d') && TIME,
-      KEEP,
+      targets ? { ...KEEP, value: '24h,7d,4w,6mo' } : KEEP,
     ],
     call: (options) => ['vm schedule add', { name }, options],
     done: 'The schedule is added',

@@ -13,7 +13,8 @@ import { watch } from '../watch.js';
  * @param {VmDetail} vm
  * @param {Cluster} cluster
  */
-export function summary(vm, { status, nodes, me }) {
+export function summary(vm, { status, nodes, me, vms }) {
+  const upSince = vms.find(({ name }) => name === vm.name)?.up_since_ms;
   const { cpus, memory, disks, nets, firmware, tpm, secure_boot } = vm.current;
   const guest = /** @type {Guest[] | undefined} */ (watch('guests'))?.find(({ name }) => vm.condition === 'running' && name === vm.name);
   /** @type {Availability | undefined} */
@@ -24,6 +25,7 @@ export function summary(vm, { status, nodes, me }) {
     h('div', { class: 'cards' },
       card('Status', facts({
         'HA state': `${vm.state} for ${age(vm.since_ms, status.time)}`,
+        Uptime: upSince ? age(upSince, status.time) : false,
         Reason: words(vm.reason),
         Machine: nodes.some(({ name }) => name === vm.node) ? linkTo('machine', vm.node) : vm.node,
         Migration: vm.migration ? gauge('Migration', vm.migration.percent / 100, `to ${vm.migration.to}`) : false,

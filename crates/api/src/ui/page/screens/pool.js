@@ -1,0 +1,61 @@
+/** @file Dialogs that change a pool, and fill it from a URL. */
+import { commandLine, confirm, edited, plainOptions, send } from '../action.js';
+import { open } from '../dialog.js';
+import { h } from '../draw.js';
+
+/**
+ * Changes the settings of a pool.
+ * @param {{ name: string, size: number, min_size: number, pg_num: number, quota_bytes: number, autoscale: boolean, application: string }} pool
+ */
+export function editPool({ name, size, min_size, pg_num, quota_bytes, autoscale, application }) {
+  const fields = [
+    { name: 'size', label: 'Replicas', type: 'number', min: 1, value: size },
+    { name: 'min_size', label: 'Minimum replicas for I/O', type: 'number', min: 1, value: min_size },
+    { name: 'autoscale', label: 'Add placement groups automatically', type: 'checkbox', value: autoscale },
+    { name: 'pg_num', label: 'Placement groups', type: 'number', min: pg_num, value: pg_num, hint: 'Their number can only rise.' },
+    { name: 'quota_bytes', label: 'Quota', value: quota_bytes % 2 ** 30 || !quota_bytes ? quota_bytes : `${quota_bytes / 2 ** 30}GiB`, hint: 'Such as 500GiB, or 0 for none.' },
+    { name: 'application', label: 'Application', optional: !application, value: application },
+    { name: 'name', label: 'Name', value: name },
+  ];
+  /** @type {(values: Values) => import('../action.js').Call[]} */
+  const calls = (values) => {
+    const changed = edited(fields, values);
+    // Another size may also change the minimum.
+    const all = 'size' in changed ? { size: changed.size, min_size: Math.min(values.min_size, values.size), ...changed } : changed;
+    return Object.entries(all).map(([key, value]) => ['pool set', { name, key, value }]);
+  };
+  open({
+    title: `Edit pool ${name}`,
+    verb: 'Save',
+    fields,
+    text: (values) => Math.min(values.size, values.min_size) < 2 && h('p', { class: 'bad' }, 'With one replica, the failure of one disk loses data.'),
+    command: (values) => calls(values).map(commandLine).join(' && '),
+    act: async (values) => {
+      const warnings = [];
+      for (const call of calls(values)) warnings.push(...(await send(call)).warnings ?? []);
+      return { warnings };
+    },
+    done: () => 'Saved',
+  });
+}
+
+/**
+ * Has the cluster download an image.
+ * @param {{ name: string }[]} pools
+ */
+export const downloadImage = (pools) => confirm({
+  title: 'Download from a URL',
+  verb: 'Download',
+  note: 'The cluster fetches an ISO file or a disk. It continues if you close this dialog, and the task panel shows its progress.',
+  fields: ({ url = '' }) => {
+    const file = url.split(/[?#]/)[0].split('/').at(-1);
+    return [
+      { name: 'url', label: 'URL', type: 'url' },
+      { name: 'name', label: 'Name', value: file },
+      { name: 'pool', label: 'Pool', options: plainOptions(pools.map(({ name }) => name)) },
+      { name: 'raw', label: 'Keep the bytes as they are', type: 'checkbox', value: /\.(tar(\.\w+)?|tgz)$/i.test(file), hint: 'A container template needs this.' },
+    ];
+  },
+  call: ({ url, pool, name, raw }) => ['image download', { url, name: `${pool}/${name}` }, { raw }],
+  done: 'The image is complete',
+});
