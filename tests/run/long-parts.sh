@@ -24,6 +24,8 @@ part ceph-mixed 1 "librbd and the native client work on the same images at rando
 part rbd-guests 3 "guests on the Ceph protocol: live migration, a disk that moves from Ceph, and rbd map"
 part disks 1 "guests on vhost-user-blk and NBD: a killed gateway, live migration, and a full pool"
 part bridges 1 "a bridge on the card that carries the cluster: a reboot, lost contact, a killed agent"
+part servers 4 "Debian with ifupdown and with networkd: a bond, VLANs, a bridge, rollbacks; NFS, AppArmor; a rolling reboot"
+part scripts 1 "a script without a sleep goes from nothing to a running VM, 30 times"
 part browser 2 "in Chromium alone, from empty disks to a failover; and every screen with 3 and with 300 VMs"
 part hardware 1 "disks, cards and CDs change under guests, which then migrate and fail over; TPM and Secure Boot"
 part qemu-10 4 "the tests of VMs with the QEMU of Debian 13"
@@ -128,6 +130,8 @@ run_round() {
     rbd-guests:*) tests/run/rbd-guests "$(turn migration mirror kernel)" ;;
     disks:*) ignored 'test(/_with_(vhost|nbd)/)' ;;
     bridges:*) ignored 'test(/^bridges::/)' ;;
+    servers:*) ignored 'test(/^servers::/)' --no-capture ;;
+    scripts:*) CAIRN_SCRIPT_RUNS=30 long -p cairn a_script_needs_no_sleep ;;
     browser:*) ignored 'test(/^ui::/)' --no-capture ;;
     hardware:*) ignored 'test(/^vm_changes::/)' ;;
     qemu-10:*)
@@ -146,7 +150,7 @@ run_round() {
         ignored 'test(/^upgrades::/)' --no-capture
       ;;
     processes:*)
-      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
+      ignored 'not test(/^ceph_|^(growth|real_guests|bridges|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
         --cargo-profile release --no-capture
       ;;
     *) echo "the part $1 has no command" >&2 && return 1 ;;

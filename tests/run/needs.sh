@@ -9,11 +9,11 @@ export CAIRN_VM_ACCEL=tcg
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/cairn
 
 # shellcheck disable=SC2034 # for tests/run/provide
-NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud ansible managed)
+NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script time gdb nftables guests rbd promtool schemathesis browser installer package cloud ansible managed server)
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(ansible|containers|real_guests|local_nodes|migration|operators|partial_faults|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
+VMS="$CLUSTER(ansible|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
 NETLINK='netlink::tests::the_kernel_understands|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -42,6 +42,7 @@ tests_of() {
     installer) echo "${CLUSTER}(ui::the_page_manages|whole_vms::imports::each)" ;;
     cloud) echo "${CLUSTER}real_guests::" ;;
     package) echo "${CLUSTER}debian::" ;;
+    server) echo "${CLUSTER}servers::" ;;
     ansible) echo "${CLUSTER}ansible::" ;;
     managed) echo "${CLUSTER}ansible::the_role" ;;
   esac
@@ -76,7 +77,7 @@ programs_of() {
     package) echo dpkg-shlibdeps:dpkg-dev lintian:lintian mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
     ansible) echo ansible-playbook:ansible-core openssl:openssl ;;
     managed) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap systemd-nspawn:systemd-container ;;
-    server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap ;;
+    server) echo dpkg-shlibdeps:dpkg-dev mmdebstrap:mmdebstrap systemd-nspawn:systemd-container dnsmasq:dnsmasq-base ;;
     cloud) echo mmdebstrap:mmdebstrap ssh:openssh-client curl:curl dnsmasq:dnsmasq-base ;;
     qemu-10) echo mmdebstrap:mmdebstrap patchelf:patchelf ;;
     linters) echo shellcheck:shellcheck flake8:flake8 mypy:mypy ;;
@@ -211,9 +212,15 @@ make_debian() {
 # Its machines reach no mirror.
 make_managed() { make_debian --include=python3 && : >result/etc/apt/sources.list; }
 
+make_virtio_initramfs() {
+  chroot result sh -c 'cd /lib/modules && mktirfs -m no -M no --include-modules=virtio_pci,virtio_blk -o /boot/initrd.img-* *'
+}
+
 make_server() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,needrestart,nftables,iproute2,qemu-system-x86 \
-    --include=lvm2,mdadm,procps,nfs-kernel-server
+    --include=lvm2,mdadm,procps,nfs-kernel-server,ifupdown,ifenslave,bridge-utils,systemd-resolved,iputils-ping \
+    --include=apparmor,swtpm &&
+    make_virtio_initramfs
 }
 
 # With NoCloud as its only data source, cloud-init asks no metadata service. Without random addresses, the
@@ -221,7 +228,7 @@ make_server() {
 make_cloud() {
   make_debian --include=linux-image-cloud-amd64,tiny-initramfs,udev,dbus,cloud-init,qemu-guest-agent,openssh-server \
     --include=sudo,ifupdown,iputils-ping,e2fsprogs --dpkgopt='path-exclude=/usr/share/'{doc,locale,man}'/*' &&
-    chroot result sh -c 'cd /lib/modules && mktirfs -m no -M no --include-modules=virtio_pci,virtio_blk -o /boot/initrd.img-* *' &&
+    make_virtio_initramfs &&
     printf 'datasource_list: [ NoCloud ]\nlocale: false\n' >result/etc/cloud/cloud.cfg.d/99_nocloud.cfg &&
     printf 'DefaultTimeoutStartSec=20min\nDefaultDeviceTimeoutSec=20min\n' >>result/etc/systemd/system.conf &&
     echo kernel.randomize_va_space=0 >result/etc/sysctl.d/emulated.conf &&
@@ -284,7 +291,7 @@ provide() {
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;
     package) [ -e "$debian/usr/sbin/sfdisk" ] || { is_root && fetch_from_apt "$debian" make_debian; } ;;
-    server) [ -e "$server/usr/sbin/exportfs" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
+    server) [ -e "$server/usr/bin/swtpm" ] || { is_root && fetch_from_apt "$server" make_server; } ;;
     managed) [ -e "$managed" ] || { is_root && fetch_from_apt "$managed" make_managed; } ;;
     cloud) [ -e "$cloud" ] || { is_root && fetch_from_apt "$cloud" make_cloud; } ;;
     ceph-clients) [ -e "$ceph_clients" ] || { is_root && fetch_from_apt "$ceph_clients" make_ceph_clients; } ;;

@@ -89,3 +89,17 @@ fn user_data_go_to_one_instance() {
     sh(host, "cairn vm set web --no-user-data");
     refused(host, "vm user-data web", "has no user data");
 }
+
+#[test]
+fn a_new_vm_has_a_generation_id_and_cpu_defences_and_is_warned_about_dns() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    let said = sh(host, &format!("cairn vm create web {SMALL} --dns 192.0.2.1 2>&1 && cairn vm start web"));
+    let (qemu, _) = crate::harness::vm::processes(host, "guest=")[0];
+    let line = std::fs::read_to_string(format!("/proc/{qemu}/cmdline")).unwrap();
+    assert_eq!(
+        [line.contains("vmgenid,"), line.contains("smep"), said.contains("ignore --dns")],
+        [true; 3],
+        "{line}"
+    );
+}
