@@ -96,6 +96,7 @@ impl Server<'_> {
         self.cairn("node vlan create n3 br0 30 --address 10.30.0.3/24");
         assert!(self.cairn("node interfaces n3").contains("10.30.0.3/24"));
         self.has_its_stack();
+        self.rolls_back();
         self.ok(&format!("systemctl restart {service}"));
         self.has_its_stack();
         self.cairn("node reboot n3");
@@ -103,7 +104,6 @@ impl Server<'_> {
         self.ok(&format!("systemctl is-active {service}"));
         self.has_its_stack();
         self.loses_a_link_under_a_vm();
-        self.rolls_back();
         for name in ["br0.30", "br0", "bond0.20", "bond0"] {
             self.cairn(&format!("node interface rm n3 {name}"));
         }

@@ -14,8 +14,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// Longest time until a tool has set a link up. networkd waits for its carrier first.
-const SETUP_MAX: Duration = Duration::from_secs(30);
-const INTERVAL: Duration = Duration::from_millis(500);
+const SETUP_MAX: Duration = Duration::from_secs(40);
+const STEADY: Duration = Duration::from_secs(4);
+const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The texts of a file, where it exists.
 #[derive(Clone, Serialize, Deserialize)]
@@ -36,11 +37,12 @@ pub struct Journal {
     pub up_after: Vec<String>,
     pub created: Option<String>,
     pub deleted: Option<String>,
-    /// Neither tool resets an MTU that is no longer configured.
-    pub mtus: Vec<(String, u32)>,
+    /// What the affected links had.
+    pub former: Vec<Expected>,
 }
 
 /// What a link must have afterwards. Both tools can report success without it.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Expected {
     pub name: String,
     pub ports: Vec<String>,
@@ -56,14 +58,14 @@ pub struct Change {
 }
 
 impl Expected {
+    fn missing_port(&self, network: &Network) -> Option<&String> {
+        self.ports.iter().find(|port| !network.ports(&self.name).any(|it| it.name == **port))
+    }
+
     fn lacks(&self, network: &Network) -> Option<String> {
         let name = &self.name;
         let Some(link) = network.link(name) else { return Some(format!("{name} was not created")) };
-        let port = self
-            .ports
-            .iter()
-            .find(|port| !network.ports(name).any(|it| it.name == **port))
-            .map(|it| format!("port {it}"));
+        let port = self.missing_port(network).map(|it| format!("port {it}"));
         let address =
             self.addresses.iter().find(|it| !link.has_address(it.address)).map(|it| format!("address {it}"));
         let gateway = self
@@ -80,15 +82,7 @@ impl Expected {
 impl Change {
     pub async fn apply(&self) -> Result<(), String> {
         self.journal.forward().await.map_err(|error| error.to_string())?;
-        let until = Instant::now() + SETUP_MAX;
-        loop {
-            let network = read_network().await.map_err(|error| error.to_string())?;
-            match self.expected.as_ref().and_then(|expected| expected.lacks(&network)) {
-                None => return Ok(()),
-                Some(lack) if Instant::now() > until => return Err(lack),
-                Some(_) => tokio::time::sleep(INTERVAL).await,
-            }
-        }
+        self.journal.settle(self.expected.as_slice()).await
     }
 }
 
@@ -166,11 +160,19 @@ impl Journal {
                     .map_err(|error| BridgeError::File(file.path.clone(), error))?,
             ));
         }
-        self.take_down(&self.up_after, self.created.as_ref()).await;
+        let all: Vec<String> = self
+            .up_after
+            .iter()
+            .chain(self.up_before.iter().filter(|link| !self.up_after.contains(link)))
+            .cloned()
+            .collect();
+        self.take_down(&all, self.created.as_ref()).await;
+        let was_unwritten = staged.is_empty();
         let written = staged.into_iter().try_for_each(|(path, staged)| {
             staged.commit().map_err(|error| BridgeError::File(path.clone(), error))
         });
-        for (link, mtu) in &self.mtus {
+        // Neither tool resets an MTU that is no longer configured.
+        for (link, mtu) in self.former.iter().filter_map(|it| Some((&it.name, it.mtu?))) {
             attempt("ip", &["link", "set", "dev", link, "mtu", &mtu.to_string()]).await;
         }
         if self.tool == Tool::Networkd {
@@ -178,11 +180,48 @@ impl Journal {
         }
         for link in &self.up_before {
             match self.tool {
-                Tool::Ifupdown => attempt("ifup", &["--force", "--ignore-errors", link]).await,
-                Tool::Networkd => attempt("networkctl", &["reconfigure", link]).await,
+                // With --force, a VLAN would set its parent up a second time, which takes the cards of a bond down.
+                Tool::Ifupdown => attempt("ifup", &["--ignore-errors", link]).await,
+                Tool::Networkd if was_unwritten => attempt("networkctl", &["reconfigure", link]).await,
+                Tool::Networkd => {}
             }
         }
+        if let Err(lack) = self.settle(&self.former).await {
+            tracing::error!("the former network configuration is back, but {lack}");
+        }
         written
+    }
+
+    /// Waits until links have what is expected, and keep it. networkd works in the background, and gives a link up for good if
+    /// its carrier goes at the wrong moment, as it does while the cards of a bond restart.
+    async fn settle(&self, expected: &[Expected]) -> Result<(), String> {
+        let begun = Instant::now();
+        let (mut whole_since, mut nudged) = (None, begun);
+        loop {
+            let network = read_network().await.map_err(|error| error.to_string())?;
+            let lacks: Vec<_> = expected.iter().filter_map(|it| Some((it, it.lacks(&network)?))).collect();
+            match lacks.first() {
+                None if self.tool == Tool::Ifupdown
+                    || whole_since.get_or_insert_with(Instant::now).elapsed() > STEADY =>
+                {
+                    return Ok(());
+                }
+                None => nudged = Instant::now(),
+                Some((_, lack)) if begun.elapsed() > SETUP_MAX => return Err(lack.clone()),
+                Some(_) => whole_since = None,
+            }
+            if self.tool == Tool::Networkd && nudged.elapsed() > SETUP_MAX / 4 {
+                for (link, _) in lacks {
+                    attempt(
+                        "networkctl",
+                        &["reconfigure", link.missing_port(&network).unwrap_or(&link.name)],
+                    )
+                    .await;
+                }
+                nudged = Instant::now();
+            }
+            tokio::time::sleep(INTERVAL).await;
+        }
     }
 }
 

@@ -141,6 +141,10 @@ fn own_file(name: &str, extension: &str) -> PathBuf {
     format!("{DIRECTORY}/00-cairn-{name}.{extension}").into()
 }
 
+fn defines(text: &str, name: &str) -> bool {
+    Unit::parse(text).pairs("NetDev").any(|it| it == ("Name", name))
+}
+
 impl Units {
     pub fn new(files: &Files, matches: &BTreeMap<String, PathBuf>) -> Units {
         Units { files: files.clone(), matches: matches.clone() }
@@ -157,7 +161,12 @@ impl Units {
         let mut unit = Unit::parse(self.files.get(&path).map_or("", String::as_str));
         // A card that is matched by its hardware may get another name.
         let (key, value) = match unit.pairs("Match").collect::<Vec<_>>()[..] {
-            [(_, value)] if value.contains([' ', '*', '?', '[', '!']) => ("Name", name.to_owned()),
+            [(_, value)]
+                if self.files.values().any(|text| defines(text, name))
+                    || value.contains([' ', '*', '?', '[', '!']) =>
+            {
+                ("Name", name.to_owned())
+            }
             [("MACAddress" | "PermanentMACAddress", value)] => ("PermanentMACAddress", value.to_owned()),
             [("Path", value)] => ("Path", value.to_owned()),
             _ => ("Name", name.to_owned()),
@@ -261,7 +270,7 @@ impl Configuration for Units {
 
     fn remove(&mut self, name: &str, lowers: &[String]) -> Result<(), String> {
         let count = self.files.len();
-        self.files.retain(|_, text| !Unit::parse(text).pairs("NetDev").any(|it| it == ("Name", name)));
+        self.files.retain(|_, text| !defines(text, name));
         if self.files.len() == count {
             return Err(format!(
                 "no .netdev file in {DIRECTORY} defines {name}: remove it where it was created"

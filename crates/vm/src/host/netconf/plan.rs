@@ -430,10 +430,13 @@ impl<'a> Draft<'a> {
     }
 
     fn change(&self, system: &System, tool: Tool) -> Result<Change, String> {
+        // A bridge of the node agent has its card's MAC address, and may have matched its file by that.
+        let mut matches = system.matches.clone();
+        matches.retain(|link, _| self.device.is_none() || link != self.name);
         let open = || -> Box<dyn Configuration> {
             match tool {
                 Tool::Ifupdown => Box::new(Interfaces::new(&system.ifupdown)),
-                Tool::Networkd => Box::new(Units::new(&system.networkd, &system.matches)),
+                Tool::Networkd => Box::new(Units::new(&system.networkd, &matches)),
             }
         };
         let (name, before, mut after) = (self.name.to_owned(), open(), open());
@@ -456,7 +459,11 @@ impl<'a> Draft<'a> {
             up_after: known(&*after),
             created: self.device.as_ref().map(|_| name.clone()),
             deleted: matches!(self.operation, Operation::Remove | Operation::Convert).then(|| name.clone()),
-            mtus: links.iter().map(|link| (link.name.clone(), link.mtu)).collect(),
+            former: links
+                .iter()
+                .filter(|link| self.device.is_none() || link.name != name)
+                .map(|link| present(self.network, link))
+                .collect(),
             files,
         };
         let expected = (*self.operation != Operation::Remove || self.heir.is_some()).then(|| Expected {
@@ -480,6 +487,16 @@ impl<'a> Draft<'a> {
             restarts,
         };
         Ok(Change { journal, expected, preview })
+    }
+}
+
+fn present(network: &Network, link: &Link) -> Expected {
+    Expected {
+        name: link.name.clone(),
+        ports: network.ports(&link.name).map(|port| port.name.clone()).collect(),
+        addresses: link.assigned(),
+        gateways: network.gateways_of(&link.name),
+        mtu: Some(link.mtu),
     }
 }
 
