@@ -9,7 +9,7 @@ use serde_json::Value;
 use std::any::TypeId;
 use std::ffi::OsString;
 use std::path::PathBuf;
-use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, ObjectBuilder, Type};
+use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{RefOr, Schema};
 
 /// An option whose value is a file on the command line, and that file's text in the API. Audit entries have `FILE`.
@@ -193,12 +193,17 @@ pub(crate) fn schema(parser: &Command) -> RefOr<Schema> {
         let choices: Vec<String> =
             arg.get_possible_values().iter().map(|value| value.get_name().into()).collect();
         let value = ObjectBuilder::new().description(Some(help));
-        let value =
-            match is::<bool>(arg) && choices.iter().all(|it| it.parse::<bool>().is_ok()) || is_flag(arg) {
-                true => value.schema_type(Type::Boolean),
-                false if choices.is_empty() => value.schema_type(crate::value_type::of(arg)),
-                false => value.schema_type(Type::String).enum_values(Some(choices)),
-            };
+        let value = if is_flag(arg) {
+            value.schema_type(Type::Boolean)
+        } else if choices.is_empty() {
+            value.schema_type(crate::value_type::of(arg))
+        } else if choices == ["true", "false"] {
+            // Release 0.2.0 has described only the strings.
+            let forms: [Value; 4] = [true.into(), false.into(), "true".into(), "false".into()];
+            value.schema_type(SchemaType::from_iter([Type::Boolean, Type::String])).enum_values(Some(forms))
+        } else {
+            value.schema_type(Type::String).enum_values(Some(choices))
+        };
         object = match is_list(arg) {
             true => object.property(&name, ArrayBuilder::new().items(value)),
             false => object.property(&name, value),
