@@ -15,6 +15,7 @@ from pathlib import Path
 
 from .history import History, write_costs
 from .run import BuildFailed, Run
+from .schedule import Lane
 from .suite import Suite
 
 # .ci/run then builds from scratch.
@@ -47,7 +48,8 @@ def summarise(run: Run) -> None:
     section("Stopped at the end of the budget, and required in the next run", run.stopped)
     if run.budget and run.waiting:
         jobs = [job for job in run.steps if job.is_required] + run.waiting
-        runs = run.scheduler.runs_for(jobs, run.budget)
+        # Cargo's times are those of this run, which may have been cold. After `--build` it has nothing to do.
+        runs = run.scheduler.runs_for((job for job in jobs if job.lane is not Lane.CARGO), run.budget)
         print(f"\nAt this budget they take {runs or 'more than 20'} more runs.")
     section("Failed", run.failed)
     print("", *run.notes, f"The output of each job is in {run.work}", sep="\n")
