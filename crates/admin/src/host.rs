@@ -58,7 +58,9 @@ pub async fn ask<T: DeserializeOwned>(
     if !mon.nodes().await?.nodes.contains_key(node) {
         return Err(missing(format!("there is no machine {node}: `cairn node ls` lists them")));
     }
-    let silent = |why: &str| Refused::Later(format!("cannot ask {node}: {why}"));
+    let silent = |why: &str| {
+        Refused::Later(format!("cannot ask {node}: {why}; `cairn node ls` shows whether it is on"))
+    };
     let stream =
         mon.host_service(node, serde_json::to_vec(request)?.into()).await?.map_err(|why| silent(&why))?;
     let (mut stream, mut line) = (BufReader::new(stream), Vec::new());

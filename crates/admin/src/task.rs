@@ -83,7 +83,7 @@ async fn unless_silent<T>(
 pub(crate) async fn outcome(session: &Session, id: TaskId) -> anyhow::Result<Output> {
     let spinner = spinner();
     loop {
-        let Task { node, state, .. } = &find(session, id).await?;
+        let Task { node, state, work, .. } = &find(session, id).await?;
         match state {
             TaskState::Waiting => spinner.set_message(format!("task {id} waits for {node}")),
             TaskState::Running { progress, .. } => {
@@ -91,6 +91,9 @@ pub(crate) async fn outcome(session: &Session, id: TaskId) -> anyhow::Result<Out
             }
             TaskState::Ended { outcome: Outcome::Done(output), .. } => return Ok(output.clone()),
             TaskState::Ended { outcome: Outcome::Failed(why), .. } => bail!("{node}: {why}"),
+            TaskState::Ended { outcome: Outcome::Stopped, .. } if matches!(work, Work::EditNetwork(_)) => {
+                bail!("task {id} was stopped: {node} rolls an unfinished change back")
+            }
             TaskState::Ended { outcome: Outcome::Stopped, .. } => bail!("task {id} was stopped"),
             TaskState::Ended { outcome: Outcome::Expired, .. } => {
                 bail!(

@@ -21,7 +21,7 @@ impl Server<'_> {
             self.ok("cairn backup restore v --as copy >/dev/null 2>&1; grep -c /mnt/cairn/nas /proc/mounts"),
             "1\n"
         );
-        self.ok("cairn backup target rm nas; ! grep /mnt/cairn/nas /proc/mounts");
+        self.ok("cairn backup target rm nas; rmdir /mnt/cairn");
     }
 
     fn runs_a_confined_tpm(&self) {
@@ -34,9 +34,11 @@ impl Server<'_> {
         self.cairn("vm stop v");
         self.ok("DPKG_MAINTSCRIPT_PACKAGE=cairn sh /postinst configure");
         soon("the VM runs", || self.first.run(&["vm", "start", "v"]).status.success());
-        self.ok(
-            "grep enforce /proc/$(pgrep -x swtpm)/attr/current; ls /var/lib/cairn/run/vm/*/tpm2-00.permall",
-        );
+        soon("the TPM has a state", || {
+            self.run("find /var/lib/cairn -name tpm2-00.permall | grep .").is_ok()
+        });
+        let profile = self.ok("cat /proc/$(pgrep -nx swtpm)/attr/current");
+        assert_eq!(profile.trim(), "swtpm (enforce)");
     }
 }
 

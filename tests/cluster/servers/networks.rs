@@ -90,6 +90,7 @@ impl Server<'_> {
         let files = self.ok(FILES);
         assert!(self.cairn("node bond create n3 bond0 --port eth0,eth1 --dry-run").contains("+++ /etc/"));
         assert_eq!(self.ok(FILES), files);
+        self.refuses("node interface set n3 eth1 --address 10.77.0.1/24", "n1 has the address");
         self.cairn("node bond create n3 bond0 --port eth0,eth1");
         self.cairn("node vlan create n3 bond0 20 --address 10.20.0.3/24");
         self.cairn("node bridge create n3 br0 --port bond0 --vlan-aware --vlans 10-99");

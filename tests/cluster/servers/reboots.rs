@@ -32,6 +32,7 @@ fn a_rolling_reboot_under_a_writing_guest_restarts_no_vm() {
     let begun = first.json(&["node", "reboot", "--all"]);
     assert_eq!(begun["nodes"], serde_json::json!(["n2", "n3", "n1"]));
     second.refused(&["node", "reboot", "n3"], "is still to reboot");
+    first.refused(&["node", "maintenance", "on", "n3"], "is still to reboot");
     for host in [&all[1], &all[2], first] {
         soon("the next machine boots", || boots(host) == 2);
     }
@@ -43,6 +44,7 @@ fn a_rolling_reboot_under_a_writing_guest_restarts_no_vm() {
 
     first.ok(&["node", "poweroff", "n3"]);
     soon("it is off", || machines[2].try_wait().unwrap().is_some());
+    first.refused(&["node", "reboot", "n3"], "n3 is down");
     first.refused(&["node", "reboot", "n2"], "cannot do without n2");
     let (_, same, more) = next(all, first);
     assert_eq!((same, up_since()), (boot, before), "{}", first.ok(&["vm", "history", "web"]));

@@ -150,7 +150,7 @@ impl Action for Remove {
             );
         }
         admin.change(VmScheduleCommand::RemoveTarget(name.clone()).into()).await?;
-        if let Some(Err(error)) = known.filter(|it| it.nfs.is_some()).map(|it| nfs::unmount(&it.path)) {
+        if let Some(Err(error)) = known.filter(|it| it.nfs.is_some()).map(|it| nfs::remove(&it.path)) {
             progress::note(&format!("its export is still mounted: {error}"));
         }
         let text = format!(

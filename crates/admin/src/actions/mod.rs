@@ -25,6 +25,7 @@ pub mod node_check;
 pub mod notify;
 pub mod osd;
 pub mod osd_disk;
+mod outage;
 pub mod peer;
 pub mod pg;
 pub mod pool;

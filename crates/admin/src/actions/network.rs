@@ -1,6 +1,7 @@
 //! Addresses, bonds and VLANs of machines, and the network for migrations.
 
 use super::node::begin;
+use super::outage::outage_under_way;
 use super::prelude::*;
 use crate::host::{self, HostRequest};
 use crate::task;
@@ -101,13 +102,9 @@ impl On {
             risks.find(|risk| matches!(risk, StopRisk::Pool { .. } | StopRisk::Quorum { .. })),
             admin.mon().vms().await?,
         );
-        let tasks = admin.mon().tasks(None).await?;
-        let outage = format!("{node} is off the cluster's network for some seconds");
-        let why = if let Some((id, task)) = tasks
-            .iter()
-            .find(|(_, it)| it.is_open() && matches!(it.work, Work::Power(_) | Work::EditNetwork(_)))
-        {
-            format!("{outage}, and task {id} is still to {}: wait for it, or add --force", task.work)
+        let outage = format!("{node} would be off the cluster's network for some seconds");
+        let why = if let Some(other) = outage_under_way(admin).await? {
+            format!("{outage}, and {other}, or add --force")
         } else if let Some((vm, _)) = state.vms.iter().find(|(_, vm)| vm.placement.occupies() == Some(node)) {
             format!(
                 "{outage}, so VM {vm} may fail over: run `cairn node maintenance on {node}` first, or add --force"
@@ -127,6 +124,26 @@ impl On {
         Ok(())
     }
 
+    /// Both machines would answer for such an address. On a bridge without a port they do not meet.
+    async fn check_addresses(&self, admin: &Admin, settings: &Settings) -> anyhow::Result<()> {
+        for other in admin.mon().node_reports().await?.iter().filter(|it| it.name != self.node) {
+            let Some(report) = &other.report else { continue };
+            let has_port =
+                |name: &String| report.interfaces.iter().any(|it| it.master.as_ref() == Some(name));
+            let connected = report.interfaces.iter().filter(|it| it.kind != "bridge" || has_port(&it.name));
+            for taken in connected.flat_map(|it| &it.addresses).filter_map(|it| it.parse::<Cidr>().ok()) {
+                if settings.addresses.iter().flatten().any(|it| it.address == taken.address) {
+                    bail!(
+                        "{} has the address {}: choose another, or add --force if the networks are separate",
+                        other.name,
+                        taken.address
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Shows a change, and has the machine make it.
     pub async fn edit(
         &self,
@@ -139,6 +156,9 @@ impl On {
         edit.check().map_err(invalid)?;
         self.refuse_local(admin).await?;
         admin.require_level_3("this change of a network").await?;
+        if !self.force {
+            self.check_addresses(admin, &edit.settings).await?;
+        }
         let (preview, _): (Preview, _) =
             host::ask(admin.mon(), node, &HostRequest::Preview(edit.clone())).await?;
         if preview.interrupts_cluster {

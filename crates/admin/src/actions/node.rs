@@ -1,5 +1,6 @@
 //! Machines and their tasks.
 
+use super::outage::refuse_during_reboot;
 use super::prelude::*;
 use super::vm_wait::wait_for_vms;
 use crate::document::machines::machines;
@@ -66,6 +67,7 @@ impl Action for Maintenance {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let (node, on) = (&self.node, self.state == State::On);
+        refuse_during_reboot(admin, node).await?;
         admin.change(Request::Node(NodeCommand::Maintenance { name: node.clone(), on })).await?;
         let stuck = match (on, admin.waits()) {
             (true, true) => wait_for_vms(&admin.session, node).await?,

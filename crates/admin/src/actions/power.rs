@@ -1,6 +1,7 @@
 //! Reboots machines and powers them off. A node agent runs the job, since the caller's machine may be among them.
 
 use super::node::begin;
+use super::outage::outage_under_way;
 use super::prelude::*;
 use super::vm_wait::other_processor;
 use crate::document::machines::machines;
@@ -25,6 +26,21 @@ fn is_up(status: &NodeStatus) -> bool {
     status.report.is_some() && Duration::from_millis(status.silent_ms) <= SILENT_MAX
 }
 
+async fn reports_again(admin: &Admin, status: &NodeStatus) -> anyhow::Result<bool> {
+    let begun = Instant::now();
+    while Duration::from_millis(status.silent_ms) + begun.elapsed() < SETTLE_MAX {
+        sleep(INTERVAL).await;
+        let waited = begun.elapsed();
+        let is_new = |it: &NodeStatus| {
+            it.name == status.name && it.report.is_some() && Duration::from_millis(it.silent_ms) < waited
+        };
+        if admin.mon().node_reports().await?.iter().any(is_new) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The machines as they are now. The caller's own comes last.
 async fn turns(admin: &Admin, only: Option<&HostName>) -> anyhow::Result<(Vec<Turn>, Vec<NodeStatus>)> {
     let (is_chosen, begun) =
@@ -37,9 +53,13 @@ async fn turns(admin: &Admin, only: Option<&HostName>) -> anyhow::Result<(Vec<Tu
         reports = admin.mon().node_reports().await?;
     }
     let (machines, map, mut turns) = (machines(admin.mon()).await?, admin.mon().osd_map().await?, Vec::new());
+    let checks = admin.mon().node_stop_checks().await?;
     for status in reports.iter().filter(is_chosen) {
         let node = status.name.clone();
-        let boot = status.report.as_ref().filter(|_| is_up(status)).and_then(|report| report.boot);
+        // The last report of a machine that was just switched off is still fresh.
+        let is_off = checks.get(node.as_str()).is_some_and(|check| check.is_down)
+            && !reports_again(admin, status).await?;
+        let boot = status.report.as_ref().filter(|_| is_up(status) && !is_off).and_then(|report| report.boot);
         let boot = boot.with_context(|| {
             format!("{node} is down, or its node agent does not report: see `cairn node show {node}`")
         })?;
@@ -122,14 +142,8 @@ async fn run(admin: &Admin, only: Option<&HostName>, stays_off: bool, is_forced:
         return Err(missing("there is no such machine: `cairn node ls` lists them".to_owned()));
     };
     if !is_forced {
-        if let Some((id, other)) = admin
-            .mon()
-            .tasks(None)
-            .await?
-            .iter()
-            .find(|(_, it)| it.is_open() && matches!(it.work, Work::Power(_)))
-        {
-            bail!("task {id} is still to {}: wait for it, or run `cairn task stop {id}`", other.work);
+        if let Some(other) = outage_under_way(admin).await? {
+            bail!(other);
         }
         check(admin, &turns).await?;
     }
@@ -153,6 +167,7 @@ async fn run(admin: &Admin, only: Option<&HostName>, stays_off: bool, is_forced:
             if stays_off { "powers off" } else { "reboots" }
         )
     } else {
+        progress::show(&format!("Task {task} has begun. It goes on after Ctrl-C."));
         task::wait_through_outage(&admin.session, task, STALLED_MAX).await?;
         match stays_off {
             true => {

@@ -39,8 +39,21 @@ fn run(command: &[&str]) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn lock_file(path: &str) -> String {
+    format!("{path}.lock~")
+}
+
+/// Detaches an export for good, and removes its mount point if that is empty.
+pub fn remove(path: &str) -> anyhow::Result<()> {
+    unmount(path)?;
+    if std::fs::remove_dir(path).is_ok() {
+        let _ = std::fs::remove_file(lock_file(path));
+    }
+    Ok(())
+}
+
 /// Detaches an export. Open files stay usable.
-pub fn unmount(path: &str) -> anyhow::Result<()> {
+fn unmount(path: &str) -> anyhow::Result<()> {
     match mounted(path)? {
         Some((_, true)) => run(&["umount", "--lazy", "--no-canonicalize", "--internal-only", path]),
         _ => Ok(()),
@@ -69,7 +82,7 @@ pub fn mount(export: &NfsExport, path: &str) -> anyhow::Result<()> {
             "the NFS client is not installed: apt install nfs-common"
         );
         std::fs::create_dir_all(Path::new(path).with_file_name(""))?;
-        let (lock, begun) = (File::create(format!("{path}.lock~"))?, Instant::now());
+        let (lock, begun) = (File::create(lock_file(path))?, Instant::now());
         while lock.try_lock().is_err() {
             ensure!(begun.elapsed() < PATIENCE, "another process still waits for the server");
             std::thread::sleep(PATIENCE / 300);

@@ -76,6 +76,11 @@ impl Network {
         self.routes.iter().filter(|route| route.uses(link)).all(Route::is_plain)
     }
 
+    /// The destinations of the routes through a link that `ip route add` has made.
+    pub fn manual_routes<'a>(&'a self, link: &'a str) -> impl Iterator<Item = &'a str> {
+        self.routes.iter().filter(move |route| route.uses(link)).filter_map(Route::manual_destination)
+    }
+
     /// The default gateways, with their links.
     pub fn gateways(&self) -> impl Iterator<Item = (IpAddr, &Link)> {
         let default = self.routes.iter().filter(|route| route.is_default());

@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-/// Fields that `ip route add` takes back, with its words for them.
+/// Fields that `ip route add` accepts, with its words for them.
 const ARGUMENTS: [(&str, &str); 9] = [
     ("from", "from"),
     ("tos", "tos"),
@@ -65,6 +65,11 @@ impl Route {
 
     pub fn is_default(&self) -> bool {
         self.dst.ends_with("/0") && !self.others.contains_key("table")
+    }
+
+    /// Its destination, if `ip route add` has made it. `ip` prints no protocol for these.
+    pub fn manual_destination(&self) -> Option<&str> {
+        (!self.is_default() && !self.others.contains_key("protocol")).then_some(&self.dst)
     }
 
     pub fn uses(&self, link: &str) -> bool {

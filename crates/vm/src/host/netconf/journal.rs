@@ -64,7 +64,11 @@ impl Expected {
 
     fn lacks(&self, network: &Network) -> Option<String> {
         let name = &self.name;
-        let Some(link) = network.link(name) else { return Some(format!("{name} was not created")) };
+        let Some(link) = network.link(name) else {
+            return Some(format!(
+                "{name} was not created: the kernel may lack its driver; see `journalctl` on that machine"
+            ));
+        };
         let port = self.missing_port(network).map(|it| format!("port {it}"));
         let address =
             self.addresses.iter().find(|it| !link.has_address(it.address)).map(|it| format!("address {it}"));
@@ -102,6 +106,12 @@ async fn attempt(program: &'static str, arguments: &[&str]) {
     }
 }
 
+async fn delete(device: Option<&String>) {
+    if let Some(device) = device {
+        attempt("ip", &["link", "delete", "dev", device]).await;
+    }
+}
+
 fn present(file: &FileChange) -> Option<String> {
     fs::read_to_string(&file.path).ok()
 }
@@ -113,9 +123,23 @@ impl Journal {
             // `ifup` fails at an address that is there.
             attempt("ip", &["address", "flush", "dev", link, "scope", "global"]).await;
         }
-        if let Some(device) = device {
-            attempt("ip", &["link", "delete", "dev", device]).await;
+        if self.deletes_early() {
+            delete(device).await;
         }
+    }
+
+    /// networkd gives a port up if its master goes while the files still name it. A bridge of the node agent has to make
+    /// room for the new one.
+    fn deletes_early(&self) -> bool {
+        self.tool == Tool::Ifupdown || self.created == self.deleted
+    }
+
+    async fn reload(&self, device: Option<&String>) -> Result<(), ProgramError> {
+        let reloaded = run("networkctl", &["reload"]).await;
+        if !self.deletes_early() {
+            delete(device).await;
+        }
+        reloaded
     }
 
     async fn forward(&self) -> Result<(), BridgeError> {
@@ -124,7 +148,7 @@ impl Journal {
             write(path, after.as_deref()).map_err(|error| BridgeError::File(path.clone(), error))?;
         }
         if self.tool == Tool::Networkd {
-            return Ok(run("networkctl", &["reload"]).await?);
+            return Ok(self.reload(self.deleted.as_ref()).await?);
         }
         for link in &self.up_after {
             run("ifup", &[link]).await?;
@@ -176,7 +200,7 @@ impl Journal {
             attempt("ip", &["link", "set", "dev", link, "mtu", &mtu.to_string()]).await;
         }
         if self.tool == Tool::Networkd {
-            run("networkctl", &["reload"]).await?;
+            self.reload(self.created.as_ref()).await?;
         }
         for link in &self.up_before {
             match self.tool {

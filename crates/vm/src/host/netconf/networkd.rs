@@ -5,6 +5,7 @@ use crate::host::bridges::plan::range;
 use cairn_mon_api::network_edit::{Device, Settings};
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub const DIRECTORY: &str = "/etc/systemd/network";
@@ -105,6 +106,26 @@ impl Unit {
         (self.take(NETWORK, |key, _| !OF_LINK.contains(&key)), Unit(sections))
     }
 
+    /// A default route with options, such as a metric, keeps them.
+    fn set_gateways(&mut self, mut gateways: Vec<IpAddr>) {
+        let is_special = |line: &String| {
+            matches!(pair(line), ("Destination", to) if !to.ends_with("/0")) || pair(line).0 == "Table"
+        };
+        self.0.retain_mut(|(name, lines)| {
+            if name != "Route" || lines.iter().any(is_special) {
+                return true;
+            }
+            let has_options = lines.len() > 1;
+            let Some(line) = lines.iter_mut().find(|line| has_options && pair(line).0 == "Gateway") else {
+                return false;
+            };
+            let is_v6 = line.contains(':') || pair(line).1 == "_ipv6ra";
+            let successor = gateways.iter().position(|it| it.is_ipv6() == is_v6);
+            successor.map(|at| *line = format!("Gateway={}", gateways.remove(at))).is_some()
+        });
+        self.set(NETWORK, "Gateway", gateways);
+    }
+
     fn configure(&mut self, Settings { addresses, gateways, dns, mtu }: &Settings) {
         if let Some(addresses) = addresses {
             self.0.retain(|(name, _)| name != "Address");
@@ -119,13 +140,7 @@ impl Unit {
             let left = ["ipv4", "ipv6"].into_iter().find(goes_on);
             self.set(NETWORK, "DHCP", left);
         }
-        if let Some(gateways) = gateways {
-            let is_special = |line: &String| {
-                matches!(pair(line), ("Destination", to) if !to.ends_with("/0")) || pair(line).0 == "Table"
-            };
-            self.0.retain(|(name, lines)| name != "Route" || lines.iter().any(is_special));
-            self.set(NETWORK, "Gateway", gateways);
-        }
+        gateways.iter().for_each(|gateways| self.set_gateways(gateways.clone()));
         dns.iter().for_each(|dns| self.set(NETWORK, "DNS", dns));
         mtu.iter().for_each(|mtu| self.set("Link", "MTUBytes", [mtu]));
     }

@@ -411,7 +411,7 @@ impl<'a> Draft<'a> {
         Ok(all)
     }
 
-    fn warnings(&self, system: &System) -> Vec<String> {
+    fn warnings(&self, system: &System, restarts: &[String]) -> Vec<String> {
         let (name, mut warnings) = (self.name, Vec::new());
         if let Some(Device::Bridge { port: Some(port), vlans: Some(_) }) = &self.device {
             let rivals = self.network.vlans(port);
@@ -419,6 +419,13 @@ impl<'a> Draft<'a> {
                 format!("{} takes the frames of its VLAN, so VMs on {name} cannot use that VLAN", it.name)
             }));
         }
+        let is_written =
+            |to: &str| system.ifupdown.values().chain(system.networkd.values()).any(|text| text.contains(to));
+        let unwritten =
+            restarts.iter().flat_map(|link| self.network.manual_routes(link)).filter(|to| !is_written(to));
+        warnings.extend(
+            unwritten.map(|to| format!("the route to {to} is in no configuration file, and may be lost")),
+        );
         let unplugged = self.lowers.iter().filter(|link| self.device.is_some() && link.has("NO-CARRIER"));
         warnings.extend(unplugged.map(|link| format!("{} has no link", link.name)));
         if self.settings.mtu > self.source.map(|link| link.mtu)
@@ -483,7 +490,7 @@ impl<'a> Draft<'a> {
             tool: if tool == Tool::Ifupdown { "ifupdown" } else { "systemd-networkd" }.to_owned(),
             diff: journal.files.iter().map(diff).collect(),
             interrupts_cluster: links.iter().any(|link| system.used.iter().any(|it| link.has_address(*it))),
-            warnings: self.warnings(system),
+            warnings: self.warnings(system, &restarts),
             restarts,
         };
         Ok(Change { journal, expected, preview })

@@ -22,7 +22,8 @@ fn link(name: &str, mut more: Value) -> Value {
 fn system(owner: Owner, more: &[Value]) -> System {
     let cards =
         [link("e0", json!({"addr_info": [{"local": "10.1.0.2", "prefixlen": 24}]})), link("e1", json!({}))];
-    let routes = r#"[{"dst": "default", "gateway": "10.1.0.1", "dev": "e0"}]"#;
+    let routes = r#"[{"dst": "default", "gateway": "10.1.0.1", "dev": "e0"}, {"dst": "10.8.0.0/16", "dev": "e0"},
+        {"dst": "10.9.0.0/16", "gateway": "10.1.0.9", "dev": "e0"}]"#;
     System {
         network: Network::parse(&json!([&cards, more].concat()).to_string(), routes, "").unwrap(),
         ruleset: String::new(),
@@ -105,6 +106,10 @@ iface bond0 inet6 auto
             ["e0", "e0 e1 bond0"]
         );
         assert!(change.preview.interrupts_cluster);
+        assert_eq!(
+            change.preview.warnings,
+            ["the route to 10.8.0.0/16 is in no configuration file, and may be lost"]
+        );
     }
 }
 
@@ -124,6 +129,14 @@ fn networkd_gets_a_copy_of_a_file_that_the_bond_would_match_too() {
         "{}",
         texts[2]
     );
+}
+
+#[test]
+fn a_new_gateway_keeps_the_metric_of_its_route() {
+    let mut system = system(Owner::Driven(Tool::Networkd), &[]);
+    let unit = |gateway| format!("[Match]\nName=e0\n\n[Route]\nGateway={gateway}\nMetric=50\n");
+    system.networkd.insert(UNIT.into(), unit("10.1.0.1"));
+    assert_eq!(planned(&system, &set("e0", "", "10.1.0.254")).1, [unit("10.1.0.254")]);
 }
 
 #[test]
