@@ -72,9 +72,12 @@ impl Tasks {
         }
         if is_resumed && !job.work.is_repeatable() {
             job.step = Step::Telling;
-            let why =
-                "the node agent of the machine ended before the task did; look what is there, and ask again";
-            return effects.push(Effect::End(id, Err(why.to_owned())));
+            let advice = match job.work {
+                Work::EditNetwork(_) => "an unfinished change is rolled back",
+                _ => "look what is there, and ask again",
+            };
+            let why = format!("the node agent of the machine ended before the task did; {advice}");
+            return effects.push(Effect::End(id, Err(why)));
         }
         job.step = Step::Working;
         effects.push(Effect::Work(id, job.work.clone()));
