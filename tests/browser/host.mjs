@@ -58,7 +58,7 @@ test('only an admin gets a shell, only where it is on, and the audit log has it'
 test('a log of another machine stays text', () => visit('/machines', async (page) => {
   appendFileSync('../n3/cluster/log/mgr.n3.log', `\x1b[2J${MARKUP}\n`);
   await page.goto('/machine?name=n3&tab=logs');
-  await page.getByLabel('Source').selectOption('mgr.n3');
+  await page.getByRole('combobox', { name: 'Source' }).selectOption('mgr.n3');
   await page.getByText(`\\u{1b}[2J${MARKUP}`).waitFor();
   assert.equal(await page.locator('u').count(), 0);
 }));
