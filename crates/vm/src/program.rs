@@ -94,7 +94,7 @@ pub async fn run(
     output(program, package, arguments, input).await.map(drop)
 }
 
-/// Like [`run`]. Returns what the program has printed.
+/// Runs a program with this input, and returns what it has printed.
 pub async fn output(
     program: &'static str,
     package: &'static str,
