@@ -120,6 +120,15 @@ impl Drop for Debian<'_> {
 pub fn package() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let script = root.join("package");
-    let path = tools::succeed(script.to_str().unwrap(), &["--program", super::program().to_str().unwrap()]);
+    // Beside other tests, xz takes minutes for an unoptimised program.
+    let path = tools::succeed(
+        "env",
+        &[
+            "DPKG_DEB_COMPRESSOR_TYPE=gzip",
+            script.to_str().unwrap(),
+            "--program",
+            super::program().to_str().unwrap(),
+        ],
+    );
     root.join(path.trim())
 }
