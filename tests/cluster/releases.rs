@@ -86,8 +86,8 @@ fn catch_up(mut clusters: Released) {
     clusters.start(&[&MACHINES[..], &[FAR]].concat());
     let killed_ms = document(clusters.release, "interrupted.json")["killed_s"].as_u64().unwrap() * 1000;
     for pool in POOLS {
-        // The mgr would do this only after an hour.
-        clusters.ok(&format!("image trash purge {pool}"));
+        // The mgr's first purge may hold the image just now.
+        soon("the trash is purged", || clusters.run(&format!("image trash purge {pool}")).status.success());
         assert_eq!(clusters.json(&format!("image trash ls {pool}")), json!([]));
         soon("the schedule runs by itself", || is_mirrored(&clusters, pool));
         // The old snapshot stays until the mirror has a newer one.
