@@ -52,11 +52,7 @@ fn serves_on(hosts: &Hosts, what: &str, fault: impl Fn(&Host, &Host, &Host) -> O
     if let Some(words) = fault(first, second, client) {
         let status = client
             .wait_for(&words, |status| says(status, "NETWORK_FAULT", &words) && status["osd"]["up"] == 2);
-        // The details may name it as one end of a faulty path on the cluster network.
-        for part in ["summary", "next_step"] {
-            let text = check(&status, "NETWORK_FAULT")[part].as_str().unwrap().to_owned();
-            assert!(!text.contains(&client.name), "{}", status["health"]);
-        }
+        assert!(!says(&status, "NETWORK_FAULT", &client.name), "{}", status["health"]);
         for code in ["OSD_DOWN", "OSD_HOST_DOWN", "NODE_DOWN", "SLOW_OPS"] {
             assert!(check(&status, code).is_null(), "{}", status["health"]);
         }

@@ -85,9 +85,6 @@ async fn qemu_runs_a_guest_unthrottled_after_the_deadline() {
     assert!(matches!(outcome, Err(MoveError::TooBusy(_))), "{outcome:?}");
     assert!(query(&qmp, "migrate").await["cpu-throttle-percentage"].is_u64());
     cancel(&qmp).await.unwrap();
-    // QEMU shuts its socket down, and reports a failure if its own write meets that.
-    let broken = json!({"status": "failed", "error-desc": "Unable to write to socket: Broken pipe"});
-    let state = query(&qmp, "migrate").await;
-    assert!(state == json!({"status": "cancelled"}) || state == broken, "{state}");
+    assert_eq!(query(&qmp, "migrate").await, json!({"status": "cancelled"}));
     assert_eq!(query(&qmp, "status").await["status"], "running");
 }
