@@ -72,6 +72,20 @@ fn a_path_that_fails_again_must_work_for_twice_as_long() {
 }
 
 #[test]
+fn a_machine_with_a_bad_port_is_named_alone_on_both_networks() {
+    let mut net = Net::new(3);
+    let fault = Some(PathFault::LargeInbound);
+    for _ in 0..5 {
+        net.run(1, &[(0, 1), (1, 0), (0, 2), (2, 0)], fault);
+        let report = PathReport { reporter: OsdId(0), target: OsdId(2), network: Network::Cluster, fault };
+        net.paths.report(&net.cluster.state, report, net.now);
+    }
+    let found = net.paths.findings(&net.cluster.state, net.now);
+    assert_eq!(found.named, ["a".to_owned()].into());
+    assert!(found.faulty_ports.contains(&(Network::Cluster, "a".to_owned())));
+}
+
+#[test]
 fn the_smaller_room_goes_out() {
     let rooms: Vec<_> = [0, 1].into_iter().flat_map(|a| (2..5).flat_map(move |b| [(a, b), (b, a)])).collect();
     assert_eq!(Net::new(5).run(5, &rooms, Some(Unanswered)), [0, 1]);

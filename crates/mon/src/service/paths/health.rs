@@ -108,6 +108,10 @@ impl Paths {
                 own.iter().map(|(hosts, path)| (usize::from(hosts[1] == host), *path)).collect();
             let (others, place, peer) = match own[..] {
                 [] => continue,
+                // Its OSDs may have gone down before its other paths on this network were confirmed.
+                [_] if found.faulty_ports.contains(&(Network::Public, host.to_owned())) => {
+                    ("another machine".to_owned(), format!("of {host}"), None)
+                }
                 [(hosts, _)] if !self.is_blamed(host, now) && !has_firewall(&paths) => {
                     let peer = hosts[usize::from(hosts[0] == host)];
                     (peer.to_owned(), format!("between {host} and {peer}"), Some(peer))
