@@ -92,12 +92,13 @@ pub(crate) async fn prepare_with(
 /// QEMU sometimes misses a change to the memory if it looks for changes while it emulates processors: one of thirty moves
 /// damaged a guest. Without any downtime allowed, QEMU 7 sends everything once, and looks when the guest is stopped.
 pub async fn begin(qmp: &Qmp, accelerator: Accelerator) -> Result<(), QmpError> {
+    set_capabilities(qmp, &["return-path"]).await?;
     begin_at(qmp, accelerator, BANDWIDTH_MAX).await
 }
 
+/// Needs no QEMU at the other end, which a return path does.
 pub(super) async fn begin_at(qmp: &Qmp, accelerator: Accelerator, bytes_per_s: u64) -> Result<(), QmpError> {
-    let on = ["events", "return-path", "pause-before-switchover", "auto-converge"];
-    set_capabilities(qmp, &on).await?;
+    set_capabilities(qmp, &["events", "pause-before-switchover", "auto-converge"]).await?;
     let downtime_ms = if accelerator == Accelerator::Tcg { 0 } else { DOWNTIME_MIN_MS };
     let limits = json!({"downtime-limit": downtime_ms, "max-bandwidth": bytes_per_s});
     qmp.execute("migrate-set-parameters", limits).await?;
@@ -122,6 +123,7 @@ pub async fn finish(qmp: &Qmp) -> Result<(), QmpError> {
 /// Has QEMU give a move up, and returns when it has. The guest goes on.
 pub async fn cancel(qmp: &Qmp) -> Result<(), QmpError> {
     qmp.execute("migrate_cancel", json!({})).await?;
+    // QEMU 7 shuts the return path down before it changes the state. A write in between ends as "failed".
     let is_over = |state: &Value| {
         state["status"]
             .as_str()
