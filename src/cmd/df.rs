@@ -41,6 +41,9 @@ fn text(space: &Space) -> String {
         bytes(space.total_bytes)
     );
     for pool in &space.pools {
+        if let Some(coding) = &pool.coding {
+            out += &format!("{}: {}.\n", pool.name, coding.summary);
+        }
         for loss in pool.machine_loss.iter().chain(&pool.disk_loss).filter(|loss| !loss.heals) {
             out += &format!("{}: {}.\n", pool.name, loss.reason);
         }

@@ -15,6 +15,7 @@ mod ceph_monitors;
 mod ceph_proxmox;
 mod ceph_trash;
 mod certificates;
+mod coding;
 mod containers;
 mod conversion;
 mod debian;

@@ -7,6 +7,7 @@ part store 11 "power cuts, histories and damaged images, on fresh seeds"
 part hostile 20 "10 million damaged messages of each kind"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
+part coded 3 "simulated clusters whose erasure code changes, and that then lose disks, on fresh seeds"
 part paths 3 "simulated clusters with the short path on, off and at random, on fresh seeds"
 part counts 1 "the instructions of a read and a write, against their limits"
 part partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
@@ -60,7 +61,7 @@ prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
     counts) cargo build --release --locked -p counts ;;
-    clusters | paths | partial | ageing) cargo build --release --locked -p sim ;;
+    clusters | coded | paths | partial | ageing) cargo build --release --locked -p sim ;;
     guest | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
@@ -116,7 +117,7 @@ run_round() {
       CAIRN_THRASH_SEED=$seed CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} \
         long --run-ignored only -E 'test(/^thrasher::/)' --no-capture
       ;;
-    ageing:*) simulate ageing ;;
+    ageing:* | coded:*) simulate "$1" ;;
     sectors:3) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_CASES=30 long -E 'test(/^disks::sectors::/)' ;;
     sectors:*) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_RUNS=28 long -p sim bad_sectors --no-capture ;;
     procedures:*) CAIRN_VM_FIRST=$((seed + 1000 * round)) CAIRN_VM_SEEDS=1000 long -p cairn-admin vm::simulation ;;

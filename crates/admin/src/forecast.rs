@@ -175,6 +175,7 @@ fn balancer_bytes(
     stats: &BTreeMap<OsdId, OsdStat>,
 ) -> Option<u64> {
     let report = |group: &Group| PgReport {
+        coding: None,
         pg: group.pg,
         epoch: map.epoch,
         state: PgState::ACTIVE | PgState::CLEAN,

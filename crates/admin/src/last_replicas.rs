@@ -33,15 +33,21 @@ async fn check_in(admin: &Admin, map: OsdMap, osds: &[OsdId], is_forced: bool) -
         }
         tokio::time::sleep(Duration::from_millis(250)).await;
     };
-    let pgs = only_on(&map, digest.as_ref(), osds)?;
+    let mut pgs = only_on(&map, digest.as_ref(), osds)?;
+    pgs.extend(cairn_balance::shards::lost_with(&map, osds));
     if pgs.is_empty() {
         return Ok(String::new());
     }
     let what = describe(admin, &map, &pgs).await;
+    let last = if pgs.iter().any(|pg| map.shards.contains_key(pg)) {
+        "the last replica or a needed shard"
+    } else {
+        "the last replica"
+    };
     match is_forced {
-        true => Ok(format!(" That was the last replica of {what}. `cairn health` tells how to go on.")),
+        true => Ok(format!(" That was {last} of {what}. `cairn health` tells how to go on.")),
         false => Err(invalid(format!(
-            "this gives up the last replica of {what}: start {}, or use `cairn osd adopt` on another machine if the disk \
+            "this gives up {last} of {what}: start {}, or use `cairn osd adopt` on another machine if the disk \
              works; add --force only if it is lost for good",
             names(osds.iter())
         ))),

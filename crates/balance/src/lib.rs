@@ -11,6 +11,7 @@
 //! | one round of the balancer, and its limits | `plan` |
 //! | moves of replicas, and choice of primaries | `replicas`, `primaries` |
 //! | replicas for which CRUSH finds no OSD | `short_sets` |
+//! | erasure codes that fit, and the places of their shards | [`shards`] |
 //! | the number of PGs | `autoscale` |
 //! | what can still be written, and whether a loss can be healed | [`space`] |
 //!
@@ -23,6 +24,7 @@ mod plan;
 mod primaries;
 mod projection;
 mod replicas;
+pub mod shards;
 mod short_sets;
 pub mod sizes;
 pub mod space;

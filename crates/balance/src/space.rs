@@ -1,5 +1,6 @@
 //! What can still be written, and whether a loss can be healed. It needs only the OSD map and the mgr's digest.
 
+use crate::shards::{REPLICATED_SHARE, has_room_without};
 use crate::sizes::{SizedPg, hash_share, of_pgs};
 use cairn_crush::layout::{Layout, LayoutError};
 use cairn_crush::{CrushMap, Scratch};
@@ -103,17 +104,36 @@ impl<'a> Survey<'a> {
         self.digest.osds.get(&OsdId(osd)).filter(|stat| stat.total_bytes > 0)
     }
 
+    /// The share of a pool's bytes that each OSD has once they are folded; `None` without a code in place.
+    fn folded_shares(&self, id: PoolId) -> Option<BTreeMap<i32, f64>> {
+        let (pool, mut shares) = (self.map.pools.get(&id)?, self.shares.get(&id)?.clone());
+        shares.values_mut().for_each(|share| *share *= REPLICATED_SHARE);
+        for pg in (0..pool.pg_num).map(|seed| cairn_types::PgId { pool: id, seed }) {
+            let set = self.map.shard_sets(pg).iter().find(|set| Some(set.code) == pool.coding.code)?;
+            for osd in set.holders.iter().filter_map(|holder| holder.osds().last()) {
+                *shares.entry(osd.0).or_default() += hash_share(pg, pool.pg_num) / f64::from(set.code.data);
+            }
+        }
+        Some(shares)
+    }
+
     fn writable(&self, id: PoolId) -> Option<(u64, Option<OsdId>)> {
+        let (replicas, folded) = (self.shares.get(&id)?, self.folded_shares(id));
+        let to_fold =
+            self.digest.coding.get(&id).map_or(0.0, |stat| {
+                stat.replicated_bytes as f64 - stat.coded_bytes as f64 * REPLICATED_SHARE
+            });
         let until_full = |(&osd, share): (&i32, &f64)| {
             let stat = self.stat(osd)?;
             // Space that a move will free cannot be written yet.
-            let used = self.used[&osd].max(stat.used_bytes as f64);
+            let used = self.used[&osd].max(stat.used_bytes as f64)
+                + to_fold * (share - replicas.get(&osd).unwrap_or(&0.0));
             Some((
                 ((stat.total_bytes as f64 * self.map.ratios.full.as_f64() - used) / share) as u64,
                 Some(OsdId(osd)),
             ))
         };
-        let by_space = self.shares.get(&id)?.iter().filter_map(until_full).min()?;
+        let by_space = folded.as_ref().unwrap_or(replicas).iter().filter_map(until_full).min()?;
         let pool = self.map.pools.get(&id)?;
         if self.map.flags.has(OsdFlag::Full) {
             // One full OSD stops all pools.
@@ -179,6 +199,13 @@ impl<'a> Survey<'a> {
                 receivers.insert((pool, osd));
             }
         }
+        outcomes.extend(
+            after
+                .pools
+                .keys()
+                .filter(|pool| !has_room_without(&after, &layout, **pool, &[]))
+                .map(|pool| (*pool, Healing::NoDomain)),
+        );
         outcomes.extend(receivers.into_iter().filter_map(|(pool, osd)| {
             let fill = used[&osd] / self.stat(osd)?.total_bytes as f64;
             let fits = fill < self.map.ratios.backfillfull.as_f64();

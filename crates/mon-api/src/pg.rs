@@ -43,6 +43,9 @@ pub enum PgCommand {
     /// Changes the record of lost data.
     #[serde(with = "cairn_types::VariantSince::<3>")]
     Loss(LossCommand),
+    /// A primary has finished work on the shards of its PG.
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    Shards(ShardsDone),
 }
 
 /// A change of a pool's [`cairn_types::Loss`].
@@ -70,4 +73,17 @@ pub struct UpmapPlan {
     pub epoch: Epoch,
     /// All OSDs of each group, the primary first. An empty set leaves the group to CRUSH.
     pub sets: BTreeMap<PgId, Vec<OsdId>>,
+}
+
+/// Finished work on a shard set. It stays true whoever leads the PG by now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShardsDone {
+    /// The OSD that sends the request.
+    pub from: OsdId,
+    /// The placement group.
+    pub pg: PgId,
+    /// Id of the code.
+    pub code: u16,
+    /// The targets that were chosen up to this epoch have all shards. `None`: no object uses the code any more.
+    pub filled: Option<Epoch>,
 }

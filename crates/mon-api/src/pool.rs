@@ -115,4 +115,13 @@ pub enum PoolSetting {
     /// Whether clients read from a replica on their own machine.
     #[serde(with = "VariantSince::<2>")]
     LocalReads(bool),
+    /// Erasure code, as numbers of data and parity shards. `None` unfolds.
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    Coding(Option<(u8, u8)>),
+    /// See [`cairn_types::Coding::is_eager`].
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    CodingEager(bool),
+    /// See [`cairn_types::Coding::compress_after_s`].
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    Compression(Option<u32>),
 }

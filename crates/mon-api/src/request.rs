@@ -67,7 +67,9 @@ impl Request {
                     OsdCommand::Create { .. } | OsdCommand::Boot { .. } | OsdCommand::Stopping { .. }
                 )
             }
-            Request::Pg(command) => matches!(command, PgCommand::Temp { .. } | PgCommand::UpThru { .. }),
+            Request::Pg(command) => {
+                matches!(command, PgCommand::Temp { .. } | PgCommand::UpThru { .. } | PgCommand::Shards(_))
+            }
             Request::Node(NodeCommand::Keys(crate::keys::KeyCommand::Report(..))) => true,
             Request::Session | Request::Leader(_) | Request::Ceph(CephCommand::UsualPort(_)) => true,
             _ => false,
@@ -216,6 +218,9 @@ pub enum LeaderCommand {
     /// Records the disk of which an OSD has a partition.
     #[serde(with = "VariantSince::<3>")]
     OsdDisk((OsdId, Option<String>)),
+    /// Takes the next step in the placement of shards, given how full the OSDs are.
+    #[serde(with = "cairn_types::VariantSince::<3>")]
+    PlaceShards(std::collections::BTreeMap<OsdId, cairn_types::Ratio>),
 }
 
 /// The result of an accepted request.

@@ -4,6 +4,10 @@
 //! is in the message. Incoming messages are checked here as far as one message alone allows, so that groups
 //! may rely on it.
 
+mod coding;
+
+pub use coding::{PeerCodedWrite, PeerShelf};
+
 use crate::core::{Amount, Credit, Lease, PeerMessage, Received};
 use crate::core::{Durable, Inline, WriteHeader};
 use crate::object::{self, ANSWER_LEN_MAX, BadChange};
@@ -104,8 +108,13 @@ cairn_wire::flat! {
 }
 
 impl PeerWrite {
-    fn from_frame(frame: &Frame) -> Result<PeerMessage, PeerMessageError> {
-        let PeerWrite { seq, header } = frame.flat_message()?;
+    #[inline(always)]
+    fn checked(
+        self,
+        frame: &Frame,
+        coded: Option<std::sync::Arc<cairn_coding::Coded>>,
+    ) -> Result<PeerMessage, PeerMessageError> {
+        let PeerWrite { seq, header } = self;
         let is_text = |name: &[u8]| name.is_ascii() || str::from_utf8(name).is_ok();
         let why = match frame.payload().segments() {
             _ if header.order.version <= header.order.follows => "its entries are not in order",
@@ -113,7 +122,7 @@ impl PeerWrite {
                 "it names an object that the group cannot have"
             }
             [data] if header.fits(data, RECORD_BYTES_MAX) => {
-                return Ok(PeerMessage::Write { seq, header, data: data.clone() });
+                return Ok(PeerMessage::Write { seq, header, data: data.clone(), coded });
             }
             _ => "its data is not one range of an object",
         };
@@ -197,6 +206,9 @@ pub enum PeerMessageError {
         /// Rule that it breaks.
         why: &'static str,
     },
+    /// A message about shards exceeds a limit, or its data does not match its blocks.
+    #[error("a message about shards is invalid")]
+    Shelf,
 }
 
 /// Converts a reply to a client into a frame. If it is too long for a frame, an error is sent instead, since
@@ -232,7 +244,14 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
         PeerMessage::Leases { requests, grants } => {
             Frame::new(&PeerLeases { requests, grants }, Payload::none())
         }
-        PeerMessage::Write { seq, header, data } => Frame::flat(&PeerWrite { seq, header }, data.into()),
+        PeerMessage::Shelf { seq, message } => PeerShelf { seq, message: *message }.into_frame(),
+        PeerMessage::Write { seq, header, data, coded: Some(coded) } => Frame::new(
+            &PeerCodedWrite { write: PeerWrite { seq, header }, coded: coded.encode().into() },
+            data.into(),
+        ),
+        PeerMessage::Write { seq, header, data, coded: None } => {
+            Frame::flat(&PeerWrite { seq, header }, data.into())
+        }
         PeerMessage::Durable { seq, writes } => Frame::flat(&PeerDurable { seq, writes }, Payload::none()),
         PeerMessage::Ping(ping) => Frame::new(&ping, Payload::none()),
         PeerMessage::Pong(pong) => Frame::new(&pong, Payload::none()),
@@ -246,7 +265,9 @@ pub fn to_frame(message: PeerMessage) -> Result<Frame, FrameError> {
 pub fn from_frame(lane: Lane, frame: Frame) -> Result<PeerMessage, PeerMessageError> {
     let kind = frame.kind();
     match (kind, lane) {
-        (PeerWrite::KIND, Lane::Client) => return PeerWrite::from_frame(&frame),
+        (PeerWrite::KIND, Lane::Client) => return frame.flat_message::<PeerWrite>()?.checked(&frame, None),
+        (PeerCodedWrite::KIND, Lane::Client) => return PeerCodedWrite::from_frame(&frame),
+        (PeerShelf::KIND, _) => return PeerShelf::from_frame(lane, frame),
         (PeerDurable::KIND, Lane::Client) => return PeerDurable::from_frame(&frame),
         (PeerWrite::KIND | PeerDurable::KIND, _) => return Err(PeerMessageError::Lane { kind, lane }),
         _ => {}
@@ -337,7 +358,7 @@ impl GroupMessage {
         let pgid = self.pgid;
         let nonsense = |why| Err(PeerMessageError::Nonsense { pgid, why });
         if [self.from, self.to] != [ShardId::WHOLE; 2] {
-            return nonsense("it is about a shard, and this release has no erasure coding");
+            return nonsense("it is about a shard, and groups have only whole replicas");
         }
         let entries = |tail: Version, entries: &[LogEntry]| {
             let versions = std::iter::once(tail).chain(entries.iter().map(|entry| entry.version));
@@ -581,6 +602,7 @@ fn sample_report() -> OsdReport {
         stored_bytes: 40_960,
         counts: cairn_types::PgCounts { copies: 20, degraded: 1, misplaced: 2, unfound: 0 },
         blocked_by: Vec::new(),
+        coding: None,
     };
     let mut counters = cairn_types::OsdCounters { read_ops: 1, read_bytes: 4096, ..Default::default() };
     counters.read_latency.add(100);
@@ -633,5 +655,10 @@ cairn_wire::kinds! {
         seq: 19,
         writes: vec![Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }],
     };
+    104 PeerCodedWrite, version 1, oldest 1, "peer-coded-write", sample PeerCodedWrite {
+        write: PeerWrite { seq: 20, header: sample_write() },
+        coded: cairn_coding::Coded::default().encode().into(),
+    };
+    105 PeerShelf, version 1, oldest 1, "peer-shelf", sample PeerShelf::sample();
     120 Report, version 4, oldest 4, "osd-report", sample Report(sample_report());
 }

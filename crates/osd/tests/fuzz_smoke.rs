@@ -6,6 +6,8 @@ mod ceph_osd;
 mod object_clones;
 #[path = "../../../fuzz/bodies/object_request.rs"]
 mod object_request;
+#[path = "../../../fuzz/bodies/shards.rs"]
+mod shards;
 
 use cairn_store::device::sim::SplitMix64;
 
@@ -52,6 +54,21 @@ fn changed_requests_of_ceph_clients_are_answered() {
             for byte in [0, 1, 0x12, 0xff] {
                 ceph_osd::talk(&[&seed[..at], &[byte], &seed[at + 1..]].concat());
             }
+        }
+    }
+}
+
+#[test]
+fn changed_coded_sectors_are_valid_or_refused() {
+    let mut coded = cairn_coding::Coded::default();
+    coded.take_over(None, &(3..20).collect());
+    coded.clear(20_480..30_208);
+    let seed = coded.encode();
+    assert!(shards::decode(&seed));
+    for at in 0..seed.len() {
+        shards::decode(&seed[..at]);
+        for byte in [0, 1, 0x10, 0xff] {
+            shards::decode(&[&seed[..at], &[byte], &seed[at + 1..]].concat());
         }
     }
 }

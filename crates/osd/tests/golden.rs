@@ -4,7 +4,7 @@
 mod recorded;
 
 use cairn_osd::message::KINDS;
-use cairn_osd::message::{PeerDurable, PeerWrite};
+use cairn_osd::message::{PeerCodedWrite, PeerDurable, PeerShelf, PeerWrite};
 use cairn_wire::Message;
 use cairn_wire::registry::KindVisitor;
 
@@ -28,7 +28,9 @@ struct OfLevel<'a, V>(&'a mut V);
 
 impl<V: KindVisitor> KindVisitor for OfLevel<'_, V> {
     fn visit<M: Message>(&mut self, name: &str) {
-        if cairn_types::Level(3).is_in_scope() || ![PeerWrite::KIND, PeerDurable::KIND].contains(&M::KIND) {
+        if cairn_types::Level(3).is_in_scope()
+            || ![PeerWrite::KIND, PeerDurable::KIND, PeerCodedWrite::KIND, PeerShelf::KIND].contains(&M::KIND)
+        {
             self.0.visit::<M>(name);
         }
     }

@@ -32,6 +32,7 @@ mod replicate;
 mod requests;
 mod scrub;
 mod sessions;
+mod settled;
 mod slots;
 mod split;
 mod state;
@@ -66,6 +67,7 @@ pub use requests::{
     KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
 };
 pub use scrub::CopyState;
+pub use settled::Settled;
 pub use split::Split;
 pub use state::State;
 pub use stats::{PgStats, StateFlags};

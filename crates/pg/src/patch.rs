@@ -63,7 +63,7 @@ fn union(mut ranges: Vec<DirtyRange>) -> Vec<(u64, u64)> {
 
 impl Pg {
     /// Difference between version `need` of an object and version `have` of its head, if the log has all of it.
-    pub(crate) fn patch(&self, object: &ObjectKey, need: Version, have: Version) -> Option<Patch> {
+    pub fn patch(&self, object: &ObjectKey, need: Version, have: Version) -> Option<Patch> {
         if have == Version::ZERO {
             return None;
         }
@@ -93,7 +93,10 @@ impl Pg {
     /// Clone that preserves the object of an entry, if the same request made one.
     fn clone_made_with(&self, entry: &LogEntry) -> Option<&ObjectKey> {
         let before = self.log.get(self.log.before(entry.version))?;
-        let is_new_clone = before.kind == EntryKind::Modify && before.object.snap != SnapId::HEAD;
+        // A fold changes a clone with a request of its own.
+        let is_new_clone = before.kind == EntryKind::Modify
+            && before.request.is_none()
+            && before.object.snap != SnapId::HEAD;
         (is_new_clone && before.object.head() == entry.object).then_some(&before.object)
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct ReplicaReads {
     confirmed: Epoch,
     is_asking: bool,
     /// Last transaction that changed the missing set.
-    repaired_by: Option<PersistToken>,
+    pub repaired_by: Option<PersistToken>,
     /// On the primary: the confirmations that replicas wait for.
     wanted: BTreeMap<OsdId, Confirmation>,
 }

@@ -42,6 +42,11 @@ struct InFlight {
 }
 
 impl Pg {
+    /// Whether all changes up to a version are durable on all copies that take them.
+    pub fn has_committed(&self, version: Version) -> bool {
+        self.replication.all_committed_before().is_none_or(|first| first > version)
+    }
+
     /// The OSDs on which the oldest change is not durable yet.
     pub fn unconfirmed_by(&self) -> &[OsdId] {
         self.replication.in_flight.front().map_or(&[], |change| &change.waiting)

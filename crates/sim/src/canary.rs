@@ -1,6 +1,7 @@
 //! Deliberate bugs, by name. Each must be found; otherwise the checkers are blind.
 
 use crate::shape::Profile;
+use cairn_coding::Canary as Coding;
 use cairn_mon::monitor::PlacementCanary;
 use cairn_paxos::Canary as Log;
 use cairn_pg::Canary as Group;
@@ -32,11 +33,13 @@ pub enum Canary {
     NoHysteresis,
     /// Keep-alives and probes do not fill their packets.
     SmallPings,
+    /// A bug in erasure coding.
+    Coding(Coding),
 }
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 44] = [
+    pub const ALL: [(&'static str, Canary); 53] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -81,6 +84,15 @@ impl Canary {
         ("small-pings", Canary::SmallPings),
         ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
         ("stale-handle", Canary::Pg(Group::StaleHandle)),
+        ("commit-after-k-shards", Canary::Coding(Coding::CommitAfterKShards)),
+        ("drop-before-commit", Canary::Coding(Coding::DropBeforeCommit)),
+        ("drop-what-a-clone-names", Canary::Coding(Coding::DropWhatACloneNames)),
+        ("punch-rewritten-block", Canary::Coding(Coding::PunchRewrittenBlock)),
+        ("number-without-epoch", Canary::Coding(Coding::NumberWithoutEpoch)),
+        ("dead-neighbour-not-zeroed", Canary::Coding(Coding::DeadNeighbourNotZeroed)),
+        ("fold-during-move", Canary::Coding(Coding::FoldDuringMove)),
+        ("diff-ignores-shards", Canary::Coding(Coding::DiffIgnoresShards)),
+        ("no-sweep", Canary::Coding(Coding::NoSweep)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -112,6 +124,7 @@ impl Canary {
             ) => Profile::Growth,
             Canary::SmallPings | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
             Canary::Pg(Group::KeepForgottenLink) => Profile::PartialWide,
+            Canary::Coding(_) => Profile::Coded,
             _ => Profile::Narrow,
         }
     }

@@ -1,6 +1,7 @@
 //! The plan of a run: the faults, their times, and the operator's actions. It is drawn from the seed before
 //! the run, as data, so that it can be shortened and printed.
 
+mod coding;
 mod growth;
 mod monitors;
 mod partial;
@@ -228,6 +229,10 @@ pub enum Deed {
     AddOsds,
     /// Numbers so many snapshots. Each makes an epoch, which later OSDs have to catch up with.
     NumberSnapshots(u32),
+    /// Gives the pool an erasure code or none, and says whether it compresses.
+    Code(Option<(u8, u8)>, bool),
+    /// Raises the pool's `pg_num`.
+    Split(u32),
 }
 
 /// A step and its time.
@@ -272,6 +277,8 @@ impl Step {
             Step::Operator(Deed::RemoveMon(_)) => "monitor removed",
             Step::Operator(Deed::Configure(_)) => "settings",
             Step::Operator(Deed::Grow(growth)) => growth.kind(),
+            Step::Operator(Deed::Code(..)) => "erasure code",
+            Step::Operator(Deed::Split(_)) => "split of shards",
             Step::Operator(Deed::AddOsds) => "OSDs added",
             Step::Operator(Deed::NumberSnapshots(_)) => "snapshots numbered",
             Step::Partial(fault) => fault.kind(),
@@ -283,6 +290,12 @@ impl Step {
 
 /// Draws the plan of a seed.
 pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
+    let mut plan = draw_faults(seed, profile, shape);
+    coding::add(seed, profile, shape, &mut plan);
+    plan
+}
+
+fn draw_faults(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
     let rng = &mut Rng::fork(seed, "plan");
     let per_minute = match profile {
         Profile::Partial | Profile::PartialWide => {
@@ -293,7 +306,7 @@ pub fn draw(seed: u64, profile: Profile, shape: &Shape) -> Vec<Planned> {
         Profile::Light => rng.between(6, 20),
         Profile::Heavy => rng.between(15, 60),
         Profile::Images | Profile::Full | Profile::Ageing => rng.between(6, 20),
-        Profile::Wide => rng.between(15, 40),
+        Profile::Coded | Profile::Wide => rng.between(15, 40),
     };
     let count = (per_minute * shape.busy_ms).div_ceil(60_000);
     let mut plan: Vec<Planned> = (0..count)
@@ -361,6 +374,7 @@ fn draw_step(rng: &mut Rng, profile: Profile, shape: &Shape) -> Step {
         Profile::Images => return draw_images(rng, shape, process, for_ms),
         Profile::Full | Profile::Ageing => return draw_full(rng, shape, osd, process, for_ms),
         Profile::Wide => return draw_wide(rng, shape, osd, process, for_ms),
+        Profile::Coded => return coding::draw(rng, shape, osd, for_ms),
         Profile::Growth if rng.permille(550) => return growth::draw(rng, shape, osd),
         Profile::Growth => return draw_narrow(rng, shape, osd, process, for_ms),
         Profile::Light | Profile::Heavy | Profile::Partial | Profile::PartialWide => {}

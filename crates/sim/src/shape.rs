@@ -41,11 +41,14 @@ pub enum Profile {
     Partial,
     /// The same while the cluster grows to between 24 and 100 OSDs and splits its pool.
     PartialWide,
+    /// Wide erasure codes that change, under a guest with snapshots that verifies every byte.
+    Coded,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 11] = [
+    pub const ALL: [Profile; 12] = [
+        Profile::Coded,
         Profile::Narrow,
         Profile::Monitors,
         Profile::Light,
@@ -74,11 +77,12 @@ impl std::str::FromStr for Profile {
             "wide" => Ok(Profile::Wide),
             "ageing" => Ok(Profile::Ageing),
             "growth" => Ok(Profile::Growth),
+            "coded" => Ok(Profile::Coded),
             "partial" => Ok(Profile::Partial),
             "partial-wide" => Ok(Profile::PartialWide),
             _ => Err(format!(
                 "unknown profile {text}: use narrow, monitors, light, heavy, images, full, wide, ageing, growth, \
-                 partial or partial-wide"
+                 coded, partial or partial-wide"
             )),
         }
     }
@@ -96,6 +100,7 @@ impl std::fmt::Display for Profile {
             Profile::Wide => "wide",
             Profile::Ageing => "ageing",
             Profile::Growth => "growth",
+            Profile::Coded => "coded",
             Profile::Partial => "partial",
             Profile::PartialWide => "partial-wide",
         })
@@ -202,6 +207,8 @@ pub struct Shape {
     pub mgr: bool,
     /// Whether there are a second pool, weights and classes, and the mgr splits and moves groups.
     pub grows: bool,
+    /// Whether the first client compares every byte with a model, and as many disks are lost in the end as the code allows.
+    pub verifies: bool,
     /// Whether OSDs compare all copies about once a minute, instead of weekly.
     pub scrubs: bool,
     /// Whether the stores are encrypted.
@@ -251,6 +258,7 @@ impl Shape {
             Profile::Partial | Profile::PartialWide => {
                 return Shape::partial(seed, profile == Profile::PartialWide);
             }
+            Profile::Coded => return Shape::coded(seed),
             Profile::Wide => (3, rng.between(60, 66)),
         };
         // There are more OSDs than hosts: some hosts have two or three.
@@ -297,6 +305,7 @@ impl Shape {
                 bulk: None,
                 ageing: None,
                 grows: false,
+                verifies: false,
                 mgr: false,
                 scrubs: true,
                 encrypts,
@@ -325,6 +334,7 @@ impl Shape {
                 bulk: None,
                 ageing: None,
                 grows: false,
+                verifies: false,
                 mgr: false,
                 scrubs: true,
                 encrypts,
@@ -357,6 +367,7 @@ impl Shape {
                 bulk: None,
                 ageing: None,
                 grows: false,
+                verifies: false,
                 mgr: false,
                 scrubs: true,
                 encrypts,
@@ -388,6 +399,7 @@ impl Shape {
                 bulk: Some(Bulk::draw(rng)),
                 ageing: None,
                 grows: false,
+                verifies: false,
                 mgr: false,
                 scrubs: true,
                 encrypts,
@@ -397,7 +409,7 @@ impl Shape {
         let lockers = match profile {
             Profile::Narrow | Profile::Monitors | Profile::Full | Profile::Wide | Profile::Ageing => 0,
             Profile::Light | Profile::Heavy => [0, 0, 1, 2][rng.below(4) as usize],
-            Profile::Partial | Profile::PartialWide => 0,
+            Profile::Coded | Profile::Partial | Profile::PartialWide => 0,
             Profile::Images => rng.between(2, 3) as u16,
             Profile::Growth => u16::from(rng.permille(150)),
         };
@@ -428,6 +440,7 @@ impl Shape {
             bulk: None,
             ageing: None,
             grows: false,
+            verifies: false,
             mgr: profile == Profile::Heavy && Rng::fork(seed, "mgr").permille(500),
             scrubs: true,
             encrypts,
@@ -485,6 +498,29 @@ impl Shape {
             scrubs: false,
             // Some runs outlast the time for which the monitors believe a report or a beacon.
             busy_ms: if rng.permille(50) { 90_000 } else { 20_000 },
+            ..Shape::draw(seed, Profile::Narrow)
+        }
+    }
+
+    /// Six or seven OSDs, on as many hosts or on three.
+    fn coded(seed: u64) -> Shape {
+        let rng = &mut Rng::fork(seed, "coded");
+        let osds = rng.between(6, 7) as u16;
+        let hosts = if rng.permille(300) { 3 } else { osds };
+        let host = |at: u16| {
+            let osds = (0..osds).filter(|osd| osd % hosts == at).map(|osd| OsdId(osd.into()));
+            Host { id: HostId(at), rack: at % 3, mon: at == 0, osds: osds.collect() }
+        };
+        Shape {
+            hosts: (0..hosts).map(host).collect(),
+            mons: 1,
+            osds,
+            min_size: 2,
+            pg_num: rng.between(1, 2) as u32,
+            clients: 1,
+            readers: 0,
+            index_bytes: 4 * INDEX_BYTES,
+            verifies: true,
             ..Shape::draw(seed, Profile::Narrow)
         }
     }

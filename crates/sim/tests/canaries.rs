@@ -82,4 +82,13 @@ canaries! {
     small_pings: "small-pings", 5;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
+    commit_after_k_shards: "commit-after-k-shards", 15;
+    drop_before_commit: "drop-before-commit", 11;
+    drop_what_a_clone_names: "drop-what-a-clone-names", 9;
+    punch_rewritten_block: "punch-rewritten-block", 11;
+    number_without_epoch: "number-without-epoch", 9;
+    dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
+    fold_during_move: "fold-during-move", 11;
+    diff_ignores_shards: "diff-ignores-shards", 9;
+    no_sweep: "no-sweep", 1;
 }

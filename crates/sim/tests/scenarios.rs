@@ -47,6 +47,7 @@ fn cluster_with(mons: u16) -> Shape {
         bulk: None,
         ageing: None,
         grows: false,
+        verifies: false,
         mgr: false,
         scrubs: true,
         encrypts: false,

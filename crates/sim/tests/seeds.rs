@@ -93,6 +93,7 @@ ranges! {
     seeds_of_monitors_hold: Monitors, 1..=30;
     image_seeds_hold: Images, 1..=10;
     growth_seeds_hold: Growth, 1..=20;
+    coded_seeds_hold: Coded, 1..=10;
     full_seeds_hold: Full, 1..=10;
     ageing_seeds_hold: Ageing, 1..=8;
     ageing_seeds_with_a_growing_index_hold: Ageing, 96..=103;

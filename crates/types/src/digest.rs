@@ -42,6 +42,9 @@ pub struct Digest {
     /// The states of a pool's PGs. Each holds from its seed up to the next one. The mgr limits their number.
     #[serde(default, with = "Since::<2>")]
     pub state_runs: BTreeMap<PoolId, BTreeMap<u32, PgState>>,
+    /// Statistics of the pools with erasure coding.
+    #[serde(default, with = "Since::<3>")]
+    pub coding: BTreeMap<PoolId, crate::CodingStat>,
 }
 
 /// A placement group that is not `active+clean`.

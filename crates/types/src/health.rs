@@ -190,6 +190,12 @@ codes! {
     BackupDamaged = "BACKUP_DAMAGED",
     /// A VM that is backed up has no recent backup that can be restored.
     BackupMissing = "BACKUP_MISSING",
+    /// Erasure-coded data lacks some of its shards.
+    ShardsDegraded = "SHARDS_DEGRADED",
+    /// Erasure-coded data has too few shards to be read.
+    ShardsUnavailable = "SHARDS_UNAVAILABLE",
+    /// Shards cannot be placed as their code demands, or there is no room to unfold them.
+    CodingStuck = "CODING_STUCK",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

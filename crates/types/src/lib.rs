@@ -51,9 +51,10 @@ pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};
 pub use object::{ObjectId, ObjectKey};
 pub use osd_map::{
-    AuthEntity, AuthKey, BlocklistEntry, CrushBlob, Fenced, KeyHash, Levels, Loss, MapFault, OsdFlag,
-    OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError, ParseKeyHashError, Pool,
-    PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Ratio, Ratios, Rights, Subnet,
+    AuthEntity, AuthKey, BlocklistEntry, Code, Coding, CodingStat, CrushBlob, Fenced, Holder, KeyHash,
+    Levels, Loss, MapFault, OsdFlag, OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError,
+    ParseKeyHashError, Pool, PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Pressure, Ratio, Ratios, Rights,
+    ShardSet, Subnet,
 };
 pub use osd_set::OsdSet;
 pub use path::{PathFault, PathProbe, PathVerdict};

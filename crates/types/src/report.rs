@@ -85,6 +85,9 @@ pub struct PgReport {
     pub counts: PgCounts,
     /// OSDs whose answers peering or a slow write waits for. They may be down.
     pub blocked_by: Vec<OsdId>,
+    /// Present if it has a shard set.
+    #[serde(default, with = "crate::Since::<3>")]
+    pub coding: Option<crate::CodingStat>,
 }
 
 /// Everything that an OSD reports to the mgr.

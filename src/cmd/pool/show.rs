@@ -71,6 +71,12 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         ),
         ("autoscale", pool.autoscale.to_string()),
         ("local_reads", shown.local_reads.to_string()),
+        ("coding", shown.coding.clone().unwrap_or_else(|| "off".to_owned())),
+        ("coding_eager", shown.coding_eager.to_string()),
+        (
+            "compression",
+            shown.compress_after_s.map_or("off".to_owned(), |seconds| format!("after {seconds} s")),
+        ),
         ("made", pool.created.to_string()),
         ("last change", pool.last_change.to_string()),
         ("objects", figure(&|stat| stat.objects.to_string())),

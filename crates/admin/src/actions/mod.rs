@@ -29,6 +29,7 @@ mod outage;
 pub mod peer;
 pub mod pg;
 pub mod pool;
+mod pool_coding;
 mod pool_rule;
 pub mod power;
 pub mod rule;

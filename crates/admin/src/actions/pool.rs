@@ -1,6 +1,7 @@
 //! Creates, changes and removes pools.
 
 use super::crush::{Manner, edit, refused};
+use super::pool_coding::{self, Choice};
 use super::pool_rule::{RuleOptions, check_size};
 use super::prelude::*;
 use crate::Refused;
@@ -14,6 +15,9 @@ use cairn_mon::service::Refusal;
 use cairn_mon::service::osd::DEFAULT_SIZE;
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting};
 use cairn_types::{Level, Pool, PoolFlag, ShellWord};
+
+/// Time without a write after which `compression on` compresses an object, seconds.
+const COMPRESS_AFTER_S: u32 = 3 * 86_400;
 
 outputs! {
     /// A setting of a pool.
@@ -85,6 +89,9 @@ impl Action for Create {
 /// Settings: size and min_size (copies), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
 /// quota_objects (0 for none), autoscale, local_reads, nodelete, nopgchange and nosizechange (on or off, true or false),
 /// name, trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
+///
+/// Erasure coding: coding (auto, off, or data and parity shards such as 4+2; --dry-run shows the effect), coding_eager
+/// (on folds although there is room for replicas), compression (on, off, or the time without a write, such as 12h).
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the pool
@@ -109,7 +116,10 @@ impl Action for Set {
 
     fn check(&self) -> anyhow::Result<()> {
         let Some((key, value)) = self.key.as_ref().zip(self.value.as_ref()) else { return Ok(()) };
-        let is_rule = key != "trash" && matches!(parse(key, value)?, PoolSetting::Rule(_));
+        if key == "coding" && !self.manner.no_pin {
+            return Choice::parse(value).map(drop);
+        }
+        let is_rule = key != "trash" && key != "coding" && matches!(parse(key, value)?, PoolSetting::Rule(_));
         if !is_rule && (self.manner.dry_run || self.manner.no_pin) {
             return Err(invalid("--dry-run and --no-pin apply only to --class, --failure-domain and rule"));
         }
@@ -121,6 +131,11 @@ impl Action for Set {
         let Some((key, value)) = self.key.clone().zip(self.value.clone()) else {
             return self.set_rule(admin).await;
         };
+        if key == "coding" {
+            let (text, value) =
+                pool_coding::set(admin, &name, Choice::parse(&value)?, self.manner.dry_run).await?;
+            return done(text, Setting { name, key, value, forecast: None });
+        }
         if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_)))
             && (self.manner.dry_run || admin.mon().osd_map().await?.levels.cluster > Level::FIRST)
         {
@@ -210,6 +225,15 @@ fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {
         "quota_objects" => PoolSetting::QuotaObjects(value.parse().map_err(|_| wanted("a number, or 0"))?),
         "autoscale" => PoolSetting::Autoscale(switch()?),
         "local_reads" => PoolSetting::LocalReads(switch()?),
+        "coding_eager" => PoolSetting::CodingEager(switch()?),
+        "compression" => PoolSetting::Compression(match switch() {
+            Ok(is_on) => is_on.then_some(COMPRESS_AFTER_S),
+            Err(_) => {
+                let seconds =
+                    text::parse_retention(value).ok().and_then(|time| time.as_secs().try_into().ok());
+                Some(seconds.ok_or_else(|| wanted("on, off, or the time without a write, such as 12h"))?)
+            }
+        }),
         "name" => PoolSetting::Name(value.to_owned()),
         flag => match flag.parse::<PoolFlag>() {
             Ok(flag) => PoolSetting::Flag(flag, switch()?),

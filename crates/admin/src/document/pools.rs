@@ -39,6 +39,12 @@ pub struct Pool {
     pub autoscale: bool,
     /// Whether clients read from a replica on their own machine.
     pub local_reads: bool,
+    /// Erasure code, such as `4+2`.
+    pub coding: Option<String>,
+    /// Whether data is folded although there is room for replicas.
+    pub coding_eager: bool,
+    /// Seconds without a write after which coded objects are compressed.
+    pub compress_after_s: Option<u32>,
     /// Time at which it was created, in milliseconds since 1970.
     #[schema(value_type = u64)]
     pub created_ms: Timestamp,
@@ -83,6 +89,9 @@ fn one(id: PoolId, pool: &cairn_types::Pool, digest: &Digest, rules: &BTreeMap<i
         quota_objects: pool.quota_objects,
         autoscale: pool.autoscale,
         local_reads: !pool.primary_reads,
+        coding: pool.coding.code.map(|code| code.to_string()),
+        coding_eager: pool.coding.is_eager,
+        compress_after_s: pool.coding.compress_after_s,
         created_ms: pool.created,
         last_change: pool.last_change,
         stats: digest.pools.get(&id).copied(),

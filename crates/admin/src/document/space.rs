@@ -31,6 +31,47 @@ pub struct PoolSpace {
     pub machine_loss: Option<Loss>,
     /// The worst loss among its largest disks.
     pub disk_loss: Option<Loss>,
+    /// Present while it has shards.
+    pub coding: Option<PoolCoding>,
+}
+
+/// The state of a pool's erasure coding. Bytes count once, with snapshots.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PoolCoding {
+    /// The code, such as `4+2`; none while the pool unfolds.
+    pub code: Option<String>,
+    /// Bytes in shards, before compression.
+    pub coded_bytes: u64,
+    /// Bytes in replicas.
+    pub replicated_bytes: u64,
+    /// Placement groups that have data to fold, unfold or count.
+    pub busy_pgs: u64,
+    /// All of it, in words.
+    pub summary: String,
+}
+
+impl PoolCoding {
+    fn new(pool: &cairn_types::Pool, stat: &cairn_types::CodingStat) -> PoolCoding {
+        let (code, busy_pgs) = (pool.coding.code.map(|code| code.to_string()), stat.busy_pgs);
+        let has_room = !pool.coding.is_eager && pool.coding.pressure == cairn_types::Pressure::Low;
+        let state = match (&code, busy_pgs) {
+            (None, _) => format!("{busy_pgs} of {} PGs have data to unfold", pool.pg_num),
+            (Some(code), _) if has_room => format!("code {code} folds more when space is needed"),
+            (Some(code), 0) => format!("folding with code {code} is done"),
+            (Some(code), _) => {
+                format!("{busy_pgs} of {} PGs have data to fold with code {code}", pool.pg_num)
+            }
+        };
+        let [coded, replicated] = [stat.coded_bytes, stat.replicated_bytes].map(crate::text::bytes);
+        let summary = format!("{coded} erasure-coded, {replicated} replicated; {state}");
+        PoolCoding {
+            code,
+            coded_bytes: stat.coded_bytes,
+            replicated_bytes: stat.replicated_bytes,
+            busy_pgs,
+            summary,
+        }
+    }
 }
 
 /// What follows if a machine or a disk is lost for good.
@@ -55,6 +96,7 @@ impl Space {
             let estimate = estimates.get(id);
             PoolSpace {
                 name: pool.name.clone(),
+                coding: digest.coding.get(id).map(|stat| PoolCoding::new(pool, stat)),
                 stored_bytes: digest.pools.get(id).map(|stat| stat.stored_bytes),
                 writable_bytes: estimate.map(|space| space.writable_bytes),
                 limited_by: estimate.map(|space| limit(space.first_full)),

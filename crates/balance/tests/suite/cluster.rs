@@ -80,6 +80,7 @@ impl Cluster {
         for pg in (0..entry.pg_num).map(|seed| PgId { pool, seed }) {
             let stored_bytes = stored >> pg.hash_bits(entry.pg_num);
             let report = PgReport {
+                coding: None,
                 pg,
                 epoch: Epoch(1),
                 state: PgState::ACTIVE | PgState::CLEAN,

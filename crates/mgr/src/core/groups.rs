@@ -158,7 +158,14 @@ impl Groups {
             digest.unscrubbed += u64::from(digest.made.0.saturating_sub(scrubbed.0) > SCRUB_LATE_MS);
             let pool = pools.entry(pg.pool).or_default();
             // An estimate: every OSD in the acting set stores the data of the clients.
-            let used_bytes = report.stored_bytes.saturating_mul(report.acting.len() as u64);
+            let (replicated, in_shards) = match (&report.coding, map.shard_sets(*pg).last()) {
+                (Some(stat), Some(set)) => (
+                    stat.replicated_bytes,
+                    (stat.coded_bytes / u64::from(set.code.data)).saturating_mul(set.code.width() as u64),
+                ),
+                _ => (report.stored_bytes, 0),
+            };
+            let used_bytes = replicated.saturating_mul(report.acting.len() as u64).saturating_add(in_shards);
             let (sum, counts) = (&mut pool.counts, report.counts);
             for (sum, more) in [
                 (&mut pool.objects, report.objects),
@@ -171,6 +178,9 @@ impl Groups {
             ] {
                 // An OSD may report any number.
                 *sum = sum.saturating_add(more);
+            }
+            if let Some(coding) = &report.coding {
+                digest.coding.entry(pg.pool).or_default().add(coding);
             }
             let blocked_by = report.blocked_by.iter().filter(|_| map.levels.cluster >= Level(3));
             let blocked_by: Vec<OsdId> = blocked_by.take(BLOCKERS_MAX).copied().collect();

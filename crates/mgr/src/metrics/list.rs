@@ -103,6 +103,9 @@ metrics! {
     POOL_MIN_SIZE = Gauge "pool_min_size" ["pool_id"] "Copies of an object that must be up for I/O";
     POOL_OBJECTS = Gauge "pool_objects" ["pool_id"] "Objects in a pool";
     POOL_STORED = Gauge "pool_stored" ["pool_id"] "Bytes stored by clients in a pool";
+    POOL_CODED_BYTES = Gauge "pool_coded_bytes" ["pool_id"] "Bytes of a pool that are erasure-coded";
+    POOL_REPLICATED_BYTES = Gauge "pool_replicated_bytes" ["pool_id"] "Bytes of a pool that are replicated";
+    POOL_FOLDING_PGS = Gauge "pool_folding_pgs" ["pool_id"] "Placement groups with data to fold or unfold";
     POOL_BYTES_USED = Gauge "pool_bytes_used" ["pool_id"] "Bytes used by a pool with all copies";
     POOL_QUOTA_BYTES = Gauge "pool_quota_bytes" ["pool_id"] "Quota of a pool in bytes; 0 for none";
     POOL_QUOTA_OBJECTS = Gauge "pool_quota_objects" ["pool_id"] "Quota of a pool in objects; 0 for none";

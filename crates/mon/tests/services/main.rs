@@ -19,6 +19,7 @@ mod quarantine;
 mod rebuild;
 mod references;
 mod sessions;
+mod shards;
 mod stop;
 mod support;
 mod watch;

@@ -36,9 +36,9 @@ impl EncryptOsds {
                 "pool '{name}' cannot serve without {osd}: add a disk to its machine first"
             ));
         }
-        (!self.allows_degraded).then(|| {
+        (!self.allows_degraded).then(|| { let shards = if pool.coding.code.is_some() { ", or a shard less," } else { "" };
             format!(
-                "the data of {osd} has no other place, so pool '{name}' would have {less} of {size} replicas while that OSD \
+                "the data of {osd} has no other place, so pool '{name}' would have {less} of {size} replicas{shards} while that OSD \
                  is erased and refilled: add a disk to its machine first, or accept that with --allow-degraded"
             )
         })

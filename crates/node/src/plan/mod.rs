@@ -21,6 +21,7 @@ pub use replace::ReplaceOsd;
 pub use restart::RestartNode;
 pub use upgrade::Upgrade;
 
+use cairn_balance::shards;
 use cairn_crush::placement::{OsdState, Osds, Overrides, PgMapping, Placement, Pool};
 use cairn_crush::{NO_ITEM, Placer, Scratch, binary};
 use cairn_ha::State;
@@ -176,6 +177,14 @@ impl Seen {
 
     /// Returns what a job waits for before it gives up the data of OSDs that are down. Others may lack it.
     fn missing_data(&self, what: &str) -> Option<Step> {
+        let map = &self.osd_map;
+        let down: Vec<OsdId> = map.osds.keys().copied().filter(|osd| !map.is_up(*osd)).collect();
+        if let pgs @ 1.. = shards::lost_with(map, &down).count() {
+            return Some(Step::Blocked(format!(
+                "{pgs} placement groups have too few shards and may need those of {what}: `cairn health` tells what to do"
+            )));
+        }
+
         // Older statistics count an OSD as up that has failed since, perhaps with the newest writes.
         let is_new =
             |digest: &&Digest| self.osd_map.osds.values().all(|info| info.down_at <= digest.osdmap_epoch);
@@ -223,9 +232,11 @@ impl Seen {
             );
             mapping.raw.iter().filter(|osd| **osd != NO_ITEM).count()
         };
+        let layout = cairn_crush::layout::Layout::of(map).ok()?;
         let lacks = |(id, pool): &(&cairn_types::PoolId, &cairn_types::Pool)| {
             let place = Pool::of_map(**id, pool);
             (0..pool.pg_num).any(|seed| places(&after, &place, seed) < places(&before, &place, seed))
+                || !shards::has_room_without(map, &layout, **id, osds)
         };
         map.pools.iter().find(lacks).map(|(_, pool)| pool.name.as_str())
     }

@@ -272,6 +272,9 @@ impl Osd {
         };
         let Some(request) = self.unfound_request(conn, request, &sender) else { return };
         let Some(request) = self.scrub_request(conn, request) else { return };
+        if !self.coding.allowances.is_empty() && !self.coding.admits(request.pg.pool, payload.len()) {
+            return self.refuse(conn, &request, ErrorCode::BUSY, self.maps.epoch());
+        }
         if self.is_backed_off(request.pg) {
             self.begin_backoff(conn, request.pg, None);
             self.refuse(conn, &request, ErrorCode::AGAIN, self.maps.epoch());
@@ -395,7 +398,8 @@ impl Osd {
         let is_own_of_clone = conn.is_none() && request.object.snap != SnapId::HEAD;
         let deletes = matches!(request.ops.last().map(|op| &op.kind), Some(OpKind::Delete));
         let kind = match kind {
-            _ if is_own_of_clone => Kind::Trim,
+            _ if is_own_of_clone && deletes => Kind::Trim,
+            _ if is_own_of_clone => Kind::ReadWrite,
             Some(_) if deletes => Kind::Removal,
             kind => kind.unwrap_or(Kind::Read),
         };
@@ -475,6 +479,9 @@ impl Osd {
 
     /// Handles the group's answer to an operation.
     pub(super) fn group_replied(&mut self, id: OpId, reply: Reply) {
+        if !self.coding.ops.is_empty() && self.coding_replied(id, &reply) {
+            return;
+        }
         let Some(mut op) = self.unregister(id) else { return };
         if is_trim(&op) {
             return self.trim_done(id, matches!(reply, Reply::Done(_)));

@@ -112,6 +112,12 @@ pub struct Config {
     pub slow_op_ms: u64,
     /// Epochs between two maps that are stored whole, while half of the index is free.
     pub full_map_interval: u32,
+    /// Time without a write after which a PG folds all that it has replicated, milliseconds.
+    pub fold_quiet_ms: u64,
+    /// Start of the names of the objects that are folded. Metadata of images stays replicated.
+    pub fold_prefix: &'static str,
+    /// A deliberate bug in erasure coding.
+    pub coding_canary: Option<cairn_coding::Canary>,
 }
 
 impl Default for Config {
@@ -153,6 +159,9 @@ impl Default for Config {
             measure_interval_ms: 2_000,
             slow_op_ms: 30_000,
             full_map_interval: 64,
+            fold_quiet_ms: 30_000,
+            fold_prefix: super::room::IMAGE_DATA_PREFIX,
+            coding_canary: None,
         }
     }
 }

@@ -82,6 +82,8 @@ pub enum Query {
         /// End of the previous page.
         after: Position,
     },
+    /// A query of erasure coding. Its group may be the collection of a shelf.
+    Coding(Box<super::CodingQuery>),
 }
 
 /// Reason why the core has stopped. The process then ends.
@@ -137,6 +139,8 @@ pub enum Effect {
     },
     /// As [`Effect::Persist`] for the transaction that this converts to.
     PersistWrite(super::LoggedWrite),
+    /// Change a shelf. Ordered with the other writes; [`super::Event::ShelfPersisted`] reports when it is durable.
+    PersistShelf(cairn_coding::shelf::Shelf, super::ShelfChange),
     /// Remove a group. First make durable that it is gone (after a restart, [`super::Setup::removing`] names
     /// it), then remove its objects in the background.
     RemoveGroup {

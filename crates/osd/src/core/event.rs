@@ -166,6 +166,8 @@ pub enum QueryAnswer {
     Scrubbed(CopyState),
     /// To [`super::Query::Sizes`].
     Sizes(SizePage),
+    /// To [`super::Query::Coding`].
+    Coding(Box<super::CodingAnswer>),
     /// The data is damaged and cannot be read. Never the answer to [`super::Query::Object`] and
     /// [`super::Query::Scrub`]. If the store has stopped, the driver hands in [`Event::StoreFailed`] instead.
     Damaged,
@@ -298,6 +300,8 @@ pub enum Event {
     /// Answer to [`super::Effect::SaveSuperblock`]: the superblock is durable. Handed in for each one, in
     /// order.
     SuperblockSaved,
+    /// Answer to [`super::Effect::PersistShelf`]. Handed in for each one, in order.
+    ShelfPersisted,
     /// Answer to [`super::Effect::RemoveGroup`]: nothing of the group is left.
     GroupRemoved {
         /// Group that was removed.

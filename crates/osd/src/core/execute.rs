@@ -49,6 +49,10 @@ pub(super) enum Asked {
     Clones { turn: u64 },
     /// Sizes of objects, after a split.
     Sizes { pgid: PgId },
+    /// A call of a task of erasure coding.
+    Task(super::coding::Caller),
+    /// The job of the shelves with this number.
+    Shelf(u64),
 }
 
 /// A view that takes memory only once it is changed. The short path never does that.
@@ -70,7 +74,7 @@ impl std::ops::DerefMut for LazyView {
 }
 
 /// A clone of an object, or its head.
-fn version(head: &ObjectKey, snap: SnapId) -> ObjectKey {
+pub(super) fn version(head: &ObjectKey, snap: SnapId) -> ObjectKey {
     ObjectKey::new(ObjectId { snap, ..ObjectId::clone(head) })
 }
 
@@ -103,7 +107,8 @@ impl Osd {
     pub(super) fn execute(&mut self, id: OpId) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let snap = op.request.object.snap;
-        *op.view = if is_trim(op) {
+        self.coding.forget_read(id);
+        *op.view = if op.conn.is_none() && snap != SnapId::HEAD {
             View::of_clone(snap)
         } else if snap != SnapId::HEAD {
             View::of_snap(snap)
@@ -160,6 +165,9 @@ impl Osd {
         if is_trim(op) {
             return self.execute_trim(id);
         }
+        if self.coding.is_commit(id) {
+            return self.execute_commit(id);
+        }
         if op.conn.is_none() && !self.is_to_end(id) {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         }
@@ -199,6 +207,7 @@ impl Osd {
                 };
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data });
+                    self.coding.note_read(id, op);
                     op.watch = watch;
                 }
                 self.executed(id, outcome);
@@ -293,6 +302,9 @@ impl Osd {
             // The store would give the same answer. The group recovers the object if it can.
             return self.executed_without_change(id, ErrorCode::IO, vec![no_output(ErrorCode::IO)]);
         }
+        if let Some(zeros) = super::coding::holes_for(op, &needed) {
+            return self.read_results(id, &needed, &[], QueryAnswer::Reads(zeros));
+        }
         let Some(group) = self.groups.get_mut(&op.pgid) else { return };
         // Which versions of an object there are is only known when none of them changes.
         let is_of_versions = op.request.object.snap != SnapId::HEAD
@@ -356,6 +368,8 @@ impl Osd {
             (Some(Asked::Objects { pgid, token }), QueryAnswer::Listed(objects)) => {
                 self.tell(pgid, PgEvent::Listed { token, objects });
             }
+            (Some(Asked::Task(caller)), answer) => self.task_queried(caller, answer),
+            (Some(Asked::Shelf(job)), answer) => self.shelf_queried(job, answer),
             (Some(Asked::Sizes { pgid }), answer) => self.objects_counted(pgid, answer),
             (Some(Asked::Clones { turn }), answer) => self.clones_found(turn, answer),
             (Some(Asked::Scrub { pgid, token }), QueryAnswer::Scrubbed(copy)) => {
@@ -379,6 +393,20 @@ impl Osd {
             needed.iter().for_each(|need| op.view.supply(need, ReadResult::Unreadable));
             return self.step(id);
         };
+        if let Some(results) = self.complete_from_shards(id, needed, missing, results) {
+            self.supply(id, needed, missing, results);
+        }
+    }
+
+    /// Continues an execution with the results of its reads.
+    pub(super) fn supply(
+        &mut self,
+        id: OpId,
+        needed: &[ReadNeeded],
+        missing: &[(SnapId, ObjectKey)],
+        results: SmallVec<[ReadResult; 2]>,
+    ) {
+        let Some(op) = self.ops.get_mut(&id) else { return };
         let had_state = op.view.state().is_some();
         let mut lacking = None;
         for (need, got) in needed.iter().zip(results) {

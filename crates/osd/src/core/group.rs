@@ -51,6 +51,8 @@ pub(super) struct Group {
     pub scrub: ScrubResult,
     /// Work that removed snapshots have left.
     pub backlog: Backlog,
+    /// Last generation that was numbered here.
+    pub generation: cairn_coding::Generation,
     /// OSDs that had a copy, with the last epoch of each. Computed in the interval that began with this
     /// epoch.
     pub had_copy: Option<(Epoch, BTreeMap<OsdId, Epoch>)>,
@@ -77,6 +79,7 @@ impl Group {
             scrub: ScrubResult::default(),
             backlog: Backlog::default(),
             had_copy: None,
+            generation: Default::default(),
             unstable: BTreeMap::new(),
             changed_by: VecDeque::new(),
             newest: VecDeque::new(),

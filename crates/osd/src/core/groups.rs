@@ -503,6 +503,7 @@ impl Osd {
         let maps = self.groups.values().filter_map(|group| group.map.as_ref());
         let mut wanted: BTreeSet<OsdId> =
             maps.flat_map(|map| map.up.iter().chain(&map.acting)).copied().collect();
+        wanted.extend(self.shard_peers(map));
         let above = map.osds.range(OsdId(whoami.0 + 1)..);
         let others = above.chain(map.osds.range(..whoami)).filter(|(_, info)| info.up).map(|(osd, _)| *osd);
         for osd in others {

@@ -65,14 +65,15 @@ impl Outbox {
 
 fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
     match *message {
-        PeerMessage::Write { ref header, ref data, .. } => {
-            PeerMessage::Write { seq, header: *header, data: data.clone() }
+        PeerMessage::Write { ref header, ref data, ref coded, .. } => {
+            PeerMessage::Write { seq, header: *header, data: data.clone(), coded: coded.clone() }
         }
         PeerMessage::Durable { ref writes, .. } => PeerMessage::Durable { seq, writes: writes.clone() },
         PeerMessage::Group { pgid, ref message, .. } => {
             PeerMessage::Group { seq, pgid, message: message.clone() }
         }
-        _ => unreachable!("links carry only messages of groups"),
+        PeerMessage::Shelf { ref message, .. } => PeerMessage::Shelf { seq, message: message.clone() },
+        _ => unreachable!("links carry only messages of groups and shelves"),
     }
 }
 
@@ -129,10 +130,10 @@ impl Sender {
     }
 
     pub fn send(&mut self, message: PeerMessage, price: Price, out: &mut Vec<Effect>) {
-        let lane = if let PeerMessage::Group { message, .. } = &message {
-            message.body.lane()
-        } else {
-            Lane::Client
+        let lane = match &message {
+            PeerMessage::Group { message, .. } => message.body.lane(),
+            PeerMessage::Shelf { message, .. } => message.lane(),
+            _ => Lane::Client,
         };
         self.room.sent(price);
         let outbox = &mut self.outboxes[usize::from(lane == Lane::Recovery)];

@@ -5,6 +5,7 @@
 //! another (`link.rs`).
 
 use super::credit::Credit;
+use cairn_coding::shelf::{Answer, Request};
 use cairn_pg::Message;
 use cairn_types::{EntityAddr, Epoch, PgId};
 use cairn_wire::op::{Ping, Pong};
@@ -110,6 +111,8 @@ pub enum PeerMessage {
         header: super::WriteHeader,
         /// Data to write.
         data: cairn_wire::Segment,
+        /// Coded sectors of the object afterwards.
+        coded: Option<std::sync::Arc<cairn_coding::Coded>>,
     },
     /// Replies of a replica to writes, on the client lane. From level 3.
     Durable {
@@ -118,4 +121,39 @@ pub enum PeerMessage {
         /// The replies, in order.
         writes: Vec<Durable>,
     },
+    /// A request for shards, or its answer. From level 3.
+    Shelf {
+        /// As in [`PeerMessage::Group`].
+        seq: u64,
+        /// The message.
+        message: Box<ShelfMessage>,
+    },
+}
+
+/// Name of a request to a shelf, which its answer repeats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShelfTag {
+    /// Epoch since which the requester is up. An answer may reach its next incarnation.
+    pub up_from: Epoch,
+    /// Number of the request.
+    pub number: u64,
+    /// Whether a client waits for it.
+    pub is_urgent: bool,
+}
+
+/// Message between an OSD and a holder of shards.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub enum ShelfMessage {
+    /// To the holder.
+    Request(ShelfTag, Box<Request>),
+    /// From the holder.
+    Answer(ShelfTag, Answer),
+}
+
+impl ShelfMessage {
+    /// The lane that it takes.
+    pub fn lane(&self) -> cairn_wire::Lane {
+        let (ShelfMessage::Request(tag, _) | ShelfMessage::Answer(tag, _)) = self;
+        if tag.is_urgent { cairn_wire::Lane::Client } else { cairn_wire::Lane::Recovery }
+    }
 }

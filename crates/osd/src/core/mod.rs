@@ -22,6 +22,7 @@
 //! | pings on the public network | `public` |
 //! | probes of the network to other machines | `paths` |
 //! | the ports that are probed without suspicion | `patrol` |
+//! | erasure coding | `coding` |
 //! | read leases | `lease` |
 //! | a disk that hangs | `stall` |
 //! | objects that no known copy has | `unfound` |
@@ -36,6 +37,7 @@ mod cache;
 mod ceph;
 mod client;
 mod clones;
+mod coding;
 mod config;
 mod credit;
 mod effect;
@@ -74,11 +76,13 @@ pub use amount::Amount;
 #[cfg(test)]
 pub(crate) use client::Remembered;
 pub use clones::{ClonePage, CloneSearch, CloneUse, FoundClone};
+pub(crate) use coding::keeps_shard;
+pub use coding::{CodingAnswer, CodingQuery, ShelfChange};
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
-pub use message::{Durable, Lease, PeerMessage, Received};
+pub use message::{Durable, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
 pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
 pub use superblock::{Incarnations, Superblock};
 
@@ -195,6 +199,7 @@ pub struct Osd {
     watches: Watches,
     trims: Trims,
     scrubs: Scrubs,
+    coding: coding::Coding,
     /// Whether a [`Query::Sizes`] is unanswered.
     is_counting: bool,
     /// Damaged objects found in the store since the start.
@@ -247,6 +252,7 @@ impl Core for Osd {
             self.group_wakeups.first().map(|(at, _)| *at),
             self.trims.wake_at(),
             self.scrubs.wake_at(),
+            self.coding.wake_at,
             self.fullness.wake_at(),
             self.ceph.wake_at(),
             self.peers.wake_at(),
@@ -313,6 +319,7 @@ impl Osd {
             watches: Watches::default(),
             trims: Trims::default(),
             scrubs: Scrubs::default(),
+            coding: Default::default(),
             is_counting: false,
             damaged_objects: 0,
             counters: OsdCounters::default(),
@@ -371,18 +378,22 @@ impl Osd {
             Event::Peer { conn, message: PeerMessage::Leases { requests, grants } } => {
                 self.heard_of_leases(conn, requests, grants);
             }
-            Event::Peer { conn, message: PeerMessage::Write { seq, header, data } } => {
-                let numbered = (Lane::Client, seq, header.price(&data));
+            Event::Peer { conn, message: PeerMessage::Write { seq, header, data, coded } } => {
+                let numbered = (Lane::Client, seq, header.price(&data, coded.as_deref()));
                 let may_come = self.may_come(header.pgid, header.order.epoch);
                 if let Some(from) =
                     self.peers.receive_numbered(self.now.steady, conn, numbered, may_come, &mut self.out)
                 {
-                    self.replicate_plain_write(from, &header, data, numbered.2);
+                    self.replicate_plain_write(from, &header, data, coded, numbered.2);
                 }
             }
             Event::Peer { conn, message: PeerMessage::Durable { seq, writes } } => {
                 self.heard_of_durable(conn, seq, &writes)
             }
+            Event::Peer { conn, message: PeerMessage::Shelf { seq, message } } => {
+                self.shelf_message(conn, seq, message)
+            }
+            Event::ShelfPersisted => self.shelf_persisted(),
             Event::Peer { conn, message } => {
                 if let Some(osd) = self.public_pings.release_link(conn, &message) {
                     self.peers.on_accepted(conn, osd, Network::Public);
@@ -459,6 +470,7 @@ impl Osd {
         self.ceph.tick(self.now.steady);
         self.tick_trims();
         self.tick_scrubs();
+        self.tick_coding();
         self.fullness.tick(self.now.steady, &mut self.out);
         self.tick_report();
         self.tick_boot();
@@ -503,6 +515,7 @@ impl Osd {
         self.paths_on_map(map_before.as_deref());
         self.watches_on_map();
         self.trims_on_map(map_before.as_deref());
+        self.coding_on_map(map_before.as_deref());
         self.clients_on_map(map_before);
         self.scrubs_on_map();
         self.retry_waiting_requests();

@@ -33,7 +33,7 @@ impl Osd {
         let stat = OsdStat {
             total_bytes: self.fullness.usage().total_bytes(),
             used_bytes: self.fullness.usage().used_bytes(),
-            pgs: self.groups.len() as u32,
+            pgs: (self.groups.len() + self.pgs_with_shards_only()) as u32,
             slow_ops,
             commit_us: self.store_waits.mean_commit_us(self.now.steady.0),
             damaged_objects: self.damaged_objects,
@@ -45,7 +45,11 @@ impl Osd {
         let blocked_before = self.now.steady.0.saturating_sub(BLOCKED_MS * 1_000);
         let blocked = self.ops.values().filter(|op| op.arrived_us < blocked_before);
         let blocked: BTreeSet<_> = blocked.map(|op| op.pgid).collect();
-        let pgs = self.led().filter_map(|group| report(group, blocked.contains(&group.pg.pgid()))).collect();
+        let pgs = self
+            .led()
+            .filter_map(|group| report(group, blocked.contains(&group.pg.pgid())))
+            .map(|report| self.with_coding(report))
+            .collect();
         let report = OsdReport {
             osd: self.whoami(),
             up_from,
@@ -85,6 +89,7 @@ fn report(group: &super::group::Group, has_blocked_op: bool) -> Option<PgReport>
         last_scrub: group.pg.info().history.last_scrub,
         objects,
         stored_bytes: bytes,
+        coding: None,
         counts,
         blocked_by: if stats.state.active && has_blocked_op {
             group.pg.unconfirmed_by().into()

@@ -18,7 +18,7 @@ use std::collections::{BTreeSet, VecDeque};
 /// Index space of a log entry with usual names and results. The share of the logs allows for entries up to this.
 const SHORT_ENTRY_BYTES: u64 = 512;
 /// Start of the names of images' data objects. An image has few others.
-const IMAGE_DATA_PREFIX: &str = "rbd_data.";
+pub(super) const IMAGE_DATA_PREFIX: &str = "rbd_data.";
 
 /// The space from which a change is paid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -136,6 +136,12 @@ impl Osd {
         op.conn?;
         let takes = Amount::of_entry_with(&op.request.object, result_len);
         self.claim(id, takes, if takes.index <= SHORT_ENTRY_BYTES { Claim::Reserve } else { Claim::Try })
+    }
+
+    /// Whether the replicas have room for blocks that return from shards. It is then reserved.
+    pub(super) fn has_room_to_unfold(&mut self, id: OpId, change: &Blob) -> bool {
+        let takes = self.ops.get(&id).map(|op| price(op, change, false, 0, false).0);
+        takes.is_some_and(|takes| self.claim(id, takes, Claim::Try).is_none())
     }
 
     /// Reserves space here and on the other replicas, or returns the error for the operation.

@@ -63,6 +63,15 @@ pub(super) struct ScrubResult {
     copies: Vec<(ObjectKey, Option<OsdId>)>,
 }
 
+impl ScrubResult {
+    pub fn note_damaged(&mut self, object: ObjectKey, osd: Option<OsdId>) {
+        self.damaged += 1;
+        if self.copies.len() < COPIES_MAX {
+            self.copies.push((object, osd));
+        }
+    }
+}
+
 impl Scrubs {
     pub fn wake_at(&self) -> Option<Steady> {
         self.wake_at
@@ -168,7 +177,8 @@ impl Osd {
                 (object, len, damaged, is_inconsistent)
             }
             Scrubbed::All => {
-                self.scrubs.requested.remove(&pgid);
+                let is_requested = self.scrubs.requested.remove(&pgid);
+                self.scrub_shards(pgid, is_requested);
                 self.scrubs.current = None;
                 self.scrubs.wake_at = Some(now);
                 return;
@@ -177,10 +187,7 @@ impl Osd {
         let Some(group) = self.groups.get_mut(&pgid) else { return };
         group.scrub.objects += 1;
         for osd in damaged.into_iter().map(Some).chain(is_inconsistent.then_some(None)) {
-            group.scrub.damaged += 1;
-            if group.scrub.copies.len() < COPIES_MAX {
-                group.scrub.copies.push((object.clone(), osd));
-            }
+            group.scrub.note_damaged(object.clone(), osd);
         }
         let is_requested = self.scrubs.requested.contains(&pgid);
         let has_clients = self.has_active_clients();
@@ -240,7 +247,7 @@ impl Osd {
             osd: *osd,
         };
         let status = ScrubStatus {
-            is_pending: self.scrubs.requested.contains(&pgid),
+            is_pending: self.scrubs.requested.contains(&pgid) || self.is_scrubbing_shards(pgid),
             last: group.pg.info().history.last_scrub,
             objects: *objects,
             damaged: *damaged,

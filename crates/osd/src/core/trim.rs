@@ -76,7 +76,7 @@ impl Trims {
 
 /// Returns whether an operation checks a clone.
 pub(super) fn is_trim(op: &Op) -> bool {
-    op.conn.is_none() && op.request.object.snap != SnapId::HEAD
+    op.kind == cairn_pg::OpKind::Trim
 }
 
 /// Returns whether a group in this state deletes clones. Recovery goes first, unless it may be waiting for this very
@@ -255,6 +255,11 @@ impl Osd {
     }
 
     fn check_clone(&mut self, pgid: PgId, clone: &ObjectKey) -> Option<OpId> {
+        self.own_op(pgid, clone, OpKind::Delete)
+    }
+
+    /// Hands a group an operation of this OSD on one version of an object.
+    pub(super) fn own_op(&mut self, pgid: PgId, object: &ObjectKey, kind: OpKind) -> Option<OpId> {
         let id = self.watches.own_request(self.up_from()?, self.whoami());
         let request = OpRequest {
             request: id,
@@ -262,11 +267,11 @@ impl Osd {
             age_ms: 0,
             epoch: self.maps.epoch(),
             pg: pgid,
-            object: (**clone).clone(),
+            object: (**object).clone(),
             snaps: Default::default(),
             mtime: self.now.wall,
             flags: OpFlags::FULL_TRY,
-            ops: vec![OpKind::Delete.into()].into(),
+            ops: vec![kind.into()].into(),
         };
         let sender = Sender {
             client: id.client,

@@ -20,7 +20,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// Bit that marks the session ids of OSDs' own operations. The monitors count the other sessions from 1.
-const OWN_SESSION: u64 = 1 << 63;
+pub(super) const OWN_SESSION: u64 = 1 << 63;
 /// Delay before another attempt to remove an expired watch, milliseconds.
 const END_RETRY_MS: u64 = 1_000;
 /// Range of time-outs, milliseconds. Clients may ask for any; the nearest of these is used. A watch that

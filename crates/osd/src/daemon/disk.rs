@@ -197,6 +197,7 @@ impl Disk {
                 events.push_back(Event::PersistedAll(all));
             }
             (Purpose::Superblock, _) => events.push_back(Event::SuperblockSaved),
+            (Purpose::Shelf, _) => events.push_back(Event::ShelfPersisted),
             (Purpose::Maps, _) => {}
             (Purpose::Removal(pgid), _) => self.sweep(pgid),
         }

@@ -407,6 +407,10 @@ impl Shared {
                 let write = disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| disk.commit(write));
             }
+            Effect::PersistShelf(shelf, change) => {
+                let write = disk.writer.shelf(shelf, change);
+                disk.commit(write);
+            }
             Effect::SaveSuperblock(superblock) => disk.commit(Writer::superblock(&superblock)),
             Effect::Query { token, pgid, query } => disk.ask(token, pgid, query),
             Effect::AskUsage => disk.ask_usage(),

@@ -5,6 +5,7 @@ use super::state::{
     CLIENT_XATTR_PREFIX, INFO_XATTR, LOST_XATTR, SNAPS_XATTR, VERSION_XATTR, WATCHERS_XATTR, encode_version,
 };
 use bytes::Bytes;
+use cairn_coding::Coded;
 use cairn_pg::{Blob, Version};
 use cairn_store::{Edit, Edits, Op, Sums, Transaction};
 use cairn_types::{ObjectId, ObjectKey, PgId, SnapId};
@@ -34,6 +35,8 @@ pub(super) mod step {
     pub const REMOVE: u8 = 12;
     pub const PRESERVE: u8 = 13;
     pub const ROLL_BACK: u8 = 14;
+    /// From level 3.
+    pub const SHARE: u8 = 15;
 }
 
 /// Error in the encoding of a change or of a packed object.
@@ -120,6 +123,11 @@ impl Builder {
         self.step(step::ZERO).u64(offset).u64(len);
     }
 
+    /// Takes whole blocks from the same place in a clone.
+    pub fn share(&mut self, clone: SnapId, offset: u64, len: u64) {
+        self.step(step::SHARE).u64(clone.0).u64(offset).u64(len);
+    }
+
     pub fn truncate(&mut self, size: u64) {
         self.step(step::TRUNCATE).u64(size);
     }
@@ -202,11 +210,11 @@ pub fn removal() -> Blob {
 pub(crate) const PLAIN_WRITE_LEN: usize = HEADER_LEN + 13 + (7 + INFO_XATTR.len() + super::Info::ENCODED_LEN);
 
 /// Change that writes one range and sets the object's info.
-pub(crate) fn plain_write(offset: u64, data: Segment, info: &super::Info) -> Blob {
+pub(crate) fn plain_write(offset: u64, data: Segment, info: &super::Info, coded: Option<&Coded>) -> Blob {
     let mut change = Builder::new();
     change.write(offset, data);
-    change.set_xattr("", INFO_XATTR, &info.to_array());
-    debug_assert_eq!(change.len(), PLAIN_WRITE_LEN);
+    change.set_xattr("", INFO_XATTR, &info.encode_with(coded));
+    debug_assert_eq!(change.len(), PLAIN_WRITE_LEN + coded.map_or(0, Coded::encoded_len));
     change.finish(false, None)
 }
 
@@ -431,6 +439,18 @@ impl<'a> Steps<'a> {
                 Edit::OmapSetHeader(all.slice_ref(value))
             }
             step::REMOVE => Edit::Remove,
+            step::SHARE => {
+                let (clone, offset, len) = (SnapId(from.u64()?), from.u64()?, from.u64()?);
+                in_object(offset, len)?;
+                if clone >= self.object.snap || !(offset | len).is_multiple_of(BLOCK_LEN as u64) {
+                    return Err(BadChange::Clone);
+                }
+                let source = ObjectKey::new(ObjectId { snap: clone, ..ObjectId::clone(self.object) });
+                if !matches!(out.last(), Some(Op::Object(_, touched, _)) if *touched == source) {
+                    out.push(Op::edit(self.pg, source.clone(), Edit::Touch));
+                }
+                Edit::CloneRange { source, source_offset: offset, len, target_offset: offset }
+            }
             step::ROLL_BACK => {
                 let (clone, len) = (SnapId(from.u64()?), from.u64()?);
                 in_object(len, 0)?;

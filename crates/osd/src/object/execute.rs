@@ -146,7 +146,8 @@ fn preserving(
         return Ok(None);
     }
     let snaps = encode_snaps(&snaps.ids[..snaps.ids.partition_point(|snap| snap.0 > seq)]);
-    let own_len = 256 + WATCHER_LEN_MAX * state.watchers().len() + 8 * state.lost().len();
+    let own_len =
+        256 + WATCHER_LEN_MAX * state.watchers().len() + 8 * state.lost().len() + state.coded_reserve();
     if state.xattrs_len + snaps.len() + own_len > XATTRS_BYTES_MAX {
         return Err(failed(ErrorCode::MSGSIZE, view));
     }
@@ -289,7 +290,7 @@ impl Run<'_> {
                 Some(segment) => work.write(work.state.size, segment.clone())?,
                 None => work.touch(),
             },
-            OpKind::Zero { offset, len } => work.zero(*offset, *len),
+            OpKind::Zero { offset, len } => work.zero(*offset, *len)?,
             OpKind::Truncate { size } => {
                 work.need()?;
                 work.truncate(*size)?;
@@ -552,7 +553,7 @@ impl Run<'_> {
                 }
             }
             if work.is_user_change || work.info_changed {
-                work.change.set_xattr("", INFO_XATTR, &work.state.info.encode());
+                work.change.set_xattr("", INFO_XATTR, &work.state.info.encode_with(work.state.coded()));
             }
         }
         let after = std::mem::take(&mut work.state);

@@ -3,8 +3,10 @@
 use super::change::{HEADER_LEN, step};
 use super::state::{INFO_XATTR, Info};
 use cairn_pg::{Blob, DirtyRange};
+use cairn_store::limits::{BLOCK_BYTES, SHARED_BLOCK_BYTES};
 use cairn_store::{block_copy_bytes, shard_copy_bytes};
 use cairn_wire::ceph::{Malformed, Reader};
+use cairn_wire::op::OBJECT_LEN_MAX;
 
 /// Upper bounds of what a change makes a store copy, and the kind of its steps. The same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -21,7 +23,7 @@ pub(crate) struct Footprint {
     pub adds: bool,
     /// Bytes that it writes, zeroes or cuts off.
     touched: DirtyRange,
-    /// Whether it removes an attribute or replaces the object, which a patch cannot do.
+    /// Whether it removes an attribute, replaces the object or shares blocks, which a patch cannot do.
     replaces: bool,
 }
 
@@ -44,7 +46,7 @@ impl Footprint {
 
     fn step(&mut self, from: &mut Reader<'_>, may_share: &mut bool) -> Result<(), Malformed> {
         let tag = from.u8()?;
-        self.replaces |= [step::REMOVE, step::REMOVE_XATTR, step::ROLL_BACK].contains(&tag);
+        self.replaces |= [step::REMOVE, step::REMOVE_XATTR, step::ROLL_BACK, step::SHARE].contains(&tag);
         let mut adds = true;
         match tag {
             step::WRITE => self.range(from.u64()?, Some(from.u32()?.into()), false),
@@ -58,7 +60,7 @@ impl Footprint {
                     let value = from.bytes()?;
                     // An object that was never changed after a snapshot has no clones.
                     if is_info {
-                        *may_share = Info::decode(value)?.snap_seq > 0;
+                        *may_share = Info::decode(value)?.0.snap_seq > 0;
                     }
                 }
             }
@@ -76,6 +78,11 @@ impl Footprint {
                 }
             }
             step::REMOVE | step::OMAP_CLEAR => adds = false,
+            step::SHARE => {
+                let (_clone, offset, len) = (from.u64()?, from.u64()?, from.u64()?);
+                self.range(offset, Some(len), false);
+                self.shard_copy_bytes += len.min(OBJECT_LEN_MAX) / BLOCK_BYTES * SHARED_BLOCK_BYTES;
+            }
             step::TOUCH => {}
             _ => return Err(Malformed),
         }
@@ -105,7 +112,7 @@ mod tests {
     fn of(snap_seq: u64, steps: impl FnOnce(&mut Builder)) -> Footprint {
         let mut change = Builder::new();
         steps(&mut change);
-        change.set_xattr("", INFO_XATTR, &Info { snap_seq, ..Info::default() }.encode());
+        change.set_xattr("", INFO_XATTR, &Info { snap_seq, ..Info::default() }.encode_with(None));
         Footprint::of(&change.finish(false, None))
     }
 

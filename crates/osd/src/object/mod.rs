@@ -12,6 +12,7 @@ mod bases;
 mod bounds;
 mod change;
 mod class;
+pub(crate) mod conversion;
 mod execute;
 mod footprint;
 mod kind;

@@ -1,6 +1,7 @@
 //! State of an object without its data and omap, and its stored form (`docs/format/objects.md`).
 
 use bytes::Bytes;
+use cairn_coding::Coded;
 use cairn_pg::Version;
 use cairn_store::Stat;
 use cairn_types::{EntityAddr, Epoch, SnapId, Timestamp, subtract};
@@ -12,7 +13,7 @@ use std::sync::Arc;
 
 /// Stored attribute: the version of the group's last change of the object.
 pub const VERSION_XATTR: &str = "_v";
-/// Stored attribute: [`Info`].
+/// Stored attribute: [`Info`], and then [`Coded`] if the object has shards. Each write sets it anyway.
 pub const INFO_XATTR: &str = "_i";
 /// Stored attribute: the watchers; absent if there are none.
 pub const WATCHERS_XATTR: &str = "_w";
@@ -34,6 +35,8 @@ pub const OWN_XATTRS_LEN: usize = 8 << 10;
 pub const CLIENT_XATTRS_LEN_MAX: usize = cairn_store::limits::XATTRS_BYTES_MAX - OWN_XATTRS_LEN;
 
 const INFO_VERSION: u8 = 2;
+/// The same, followed by the coded sectors. From level 3.
+const CODED_INFO_VERSION: u8 = 3;
 const SNAPS_VERSION: u8 = 1;
 const WATCHERS_VERSION: u8 = 1;
 const LOST_VERSION: u8 = 1;
@@ -79,8 +82,12 @@ pub struct Info {
 impl Info {
     pub(super) const ENCODED_LEN: usize = 41;
 
-    pub(crate) fn encode(&self) -> Bytes {
-        Bytes::copy_from_slice(&self.to_array())
+    #[inline]
+    pub(crate) fn encode_with(&self, coded: Option<&Coded>) -> smallvec::SmallVec<[u8; 64]> {
+        match coded {
+            None => smallvec::SmallVec::from_slice(&self.to_array()),
+            Some(coded) => [&[CODED_INFO_VERSION], &self.to_array()[1..], &coded.encode()].concat().into(),
+        }
     }
 
     pub(crate) fn to_array(self) -> [u8; Info::ENCODED_LEN] {
@@ -96,11 +103,9 @@ impl Info {
         out
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Result<Info, Malformed> {
+    pub(super) fn decode(bytes: &[u8]) -> Result<(Info, Option<Arc<Coded>>), Malformed> {
         let mut from = Reader::new(bytes);
-        if from.u8()? != INFO_VERSION {
-            return Err(Malformed);
-        }
+        let version = from.u8()?;
         let info = Info {
             user_version: from.u64()?,
             mtime: Timestamp(from.u64()?),
@@ -108,8 +113,11 @@ impl Info {
             expected_write_len: from.u64()?,
             snap_seq: from.u64()?,
         };
-        from.end()?;
-        Ok(info)
+        match version {
+            INFO_VERSION => from.end().map(|()| (info, None)),
+            CODED_INFO_VERSION => Ok((info, Some(Coded::decode(from.rest())?.into()))),
+            _ => Err(Malformed),
+        }
     }
 }
 
@@ -273,6 +281,8 @@ pub struct ObjectState {
     pub(crate) snaps: Option<Arc<Vec<SnapId>>>,
     /// Ranges (offset, length) that no copy has, until they are written again. Ascending.
     pub(crate) lost: Option<Arc<Vec<(u64, u64)>>>,
+    /// Sectors that are in shards. The replicas have zeros there.
+    pub(crate) coded: Option<Arc<Coded>>,
 }
 
 impl ObjectState {
@@ -284,7 +294,11 @@ impl ObjectState {
     /// Upper bound of the index bytes of the attributes that not every object has.
     pub(crate) fn stored_xattrs_len(&self) -> u64 {
         let count = self.xattrs.as_ref().map_or(0, |xattrs| xattrs.len());
-        (self.xattrs_len + 8 * count + 64 * self.watchers().len() + 16 * self.lost().len()) as u64
+        (self.xattrs_len
+            + 8 * count
+            + 64 * self.watchers().len()
+            + 16 * self.lost().len()
+            + self.coded().map_or(0, Coded::encoded_len)) as u64
     }
 
     /// Decodes the store's metadata of an object; `None` if it does not exist.
@@ -310,7 +324,7 @@ impl ObjectState {
                     has_version = true;
                 }
                 INFO_XATTR => {
-                    state.info =
+                    (state.info, state.coded) =
                         Info::decode(&value).map_err(|_| BadObject::Malformed { name: INFO_XATTR })?;
                     has_info = true;
                 }
@@ -377,6 +391,24 @@ impl ObjectState {
         self.lost.as_deref().map_or(&[], Vec::as_slice)
     }
 
+    /// Sectors that are in shards.
+    pub fn coded(&self) -> Option<&Coded> {
+        self.coded.as_deref()
+    }
+
+    /// Bytes of the store's limit for attributes that the list of coded sectors may come to take.
+    pub(crate) fn coded_reserve(&self) -> usize {
+        if self.coded.is_some() { Coded::LEN_MAX } else { 0 }
+    }
+
+    /// Whether its data may go to shards. Its attributes must have room for the list of coded sectors.
+    pub(crate) fn is_foldable(&self) -> bool {
+        let snaps_len = self.snaps.as_ref().map_or(0, |snaps| encode_snaps(snaps).len());
+        !self.has_omap
+            && self.lost.is_none()
+            && self.xattrs_len + snaps_len + Coded::LEN_MAX <= CLIENT_XATTRS_LEN_MAX
+    }
+
     /// Watchers of the object.
     pub fn watchers(&self) -> &[Watcher] {
         self.watchers.as_deref().map_or(&[], Vec::as_slice)
@@ -384,7 +416,13 @@ impl ObjectState {
 
     /// Approximate memory use, bytes, for the limit of caches.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<ObjectState>() + self.xattrs_len + self.omap_header.len() + 64 * self.watchers().len()
+        // The usual size, since the short path must not change the sum.
+        let coded = if self.coded.is_some() { 384 } else { 0 };
+        size_of::<ObjectState>()
+            + self.xattrs_len
+            + coded
+            + self.omap_header.len()
+            + 64 * self.watchers().len()
     }
 
     /// Number of clients' attributes.

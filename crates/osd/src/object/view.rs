@@ -254,6 +254,12 @@ impl View {
         self.versions.iter().map(|known| &known.state)
     }
 
+    /// State of a clone, or of the head, if it is known.
+    pub(crate) fn state_at(&self, at: SnapId) -> Option<&ObjectState> {
+        let other = || self.versions.iter().find(|known| known.at == at).map(|known| &known.state);
+        self.state().filter(|_| self.version_at() == Some(at)).or_else(other)
+    }
+
     /// State of the object, if it is known.
     pub fn state(&self) -> Option<&ObjectState> {
         self.state.as_ref()

@@ -5,6 +5,7 @@ use super::change::Builder;
 use super::state::{CLIENT_XATTRS_LEN_MAX, LOST_XATTR, ObjectState, encode_lost};
 use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use bytes::{Bytes, BytesMut};
+use cairn_coding::SECTOR;
 use cairn_types::{SnapId, subtract};
 use cairn_wire::op::{OBJECT_LEN_MAX, OMAP_ENTRIES_MAX, ObjectDiff};
 use cairn_wire::{ErrorCode, Segment};
@@ -200,8 +201,25 @@ impl<'v> Work<'v> {
         Ok(())
     }
 
-    /// Records that a range has new content, so that it is no longer lost.
+    /// Brings the coded sectors in which a change begins or ends to the replicas.
+    fn unfold_edges(&mut self, edges: [u64; 2]) -> Result<(), Stop> {
+        for edge in edges {
+            if self.state.coded().is_some_and(|coded| coded.is_split_by(edge)) {
+                let start = edge - edge % SECTOR;
+                if let Ok(sector) = Segment::new(start, self.read(start, SECTOR)?) {
+                    self.change.write(start, sector);
+                }
+                self.replaced(start, SECTOR);
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a range has new content, so that it is no longer lost or coded.
     fn replaced(&mut self, offset: u64, len: u64) {
+        if let Some(coded) = &mut self.state.coded {
+            Arc::make_mut(coded).clear(offset..offset + len);
+        }
         let left = subtract(self.state.lost(), &[(offset, len)]);
         if left == self.state.lost() {
             return;
@@ -328,6 +346,7 @@ impl<'v> Work<'v> {
             return fail(FBIG);
         };
         self.effort.bytes(len)?;
+        self.unfold_edges([offset, end])?;
         self.layers.push(Layer::Bytes { offset, data: segment.data().clone() });
         self.state.exists = true;
         self.state.size = self.state.size.max(end);
@@ -351,20 +370,25 @@ impl<'v> Work<'v> {
     }
 
     /// Writes zeros within the object.
-    pub fn zero(&mut self, offset: u64, len: u64) {
+    pub fn zero(&mut self, offset: u64, len: u64) -> Result<(), Stop> {
         if len == 0 || offset >= self.state.size {
-            return;
+            return Ok(());
         }
         let len = len.min(self.state.size - offset);
+        self.unfold_edges([offset, offset + len])?;
         self.layers.push(Layer::Zeros { offset, len });
         self.is_user_change = true;
         self.change.zero(offset, len);
         self.replaced(offset, len);
+        Ok(())
     }
 
     pub fn truncate(&mut self, size: u64) -> Result<(), Stop> {
         if size > OBJECT_LEN_MAX {
             return fail(FBIG);
+        }
+        if size != self.state.size {
+            self.unfold_edges([size; 2])?;
         }
         self.is_user_change = true;
         if size < self.state.size {
@@ -410,7 +434,9 @@ impl<'v> Work<'v> {
     pub fn set_xattr(&mut self, name: &str, value: Bytes) -> Result<(), Stop> {
         bounds::xattr(name, &value)?;
         let before = self.state.xattr(name).map_or(0, |value| 1 + name.len() + value.len());
-        if self.state.xattrs_len - before + 1 + name.len() + value.len() > CLIENT_XATTRS_LEN_MAX {
+        if self.state.xattrs_len - before + 1 + name.len() + value.len()
+            > CLIENT_XATTRS_LEN_MAX - self.state.coded_reserve()
+        {
             return fail(ErrorCode::OVERFLOW);
         }
         self.touch();

@@ -3,7 +3,9 @@
 
 use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
 use super::scrub::Scrubbing;
+use super::shelves::{self, BlockRead};
 use super::{OWN_POOL, find_clones, meta_object, sizes};
+use crate::core::CodingQuery;
 use crate::core::{CloneSearch, Query, QueryAnswer};
 use crate::object::{
     Changes, LOST_XATTR, OMAP_PAGE_LEN_MAX, ObjectState, PieceLimit, ReadNeeded, ReadResult, Shared,
@@ -38,6 +40,7 @@ enum State {
     List { range: ListRange, found: Vec<(ObjectKey, Version)> },
     Scrub(Scrubbing),
     Sizes { after: Position },
+    Coding(Box<CodingQuery>),
 }
 
 /// Piece of an object in preparation.
@@ -92,6 +95,7 @@ enum Then {
     Object(PgId, Packing),
     Bases(ObjectKey),
     Scrub(Scrubbing),
+    Blocks(Box<BlockRead>),
 }
 
 impl From<Scrubbing> for Answering {
@@ -122,6 +126,7 @@ impl Answering {
             Query::Clones { search, removed } => State::Clones { search, removed },
             Query::List { range } => State::List { range, found: Vec::new() },
             Query::Sizes { after } => State::Sizes { after },
+            Query::Coding(query) => State::Coding(query),
             Query::Scrub { object } => State::Scrub(Scrubbing::new(pgid, object)),
         };
         Answering { pgid, state }
@@ -169,6 +174,7 @@ impl Answering {
             State::List { range, found } => list_step(engine, pgid, range, found),
             State::Sizes { after } => Ok(Step::Done(QueryAnswer::Sizes(sizes(engine, pgid, &after)?))),
             State::Scrub(scrubbing) => scrubbing.step(engine),
+            State::Coding(query) => shelves::answer(engine, pgid, *query),
         }
     }
 }
@@ -255,7 +261,7 @@ fn answer_reads<D: Device>(
 }
 
 /// State of an object; `None` if it cannot be read or used.
-fn state_of<D: Device>(
+pub(super) fn state_of<D: Device>(
     engine: &mut Engine<D>,
     pgid: PgId,
     object: &ObjectKey,
@@ -545,6 +551,10 @@ pub fn read_result(read: Result<ReadData, ReadError>) -> Result<ReadResult, Stor
 }
 
 impl Reading {
+    pub(super) fn blocks(read: Box<BlockRead>) -> Reading {
+        Reading { then: Then::Blocks(read) }
+    }
+
     pub(super) fn scrub(scrubbing: Scrubbing) -> Reading {
         Reading { then: Then::Scrub(scrubbing) }
     }
@@ -578,6 +588,7 @@ impl Reading {
                 Ok(Step::Done(QueryAnswer::Bases { are_usable }))
             }
             Then::Scrub(scrubbing) => scrubbing.read(reads),
+            Then::Blocks(read) => read.finish(reads),
             Then::Object(pgid, packing) => packing.read(pgid, reads),
         }
     }

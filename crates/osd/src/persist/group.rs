@@ -213,7 +213,7 @@ impl GroupWriter {
 
     /// As [`GroupWriter::transaction`], for a plain write. The group is active, so it is stored already.
     pub(super) fn plain_write(&mut self, write: LoggedWrite, arena: &mut Arena<8192>) -> PlainWrite {
-        let LoggedWrite { pg_info, entry, offset, data, info, .. } = write;
+        let LoggedWrite { pg_info, entry, offset, data, info, coded, .. } = write;
         let general = || journal_values(&pg_info, std::slice::from_ref(&entry));
         let (header, entries) = flat_journal_values(&pg_info, &entry, arena).unwrap_or_else(general);
         debug_assert_eq!((header.clone(), entries.clone()), general());
@@ -226,7 +226,7 @@ impl GroupWriter {
             checksums: whole_block_sums(offset, &data),
             data: data.into_data(),
             xattrs: [
-                (INFO_XATTR, SmallVec::from_slice(&info.to_array())),
+                (INFO_XATTR, info.encode_with(coded.as_deref())),
                 (VERSION_XATTR, SmallVec::from_slice(&version_array(entry.version))),
             ],
             journal: JournalChange { header, first: self.first, end: self.end(), at, entries },

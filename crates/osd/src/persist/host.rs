@@ -228,6 +228,10 @@ pub fn load_host<D: Device>(engine: &mut Engine<D>) -> Result<Host, PersistError
         if pgid == HOST {
             continue;
         }
+        if cairn_coding::shelf::Shelf::of(pgid).is_some() {
+            writer.shelves.insert(pgid);
+            continue;
+        }
         match load_group(engine, pgid)? {
             LoadedGroup::Group(group, own) => {
                 groups.push(group);

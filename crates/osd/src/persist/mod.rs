@@ -5,6 +5,7 @@
 //! | a group's info and log | journal of the group's collection | `group` |
 //! | a group's missing set, past intervals and remembered requests | omap of one object there | `group` |
 //! | a group's clone index | omap of another object there | `clone_index` |
+//! | shards | a collection for each shelf | `shelves` |
 //! | the superblock | omap of one object in a collection of no pool | `host` |
 //! | maps | omap of the same object, in pieces | `host` |
 //!
@@ -23,6 +24,7 @@ mod form;
 mod group;
 mod host;
 mod scrub;
+mod shelves;
 mod sizes;
 #[cfg(test)]
 mod tests;

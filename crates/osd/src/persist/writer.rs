@@ -24,6 +24,8 @@ pub enum Purpose {
     Maps,
     /// A part in the removal of a group. [`super::sweep`] has the next one.
     Removal(PgId),
+    /// A change of a shelf. The core waits for it.
+    Shelf,
 }
 
 /// Turns the core's effects into transactions of the store.
@@ -35,6 +37,8 @@ pub struct Writer {
     pub maps: MapsKept,
     /// Memory for log entries until the store has made a checkpoint.
     pub arena: cairn_wire::Arena<8192>,
+    /// Collections of the shelves.
+    pub shelves: std::collections::BTreeSet<PgId>,
 }
 
 impl Writer {

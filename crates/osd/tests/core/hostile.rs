@@ -39,9 +39,14 @@ pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessag
     let checked = |message| from_frame(Lane::Client, to_frame(message).ok()?).ok();
     let (seq, pgid, message) = match message {
         PeerMessage::Group { seq, pgid, message } => (seq, pgid, message),
-        PeerMessage::Write { seq, header, data } => {
+        PeerMessage::Write { seq, header, data, coded } => {
             let header = garble(header, |bound| rng.below(bound))?;
-            return checked(PeerMessage::Write { seq: *seq, header, data: data.clone() });
+            return checked(PeerMessage::Write {
+                seq: *seq,
+                header,
+                data: data.clone(),
+                coded: coded.clone(),
+            });
         }
         PeerMessage::Durable { seq, writes } => {
             return checked(PeerMessage::Durable {
@@ -64,8 +69,8 @@ pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessag
 fn general(message: &PeerMessage) -> Option<(u64, cairn_types::PgId, cairn_pg::Message)> {
     match message {
         PeerMessage::Group { seq, pgid, message } => Some((*seq, *pgid, message.clone())),
-        PeerMessage::Write { seq, header, data } => {
-            Some((*seq, header.pgid, header.to_message(data.clone())))
+        PeerMessage::Write { seq, header, data, coded } => {
+            Some((*seq, header.pgid, header.to_message(data.clone(), coded.as_deref())))
         }
         PeerMessage::Durable { seq, writes } => {
             let cairn_osd::core::Durable { pgid, epoch, version } = *writes.first()?;
@@ -79,7 +84,10 @@ fn general(message: &PeerMessage) -> Option<(u64, cairn_types::PgId, cairn_pg::M
 fn garble_greeting(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessage> {
     let mut below = |bound| rng.below(bound);
     Some(match message.clone() {
-        PeerMessage::Group { .. } | PeerMessage::Write { .. } | PeerMessage::Durable { .. } => return None,
+        PeerMessage::Group { .. }
+        | PeerMessage::Write { .. }
+        | PeerMessage::Durable { .. }
+        | PeerMessage::Shelf { .. } => return None,
         PeerMessage::Hello { link, from, up_from, to } => {
             let PeerHello { link, from, up_from, to } =
                 garble(&PeerHello { link, from, up_from, to }, &mut below)?;

@@ -402,6 +402,8 @@ impl State {
             Query::Clones { search, removed } => {
                 QueryAnswer::Clones(find_clones(&mut &*group, pgid, search, removed).expect("it never fails"))
             }
+            // This store has no shelves.
+            Query::Coding(_) => QueryAnswer::Damaged,
             Query::Sizes { after } => {
                 QueryAnswer::Sizes(sizes(&mut &*group, pgid, after).expect("it never fails"))
             }

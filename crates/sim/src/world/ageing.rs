@@ -140,7 +140,7 @@ impl World {
         Some(Submit { flags, snaps: has_snaps.then(|| Arc::new(snaps)), ..submit })
     }
 
-    fn remove_snap(&mut self, snap: SnapId) {
+    pub(super) fn remove_snap(&mut self, snap: SnapId) {
         self.demand(Request::Pool(PoolCommand::RemoveSnap { name: POOL.into(), snap }));
     }
 

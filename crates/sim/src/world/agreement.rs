@@ -51,11 +51,11 @@ impl Agreement {
         let Some(hasher) = &mut self.messages else { return };
         let frame = match effect {
             Effect::Reply { reply, payload, .. } => reply_frame(reply, payload.clone()),
-            Effect::Send { message: PeerMessage::Write { seq, header, data }, .. } => {
+            Effect::Send { message: PeerMessage::Write { seq, header, data, coded }, .. } => {
                 to_frame(PeerMessage::Group {
                     seq: *seq,
                     pgid: header.pgid,
-                    message: header.to_message(data.clone()),
+                    message: header.to_message(data.clone(), coded.as_deref()),
                 })
             }
             Effect::Send { message, .. } => to_frame(message.clone()),

@@ -62,6 +62,8 @@ pub(super) enum Asked {
     Anything,
     /// An operation that must be carried out even if the stores are full.
     Lock,
+    /// An operation of the client that has a model.
+    Verified(super::verifier::Deed),
 }
 
 /// A client's process.
@@ -171,7 +173,7 @@ pub(super) fn value_of(block: &[u8]) -> Option<Value> {
     is_whole.then_some(Value(u64::from_le_bytes(first)))
 }
 
-fn bytes_of(data: &Payload) -> Vec<u8> {
+pub(super) fn bytes_of(data: &Payload) -> Vec<u8> {
     data.segments().iter().map(|segment| &segment.data()[..]).collect::<Vec<_>>().concat()
 }
 
@@ -292,6 +294,9 @@ impl World {
         let Some(client) = self.clients.get_mut(&n).filter(|client| client.life == life) else { return };
         if client.core.is_none() || self.calm {
             return;
+        }
+        if self.shape.verifies && n == GUEST {
+            return self.verifier_think(life);
         }
         if let Some(ageing) = self.shape.ageing.filter(|_| n == GUEST) {
             return self.guest_think(life, ageing);
@@ -531,6 +536,7 @@ impl World {
         let Some((asked, sent)) = client.asked.remove(&token) else {
             return self.fail(Kind::Safety, format!("client.{n} was answered twice"));
         };
+
         let by = client.answered_by;
         self.checks.waited(sent, now);
         if let Asked::Write(_) | Asked::Read(_) = &asked {
@@ -556,6 +562,7 @@ impl World {
             };
         }
         match (asked, result) {
+            (Asked::Verified(deed), result) => self.verifier_answer(deed, result),
             (Asked::Ballast | Asked::Lock, Ok(_) | Err(OpError::Code { code: ErrorCode::NOENT, .. })) => {}
             (Asked::Image(op), result) => self.image_answer(n, op, result),
             (Asked::Write(writes), Ok(_)) => {

@@ -457,6 +457,7 @@ impl World {
         match job {
             Purpose::Group(pgid, token) => self.tell_osd(osd, OsdEvent::Persisted { pgid, token }),
             Purpose::Superblock => self.tell_osd(osd, OsdEvent::SuperblockSaved),
+            Purpose::Shelf => self.tell_osd(osd, OsdEvent::ShelfPersisted),
             Purpose::Maps => {}
             Purpose::Removal(pgid) => {
                 self.line.after_us(100, Ev::StoreSweep { osd, life, pgid });

@@ -30,6 +30,9 @@ impl World {
         {
             return self.fail(Kind::Safety, why);
         }
+        if let Err(why) = self.check_shards() {
+            return self.fail(Kind::Safety, why);
+        }
         if let Err(why) = self.check_progress() {
             return self.fail(Kind::Liveness, format!("during a partial fault, {why}"));
         }
@@ -42,7 +45,7 @@ impl World {
         }
         self.guest_leaves();
         let waits_for = self.unsettled().or_else(|| self.entries_left()).or_else(|| self.guest_unsettled());
-        match waits_for {
+        match waits_for.or_else(|| self.shards_unsettled()).or_else(|| self.lose_disks_and_verify()) {
             None => self.last_judgement(),
             // The rotted disk may have had the only copy of an object.
             Some(_) if now.since(busy_until) > Duration::from_millis(SETTLE_MS) && self.has_lost_to_rot() => {
@@ -234,7 +237,16 @@ impl World {
                     return Err(format!("{} cannot be read", object.name));
                 };
                 let data = piece.data.data.segments().iter().flat_map(|segment| segment.data());
-                for byte in piece.data.meta.iter().chain(data) {
+                // Only that profile ends with clones. A piece also says what they share, and recovery may share more.
+                let engine = self
+                    .osds
+                    .get_mut(&osd)
+                    .filter(|_| self.shape.verifies)
+                    .and_then(|node| node.disk.engine());
+                let state = engine
+                    .map(|engine| (engine.stat(pgid, &object), engine.extents(pgid, &object, 0, u64::MAX)));
+                let meta = state.map_or(piece.data.meta.clone(), |state| format!("{state:?}").into());
+                for byte in meta.iter().chain(data) {
                     hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
                 }
                 match piece.next {

@@ -12,6 +12,7 @@
 //! | OSDs; their stores | `osd`, `disk` |
 //! | clients and what they do | `client` |
 //! | clients with large, crowded and hostile operations | `bulk` |
+//! | the client with a model; checks of shards | `verifier`; `shards` |
 //! | clients of images: the image code in virtual time | `image` |
 //! | the operator: set-up, actions, clean-up | `operator` |
 //! | splits, upmaps and edits of CRUSH | `growth` |
@@ -40,6 +41,8 @@ mod partial;
 mod power;
 mod progress;
 mod session;
+mod shards;
+mod verifier;
 
 pub use agreement::{ShortPath, Trace};
 
@@ -328,6 +331,8 @@ pub struct World {
     /// Number of writes that failed for lack of space.
     refused_full: u64,
     guest: ageing::Guest,
+    verifier: verifier::Verifier,
+    shards_stored: u64,
     rng_disk: Rng,
     rng_power: Rng,
     rng_mon: Rng,
@@ -386,6 +391,8 @@ impl World {
             image_is_gone: false,
             refused_full: 0,
             guest: ageing::Guest::default(),
+            verifier: Default::default(),
+            shards_stored: 0,
             rng_disk: Rng::fork(seed, "disk"),
             rng_power: Rng::fork(seed, "power"),
             rng_mon: Rng::fork(seed, "mon"),
@@ -544,9 +551,10 @@ impl World {
         Figures {
             virtual_us: self.now().0,
             events: self.events,
-            operations: self.checks.operations(),
+            operations: self.checks.operations() + self.verifier.operations,
             monitors: self.checks.mon_map().map_or(0, |map| map.mons.len() as u64),
             refused_full: self.refused_full,
+            shards: self.shards_stored,
             replaced_disks: self.osds.values().map(|node| u64::from(node.disks - 1)).sum(),
             longest_wait_us: self.checks.longest_wait_us(),
             waits: self.checks.waits().to_vec(),
@@ -570,6 +578,8 @@ pub struct Figures {
     pub monitors: u64,
     /// Number of disks that were replaced.
     pub replaced_disks: u64,
+    /// Number of shards that were stored.
+    pub shards: u64,
     /// Number of writes that failed for lack of space.
     pub refused_full: u64,
     /// Longest time between an operation and its answer, in microseconds.

@@ -253,6 +253,12 @@ impl World {
             }
             Deed::MinSize(min_size) => setting(PoolSetting::MinSize(*min_size as u8)),
             Deed::Size(size) => setting(PoolSetting::Size(*size as u8)),
+            Deed::Split(pg_num) => setting(PoolSetting::PgNum(*pg_num)),
+            Deed::Code(code, compresses) => {
+                self.demand(setting(PoolSetting::CodingEager(true)));
+                self.demand(setting(PoolSetting::Compression(compresses.then_some(0))));
+                setting(PoolSetting::Coding(*code))
+            }
             Deed::Block(n) => {
                 let Some(session) = self.clients.get(n).and_then(|client| client.id) else { return };
                 let who = Fenced::Session(session);

@@ -168,6 +168,11 @@ impl World {
         if let Some(Canary::Pg(canary)) = canary {
             config.pg.canary = Some(canary);
         }
+        // Objects of all kinds are folded, and within the short pauses of clients.
+        (config.fold_prefix, config.fold_quiet_ms) = ("", 1_000);
+        if let Some(Canary::Coding(canary)) = canary {
+            config.coding_canary = Some(canary);
+        }
         let removing = host.removing.clone();
         let mut maps = host.maps;
         if let (Some(Canary::ForgetBlocklist), Some((full, increments))) = (canary, &mut maps) {
@@ -351,7 +356,7 @@ impl World {
             return;
         }
         node.seen = map.epoch;
-        if let Err(why) = self.checks.map(&osd.to_string(), map) {
+        if let Err(why) = self.checks.map(&osd.to_string(), map).and_then(|()| self.check_shards()) {
             self.fail(Kind::Safety, why);
         }
     }
@@ -395,6 +400,12 @@ impl World {
                 let write = node.disk.writer.maps_in_steps(full.as_deref(), &increments, remove_before);
                 write.into_iter().for_each(|write| node.disk.commit(write));
                 self.wake_store(osd);
+            }
+            Effect::PersistShelf(shelf, change) => {
+                let write = node.disk.writer.shelf(shelf, change.clone());
+                node.disk.commit(write);
+                self.wake_store(osd);
+                self.shelf_changes(osd, shelf, &change);
             }
             Effect::SaveSuperblock(superblock) => {
                 node.disk.commit(Writer::superblock(&superblock));

@@ -42,8 +42,13 @@ impl OsdMap {
         if has_less {
             // Any entry may refer to what was removed.
             self.check_references()?;
-            let entries =
-                [self.pg_temp.len(), self.primary_temp.len(), self.upmap.len(), self.upmap_items.len()];
+            let entries = [
+                self.pg_temp.len(),
+                self.primary_temp.len(),
+                self.upmap.len(),
+                self.upmap_items.len(),
+                self.shards.len(),
+            ];
             return Ok(work + entries.iter().sum::<usize>());
         }
         work +=
@@ -53,6 +58,7 @@ impl OsdMap {
         work += check_changed(&before.upmap, &self.upmap, |pg, osds| self.check_set("upmap", pg, osds))?;
         work +=
             check_changed(&before.upmap_items, &self.upmap_items, |pg, items| self.check_items(pg, items))?;
+        work += check_changed(&before.shards, &self.shards, |pg, sets| self.check_shards(pg, sets))?;
         Ok(work)
     }
 
@@ -68,6 +74,7 @@ impl OsdMap {
     }
 
     fn check_references(&self) -> Result<(), MapFault> {
+        self.shards.iter().try_for_each(|(&pg, sets)| self.check_shards(pg, sets))?;
         self.pg_temp.iter().try_for_each(|(&pg, osds)| self.check_set("pg_temp", pg, osds))?;
         self.primary_temp.iter().try_for_each(|(&pg, &osd)| self.check_primary(pg, osd))?;
         self.upmap.iter().try_for_each(|(&pg, osds)| self.check_set("upmap", pg, osds))?;
@@ -89,6 +96,9 @@ impl OsdMap {
             }
             if info.pgp_num < 1 || info.pgp_num > info.pg_num {
                 return bad("pgp_num must be from 1 to pg_num");
+            }
+            if info.coding.code.is_some_and(|code| !code.is_valid()) {
+                return bad("its erasure code is invalid");
             }
             if info.last_change > self.epoch {
                 return bad("its last change is in the future");
@@ -124,6 +134,15 @@ impl OsdMap {
             return Err(MapFault::BadSet { what, pg });
         }
         osds.iter().try_for_each(|&osd| self.check_osd_exists(what, osd))
+    }
+
+    fn check_shards(&self, pg: PgId, sets: &[super::ShardSet]) -> Result<(), MapFault> {
+        let what = "a shard set";
+        self.check_pg(what, pg)?;
+        if sets.is_empty() || !sets.iter().all(super::ShardSet::is_valid) {
+            return Err(MapFault::BadSet { what, pg });
+        }
+        sets.iter().flat_map(|set| set.osds()).try_for_each(|osd| self.check_osd_exists(what, osd))
     }
 
     fn check_items(&self, pg: PgId, items: &[(OsdId, OsdId)]) -> Result<(), MapFault> {

@@ -63,6 +63,9 @@ pub struct OsdMapIncremental {
     /// New [`OsdMap::ceph_since`]; `None` keeps it.
     #[serde(default, with = "Since::<2>")]
     pub ceph_since: Option<Option<Epoch>>,
+    /// Changes to [`OsdMap::shards`].
+    #[serde(default, with = "Since::<3>")]
+    pub shards: BTreeMap<PgId, Option<Vec<super::ShardSet>>>,
 }
 
 impl OsdMapIncremental {
@@ -91,6 +94,7 @@ impl OsdMapIncremental {
             auth: BTreeMap::new(),
             levels: None,
             ceph_since: None,
+            shards: BTreeMap::new(),
         }
     }
 }
@@ -140,6 +144,7 @@ impl OsdMap {
         change_entries("primary_temp", &mut map.primary_temp, &change.primary_temp)?;
         change_entries("upmap", &mut map.upmap, &change.upmap)?;
         change_entries("upmap_items", &mut map.upmap_items, &change.upmap_items)?;
+        change_entries("the shard sets", &mut map.shards, &change.shards)?;
         change_entries("the blocklist entry", &mut map.blocklist, &change.blocklist)?;
         change_entries("the entity", &mut map.auth, &change.auth)
     }
@@ -213,6 +218,7 @@ impl OsdMap {
         change.primary_temp = entries_changed(&self.primary_temp, &next.primary_temp);
         change.upmap = entries_changed(&self.upmap, &next.upmap);
         change.upmap_items = entries_changed(&self.upmap_items, &next.upmap_items);
+        change.shards = entries_changed(&self.shards, &next.shards);
         change.blocklist = entries_changed(&self.blocklist, &next.blocklist);
         change.auth = entries_changed(&self.auth, &next.auth);
         change

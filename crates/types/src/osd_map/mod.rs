@@ -5,6 +5,7 @@
 //! | the map | here |
 //! | its validation | `check` |
 //! | one OSD, one pool | `osd`, `pool` |
+//! | erasure coding | `coding` |
 //! | flags | `flags` |
 //! | clients that OSDs reject | `blocklist`, `subnet` |
 //! | who may connect, and do what | `auth` |
@@ -15,6 +16,7 @@
 mod auth;
 mod blocklist;
 mod check;
+mod coding;
 mod crush;
 mod flags;
 mod incremental;
@@ -26,6 +28,7 @@ mod subnet;
 
 pub use auth::{AuthEntity, AuthKey, KeyHash, ParseKeyHashError, PoolAccess, Rights};
 pub use blocklist::{BlocklistEntry, Fenced, ParseFencedError};
+pub use coding::{Code, Coding, CodingStat, Holder, Pressure, ShardSet};
 pub use crush::CrushBlob;
 pub use flags::{OsdFlag, OsdFlags, PoolFlag, PoolFlags};
 pub use incremental::OsdMapIncremental;
@@ -132,6 +135,9 @@ pub struct OsdMap {
     /// Epoch since which monitors and OSDs speak the Ceph protocol; `None` while they do not.
     #[serde(default, with = "Since::<2>")]
     pub ceph_since: Option<Epoch>,
+    /// Holders of the shards of erasure-coded data. No list is empty.
+    #[serde(default, with = "Since::<3>")]
+    pub shards: SharedMap<PgId, Vec<ShardSet>>,
 }
 
 /// Reason for which a map or a change is invalid.
@@ -257,6 +263,7 @@ impl OsdMap {
             auth: SharedMap::new(),
             levels: Levels::default(),
             ceph_since: None,
+            shards: SharedMap::new(),
         }
     }
 

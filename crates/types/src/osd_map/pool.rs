@@ -51,6 +51,9 @@ pub struct Pool {
     /// Data that was given up, until an operator has acknowledged that.
     #[serde(default, with = "Since::<3>")]
     pub loss: Option<Box<super::Loss>>,
+    /// Settings of erasure coding.
+    #[serde(default, with = "Since::<3>")]
+    pub coding: super::Coding,
 }
 
 impl Pool {
@@ -76,6 +79,7 @@ impl Pool {
             first_pg_num: None,
             primary_reads: false,
             loss: None,
+            coding: super::Coding::default(),
         }
     }
 

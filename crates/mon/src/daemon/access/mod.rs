@@ -135,9 +135,11 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         Request::Session => Required::Nothing,
         Request::Leader(_) => Required::Leader,
         Request::Osd(OsdCommand::Boot { osd, .. } | OsdCommand::Stopping { osd, .. })
-        | Request::Pg(PgCommand::Temp { from: osd, .. } | PgCommand::UpThru { osd, .. }) => {
-            Required::Osd(*osd)
-        }
+        | Request::Pg(
+            PgCommand::Temp { from: osd, .. }
+            | PgCommand::UpThru { osd, .. }
+            | PgCommand::Shards(cairn_mon_api::ShardsDone { from: osd, .. }),
+        ) => Required::Osd(*osd),
         Request::Osd(OsdCommand::Create { id: Some(osd), .. }) if who.kind() == EntityKind::Osd => {
             Required::Osd(*osd)
         }

@@ -343,6 +343,7 @@ fn destroy(draft: &mut Draft<'_>, osd: OsdId, confirmed: bool) -> Result<Reply, 
     info.primary_affinity = Weight::ONE;
     let disk = draft.next.osd_records.get(&osd).and_then(|record| record.disk.clone());
     draft.next.osd_records.remove(&osd);
+    super::shards::vacate(&mut draft.next.osd_map, osd);
     if disk.is_some() {
         super::shared_disks::record(draft, osd, disk)?;
     }
@@ -355,6 +356,7 @@ fn purge(draft: &mut Draft<'_>, osd: OsdId, confirmed: bool) -> Result<Reply, Re
     draft.next.osd_records.remove(&osd);
     let map = &mut draft.next.osd_map;
     release_osd(map, osd);
+    super::shards::vacate(map, osd);
     map.osds.remove(&osd);
     remove_members(&mut map.pg_temp, |member| *member == osd);
     remove_members(&mut map.upmap, |member| *member == osd);

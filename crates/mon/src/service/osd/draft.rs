@@ -63,6 +63,7 @@ impl Draft<'_> {
         let map = &mut self.next.osd_map;
         map.pg_temp.retain(|pg, _| keep(*pg));
         map.primary_temp.retain(|pg, _| keep(*pg));
+        map.shards.retain(|pg, _| keep(*pg));
         map.upmap.retain(|pg, _| keep(*pg));
         map.upmap_items.retain(|pg, _| keep(*pg));
     }

@@ -15,6 +15,7 @@
 //! | failure reports, down → out | `failure`, `watch` |
 //! | slow disks; OSDs kept down because of them; placement groups with copies to spare | `slow`; `quarantine`; `redundancy` |
 //! | PGs that have lost all replicas | `loss` |
+//! | erasure codes; holders of shards | `shards` |
 //! | health checks | `health` |
 
 mod ceph;
@@ -35,6 +36,7 @@ mod quarantine;
 mod racks;
 pub(super) mod redundancy;
 pub mod rules;
+pub mod shards;
 mod shared_disks;
 mod slow;
 mod split;
@@ -234,6 +236,7 @@ impl Service for OsdState {
                 Ok(Reply::Done)
             }
             LeaderCommand::ExpireBlocklist { entries } => cluster::expire(draft, entries),
+            LeaderCommand::PlaceShards(fills) => shards::place(draft, fills),
             LeaderCommand::OsdFull { full } => cluster::set_full(draft, *full),
             LeaderCommand::PoolFull { pool, full } => pool::set_full(draft, *pool, *full),
             LeaderCommand::TrimOsdMaps { first } => {

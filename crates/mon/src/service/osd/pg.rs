@@ -38,6 +38,7 @@ impl Command<OsdState> for PgCommand {
                 upmap::check_new(draft, *pg)
             }
             PgCommand::Upmaps(plan) => upmap::apply_plan(draft, plan),
+            PgCommand::Shards(done) => super::shards::done(draft, done),
             PgCommand::Loss(command) => super::loss::run(draft, command),
         }
     }

@@ -255,6 +255,9 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         PoolSetting::QuotaObjects(objects) => pool.quota_objects = *objects,
         PoolSetting::Autoscale(on) => pool.autoscale = *on,
         PoolSetting::LocalReads(on) => pool.primary_reads = !*on,
+        PoolSetting::Coding(wanted) => super::shards::set_code(draft, id, &mut pool, *wanted)?,
+        PoolSetting::CodingEager(on) => pool.coding.is_eager = *on,
+        PoolSetting::Compression(after_s) => pool.coding.compress_after_s = *after_s,
         PoolSetting::Name(new) => {
             check_name(new)?;
             if map.pool_by_name(new).is_some_and(|(other, _)| other != id) {
@@ -264,6 +267,7 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         }
     }
     if pool != before {
+        super::shards::check_count(draft.map(), id, &pool)?;
         pool.last_change = epoch;
         draft.next.osd_map.pools.insert(id, pool);
     }

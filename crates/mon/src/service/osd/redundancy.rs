@@ -5,6 +5,7 @@ use super::timing::MISSED_AFTER_MS;
 use cairn_crush::placement::{self, Osds, Overrides, PgMapping, Placement};
 use cairn_crush::{Placer, Scratch};
 use cairn_mon_api::timing::COPIES_LEFT_MIN;
+use cairn_types::ShardSet;
 use cairn_types::{Digest, OsdId, OsdMap, PgId, PgProblem, PgState, Pool, PoolId};
 use std::collections::BTreeMap;
 
@@ -36,10 +37,16 @@ pub(super) fn is_needed_by_pools(map: &OsdMap, digest: &Digest, osd: OsdId) -> b
     let copies_min = |pool: &Pool| pool.min_size.max(COPIES_LEFT_MIN);
     // Most pools can always do without one copy.
     let is_tight = map.pools.values().any(|pool| pool.size.saturating_sub(1) < copies_min(pool));
-    is_tight && !needed_pgs(map, digest, &BTreeMap::from([(osd, ())]), copies_min).is_empty()
+    // As with replicas, one more loss must be survived.
+    let needs_shard = |set: &ShardSet| {
+        set.serving(map).any(|other| other == osd)
+            && set.serving(map).count() < usize::from(set.code.data) + 2
+    };
+    map.shards.values().flatten().any(needs_shard)
+        || is_tight && !needed_pgs(map, digest, &BTreeMap::from([(osd, ())]), copies_min).is_empty()
 }
 
-/// Counts the placement groups that would have fewer than `copies_min` complete copies without a set of OSDs, for
+/// Counts the placement groups that would have fewer than `copies_min` complete copies, or too few shards, without a set of OSDs, for
 /// each set and pool. `sets` has the set of each OSD. Computes where all placement groups are.
 pub(in crate::service) fn needed_pgs<K: Ord + Clone>(
     map: &OsdMap,
@@ -70,11 +77,18 @@ pub(in crate::service) fn needed_pgs<K: Ord + Clone>(
             let acting = || mapping.acting.iter().map(|osd| OsdId(*osd));
             let problem = problems.get(&PgId { pool: id, seed }).copied();
             let complete = || acting().filter(|osd| is_copy_complete(map, digest, problem, *osd));
-            let mut touched: Vec<&K> = acting().filter_map(|osd| sets.get(&osd)).collect();
+            let shards = map.shard_sets(PgId { pool: id, seed });
+            let mut touched: Vec<&K> = acting()
+                .chain(shards.iter().flat_map(|shards| shards.serving(map)))
+                .filter_map(|osd| sets.get(&osd))
+                .collect();
             touched.sort_unstable();
             touched.dedup();
             for set in touched {
-                if complete().filter(|osd| sets.get(osd) != Some(set)).count() < copies_min {
+                let stays = |osd: &OsdId| sets.get(osd) != Some(set);
+                let lacks_shards =
+                    |shards: &ShardSet| shards.serving(map).filter(stays).count() < shards.code.data.into();
+                if complete().filter(stays).count() < copies_min || shards.iter().any(lacks_shards) {
                     *needed.entry((set.clone(), id)).or_default() += 1;
                 }
             }

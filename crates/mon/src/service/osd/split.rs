@@ -27,6 +27,7 @@ pub(super) fn raise_pg_num(
     for child in (have..pg_num).map(|seed| PgId { pool: id, seed }) {
         let from = child.ancestor(have);
         inherited += inherit(&mut map.pg_temp, from, child) + inherit(&mut map.primary_temp, from, child);
+        inherited += inherit(&mut map.shards, from, child);
         if !forgets {
             inherited += inherit(&mut map.upmap, from, child) + inherit(&mut map.upmap_items, from, child);
         }

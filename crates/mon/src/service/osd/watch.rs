@@ -37,6 +37,7 @@ pub struct Watch {
     /// The epoch in which an OSD last went up or down, and when this leader noticed.
     moved: (Epoch, u64),
     hosts: Hosts,
+    shards: super::shards::Planned,
     /// OSDs of the map that was last observed.
     osds: SharedMap<OsdId, OsdInfo>,
     blocks: SharedMap<Fenced, Block>,
@@ -78,6 +79,7 @@ impl Observe for Watch {
     fn tick(&mut self, state: &ClusterState, digest: Option<&Digest>, now: Steady, due: &mut Due) {
         self.find_dead(state, now, due);
         self.find_out(state, now, due);
+        self.shards.tick(state, digest, now, due);
         let mut expired = Vec::new();
         for (who, (since, at)) in &self.blocked {
             if due.reached(*at, now) {

@@ -4,6 +4,7 @@ use crate::core::Amount;
 use crate::core::credit::Price;
 use crate::object::{Info, PLAIN_WRITE_LEN, plain_write};
 use bytes::Bytes;
+use cairn_coding::Coded;
 use cairn_pg::{
     Body, DirtyRange, EntryKind, LogChange, LogEntry, Message, ObjectKey, Order, PersistToken, PgInfo,
     PgTransaction, StoreChange,
@@ -15,6 +16,7 @@ use cairn_wire::op::OBJECT_LEN_MAX;
 use cairn_wire::{RequestId, Segment};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::fmt;
+use std::sync::Arc;
 
 /// Level that added the message.
 pub(super) const LEVEL: Level = Level(3);
@@ -68,7 +70,7 @@ impl WriteHeader {
     }
 
     /// The price of [`WriteHeader::to_message`].
-    pub(in crate::core) fn price(&self, data: &Segment) -> Price {
+    pub(in crate::core) fn price(&self, data: &Segment, coded: Option<&Coded>) -> Price {
         let entry_len = self.namespace.len() + self.name.len() + self.result.len();
         let copies = if self.info.snap_seq > 0 {
             shard_copy_bytes(self.offset, Some(data.data().len() as u64))
@@ -76,7 +78,7 @@ impl WriteHeader {
             0
         };
         Price {
-            counted: Amount::of_write(PLAIN_WRITE_LEN, data, entry_len),
+            counted: Amount::of_write(PLAIN_WRITE_LEN + coded.map_or(0, Coded::encoded_len), data, entry_len),
             surcharge: Amount { data: 0, index: copies },
         }
     }
@@ -119,10 +121,10 @@ impl WriteHeader {
     }
 
     /// The same write as a message of its group.
-    pub fn to_message(&self, data: Segment) -> Message {
+    pub fn to_message(&self, data: Segment, coded: Option<&Coded>) -> Message {
         let Order { epoch, follows, trim_to, committed_to, .. } = self.order;
         let entries = vec![self.entry(self.object(), Bytes::copy_from_slice(&self.result), &data)];
-        let payload = Some(plain_write(self.offset, data, &self.info));
+        let payload = Some(plain_write(self.offset, data, &self.info, coded));
         Message { epoch, body: Body::RepOp { follows, entries, payload, trim_to, committed_to } }
     }
 }
@@ -142,14 +144,19 @@ pub struct LoggedWrite {
     pub data: Segment,
     /// Info of the object after the write.
     pub info: Info,
+    /// Its coded sectors after the write.
+    pub coded: Option<Arc<Coded>>,
 }
 
 impl From<LoggedWrite> for PgTransaction {
-    fn from(LoggedWrite { token, pg_info, entry, offset, data, info }: LoggedWrite) -> PgTransaction {
+    fn from(LoggedWrite { token, pg_info, entry, offset, data, info, coded }: LoggedWrite) -> PgTransaction {
         let objects = [(entry.object.clone(), Some(entry.version))].into();
         PgTransaction {
             token,
-            objects: vec![StoreChange::Apply { payload: plain_write(offset, data, &info), objects }],
+            objects: vec![StoreChange::Apply {
+                payload: plain_write(offset, data, &info, coded.as_deref()),
+                objects,
+            }],
             log: LogChange { append: vec![entry], ..LogChange::default() },
             requests: Default::default(),
             missing: Vec::new(),

@@ -17,7 +17,10 @@ fn range(op: &Op, state: &ObjectState) -> Option<(u64, u64)> {
         return None;
     };
     let len = len.min(state.size().saturating_sub(offset));
-    let is_plain = op.request.object.snap == SnapId::HEAD && op.payload.is_empty() && state.lost().is_empty();
+    let is_plain = op.request.object.snap == SnapId::HEAD
+        && op.payload.is_empty()
+        && state.lost().is_empty()
+        && !state.coded().is_some_and(|coded| coded.overlaps(offset..offset + len));
     (is_plain && len > 0 && !op.follows_refused).then_some((offset, len))
 }
 

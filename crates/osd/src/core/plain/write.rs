@@ -8,12 +8,14 @@ use crate::core::peers::Incoming;
 use crate::core::room::is_marked_full;
 use crate::core::{Effect, Osd, PeerMessage};
 use crate::object::{Info, ObjectState};
+use cairn_coding::Coded;
 use cairn_pg::{Canary, ClientOp, LogEntry, PersistToken};
 use cairn_pg::{Stored, Version};
 use cairn_types::Epoch;
 use cairn_types::{OsdId, PgId};
 use cairn_wire::op::{OpFlags, OpKind, OpOutput, OpResult};
 use cairn_wire::{ErrorCode, Payload, Segment};
+use std::sync::Arc;
 
 /// Executes a request: its offset and data, the object's info afterwards, and the answer. The write may follow a hint,
 /// which librbd sends, and a check that the object exists, which a clone needs.
@@ -56,6 +58,14 @@ fn execute<'a>(
     Some((offset, segment, info, Remembered { code, user_version, results: results.into() }))
 }
 
+/// The coded sectors after a write; `None` if that begins or ends inside one of them.
+#[cold]
+fn coded_after(before: &Coded, offset: u64, data: &Segment) -> Option<Arc<Coded>> {
+    let (mut after, end) = (before.clone(), offset.checked_add(data.data().len() as u64)?);
+    after.clear(offset..end);
+    (!before.is_split_by(offset) && !before.is_split_by(end)).then(|| after.into())
+}
+
 impl Osd {
     /// On the primary: orders, executes, sends and stores a write.
     pub(super) fn start_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Option<()> {
@@ -65,6 +75,10 @@ impl Osd {
         let state = self.cache.get(pgid, &op.object)?;
         let order = group.pg.order_plain_write(self.now, ordered, state.stored_version())?;
         let (offset, data, info, remembered) = execute(op, state, order.version.version)?;
+        let coded = match state.coded() {
+            Some(before) => Some(coded_after(before, offset, data)?),
+            None => None,
+        };
         let (result, ()) = group.results.encode(|out| remembered.encode_into(out));
         let header = WriteHeader {
             pgid,
@@ -79,7 +93,8 @@ impl Osd {
             name: Inline::of(op.object.name.as_bytes()).filter(|_| op.object.key.is_empty())?,
             result: Inline::of(&result)?,
         };
-        let price = header.fits(data, self.config.record_bytes_max).then(|| header.price(data))?;
+        let price =
+            header.fits(data, self.config.record_bytes_max).then(|| header.price(data, coded.as_deref()))?;
         let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
         let fits_beside =
             |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
@@ -92,14 +107,15 @@ impl Osd {
         let (entry, data) = (header.entry(op.object.clone(), result, data), data.clone());
         let token = group.pg.log_plain_write(ordered.id, &entry);
         for osd in group.pg.replicas() {
-            let message = PeerMessage::Write { seq: 0, header, data: data.clone() };
+            let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
             self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
         }
         if !self.config.pg.canary(Canary::StaleHandle) {
             (state.version, state.size, state.info) = (order.version, header.size_after(&data), info);
+            state.coded.clone_from(&coded);
         }
         op.answer = Some(Answer { remembered, data: Payload::none() });
-        self.store_plain_write(&header, (data, price), entry, token);
+        self.store_plain_write(&header, (data, coded, price), entry, token);
         Some(())
     }
 
@@ -109,15 +125,20 @@ impl Osd {
         from: OsdId,
         header: &WriteHeader,
         data: Segment,
+        coded: Option<Arc<Coded>>,
         price: Price,
     ) {
         match self.log_replicated_write(from, header, &data) {
             Some((entry, token)) => {
                 self.heard_of_client();
                 self.cache.remove(header.pgid, &entry.object);
-                self.store_plain_write(header, (data, price), entry, token);
+                self.store_plain_write(header, (data, coded, price), entry, token);
             }
-            None => self.deliver(Incoming { from, pgid: header.pgid, message: header.to_message(data) }),
+            None => self.deliver(Incoming {
+                from,
+                pgid: header.pgid,
+                message: header.to_message(data, coded.as_deref()),
+            }),
         }
     }
 
@@ -141,7 +162,7 @@ impl Osd {
     fn store_plain_write(
         &mut self,
         header: &WriteHeader,
-        (data, price): (Segment, Price),
+        (data, coded, price): (Segment, Option<Arc<Coded>>, Price),
         entry: LogEntry,
         token: PersistToken,
     ) {
@@ -151,7 +172,7 @@ impl Osd {
         self.store_waits.handed_in(self.now.steady.0);
         self.fullness.handed_in(price.counted.plus(price.surcharge));
         let (pg_info, offset, info) = (group.pg.info().clone(), header.offset, header.info);
-        self.out.push(Effect::PersistWrite(LoggedWrite { token, pg_info, entry, offset, data, info }));
+        self.out.push(Effect::PersistWrite(LoggedWrite { token, pg_info, entry, offset, data, info, coded }));
     }
 
     /// On each copy: goes on with a write that the store has made durable.

@@ -25,7 +25,7 @@ fn the_attributes_of_an_object_are_these_bytes() {
     };
     let expected =
         hex("02 0500000000000000 0201000000000000 0000400000000000 0010000000000000 0600000000000000");
-    assert_eq!(info.encode(), expected);
+    assert_eq!(info.encode_with(None)[..], expected);
     let watcher =
         |addr: &str| Watcher { client: 7, cookie: 9, addr: addr.parse().unwrap(), timeout_ms: 30_000 };
     let expected = hex(
@@ -40,7 +40,7 @@ fn the_attributes_of_an_object_are_these_bytes() {
     let snaps = encode_snaps(&[SnapId(9), SnapId(3)]);
     let xattrs = [
         ("_v", encode_version(VERSION)),
-        ("_i", info.encode()),
+        ("_i", info.encode_with(None).to_vec().into()),
         ("_c", snaps),
         ("_w", expected),
         (".user", Bytes::from_static(b"x")),
@@ -229,7 +229,7 @@ proptest! {
         let addr = EntityAddr { socket: ([10, 0, 0, 1], 6800).into(), nonce: 1 };
         let watcher = Watcher { client: 1, cookie: 2, addr, timeout_ms: 30_000 };
         let sound = [
-            ("_i", Info::default().encode()),
+            ("_i", Info::default().encode_with(None).to_vec().into()),
             ("_c", encode_snaps(&[SnapId(900), SnapId(3)])),
             ("_w", encode_watchers(&[watcher])),
             // It has no version.

@@ -205,6 +205,7 @@ impl LoneOsd {
             Effect::Subscribe { .. } | Effect::Tell(_) | Effect::PeerFault { .. } | Effect::Report(_) => {}
             Effect::Persist { .. }
             | Effect::PersistWrite(_)
+            | Effect::PersistShelf(..)
             | Effect::RemoveGroup { .. }
             | Effect::KeepMaps { .. }
             | Effect::SaveSuperblock(_) => unreachable!("writes were taken out"),

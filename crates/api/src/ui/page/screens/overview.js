@@ -66,12 +66,12 @@ function busiest(vms) {
 }
 
 /** What a pool can still take, and whether it heals after a loss. @param {any} pool */
-function poolSpace({ name, writable_bytes, machine_loss, disk_loss }) {
+function poolSpace({ name, writable_bytes, machine_loss, disk_loss, coding }) {
   const heals = (/** @type {string} */ what, /** @type {any} */ loss) => (loss ? [`${loss.heals ? 'Heals' : 'Cannot heal'} after losing a ${what}: ${loss.reason}`] : []);
   return writable_bytes !== null && h('details', { key: name },
     h('summary', null, h('strong', null, name), `: ${bytes(writable_bytes)} can still be written`,
       [machine_loss, disk_loss].some((loss) => loss && !loss.heals) && h('span', { class: 'dim' }, '; cannot heal after every loss')),
-    list([...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
+    list([...(coding ? [coding.summary] : []), ...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
 }
 
 /** Progress of recovery and balancing. @param {any} status */

@@ -1,5 +1,6 @@
 //! Health checks for OSDs, pools and placement groups.
 
+mod coding;
 mod daemons;
 mod data;
 mod placement;
@@ -14,5 +15,6 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     daemons::check(view, health);
     data::check(view, health);
     pools::check(view, health);
+    coding::check(view, health);
     placement::check(view, health);
 }

@@ -75,7 +75,7 @@ pub fn sparsify(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         // A change without effect would still make a clone for the snapshots.
         let next = stored.partition_point(|(offset, len)| offset + len <= hole.start);
         if stored.get(next).is_some_and(|(offset, _)| *offset < hole.end) {
-            call.work.zero(hole.start, hole.end - hole.start);
+            call.work.zero(hole.start, hole.end - hole.start)?;
         }
     }
     if end < size {

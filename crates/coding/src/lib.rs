@@ -1,0 +1,58 @@
+//! Internal to cairn's daemons and commands; not a library for other programs.
+//!
+//! Erasure coding. A primary *folds* each version of an object into a *generation*: k+m shards that never change.
+//! The procedures here have no I/O: they are futures whose calls an OSD's core answers.
+//!
+//! | what | module |
+//! |---|---|
+//! | sets of blocks | `blocks` |
+//! | where a block is in the shards; parity; compression | `stripe` |
+//! | which sectors of a version are coded | `coded` |
+//! | requests to the holders of shards | [`shelf`] |
+//! | procedures and their calls | [`task`] |
+//! | reads, with decoding; differences between versions | `reader`; `diff` |
+//! | one version to shards, and back | `fold`, `unfold` |
+//! | move, rebuild and scrub of an object's shards | `repair` |
+//! | passes over a PG; garbage collection | [`pass`] |
+//!
+//! `docs/decisions/folding.md` has the invariants.
+
+mod blocks;
+mod coded;
+mod diff;
+mod fold;
+pub mod pass;
+mod reader;
+mod repair;
+pub mod shelf;
+mod stripe;
+pub mod task;
+mod unfold;
+
+pub use blocks::{BLOCK, BlockSet, Blocks};
+pub use coded::{Coded, Generation, SECTOR};
+pub use diff::{Ranges, correct_diff, union};
+pub use reader::fill;
+pub use stripe::weighted_sum;
+
+/// Deliberate bugs that the simulator must find.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(missing_docs, reason = "the names say it")]
+pub enum Canary {
+    CommitAfterKShards,
+    DropBeforeCommit,
+    DropWhatACloneNames,
+    PunchRewrittenBlock,
+    NumberWithoutEpoch,
+    DeadNeighbourNotZeroed,
+    FoldDuringMove,
+    DiffIgnoresShards,
+    NoSweep,
+}
+
+impl Canary {
+    /// Whether this is the `chosen` bug, in a build that has them.
+    pub fn is(self, chosen: Option<Canary>) -> bool {
+        cfg!(feature = "canary") && chosen == Some(self)
+    }
+}

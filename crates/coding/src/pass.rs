@@ -1,0 +1,389 @@
+//! The work of a primary on its PG, a page of objects at a time.
+//!
+//! Only one of these procedures runs in a PG at once, and only while that is [settled](cairn_pg::Settled). So no
+//! other fold can commit, and a generation that no committed version names will never be named.
+
+use crate::blocks::BLOCK;
+use crate::fold::Chain;
+use crate::repair::{self, Gap};
+use crate::shelf::{Answer, SHARDS_MAX, Verb, shard_name};
+use crate::task::{Call, Context, Error, Reply, Result, Stored};
+use crate::unfold::unfold;
+use crate::{Canary, Generation};
+use cairn_types::{CodingStat, ObjectKey, OsdId, ShardSet, Timestamp};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What is to become of the objects.
+#[derive(Clone, Copy, Debug)]
+pub struct Policy {
+    /// Id of the code; `None` unfolds.
+    pub code: Option<u16>,
+    /// An object is folded if this many thousandths of it are replicated or overwritten; with `None`, none is.
+    pub permille: Option<u64>,
+    /// Objects that were last written before this time are compressed.
+    pub cold_before: Option<Timestamp>,
+    /// Start of the names of the objects to fold.
+    pub prefix: &'static str,
+}
+
+/// The result of a page.
+#[derive(Clone, Debug, Default)]
+pub struct Progress {
+    /// Where the next page begins; `None` at the end of the PG.
+    pub next: Option<ObjectKey>,
+    /// The objects afterwards.
+    pub stat: CodingStat,
+    /// Their replicated and overwritten bytes, as far as they can be folded.
+    pub foldable_bytes: u64,
+    /// Bytes that have left the replicas.
+    pub folded_bytes: u64,
+    /// Ids of the codes that they use.
+    pub codes: BTreeSet<u16>,
+    /// Earliest last write among the coded objects that are not compressed.
+    pub oldest_uncompressed: Option<Timestamp>,
+    /// Whether a client has voided some of the work.
+    pub is_overtaken: bool,
+    /// Whether a shelf was left out, so that it may have garbage.
+    pub is_unswept: bool,
+    /// Shards that were found damaged, by their objects. Without an OSD, they cannot be repaired.
+    pub damaged: Vec<(ObjectKey, Option<OsdId>)>,
+}
+
+/// Blocks that a fold would take from the replicas, or free in the shards.
+fn stale_blocks(version: &Stored) -> u64 {
+    let dead = version
+        .coded
+        .as_ref()
+        .map_or(0, |coded| usize::from(coded.folded).saturating_sub(coded.blocks().len()));
+    dead.max(version.replicated.len()) as u64
+}
+
+fn live_blocks(version: &Stored) -> u64 {
+    version.coded.as_ref().map_or(version.replicated, |coded| version.replicated | coded.blocks()).len()
+        as u64
+}
+
+fn last_write(versions: &[Stored]) -> Timestamp {
+    versions.last().map_or(Timestamp(0), |newest| newest.mtime)
+}
+
+impl Policy {
+    fn may_fold(&self, version: &Stored) -> bool {
+        version.is_foldable && version.object.name.starts_with(self.prefix)
+    }
+
+    fn compresses(&self, versions: &[Stored]) -> bool {
+        self.cold_before.is_some_and(|time| last_write(versions) < time)
+    }
+
+    fn is_due(&self, version: &Stored, permille: Option<u64>, compresses: bool) -> bool {
+        let (stale, live) = (stale_blocks(version), live_blocks(version));
+        let folds = self.code.is_some() && self.may_fold(version);
+        let is_outdated = |coded: &crate::Coded| {
+            Some(coded.code) != self.code || live == 0 || folds && compresses && !coded.is_compressed
+        };
+        version.coded.as_deref().is_some_and(is_outdated)
+            || folds && stale > 0 && permille.is_some_and(|least| 1_000 * stale >= least * live)
+    }
+}
+
+impl Progress {
+    /// Adds the next page, without its list of damage.
+    pub fn append(&mut self, page: Progress) {
+        self.next = page.next;
+        self.stat.add(&page.stat);
+        self.foldable_bytes += page.foldable_bytes;
+        self.folded_bytes += page.folded_bytes;
+        self.codes.extend(page.codes);
+        self.oldest_uncompressed = self.oldest_uncompressed.into_iter().chain(page.oldest_uncompressed).min();
+        self.is_overtaken |= page.is_overtaken;
+        self.is_unswept |= page.is_unswept;
+    }
+
+    fn count(&mut self, versions: &[Stored], policy: &Policy) {
+        let mut before = None;
+        for version in versions {
+            self.stat.replicated_bytes += (version.replicated - version.shared).len() as u64 * BLOCK;
+            if policy.may_fold(version) {
+                self.foldable_bytes +=
+                    stale_blocks(version).saturating_sub(version.shared.len() as u64) * BLOCK;
+            }
+            let Some(coded) = &version.coded else { continue };
+            self.codes.insert(coded.code);
+            self.stat.coded_bytes += BLOCK
+                * match before.replace(coded.generation) {
+                    None => coded.blocks().len() as u64,
+                    Some(same) if same == coded.generation => 0,
+                    Some(_) => coded.unshared.into(),
+                };
+            if !coded.is_compressed && policy.may_fold(version) {
+                self.oldest_uncompressed =
+                    self.oldest_uncompressed.into_iter().chain([last_write(versions)]).min();
+            }
+        }
+    }
+
+    fn note_lost(&mut self, object: &ObjectKey) {
+        let image = object.name.strip_prefix("rbd_data.").and_then(|rest| rest.rsplit('.').nth(1));
+        self.stat.note_lost(image.unwrap_or(&object.name));
+        self.damaged.push((object.head(), None));
+    }
+}
+
+/// The next objects, each with all its versions, as they are committed. Clients pass a generation on only from a clone
+/// to the head, or from that to a new last clone. So the ascending scan misses none, although it is not atomic.
+async fn scan(cx: &Context, mut after: ObjectKey, mut is_single: bool) -> Result<Vec<Stored>> {
+    let mut all = Vec::new();
+    loop {
+        let Reply::Versions(page) = cx.call(Call::Scan { after, is_single }).await? else {
+            return Err(Error::Unavailable);
+        };
+        let last = page.last().map(|last| last.object.clone());
+        all.extend(page);
+        let Some(clone) = last.filter(|last| *last != last.head()) else { break };
+        (after, is_single) = (clone, true);
+    }
+    if !cx.has_bug(Canary::DropBeforeCommit) {
+        cx.call(Call::Barrier).await?;
+    }
+    Ok(all)
+}
+
+async fn versions_of(cx: &Context, object: &ObjectKey) -> Result<Vec<Stored>> {
+    scan(cx, shard_name(object, Generation(0)), true).await
+}
+
+/// Waits for the commit of a procedure that was dropped, and scans a page.
+async fn page(cx: &Context, after: ObjectKey) -> Result<(BTreeMap<ObjectKey, Vec<Stored>>, Progress)> {
+    cx.call(Call::Barrier).await?;
+    let mut objects: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    scan(cx, after, false)
+        .await?
+        .into_iter()
+        .for_each(|version| objects.entry(version.object.head()).or_default().push(version));
+    let next = objects.keys().next_back().cloned();
+    Ok((objects, Progress { next, ..Progress::default() }))
+}
+
+fn named(set: &ShardSet, versions: &[Stored]) -> BTreeSet<Generation> {
+    let coded = versions.iter().filter_map(|version| version.coded.as_ref());
+    coded.filter(|coded| coded.code == set.code.id).map(|coded| coded.generation).collect()
+}
+
+fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
+    set.holders
+        .iter()
+        .enumerate()
+        .flat_map(|(position, holder)| holder.osds().map(move |osd| (position, osd)))
+        .collect()
+}
+
+/// Removes the shards of an object that no version names, and returns the versions. However late the request arrives,
+/// it spares later generations.
+async fn collect(cx: &Context, object: &ObjectKey, progress: &mut Progress) -> Result<Vec<Stored>> {
+    let limit = shard_name(object, cx.new_generation().await?);
+    let versions = versions_of(cx, object).await?;
+    let skipped = if cx.has_bug(Canary::DropWhatACloneNames) { versions.len().saturating_sub(1) } else { 0 };
+    for set in &cx.setting.sets {
+        let keep = |shelf| {
+            (
+                shelf,
+                cx.ask(
+                    set,
+                    shelf,
+                    &limit,
+                    Verb::Keep(named(set, &versions[skipped..]).into_iter().collect()),
+                ),
+            )
+        };
+        let mut pending: Vec<_> = shelves(set).into_iter().map(keep).collect();
+        while let Some((shelf, ticket)) = pending.pop() {
+            match cx.answer(ticket).await {
+                Answer::Done => {}
+                Answer::More => pending.push(keep(shelf)),
+                _ => progress.is_unswept = true,
+            }
+        }
+    }
+    Ok(versions)
+}
+
+/// Removes the shards that deletions have left of some objects.
+pub async fn release(cx: &Context, objects: &[ObjectKey]) -> Result<Progress> {
+    let mut progress = Progress::default();
+    cx.call(Call::Barrier).await?;
+    for object in objects {
+        collect(cx, object, &mut progress).await?;
+    }
+    Ok(progress)
+}
+
+/// Counts the next objects. If it `may_change` them, it first folds, recodes, compresses or unfolds those that are due.
+pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change: bool) -> Result<Progress> {
+    let (objects, mut progress) = page(cx, after).await?;
+    for (object, mut versions) in objects {
+        let compresses = policy.compresses(&versions);
+        if may_change && versions.iter().any(|version| policy.is_due(version, policy.permille, compresses)) {
+            let result = convert_object(cx, &object, &policy, &mut progress).await;
+            versions = collect(cx, &object, &mut progress).await?;
+            match result {
+                Err(Error::Overtaken) => progress.is_overtaken = true,
+                Err(Error::Lost) => heal(cx, &versions, 0, &mut progress).await?,
+                other => other?,
+            }
+        }
+        progress.count(&versions, &policy);
+    }
+    Ok(progress)
+}
+
+async fn convert_object(
+    cx: &Context,
+    object: &ObjectKey,
+    policy: &Policy,
+    progress: &mut Progress,
+) -> Result<()> {
+    let versions = versions_of(cx, object).await?;
+    let (compresses, mut outcome) = (policy.compresses(&versions), Ok(()));
+    let mut chain =
+        policy.code.map(|code| cx.set(code)).transpose()?.map(|set| Chain::new(cx, set, compresses));
+    for (at, version) in versions.iter().enumerate() {
+        let is_due = policy.is_due(version, Some(0), compresses);
+        let result = match &mut chain {
+            Some(chain) if is_due && policy.may_fold(version) && live_blocks(version) > 0 => {
+                let result = chain.fold(version).await;
+                if result.is_ok() {
+                    progress.folded_bytes += (version.replicated - version.shared).len() as u64 * BLOCK;
+                    continue;
+                }
+                result
+            }
+            _ if is_due => unfold(cx, version, versions[..at].last()).await,
+            _ => Ok(()),
+        };
+        match result {
+            // A lost snapshot must not keep the head from being folded.
+            Err(Error::Lost) => outcome = result,
+            other => other?,
+        }
+        chain.iter_mut().for_each(|chain| chain.skip(version));
+    }
+    outcome
+}
+
+/// Scrubs the shards of an object, and rebuilds the bad ones.
+async fn heal(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progress) -> Result<()> {
+    let Some(object) = versions.first().map(|version| version.object.head()) else { return Ok(()) };
+    for set in &cx.setting.sets {
+        let mut verdict = repair::scrub(cx, set, versions, seed).await?;
+        verdict.damaged.extend(verdict.wrong);
+        let gap = |position: &usize| {
+            Some(Gap { shelf: (*position, set.holders[*position].osd?), has: BTreeSet::new() })
+        };
+        let gaps: Vec<_> = verdict.damaged.iter().filter_map(gap).collect();
+        if verdict.is_inconsistent || !repair::rebuild(cx, set, versions, &gaps, verdict.wrong).await? {
+            progress.note_lost(&object);
+        } else {
+            progress.damaged.extend(gaps.iter().map(|gap| (object.clone(), Some(gap.shelf.1))));
+        }
+        if !gaps.is_empty() {
+            collect(cx, &object, progress).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Repairs an object of which a read has met a bad shard.
+pub async fn mend(cx: &Context, object: &ObjectKey, seed: u64) -> Result<Progress> {
+    let mut progress = Progress::default();
+    cx.call(Call::Barrier).await?;
+    heal(cx, &versions_of(cx, object).await?, seed, &mut progress).await?;
+    Ok(progress)
+}
+
+/// Scrubs the next objects.
+pub async fn scrub(cx: &Context, after: ObjectKey, seed: u64) -> Result<Progress> {
+    let (objects, mut progress) = page(cx, after).await?;
+    for versions in objects.values() {
+        heal(cx, versions, seed, &mut progress).await?;
+    }
+    Ok(progress)
+}
+
+/// Compares the shelves with the next objects of a PG that has `bits` of the hash. Removes garbage, and gives targets
+/// and complete holders the shards that they lack. Fails unless all targets have theirs.
+pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progress> {
+    let (objects, mut progress) = page(cx, after.clone()).await?;
+    for set in &cx.setting.sets {
+        let wanted =
+            objects.iter().map(|(object, versions)| (object.clone(), named(set, versions))).collect();
+        if set.holders.iter().filter(|holder| holder.osd.is_some()).count() < set.code.data.into() {
+            objects
+                .iter()
+                .filter(|(_, versions)| !named(set, versions).is_empty())
+                .for_each(|(object, _)| progress.note_lost(object));
+        }
+        let mut gaps: BTreeMap<ObjectKey, Vec<Gap>> = BTreeMap::new();
+        for shelf in shelves(set) {
+            let holder = set.holders[shelf.0];
+            let is_target = holder.target.is_some_and(|(osd, _)| osd == shelf.1);
+            let Some(mut intact) =
+                sweep(cx, (set, shelf), (after.clone(), bits), &wanted, &mut progress).await?
+            else {
+                progress.is_unswept = true;
+                if is_target { return Err(Error::Unavailable) } else { continue }
+            };
+            for (object, named) in wanted.iter().filter(|_| is_target || holder.is_complete) {
+                let has = intact.remove(object).unwrap_or_default();
+                if has != *named {
+                    gaps.entry(object.clone()).or_default().push(Gap { shelf, has });
+                }
+            }
+        }
+        for (object, gaps) in gaps {
+            // A collection above may have found that a client has deleted versions.
+            let versions = versions_of(cx, &object).await?;
+            if !versions.is_empty() && !repair::rebuild(cx, set, &versions, &gaps, None).await? {
+                progress.note_lost(&object);
+            }
+            collect(cx, &object, &mut progress).await?;
+        }
+    }
+    Ok(progress)
+}
+
+type Generations = BTreeMap<ObjectKey, BTreeSet<Generation>>;
+
+/// Lists a shelf up to the last of the `wanted` objects, or else to the end of the PG, and collects its garbage. Returns
+/// the wanted shards that it has intact; `None` if it does not answer.
+async fn sweep(
+    cx: &Context,
+    (set, shelf): (&ShardSet, (usize, OsdId)),
+    (mut after, bits): (ObjectKey, u8),
+    wanted: &Generations,
+    progress: &mut Progress,
+) -> Result<Option<Generations>> {
+    let mut intact = Generations::new();
+    loop {
+        let Answer::Listed(mut shards) = cx.answer(cx.ask(set, shelf, &after, Verb::List(bits))).await else {
+            return Ok(None);
+        };
+        // The versions of an object in another PG would not be found.
+        shards
+            .retain(|(shard, _)| *shard > after && (shard.hash ^ after.hash).trailing_zeros() >= bits.into());
+        shards.retain(|(shard, _)| wanted.keys().next_back().is_none_or(|last| shard <= last));
+        let mut littered = BTreeSet::new();
+        for (shard, is_intact) in &shards {
+            let (object, generation) = (shard.head(), Generation(shard.snap.0));
+            match wanted.get(&object).is_some_and(|named| named.contains(&generation)) {
+                true => intact.entry(object).or_default().extend(is_intact.then_some(generation)),
+                false => littered.extend((!cx.has_bug(Canary::NoSweep)).then_some(object)),
+            }
+        }
+        for object in littered {
+            collect(cx, &object, progress).await?;
+        }
+        let Some((last, _)) = shards.get(SHARDS_MAX - 1) else { return Ok(Some(intact)) };
+        after = last.clone();
+    }
+}

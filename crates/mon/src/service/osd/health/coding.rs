@@ -1,0 +1,82 @@
+//! Health checks for erasure-coded data.
+
+use super::super::{shards, upmap};
+use crate::service::health::{View, add, count_of};
+use cairn_balance::shards::Sites;
+
+use cairn_types::{Health, HealthCode, Holder, OsdMap, PgId, Pressure, Severity};
+
+fn absence(map: &OsdMap, holder: &Holder) -> Option<String> {
+    Some(match (holder.osd, holder.target) {
+        _ if holder.complete().is_some_and(|osd| map.is_up(osd)) => return None,
+        (_, Some((osd, _))) => format!("one is being rebuilt on {osd}"),
+        (Some(osd), _) if map.is_up(osd) => format!("{osd} has to catch up"),
+        (Some(osd), _) => format!("{osd} is down"),
+        (None, _) => "one has no OSD".to_owned(),
+    })
+}
+
+pub(super) fn check(view: View<'_>, health: &mut Health) {
+    let (map, mut degraded, mut unavailable) = (view.state.osd_map(), Vec::new(), Vec::new());
+    for (pool, stat) in view
+        .digest
+        .iter()
+        .flat_map(|digest| &digest.coding)
+        .filter_map(|(id, stat)| Some((&map.pools.get(id)?.name, stat)))
+    {
+        unavailable.extend(
+            stat.lost.iter().map(|id| format!("the image with id {id} in pool '{pool}' has lost data")),
+        );
+    }
+    for (pg, set) in map.shards.iter().flat_map(|(pg, sets)| sets.iter().map(move |set| (pg, set))) {
+        let absent: Vec<_> = set.holders.iter().filter_map(|holder| absence(map, holder)).collect();
+        let list = if absent.len() > set.code.parity.into() { &mut unavailable } else { &mut degraded };
+        list.extend((!absent.is_empty()).then(|| {
+            format!("pg {pg} lacks {} of {} shards: {}", absent.len(), set.code, absent.join(", "))
+        }));
+    }
+    let step = "start the OSDs that are down; reads wait for them. If their disks are gone, replace them, and restore the \
+                images that are then named here from backups";
+    add(
+        health,
+        HealthCode::ShardsUnavailable,
+        Severity::Error,
+        "Erasure-coded data has too few shards to be read".into(),
+        unavailable,
+        step,
+    );
+    let summary = format!("{} without all shards", count_of(degraded.len() as u64, "pg"));
+    let step = "start the OSDs that are down, or replace their disks; until then new data stays replicated";
+    add(health, HealthCode::ShardsDegraded, Severity::Warning, summary, degraded, step);
+    let stuck = stuck(view);
+    let step = "add disks or machines, or choose a code that fits: `cairn pool set POOL coding auto`";
+    add(
+        health,
+        HealthCode::CodingStuck,
+        Severity::Warning,
+        stuck.first().cloned().unwrap_or_default(),
+        stuck,
+        step,
+    );
+}
+
+fn stuck(view: View<'_>) -> Vec<String> {
+    let (map, mut lines, mut layout) = (view.state.osd_map(), Vec::new(), None);
+    for (&id, pool) in map.pools.iter().filter(|(_, pool)| pool.coding.last_id > 0) {
+        let (name, has_shards) =
+            (&pool.name, (0..pool.pg_num).any(|seed| map.shards.contains_key(&PgId { pool: id, seed })));
+        let Some(code) = pool.coding.code else {
+            lines.extend(
+                (has_shards && pool.coding.pressure == Pressure::Urgent)
+                    .then(|| format!("pool '{name}' has no room to unfold")),
+            );
+            continue;
+        };
+        let Ok(layout) = layout.get_or_insert_with(|| upmap::layout(map)) else { continue };
+        let sites = Sites::of(map, layout, id, shards::disks(map, &view.state.services.osd.records));
+        if !sites.holds(code) {
+            lines.push(format!("pool '{name}' has too few OSDs for code {code}: it needs {}, at most {} in each failure domain", code.width(), code.per_domain));
+        }
+    }
+    lines
+}

@@ -1,0 +1,205 @@
+//! What the primary of a PG has to do about its shards. None of it is stored: a new primary looks at all objects.
+
+use crate::core::watch::OWN_SESSION;
+use cairn_coding::BLOCK;
+use cairn_coding::pass::Progress;
+use cairn_coding::task::Error;
+use cairn_core::Steady;
+use cairn_pg::{EntryKind, Pg, Settled, Version};
+use cairn_types::{Code, CodingStat, Epoch, ObjectKey, ShardSet, SnapId};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Most objects that wait by name. Beyond that, a pass finds them.
+const NAMES_MAX: usize = 1_024;
+/// Pause after the first failure, milliseconds. It doubles up to 128 times as much.
+const RETRY_MS: u64 = 50;
+
+/// The kinds of work, the most urgent first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Work {
+    /// Removes the shards of deleted versions.
+    Release,
+    /// Repairs what a read has found damaged.
+    Mend,
+    /// Fills targets, and removes garbage.
+    Reconcile,
+    /// Folds, unfolds and counts.
+    Convert,
+    Scrub,
+}
+
+/// Work that has begun.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Pass {
+    /// The sum of its pages so far.
+    pub sum: Progress,
+    pub not_before: Steady,
+    failures: u32,
+    /// For `Convert`: it has left nothing replicated so far. For `Scrub`: an operator waits.
+    pub is_eager: bool,
+}
+
+/// All that a task relies on. It ends when any of it changes.
+#[derive(Clone, PartialEq, Debug)]
+pub(super) struct Basis {
+    pub settled: Settled,
+    pub sets: Vec<ShardSet>,
+    pub code: Option<Code>,
+}
+
+/// Several passes may be under way, but only one has a task at a time, for one page.
+#[derive(Clone, Debug)]
+pub(super) struct Agenda {
+    pub basis: Basis,
+    /// The task, its work and its start.
+    pub task: Option<(u64, Work, Steady)>,
+    pub passes: BTreeMap<Work, Pass>,
+    /// When each kind of pass has last ended.
+    pub ended: BTreeMap<Work, Steady>,
+    /// The last log entry that is accounted for.
+    seen: Version,
+    /// Bytes that clients have changed since the last `Convert` began, and when they last did.
+    pub written: (u64, Steady),
+    pub deleted: BTreeSet<ObjectKey>,
+    pub suspects: BTreeSet<ObjectKey>,
+    /// Whether a shelf may have garbage that `deleted` does not name.
+    pub is_unswept: bool,
+    /// The sum of the last `Convert`.
+    pub counted: Progress,
+    /// Whether that has folded all that it found.
+    pub is_tidy: bool,
+    pub lost: CodingStat,
+    /// What the monitors must hear, as in [`cairn_mon_api::ShardsDone`], and when they are told again.
+    pub news: (BTreeMap<u16, Option<Epoch>>, Steady),
+}
+
+impl Agenda {
+    pub fn new(basis: Basis, pg: &Pg, now: Steady) -> Agenda {
+        Agenda {
+            basis,
+            task: None,
+            passes: [Work::Reconcile, Work::Convert].map(|work| (work, Pass::default())).into(),
+            ended: BTreeMap::new(),
+            seen: pg.log().head(),
+            written: (0, now),
+            deleted: BTreeSet::new(),
+            suspects: BTreeSet::new(),
+            is_unswept: false,
+            counted: Progress::default(),
+            is_tidy: false,
+            lost: CodingStat::default(),
+            news: Default::default(),
+        }
+    }
+
+    /// Goes on after a change of the basis. The caller has aborted the task.
+    pub fn rebase(&mut self, basis: Basis, pg: &Pg, now: Steady) {
+        self.is_unswept |= self.task.take().is_some();
+        // A repair of a replica changes no version, so the passes keep their places.
+        if basis.settled.interval == self.basis.settled.interval
+            && (&basis.sets, basis.code) == (&self.basis.sets, self.basis.code)
+        {
+            self.basis = basis;
+            return;
+        }
+        let old = std::mem::replace(self, Agenda::new(basis, pg, now));
+        // After a split, the place of a pass may be in another PG.
+        self.passes.extend(
+            old.passes
+                .get(&Work::Scrub)
+                .map(|pass| (Work::Scrub, Pass { is_eager: pass.is_eager, ..Pass::default() })),
+        );
+        (self.counted, self.lost) = (old.counted, old.lost);
+    }
+
+    /// Reads what clients have done from the log, so that their writes need not tell anybody.
+    pub fn follow(&mut self, pg: &Pg, now: Steady) {
+        let (log, before) = (pg.log(), self.written.0);
+        let missed = log.tail().version.saturating_sub(self.seen.version);
+        self.written.0 = before.saturating_add(missed.saturating_mul(BLOCK));
+        self.is_unswept |= missed > 0;
+        for entry in log.iter().rev().take_while(|entry| entry.version > self.seen) {
+            let is_own = entry.request.is_some_and(|request| request.client & OWN_SESSION == OWN_SESSION);
+            let bytes = match (entry.kind, entry.dirty) {
+                (EntryKind::Error, _) => continue,
+                (EntryKind::Modify, _) if is_own || entry.object.snap != SnapId::HEAD => continue,
+                (EntryKind::Modify, Some(dirty)) => {
+                    dirty.end.min(cairn_wire::op::OBJECT_LEN_MAX as u32).saturating_sub(dirty.begin).into()
+                }
+                _ if self.deleted.len() < NAMES_MAX => u64::from(self.deleted.insert(entry.object.head())),
+                _ => u64::from(std::mem::replace(&mut self.is_unswept, true)),
+            };
+            self.written.0 = self.written.0.saturating_add(bytes.max(BLOCK));
+        }
+        if self.written.0 > before {
+            self.written.1 = now;
+        }
+        self.seen = log.head();
+        for (work, objects) in [(Work::Release, &self.deleted), (Work::Mend, &self.suspects)] {
+            if !objects.is_empty() {
+                self.passes.entry(work).or_default();
+            }
+        }
+    }
+
+    pub fn begin_convert(&mut self, is_eager: bool) {
+        self.written.0 = 0;
+        self.passes.insert(Work::Convert, Pass { is_eager, ..Pass::default() });
+    }
+
+    pub fn suspect(&mut self, object: ObjectKey) {
+        if self.suspects.len() < NAMES_MAX {
+            self.suspects.insert(object);
+        }
+    }
+
+    /// Estimate of the bytes that a pass could fold.
+    pub fn backlog(&self) -> u64 {
+        self.counted.foldable_bytes.saturating_add(self.written.0)
+    }
+
+    pub fn has_target(&self) -> bool {
+        self.basis.sets.iter().any(ShardSet::has_target)
+    }
+
+    /// The sets of codes that the pool no longer wants.
+    pub fn outdated(&self) -> impl Iterator<Item = &ShardSet> {
+        self.basis.sets.iter().filter(|set| Some(set.code) != self.basis.code)
+    }
+
+    /// Takes the result of a page. The next one is not due `until` then.
+    pub fn advance(&mut self, work: Work, result: Result<Progress, Error>, now: Steady, until: Steady) {
+        let Some(pass) = self.passes.get_mut(&work) else { return };
+        let Ok(page) = result else {
+            (pass.not_before, pass.failures) =
+                (now.plus_ms(RETRY_MS << pass.failures.min(7)), pass.failures + 1);
+            self.is_unswept = true;
+            return;
+        };
+        self.is_unswept |= page.is_unswept;
+        page.stat.lost.iter().for_each(|image| self.lost.note_lost(image));
+        (pass.not_before, pass.failures) = (until, 0);
+        pass.sum.append(page);
+        if pass.sum.next.is_some() {
+            return;
+        }
+        let Some(Pass { sum, is_eager, .. }) = self.passes.remove(&work) else { return };
+        self.ended.insert(work, now);
+        match work {
+            Work::Reconcile => {
+                let filled = self.basis.sets.iter().filter(|set| set.has_target());
+                filled.for_each(|set| _ = self.news.0.entry(set.code.id).or_insert(Some(set.changed)));
+                self.lost = sum.stat;
+            }
+            Work::Convert => {
+                let unused: Vec<_> =
+                    self.outdated().map(|set| set.code.id).filter(|code| !sum.codes.contains(code)).collect();
+                self.news.0.extend(unused.into_iter().map(|code| (code, None)));
+                // The lost blocks may have been overwritten or deleted.
+                self.is_unswept |= !self.lost.lost.is_empty();
+                (self.is_tidy, self.counted) = (is_eager && !sum.is_overtaken, sum);
+            }
+            Work::Release | Work::Mend | Work::Scrub => {}
+        }
+    }
+}

@@ -1,0 +1,342 @@
+//! When a PG folds, and whose turn it is.
+
+use super::Coding;
+use super::agenda::{Agenda, Basis, Pass, Work};
+use super::tasks::{Outcome, Owner};
+use crate::core::Osd;
+use cairn_coding::Canary;
+use cairn_coding::pass::{self, Policy, Progress};
+use cairn_coding::shelf::start_of;
+use cairn_coding::task::Error;
+use cairn_core::Steady;
+use cairn_mon_api::{PgCommand, Request, ShardsDone};
+use cairn_types::{Holder, OsdMap, PgId, PoolId, Pressure, ShardSet, Timestamp};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// Thousandths of a pool that stay replicated under writes. Its fullest PG then has twice as much, and is folded. With
+/// less, a row would be encoded for each single block.
+const REPLICATED_PERMILLE: u64 = 50;
+/// Tasks that fold, and tasks of all other kinds. Each holds a few copies of one object.
+const TASKS_MAX: usize = 3;
+/// Objects in a task of [`Work::Release`].
+const RELEASED_MAX: usize = 32;
+/// Milliseconds between two looks at the PGs, with and without work.
+const LOOK_MS: (u64, u64) = (100, 1_000);
+/// Pause for each object of a PG before a pass that can wait, milliseconds. It keeps scans below 1 % of the time.
+const REST_PER_OBJECT_MS: u64 = 20;
+/// Time after which the monitors are told again, milliseconds.
+const REPEAT_MS: u64 = 2_000;
+/// What clients may write to a throttled pool besides half of what is folded, and the most that they can save up.
+const TRICKLE_BYTES_PER_MS: u64 = 1 << 10;
+const ALLOWANCE_MAX: i64 = 64 << 20;
+
+/// What the map and the disk let a PG do.
+#[derive(Clone, Copy)]
+pub(super) struct Conditions {
+    pub wants_folding: bool,
+    may_change: bool,
+    is_urgent: bool,
+    cold_before: Option<Timestamp>,
+}
+
+impl Coding {
+    /// Whether a client may write these bytes now.
+    pub fn admits(&mut self, pool: PoolId, bytes: usize) -> bool {
+        let Some(left) = self.allowances.get_mut(&pool).filter(|_| bytes > 0) else { return true };
+        let is_admitted = *left > 0;
+        *left -= if is_admitted { bytes as i64 } else { 0 };
+        is_admitted
+    }
+
+    fn allow(&mut self, pool: PoolId, bytes: u64) {
+        self.allowances
+            .entry(pool)
+            .and_modify(|left| *left = left.saturating_add_unsigned(bytes).min(ALLOWANCE_MAX));
+    }
+}
+
+impl Osd {
+    fn basis(&self, pgid: PgId) -> Option<Basis> {
+        let map = self
+            .maps
+            .current()
+            .filter(|map| self.is_up() && self.leads(pgid) && map.shards.contains_key(&pgid))?;
+        let settled = self.groups.get(&pgid)?.pg.settled()?;
+        Some(Basis {
+            settled,
+            sets: map.shard_sets(pgid).to_vec(),
+            code: map.pools.get(&pgid.pool)?.coding.code,
+        })
+    }
+
+    pub(super) fn is_agenda_current(&self, pgid: PgId) -> bool {
+        self.coding.agendas.get(&pgid).is_some_and(|agenda| self.basis(pgid).as_ref() == Some(&agenda.basis))
+    }
+
+    pub(super) fn conditions(&self, map: &OsdMap, pgid: PgId) -> Conditions {
+        let (coding, usage) =
+            (map.pools.get(&pgid.pool).map(|pool| pool.coding).unwrap_or_default(), self.fullness.usage());
+        let is_urgent = coding.pressure == Pressure::Urgent
+            || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
+        let takes_folds = |set: &ShardSet| {
+            let complete = set.holders.iter().filter_map(Holder::complete).count();
+            let least = if is_urgent { usize::from(set.code.data) + 1 } else { set.code.width() };
+            // A target would miss the new generation.
+            let is_moving = set.has_target() && !Canary::FoldDuringMove.is(self.config.coding_canary);
+            !is_moving && complete >= least && set.serving(map).count() == complete
+        };
+        Conditions {
+            wants_folding: coding.code.is_some()
+                && (coding.is_eager || is_urgent || coding.pressure > Pressure::Low),
+            may_change: coding.code.map_or(!is_urgent, |code| {
+                map.shard_sets(pgid).iter().any(|set| set.code == code && takes_folds(set))
+            }),
+            is_urgent,
+            cold_before: coding
+                .compress_after_s
+                .map(|seconds| Timestamp(self.now.wall.0.saturating_sub(1_000 * u64::from(seconds)))),
+        }
+    }
+
+    pub(super) fn give_turns(&mut self) {
+        let (now, Some(map)) = (self.now.steady, self.maps.current().cloned()) else { return };
+        let led: Vec<PgId> = self
+            .groups
+            .keys()
+            .copied()
+            .filter(|pgid| map.shards.contains_key(pgid) && self.leads(*pgid))
+            .collect();
+        for (_, agenda) in self.coding.agendas.extract_if(.., |pgid, _| led.binary_search(pgid).is_err()) {
+            agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
+        }
+        self.coding.allowances.retain(|pool, _| led.iter().any(|pgid| pgid.pool == *pool));
+        let mut ready = led.clone();
+        ready.retain(|pgid| self.update_agenda(&map, *pgid).is_some());
+        led.chunk_by(|a, b| a.pool == b.pool).for_each(|pgs| self.keep_up(&map, pgs));
+        self.coding.looked_at = now;
+
+        let (mut free, mut due) = ([TASKS_MAX; 2], Vec::new());
+        for (pgid, agenda) in &self.coding.agendas {
+            match agenda.task {
+                Some((_, work, _)) => free[usize::from(work == Work::Convert)] -= 1,
+                None if ready.binary_search(pgid).is_err() => {}
+                None => {
+                    // Moves go first. Other passes take turns, so that endless folding starves no scrub.
+                    let rank = |work, pass: &Pass| {
+                        (
+                            work > Work::Reconcile || work == Work::Reconcile && !agenda.has_target(),
+                            pass.not_before,
+                            work,
+                        )
+                    };
+                    due.extend(
+                        agenda
+                            .passes
+                            .iter()
+                            .filter(|(_, pass)| pass.not_before <= now)
+                            .map(|(work, pass)| (rank(*work, pass), *pgid)),
+                    );
+                }
+            }
+        }
+        due.sort_unstable();
+        for ((.., work), pgid) in due {
+            let free = &mut free[usize::from(work == Work::Convert)];
+            if *free > 0 && self.begin_turn(&map, pgid, work).is_some() {
+                *free -= 1;
+            }
+        }
+        if !led.is_empty() {
+            let has_work =
+                |agenda: &Agenda| !agenda.passes.is_empty() || now.ms_since(agenda.written.1) < LOOK_MS.1;
+            let is_busy = ready.len() < led.len() || self.coding.agendas.values().any(has_work);
+            self.coding.turn_by(now.next_round_ms(if is_busy { LOOK_MS.0 } else { LOOK_MS.1 }));
+        }
+    }
+
+    /// Begins the passes that a PG needs by itself. Returns `None` if it can do nothing now.
+    fn update_agenda(&mut self, map: &OsdMap, pgid: PgId) -> Option<()> {
+        let (now, basis, from) = (self.now.steady, self.basis(pgid)?, self.whoami());
+        let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
+        let pg = &self.groups.get(&pgid)?.pg;
+        let agenda = self.coding.agendas.entry(pgid).or_insert_with(|| Agenda::new(basis.clone(), pg, now));
+        if agenda.basis != basis {
+            agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
+            agenda.rebase(basis, pg, now);
+        }
+        agenda.follow(pg, now);
+
+        let rest_ms = pg
+            .info()
+            .tally
+            .at_least_zero()
+            .objects
+            .saturating_mul(REST_PER_OBJECT_MS)
+            .max(self.config.fold_quiet_ms / 10);
+        let has_rested = |work| {
+            !agenda.passes.contains_key(&work)
+                && agenda.ended.get(&work).is_none_or(|at| now.ms_since(*at) >= rest_ms)
+        };
+        let sweeps = agenda.is_unswept
+            && has_rested(Work::Reconcile)
+            && agenda.basis.sets.iter().flat_map(ShardSet::osds).all(|osd| map.is_up(osd));
+        let is_quiet = now.ms_since(agenda.written.1) >= self.config.fold_quiet_ms;
+        let is_cold = agenda.counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
+        let converts = match wants_folding && may_change {
+            true => is_quiet && (agenda.written.0 > 0 || !agenda.is_tidy),
+            false => agenda.written.0 > 0,
+        } || may_change && (is_cold || agenda.outdated().next().is_some());
+        if converts && has_rested(Work::Convert) {
+            agenda.begin_convert(is_quiet);
+        }
+        if sweeps {
+            agenda.is_unswept = false;
+            agenda.passes.insert(Work::Reconcile, Pass::default());
+        }
+        if !agenda.news.0.is_empty() && agenda.news.1 <= now {
+            agenda.news.1 = now.plus_ms(REPEAT_MS);
+            for (code, filled) in agenda.news.0.clone() {
+                self.ask_monitors(Request::Pg(PgCommand::Shards(ShardsDone {
+                    from,
+                    pg: pgid,
+                    code,
+                    filled,
+                })));
+            }
+        }
+        Some(())
+    }
+
+    /// Folds the fullest of a pool's PGs while too much of them is replicated, and throttles writers if that lags.
+    fn keep_up(&mut self, map: &OsdMap, pgs: &[PgId]) {
+        let (mut size, mut backlog, mut folding, mut is_urgent) = (0_u128, 0_u128, 0, false);
+        let mut idle = BTreeMap::new();
+        for (pgid, agenda) in pgs.iter().filter_map(|pgid| self.coding.agendas.get_key_value(pgid)) {
+            let conditions = self.conditions(map, *pgid);
+            if conditions.wants_folding && conditions.may_change {
+                let (own, waiting) = (
+                    u128::from(agenda.counted.stat.coded_bytes + agenda.counted.foldable_bytes),
+                    u128::from(agenda.backlog()),
+                );
+                (size, backlog, is_urgent) = (size + own, backlog + waiting, conditions.is_urgent);
+                // What the last pass could not fold, the next cannot either, unless that is a while ago.
+                let is_new = agenda.written.0 > 0
+                    || agenda
+                        .ended
+                        .get(&Work::Convert)
+                        .is_none_or(|at| self.now.steady.ms_since(*at) >= LOOK_MS.1)
+                        && !agenda.is_tidy;
+                match agenda.passes.contains_key(&Work::Convert) {
+                    true => folding += 1,
+                    false => idle.extend(
+                        (is_new && waiting > 0)
+                            .then_some(((Reverse(1_000 * waiting / own.max(1)), *pgid), waiting)),
+                    ),
+                }
+            }
+        }
+        let (pool, wanted) = (pgs[0].pool, size * u128::from(REPLICATED_PERMILLE) / 1_000);
+        if is_urgent && folding > 0 && backlog > 2 * wanted {
+            self.coding.allowances.entry(pool).or_insert(1);
+            self.coding.allow(pool, self.now.steady.ms_since(self.coding.looked_at) * TRICKLE_BYTES_PER_MS);
+        } else {
+            self.coding.allowances.remove(&pool);
+        }
+        for ((Reverse(permille), pgid), waiting) in idle.into_iter().take(TASKS_MAX.saturating_sub(folding)) {
+            if backlog > wanted
+                && permille >= REPLICATED_PERMILLE.into()
+                && let Some(agenda) = self.coding.agendas.get_mut(&pgid)
+            {
+                agenda.begin_convert(false);
+                backlog -= waiting;
+            }
+        }
+    }
+
+    fn begin_turn(&mut self, map: &OsdMap, pgid: PgId, work: Work) -> Option<()> {
+        let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
+        let (bits, seed) = (pgid.hash_bits(map.pools.get(&pgid.pool)?.pg_num), self.now.wall.0);
+        let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
+        let pass = agenda.passes.get_mut(&work)?;
+        pass.is_eager &= work != Work::Convert || wants_folding && may_change;
+        let policy = Policy {
+            code: agenda.basis.code.map(|code| code.id),
+            permille: wants_folding.then_some(if pass.is_eager { 0 } else { REPLICATED_PERMILLE / 2 }),
+            cold_before,
+            prefix: self.config.fold_prefix,
+        };
+        let after = pass.sum.next.clone().unwrap_or_else(|| start_of(pgid.pool, pgid.seed));
+        let objects: Vec<_> = match work {
+            Work::Release => std::iter::from_fn(|| agenda.deleted.pop_first()).take(RELEASED_MAX).collect(),
+            Work::Mend => agenda.suspects.pop_first().into_iter().collect(),
+            _ => Vec::new(),
+        };
+        let task = self.new_task(pgid, Owner::Agenda, |cx| async move {
+            let page = match (work, objects.first()) {
+                (Work::Mend, Some(object)) => pass::mend(&cx, object, seed).await,
+                (Work::Release | Work::Mend, _) => pass::release(&cx, &objects).await,
+                (Work::Reconcile, _) => pass::reconcile(&cx, after, bits).await,
+                (Work::Convert, _) => pass::convert(&cx, after, policy, may_change).await,
+                (Work::Scrub, _) => pass::scrub(&cx, after, seed).await,
+            };
+            page.map(Outcome::Page)
+        });
+        self.coding.agendas.get_mut(&pgid)?.task = Some((task, work, self.now.steady));
+        self.resume_task(task, None);
+        Some(())
+    }
+
+    pub(super) fn end_turn(&mut self, pgid: PgId, mut result: Result<Progress, Error>) {
+        let (now, has_clients) = (self.now.steady, self.has_active_clients());
+        self.coding.turn_by(now);
+        if let (Ok(page), Some(group)) = (&mut result, self.groups.get_mut(&pgid)) {
+            page.damaged.drain(..).for_each(|(object, osd)| group.scrub.note_damaged(object, osd));
+            self.coding.allow(pgid.pool, page.folded_bytes / 2);
+        }
+        let (Some(agenda), Some(map)) = (self.coding.agendas.get_mut(&pgid), self.maps.current()) else {
+            return;
+        };
+        let Some((_, work, since)) = agenda.task.take() else { return };
+        let is_degraded = agenda.basis.sets.iter().any(|set| set.serving(map).count() < set.code.width());
+        let percent = match work {
+            Work::Scrub if !agenda.passes.get(&work).is_some_and(|pass| pass.is_eager) => {
+                if has_clients {
+                    5_000
+                } else {
+                    100
+                }
+            }
+            Work::Reconcile if has_clients && is_degraded => u64::from(self.config.restore_pause_percent),
+            Work::Reconcile | Work::Scrub if has_clients => 100 * u64::from(self.config.recovery_pause),
+            _ => 0,
+        };
+        // A page that has waited for a dead peer has not loaded anything.
+        let until = Steady(now.0 + (now.0 - since.0).min(1_000_000) * percent / 100);
+        agenda.advance(work, result, now, until);
+    }
+
+    /// Scrubs the shards of a PG whose replicas were just scrubbed.
+    pub(in crate::core) fn scrub_shards(&mut self, pgid: PgId, is_requested: bool) {
+        if let Some(agenda) = self.coding.agendas.get_mut(&pgid) {
+            agenda.passes.entry(Work::Scrub).or_default().is_eager |= is_requested;
+            agenda.is_unswept = true;
+            self.coding.turn_by(self.now.steady);
+        }
+    }
+
+    pub(in crate::core) fn is_scrubbing_shards(&self, pgid: PgId) -> bool {
+        self.coding
+            .agendas
+            .get(&pgid)
+            .and_then(|agenda| agenda.passes.get(&Work::Scrub))
+            .is_some_and(|pass| pass.is_eager)
+    }
+
+    pub(super) fn is_reconciling(&self, pgid: PgId) -> bool {
+        self.coding
+            .agendas
+            .get(&pgid)
+            .is_some_and(|agenda| matches!(agenda.task, Some((_, Work::Reconcile, _))))
+    }
+}
