@@ -127,3 +127,17 @@ fn compressed_shards_survive_m_disks_and_one_more_is_reported() {
     });
     cluster.refused(&words("image export p/base lost"), "no disk has its");
 }
+
+#[test]
+fn a_pool_folds_by_itself_when_its_disks_fill() {
+    let cluster = Cluster::new();
+    for line in [
+        "up --detach --mons 1 --osds 3 --osd-size 128MiB",
+        "pool set vms coding 2+1",
+        "image create vms/disk --size 64MiB",
+        "bench image vms/disk --workload write --block-size 256KiB --depth 2 --ops 256 --duration 200s",
+    ] {
+        cluster.ok(&words(line));
+    }
+    wait_for_df(&cluster, "some data is folded", |_, coding| coding["coded_bytes"].as_u64() > Some(0));
+}

@@ -147,6 +147,30 @@ pub fn has_room_without(map: &OsdMap, layout: &Layout, pool: PoolId, gone: &[Osd
     sites.holds(code)
 }
 
+/// The OSDs that get the shards of those that are out, each time with the share of the pool's coded bytes.
+pub(crate) fn rebuilt_shares(map: &OsdMap, layout: &Layout, pool: PoolId) -> Vec<(OsdId, f64)> {
+    let (mut sites, pg_num, mut shares) =
+        (Sites::of(map, layout, pool, |osd| osd), map.pools[&pool].pg_num, Vec::new());
+    for pg in (0..pg_num).map(|seed| PgId { pool, seed }) {
+        let Some(set) = map.shard_sets(pg).last() else { continue };
+        let share = hash_share(pg, pg_num) / f64::from(set.code.data);
+        let mut osds: Vec<_> = set
+            .holders
+            .iter()
+            .filter_map(|holder| holder.osd)
+            .filter(|osd| sites.0.contains_key(osd))
+            .collect();
+        while osds.len() < set.code.width()
+            && let Some(osd) = sites.lightest(pg, share, |osd| sites.admits(set.code, &osds, osd))
+        {
+            osds.push(osd);
+            sites.add(osd, share);
+            shares.push((osd, share));
+        }
+    }
+    shares
+}
+
 /// The PGs whose coded data would be lost with some OSDs, even if all others return.
 pub fn lost_with(map: &OsdMap, gone: &[OsdId]) -> impl Iterator<Item = PgId> {
     let is_lost = |set: &ShardSet| {
@@ -167,8 +191,13 @@ pub fn step(
     disk: impl Fn(OsdId) -> OsdId,
 ) -> bool {
     let (before, mut incoming, mut changes) = (map.clone(), BTreeMap::new(), 0);
-    let targets =
-        before.shards.values().flatten().flat_map(|set| &set.holders).filter_map(|holder| holder.target);
+    let targets = before
+        .shards
+        .values()
+        .flatten()
+        .filter(|set| can_rebuild(&before, set))
+        .flat_map(|set| &set.holders)
+        .filter_map(|holder| holder.target);
     targets.for_each(|(osd, _)| *incoming.entry(osd).or_default() += 1);
     for (&id, pool) in before.pools.iter().filter(|(_, pool)| pool.coding.last_id > 0) {
         let sites = Sites::of(&before, layout, id, &disk);
@@ -212,6 +241,12 @@ pub fn step(
         }
     }
     changes > 0
+}
+
+/// Whether a rebuild would not just wait for holders that are down.
+fn can_rebuild(map: &OsdMap, set: &ShardSet) -> bool {
+    let holders = || set.holders.iter().filter_map(|holder| holder.osd);
+    holders().filter(|osd| map.is_up(*osd)).count() >= holders().count().min(set.code.data.into())
 }
 
 fn pressure(map: &OsdMap, before: Pressure, fullest: Ratio) -> Pressure {
@@ -263,22 +298,29 @@ impl Planner<'_> {
     fn tend(&mut self, pg: PgId, set: &mut ShardSet, pressure: Pressure, balances: bool) {
         let (map, before, k) = (self.map, set.clone(), usize::from(set.code.data));
         let is_paused = [OsdFlag::NoBackfill, OsdFlag::NoRecover].into_iter().any(|flag| map.flags.has(flag));
-        // While holders are only down, a rebuild with too few would wait for them, and keep its slot.
-        let can_move = !is_paused
-            && (set.serving(map).count() >= k
-                || set.holders.iter().filter_map(|holder| holder.osd).all(|osd| map.is_up(osd)));
         let lets_folds_go_on = pressure == Pressure::Urgent && set.serving(map).count() > k;
         for holder in &mut set.holders {
             let own = holder.osd;
+            let is_serving = holder.complete().is_some_and(|osd| map.is_up(osd));
+            // A target that is given up removes its shards. Those of a rebuild may be needed by then.
+            let may_give_up = is_serving || lets_folds_go_on;
             holder.target.take_if(|(osd, _)| {
-                !can_move
-                    || !self.is_below(*osd, map.ratios.full)
-                    || Some(*osd) != own && !self.sites.0.contains_key(osd)
+                let is_stuck = is_paused || !self.is_below(*osd, map.ratios.full);
+                match Some(*osd) == own {
+                    true => is_stuck,
+                    false => is_stuck && may_give_up || !self.sites.0.contains_key(osd),
+                }
             });
             holder.is_complete &= !lets_folds_go_on || own.is_some_and(|osd| map.is_up(osd));
         }
-        // Each change makes the primary begin its pass again.
-        for position in (0..set.code.width()).filter(|_| can_move && !before.has_target()) {
+        // Each change makes the primary begin its pass again, so only a rebuild joins one that runs.
+        let may_begin = |holder: Holder| {
+            holder.target.is_none()
+                && !(before.has_target() && holder.complete().is_some_and(|osd| map.is_up(osd)))
+        };
+        for position in (0..set.code.width()).filter(|position| {
+            !is_paused && can_rebuild(map, &before) && may_begin(before.holders[*position])
+        }) {
             if let Some(osd) = self.target(pg, set, position, balances) {
                 let (holder, share) = (&mut set.holders[position], hash_share(pg, self.pg_num));
                 holder.target = Some((osd, self.epoch));
@@ -309,8 +351,7 @@ impl Planner<'_> {
                     && self.sites.admits(set.code, &others, osd)
             })
         };
-        let returned =
-            holder.osd.filter(|osd| !holder.is_complete && self.is_below(*osd, ratios.backfillfull));
+        let returned = holder.osd.filter(|osd| !holder.is_complete && self.is_below(*osd, ratios.full));
         match self.sites.is_placed(set, position) {
             false => elsewhere(f64::INFINITY, ratios.backfillfull)
                 .or(returned)

@@ -44,7 +44,7 @@ pub(crate) async fn put(
             match cx.answer(ticket).await {
                 Answer::Done => {}
                 Answer::Absent => return Err(Error::Lost),
-                _ => return Err(Error::Unavailable),
+                _ => return Err(Error::NotStored),
             }
         }
         base = Some(Generation(name.snap.0));

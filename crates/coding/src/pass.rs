@@ -41,8 +41,8 @@ pub struct Progress {
     pub codes: BTreeSet<u16>,
     /// Earliest last write among the coded objects that are not compressed.
     pub oldest_uncompressed: Option<Timestamp>,
-    /// Whether a client has voided some of the work.
-    pub is_overtaken: bool,
+    /// Whether an object was left out, so that the pass has to be repeated.
+    pub is_incomplete: bool,
     /// Whether a shelf was left out, so that it may have garbage.
     pub is_unswept: bool,
     /// Shards that were found damaged, by their objects. Without an OSD, they cannot be repaired.
@@ -96,7 +96,7 @@ impl Progress {
         self.folded_bytes += page.folded_bytes;
         self.codes.extend(page.codes);
         self.oldest_uncompressed = self.oldest_uncompressed.into_iter().chain(page.oldest_uncompressed).min();
-        self.is_overtaken |= page.is_overtaken;
+        self.is_incomplete |= page.is_incomplete;
         self.is_unswept |= page.is_unswept;
     }
 
@@ -227,7 +227,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
             let result = convert_object(cx, &object, &policy, &mut progress).await;
             versions = collect(cx, &object, &mut progress).await?;
             match result {
-                Err(Error::Overtaken) => progress.is_overtaken = true,
+                Err(Error::Overtaken) => progress.is_incomplete = true,
                 Err(Error::Lost) => heal(cx, &versions, 0, &mut progress).await?,
                 other => other?,
             }
@@ -311,13 +311,13 @@ pub async fn scrub(cx: &Context, after: ObjectKey, seed: u64) -> Result<Progress
 }
 
 /// Compares the shelves with the next objects of a PG that has `bits` of the hash. Removes garbage, and gives targets
-/// and complete holders the shards that they lack. Fails unless all targets have theirs.
+/// and complete holders the shards that they lack.
 pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progress> {
     let (objects, mut progress) = page(cx, after.clone()).await?;
     for set in &cx.setting.sets {
         let wanted =
             objects.iter().map(|(object, versions)| (object.clone(), named(set, versions))).collect();
-        if set.holders.iter().filter(|holder| holder.osd.is_some()).count() < set.code.data.into() {
+        if set.holders.iter().filter(|holder| holder.osds().next().is_some()).count() < set.code.data.into() {
             objects
                 .iter()
                 .filter(|(_, versions)| !named(set, versions).is_empty())
@@ -343,8 +343,12 @@ pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progr
         for (object, gaps) in gaps {
             // A collection above may have found that a client has deleted versions.
             let versions = versions_of(cx, &object).await?;
-            if !versions.is_empty() && !repair::rebuild(cx, set, &versions, &gaps, None).await? {
-                progress.note_lost(&object);
+            match repair::rebuild(cx, set, &versions, &gaps, None).await {
+                Ok(true) => {}
+                Ok(false) => progress.note_lost(&object),
+                // One block that waits for an OSD must not leave all later objects without redundancy.
+                Err(Error::Unavailable) => progress.is_incomplete = true,
+                Err(error) => return Err(error),
             }
             collect(cx, &object, &mut progress).await?;
         }

@@ -56,9 +56,9 @@ impl<'a> Reader<'a> {
         if let Some(Cell::Known(block)) = self.cells.get(&place) { Some(block) } else { None }
     }
 
-    /// `None` if the position has no holder to believe.
+    /// Asks the holder, or else the target. `None` if the position has nobody to believe.
     pub fn ask(&self, position: usize, verb: Verb) -> Option<Ticket> {
-        let osd = self.set.holders[position].osd.filter(|_| self.distrusted != Some(position))?;
+        let osd = self.set.holders[position].osds().next().filter(|_| self.distrusted != Some(position))?;
         Some(self.cx.ask(self.set, (position, osd), &self.shard, verb))
     }
 

@@ -44,7 +44,7 @@ pub(crate) async fn rebuild(
     gaps: &[Gap],
     distrusted: Option<usize>,
 ) -> Result<bool> {
-    let (object, mut is_whole) = (&versions[0].object, true);
+    let (Some(Stored { object, .. }), mut is_whole) = (versions.first(), true) else { return Ok(true) };
     let mut before: Option<Reader<'_>> = None;
     for (coded, used) in generations(set, versions) {
         let mut reader = Reader::new(cx, object, coded)?;

@@ -15,8 +15,10 @@ use std::task::{Poll, Waker};
 /// Why a procedure has ended early.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Error {
-    /// An OSD does not answer, or has no room.
+    /// Too few OSDs answer.
     Unavailable,
+    /// A shelf has not stored a shard.
+    NotStored,
     /// Too many shards are gone or damaged, or the replica is.
     Lost,
     /// A client has changed the object in a way that voids the work.

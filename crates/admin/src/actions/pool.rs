@@ -146,6 +146,9 @@ impl Action for Set {
             text::time_in_words(self.set_trash(admin, &value).await?)
         } else {
             let setting = parse(&key, &value)?;
+            if let PoolSetting::Compression(Some(_)) = setting {
+                warning = " It applies to erasure-coded data only.".to_owned();
+            }
             if let PoolSetting::Size(size) = setting {
                 warning = size_warning(admin, &name, size).await?;
             }

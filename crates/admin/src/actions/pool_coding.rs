@@ -101,7 +101,7 @@ fn describe(code: Code, size: u8, domain: &str) -> String {
         more => format!("{any_domains} and {} elsewhere", text::counted(more.into(), "disk")),
     };
     format!(
-        "Code {code} stores a byte in {:.2} instead of {size}: about {:.0} % {} space.\nData survives the loss of {survived}.",
+        "Code {code} stores a byte in {:.2} instead of {size}: about {:.0} % {} space than with replicas.\nData survives the loss of {survived}.",
         overhead(code),
         gain.abs(),
         if gain < 0.0 { "less" } else { "more" }

@@ -104,3 +104,17 @@ fn a_holder_that_folds_have_left_out_catches_up_and_a_late_report_does_not_count
     assert_eq!(positions(&cluster, 0), 0);
     assert_eq!(settle(&mut cluster), sets(&cluster).len());
 }
+
+#[test]
+fn a_rebuild_keeps_its_targets_when_more_holders_fail() {
+    let mut cluster = coded("a b c d e f g");
+    let down = |osds: &[OsdId]| Request::Osd(OsdCommand::Down { osds: osds.into() });
+    cluster.ok(down(&[OsdId(0)]));
+    cluster.ok(Request::Osd(OsdCommand::Out { osds: vec![OsdId(0)] }));
+    plan(&mut cluster, 10);
+    let rebuilding = sets(&cluster).into_iter().find(|(_, set)| set.has_target()).unwrap();
+    let others: Vec<_> = rebuilding.1.serving(cluster.state.osd_map()).take(2).collect();
+    cluster.ok(down(&others));
+    plan(&mut cluster, 10);
+    assert!(sets(&cluster).contains(&rebuilding));
+}

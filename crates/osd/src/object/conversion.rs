@@ -14,14 +14,30 @@ fn finish(mut change: Builder, state: &mut ObjectState, coded: Option<Coded>) ->
     change.finish(false, None)
 }
 
-/// Makes a version name a new generation, and frees the blocks that this has `taken` in the replicas.
-pub fn fold(state: &mut ObjectState, mut coded: Coded, taken: &BlockSet) -> Blob {
-    coded.take_over(state.coded(), taken);
+/// Makes a version name a new generation, and frees the `replicated` blocks that it encodes, unless they were
+/// `rewritten`. It takes at most `steps_max` steps, and leaves the rest to the next fold.
+pub fn fold(
+    state: &mut ObjectState,
+    mut coded: Coded,
+    [replicated, rewritten]: [&BlockSet; 2],
+    steps_max: usize,
+) -> Blob {
+    // A step includes the holes between its blocks, of which an object may have thousands.
+    let wanted = *replicated - *rewritten;
+    let span: BlockSet = wanted
+        .iter()
+        .next()
+        .zip(wanted.iter().last())
+        .into_iter()
+        .flat_map(|(first, last)| first..=last)
+        .collect();
+    let steps: Vec<_> = (span - *rewritten).ranges().take(steps_max).collect();
+    coded.take_over(state.coded(), &(wanted & BlockSet::touching(&steps)));
     coded.clear(state.size.next_multiple_of(SECTOR)..u64::MAX);
     let mut change = Builder::new();
-    taken.ranges().for_each(|(offset, len)| change.zero(offset, len));
+    steps.iter().for_each(|(offset, len)| change.zero(*offset, *len));
     // Only a whole block is freed, which extends an object that ends in it.
-    if taken.ranges().any(|(offset, len)| offset + len > state.size) {
+    if steps.last().is_some_and(|(offset, len)| offset + len > state.size) {
         change.truncate(state.size);
     }
     finish(change, state, Some(coded))
@@ -43,4 +59,29 @@ pub fn unfold(state: &mut ObjectState, blocks: &Blocks, (like, equal): (SnapId, 
     all.iter().for_each(|block| coded.clear(block as u64 * BLOCK..(block as u64 + 1) * BLOCK));
     coded.whole_at = 0;
     finish(change, state, Some(coded).filter(|coded| !coded.blocks().is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::Config;
+    use cairn_types::{PgId, PoolId};
+
+    #[test]
+    fn the_fold_of_every_other_block_fits_a_record() {
+        let mut state = ObjectState { exists: true, size: 8 << 20, ..ObjectState::absent() };
+        let (replicated, rewritten) = ((0..2_048).step_by(2).collect(), (9..11).collect());
+        let change = fold(&mut state, Coded::default(), [&replicated, &rewritten], 256);
+        assert_eq!(state.coded().unwrap().blocks(), replicated - rewritten);
+        let object = (cairn_coding::shelf::start_of(PoolId(1), 0).head(), Some(state.version));
+        assert_eq!(
+            crate::object::check(
+                &change,
+                PgId { pool: PoolId(1), seed: 0 },
+                &[object],
+                Config::default().record_bytes_max
+            ),
+            Ok(())
+        );
+    }
 }

@@ -151,6 +151,8 @@ pub(super) fn place(draft: &mut Draft<'_>, fills: &BTreeMap<OsdId, Ratio>) -> Re
 #[derive(Clone, Debug, Default)]
 pub(super) struct Planned {
     at_ms: u64,
+    /// By the last digest, in whole percent. Most ticks come without one.
+    fills: BTreeMap<OsdId, Ratio>,
     at_rest: Option<(Epoch, BTreeMap<OsdId, Ratio>)>,
 }
 
@@ -159,6 +161,13 @@ impl Planned {
         let map = state.osd_map();
         let is_known = self.at_rest.as_ref().is_some_and(|(epoch, _)| *epoch == map.epoch);
         let has_coding = !map.shards.is_empty() || map.pools.values().any(|pool| pool.coding.code.is_some());
+        if let Some(digest) = digest.filter(|_| has_coding) {
+            let percent = |stat: &cairn_types::OsdStat| {
+                (stat.used_bytes / (stat.total_bytes / 100).max(1)).min(100) as u32
+            };
+            self.fills =
+                digest.osds.iter().map(|(osd, stat)| (*osd, Ratio::percent(percent(stat)))).collect();
+        }
         if !has_coding
             || !due.reached(self.at_ms + if is_known { PLAN_EVERY_MS.1 } else { PLAN_EVERY_MS.0 }, now)
         {
@@ -166,11 +175,8 @@ impl Planned {
         }
         self.at_ms = ms(now);
         due.reached(self.at_ms + PLAN_EVERY_MS.0, now);
-        let stats = digest.into_iter().flat_map(|digest| &digest.osds).filter(|(osd, _)| map.is_up(**osd));
-        let fills = stats.map(|(osd, stat)| {
-            (*osd, Ratio::percent((stat.used_bytes / (stat.total_bytes / 100).max(1)).min(100) as u32))
-        });
-        let input = (map.epoch, fills.collect());
+        self.fills.retain(|osd, _| map.is_up(*osd));
+        let input = (map.epoch, self.fills.clone());
         if self.at_rest.take().as_ref() != Some(&input)
             && step(&mut map.clone(), &state.services.osd.records, &input.1).unwrap_or(false)
         {

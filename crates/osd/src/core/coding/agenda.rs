@@ -34,7 +34,8 @@ pub(super) struct Pass {
     /// The sum of its pages so far.
     pub sum: Progress,
     pub not_before: Steady,
-    failures: u32,
+    /// Pages that have failed in a row.
+    pub failures: u32,
     /// For `Convert`: it has left nothing replicated so far. For `Scrub`: an operator waits.
     pub is_eager: bool,
 }
@@ -186,6 +187,9 @@ impl Agenda {
         let Some(Pass { sum, is_eager, .. }) = self.passes.remove(&work) else { return };
         self.ended.insert(work, now);
         match work {
+            Work::Reconcile if sum.is_incomplete => {
+                self.passes.insert(work, Pass { not_before: now.plus_ms(RETRY_MS << 7), ..Pass::default() });
+            }
             Work::Reconcile => {
                 let filled = self.basis.sets.iter().filter(|set| set.has_target());
                 filled.for_each(|set| _ = self.news.0.entry(set.code.id).or_insert(Some(set.changed)));
@@ -197,7 +201,8 @@ impl Agenda {
                 self.news.0.extend(unused.into_iter().map(|code| (code, None)));
                 // The lost blocks may have been overwritten or deleted.
                 self.is_unswept |= !self.lost.lost.is_empty();
-                (self.is_tidy, self.counted) = (is_eager && !sum.is_overtaken, sum);
+                (self.is_tidy, self.counted) =
+                    ((is_eager || sum.foldable_bytes == 0) && !sum.is_incomplete, sum);
             }
             Work::Release | Work::Mend | Work::Scrub => {}
         }

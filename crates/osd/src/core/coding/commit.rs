@@ -1,9 +1,9 @@
 //! The last step of a fold or an unfolding: an operation of the primary, ordered with those of clients.
 
 use super::{Caller, Coding, CodingOp};
-use crate::core::Osd;
 use crate::core::client::Remembered;
 use crate::core::execute::version;
+use crate::core::{Config, Osd};
 use crate::object::{Footprint, ObjectState, ReadNeeded, View, check, conversion};
 use cairn_coding::task::{Commit, Conversion, Error, Reply};
 use cairn_coding::{BlockSet, Canary};
@@ -24,7 +24,7 @@ fn convert(
     Commit { seen, change }: &Commit,
     view: &View,
     pg: &Pg,
-    canary: Option<Canary>,
+    config: &Config,
 ) -> Option<(Blob, ObjectState)> {
     let mut state = view.state()?.clone();
     let is_same =
@@ -34,14 +34,18 @@ fn convert(
         .then_some(())?;
     let change = match change {
         Conversion::Fold(coded) => {
-            let (mut coded, mut taken) = (state.is_foldable().then(|| coded.clone())?, seen.replicated);
+            let (mut coded, mut rewritten) = (state.is_foldable().then(|| coded.clone())?, BlockSet::EMPTY);
             if state.version == seen.version {
                 coded.whole_at = state.info.user_version;
-            } else if !Canary::PunchRewrittenBlock.is(canary) {
-                taken =
-                    taken - BlockSet::touching(&pg.patch(&seen.object, state.version, seen.version)?.dirty);
+            } else if !Canary::PunchRewrittenBlock.is(config.coding_canary) {
+                rewritten = BlockSet::touching(&pg.patch(&seen.object, state.version, seen.version)?.dirty);
             }
-            conversion::fold(&mut state, coded, &taken)
+            conversion::fold(
+                &mut state,
+                coded,
+                [&seen.replicated, &rewritten],
+                super::tasks::step_blocks(config),
+            )
         }
         Conversion::Unfold { blocks, like: None } => {
             conversion::unfold(&mut state, blocks, (SnapId(0), &BlockSet::EMPTY))
@@ -85,8 +89,7 @@ impl Osd {
         }
         let (object, stored_version) = (commit.seen.object.clone(), before.version);
         let group = self.groups.get(&op.pgid).filter(|_| self.is_task_valid(caller.task));
-        let converted =
-            group.and_then(|group| convert(commit, &op.view, &group.pg, self.config.coding_canary));
+        let converted = group.and_then(|group| convert(commit, &op.view, &group.pg, &self.config));
         let is_valid = |change: &Blob| {
             check(change, op.pgid, &[(object.clone(), Some(stored_version))], self.config.record_bytes_max)
                 .is_ok()

@@ -83,6 +83,11 @@ pub(super) struct Tasks {
     barriers: Vec<(Caller, PgId, Version, Steady)>,
 }
 
+/// Most blocks or ranges in a transaction. Each may take three blocks of its record.
+pub(super) fn step_blocks(config: &crate::core::Config) -> usize {
+    (config.record_bytes_max / 4 / BLOCK_LEN).clamp(1, BLOCKS_MAX)
+}
+
 impl Tasks {
     pub fn abort(&mut self, task: u64) {
         self.running.remove(&task);
@@ -102,8 +107,7 @@ impl Osd {
     {
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
-            // Scattered blocks are all logged.
-            step_blocks: (self.config.record_bytes_max / 4 / BLOCK_LEN).clamp(1, BLOCKS_MAX),
+            step_blocks: step_blocks(&self.config),
             canary: self.config.coding_canary,
         };
         let tasks = &mut self.coding.tasks;

@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 const REPLICATED_PERMILLE: u64 = 50;
 /// Tasks that fold, and tasks of all other kinds. Each holds a few copies of one object.
 const TASKS_MAX: usize = 3;
+/// Failures in a row after which neither writers nor other PGs wait for a fold.
+const STUCK_FAILURES: u32 = 3;
 /// Objects in a task of [`Work::Release`].
 const RELEASED_MAX: usize = 32;
 /// Milliseconds between two looks at the PGs, with and without work.
@@ -79,6 +81,12 @@ impl Osd {
             (map.pools.get(&pgid.pool).map(|pool| pool.coding).unwrap_or_default(), self.fullness.usage());
         let is_urgent = coding.pressure == Pressure::Urgent
             || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
+        // An absent replica may turn out to be the last one, and would then name shards that a fold has removed.
+        let is_replicated = self
+            .groups
+            .get(&pgid)
+            .and_then(|group| group.map.as_ref())
+            .is_some_and(|pg| pg.acting.len() >= pg.size);
         let takes_folds = |set: &ShardSet| {
             let complete = set.holders.iter().filter_map(Holder::complete).count();
             let least = if is_urgent { usize::from(set.code.data) + 1 } else { set.code.width() };
@@ -89,9 +97,10 @@ impl Osd {
         Conditions {
             wants_folding: coding.code.is_some()
                 && (coding.is_eager || is_urgent || coding.pressure > Pressure::Low),
-            may_change: coding.code.map_or(!is_urgent, |code| {
-                map.shard_sets(pgid).iter().any(|set| set.code == code && takes_folds(set))
-            }),
+            may_change: (is_replicated || is_urgent)
+                && coding.code.map_or(!is_urgent, |code| {
+                    map.shard_sets(pgid).iter().any(|set| set.code == code && takes_folds(set))
+                }),
             is_urgent,
             cold_before: coding
                 .compress_after_s
@@ -110,10 +119,11 @@ impl Osd {
         for (_, agenda) in self.coding.agendas.extract_if(.., |pgid, _| led.binary_search(pgid).is_err()) {
             agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
         }
-        self.coding.allowances.retain(|pool, _| led.iter().any(|pgid| pgid.pool == *pool));
+
         let mut ready = led.clone();
         ready.retain(|pgid| self.update_agenda(&map, *pgid).is_some());
-        led.chunk_by(|a, b| a.pool == b.pool).for_each(|pgs| self.keep_up(&map, pgs));
+        self.coding.allowances.retain(|pool, _| ready.iter().any(|pgid| pgid.pool == *pool));
+        ready.chunk_by(|a, b| a.pool == b.pool).for_each(|pgs| self.keep_up(&map, pgs));
         self.coding.looked_at = now;
 
         let (mut free, mut due) = ([TASKS_MAX; 2], Vec::new());
@@ -214,7 +224,9 @@ impl Osd {
         let mut idle = BTreeMap::new();
         for (pgid, agenda) in pgs.iter().filter_map(|pgid| self.coding.agendas.get_key_value(pgid)) {
             let conditions = self.conditions(map, *pgid);
-            if conditions.wants_folding && conditions.may_change {
+            let is_stuck =
+                agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures > STUCK_FAILURES);
+            if conditions.wants_folding && conditions.may_change && !is_stuck {
                 let (own, waiting) = (
                     u128::from(agenda.counted.stat.coded_bytes + agenda.counted.foldable_bytes),
                     u128::from(agenda.backlog()),

@@ -28,7 +28,10 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
             stat.lost.iter().map(|id| format!("the image with id {id} in pool '{pool}' has lost data")),
         );
     }
-    for (pg, set) in map.shards.iter().flat_map(|(pg, sets)| sets.iter().map(move |set| (pg, set))) {
+    let spare = |set: &&cairn_types::ShardSet| {
+        (set.serving(map).count() == set.code.width(), set.serving(map).count() >= set.code.data.into())
+    };
+    for (pg, set) in map.shards.iter().filter_map(|(pg, sets)| Some((pg, sets.iter().min_by_key(spare)?))) {
         let absent: Vec<_> = set.holders.iter().filter_map(|holder| absence(map, holder)).collect();
         let list = if absent.len() > set.code.parity.into() { &mut unavailable } else { &mut degraded };
         list.extend((!absent.is_empty()).then(|| {
