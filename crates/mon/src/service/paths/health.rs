@@ -110,6 +110,7 @@ impl Paths {
                 [] => continue,
                 // Its OSDs may have gone down before its other paths on this network were confirmed.
                 [_] if found.faulty_ports.contains(&(Network::Public, host.to_owned())) => {
+                    found.faulty_ports.insert((network, host.to_owned()));
                     ("another machine".to_owned(), format!("of {host}"), None)
                 }
                 [(hosts, _)] if !self.is_blamed(host, now) && !has_firewall(&paths) => {
