@@ -90,5 +90,5 @@ canaries! {
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 1;
+    no_sweep: "no-sweep", 67;
 }
