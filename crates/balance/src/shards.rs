@@ -126,6 +126,14 @@ impl Sites {
         self.0.get(&osd).map_or(f64::INFINITY, |site| (site.load + more) / site.weight)
     }
 
+    /// The level below which another OSD must stay to get a position of this one. Positions only cross the mean, so
+    /// that none moves twice.
+    fn level_to_leave_for(&self, osd: OsdId) -> Option<f64> {
+        let sum = |of: fn(&Site) -> f64| self.0.values().map(of).sum::<f64>();
+        let (own, mean) = (self.level(osd, 0.0), sum(|site| site.load) / sum(|site| site.weight));
+        (own > mean).then(|| (own / TOLERANCE).min(mean.next_up()))
+    }
+
     fn add(&mut self, osd: OsdId, share: f64) {
         self.0.entry(osd).and_modify(|site| site.load += share);
     }
@@ -356,7 +364,7 @@ impl Planner<'_> {
             false => elsewhere(f64::INFINITY, ratios.backfillfull)
                 .or(returned)
                 .filter(|osd| has_slot(osd, INCOMING_MAX.0)),
-            true if balances => elsewhere(self.sites.level(holder.osd?, 0.0) / TOLERANCE, ratios.nearfull)
+            true if balances => elsewhere(self.sites.level_to_leave_for(holder.osd?)?, ratios.nearfull)
                 .filter(|osd| has_slot(osd, INCOMING_MAX.1)),
             true => returned.filter(|osd| has_slot(osd, INCOMING_MAX.0)),
         }
