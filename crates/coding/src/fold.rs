@@ -9,6 +9,9 @@ use crate::{Canary, Coded, Generation};
 use cairn_types::{ObjectKey, OsdId, ShardSet};
 use std::sync::Arc;
 
+/// Chunks that are compressed before the OSD's thread serves its clients again.
+const COMPRESSED_AT_ONCE: usize = 16;
+
 /// What one shelf needs to make a shard from its base.
 pub(crate) struct Patch {
     pub shelf: (usize, OsdId),
@@ -113,7 +116,10 @@ impl<'a> Chain<'a> {
         let mut blocks = self.content(version, &dirty).await?;
         let mut packed = if rewrites { BlockSet::EMPTY } else { own.packed() - stripe::chunks_of(&dirty) };
         if self.compresses {
-            packed |= stripe::compress(&mut blocks, &whole_chunks);
+            for part in whole_chunks.parts(COMPRESSED_AT_ONCE) {
+                packed |= stripe::compress(&mut blocks, &part);
+                self.cx.pause(object).await?;
+            }
         }
 
         let generation = self.cx.new_generation().await?;

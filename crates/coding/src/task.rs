@@ -198,6 +198,11 @@ impl Context {
         self.reply(self.begin(call)).await
     }
 
+    /// Lets the OSD handle other events, by a round trip to its store.
+    pub(crate) async fn pause(&self, object: &ObjectKey) -> Result<()> {
+        self.call(Call::Read(object.clone(), Box::default())).await.map(drop)
+    }
+
     pub(crate) async fn new_generation(&self) -> Result<Generation> {
         let Reply::Generation(generation) = self.call(Call::NewGeneration).await? else {
             return Err(Error::Unavailable);
