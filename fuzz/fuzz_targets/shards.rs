@@ -4,4 +4,6 @@
 #[path = "../bodies/shards.rs"]
 mod shards;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| _ = shards::decode(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
+    let _ = shards::decode(bytes);
+});
