@@ -9,16 +9,24 @@ pub use alarm::Alarm;
 use cairn_core::{Now, Steady};
 use cairn_types::Timestamp;
 use rustix::time::{ClockId, clock_gettime};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// Longest sleep. A wake-up further away is checked again after it.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the current time.
 pub fn now() -> Now {
-    // Through libc, where the tests of stored releases shift it.
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now { steady: steady(), wall: Timestamp(wall.as_millis() as u64) }
+    Now { steady: steady(), wall: wall() }
+}
+
+/// Through libc, where the tests of stored releases shift it. `SystemTime` takes three times the instructions.
+fn wall() -> Timestamp {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: `time` is valid for writes. With that and this clock, the call cannot fail.
+    unsafe { libc::clock_gettime(libc::CLOCK_REALTIME, &mut time) };
+    Timestamp(
+        u64::try_from(time.tv_sec).map_or(0, |seconds| seconds * 1_000 + time.tv_nsec as u64 / 1_000_000),
+    )
 }
 
 fn steady() -> Steady {

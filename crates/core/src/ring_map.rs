@@ -18,15 +18,23 @@ impl<K, V> Default for RingMap<K, V> {
 }
 
 impl<K: Copy + Into<u64>, V> RingMap<K, V> {
-    #[inline]
+    #[inline(always)]
     fn search(&self, key: K) -> Result<usize, usize> {
         let (key, number) = (key.into(), |at| self.slots.get(at).map(|(key, _)| (*key).into()));
         let last = self.slots.len().wrapping_sub(1);
-        let behind = number(last).and_then(|newest: u64| newest.checked_sub(key)).ok_or(self.slots.len())?;
-        match last.saturating_sub(behind as usize) {
-            guess if number(guess) == Some(key) => Ok(guess),
-            _ => self.slots.binary_search_by_key(&key, |(key, _)| (*key).into()),
+        match number(last).and_then(|newest: u64| newest.checked_sub(key)) {
+            None => Err(self.slots.len()),
+            Some(0) => Ok(last),
+            Some(behind) => match last.saturating_sub(behind as usize) {
+                guess if number(guess) == Some(key) => Ok(guess),
+                _ => self.bisect(key),
+            },
         }
+    }
+
+    #[inline(never)]
+    fn bisect(&self, key: u64) -> Result<usize, usize> {
+        self.slots.binary_search_by_key(&key, |(key, _)| (*key).into())
     }
 
     /// Number of entries.
@@ -72,16 +80,30 @@ impl<K: Copy + Into<u64>, V> RingMap<K, V> {
     #[inline]
     pub fn remove(&mut self, key: &K) -> Option<V> {
         let at = self.search(*key).ok()?;
-        let value = self.slots[at].1.take()?;
-        self.len -= 1;
-        while self.slots.pop_front_if(|(_, value)| value.is_none()).is_some() {}
-        while self.slots.pop_back_if(|(_, value)| value.is_none()).is_some() {}
+        let value = if at == 0 { self.slots.pop_front()?.1 } else { self.slots[at].1.take() };
+        self.len -= usize::from(value.is_some());
+        if self.slots.len() != self.len || self.is_oversized() {
+            self.drop_gaps();
+        }
+        value
+    }
+
+    fn is_oversized(&self) -> bool {
+        self.slots.capacity() > 64 + 8 * self.len
+    }
+
+    fn drop_gaps(&mut self) {
+        while self.slots.front().is_some_and(|(_, value)| value.is_none()) {
+            self.slots.pop_front();
+        }
+        while self.slots.back().is_some_and(|(_, value)| value.is_none()) {
+            self.slots.pop_back();
+        }
         // One entry that stays must not keep the slots of all later ones.
-        if self.slots.capacity() > 64 + 8 * self.len {
+        if self.is_oversized() {
             self.slots.retain(|(_, value)| value.is_some());
             self.slots.shrink_to(32 + 2 * self.len);
         }
-        Some(value)
     }
 
     /// All entries, in order.

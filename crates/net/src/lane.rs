@@ -139,7 +139,8 @@ impl LaneTask {
     /// Delivers the frames that have arrived and reads once. Returns false if there is nothing to read or the
     /// receiver is not ready; the task is then woken when that changes.
     fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, CloseReason> {
-        if self.read_done || !self.hand_over(cx)? {
+        let has_rest = self.held.is_some() || !self.decoder.at_boundary(&self.inbox);
+        if self.read_done || has_rest && !self.hand_over(cx)? {
             return Ok(false);
         }
         match self.stream.poll_read(cx, &mut self.inbox).map_err(CloseReason::of_io)? {

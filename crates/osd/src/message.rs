@@ -115,7 +115,7 @@ impl PeerWrite {
         coded: Option<std::sync::Arc<cairn_coding::Coded>>,
     ) -> Result<PeerMessage, PeerMessageError> {
         let PeerWrite { seq, header } = self;
-        let is_text = |name: &[u8]| name.is_ascii() || str::from_utf8(name).is_ok();
+        let is_text = |name: &[u8]| name.is_empty() || name.is_ascii() || str::from_utf8(name).is_ok();
         let why = match frame.payload().segments() {
             _ if header.order.version <= header.order.follows => "its entries are not in order",
             _ if !is_text(&header.namespace) || !is_text(&header.name) => {

@@ -323,6 +323,7 @@ impl PgLog {
         if is_over { self.excess(entries, bytes - bytes / 16) } else { None }
     }
 
+    #[inline(always)]
     fn index(&mut self, entry: &LogEntry) {
         if entry.kind != EntryKind::Error {
             match self.objects.get_mut(&entry.object) {

@@ -70,6 +70,7 @@ impl Pg {
             && !self.past_dirty
     }
 
+    #[inline(always)]
     fn is_plain_at(&mut self, now: Now) -> bool {
         debug_assert!(!self.is_plain || self.has_only_ops(), "{} is no longer plain", self.info.pgid);
         (self.now, self.wall) = (self.now.max(now.steady), now.wall);
@@ -77,6 +78,7 @@ impl Pg {
     }
 
     /// Whether the primary would execute an operation at once.
+    #[inline(always)]
     fn is_next(&self, op: &ClientOp) -> bool {
         self.is_serving() && op.epoch >= self.interval() && !self.is_overloaded() && self.ops.is_free_for(op)
     }
@@ -153,12 +155,14 @@ impl Pg {
         self.append_plain(entry, Then::Send(from, Body::RepOpReply { version: entry.version }))
     }
 
+    #[inline(always)]
     fn append_plain(&mut self, entry: &LogEntry, then: Then) -> PersistToken {
         self.log.append(entry.clone());
         self.begin_transaction(SmallVec::from_buf([then]))
     }
 
     /// As [`crate::Event::Persisted`], if the transaction is the oldest one and only a write.
+    #[inline(always)]
     pub fn end_plain_write(&mut self, now: Now, token: PersistToken) -> Option<Stored> {
         self.is_plain_at(now).then_some(())?;
         let (_, after) = self

@@ -28,7 +28,7 @@ impl<const CHUNK_LEN: usize> Arena<CHUNK_LEN> {
         Self::cut(&mut self.chunk, value)
     }
 
-    #[inline]
+    #[inline(always)]
     fn cut(chunk: &mut BytesMut, value: &[u8]) -> Bytes {
         if chunk.capacity() < value.len() && !chunk.try_reclaim(CHUNK_LEN) {
             *chunk = BytesMut::with_capacity(CHUNK_LEN);

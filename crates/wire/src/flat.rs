@@ -116,6 +116,11 @@ impl<T: Flat> Flat for Vec<T> {
     #[inline(always)]
     fn take(input: &mut &[u8]) -> Option<Self> {
         let count = u64::take(input).filter(|count| *count <= COUNT_MAX)?;
+        match count {
+            0 => return Some(Vec::new()),
+            1 => return Some(vec![T::take(input)?]),
+            _ => {}
+        }
         let mut all = Vec::with_capacity(count as usize);
         for _ in 0..count {
             all.push(T::take(input)?);

@@ -152,7 +152,7 @@ impl Frame {
         Frame::checked(M::KIND, message::encode_at(message, level)?, payload)
     }
 
-    #[inline]
+    #[inline(always)]
     fn checked(kind: Kind, message: Bytes, payload: Payload) -> Result<Self, FrameError> {
         let segments = payload.segments();
         if segments.len() > SEGMENTS_MAX {
@@ -189,7 +189,7 @@ impl Frame {
     }
 
     /// Like [`Frame::message`], and faster for a usual message.
-    #[inline]
+    #[inline(always)]
     pub fn flat_message<M: Message + Flat>(&self) -> Result<M, MessageError> {
         if self.kind == M::KIND
             && let Some(message) = message::decode_flat(&self.message)
@@ -293,6 +293,7 @@ struct Header {
 }
 
 impl Header {
+    #[inline(always)]
     fn parse(bytes: &[u8; FRAME_HEADER_LEN], lane: Lane, due: u64) -> Result<Header, FrameError> {
         let mut fields = &bytes[..];
         let mut magic = [0; 4];
@@ -335,6 +336,7 @@ impl Header {
     }
 
     /// Removes the rest of the frame from `buf`, which must hold all of it.
+    #[inline(always)]
     fn split(self, buf: &mut BytesMut) -> Result<Frame, FrameError> {
         let Header { kind, body_len, payload_len, body_sum, segments } = self;
         let misfit = || FrameError::Segments { body_len, payload_len };

@@ -162,7 +162,7 @@ pub(crate) fn encode_flat<M: Message + Flat>(message: &M) -> Option<Bytes> {
 }
 
 /// As [`decode`], for a usual message.
-#[inline]
+#[inline(always)]
 pub(crate) fn decode_flat<M: Message + Flat>(bytes: &[u8]) -> Option<M> {
     let (_, mut fields) =
         bytes.split_first_chunk().filter(|(header, fields)| **header == flat_header::<M>(fields.len()))?;

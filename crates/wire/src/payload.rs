@@ -28,8 +28,17 @@ enum Sums {
 impl Sums {
     const FEW: usize = 4;
 
-    #[inline]
-    fn of(count: usize, sums: impl Iterator<Item = u32>) -> Sums {
+    #[inline(always)]
+    fn of(count: usize, mut sums: impl Iterator<Item = u32>) -> Sums {
+        if count == 1
+            && let Some(sum) = sums.next()
+        {
+            return Sums::Few(1, [sum.to_le_bytes(), [0; 4], [0; 4], [0; 4]]);
+        }
+        Sums::of_several(count, sums)
+    }
+
+    fn of_several(count: usize, sums: impl Iterator<Item = u32>) -> Sums {
         if count > Sums::FEW {
             let mut many = Vec::with_capacity(4 * count);
             sums.for_each(|sum| many.extend_from_slice(&sum.to_le_bytes()));
@@ -129,7 +138,7 @@ impl Segment {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn with_sum_bytes(phase: u16, data: Bytes, sums: &[u8]) -> Result<Self, PayloadError> {
         if data.is_empty() {
             return Err(PayloadError::Empty);
@@ -149,7 +158,15 @@ impl Segment {
     }
 
     /// Compares every block with its checksum. Takes about 0.1 µs per block.
+    #[inline]
     pub fn verify(&self) -> Result<(), PayloadError> {
+        match self.sums {
+            Sums::Few(1, [sum, ..]) if crc32(&self.data) == u32::from_le_bytes(sum) => Ok(()),
+            _ => self.verify_each_block(),
+        }
+    }
+
+    fn verify_each_block(&self) -> Result<(), PayloadError> {
         for (block, (bytes, expected)) in blocks(self.phase, &self.data).zip(self.sums()).enumerate() {
             let found = crc32(bytes);
             if found != expected {

@@ -70,6 +70,7 @@ pub(super) struct Load {
 
 impl Client {
     /// Returns whether the client's rights include a request.
+    #[inline(always)]
     fn may(&self, request: &OpRequest, kind: Kind) -> bool {
         let Some(rights) = &self.rights else { return false };
         let is_for_operators =

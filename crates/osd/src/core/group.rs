@@ -137,10 +137,15 @@ impl Group {
 
     /// Marks the objects of transactions up to `token` as stable, since these are durable. Returns the
     /// executions that may now query the store.
+    #[inline(always)]
     pub fn persisted(&mut self, token: PersistToken) -> SmallVec<[OpId; 2]> {
         self.backlog.pending.take_if(|last| *last <= token);
         let (mut ready, is_durable) =
             (SmallVec::new(), |(first, _): &mut (PersistToken, ObjectKey)| *first <= token);
+        if self.changed_by.is_empty() && self.waiting.is_empty() {
+            while self.newest.pop_front_if(is_durable).is_some() {}
+            return ready;
+        }
         while let Some((_, object)) =
             self.changed_by.pop_front_if(is_durable).or_else(|| self.newest.pop_front_if(is_durable))
         {

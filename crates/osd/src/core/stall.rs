@@ -89,6 +89,7 @@ impl StoreWaits {
     }
 
     /// Returns the purpose of an answered query.
+    #[inline(always)]
     pub fn answered(&mut self, token: QueryToken) -> Option<Asked> {
         self.answered_at.1 = self.ran;
         self.reads.pop_front_if(|(first, _)| *first == token);

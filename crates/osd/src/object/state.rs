@@ -82,12 +82,16 @@ pub struct Info {
 impl Info {
     pub(super) const ENCODED_LEN: usize = 41;
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn encode_with(&self, coded: Option<&Coded>) -> smallvec::SmallVec<[u8; 64]> {
         match coded {
             None => smallvec::SmallVec::from_slice(&self.to_array()),
-            Some(coded) => [&[CODED_INFO_VERSION], &self.to_array()[1..], &coded.encode()].concat().into(),
+            Some(coded) => self.encode_coded(coded).into(),
         }
+    }
+
+    fn encode_coded(&self, coded: &Coded) -> Vec<u8> {
+        [&[CODED_INFO_VERSION], &self.to_array()[1..], &coded.encode()].concat()
     }
 
     pub(crate) fn to_array(self) -> [u8; Info::ENCODED_LEN] {

@@ -152,6 +152,9 @@ fn settled(map: &PgMap) -> SmallVec<[OsdId; 8]> {
 /// PG temp that is wanted once all members are complete, if it differs from the current one. Empty if the
 /// acting set should be the up set.
 pub(crate) fn unsettled(map: &PgMap) -> Option<Vec<OsdId>> {
+    if map.acting == map.up && map.primary == map.up_primary {
+        return None;
+    }
     let wanted = settled(map);
     let primary = wanted.first().copied();
     if same_members(&wanted, primary, &map.up, map.up_primary) {

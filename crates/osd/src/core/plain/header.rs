@@ -70,6 +70,7 @@ impl WriteHeader {
     }
 
     /// The price of [`WriteHeader::to_message`].
+    #[inline(always)]
     pub(in crate::core) fn price(&self, data: &Segment, coded: Option<&Coded>) -> Price {
         let entry_len = self.namespace.len() + self.name.len() + self.result.len();
         let copies = if self.info.snap_seq > 0 {
@@ -105,6 +106,7 @@ impl WriteHeader {
     }
 
     /// The entry for the log, with the caller's copies of the object's name and of the result.
+    #[inline(always)]
     pub(super) fn entry(&self, object: ObjectKey, result: Bytes, data: &Segment) -> LogEntry {
         let written = DirtyRange::default().with(self.offset, self.offset + data.data().len() as u64);
         LogEntry {
