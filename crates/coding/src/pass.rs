@@ -228,7 +228,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
             versions = collect(cx, &object, &mut progress).await?;
             match result {
                 Err(Error::Overtaken) => progress.is_incomplete = true,
-                Err(Error::Lost) => heal(cx, &versions, 0, &mut progress).await?,
+                Err(Error::Lost) => scrub_object(cx, &versions, 0, &mut progress).await?,
                 other => other?,
             }
         }
@@ -272,7 +272,7 @@ async fn convert_object(
 }
 
 /// Scrubs the shards of an object, and rebuilds the bad ones.
-async fn heal(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progress) -> Result<()> {
+async fn scrub_object(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progress) -> Result<()> {
     let Some(object) = versions.first().map(|version| version.object.head()) else { return Ok(()) };
     for set in &cx.setting.sets {
         let mut verdict = repair::scrub(cx, set, versions, seed).await?;
@@ -294,10 +294,10 @@ async fn heal(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progr
 }
 
 /// Repairs an object of which a read has met a bad shard.
-pub async fn mend(cx: &Context, object: &ObjectKey, seed: u64) -> Result<Progress> {
+pub async fn repair_object(cx: &Context, object: &ObjectKey, seed: u64) -> Result<Progress> {
     let mut progress = Progress::default();
     cx.call(Call::Barrier).await?;
-    heal(cx, &versions_of(cx, object).await?, seed, &mut progress).await?;
+    scrub_object(cx, &versions_of(cx, object).await?, seed, &mut progress).await?;
     Ok(progress)
 }
 
@@ -305,7 +305,7 @@ pub async fn mend(cx: &Context, object: &ObjectKey, seed: u64) -> Result<Progres
 pub async fn scrub(cx: &Context, after: ObjectKey, seed: u64) -> Result<Progress> {
     let (objects, mut progress) = page(cx, after).await?;
     for versions in objects.values() {
-        heal(cx, versions, seed, &mut progress).await?;
+        scrub_object(cx, versions, seed, &mut progress).await?;
     }
     Ok(progress)
 }

@@ -20,7 +20,7 @@ pub(super) enum Work {
     /// Removes the shards of deleted versions.
     Release,
     /// Repairs what a read has found damaged.
-    Mend,
+    Repair,
     /// Fills targets, and removes garbage.
     Reconcile,
     /// Folds, unfolds and counts.
@@ -136,7 +136,7 @@ impl Agenda {
             self.written.1 = now;
         }
         self.seen = log.head();
-        for (work, objects) in [(Work::Release, &self.deleted), (Work::Mend, &self.suspects)] {
+        for (work, objects) in [(Work::Release, &self.deleted), (Work::Repair, &self.suspects)] {
             if !objects.is_empty() {
                 self.passes.entry(work).or_default();
             }
@@ -204,7 +204,7 @@ impl Agenda {
                 (self.is_tidy, self.counted) =
                     ((is_eager || sum.foldable_bytes == 0) && !sum.is_incomplete, sum);
             }
-            Work::Release | Work::Mend | Work::Scrub => {}
+            Work::Release | Work::Repair | Work::Scrub => {}
         }
     }
 }

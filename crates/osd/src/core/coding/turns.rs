@@ -281,13 +281,13 @@ impl Osd {
         let after = pass.sum.next.clone().unwrap_or_else(|| start_of(pgid.pool, pgid.seed));
         let objects: Vec<_> = match work {
             Work::Release => std::iter::from_fn(|| agenda.deleted.pop_first()).take(RELEASED_MAX).collect(),
-            Work::Mend => agenda.suspects.pop_first().into_iter().collect(),
+            Work::Repair => agenda.suspects.pop_first().into_iter().collect(),
             _ => Vec::new(),
         };
         let task = self.new_task(pgid, Owner::Agenda, |cx| async move {
             let page = match (work, objects.first()) {
-                (Work::Mend, Some(object)) => pass::mend(&cx, object, seed).await,
-                (Work::Release | Work::Mend, _) => pass::release(&cx, &objects).await,
+                (Work::Repair, Some(object)) => pass::repair_object(&cx, object, seed).await,
+                (Work::Release | Work::Repair, _) => pass::release(&cx, &objects).await,
                 (Work::Reconcile, _) => pass::reconcile(&cx, after, bits).await,
                 (Work::Convert, _) => pass::convert(&cx, after, policy, may_change).await,
                 (Work::Scrub, _) => pass::scrub(&cx, after, seed).await,
