@@ -2,6 +2,7 @@
 
 use crate::Refused;
 use crate::text::{bytes, counted};
+use cairn_balance::shards::{forced_moves, shortages};
 use cairn_balance::sizes::{SizedPg, of_pgs};
 use cairn_balance::{Limits, Model};
 use cairn_crush::Scratch;
@@ -10,7 +11,7 @@ use cairn_mon::service::osd::mixed_classes;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
 use cairn_types::{Digest, OsdId, OsdMap, OsdStat, PgId, PgReport, PgState, Ratio};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// The effects of a change of placement.
@@ -41,6 +42,8 @@ struct Group {
     new: Vec<OsdId>,
     /// Size of one replica.
     bytes: u64,
+    /// Size of its data shards together.
+    coded_bytes: u64,
 }
 
 impl Group {
@@ -54,17 +57,21 @@ impl Forecast {
     /// missing.
     pub fn checked(before: &OsdMap, after: &OsdMap, digest: &Digest) -> anyhow::Result<Forecast> {
         let (old, layout) = (Layout::of(before)?, Layout::of(after)?);
-        let groups = groups(before, &old, &layout, digest);
+        let pgs = of_pgs(before, &old, digest);
+        let shards = shard_moves([(before, &old), (after, &layout)], &pgs);
+        let (replicas, mut groups, mut moved) = (pgs.len(), groups(pgs, &layout), BTreeSet::new());
+        groups.extend(shards);
         let (otherwise, then) =
             (usage(&groups, digest, |group| &group.old), usage(&groups, digest, |group| &group.new));
         let mut forecast = Forecast { warnings: mixed_classes(after, layout.crush()), ..Forecast::default() };
         forecast.warnings.extend(weaker_domains(after, &old, &layout));
+        forecast.warnings.extend(shortages(after, &layout, &[]));
         for group in &groups {
             let pending =
                 group.new.iter().filter(|osd| group.old.contains(osd) && !group.holders.contains(osd));
             forecast.pending_bytes =
                 pending.fold(forecast.pending_bytes, |sum, _| sum.saturating_add(group.bytes));
-            forecast.moved_pgs += u64::from(group.receivers().next().is_some());
+            forecast.moved_pgs += u64::from(group.receivers().next().is_some() && moved.insert(group.pg));
             for osd in group.receivers() {
                 forecast.moved_bytes = forecast.moved_bytes.saturating_add(group.bytes);
                 if after.is_up(osd) && !then.contains_key(&osd) {
@@ -89,7 +96,7 @@ impl Forecast {
         let is_in = |osd| after.osds.get(osd).is_some_and(|info| info.is_in());
         let fullest = fullest(then.iter().filter(|(osd, _)| is_in(*osd)));
         (forecast.fullest_osd, forecast.fullest_ratio) = fullest.map(|(osd, ratio)| (osd.0, ratio)).unzip();
-        forecast.balancer_bytes = balancer_bytes(after, &layout, &groups, &then);
+        forecast.balancer_bytes = balancer_bytes(after, &layout, &groups[..replicas], &then);
         Ok(forecast)
     }
 
@@ -133,17 +140,42 @@ pub(crate) fn shared_domain(pool: &str, domain: &str) -> String {
     format!("replicas of pool '{pool}' may share a {domain}, so the loss of one {domain} can lose data")
 }
 
-fn groups(map: &OsdMap, before: &Layout, after: &Layout, digest: &Digest) -> Vec<Group> {
+/// A group for each position of shards that has to move after the change.
+fn shard_moves(maps: [(&OsdMap, &Layout); 2], pgs: &[SizedPg]) -> Vec<Group> {
+    let [earlier, all] = maps.map(|(map, layout)| {
+        Vec::from_iter(map.pools.keys().flat_map(|pool| forced_moves(map, layout, *pool)))
+    });
+    let earlier = BTreeSet::from_iter(earlier.iter().map(|step| (step.pg, step.from)));
+    let sizes = BTreeMap::from_iter(pgs.iter().map(|pg| (pg.id, pg.coded_bytes)));
+    let groups = all.iter().filter_map(|step| {
+        Some(Group {
+            pg: step.pg,
+            holders: Vec::from_iter(step.from),
+            old: if earlier.contains(&(step.pg, step.from)) {
+                vec![step.to]
+            } else {
+                Vec::from_iter(step.from)
+            },
+            new: vec![step.to],
+            bytes: (sizes.get(&step.pg)? * step.share) as u64,
+            coded_bytes: 0,
+        })
+    });
+    groups.collect()
+}
+
+fn groups(pgs: Vec<SizedPg>, after: &Layout) -> Vec<Group> {
     let mut scratch = Scratch::new();
     let ids = |osds: Vec<i32>| osds.into_iter().map(OsdId).collect();
-    let group = |SizedPg { id, set, holders, bytes }| Group {
+    let group = |SizedPg { id, set, holders, bytes, coded_bytes }| Group {
         pg: id,
         holders,
         old: ids(set),
         new: ids(after.set(id, &mut scratch)),
         bytes: bytes as u64,
+        coded_bytes: coded_bytes as u64,
     };
-    of_pgs(map, before, digest).into_iter().map(group).collect()
+    pgs.into_iter().map(group).collect()
 }
 
 /// The statistics of the OSDs once each group has reached `place`.
@@ -174,8 +206,13 @@ fn balancer_bytes(
     groups: &[Group],
     stats: &BTreeMap<OsdId, OsdStat>,
 ) -> Option<u64> {
+    let coding = |group: &Group| {
+        let mut stat = cairn_types::CodingStat::default();
+        (stat.replicated_bytes, stat.coded_bytes) = (group.bytes, group.coded_bytes);
+        Some(stat)
+    };
     let report = |group: &Group| PgReport {
-        coding: None,
+        coding: coding(group),
         pg: group.pg,
         epoch: map.epoch,
         state: PgState::ACTIVE | PgState::CLEAN,
@@ -243,5 +280,31 @@ mod tests {
         let to = |places| Forecast::checked(&map([0, 0, 1]), &map(places), &Digest::default());
         assert_eq!(to([0, 0, 1]).unwrap().sentences(), ["No data moves now."]);
         assert!(matches!(to([0, 1, 1]).unwrap_err().downcast_ref(), Some(Refused::Later(_))));
+    }
+
+    #[test]
+    fn shards_move_with_their_holder_and_not_with_a_replica() {
+        let crush = "device 0 a\ndevice 1 b\ndevice 2 c\ndevice 3 d\ntype 0 osd\ntype 1 root
+            root r { alg straw2 item a weight 1 item b weight 1 item c weight 1 item d weight 1 }
+            rule r { id 0 type replicated step take r step choose firstn 0 type osd step emit }";
+        let coded = |places, out: &[i32]| {
+            let (mut map, code) = (map(places), cairn_types::Code::new(1, 2, 1, 1));
+            map.crush = CrushBlob::new(1, binary::encode(&text::compile(crush).unwrap()).unwrap());
+            map.osds.extend([2, 3].map(|osd| (OsdId(osd), map.osds[&OsdId(0)])));
+            out.iter()
+                .for_each(|osd| map.osds.get_mut(&OsdId(*osd)).unwrap().weight = cairn_types::Weight::ZERO);
+            map.pools.get_mut(&PoolId(1)).unwrap().coding.code = Some(code);
+            let set = cairn_types::ShardSet::new(code, map.epoch, (0..3).map(OsdId));
+            map.shards.extend((0..3).map(|seed| (PgId { pool: PoolId(1), seed }, vec![set.clone()])));
+            map
+        };
+        let stat = |used_bytes| OsdStat { total_bytes: 1000, used_bytes, ..OsdStat::default() };
+        let osds = (0..).map(OsdId).zip([430, 400, 400, 0].map(stat)).collect();
+        let mut digest = Digest { osds, pg_bytes: [(PoolId(1), vec![10; 3])].into(), ..Digest::default() };
+        digest.coding.entry(PoolId(1)).or_default().coded_bytes = 800;
+        let to = |places, out| Forecast::checked(&coded([0; 3], &[]), &coded(places, out), &digest).unwrap();
+        assert_eq!(to([0, 0, 3], &[]).moved_bytes, 10);
+        assert_eq!(to([0; 3], &[2]).moved_bytes, 400);
+        assert!(to([0; 3], &[2, 3]).warnings[0].contains("too few OSDs left for code 2+1"));
     }
 }

@@ -1,7 +1,7 @@
 //! The cluster as the planners see it.
 
 use crate::capacity::capacities;
-use crate::sizes::scales;
+use crate::sizes::{in_shards, reported, scales};
 use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
 use cairn_crush::legal::RuleCheck;
@@ -59,6 +59,8 @@ pub(crate) struct Pool<'a> {
     pub pgs: Range<usize>,
     /// Share of its OSDs' space that it is expected to take.
     pub share: f64,
+    /// Bytes of all its shards. The monitors spread them evenly.
+    pub shard_bytes: f64,
 }
 
 pub(crate) struct Pg<'a> {
@@ -130,14 +132,28 @@ impl<'a> Model<'a> {
                 let pool = model.pools.len();
                 model.pgs.push(Pg { pool, report, by_crush, set, bytes: 0.0, projected: 0.0, has_upmap });
             }
-            model.pools.push(Pool { id, entry, scope, pgs: first..model.pgs.len(), share: 0.0 });
+            model.pools.push(Pool {
+                id,
+                entry,
+                scope,
+                pgs: first..model.pgs.len(),
+                share: 0.0,
+                shard_bytes: 0.0,
+            });
         }
-        let reported = model.pgs.iter().map(|pg| (&pg.report.acting[..], pg.report.stored_bytes as f64));
-        let scales = scales(map, layout, stats, reported);
-        model
-            .pgs
-            .iter_mut()
-            .for_each(|pg| pg.bytes = pg.report.stored_bytes as f64 * scales[&pg.report.pg.pool]);
+        let sizes = |report| <[u64; 2]>::from(reported(report)).map(|bytes| bytes as f64);
+        let scales = scales(
+            map,
+            layout,
+            stats,
+            model.pgs.iter().map(|pg| (pg.report.pg, &pg.report.acting[..], sizes(pg.report))),
+        );
+        for pg in &mut model.pgs {
+            let [bytes, coded] = sizes(pg.report).map(|bytes| bytes * scales[&pg.report.pg.pool]);
+            pg.bytes = bytes;
+            model.pools[pg.pool].shard_bytes +=
+                in_shards(map, pg.report.pg, coded).map(|(_, bytes)| bytes).sum::<f64>();
+        }
         model.project();
         for (index, pg) in model.pgs.iter().enumerate() {
             for &osd in &pg.set {

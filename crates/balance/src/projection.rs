@@ -4,6 +4,7 @@
 //! their hash. So a nearly empty cluster is balanced by hash ranges, and a nearly full one by bytes.
 
 use crate::model::{Model, Scope};
+use crate::shards::REPLICATED_SHARE;
 use crate::sizes::hash_share;
 
 /// Share of the space that all pools together are assumed to have beyond their data. Without it, the first few
@@ -26,7 +27,9 @@ impl Model<'_> {
         let mut demands = vec![0.0; self.scopes.len()];
         let mut own_fills = Vec::new();
         for (pool, stored) in self.pools.iter().zip(&stored) {
-            let own = stored * f64::from(pool.entry.size) / self.scopes[pool.scope].capacity + head_start;
+            let own = (stored * f64::from(pool.entry.size) + pool.shard_bytes)
+                / self.scopes[pool.scope].capacity
+                + head_start;
             demands[pool.scope] += own;
             own_fills.push(own);
         }
@@ -36,6 +39,10 @@ impl Model<'_> {
             pool.share = own / fills[pool.scope].max(own);
             let at_end =
                 pool.share * scope.capacity * self.map.ratios.full.as_f64() / f64::from(pool.entry.size);
+            let at_end = pool.entry.coding.code.filter(|_| pool.shard_bytes > 0.0).map_or(at_end, |code| {
+                let replicas = REPLICATED_SHARE * f64::from(pool.entry.size);
+                at_end * replicas / (replicas + code.width() as f64 / f64::from(code.data))
+            });
             let growth = (at_end - stored).max(at_end * GROWTH_MIN);
             for pg in &mut self.pgs[pool.pgs.clone()] {
                 pg.projected = pg.bytes + growth * hash_share(pg.report.pg, pool.entry.pg_num);

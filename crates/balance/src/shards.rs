@@ -155,28 +155,52 @@ pub fn has_room_without(map: &OsdMap, layout: &Layout, pool: PoolId, gone: &[Osd
     sites.holds(code)
 }
 
-/// The OSDs that get the shards of those that are out, each time with the share of the pool's coded bytes.
-pub(crate) fn rebuilt_shares(map: &OsdMap, layout: &Layout, pool: PoolId) -> Vec<(OsdId, f64)> {
-    let (mut sites, pg_num, mut shares) =
+/// A position that cannot stay where it is.
+#[derive(Clone, Copy, Debug)]
+pub struct ForcedMove {
+    /// Its PG.
+    pub pg: PgId,
+    /// Its holder, if that is not destroyed.
+    pub from: Option<OsdId>,
+    /// The OSD that will probably get it.
+    pub to: OsdId,
+    /// Its size as a share of the PG's coded bytes.
+    pub share: f64,
+}
+
+/// The moves of a pool's shards whose OSDs are out, or where the rule does not allow them.
+pub fn forced_moves(map: &OsdMap, layout: &Layout, pool: PoolId) -> Vec<ForcedMove> {
+    let (mut sites, pg_num, mut moves) =
         (Sites::of(map, layout, pool, |osd| osd), map.pools[&pool].pg_num, Vec::new());
     for pg in (0..pg_num).map(|seed| PgId { pool, seed }) {
         let Some(set) = map.shard_sets(pg).last() else { continue };
-        let share = hash_share(pg, pg_num) / f64::from(set.code.data);
-        let mut osds: Vec<_> = set
-            .holders
-            .iter()
-            .filter_map(|holder| holder.osd)
-            .filter(|osd| sites.0.contains_key(osd))
-            .collect();
-        while osds.len() < set.code.width()
-            && let Some(osd) = sites.lightest(pg, share, |osd| sites.admits(set.code, &osds, osd))
-        {
-            osds.push(osd);
-            sites.add(osd, share);
-            shares.push((osd, share));
+        let (load, mut osds, mut leaving) = (hash_share(pg, pg_num), Vec::new(), Vec::new());
+        for holder in &set.holders {
+            match holder.osd.filter(|osd| sites.admits(set.code, &osds, *osd)) {
+                Some(osd) => osds.push(osd),
+                None => leaving.push(holder.osd),
+            }
+        }
+        for from in leaving {
+            let Some(to) = sites.lightest(pg, load, |osd| sites.admits(set.code, &osds, osd)) else { break };
+            osds.push(to);
+            sites.add(to, load);
+            moves.push(ForcedMove { pg, from, to, share: 1.0 / f64::from(set.code.data) });
         }
     }
-    shares
+    moves
+}
+
+/// The pools whose code has too few OSDs without some, each in a sentence.
+pub fn shortages(map: &OsdMap, layout: &Layout, gone: &[OsdId]) -> Vec<String> {
+    let short = map.pools.iter().filter(|(id, _)| !has_room_without(map, layout, **id, gone));
+    let sentence = |pool: &cairn_types::Pool| {
+        Some(format!(
+            "pool '{}' has too few OSDs left for code {}, so some of its shards cannot move",
+            pool.name, pool.coding.code?
+        ))
+    };
+    short.filter_map(|(_, pool)| sentence(pool)).collect()
 }
 
 /// The PGs whose coded data would be lost with some OSDs, even if all others return.

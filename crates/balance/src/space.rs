@@ -1,6 +1,6 @@
 //! What can still be written, and whether a loss can be healed. It needs only the OSD map and the mgr's digest.
 
-use crate::shards::{REPLICATED_SHARE, has_room_without, rebuilt_shares};
+use crate::shards::{REPLICATED_SHARE, forced_moves, has_room_without};
 use crate::sizes::{SizedPg, hash_share, of_pgs};
 use cairn_crush::layout::{Layout, LayoutError};
 use cairn_crush::{CrushMap, Scratch};
@@ -87,12 +87,7 @@ impl<'a> Survey<'a> {
         let mut used: BTreeMap<_, _> =
             digest.osds.iter().map(|(osd, stat)| (osd.0, stat.used_bytes as f64)).collect();
         let mut shares: BTreeMap<PoolId, BTreeMap<i32, f64>> = BTreeMap::new();
-        let mut pgs = of_pgs(map, layout, digest);
-        for pg in &mut pgs {
-            if let Some(stat) = digest.coding.get(&pg.id.pool).filter(|stat| stat.coded_bytes > 0) {
-                pg.bytes = stat.replicated_bytes as f64 * hash_share(pg.id, map.pools[&pg.id.pool].pg_num);
-            }
-        }
+        let pgs = of_pgs(map, layout, digest);
         for pg in &pgs {
             let (shares, share) =
                 (shares.entry(pg.id.pool).or_default(), hash_share(pg.id, map.pools[&pg.id.pool].pg_num));
@@ -212,7 +207,8 @@ impl<'a> Survey<'a> {
                 .map(|pool| (*pool, Healing::NoDomain)),
         );
         for (&pool, stat) in self.digest.coding.iter().filter(|(pool, _)| after.pools.contains_key(pool)) {
-            for (osd, share) in rebuilt_shares(&after, &layout, pool) {
+            for step in forced_moves(&after, &layout, pool) {
+                let (osd, share) = (step.to, step.share * hash_share(step.pg, after.pools[&pool].pg_num));
                 *used.entry(osd.0).or_default() += share * stat.coded_bytes as f64;
                 receivers.insert((pool, osd.0));
             }

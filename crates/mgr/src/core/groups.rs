@@ -104,7 +104,8 @@ impl Groups {
         let mut left = SIZES_MAX;
         let pools = map.pools.iter().filter_map(|(&pool, entry)| {
             left = left.checked_sub(entry.pg_num)?;
-            let sizes = (0..entry.pg_num).map(|seed| Some(self.report(PgId { pool, seed })?.stored_bytes));
+            let sizes = (0..entry.pg_num)
+                .map(|seed| Some(cairn_balance::sizes::reported(self.report(PgId { pool, seed })?).0));
             Some((pool, sizes.collect::<Option<_>>()?))
         });
         pools.collect()
