@@ -18,6 +18,13 @@ pub fn run(context: &Context) -> anyhow::Result<ExitCode> {
         let mut health = session.mon.health().await?;
         context.follow_monitors(&session.mon).await;
         versions::complete_health(&session, &mut health).await;
+        if let Some(check) = health.checks.get_mut(&cairn_types::HealthCode::ShardsUnavailable)
+            && check.detail.iter().any(|line| line.starts_with("the image"))
+            && let Ok(admin) = context.admin(None).await
+        {
+            // The ids remain if the images cannot be listed.
+            let _ = cairn_admin::name_lost_images(&admin, check).await;
+        }
         Ok(health)
     })?;
     match context.format {

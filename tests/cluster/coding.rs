@@ -81,6 +81,7 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     cluster.wait_for("a shard is missed", SOON, |status| {
         status["health"]["checks"]["SHARDS_DEGRADED"].is_object()
     });
+    assert!(ok("pg show 2.0").contains("osd.1 (down)"));
     check();
     ok("osd destroy 1 --yes");
     std::fs::remove_file(cluster.path(".cairn/osd.1/store")).unwrap();
@@ -88,6 +89,8 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     cluster.wait_until_clean(SOON);
     assert_eq!(difference(), before);
 
+    assert!(ok("osd out 2").contains("too few OSDs left for code 4+2"));
+    ok("osd in 2");
     ok("dev kill osd.2");
     check();
     ok("dev start osd.2");
@@ -125,6 +128,7 @@ fn compressed_shards_survive_m_disks_and_one_more_is_reported() {
     cluster.wait_for("the image is named", SOON, |status| {
         status["health"].to_string().contains(&format!("image with id {id}"))
     });
+    assert!(String::from_utf8_lossy(&cluster.run(&["health"]).stdout).contains("p/base: the image"));
     cluster.refused(&words("image export p/base lost"), "no disk has its");
 }
 

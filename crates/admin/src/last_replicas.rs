@@ -162,6 +162,22 @@ pub(crate) async fn images(
     Ok(found)
 }
 
+/// Adds the names of the images that have lost shards. The monitors know only their ids.
+pub async fn name_lost_images(admin: &Admin, check: &mut cairn_types::HealthCheck) -> anyhow::Result<()> {
+    let map = admin.mon().osd_map().await?;
+    for (id, name) in
+        tokio::time::timeout(IMAGES_TIMEOUT, images(admin, &map, OBJECT_TIMEOUT, &|_, _| true)).await??
+    {
+        let subject = format!("the image with id {id} ");
+        check
+            .detail
+            .iter_mut()
+            .filter(|line| line.starts_with(&subject))
+            .for_each(|line| line.insert_str(0, &format!("{name}: ")));
+    }
+    Ok(())
+}
+
 /// Whether an image may have holes that no operator has accepted.
 pub(crate) fn has_holes(map: &OsdMap, pool: PoolId, id: &str) -> bool {
     let mut losses = map.pools.iter().filter_map(|(of, entry)| Some((*of, entry.loss.as_ref()?)));

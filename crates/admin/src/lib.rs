@@ -49,4 +49,5 @@ pub use action::{Action, Done};
 pub use admin::{Admin, Caller};
 pub use call::Call;
 pub use error::{Refused, is_fault, sentence};
+pub use last_replicas::name_lost_images;
 pub use vm as whole;

@@ -26,6 +26,9 @@ pub struct Placed {
     pub acting_primary: Option<OsdId>,
     /// The OSDs whose answers it waits for, if it is among the worst PGs.
     pub blocked_by: Vec<OsdId>,
+    /// The holders of its shards in each erasure code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub shards: Vec<cairn_types::ShardSet>,
 }
 
 /// Computes the OSDs of groups.
@@ -76,6 +79,7 @@ impl<'a> Places<'a> {
                 acting: ids(&found.acting),
                 acting_primary: found.acting_primary,
                 blocked_by: problem.map(|it| it.blocked_by.clone()).unwrap_or_default(),
+                shards: self.map.shard_sets(pg).to_vec(),
             }
         })
         .collect()

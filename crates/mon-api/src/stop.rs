@@ -72,7 +72,8 @@ impl fmt::Display for StopRisk {
         match self {
             StopRisk::Pool { pool, pgs, of, min_size } => write!(
                 f,
-                "I/O to {pgs} of {of} placement groups of pool '{pool}' would stop: they need {min_size} complete copies"
+                "I/O to {pgs} of {of} placement groups of pool '{pool}' would stop: they need {min_size} complete copies, \
+                 and enough shards if erasure-coded"
             ),
             StopRisk::UnknownPgs { pgs } => {
                 write!(

@@ -77,7 +77,7 @@ mod tests {
         let check = StopCheck { is_down: false, risks: vec![pool, quorum, StopRisk::LastMgr] };
         let wanted = "\
 No: the cluster needs n2 now.
-  I/O to 12 of 32 placement groups of pool 'vms' would stop: they need 2 complete copies
+  I/O to 12 of 32 placement groups of pool 'vms' would stop: they need 2 complete copies, and enough shards if erasure-coded
   the monitors would lose their quorum: 1 would be left, and 2 are needed
   it is the last mgr: there would be no statistics
   n3 does not answer: bring it back first; `cairn health` says how

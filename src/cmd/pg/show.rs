@@ -5,7 +5,7 @@ use super::placed::{Places, set, state};
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, print, print_json, table};
 use anyhow::anyhow;
-use cairn_types::{PgId, PgState};
+use cairn_types::{Holder, OsdMap, PgId, PgState};
 
 /// Show OSDs and state of a placement group
 #[derive(clap::Args)]
@@ -40,6 +40,10 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         ("up", set(&placed.up, placed.up_primary)),
         ("acting", set(&placed.acting, placed.acting_primary)),
     ];
+    for set in &placed.shards {
+        let holders: Vec<_> = set.holders.iter().map(|one| holder(&map, one)).collect();
+        rows.push(("shards", format!("{} on {}", set.code, holders.join(", "))));
+    }
     let awaited = placed
         .blocked_by
         .iter()
@@ -53,4 +57,15 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         rows.push(("unfound", format!("`cairn pg ls-unfound {pg}` lists objects without a known copy")));
     }
     print(&table(&rows))
+}
+
+fn holder(map: &OsdMap, holder: &Holder) -> String {
+    let mut text = match holder.osd {
+        None => "none".to_owned(),
+        Some(osd) if !map.is_up(osd) => format!("{osd} (down)"),
+        Some(osd) if !holder.is_complete => format!("{osd} (incomplete)"),
+        Some(osd) => osd.to_string(),
+    };
+    text.extend(holder.target.map(|(osd, _)| format!(" -> {osd}")));
+    text
 }

@@ -60,7 +60,12 @@ impl Action for Out {
     type Output = Marked;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        mark(admin, &self.osds, "out", OsdCommand::Out { osds: self.osds.clone() }).await
+        let map = admin.mon().osd_map().await?;
+        let shortages = cairn_crush::layout::Layout::of(&map)
+            .map(|layout| cairn_balance::shards::shortages(&map, &layout, &self.osds));
+        let mut marked = mark(admin, &self.osds, "out", OsdCommand::Out { osds: self.osds.clone() }).await?;
+        marked.text.extend(shortages.iter().flatten().map(|shortage| format!("\nWarning: {shortage}.")));
+        Ok(marked)
     }
 }
 

@@ -51,11 +51,14 @@ pub struct PoolCoding {
 }
 
 impl PoolCoding {
-    fn new(pool: &cairn_types::Pool, stat: &cairn_types::CodingStat) -> PoolCoding {
+    fn new(pool: &cairn_types::Pool, stat: &cairn_types::CodingStat, recoding: usize) -> PoolCoding {
         let (code, busy_pgs) = (pool.coding.code.map(|code| code.to_string()), stat.busy_pgs);
         let has_room = !pool.coding.is_eager && pool.coding.pressure == cairn_types::Pressure::Low;
         let state = match (&code, busy_pgs) {
             (None, _) => format!("{busy_pgs} of {} PGs have data to unfold", pool.pg_num),
+            (Some(code), _) if recoding > 0 => {
+                format!("{recoding} of {} PGs have yet to change to code {code}", pool.pg_num)
+            }
             (Some(code), _) if has_room => format!("code {code} folds more when space is needed"),
             (Some(code), 0) => format!("folding with code {code} is done"),
             (Some(code), _) => {
@@ -96,7 +99,13 @@ impl Space {
             let estimate = estimates.get(id);
             PoolSpace {
                 name: pool.name.clone(),
-                coding: digest.coding.get(id).map(|stat| PoolCoding::new(pool, stat)),
+                coding: digest.coding.get(id).map(|stat| {
+                    PoolCoding::new(
+                        pool,
+                        stat,
+                        map.shards.iter().filter(|(pg, sets)| pg.pool == *id && sets.len() > 1).count(),
+                    )
+                }),
                 stored_bytes: digest.pools.get(id).map(|stat| stat.stored_bytes),
                 writable_bytes: estimate.map(|space| space.writable_bytes),
                 limited_by: estimate.map(|space| limit(space.first_full)),

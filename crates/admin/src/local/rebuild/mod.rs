@@ -57,6 +57,13 @@ pub async fn rebuild(
     };
     let backup = read_backup(layout)?;
     let mut text = describe(&found, &unknown);
+    if let pgs @ 1.. = cairn_balance::shards::lost_with(&maps.newest, &unknown).count() {
+        let _ = writeln!(
+            text,
+            "\nWarning: without these OSDs, {} too few shards: their erasure-coded data is lost for good.",
+            if pgs == 1 { "1 PG has".to_owned() } else { format!("{pgs} PGs have") }
+        );
+    }
     let _ = writeln!(
         text,
         "\n{name} at {addr} will continue from epoch {}. All other monitors are replaced for good: if more than half of them \
