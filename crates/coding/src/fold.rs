@@ -46,6 +46,7 @@ pub(crate) async fn put(
         for ticket in tickets.into_iter().take(awaited) {
             match cx.answer(ticket).await {
                 Answer::Done => {}
+                Answer::Unavailable if cx.has_bug(Canary::SkipPosition) => {}
                 Answer::Absent => return Err(Error::Lost),
                 _ => return Err(Error::NotStored),
             }
@@ -53,6 +54,11 @@ pub(crate) async fn put(
         base = Some(Generation(name.snap.0));
     }
     Ok(())
+}
+
+/// Makes a generation from the coded sectors of a version, and `written` as its replicated blocks.
+pub async fn write_shards(cx: &Context, code: u16, version: &Stored, written: Blocks) -> Result<Coded> {
+    Chain { replica: written, ..Chain::new(cx, cx.set(code)?, false) }.store(version).await
 }
 
 /// The folds of one object.
@@ -85,11 +91,22 @@ impl<'a> Chain<'a> {
     }
 
     pub async fn fold(&mut self, version: &Stored) -> Result<()> {
+        self.replica.retain(|block, _| version.shared.contains(*block));
+        let new = self.store(version).await?;
+        self.cx.commit(version, Conversion::Fold(new.clone())).await?;
+        self.previous = Some(Arc::new(new));
+        Ok(())
+    }
+
+    /// Makes a generation that encodes all blocks of a version.
+    async fn store(&mut self, version: &Stored) -> Result<Coded> {
         let (code, object, none) = (self.set.code, &version.object, Coded::default());
         let own = version.coded.as_deref().unwrap_or(&none);
         let live = version.replicated | own.blocks();
         // With nothing left to read, even a generation that is lost is replaced.
-        let keeps_own = own.code == code.id && !own.blocks().is_empty();
+        let is_in_place =
+            own.code == code.id && self.previous.is_none() && self.cx.has_bug(Canary::PatchInPlace);
+        let keeps_own = own.code == code.id && !own.blocks().is_empty() && !is_in_place;
         let rewrites = !keeps_own || self.compresses && !own.is_compressed;
         let previous = self.previous.take();
         let sibling = previous.as_deref().filter(|previous| rewrites || previous.origin == own.generation);
@@ -122,7 +139,7 @@ impl<'a> Chain<'a> {
             }
         }
 
-        let generation = self.cx.new_generation().await?;
+        let generation = if is_in_place { own.generation } else { self.cx.new_generation().await? };
         let mut new = Coded {
             code: code.id,
             generation,
@@ -137,8 +154,12 @@ impl<'a> Chain<'a> {
         reader
             .fetch((dirty & present & changed & live).iter().map(|block| place(code, block)).collect())
             .await?;
+        let trusts_checksums = self.cx.has_bug(Canary::EqualChecksumIsEqual);
+        let checksum = |data: &[u8]| cairn_wire::Segment::new(0, data.to_vec().into()).ok()?.sums().next();
         let is_same = |block: usize, data: &[u8]| match present.contains(block) {
-            true => reader.get(place(code, block)).is_some_and(|old| old == data),
+            true => reader
+                .get(place(code, block))
+                .is_some_and(|old| old == data || trusts_checksums && checksum(old) == checksum(data)),
             false => data == ZEROS,
         };
         blocks.retain(|block, data| !is_same(*block, data));
@@ -152,18 +173,15 @@ impl<'a> Chain<'a> {
         new.unshared = (blocks.len() as u16)
             .saturating_add(if is_on_previous { 0 } else { own.unshared })
             .min(new.folded);
-        self.cx.commit(version, Conversion::Fold(new.clone())).await?;
         reader.advance(generation, |(position, _)| position >= code.data.into());
         blocks.into_iter().for_each(|(block, data)| reader.learn(place(code, block), data));
         self.readers.retain(|reader| reader.generation() == own.generation);
         self.readers.push(reader);
-        self.previous = Some(Arc::new(new));
-        Ok(())
+        Ok(new)
     }
 
     /// Some blocks of a version, as a client would read them.
     async fn content(&mut self, version: &Stored, wanted: &BlockSet) -> Result<Blocks> {
-        self.replica.retain(|block, _| version.shared.contains(*block));
         let unread = version.replicated - self.replica.keys().copied().collect();
         self.replica.extend(self.cx.read_replica(&version.object, &unread).await?);
         let mut blocks: Blocks = wanted

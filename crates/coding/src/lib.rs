@@ -14,6 +14,7 @@
 //! | one version to shards, and back | `fold`, `unfold` |
 //! | move, rebuild and scrub of an object's shards | `repair` |
 //! | passes over a PG; garbage collection | [`pass`] |
+//! | move and rebuild while the objects of a PG are unknown | `listing` |
 //!
 //! `docs/decisions/folding.md` has the invariants.
 
@@ -21,6 +22,7 @@ mod blocks;
 mod coded;
 mod diff;
 mod fold;
+mod listing;
 pub mod pass;
 mod reader;
 mod repair;
@@ -32,6 +34,8 @@ mod unfold;
 pub use blocks::{BLOCK, BlockSet, Blocks};
 pub use coded::{Coded, Generation, SECTOR};
 pub use diff::{Ranges, correct_diff, union};
+pub use fold::write_shards;
+pub use listing::fill_targets;
 pub use reader::fill;
 pub use stripe::weighted_sum;
 
@@ -48,6 +52,18 @@ pub enum Canary {
     FoldDuringMove,
     DiffIgnoresShards,
     NoSweep,
+    SweepNewerEpoch,
+    SweepRunningFold,
+    SweepUnfoundObject,
+    EndMoveWithoutSince,
+    SkipPosition,
+    PatchInPlace,
+    AbsentShardIsZeros,
+    ScrubSkipsParity,
+    CommitAfterRollback,
+    DiscardKeepsBit,
+    EqualChecksumIsEqual,
+    FoldPricedAsWrite,
 }
 
 impl Canary {

@@ -1,14 +1,15 @@
 //! The work of a primary on its PG, a page of objects at a time.
 //!
 //! Only one of these procedures runs in a PG at once, and only while that is [settled](cairn_pg::Settled). So no
-//! other fold can commit, and a generation that no committed version names will never be named.
+//! other fold can commit, and a generation that no committed version names will never be named. The
+//! exception are bulk writes, which [`Call::Limit`] spares.
 
 use crate::blocks::BLOCK;
 use crate::fold::Chain;
 use crate::repair::{self, Gap};
 use crate::shelf::{Answer, SHARDS_MAX, Verb, shard_name};
 use crate::task::{Call, Context, Error, Reply, Result, Stored};
-use crate::unfold::unfold;
+use crate::unfold::{Losses, unfold};
 use crate::{Canary, Generation};
 use cairn_types::{CodingStat, ObjectKey, OsdId, ShardSet, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -181,7 +182,13 @@ fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
 /// Removes the shards of an object that no version names, and returns the versions. However late the request arrives,
 /// it spares later generations.
 async fn collect(cx: &Context, object: &ObjectKey, progress: &mut Progress) -> Result<Vec<Stored>> {
-    let limit = shard_name(object, cx.new_generation().await?);
+    let Reply::Generation(limit) = cx.call(Call::Limit(object.clone())).await? else {
+        return Err(Error::Unavailable);
+    };
+    let limit = shard_name(
+        object,
+        if cx.has_bug(Canary::SweepNewerEpoch) { Generation(u64::MAX >> 1) } else { limit },
+    );
     let versions = versions_of(cx, object).await?;
     let skipped = if cx.has_bug(Canary::DropWhatACloneNames) { versions.len().saturating_sub(1) } else { 0 };
     for set in &cx.setting.sets {
@@ -224,12 +231,19 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
     for (object, mut versions) in objects {
         let compresses = policy.compresses(&versions);
         if may_change && versions.iter().any(|version| policy.is_due(version, policy.permille, compresses)) {
-            let result = convert_object(cx, &object, &policy, &mut progress).await;
-            versions = collect(cx, &object, &mut progress).await?;
-            match result {
-                Err(Error::Overtaken) => progress.is_incomplete = true,
-                Err(Error::Lost) => scrub_object(cx, &versions, 0, &mut progress).await?,
-                other => other?,
+            for losses in [Losses::Fail, Losses::Record] {
+                let result = convert_object(cx, &object, (&policy, losses), &mut progress).await;
+                versions = collect(cx, &object, &mut progress).await?;
+                match result {
+                    Err(Error::Lost) if losses == Losses::Fail => {
+                        scrub_object(cx, &versions, 0, &mut progress).await?;
+                        continue;
+                    }
+                    Err(Error::Overtaken) => progress.is_incomplete = true,
+                    Err(Error::Lost) => {}
+                    other => other?,
+                }
+                break;
             }
         }
         progress.count(&versions, &policy);
@@ -240,7 +254,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
 async fn convert_object(
     cx: &Context,
     object: &ObjectKey,
-    policy: &Policy,
+    (policy, losses): (&Policy, Losses),
     progress: &mut Progress,
 ) -> Result<()> {
     let versions = versions_of(cx, object).await?;
@@ -256,9 +270,16 @@ async fn convert_object(
                     progress.folded_bytes += (version.replicated - version.shared).len() as u64 * BLOCK;
                     continue;
                 }
-                result
+                // An object with lost ranges stays replicated, so that the old code can be retired.
+                let is_recoded = version.coded.as_ref().is_some_and(|coded| Some(coded.code) != policy.code);
+                match result {
+                    Err(Error::Lost) if is_recoded && losses == Losses::Record => {
+                        unfold(cx, version, versions[..at].last(), losses).await
+                    }
+                    result => result,
+                }
             }
-            _ if is_due => unfold(cx, version, versions[..at].last()).await,
+            _ if is_due => unfold(cx, version, versions[..at].last(), losses).await,
             _ => Ok(()),
         };
         match result {
@@ -356,6 +377,21 @@ pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progr
     Ok(progress)
 }
 
+/// The next shards of a PG on a shelf, as in [`Answer::Listed`]; `None` if that does not answer.
+pub(crate) async fn list(
+    cx: &Context,
+    set: &ShardSet,
+    shelf: (usize, OsdId),
+    (after, bits): (&ObjectKey, u8),
+) -> Option<Vec<(ObjectKey, bool)>> {
+    let Answer::Listed(mut shards) = cx.answer(cx.ask(set, shelf, after, Verb::List(bits))).await else {
+        return None;
+    };
+    // The versions of an object in another PG would not be found.
+    shards.retain(|(shard, _)| shard > after && (shard.hash ^ after.hash).trailing_zeros() >= bits.into());
+    Some(shards)
+}
+
 type Generations = BTreeMap<ObjectKey, BTreeSet<Generation>>;
 
 /// Lists a shelf up to the last of the `wanted` objects, or else to the end of the PG, and collects its garbage. Returns
@@ -369,12 +405,7 @@ async fn sweep(
 ) -> Result<Option<Generations>> {
     let mut intact = Generations::new();
     loop {
-        let Answer::Listed(mut shards) = cx.answer(cx.ask(set, shelf, &after, Verb::List(bits))).await else {
-            return Ok(None);
-        };
-        // The versions of an object in another PG would not be found.
-        shards
-            .retain(|(shard, _)| *shard > after && (shard.hash ^ after.hash).trailing_zeros() >= bits.into());
+        let Some(mut shards) = list(cx, set, shelf, (&after, bits)).await else { return Ok(None) };
         shards.retain(|(shard, _)| wanted.keys().next_back().is_none_or(|last| shard <= last));
         let mut littered = BTreeSet::new();
         for (shard, is_intact) in &shards {

@@ -4,7 +4,7 @@ use crate::blocks::{BLOCK, BlockSet, Blocks, zeros};
 use crate::shelf::{Answer, BLOCKS_MAX, Layout, Verb, shard_name};
 use crate::stripe::{self, Codec, Place, block_at, place};
 use crate::task::{Context, Error, Reply, Result, Ticket};
-use crate::{Coded, Generation};
+use crate::{Canary, Coded, Generation};
 use bytes::Bytes;
 use cairn_types::{ObjectKey, ShardSet};
 use std::collections::BTreeMap;
@@ -151,6 +151,9 @@ impl<'a> Reader<'a> {
                         if found.damaged.contains(row) { Cell::Lost } else { Cell::Known(zeros()) },
                     );
                 }
+            }
+            Reply::Answer(Answer::Absent) if self.cx.has_bug(Canary::AbsentShardIsZeros) => {
+                self.mark(position, rows, &Cell::Known(zeros()))
             }
             Reply::Answer(Answer::Absent) => self.mark(position, rows, &Cell::Lost),
             _ => self.mark(position, rows, &Cell::Unavailable),

@@ -7,8 +7,8 @@ use crate::reader::Reader;
 use crate::shelf::{Answer, BLOCKS_MAX, Layout, Verb, shard_name};
 use crate::stripe::{Codec, rows_of, widen};
 use crate::task::{Context, Error, Result, Stored};
-use crate::{Coded, Generation};
-use cairn_types::{OsdId, ShardSet};
+use crate::{Canary, Coded, Generation};
+use cairn_types::{ObjectKey, OsdId, ShardSet};
 use std::collections::BTreeSet;
 
 /// A shelf that lacks shards of the object.
@@ -44,9 +44,20 @@ pub(crate) async fn rebuild(
     gaps: &[Gap],
     distrusted: Option<usize>,
 ) -> Result<bool> {
-    let (Some(Stored { object, .. }), mut is_whole) = (versions.first(), true) else { return Ok(true) };
-    let mut before: Option<Reader<'_>> = None;
-    for (coded, used) in generations(set, versions) {
+    let Some(Stored { object, .. }) = versions.first() else { return Ok(true) };
+    rebuild_generations(cx, set, (object, generations(set, versions)), gaps, distrusted).await
+}
+
+/// As [`rebuild`], for a list like that of [`generations`].
+pub(crate) async fn rebuild_generations(
+    cx: &Context,
+    set: &ShardSet,
+    (object, generations): (&ObjectKey, Vec<(&Coded, BlockSet)>),
+    gaps: &[Gap],
+    distrusted: Option<usize>,
+) -> Result<bool> {
+    let (mut before, mut is_whole) = (None::<Reader<'_>>, true);
+    for (coded, used) in generations {
         let mut reader = Reader::new(cx, object, coded)?;
         reader.distrusted = distrusted;
         let shelves: Vec<_> =
@@ -135,7 +146,7 @@ pub(crate) async fn scrub(cx: &Context, set: &ShardSet, versions: &[Stored], see
                 })
                 .collect()
             };
-            if !codec.agrees(&without(None)) {
+            if !codec.agrees(&without(None)) && !cx.has_bug(Canary::ScrubSkipsParity) {
                 let suspects: Vec<_> =
                     (0..sums.len()).filter(|position| codec.agrees(&without(Some(*position)))).collect();
                 match suspects[..] {

@@ -19,9 +19,9 @@ pub enum Error {
     Unavailable,
     /// A shelf has not stored a shard.
     NotStored,
-    /// Too many shards are gone or damaged, or the replica is.
+    /// Too many shards are gone or damaged.
     Lost,
-    /// A client has changed the object in a way that voids the work.
+    /// A client has changed the object in a way that voids the work, or its replica is being repaired.
     Overtaken,
 }
 
@@ -70,6 +70,8 @@ pub enum Conversion {
         blocks: Blocks,
         /// An older clone, and the blocks in which its replicas have the same bytes.
         like: Option<(SnapId, Box<BlockSet>)>,
+        /// Further blocks, whose coded sectors become lost ranges.
+        lost: Box<BlockSet>,
     },
 }
 
@@ -91,6 +93,10 @@ pub enum Call {
     Barrier,
     /// Takes the next generation of the interval.
     NewGeneration,
+    /// Returns a generation below which no running or later procedure makes shards of an object.
+    Limit(ObjectKey),
+    /// Has the replicas of a version compared and repaired.
+    Suspect(ObjectKey),
     /// Orders a change, and waits until it is committed.
     Commit(Box<Commit>),
 }
@@ -104,9 +110,9 @@ pub enum Reply {
     Answer(Answer),
     /// To `Scan`. Only the last page is empty.
     Versions(Vec<Stored>),
-    /// To `NewGeneration`.
+    /// To `NewGeneration` and `Limit`.
     Generation(Generation),
-    /// To `Barrier` and `Commit`, and any failure.
+    /// To all others, and any failure.
     Ended(Result<()>),
 }
 
@@ -225,7 +231,9 @@ impl Context {
                 Answer::Found(found) if found.damaged.is_empty() => {
                     blocks.extend(found.blocks.unpack(&found.data))
                 }
-                Answer::Found(_) => return Err(Error::Lost),
+                Answer::Found(_) => {
+                    return self.call(Call::Suspect(object.clone())).await.and(Err(Error::Overtaken));
+                }
                 _ => return Err(Error::Overtaken),
             }
         }

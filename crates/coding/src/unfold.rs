@@ -1,22 +1,60 @@
 //! Brings the coded sectors of a version back to its replicas.
 
+use crate::Coded;
 use crate::blocks::{BLOCK, BlockSet, Blocks};
 use crate::reader::Reader;
-use crate::task::{Context, Conversion, Result, Stored};
+use crate::task::{Call, Context, Conversion, Error, Result, Stored};
+
+/// What becomes of blocks that have too few intact shards.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Losses {
+    /// They stay coded, since a read may fail only once.
+    Fail,
+    /// They become lost ranges of the replicas.
+    Record,
+}
+
+/// Those of some blocks that are not lost.
+async fn read(cx: &Context, version: &Stored, coded: &Coded, wanted: &BlockSet) -> Result<Blocks> {
+    // An outdated replica whose PG was given up may name a retired code.
+    let Ok(mut reader) = Reader::new(cx, &version.object, coded) else { return Ok(Blocks::new()) };
+    let mut blocks = match reader.content(coded, wanted).await {
+        Err(Error::Lost) => Blocks::new(),
+        all => all?,
+    };
+    for single in (*wanted - blocks.keys().copied().collect()).parts(1) {
+        match reader.content(coded, &single).await {
+            Err(Error::Lost) => {}
+            found => blocks.extend(found?),
+        }
+    }
+    blocks.retain(|block, _| wanted.contains(*block));
+    Ok(blocks)
+}
 
 /// Unfolds a version. Its blocks are shared with the next `older` one where their bytes are equal, or else snapshots
 /// would take many times the space that they took before they were folded.
-pub(crate) async fn unfold(cx: &Context, version: &Stored, older: Option<&Stored>) -> Result<()> {
+pub(crate) async fn unfold(
+    cx: &Context,
+    version: &Stored,
+    older: Option<&Stored>,
+    losses: Losses,
+) -> Result<()> {
     let Some(coded) = &version.coded else { return Ok(()) };
     if coded.blocks().is_empty() {
-        return cx.commit(version, Conversion::Unfold { blocks: Blocks::new(), like: None }).await;
+        return cx
+            .commit(version, Conversion::Unfold { blocks: Blocks::new(), like: None, lost: Box::default() })
+            .await;
     }
     // A mixed block takes up to four writes.
     let step =
         if coded.mixed.is_empty() { cx.setting.step_blocks } else { cx.setting.step_blocks.div_ceil(8) };
     for part in coded.blocks().parts(step) {
-        let mut blocks = Reader::new(cx, &version.object, coded)?.content(coded, &part).await?;
-        blocks.retain(|block, _| part.contains(*block));
+        let blocks = read(cx, version, coded, &part).await?;
+        let lost = part - blocks.keys().copied().collect();
+        if !lost.is_empty() && losses == Losses::Fail {
+            return Err(Error::Lost);
+        }
         let mut like = None;
         if let Some(older) = older {
             let in_both = BlockSet::touching(&[(0, older.size.min(version.size) / BLOCK * BLOCK)]);
@@ -25,12 +63,16 @@ pub(crate) async fn unfold(cx: &Context, version: &Stored, older: Option<&Stored
             let theirs = cx.read_replica(&older.object, &(part & in_both & stored)).await.unwrap_or_default();
             let equal: BlockSet = theirs
                 .iter()
-                .filter(|(block, data)| blocks[*block] == **data)
+                .filter(|(block, data)| blocks.get(*block) == Some(*data))
                 .map(|(block, _)| *block)
                 .collect();
             like = (!equal.is_empty()).then(|| (older.object.snap, equal.into()));
         }
-        cx.commit(version, Conversion::Unfold { blocks, like }).await?;
+        cx.commit(version, Conversion::Unfold { blocks, like, lost: lost.into() }).await?;
+        if !lost.is_empty() {
+            // That marks the PG as inconsistent.
+            cx.call(Call::Suspect(version.object.clone())).await?;
+        }
     }
     Ok(())
 }

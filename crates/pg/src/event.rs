@@ -238,6 +238,8 @@ pub enum Event {
     /// No OSD is left that could have more of the unfound objects than the copies that are known. See
     /// [`crate::Pg::may_have_parts`].
     SalvageUnfound,
+    /// The primary has met damage in an object outside any operation: compare its copies.
+    Suspect(ObjectKey),
     /// An operation was executed.
     Executed {
         /// Operation that was executed.

@@ -217,6 +217,12 @@ impl Core for Pg {
             Event::DeleteUnfound { op, objects, result } => self.delete_unfound(&op, objects, result),
             Event::FindCopies(osds) => self.find_copies(osds),
             Event::SalvageUnfound => self.salvage(),
+            Event::Suspect(object) => {
+                if self.state == State::Active {
+                    self.scrub.suspect(object);
+                    self.work();
+                }
+            }
             Event::Executed { op, outcome } => self.on_executed(op, outcome),
             Event::Persisted(token) => self.on_persisted(token),
             Event::ObjectRead { token, object } => self.on_object_read(token, object),

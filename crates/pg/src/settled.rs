@@ -4,10 +4,9 @@ use crate::{PersistToken, Pg};
 use cairn_types::Epoch;
 
 /// A period in which the primary has all objects, and no rolled-back change can return.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Settled {
-    /// First epoch of the interval.
-    pub interval: Epoch,
+    interval: Epoch,
     repaired_by: Option<PersistToken>,
 }
 

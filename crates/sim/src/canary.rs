@@ -39,7 +39,7 @@ pub enum Canary {
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 53] = [
+    pub const ALL: [(&'static str, Canary); 58] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -93,6 +93,11 @@ impl Canary {
         ("fold-during-move", Canary::Coding(Coding::FoldDuringMove)),
         ("diff-ignores-shards", Canary::Coding(Coding::DiffIgnoresShards)),
         ("no-sweep", Canary::Coding(Coding::NoSweep)),
+        ("skip-position", Canary::Coding(Coding::SkipPosition)),
+        ("commit-after-rollback", Canary::Coding(Coding::CommitAfterRollback)),
+        ("discard-keeps-bit", Canary::Coding(Coding::DiscardKeepsBit)),
+        ("patch-in-place", Canary::Coding(Coding::PatchInPlace)),
+        ("holders-not-inherited", Canary::Placement(PlacementCanary::HoldersNotInherited)),
     ];
 
     /// The canary's command-line name; `None` if it is in neither list.
@@ -111,6 +116,7 @@ impl Canary {
             | Canary::Pg(Group::TrimAheadOfMap | Group::ForgetKeptClones) => Profile::Images,
             Canary::Pg(Group::DiscardsAreFree) => Profile::Ageing,
             Canary::Pg(Group::StaleHandle) => Profile::Light,
+            Canary::Coding(_) | Canary::Placement(PlacementCanary::HoldersNotInherited) => Profile::Coded,
             Canary::Placement(_)
             | Canary::NoHysteresis
             | Canary::Pg(
@@ -124,15 +130,14 @@ impl Canary {
             ) => Profile::Growth,
             Canary::SmallPings | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
             Canary::Pg(Group::KeepForgottenLink) => Profile::PartialWide,
-            Canary::Coding(_) => Profile::Coded,
             _ => Profile::Narrow,
         }
     }
 
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
-    /// the store and the lock.
-    pub const TOO_RARE: [(&'static str, Canary); 15] = [
+    /// the store, the lock and the shards.
+    pub const TOO_RARE: [(&'static str, Canary); 23] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
@@ -148,6 +153,14 @@ impl Canary {
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
         ("trust-last-record", Canary::Store(Store::TrustLastRecord)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),
+        ("sweep-newer-epoch", Canary::Coding(Coding::SweepNewerEpoch)),
+        ("sweep-running-fold", Canary::Coding(Coding::SweepRunningFold)),
+        ("sweep-unfound-object", Canary::Coding(Coding::SweepUnfoundObject)),
+        ("end-move-without-since", Canary::Coding(Coding::EndMoveWithoutSince)),
+        ("absent-shard-is-zeros", Canary::Coding(Coding::AbsentShardIsZeros)),
+        ("scrub-skips-parity", Canary::Coding(Coding::ScrubSkipsParity)),
+        ("equal-checksum-is-equal", Canary::Coding(Coding::EqualChecksumIsEqual)),
+        ("fold-priced-as-write", Canary::Coding(Coding::FoldPricedAsWrite)),
     ];
 }
 

@@ -91,4 +91,9 @@ canaries! {
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
     no_sweep: "no-sweep", 67;
+    skip_position: "skip-position", 1;
+    commit_after_rollback: "commit-after-rollback", 1;
+    discard_keeps_bit: "discard-keeps-bit", 1;
+    patch_in_place: "patch-in-place", 1;
+    holders_not_inherited: "holders-not-inherited", 1;
 }

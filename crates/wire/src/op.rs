@@ -110,6 +110,8 @@ impl OpFlags {
     pub const FULL_TRY: OpFlags = OpFlags(1);
     /// Lets a replica answer if [`OpRequest::is_plain_read`]. Its STALE sends the client to the primary. From level 2.
     pub const REPLICA_READ: OpFlags = OpFlags(2);
+    /// Lets a write wait for shards, so that it is not replicated first. OSDs without erasure coding ignore it.
+    pub const BULK: OpFlags = OpFlags(4);
 
     /// Returns whether all bits of `other` are set.
     pub fn contains(self, other: OpFlags) -> bool {

@@ -104,7 +104,7 @@ async fn write(
     let written = async move {
         let _turn = turn;
         let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
-        if let Err(error) = image.write(offset, data).await {
+        if let Err(error) = image.write_bulk(offset, data).await {
             // It may have lost its lock. Then the next piece gets it again.
             uploads.close(&upload).await;
             return Err(error.into());

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Clone, Debug)]
 pub enum Edit {
     /// Replaces it by as many bytes.
-    Write(Bytes),
+    Write(Bytes, OpFlags),
     /// Sets it to zeros and frees its space.
     Discard,
 }
@@ -253,18 +253,19 @@ impl<I: ObjectIo> Inner<I> {
         if matches!(edit, Edit::Discard) && !self.marks.may_exist(extent.object) {
             return Ok(());
         }
+        let flags = if let Edit::Write(_, flags) = edit { flags } else { OpFlags::default() };
         let (op, data) = match edit {
             Edit::Discard if extent.len == self.layout.object_len() => (OpKind::Delete, Payload::none()),
             edit => self.operation(extent, &edit),
         };
-        self.change(extent.object, at, vec![op.into()], data).await
+        self.change(extent.object, at, vec![op.into()], (data, flags)).await
     }
 
     /// Operation that carries out an edit of an existing object.
     fn operation(&self, extent: Extent, edit: &Edit) -> (OpKind, Payload) {
         let Extent { offset, len, .. } = extent;
         match edit {
-            Edit::Write(data) => (OpKind::Write { offset, len }, Payload::of(offset, data.clone())),
+            Edit::Write(data, _) => (OpKind::Write { offset, len }, Payload::of(offset, data.clone())),
             Edit::Discard if offset + len == self.layout.object_len() => {
                 (OpKind::Truncate { size: offset }, Payload::none())
             }
@@ -318,7 +319,7 @@ impl<I: ObjectIo> Inner<I> {
         }
         let (from, to) = (edited.start as usize, edited.end as usize);
         match edit {
-            Some((_, Edit::Write(data))) => {
+            Some((_, Edit::Write(data, _))) => {
                 content.resize(content.len().max(to), 0);
                 content[from..to].copy_from_slice(data);
             }
@@ -370,12 +371,18 @@ impl<I: ObjectIo> Inner<I> {
     }
 
     /// Changes one object. Removing data from an object that does not exist succeeds.
-    pub async fn change(&self, object: u64, at: At, ops: Vec<Op>, data: Payload) -> Result<(), ImageError> {
+    pub async fn change(
+        &self,
+        object: u64,
+        at: At,
+        ops: Vec<Op>,
+        (data, flags): (Payload, OpFlags),
+    ) -> Result<(), ImageError> {
         let takes_away = matches!(
             ops.first().map(|op| &op.kind),
             Some(OpKind::Delete | OpKind::Truncate { .. } | OpKind::Zero { .. } | OpKind::Rollback { .. })
         );
-        let flags = if takes_away { OpFlags::FULL_TRY } else { OpFlags::default() };
+        let flags = if takes_away { OpFlags::FULL_TRY } else { flags };
         let object = data_object(&self.object_prefix, object);
         match self.data.operate_at(&object, at, ops, data, flags).await {
             Ok(_) => Ok(()),
@@ -394,7 +401,7 @@ impl<I: ObjectIo> Inner<I> {
             let within = from % object_len;
             if within != 0 {
                 let op = OpKind::Truncate { size: within };
-                self.change(from / object_len, write.at.clone(), vec![op.into()], Payload::none()).await?;
+                self.change(from / object_len, write.at.clone(), vec![op.into()], Default::default()).await?;
             }
             let objects = from.div_ceil(object_len)..self.layout.object_count(to);
             let existing = || objects.clone().filter(|object| self.marks.may_exist(*object));
@@ -416,7 +423,7 @@ impl<I: ObjectIo> Inner<I> {
         at: At,
         told: impl Fn(u64, u64),
     ) -> Result<(), ImageError> {
-        let change = |object| self.change(object, at.clone(), vec![op.clone().into()], Payload::none());
+        let change = |object| self.change(object, at.clone(), vec![op.clone().into()], Default::default());
         let has_failed = AtomicBool::new(false);
         let objects = objects.take_while(|_| !has_failed.load(Ordering::Relaxed));
         let mut done = 0;

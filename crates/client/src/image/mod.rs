@@ -102,6 +102,7 @@ use crate::io::{Ack, Notice, ObjectIo, OpError, Watch, WatchHandler};
 use bytes::Bytes;
 use cairn_types::SnapId;
 use cairn_wire::ErrorCode;
+use cairn_wire::op::OpFlags;
 use call::{Header, Links, Shape, well_formed};
 use clones::ParentLink;
 use data::Edit;
@@ -542,13 +543,29 @@ impl<I: ObjectIo> Image<I> {
     /// # Errors
     /// As for [`Image::read`], or if the lock cannot be acquired.
     pub async fn write(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
+        self.write_with(offset, data, OpFlags::default()).await
+    }
+
+    /// Writes a part of an import or a restore. With erasure coding, a long one goes straight to shards: it takes
+    /// longer than [`Image::write`], and a third of the disks' bandwidth.
+    ///
+    /// # Errors
+    /// As [`Image::write`].
+    pub async fn write_bulk(&self, offset: u64, data: Bytes) -> Result<(), ImageError> {
+        /// Shorter writes are cheaper to fold together.
+        const LEN_MIN: usize = 256 << 10;
+        let flags = if data.len() >= LEN_MIN { OpFlags::BULK } else { OpFlags::default() };
+        self.write_with(offset, data, flags).await
+    }
+
+    async fn write_with(&self, offset: u64, data: Bytes, flags: OpFlags) -> Result<(), ImageError> {
         let inner = &*self.inner;
         inner.writable()?;
         inner.check_range(offset, data.len() as u64)?;
         let _held = inner.held_for_use().await?;
         inner
             .edit_range(offset, data.len() as u64, false, |extent| {
-                Edit::Write(data.slice(extent.at as usize..(extent.at + extent.len) as usize))
+                Edit::Write(data.slice(extent.at as usize..(extent.at + extent.len) as usize), flags)
             })
             .await
     }

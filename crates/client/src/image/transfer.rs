@@ -121,7 +121,7 @@ async fn write_chunk<I: ObjectIo>(image: &Image<I>, chunk: Chunk) -> Result<u64,
         return Err(ImageError::OutOfRange { size: image.size() });
     }
     for range in data_ranges(&data) {
-        image.write(offset + range.start as u64, data.slice(range)).await?;
+        image.write_bulk(offset + range.start as u64, data.slice(range)).await?;
     }
     Ok(end)
 }

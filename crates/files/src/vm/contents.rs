@@ -134,7 +134,7 @@ impl Contents {
             self.disks.retain(|disk| disk.kind.is_state() || images.contains_key(disk.key.as_str()));
             let write = |key: &str, offset, data| {
                 let image = images[key];
-                async move { image.write(offset, data).await.with_context(|| unwritable(image)) }
+                async move { image.write_bulk(offset, data).await.with_context(|| unwritable(image)) }
             };
             self.state = vma_copy::copy(vma, &self.disks, write, told).await?;
             for image in images.values() {

@@ -22,4 +22,6 @@ pub enum PlacementCanary {
     AcceptsStaleCrush,
     /// Gives the new groups of a split no upmaps.
     UpmapNotInherited,
+    /// Gives them no holders of shards.
+    HoldersNotInherited,
 }

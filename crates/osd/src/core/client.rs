@@ -272,7 +272,10 @@ impl Osd {
             Err((code, epoch)) => return self.refuse(conn, &request, code, epoch),
         };
         let Some(request) = self.unfound_request(conn, request, &sender) else { return };
-        let Some(request) = self.scrub_request(conn, request) else { return };
+        let Some(mut request) = self.scrub_request(conn, request) else { return };
+        if request.flags.contains(OpFlags::BULK) && self.code_for_bulk_writes(request.pg).is_none() {
+            request.flags.0 &= !OpFlags::BULK.0;
+        }
         if !self.coding.allowances.is_empty() && !self.coding.admits(request.pg.pool, payload.len()) {
             return self.refuse(conn, &request, ErrorCode::BUSY, self.maps.epoch());
         }

@@ -107,7 +107,7 @@ impl Osd {
     pub(super) fn execute(&mut self, id: OpId) {
         let Some(op) = self.ops.get_mut(&id) else { return };
         let snap = op.request.object.snap;
-        self.coding.forget_read(id);
+        self.coding.forget(id);
         *op.view = if op.conn.is_none() && snap != SnapId::HEAD {
             View::of_clone(snap)
         } else if snap != SnapId::HEAD {
@@ -213,7 +213,8 @@ impl Osd {
                 self.executed(id, outcome);
             }
             Executed::Write { clone: Some(_), .. } if self.drop_removed_snaps(id) => self.step(id),
-            Executed::Write { change, clone, results, code, deletes, after, user_version, watch } => {
+            Executed::Write { change, clone, results, code, deletes, mut after, user_version, watch } => {
+                let Some(change) = self.divert_to_shards(id, change, &mut after) else { return };
                 let remembered = Remembered { code, user_version, results: results.into() };
                 // A resend gets the answer from the group's log.
                 let result = remembered.encode_for(request);

@@ -1,8 +1,8 @@
 //! The changes that move sectors between replicas and shards. They keep all that a client can see, and make no clone.
 
 use super::change::Builder;
-use super::state::{INFO_XATTR, ObjectState};
-use cairn_coding::{BLOCK, BlockSet, Blocks, Coded, SECTOR};
+use super::state::{INFO_XATTR, LOST_RANGES_MAX, LOST_XATTR, ObjectState, encode_lost};
+use cairn_coding::{BLOCK, BlockSet, Blocks, Coded, SECTOR, union};
 use cairn_pg::Blob;
 use cairn_types::SnapId;
 use cairn_wire::Segment;
@@ -43,9 +43,31 @@ pub fn fold(
     finish(change, state, Some(coded))
 }
 
-/// Gives the replicas those sectors of some blocks that are coded. `like` is a clone with its equal blocks.
-pub fn unfold(state: &mut ObjectState, blocks: &Blocks, (like, equal): (SnapId, &BlockSet)) -> Blob {
+/// Stands in for the change of a write whose blocks are in a new generation. `state` is that after the write.
+pub fn written_to_shards(state: &mut ObjectState, mut coded: Coded, (offset, len): (u64, u64)) -> Blob {
+    coded.take_over(state.coded(), &BlockSet::touching(&[(offset, len)]));
+    let mut change = Builder::new();
+    change.touch();
+    change.zero(offset, len);
+    change.truncate(state.size);
+    finish(change, state, Some(coded))
+}
+
+/// Gives the replicas those sectors of some blocks that are coded, and marks those of the `lost` ones. `like` is a
+/// clone with its equal blocks. Returns `None` if an object cannot have so many lost ranges.
+pub fn unfold(
+    state: &mut ObjectState,
+    (blocks, lost): (&Blocks, &BlockSet),
+    (like, equal): (SnapId, &BlockSet),
+) -> Option<Blob> {
     let (mut coded, mut change) = (state.coded().cloned().unwrap_or_default(), Builder::new());
+    let gone: Vec<_> =
+        lost.ranges().flat_map(|(start, len)| coded.ranges(start..state.size.min(start + len))).collect();
+    if !gone.is_empty() {
+        let ranges = Some(union(state.lost(), &gone)).filter(|ranges| ranges.len() <= LOST_RANGES_MAX)?;
+        change.set_xattr("", LOST_XATTR, &encode_lost(&ranges));
+        state.lost = Some(Arc::new(ranges));
+    }
     let all: BlockSet = blocks.keys().copied().collect();
     let shared = (*equal & coded.blocks()) - coded.mixed();
     shared.ranges().for_each(|(offset, len)| change.share(like, offset, len));
@@ -56,9 +78,9 @@ pub fn unfold(state: &mut ObjectState, blocks: &Blocks, (like, equal): (SnapId, 
             change.write(offset, Segment::new(offset, data).expect("a range is not empty"));
         }
     }
-    all.iter().for_each(|block| coded.clear(block as u64 * BLOCK..(block as u64 + 1) * BLOCK));
+    (all | *lost).iter().for_each(|block| coded.clear(block as u64 * BLOCK..(block as u64 + 1) * BLOCK));
     coded.whole_at = 0;
-    finish(change, state, Some(coded).filter(|coded| !coded.blocks().is_empty()))
+    Some(finish(change, state, Some(coded).filter(|coded| !coded.blocks().is_empty())))
 }
 
 #[cfg(test)]

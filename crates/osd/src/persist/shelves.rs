@@ -65,10 +65,7 @@ pub(super) fn answer<D: Device>(
     query: CodingQuery,
 ) -> Result<Step, StoreError> {
     let (object, step) = match query {
-        CodingQuery::Scan { after, is_single } => {
-            return Ok(scan(engine, pg, after, is_single)?
-                .map_or(Step::Done(QueryAnswer::Damaged), |page| done(CodingAnswer::Versions(page))));
-        }
+        CodingQuery::Scan { after, is_single } => return scan(engine, pg, after, is_single).map(done),
         CodingQuery::Strays { map, whoami, after } => return strays(engine, (&map, whoami), after).map(done),
         CodingQuery::Read(object, blocks) => {
             (object.clone(), BlockRead::begin(engine, pg, object, &blocks, None))
@@ -173,13 +170,13 @@ fn serve<D: Device>(
     }))
 }
 
-/// The next versions of a PG; `None` if one of them cannot be read.
+/// The next versions of a PG.
 fn scan<D: Device>(
     engine: &mut Engine<D>,
     pg: PgId,
     mut after: ObjectKey,
     is_single: bool,
-) -> Result<Option<Vec<Stored>>, StoreError> {
+) -> Result<CodingAnswer, StoreError> {
     let (head, mut page) = (after.head(), Vec::new());
     let is_wanted = |other: &ObjectKey| {
         !is_single
@@ -192,12 +189,12 @@ fn scan<D: Device>(
         after = last.clone();
         for object in found.into_iter().filter(|object| object.pool == pg.pool) {
             let Some(Some(version)) = unless_damaged(&object, stored(engine, pg, &object))? else {
-                return Ok(None);
+                return Ok(CodingAnswer::Unreadable(object));
             };
             page.push(version);
         }
     }
-    Ok(Some(page))
+    Ok(CodingAnswer::Versions(page))
 }
 
 fn stored<D: Device>(

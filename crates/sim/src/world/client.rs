@@ -320,7 +320,10 @@ impl World {
         } else if journal {
             self.journal_operation(n, pool)
         } else {
+            // Without erasure coding, the flag changes nothing.
+            let flags = if n == 1 { OpFlags::BULK } else { OpFlags::default() };
             self.block_operation(n, pool)
+                .map(|submit| Submit { flags: OpFlags(submit.flags.0 | flags.0), ..submit })
         };
         if let Some(submit) = submit {
             self.tell_client(n, Event::Submit(submit));

@@ -221,6 +221,18 @@ impl Disk {
         self.medium.clear_faults();
     }
 
+    /// Damages the first data block with this content.
+    #[cfg(test)]
+    pub fn rot_block(&self, content: &[u8]) {
+        let (image, mut page) = (self.medium.image(), [0; 4_096]);
+        let layout = StoreSuperblock::read(&*self.medium.blocking()).unwrap();
+        let found = (0..layout.data_blocks).map(|block| layout.data_offset + block * 4_096).find(|offset| {
+            image.read(*offset, &mut page);
+            page == content
+        });
+        self.medium.rot(found.expect("the block is in its place"), 0);
+    }
+
     /// The findings of the offline check. Most important is space that is allocated and not used.
     pub fn findings(&self) -> Result<Vec<String>, String> {
         let image = self.medium.power_cut(&Cut::KeepAll);

@@ -41,6 +41,8 @@ mod partial;
 mod power;
 mod progress;
 mod session;
+#[cfg(test)]
+mod shard_tests;
 mod shards;
 mod verifier;
 

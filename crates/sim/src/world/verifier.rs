@@ -11,7 +11,7 @@ use cairn_client::core::{Event, Submit};
 use cairn_client::{OpAnswer, OpError};
 use cairn_mon_api::{PoolCommand, Request};
 use cairn_types::{ObjectId, SnapId};
-use cairn_wire::op::{OpKind, OpOutput, SnapContext};
+use cairn_wire::op::{OpFlags, OpKind, OpOutput, SnapContext};
 use cairn_wire::{ErrorCode, Payload};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,10 +25,11 @@ type Disk = [Vec<u8>; OBJECTS];
 /// An operation on an object, as it is or was at a snapshot.
 #[derive(Clone, Debug)]
 pub(super) struct Deed {
-    object: usize,
-    snap: SnapId,
-    op: OpKind,
-    data: Bytes,
+    pub object: usize,
+    pub snap: SnapId,
+    pub op: OpKind,
+    pub data: Bytes,
+    pub is_bulk: bool,
 }
 
 /// The model. Only one operation is in flight, until the reads at the end.
@@ -36,10 +37,12 @@ pub(super) struct Deed {
 pub(super) struct Verifier {
     head: Disk,
     snaps: BTreeMap<SnapId, Disk>,
-    seq: u64,
+    pub seq: u64,
     pub operations: u64,
     /// How often everything was read since the faults ended.
     rounds: u8,
+    /// Whether a test gives the operations.
+    pub is_scripted: bool,
 }
 
 impl Verifier {
@@ -80,7 +83,7 @@ impl Verifier {
                 OpKind::Write { offset, len }
             }
         };
-        Deed { object, snap, op, data: data.into() }
+        Deed { object, snap, op, data: data.into(), is_bulk: object > 0 }
     }
 
     fn content(&self, object: usize, snap: SnapId) -> &[u8] {
@@ -88,7 +91,7 @@ impl Verifier {
     }
 
     /// Applies a change, or returns whether an answer is right.
-    fn take(&mut self, Deed { object, snap, op, data }: &Deed, answer: &OpAnswer) -> bool {
+    fn take(&mut self, Deed { object, snap, op, data, .. }: &Deed, answer: &OpAnswer) -> bool {
         let (mut own, got) = (self.content(*object, *snap).to_vec(), bytes_of(&answer.data));
         match (op, answer.results.first().map(|result| &result.output)) {
             (OpKind::Write { offset, .. }, _) => put(&mut own, *offset, data),
@@ -144,7 +147,12 @@ impl World {
         if model.seq < numbered {
             model.seq = numbered;
             model.snaps.insert(SnapId(numbered), model.head.clone());
-        } else if model.snaps.len() > SNAPSHOTS_MAX {
+            return;
+        }
+        if model.is_scripted {
+            return;
+        }
+        if model.snaps.len() > SNAPSHOTS_MAX {
             let gone = *model
                 .snaps
                 .keys()
@@ -160,7 +168,7 @@ impl World {
         }
     }
 
-    fn submit_verified(&mut self, deed: Deed) {
+    pub(super) fn submit_verified(&mut self, deed: Deed) {
         let (Some(pool), Some(client)) = (self.pool, self.clients.get_mut(&GUEST)) else { return };
         let object = ObjectId { snap: deed.snap, ..named(pool, format!("disk.{}", deed.object)) };
         let data = match deed.op {
@@ -174,9 +182,10 @@ impl World {
             ids: self.verifier.snaps.keys().rev().copied().collect(),
             since: 0,
         };
+        let flags = if deed.is_bulk { OpFlags::BULK } else { OpFlags::default() };
         let submit =
             client.submit(object, vec![deed.op.clone().into()], data, Asked::Verified(deed), self.line.now());
-        self.tell_client(GUEST, Event::Submit(Submit { snaps: Some(Arc::new(snaps)), ..submit }));
+        self.tell_client(GUEST, Event::Submit(Submit { snaps: Some(Arc::new(snaps)), flags, ..submit }));
     }
 
     pub(super) fn verifier_answer(&mut self, deed: Deed, result: Result<OpAnswer, OpError>) {
@@ -213,6 +222,11 @@ impl World {
         osds.into_iter()
             .take(code.map_or(0, |code| code.parity.min(2).into()))
             .for_each(|osd| self.replace_disk(osd));
+        self.verify_everything();
+        Some("the guest reads everything".to_owned())
+    }
+
+    pub(super) fn verify_everything(&mut self) {
         for snap in self.verifier.snaps.keys().copied().chain([SnapId::HEAD]).collect::<Vec<_>>() {
             for object in 0..OBJECTS {
                 self.submit_verified(Deed {
@@ -220,9 +234,9 @@ impl World {
                     snap,
                     op: OpKind::Read { offset: 0, len: OBJECT_BYTES },
                     data: Bytes::new(),
+                    is_bulk: false,
                 });
             }
         }
-        Some("the guest reads everything".to_owned())
     }
 }

@@ -196,7 +196,7 @@ pub async fn write<I: ObjectIo>(
         if start as u64 > done && !is_empty {
             image.discard(offset + done, start as u64 - done).await?;
         }
-        image.write(offset + start as u64, data.slice(start..end)).await?;
+        image.write_bulk(offset + start as u64, data.slice(start..end)).await?;
         done = end as u64;
     }
     if done < len && !is_empty {

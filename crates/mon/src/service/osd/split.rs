@@ -17,6 +17,7 @@ pub(super) fn raise_pg_num(
 ) -> Result<(), Refusal> {
     draft.need_placement_level()?;
     let (have, forgets) = (pool.pg_num, draft.next.has_bug(PlacementCanary::UpmapNotInherited));
+    let forgets_holders = draft.next.has_bug(PlacementCanary::HoldersNotInherited);
     let map = &mut draft.next.osd_map;
     if map.flags.has(OsdFlag::Full) {
         let why =
@@ -27,7 +28,9 @@ pub(super) fn raise_pg_num(
     for child in (have..pg_num).map(|seed| PgId { pool: id, seed }) {
         let from = child.ancestor(have);
         inherited += inherit(&mut map.pg_temp, from, child) + inherit(&mut map.primary_temp, from, child);
-        inherited += inherit(&mut map.shards, from, child);
+        if !forgets_holders {
+            inherited += inherit(&mut map.shards, from, child);
+        }
         if !forgets {
             inherited += inherit(&mut map.upmap, from, child) + inherit(&mut map.upmap_items, from, child);
         }

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const NAMES_MAX: usize = 1_024;
 /// Pause after the first failure, milliseconds. It doubles up to 128 times as much.
 const RETRY_MS: u64 = 50;
+/// Time that a PG gets to settle before its targets are filled without that, milliseconds.
+const SETTLE_MS: u64 = 2_000;
 
 /// The kinds of work, the most urgent first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -21,6 +23,8 @@ pub(super) enum Work {
     Release,
     /// Repairs what a read has found damaged.
     Repair,
+    /// Fills targets while the PG is not settled. No other work runs then.
+    Rebuild,
     /// Fills targets, and removes garbage.
     Reconcile,
     /// Folds, unfolds and counts.
@@ -43,7 +47,8 @@ pub(super) struct Pass {
 /// All that a task relies on. It ends when any of it changes.
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Basis {
-    pub settled: Settled,
+    pub interval: Epoch,
+    pub settled: Option<Settled>,
     pub sets: Vec<ShardSet>,
     pub code: Option<Code>,
 }
@@ -70,6 +75,8 @@ pub(super) struct Agenda {
     /// Whether that has folded all that it found.
     pub is_tidy: bool,
     pub lost: CodingStat,
+    /// Bulk writes go to replicas until then.
+    pub bulk_from: Steady,
     /// What the monitors must hear, as in [`cairn_mon_api::ShardsDone`], and when they are told again.
     pub news: (BTreeMap<u16, Option<Epoch>>, Steady),
 }
@@ -89,6 +96,7 @@ impl Agenda {
             counted: Progress::default(),
             is_tidy: false,
             lost: CodingStat::default(),
+            bulk_from: now,
             news: Default::default(),
         }
     }
@@ -97,7 +105,7 @@ impl Agenda {
     pub fn rebase(&mut self, basis: Basis, pg: &Pg, now: Steady) {
         self.is_unswept |= self.task.take().is_some();
         // A repair of a replica changes no version, so the passes keep their places.
-        if basis.settled.interval == self.basis.settled.interval
+        if basis.interval == self.basis.interval
             && (&basis.sets, basis.code) == (&self.basis.sets, self.basis.code)
         {
             self.basis = basis;
@@ -119,7 +127,8 @@ impl Agenda {
         let missed = log.tail().version.saturating_sub(self.seen.version);
         self.written.0 = before.saturating_add(missed.saturating_mul(BLOCK));
         self.is_unswept |= missed > 0;
-        for entry in log.iter().rev().take_while(|entry| entry.version > self.seen) {
+        let seen = self.seen;
+        for entry in log.iter().rev().take_while(|entry| entry.version > seen) {
             let is_own = entry.request.is_some_and(|request| request.client & OWN_SESSION == OWN_SESSION);
             let bytes = match (entry.kind, entry.dirty) {
                 (EntryKind::Error, _) => continue,
@@ -127,8 +136,10 @@ impl Agenda {
                 (EntryKind::Modify, Some(dirty)) => {
                     dirty.end.min(cairn_wire::op::OBJECT_LEN_MAX as u32).saturating_sub(dirty.begin).into()
                 }
-                _ if self.deleted.len() < NAMES_MAX => u64::from(self.deleted.insert(entry.object.head())),
-                _ => u64::from(std::mem::replace(&mut self.is_unswept, true)),
+                _ => {
+                    self.release(entry.object.head());
+                    BLOCK
+                }
             };
             self.written.0 = self.written.0.saturating_add(bytes.max(BLOCK));
         }
@@ -146,6 +157,33 @@ impl Agenda {
     pub fn begin_convert(&mut self, is_eager: bool) {
         self.written.0 = 0;
         self.passes.insert(Work::Convert, Pass { is_eager, ..Pass::default() });
+    }
+
+    /// Notes an object that may have shards which no version names.
+    pub fn release(&mut self, object: ObjectKey) {
+        match self.deleted.len() < NAMES_MAX {
+            true => _ = self.deleted.insert(object),
+            false => self.is_unswept = true,
+        }
+    }
+
+    /// Begins or ends [`Work::Rebuild`]. It waits a little, because most PGs settle at once.
+    pub fn plan_rebuild(&mut self, now: Steady) {
+        let is_open = |set: &ShardSet| set.has_target() && !self.news.0.contains_key(&set.code.id);
+        if !self.basis.sets.iter().any(is_open) {
+            self.passes.remove(&Work::Rebuild);
+        } else if self.basis.settled.is_none() {
+            self.passes
+                .entry(Work::Rebuild)
+                .or_insert(Pass { not_before: now.plus_ms(SETTLE_MS), ..Pass::default() });
+        }
+    }
+
+    /// The passes that may have a turn now.
+    pub fn due(&self, now: Steady) -> impl Iterator<Item = (&Work, &Pass)> {
+        self.passes.iter().filter(move |(work, pass)| {
+            pass.not_before <= now && (**work == Work::Rebuild) == self.basis.settled.is_none()
+        })
     }
 
     pub fn suspect(&mut self, object: ObjectKey) {
@@ -187,13 +225,15 @@ impl Agenda {
         let Some(Pass { sum, is_eager, .. }) = self.passes.remove(&work) else { return };
         self.ended.insert(work, now);
         match work {
-            Work::Reconcile if sum.is_incomplete => {
+            Work::Reconcile | Work::Rebuild if sum.is_incomplete => {
                 self.passes.insert(work, Pass { not_before: now.plus_ms(RETRY_MS << 7), ..Pass::default() });
             }
-            Work::Reconcile => {
+            Work::Reconcile | Work::Rebuild => {
                 let filled = self.basis.sets.iter().filter(|set| set.has_target());
                 filled.for_each(|set| _ = self.news.0.entry(set.code.id).or_insert(Some(set.changed)));
-                self.lost = sum.stat;
+                if work == Work::Reconcile {
+                    self.lost = sum.stat;
+                }
             }
             Work::Convert => {
                 let unused: Vec<_> =

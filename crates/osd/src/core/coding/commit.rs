@@ -27,8 +27,9 @@ fn convert(
     config: &Config,
 ) -> Option<(Blob, ObjectState)> {
     let mut state = view.state()?.clone();
-    let is_same =
-        state.coded().map(|coded| coded.generation) == seen.coded.as_ref().map(|coded| coded.generation);
+    let ignores_rollback = Canary::CommitAfterRollback.is(config.coding_canary);
+    let is_same = ignores_rollback
+        || state.coded().map(|coded| coded.generation) == seen.coded.as_ref().map(|coded| coded.generation);
     // A new clone must be converted first, or it would share nothing with its head afterwards.
     (state.exists && is_same && state.info.snap_seq == seen.snap_seq && pg.is_everywhere(&seen.object))
         .then_some(())?;
@@ -38,7 +39,13 @@ fn convert(
             if state.version == seen.version {
                 coded.whole_at = state.info.user_version;
             } else if !Canary::PunchRewrittenBlock.is(config.coding_canary) {
-                rewritten = BlockSet::touching(&pg.patch(&seen.object, state.version, seen.version)?.dirty);
+                let dirty = pg
+                    .patch(&seen.object, state.version, seen.version)
+                    .map(|patch| BlockSet::touching(&patch.dirty));
+                rewritten = dirty.or(ignores_rollback.then_some(BlockSet::EMPTY))?;
+            }
+            if Canary::DiscardKeepsBit.is(config.coding_canary) {
+                state.coded.clone_from(&seen.coded);
             }
             conversion::fold(
                 &mut state,
@@ -47,14 +54,14 @@ fn convert(
                 super::tasks::step_blocks(config),
             )
         }
-        Conversion::Unfold { blocks, like: None } => {
-            conversion::unfold(&mut state, blocks, (SnapId(0), &BlockSet::EMPTY))
+        Conversion::Unfold { blocks, like: None, lost } => {
+            conversion::unfold(&mut state, (blocks, lost), (SnapId(0), &BlockSet::EMPTY))?
         }
-        Conversion::Unfold { blocks, like: Some((clone, equal)) } => {
+        Conversion::Unfold { blocks, like: Some((clone, equal)), lost } => {
             let is_there =
                 view.state_at(*clone).is_some() && pg.is_everywhere(&version(&seen.object, *clone));
             (is_there && state.size >= seen.size)
-                .then(|| conversion::unfold(&mut state, blocks, (*clone, equal)))?
+                .then(|| conversion::unfold(&mut state, (blocks, lost), (*clone, equal)))??
         }
     };
     Some((change, state))

@@ -7,8 +7,10 @@
 //! | clients' reads of coded sectors | `reads` |
 //! | as a primary: what a PG has to do; whose turn it is; its reports | `agenda`; `turns`; `report` |
 //! | the last step of a fold | `commit` |
+//! | writes of imports and restores, straight to shards | `bulk` |
 
 mod agenda;
+mod bulk;
 mod commit;
 mod reads;
 mod report;
@@ -26,7 +28,7 @@ use cairn_coding::task::{Commit, Error, Stored};
 use cairn_coding::{BlockSet, Coded, Generation};
 use cairn_core::Steady;
 use cairn_pg::{OpId, Reply};
-use cairn_types::{ObjectKey, OsdId, OsdMap, PgId, PoolId};
+use cairn_types::{ObjectKey, OsdId, OsdMap, PgId, PoolId, ShardSet};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -64,6 +66,8 @@ pub enum CodingAnswer {
     Change(ShelfChange, Answer),
     /// To `Scan`.
     Versions(Vec<Stored>),
+    /// To `Scan`: a version whose state cannot be read.
+    Unreadable(ObjectKey),
     /// To `Strays`.
     Strays {
         /// The shelf that was looked at.
@@ -95,19 +99,16 @@ pub enum ShelfChange {
     RemoveShelf,
 }
 
-/// Whether the map has an OSD keep the shards with this hash on a shelf.
-pub(crate) fn keeps_shard(
-    map: &OsdMap,
-    osd: OsdId,
-    Shelf { pool, code, position }: Shelf,
-    hash: u32,
-) -> bool {
-    let Some(entry) = map.pools.get(&pool) else { return false };
-    let set = map
-        .shard_sets(PgId { pool, seed: hash }.ancestor(entry.pg_num))
+fn set_of(map: &OsdMap, Shelf { pool, code, .. }: Shelf, hash: u32) -> Option<&ShardSet> {
+    map.shard_sets(PgId { pool, seed: hash }.ancestor(map.pools.get(&pool)?.pg_num))
         .iter()
-        .find(|set| set.code.id == code);
-    set.and_then(|set| set.holders.get(usize::from(position)))
+        .find(|set| set.code.id == code)
+}
+
+/// Whether the map has an OSD keep the shards with this hash on a shelf.
+pub(crate) fn keeps_shard(map: &OsdMap, osd: OsdId, shelf: Shelf, hash: u32) -> bool {
+    set_of(map, shelf, hash)
+        .and_then(|set| set.holders.get(usize::from(shelf.position)))
         .is_some_and(|holder| holder.osds().any(|other| other == osd))
 }
 
@@ -118,6 +119,8 @@ pub(super) enum CodingOp {
     Read(Arc<Coded>),
     /// A task's change, and the result of its execution.
     Commit(Caller, Box<Commit>, Result<(), Error>),
+    /// A write whose data goes to shards.
+    Bulk(Box<bulk::BulkWrite>),
 }
 
 /// All of it is empty in a cluster without erasure coding.
@@ -200,6 +203,10 @@ impl Osd {
     pub(super) fn coding_replied(&mut self, id: OpId, reply: &Reply) -> bool {
         match (self.coding.ops.remove(&id), matches!(reply, Reply::Done(_))) {
             (Some(CodingOp::Read(coded)), true) => self.fill_answer(id, coded),
+            (Some(CodingOp::Bulk(write)), _) => {
+                self.coding.end_bulk_write(*write);
+                return false;
+            }
             (Some(CodingOp::Commit(caller, _, result)), is_done) => {
                 self.unregister(id);
                 self.reply_to(

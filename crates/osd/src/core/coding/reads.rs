@@ -111,9 +111,11 @@ impl Coding {
     }
 
     /// Notes that an operation is executed anew.
-    pub fn forget_read(&mut self, id: OpId) {
-        if !self.is_commit(id) {
-            self.ops.remove(&id);
+    pub fn forget(&mut self, id: OpId) {
+        if !self.is_commit(id)
+            && let Some(CodingOp::Bulk(write)) = self.ops.remove(&id)
+        {
+            self.end_bulk_write(*write);
         }
     }
 }

@@ -15,6 +15,7 @@ impl Osd {
             && agenda.is_some_and(|agenda| {
                 let is_folded = agenda.is_tidy || !self.conditions(map, pgid).wants_folding;
                 is_folded
+                    && agenda.basis.settled.is_some()
                     && agenda.written.0 == 0
                     && agenda.outdated().next().is_none()
                     && !agenda.passes.contains_key(&Work::Convert)

@@ -1,10 +1,10 @@
 //! The shelves of this OSD.
 
-use super::{CodingAnswer, CodingQuery, ShelfChange, keeps_shard};
+use super::{CodingAnswer, CodingQuery, ShelfChange, keeps_shard, set_of};
 use crate::core::execute::Asked;
 use crate::core::{Amount, Effect, Osd, Query, QueryAnswer, ShelfMessage, ShelfTag};
 use cairn_coding::shelf::{Answer, Request, Shelf, Verb};
-use cairn_coding::{BLOCK, BlockSet};
+use cairn_coding::{BLOCK, BlockSet, Canary};
 use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
 use cairn_types::{Epoch, ObjectKey, OsdId, OsdMap, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -56,6 +56,11 @@ fn blocks_of(request: &Request) -> usize {
         Verb::Keep(kept) => kept.len() / 512,
         Verb::Compare(_) | Verb::List(_) => 0,
     }
+}
+
+/// A target that is filled by a listing of this shelf would miss a shard whose sender does not know of it.
+fn is_outdated_put(map: &OsdMap, Request { epoch, shelf, shard, verb }: &Request) -> bool {
+    matches!(verb, Verb::Put(_)) && set_of(map, *shelf, shard.hash).is_some_and(|set| set.changed > *epoch)
 }
 
 /// A job waits for its map and its lock, then runs a query, and then perhaps a transaction.
@@ -163,7 +168,8 @@ impl Osd {
             }
             // What a former holder lacks is not lost.
             (Job::Request { request, .. }, _)
-                if !keeps_shard(map, whoami, request.shelf, request.shard.hash) =>
+                if !keeps_shard(map, whoami, request.shelf, request.shard.hash)
+                    || is_outdated_put(map, request) =>
             {
                 (request.shelf, None, Answer::Unavailable)
             }
@@ -192,7 +198,12 @@ impl Osd {
             data: blocks * BLOCK,
             index: SHARD_COPY_BYTES + SHARED_BLOCK_BYTES * (blocks + 2 * shared_blocks),
         };
-        let fits = self.fullness.fits(takes, self.peers.promised(), self.config.recovery_full);
+        let share = if Canary::FoldPricedAsWrite.is(self.config.coding_canary) {
+            self.config.failsafe_full
+        } else {
+            self.config.recovery_full
+        };
+        let fits = self.fullness.fits(takes, self.peers.promised(), share);
         match fits {
             true => self.fullness.handed_in(takes),
             false => self.peers.reclaim_room(),

@@ -7,9 +7,9 @@ use crate::object::{ReadNeeded, ReadResult};
 use cairn_coding::pass::Progress;
 use cairn_coding::shelf::{Answer, BLOCKS_MAX, Request, Verb};
 use cairn_coding::task::{Call, Context, Error, Reply, Setting, Task, Ticket};
-use cairn_coding::{Canary, Generation};
+use cairn_coding::{Canary, Coded, Generation};
 use cairn_core::Steady;
-use cairn_pg::{OpId, Version};
+use cairn_pg::{Event as PgEvent, OpId, Version};
 use cairn_types::{Epoch, ObjectKey, OsdId, PgId, SnapId};
 use cairn_wire::{BLOCK_LEN, Payload};
 use smallvec::SmallVec;
@@ -38,10 +38,14 @@ pub(super) enum Owner {
     Agenda,
     /// A client's operation, on a version with this generation.
     Op(OpId, Generation),
+    /// A client's write to shards.
+    Bulk(OpId),
 }
 
 pub(super) enum Outcome {
     Page(Progress),
+    /// The generation of a bulk write.
+    Stored(Coded),
     /// The data of an answer.
     Filled(Payload),
     /// The arguments of [`Osd::supply`].
@@ -142,7 +146,7 @@ impl Osd {
             };
             let (pgid, owner) = (running.pgid, running.owner.clone());
             let Poll::Ready(result) = state else {
-                let is_urgent = matches!(owner, Owner::Op(..));
+                let is_urgent = !matches!(owner, Owner::Agenda);
                 calls.into_iter().for_each(|(ticket, call)| {
                     self.carry_out_call(Caller { task, ticket }, pgid, is_urgent, call)
                 });
@@ -151,6 +155,7 @@ impl Osd {
             self.coding.tasks.abort(task);
             match (owner, result) {
                 (Owner::Op(id, generation), result) => self.shards_read(id, generation, result),
+                (Owner::Bulk(id), result) => self.shards_written(id, result),
                 (Owner::Agenda, Ok(Outcome::Page(progress))) => self.end_turn(pgid, Ok(progress)),
                 (Owner::Agenda, result) => {
                     self.end_turn(pgid, Err(result.err().unwrap_or(Error::Unavailable)))
@@ -171,15 +176,33 @@ impl Osd {
                 let head = group.pg.log().head();
                 return self.await_barrier((caller, pgid, head, self.now.steady));
             }
-            (Call::NewGeneration, Some(group)) => {
-                let has_epoch = !Canary::NumberWithoutEpoch.is(self.config.coding_canary);
-                let interval = if has_epoch { group.pg.info().history.same_interval_since } else { Epoch(0) };
-                let next = Generation::first(interval).max(Generation(group.generation.0 + 1));
-                group.generation = next;
-                return self.reply_to(caller, Reply::Generation(next));
+            (Call::NewGeneration, _) => return self.reply_with_generation(caller, pgid, None),
+            (Call::Limit(object), _) => {
+                let floor = self
+                    .coding
+                    .bulk_floor(&object)
+                    .filter(|_| !Canary::SweepRunningFold.is(self.config.coding_canary));
+                return self.reply_with_generation(caller, pgid, floor);
+            }
+            (Call::Suspect(object), _) => {
+                self.tell(pgid, PgEvent::Suspect(object));
+                return self.reply_to(caller, Reply::Ended(Ok(())));
             }
         };
         self.ask(pgid, Query::Coding(query.into()), Asked::Task(caller));
+    }
+
+    pub(super) fn new_generation(&mut self, pgid: PgId) -> Option<Generation> {
+        let group = self.groups.get_mut(&pgid)?;
+        let has_epoch = !Canary::NumberWithoutEpoch.is(self.config.coding_canary);
+        let interval = if has_epoch { group.pg.info().history.same_interval_since } else { Epoch(0) };
+        group.generation = Generation::first(interval).max(Generation(group.generation.0 + 1));
+        Some(group.generation)
+    }
+
+    fn reply_with_generation(&mut self, caller: Caller, pgid: PgId, known: Option<Generation>) {
+        let generation = known.or_else(|| self.new_generation(pgid));
+        self.reply_to(caller, generation.map_or(Reply::Ended(Err(Error::Unavailable)), Reply::Generation));
     }
 
     /// Polls, so that writes pay nothing for it.
@@ -196,6 +219,12 @@ impl Osd {
         let reply = match answer {
             Some(CodingAnswer::Answer(answer)) => Reply::Answer(answer),
             Some(CodingAnswer::Versions(page)) => Reply::Versions(page),
+            Some(CodingAnswer::Unreadable(object))
+                if let Some(running) = self.coding.tasks.running.get(&caller.task) =>
+            {
+                self.tell(running.pgid, PgEvent::Suspect(object));
+                Reply::Ended(Err(Error::Overtaken))
+            }
             _ => Reply::Ended(Err(Error::Unavailable)),
         };
         self.reply_to(caller, reply);

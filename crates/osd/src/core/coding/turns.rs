@@ -10,7 +10,7 @@ use cairn_coding::shelf::start_of;
 use cairn_coding::task::Error;
 use cairn_core::Steady;
 use cairn_mon_api::{PgCommand, Request, ShardsDone};
-use cairn_types::{Holder, OsdMap, PgId, PoolId, Pressure, ShardSet, Timestamp};
+use cairn_types::{Epoch, Holder, OsdMap, PgId, PoolId, Pressure, ShardSet, Timestamp};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -37,8 +37,8 @@ const ALLOWANCE_MAX: i64 = 64 << 20;
 #[derive(Clone, Copy)]
 pub(super) struct Conditions {
     pub wants_folding: bool,
-    may_change: bool,
-    is_urgent: bool,
+    pub may_change: bool,
+    pub is_urgent: bool,
     cold_before: Option<Timestamp>,
 }
 
@@ -59,14 +59,16 @@ impl Coding {
 }
 
 impl Osd {
-    fn basis(&self, pgid: PgId) -> Option<Basis> {
+    pub(super) fn basis(&self, pgid: PgId) -> Option<Basis> {
         let map = self
             .maps
             .current()
             .filter(|map| self.is_up() && self.leads(pgid) && map.shards.contains_key(&pgid))?;
-        let settled = self.groups.get(&pgid)?.pg.settled()?;
+        let pg = &self.groups.get(&pgid)?.pg;
+        let is_hasty = Canary::SweepUnfoundObject.is(self.config.coding_canary) && pg.is_serving();
         Some(Basis {
-            settled,
+            interval: pg.info().history.same_interval_since,
+            settled: pg.settled().or(is_hasty.then(Default::default)),
             sets: map.shard_sets(pgid).to_vec(),
             code: map.pools.get(&pgid.pool)?.coding.code,
         })
@@ -92,7 +94,9 @@ impl Osd {
             let least = if is_urgent { usize::from(set.code.data) + 1 } else { set.code.width() };
             // A target would miss the new generation.
             let is_moving = set.has_target() && !Canary::FoldDuringMove.is(self.config.coding_canary);
-            !is_moving && complete >= least && set.serving(map).count() == complete
+            let are_up =
+                set.serving(map).count() == complete || Canary::SkipPosition.is(self.config.coding_canary);
+            !is_moving && complete >= least && are_up
         };
         Conditions {
             wants_folding: coding.code.is_some()
@@ -140,13 +144,7 @@ impl Osd {
                             work,
                         )
                     };
-                    due.extend(
-                        agenda
-                            .passes
-                            .iter()
-                            .filter(|(_, pass)| pass.not_before <= now)
-                            .map(|(work, pass)| (rank(*work, pass), *pgid)),
-                    );
+                    due.extend(agenda.due(now).map(|(work, pass)| (rank(*work, pass), *pgid)));
                 }
             }
         }
@@ -158,8 +156,11 @@ impl Osd {
             }
         }
         if !led.is_empty() {
-            let has_work =
-                |agenda: &Agenda| !agenda.passes.is_empty() || now.ms_since(agenda.written.1) < LOOK_MS.1;
+            let has_work = |agenda: &Agenda| {
+                agenda.basis.settled.is_none()
+                    || !agenda.passes.is_empty()
+                    || now.ms_since(agenda.written.1) < LOOK_MS.1
+            };
             let is_busy = ready.len() < led.len() || self.coding.agendas.values().any(has_work);
             self.coding.turn_by(now.next_round_ms(if is_busy { LOOK_MS.0 } else { LOOK_MS.1 }));
         }
@@ -176,6 +177,7 @@ impl Osd {
             agenda.rebase(basis, pg, now);
         }
         agenda.follow(pg, now);
+        agenda.plan_rebuild(now);
 
         let rest_ms = pg
             .info()
@@ -207,6 +209,13 @@ impl Osd {
         if !agenda.news.0.is_empty() && agenda.news.1 <= now {
             agenda.news.1 = now.plus_ms(REPEAT_MS);
             for (code, filled) in agenda.news.0.clone() {
+                let filled = filled.map(|since| {
+                    if Canary::EndMoveWithoutSince.is(self.config.coding_canary) {
+                        Epoch(u32::MAX)
+                    } else {
+                        since
+                    }
+                });
                 self.ask_monitors(Request::Pg(PgCommand::Shards(ShardsDone {
                     from,
                     pg: pgid,
@@ -226,7 +235,11 @@ impl Osd {
             let conditions = self.conditions(map, *pgid);
             let is_stuck =
                 agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures > STUCK_FAILURES);
-            if conditions.wants_folding && conditions.may_change && !is_stuck {
+            if conditions.wants_folding
+                && conditions.may_change
+                && !is_stuck
+                && agenda.basis.settled.is_some()
+            {
                 let (own, waiting) = (
                     u128::from(agenda.counted.stat.coded_bytes + agenda.counted.foldable_bytes),
                     u128::from(agenda.backlog()),
@@ -288,6 +301,7 @@ impl Osd {
             let page = match (work, objects.first()) {
                 (Work::Repair, Some(object)) => pass::repair_object(&cx, object, seed).await,
                 (Work::Release | Work::Repair, _) => pass::release(&cx, &objects).await,
+                (Work::Rebuild, _) => cairn_coding::fill_targets(&cx, after, bits).await,
                 (Work::Reconcile, _) => pass::reconcile(&cx, after, bits).await,
                 (Work::Convert, _) => pass::convert(&cx, after, policy, may_change).await,
                 (Work::Scrub, _) => pass::scrub(&cx, after, seed).await,
@@ -319,8 +333,12 @@ impl Osd {
                     100
                 }
             }
-            Work::Reconcile if has_clients && is_degraded => u64::from(self.config.restore_pause_percent),
-            Work::Reconcile | Work::Scrub if has_clients => 100 * u64::from(self.config.recovery_pause),
+            Work::Reconcile | Work::Rebuild if has_clients && is_degraded => {
+                u64::from(self.config.restore_pause_percent)
+            }
+            Work::Reconcile | Work::Rebuild | Work::Scrub if has_clients => {
+                100 * u64::from(self.config.recovery_pause)
+            }
             _ => 0,
         };
         // A page that has waited for a dead peer has not loaded anything.
@@ -349,6 +367,6 @@ impl Osd {
         self.coding
             .agendas
             .get(&pgid)
-            .is_some_and(|agenda| matches!(agenda.task, Some((_, Work::Reconcile, _))))
+            .is_some_and(|agenda| matches!(agenda.task, Some((_, Work::Reconcile | Work::Rebuild, _))))
     }
 }

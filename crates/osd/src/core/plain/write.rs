@@ -32,6 +32,7 @@ fn execute<'a>(
         && state.lost().is_empty()
         && request.snaps.ids.first().is_none_or(|newest| newest.0 <= before.snap_seq)
         && !request.flags.contains(OpFlags::FULL_TRY)
+        && !request.flags.contains(OpFlags::BULK)
         && !op.follows_refused;
     is_plain.then_some(())?;
 

@@ -1,0 +1,242 @@
+//! Erasure coding in states that random faults rarely reach.
+
+mod script;
+
+use super::client::named;
+use crate::plan::{Deed, Proc};
+use crate::shape::Shape;
+use cairn_coding::Canary as Bug;
+use cairn_mon_api::{ClusterCommand, Request};
+use cairn_store::Edit;
+use cairn_types::{OsdFlag, OsdId};
+use script::{MONITOR, OSDS, holds, shape};
+use std::time::Duration;
+
+const CHUNK: u64 = 16 << 10;
+
+#[test]
+fn shards_are_rebuilt_below_min_size_and_stay_shared() {
+    holds(shape(), &[], |world| {
+        // More shards than one listing has.
+        (0..3).try_for_each(|object| world.write(object, 0, 192))?;
+        for block in 0..44 {
+            world.snapshot()?;
+            (0..3).try_for_each(|object| world.write(object, block << 12, 4))?;
+        }
+        world.set_code(4, 2)?;
+        let (replicas, holders) = (world.replicas(), world.mere_holders());
+        let position = holders[0].0;
+        let shared = |world: &mut super::World| -> u64 {
+            let (osd, shelf, shards) = world.shelf(position);
+            let pairs = shards.windows(2).filter(|pair| pair[0].name == pair[1].name);
+            pairs
+                .flat_map(|pair| {
+                    world.store(osd).shared_extents(shelf, &pair[1], &pair[0], &[(0, 3 * CHUNK)]).unwrap()
+                })
+                .map(|(_, len)| len)
+                .sum()
+        };
+        let before = shared(world);
+        world.deed(&Deed::MinSize(3));
+        world.kill(replicas[1])?;
+        world.begin_rebuild(holders[0])?;
+        world.until_rebuilt(position)?;
+        assert!(!world.pg_on(replicas[0]).is_serving());
+        assert_eq!((world.shelf(position).2.len(), shared(world)), (135, before));
+
+        holders[1..3].iter().try_for_each(|(_, osd)| world.kill(*osd))?;
+        world.start(Proc::Osd(replicas[1]));
+        world.verify()
+    });
+}
+
+#[test]
+fn an_unfound_object_keeps_its_shards_and_gets_them_rebuilt() {
+    holds(shape(), &[Bug::SweepUnfoundObject], |world| {
+        let no_recover = |on| Request::Cluster(ClusterCommand::Flag { flag: OsdFlag::NoRecover, on });
+        let primary = world.replicas()[0];
+        world.write(0, 0, 64)?;
+        world.kill(primary)?;
+        for deed in [Deed::Out(primary), Deed::MinSize(1), Deed::Code(Some((2, 4)), false)] {
+            world.deed(&deed);
+        }
+        world.write(1, 0, 64)?;
+        world.wait(10)?;
+        let (replicas, lost) = (world.replicas(), world.mere_holders()[0]);
+        world.demand(no_recover(true));
+        world.deed(&Deed::In(primary));
+        world.wait(1)?;
+        world.start(Proc::Osd(primary));
+        world.wait(10)?;
+        replicas.iter().try_for_each(|osd| world.kill(*osd))?;
+        world.demand(no_recover(false));
+        world.until("objects are unfound", |world| world.pg_on(primary).unfound_count() > 0)?;
+
+        world.begin_rebuild(lost)?;
+        world.until_rebuilt(lost.0)?;
+        (world.shelf(lost.0).2.len() == 2).then_some(()).ok_or("a shard is missing")?;
+        replicas.iter().for_each(|osd| world.start(Proc::Osd(*osd)));
+        world.verify()
+    });
+}
+
+#[test]
+fn a_late_report_does_not_end_a_newer_rebuild() {
+    holds(shape(), &[Bug::EndMoveWithoutSince], |world| {
+        world.write(0, 0, 64)?;
+        world.set_code(3, 2)?;
+        let (host, holders, stored) =
+            (world.host_of(Proc::Osd(world.replicas()[0])), world.mere_holders(), world.shards_stored);
+        world.begin_rebuild(holders[0])?;
+        world.until("the shard is being stored", |world| world.shards_stored > stored)?;
+        let until = world.now() + Duration::from_secs(2);
+        world.network.clog(host, MONITOR, until);
+        world.network.clog(MONITOR, host, until + Duration::from_millis(300));
+        world.wait(1)?;
+        world.begin_rebuild(holders[1])?;
+        world.until_rebuilt(holders[1].0)?;
+        (world.shelf(holders[1].0).2.len() == 1).then_some(()).ok_or("a complete holder is empty".into())
+    });
+}
+
+#[test]
+fn lost_blocks_stay_errors_and_let_a_code_be_retired() {
+    for code in [None, Some((2, 2))] {
+        holds(shape(), &[], |world| {
+            world.write(0, 0, 128)?;
+            world.set_code(4, 1)?;
+            let lost = world.mere_holders()[..2].to_vec();
+            lost.iter().for_each(|(_, osd)| world.replace_disk(*osd));
+            world.deed(&Deed::Code(code, false));
+            world.until("the code is retired", |world| {
+                world.map().shard_sets(world.pgid()).iter().all(|set| set.code.data != 4)
+            })?;
+            for chunk in 0..8 {
+                let read = world.read(0, chunk * CHUNK, CHUNK);
+                match lost.iter().any(|(position, _)| *position as u64 == chunk % 4) {
+                    true => assert!(read.unwrap_err().contains(&format!("{:?}", cairn_wire::ErrorCode::IO))),
+                    false => read?,
+                }
+            }
+            assert!(world.pg_on(world.replicas()[0]).info().history.is_inconsistent());
+            world.write(0, 0, 128)?;
+            world.until_at_rest()?;
+            world.verify()
+        });
+    }
+}
+
+#[test]
+fn a_fold_has_a_damaged_replica_repaired() {
+    holds(shape(), &[], |world| {
+        let (primary, data) = (world.replicas()[0], world.random(64));
+        world.write_as(false, 0, 0, data.clone())?;
+        world.store(primary).request_checkpoint();
+        world.wake_store(primary);
+        world.wait(2)?;
+        world.osds[&primary].disk.rot_block(&data[..4_096]);
+        world.set_code(4, 2)?;
+        assert_eq!(world.shelf(0).2.len(), 1);
+        world.verify()
+    });
+}
+
+#[test]
+fn bulk_writes_go_straight_to_shards_unless_a_holder_hangs() {
+    holds(shape(), &[Bug::SweepRunningFold, Bug::SweepNewerEpoch], |world| {
+        world.set_code(3, 2)?;
+        let (pgid, replica, slow) = (world.pgid(), world.replicas()[1], world.mere_holders()[0].1);
+        world.osds.get_mut(&slow).unwrap().disk.slow_us = 10_000;
+        let write = |world: &mut super::World, step: u64| {
+            let data = world.random(40);
+            world.write_as(true, 0, (step * 7 % 38) << 12, data)?;
+            Ok::<_, String>(
+                world.store(replica).extents(pgid, &named(pgid.pool, "disk.0".into()), 0, u64::MAX).unwrap(),
+            )
+        };
+        for step in 0..40 {
+            write(world, step)?.is_empty().then_some(()).ok_or("a replica has got the data")?;
+        }
+        world.verify()?;
+        world.until_at_rest()?;
+
+        world.osds.get_mut(&slow).unwrap().disk.hangs = true;
+        let since = world.now();
+        for step in 0..10 {
+            assert!(!write(world, step)?.is_empty());
+        }
+        assert!(world.now().since(since) < Duration::from_secs(6));
+        world.disk_answers(slow);
+        world.until_at_rest()?;
+        world.verify()
+    });
+}
+
+#[test]
+fn a_scrub_repairs_wrong_parity() {
+    holds(Shape { scrubs: true, ..shape() }, &[Bug::ScrubSkipsParity], |world| {
+        world.write(0, 0, 64)?;
+        world.set_code(4, 2)?;
+        let ((osd, shelf, shards), (first, ..)) = (world.shelf(4), world.shelf(0));
+        world.tamper(
+            osd,
+            (shelf, &shards[0]),
+            Edit::Write { offset: 0, data: vec![7; 4_096].into(), checksums: None },
+        )?;
+        world.wait(80)?;
+        world.kill(first)?;
+        world.verify()
+    });
+}
+
+#[test]
+fn an_absent_shard_is_decoded() {
+    holds(shape(), &[Bug::AbsentShardIsZeros], |world| {
+        world.write(0, 0, 64)?;
+        world.set_code(4, 2)?;
+        let (osd, shelf, shards) = world.shelf(0);
+        world.osds.get_mut(&osd).unwrap().hurt = true;
+        world.tamper(osd, (shelf, &shards[0]), Edit::Remove)?;
+        world.verify()
+    });
+}
+
+#[test]
+fn blocks_with_one_checksum_are_not_shared() {
+    holds(shape(), &[Bug::EqualChecksumIsEqual], |world| {
+        let mut block = world.random(4);
+        world.write_as(false, 0, 0, block.clone())?;
+        world.snapshot()?;
+        // The polynomial of CRC-32.
+        block.iter_mut().zip([0x41, 0x06, 0x71, 0xdb, 0x01]).for_each(|(byte, term)| *byte ^= term);
+        world.write_as(false, 0, 0, block)?;
+        world.set_code(4, 2)?;
+        world.verify()
+    });
+}
+
+#[test]
+fn a_cluster_that_refuses_writes_still_folds() {
+    holds(Shape { data_bytes: 16 << 20, ..shape() }, &[Bug::FoldPricedAsWrite], |world| {
+        world.write(0, 0, 192)?;
+        let host = cairn_osd::persist::HOST;
+        for osd in (0..OSDS.into()).map(OsdId) {
+            while let Some(usage) = world.osds.get_mut(&osd).unwrap().disk.usage()
+                && let left @ 4_096.. =
+                    (usage.data.total_bytes * 972 / 1_000).saturating_sub(usage.data.used_bytes)
+            {
+                let data = vec![1; left.min(1 << 20) as usize / 4_096 * 4_096].into();
+                world.tamper(
+                    osd,
+                    (host, &named(host.pool, format!("ballast.{left}"))),
+                    Edit::Write { offset: 0, data, checksums: None },
+                )?;
+            }
+        }
+        world.wait(10)?;
+        assert!(world.write(1, 0, 4).is_err());
+        world.set_code(4, 2)?;
+        assert_eq!(world.shelf(0).2.len(), 1);
+        Ok(())
+    });
+}
