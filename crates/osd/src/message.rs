@@ -8,6 +8,7 @@ mod coding;
 
 pub use coding::{PeerCodedWrite, PeerShelf};
 
+use crate::core::Durables;
 use crate::core::{Amount, Credit, Lease, PeerMessage, Received};
 use crate::core::{Durable, Inline, WriteHeader};
 use crate::object::{self, ANSWER_LEN_MAX, BadChange};
@@ -18,6 +19,7 @@ use cairn_pg::{
 use cairn_store::Transaction;
 use cairn_store::limits::RECORD_BYTES_MAX;
 use cairn_types::{EntityAddr, Epoch, ObjectId, OsdReport, PgId, ShardId, SnapId};
+use cairn_wire::flat::Flat;
 use cairn_wire::op::{
     OBJECT_LEN_MAX, OBJECT_NAME_LEN_MAX, OMAP_KEY_LEN_MAX, OpOutput, OpReply, OpResult, Ping, Pong,
 };
@@ -103,7 +105,6 @@ pub struct PeerWrite {
 
 cairn_wire::flat! {
     PeerWrite { seq, header }
-    PeerDurable { seq, writes }
     Durable { pgid, epoch, version }
 }
 
@@ -136,7 +137,32 @@ pub struct PeerDurable {
     /// Number of the message on the client lane of this link.
     pub seq: u64,
     /// At most [`Durable::COUNT_MAX`].
-    pub writes: Vec<Durable>,
+    #[serde(serialize_with = "serialize_writes", deserialize_with = "deserialize_writes")]
+    pub writes: Durables,
+}
+
+fn serialize_writes<S: serde::Serializer>(writes: &[Durable], to: S) -> Result<S::Ok, S::Error> {
+    writes.serialize(to)
+}
+
+fn deserialize_writes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Durables, D::Error> {
+    Vec::deserialize(from).map(Durables::from_vec)
+}
+
+impl Flat for PeerDurable {
+    fn put(&self, out: &mut &mut [u8]) -> Option<()> {
+        self.seq.put(out)?;
+        (self.writes.len() as u64).put(out)?;
+        self.writes.iter().try_for_each(|write| write.put(out))
+    }
+
+    fn take(input: &mut &[u8]) -> Option<PeerDurable> {
+        let (seq, mut writes) = (u64::take(input)?, Durables::new());
+        for _ in 0..u64::take(input).filter(|count| *count <= Durable::COUNT_MAX as u64)? {
+            writes.push(Durable::take(input)?);
+        }
+        Some(PeerDurable { seq, writes })
+    }
 }
 
 impl PeerDurable {
@@ -653,7 +679,7 @@ cairn_wire::kinds! {
     102 PeerWrite, version 1, oldest 1, "peer-write", sample PeerWrite { seq: 18, header: sample_write() };
     103 PeerDurable, version 1, oldest 1, "peer-durable", sample PeerDurable {
         seq: 19,
-        writes: vec![Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }],
+        writes: smallvec::smallvec![Durable { pgid: sample_write().pgid, epoch: Epoch(9), version: sample_write().order.version }],
     };
     104 PeerCodedWrite, version 1, oldest 1, "peer-coded-write", sample PeerCodedWrite {
         write: PeerWrite { seq: 20, header: sample_write() },

@@ -216,8 +216,10 @@ fn a_plain_write_is_checked_like_its_general_form() {
     };
     let data = Payload::of(0, vec![5; 4096].into()).segments()[0].clone();
     let write = |header| PeerMessage::Write { seq: 9, header, data: data.clone(), coded: None };
-    let durable =
-        |count| PeerMessage::Durable { seq: 9, writes: vec![Durable { pgid: PG, epoch, version }; count] };
+    let durable = |count| PeerMessage::Durable {
+        seq: 9,
+        writes: vec![Durable { pgid: PG, epoch, version }; count].into(),
+    };
     for message in [write(good), group(good.to_message(data.clone(), None).body), durable(Durable::COUNT_MAX)]
     {
         assert_eq!(from_frame(Lane::Client, to_frame(message.clone()).unwrap()).unwrap(), message);

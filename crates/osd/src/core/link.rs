@@ -68,7 +68,9 @@ fn numbered(message: &PeerMessage, seq: u64) -> PeerMessage {
         PeerMessage::Write { ref header, ref data, ref coded, .. } => {
             PeerMessage::Write { seq, header: *header, data: data.clone(), coded: coded.clone() }
         }
-        PeerMessage::Durable { ref writes, .. } => PeerMessage::Durable { seq, writes: writes.clone() },
+        PeerMessage::Durable { ref writes, .. } => {
+            PeerMessage::Durable { seq, writes: super::Durables::from_slice(writes) }
+        }
         PeerMessage::Group { pgid, ref message, .. } => {
             PeerMessage::Group { seq, pgid, message: message.clone() }
         }

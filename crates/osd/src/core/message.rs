@@ -42,6 +42,9 @@ pub struct Durable {
     pub version: cairn_pg::Version,
 }
 
+/// The replies in one message. Most have few.
+pub type Durables = smallvec::SmallVec<[Durable; 4]>;
+
 impl Durable {
     /// Most of them in one message.
     pub const COUNT_MAX: usize = 256;
@@ -119,7 +122,7 @@ pub enum PeerMessage {
         /// As in [`PeerMessage::Group`].
         seq: u64,
         /// The replies, in order.
-        writes: Vec<Durable>,
+        writes: Durables,
     },
     /// A request for shards, or its answer. From level 3.
     Shelf {

@@ -82,7 +82,7 @@ pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
-pub use message::{Durable, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
+pub use message::{Durable, Durables, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
 pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
 pub use superblock::{Incarnations, Superblock};
 

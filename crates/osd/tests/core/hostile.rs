@@ -51,7 +51,7 @@ pub fn garble_message(rng: &mut Rng, message: &PeerMessage) -> Option<PeerMessag
         PeerMessage::Durable { seq, writes } => {
             return checked(PeerMessage::Durable {
                 seq: *seq,
-                writes: garble(writes, |bound| rng.below(bound))?,
+                writes: garble(&writes.to_vec(), |bound| rng.below(bound))?.into(),
             });
         }
         _ => return None,
