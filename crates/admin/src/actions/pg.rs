@@ -157,7 +157,11 @@ impl Scrubbed {
             self.copies.push(Damaged { osd: copy.osd.map(|osd| osd.0), namespace, name });
         }
         for copy in status.copies.iter().filter(|copy| copy.osd.is_none()).take(LOST_OBJECTS_MAX) {
-            let snapshots = image::lost_snapshots(pool, &copy.object).await?;
+            let snapshots = match image::lost_snapshots(pool, &copy.object).await {
+                // The image has lost its header, too. The list of objects still has this one.
+                Err(image::ImageError::Op(error)) if error.is_not_found() => continue,
+                snapshots => snapshots?,
+            };
             for part in image::lost_parts(pool, &copy.object).await? {
                 let (pool, image, snapshot_id) =
                     (part.image.pool, part.image.image, part.snap.map(|snap| snap.0));
