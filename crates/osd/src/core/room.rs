@@ -127,7 +127,13 @@ impl Osd {
         if claim != Claim::Write && takes.data == 0 && self.config.pg.canary(Canary::DiscardsAreFree) {
             return None;
         }
-        self.claim(id, takes, claim)
+        let pool = op.pgid.pool;
+        match self.claim(id, takes, claim) {
+            Some(ErrorCode::NOSPC) if claim == Claim::Write && self.is_folding_for_room(pool) => {
+                Some(ErrorCode::BUSY)
+            }
+            code => code,
+        }
     }
 
     /// Error for an operation that changes nothing, if not even its entry in the log fits.

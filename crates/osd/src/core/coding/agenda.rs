@@ -77,6 +77,8 @@ pub(super) struct Agenda {
     pub lost: CodingStat,
     /// Bulk writes go to replicas until then.
     pub bulk_from: Steady,
+    /// When a fold has last taken data from the replicas.
+    pub freed_at: Option<Steady>,
     /// What the monitors must hear, as in [`cairn_mon_api::ShardsDone`], and when they are told again.
     pub news: (BTreeMap<u16, Option<Epoch>>, Steady),
 }
@@ -97,6 +99,7 @@ impl Agenda {
             is_tidy: false,
             lost: CodingStat::default(),
             bulk_from: now,
+            freed_at: None,
             news: Default::default(),
         }
     }
@@ -216,6 +219,7 @@ impl Agenda {
             return;
         };
         self.is_unswept |= page.is_unswept;
+        self.freed_at = (page.folded_bytes > 0).then_some(now).or(self.freed_at);
         page.stat.lost.iter().for_each(|image| self.lost.note_lost(image));
         (pass.not_before, pass.failures) = (until, 0);
         pass.sum.append(page);

@@ -10,7 +10,7 @@ use cairn_coding::shelf::start_of;
 use cairn_coding::task::Error;
 use cairn_core::Steady;
 use cairn_mon_api::{PgCommand, Request, ShardsDone};
-use cairn_types::{Epoch, Holder, OsdMap, PgId, PoolId, Pressure, ShardSet, Timestamp};
+use cairn_types::{Epoch, Holder, OsdMap, PgId, PoolFlag, PoolId, Pressure, ShardSet, Timestamp};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -32,6 +32,8 @@ const REPEAT_MS: u64 = 2_000;
 /// What clients may write to a throttled pool besides half of what is folded, and the most that they can save up.
 const TRICKLE_BYTES_PER_MS: u64 = 1 << 10;
 const ALLOWANCE_MAX: i64 = 64 << 20;
+/// Milliseconds until the monitors know of the space that a fold has freed.
+const FREED_KNOWN_MS: u64 = 15_000;
 
 /// What the map and the disk let a PG do.
 #[derive(Clone, Copy)]
@@ -110,6 +112,22 @@ impl Osd {
                 .compress_after_s
                 .map(|seconds| Timestamp(self.now.wall.0.saturating_sub(1_000 * u64::from(seconds)))),
         }
+    }
+
+    /// Whether a write that finds no room should wait for folding. Without writes, that ends.
+    pub(in crate::core) fn is_folding_for_room(&self, pool: PoolId) -> bool {
+        let is_within_quota =
+            |map: &OsdMap| map.pools.get(&pool).is_some_and(|pool| !pool.flags.has(PoolFlag::Full));
+        let Some(map) = self.maps.current().filter(|map| is_within_quota(map)) else { return false };
+        self.coding.agendas.range(PgId { pool, seed: 0 }..=PgId { pool, seed: u32::MAX }).any(
+            |(pgid, agenda)| {
+                let Conditions { wants_folding, may_change, .. } = self.conditions(map, *pgid);
+                let has_pass =
+                    agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures <= STUCK_FAILURES);
+                agenda.freed_at.is_some_and(|at| self.now.steady.ms_since(at) < FREED_KNOWN_MS)
+                    || has_pass && wants_folding && may_change && agenda.basis.settled.is_some()
+            },
+        )
     }
 
     pub(super) fn give_turns(&mut self) {

@@ -216,7 +216,7 @@ fn blocks_with_one_checksum_are_not_shared() {
 }
 
 #[test]
-fn a_cluster_that_refuses_writes_still_folds() {
+fn a_full_cluster_folds_and_its_writers_wait_for_that() {
     holds(Shape { data_bytes: 16 << 20, ..shape() }, &[Bug::FoldPricedAsWrite], |world| {
         world.write(0, 0, 192)?;
         let host = cairn_osd::persist::HOST;
@@ -235,8 +235,13 @@ fn a_cluster_that_refuses_writes_still_folds() {
         }
         world.wait(10)?;
         assert!(world.write(1, 0, 4).is_err());
-        world.set_code(4, 2)?;
-        assert_eq!(world.shelf(0).2.len(), 1);
+        world.osds.values_mut().for_each(|node| node.disk.slow_us = 20_000);
+        world.deed(&Deed::Code(Some((4, 2)), false));
+        world.until("a fold has begun", |world| world.shards_stored > 0)?;
+        world.write(1, 0, 4)?;
+        // Folding makes no room for this.
+        let refused = (0..8).try_for_each(|part| world.write(2, part << 17, 128)).unwrap_err();
+        assert!(refused.contains(&format!("{:?}", cairn_wire::ErrorCode::NOSPC)), "{refused}");
         Ok(())
     });
 }
