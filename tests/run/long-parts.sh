@@ -8,6 +8,7 @@ part hostile 20 "10 million damaged messages of each kind"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
 part coded 3 "simulated clusters whose erasure code changes, and that then lose disks, on fresh seeds"
+part folding 1 "a full pool of the previous release is coded and unfolded under native, librbd and Linux clients"
 part paths 3 "simulated clusters with the short path on, off and at random, on fresh seeds"
 part counts 1 "the instructions of a read and a write, against their limits"
 part partial 4 "simulated clusters that must serve during a partial fault of the network, on fresh seeds"
@@ -54,7 +55,7 @@ build_release() (
   mv target/release/cairn "$program"
 )
 
-declare -A old_release=([upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
+declare -A old_release=([folding]=7ccfd938 [upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
 
 # Builds what a part runs. That does not count towards its time.
 prepare() {
@@ -62,7 +63,7 @@ prepare() {
   case $1 in
     counts) cargo build --release --locked -p counts ;;
     clusters | coded | paths | partial | ageing) cargo build --release --locked -p sim ;;
-    guest | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
+    guest | folding | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
     thrasher) prepare guest && prepare cores ;;
     processes) cargo test --no-run --quiet --release -p cairn --test cluster --all-features --locked ;;
     *) cargo test --no-run --quiet --workspace --all-features --locked ;;
@@ -125,6 +126,7 @@ run_round() {
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;
     ceph:*) tests/run/ceph "$(turn python import_export diff test_lock_fence libvirt)" ;;
+    folding:*) CAIRN_OLD_PROGRAM=${CAIRN_OLD_PROGRAM:-$(cached_release "${old_release[$1]}")} tests/run/folding ;;
     openstack:*) tests/run/openstack ;;
     ceph-faults:*) ignored 'test(/^ceph_failures::/)' --no-capture ;;
     ceph-mixed:*) CAIRN_MIXED_SEED=$seed CAIRN_MIXED_SEEDS=10 ignored 'test(/^ceph_mixed::/)' ;;
