@@ -38,7 +38,7 @@ const LOADS: [Load; 3] = [
         len: 4 << 10,
         batch: 16,
         ops: 4096,
-        limits: [9.8 + CHECKS, 2.75],
+        limits: [9.1 + CHECKS, 2.75],
     },
     Load { name: "read-4k", is_write: false, len: 4 << 10, batch: 16, ops: 4096, limits: [6.5, 1.0] },
     Load {
@@ -47,7 +47,7 @@ const LOADS: [Load; 3] = [
         len: 64 << 10,
         batch: 1,
         ops: 512,
-        limits: [52.0 + CHECKS, 9.3],
+        limits: [46.5 + CHECKS, 9.3],
     },
 ];
 
