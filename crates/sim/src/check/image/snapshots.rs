@@ -33,6 +33,8 @@ pub struct History {
     current: Option<Rollback>,
     /// End of the last rollback.
     ended: Option<Instant>,
+    /// The latest holder that has changed the image.
+    holder: u64,
 }
 
 impl History {
@@ -76,9 +78,17 @@ impl Images {
     /// Records that the owner of the lock changes an image. If there was a rollback, it has ended.
     pub(super) fn used(&mut self, image: &str, holder: u64, at: Instant) {
         let Some(history) = self.histories.get_mut(image) else { return };
+        history.holder = history.holder.max(holder);
         if let Some(rollback) = history.current.take_if(|rollback| rollback.holder < holder) {
             history.rollbacks.push(rollback.to);
             history.ended = Some(at);
+        }
+    }
+
+    /// Records that the header names a rollback. That of a clone may change no object, and yet show more of its parent.
+    pub fn rollback_begun(&mut self, image: &str, to: SnapId, holder: u64) {
+        if self.histories.get(image).is_none_or(|history| history.holder <= holder) {
+            self.rollback_sent(image, to, holder);
         }
     }
 

@@ -29,6 +29,8 @@ pub enum Touch {
     Lock(String),
     /// Adds a snapshot.
     Snapshot(SnapKey),
+    /// Begins a rollback.
+    RollsBack { to: SnapKey, holder: u64 },
     /// Ends a rollback.
     RolledBack { image: String, holder: u64 },
     /// Reads or changes a data object.
@@ -56,6 +58,12 @@ fn added(op: &Op) -> Option<(String, SnapId)> {
     let mut input = call(op, "rbd", "snapshot_add")?;
     let name = String::from_utf8(input.bytes().ok()?.to_vec()).ok()?;
     Some((name, SnapId(input.u64().ok()?)))
+}
+
+fn rollback_target(op: &Op) -> Option<SnapId> {
+    let OpKind::OmapSet { entries } = &op.kind else { return None };
+    let (_, snap) = entries.iter().find(|(key, _)| key == ROLLBACK)?;
+    Reader::new(snap).u64().ok().map(SnapId)
 }
 
 fn ends_rollback(op: &Op) -> bool {
@@ -95,6 +103,9 @@ impl World {
             }
             if begins_removal(ops) {
                 self.checks.images.removal_sent(&image);
+            }
+            if let Some(snap) = ops.iter().find_map(rollback_target) {
+                return Touch::RollsBack { to: (image, snap), holder };
             }
             if ops.iter().any(ends_rollback) {
                 return Touch::RolledBack { image, holder };
@@ -163,6 +174,9 @@ impl World {
                 }
             }
             (Touch::Snapshot(snap), Ok(_)) => self.checks.images.snapshot_made(&snap, now),
+            (Touch::RollsBack { to, holder }, Ok(_)) => {
+                self.checks.images.rollback_begun(&to.0, to.1, holder)
+            }
             (Touch::RolledBack { image, holder }, Ok(_)) => {
                 self.checks.images.rollback_ended(&image, holder, now);
             }
