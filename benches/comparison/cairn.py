@@ -1,4 +1,4 @@
-"""A cluster of cairn with three OSDs and the pool `p`."""
+"""A cluster of cairn with the pool `p`."""
 
 import contextlib
 import json
@@ -10,12 +10,12 @@ from machine import WORK, Failure, background, fill_holes, run, wait_for
 class Cairn:
     """On loopback. Recoveries concern osd.2."""
 
-    def __init__(self, name, program, osd_mib, has_read_cache):
+    def __init__(self, name, program, osds, osd_mib, has_read_cache):
         self.name, self.program, self.osd_size = name, program, f"{osd_mib}MiB"
-        self.has_read_cache = has_read_cache
+        self.osds, self.has_read_cache = osds, has_read_cache
         self.new_osd = ["--no-encryption"] if name == "plain" else []
         self.start()
-        for osd in range(3):
+        for osd in range(osds):
             self.prepare(osd)
         self.run("pool", "rm", "vms", "--confirm", "vms")
         self.run("pool", "create", "p", "--pg-num", 32)
@@ -24,10 +24,17 @@ class Cairn:
         if "balancer" in self.run("--help"):
             self.run("balancer", "off")
             self.run("pool", "set", "p", "autoscale", "false")
+        if name == "coded":
+            self.run("pool", "set", "p", "coding", "4+2")
+            self.run("pool", "set", "p", "coding_eager", "on")
         wait_for("clean PGs", self.is_clean)
 
+    def wait_until_folded(self) -> None:
+        """Reads are then cold, and no other system is measured beside a fold."""
+        wait_for("the end of folding", lambda: "is done" in self.run("df"), every=1)
+
     def start(self):
-        self.local(0, "up", "--detach", "--mons", 1, "--osd-size", self.osd_size, *self.new_osd)
+        self.local(0, "up", "--detach", "--mons", 1, "--osds", self.osds, "--osd-size", self.osd_size, *self.new_osd)
 
     def prepare(self, osd: int) -> None:
         """Restarts an OSD with the chosen settings, on a file that is written in full like those of the peers."""

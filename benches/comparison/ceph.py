@@ -23,16 +23,17 @@ def admin_socket(osd):
     return connection
 
 
-def ask_osds(prefix, **arguments):
+def ask_osds(count, prefix, **arguments):
     """`ceph daemon` would take a tenth of a second of CPU time for each answer."""
-    for osd in range(3):
+    for osd in range(count):
         with admin_socket(osd) as connection, connection.makefile("rb") as answer:
             connection.sendall(json.dumps({"prefix": prefix, "format": "json", **arguments}).encode() + b"\0")
             yield json.loads(answer.read(int.from_bytes(answer.read(4), "big")))
 
 
 class Ceph:
-    def __init__(self):
+    def __init__(self, osds, has_coding):
+        self.osds, self.copies, self.image_options = osds, 3, []
         os.environ["CEPH_CONF"] = str(DIRECTORY / "ceph.conf")
         with open(os.environ["CEPH_CONF"], "a") as conf:
             # With its cache, librbd would confirm writes from memory.
@@ -41,9 +42,15 @@ class Ceph:
         ceph("config", "set", "osd", "osd_recovery_sleep_hdd", 0)
         ceph("config", "set", "osd", "osd_max_markdown_count", 1000)
         self.flag("noscrub", True)
+        if has_coding:
+            ceph("osd", "erasure-code-profile", "set", "wide", "k=4", "m=2", "crush-failure-domain=osd")
+            ceph("osd", "pool", "create", "data", 32, 32, "erasure", "wide")
+            ceph("osd", "pool", "set", "data", "allow_ec_overwrites", "true")
+            self.copies, self.image_options = 3 + 6, ["--data-pool", "data"]
+            wait_for("clean PGs", self.is_clean)
 
     def create(self, image, mib):
-        run("rbd", "--id", "test", "create", image, "--size", mib)
+        run("rbd", "--id", "test", "create", image, "--size", mib, *self.image_options)
 
     def remove(self, image):
         run("rbd", "--id", "test", "rm", image)
@@ -58,11 +65,11 @@ class Ceph:
         ceph("osd", "down", 2)
 
     def is_up(self):
-        return json.loads(ceph("osd", "stat", "--format", "json"))["num_up_osds"] == 3
+        return json.loads(ceph("osd", "stat", "--format", "json"))["num_up_osds"] == self.osds
 
     def is_clean(self):
-        states = [pg["currently"] for answer in ask_osds("dump_pgstate_history") for pg in answer["pgs"]]
-        return sum(state.endswith(("/Clean", "/RepNotRecovering")) for state in states) == 3 * 32
+        states = [pg["currently"] for answer in ask_osds(self.osds, "dump_pgstate_history") for pg in answer["pgs"]]
+        return sum(state.endswith(("/Clean", "/RepNotRecovering")) for state in states) == self.copies * 32
 
     def empty_osd(self):
         with admin_socket(2) as connection:
@@ -79,4 +86,5 @@ class Ceph:
         run("ceph-osd", "-i", 2)
 
     def progress(self):
-        return contextlib.nullcontext(lambda: list(ask_osds("perf dump", logger="osd", counter="recovery_bytes")))
+        counter = {"logger": "osd", "counter": "recovery_bytes"}
+        return contextlib.nullcontext(lambda: list(ask_osds(self.osds, "perf dump", **counter)))

@@ -48,7 +48,7 @@ def client(system, cluster, image, load, seconds):
     """Yields the command of a load."""
     _, pattern, block_bytes, depth = load
     duration = f"{seconds * 1000:.0f}ms"
-    if system in ("library", "other", "plain"):
+    if system in ("library", "other", "plain", "coded"):
         sizes = ["--block-size", f"{block_bytes // 1024}KiB", "--depth", depth, "--duration", duration]
         yield cluster.command("bench", "image", f"p/{image}", "--workload", pattern, *sizes, "--format", "json")
     elif system == "vhost":

@@ -21,12 +21,15 @@ def cluster_of(system):
 
 def start(name, options):
     own = os.environ["CAIRN_PROGRAM"]
-    if program := {"cairn": own, "plain": own, "other": options.other}.get(name):
-        cluster = (CairnOnHosts if options.hosts else Cairn)(name, program, options.osd_mib, not options.no_read_cache)
+    if program := {"cairn": own, "plain": own, "coded": own, "other": options.other}.get(name):
+        kind = CairnOnHosts if options.hosts else Cairn
+        cluster = kind(name, program, options.osds, options.osd_mib, not options.no_read_cache)
     elif name == "vitastor":
         cluster = Vitastor(options.vitastor, options.osd_mib)
+    elif name == "ceph":
+        cluster, program = Ceph(options.osds, options.coding), "ceph-osd"
     else:
-        cluster, program = (Ceph(), "ceph-osd") if name == "ceph" else (loads.RawDisk(), "fio")
+        cluster, program = loads.RawDisk(), "fio"
     print(f"- {name}: {run(program, '--version').strip() if program else cluster.version()}")
     cluster.create("load", options.image_mib)
     loads.write_strided(cluster, "load", options.image_mib, MIB, MIB)
@@ -53,6 +56,8 @@ def measure(load, system, cluster, options):
     if load == "sustained":
         with loads.temporary_image(cluster, options.sustained_mib) as image:
             loads.write_strided(cluster, image, options.sustained_mib, MIB, MIB)
+            if system == "coded":
+                cluster.wait_until_folded()
             return loads.measure(system, cluster, image, LOADS[load], options.sustained_seconds)
     if load == "first":
         with loads.temporary_image(cluster, options.image_mib) as image:
@@ -70,6 +75,8 @@ def main():
             if (load, system) in failed:
                 continue
             try:
+                if "coded" in clusters:
+                    clusters["coded"].wait_until_folded()
                 wait_for_idle_disks()
                 figures = results[load, system][turn] = measure(load, system, clusters[cluster_of(system)], options)
                 note = " ".join(f"{key}={tables.number(value)}" for key, value in figures.items())
@@ -79,7 +86,7 @@ def main():
                 note = f"{type(error).__name__}: {error}"
             print(f"{time.monotonic() - began:4.0f} s  {load} {system}: {note}", file=sys.stderr)
     finally:
-        tables.show(results, options.hosts)
+        tables.show(results, options.hosts, options.coding)
     return 1 if failed else 0
 
 

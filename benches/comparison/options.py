@@ -41,6 +41,7 @@ SYSTEMS = {
     "nbd": "NBD",
     "other": "other build",
     "plain": "not encrypted",
+    "coded": "cairn, 4+2",
     "ceph": "Ceph",
     "vitastor": "Vitastor",
     "raw": "raw disk",
@@ -90,17 +91,23 @@ def parse():
     add("--vitastor", type=prefix, metavar="PREFIX", help="where Vitastor is installed, such as /usr")
     add("--other", type=program, metavar="FILE", help="another build of cairn, measured through its library")
     add("--hosts", action="store_true", help="run cairn on three hosts in network namespaces, without peers")
+    add("--coding", action="store_true", help="use six OSDs, add the system 'coded', and give Ceph a 4+2 data pool")
     options = parser.parse_args()
     absent = {"other": not options.other and "needs --other", "ceph": options.hosts and "cannot run with --hosts"}
     absent["vitastor"] = absent["ceph"] or not options.vitastor and "needs --vitastor"
+    absent["coded"] = not options.coding and "needs --coding"
+    if options.coding and (options.hosts or options.vitastor):
+        parser.error("--coding cannot run with --hosts or --vitastor")
+    options.osds = 6 if options.coding else 3
     options.systems = options.systems or [name for name in SYSTEMS if name != "plain" and not absent.get(name)]
     for name in filter(absent.get, options.systems):
         parser.error(f"the system '{name}' {absent[name]}")
     sustained_mib = options.sustained_mib if "sustained" in options.loads else 0
-    options.osd_mib = (options.image_mib + sustained_mib) * 5 // 4 + (768 if sustained_mib > 1024 else 1792)
+    options.osd_mib = (options.image_mib + sustained_mib) * 15 // 4 // options.osds
+    options.osd_mib += 768 if sustained_mib > 1024 or options.coding else 1792
     return options
 
 
 if __name__ == "__main__":
     chosen = parse()
-    print(chosen.osd_mib, *chosen.systems)
+    print(chosen.osds, chosen.osd_mib, *chosen.systems)

@@ -14,6 +14,11 @@ RATIOS = {
     ("library", "other"): {},
     ("library", "plain"): {},
 }
+CODING_RATIOS = {
+    ("coded", "library"): {"write1": 0.95, "write32": 0.95, "sustained": 0.7},
+    ("coded", "ceph"): {"write1": 5, "write32": 5, "sustained": 5, "read1": 3, "read32": 3},
+    ("library", "other"): {},
+}
 RECOVERY_COLUMNS = {
     "seconds": "seconds",
     "mib_per_s": "MiB/s",
@@ -45,7 +50,9 @@ def table(title, head, rows):
         print(f"\n{title}:\n", lines[0], "|---" * len(used) + "|", *lines[1:], sep="\n")
 
 
-def show(results, on_hosts):
+def show(results, on_hosts, has_coding):
+    goals = CODING_RATIOS if has_coding else RATIOS
+
     def values(load, system, key):
         return [figures[key] for figures in results[load, system].values() if key in figures]
 
@@ -56,13 +63,13 @@ def show(results, on_hosts):
     def ratio(load, pair):
         ours, theirs = (results[load, system] for system in pair)
         ratios = [ours[turn]["rate"] / theirs[turn]["rate"] for turn in ours if turn in theirs]
-        if ratios and (goal := RATIOS[pair].get(load)):
+        if ratios and (goal := goals[pair].get(load)):
             return f"{spread(ratios)}; {'meets' if median(ratios) >= goal else '**misses**'} {goal}"
         return spread(ratios)
 
     by_system("Operations a second: the median, and the lowest and highest round", "rate", spread)
-    rows = [[LOADS[load].title, *(ratio(load, pair) for pair in RATIOS)] for load in LOADS]
-    table("Ratios within each round, and their goals", ["load", *map(" ÷ ".join, RATIOS)], rows)
+    rows = [[LOADS[load].title, *(ratio(load, pair) for pair in goals)] for load in LOADS]
+    table("Ratios within each round, and their goals", ["load", *map(" ÷ ".join, goals)], rows)
     by_system("CPU time of the whole machine for one operation, µs", "cpu_us", middle)
     by_system("99th percentile of the latency, µs", "p99_us", middle)
     if on_hosts:
@@ -72,6 +79,6 @@ def show(results, on_hosts):
     rows = [
         [f"{title}, {SYSTEMS.get(cluster, cluster)}", *(spread(values(load, cluster, key)) for key in RECOVERY_COLUMNS)]
         for load, title in RECOVERIES.items()
-        for cluster in ("cairn", "other", "plain", "ceph", "vitastor")
+        for cluster in ("cairn", "other", "plain", "coded", "ceph", "vitastor")
     ]
     table("Recovery", ["case", *RECOVERY_COLUMNS.values()], rows)

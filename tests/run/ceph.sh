@@ -18,7 +18,7 @@ start_cairn() {
   quietly auth create test --kind operator --ceph --out "$work/client"
 }
 
-# start_ceph OSDS OSD_MIB: a real Ceph with a replica on each OSD. Its clients use `$work/ceph/ceph.conf`.
+# start_ceph OSDS OSD_MIB: a real Ceph with up to three replicas. Its clients use `$work/ceph/ceph.conf`.
 start_ceph() {
   local dir=$work/ceph address='[v2:127.0.0.2:3301]' fsid osd uuid
   local -x CEPH_CONF=$dir/ceph.conf
@@ -31,7 +31,7 @@ mon_host = $address
 run_dir = $dir
 crash_dir = $dir
 keyring = $dir/keyring
-osd_pool_default_size = $1
+osd_pool_default_size = $(($1 < 3 ? $1 : 3))
 osd_crush_chooseleaf_type = 0
 [mon]
 mon_data = $dir/mon
