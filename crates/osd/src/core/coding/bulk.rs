@@ -36,7 +36,9 @@ fn range(op: &Op) -> Option<(u64, u64)> {
     else {
         return None;
     };
-    let is_alone = op.request.snaps.ids.is_empty() || !op.view.state()?.exists();
+    // The change of a write over lost ranges also removes their marks.
+    let before = op.view.state().filter(|before| before.lost().is_empty())?;
+    let is_alone = op.request.snaps.ids.is_empty() || !before.exists();
     (op.request.flags.contains(OpFlags::BULK) && is_alone && (offset | len).is_multiple_of(BLOCK))
         .then_some((offset, len))
 }

@@ -119,8 +119,12 @@ fn lost_blocks_stay_errors_and_let_a_code_be_retired() {
                 }
             }
             assert!(world.pg_on(world.replicas()[0]).info().history.is_inconsistent());
-            world.write(0, 0, 128)?;
             world.until_at_rest()?;
+            let restored = world.random(128);
+            world.write_as(true, 0, 0, restored)?;
+            world.until_at_rest()?;
+            // The next primary has no cached state.
+            world.kill(world.replicas()[0])?;
             world.verify()
         });
     }
