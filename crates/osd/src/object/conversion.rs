@@ -1,7 +1,7 @@
 //! The changes that move sectors between replicas and shards. They keep all that a client can see, and make no clone.
 
 use super::change::Builder;
-use super::state::{INFO_XATTR, LOST_RANGES_MAX, LOST_XATTR, ObjectState, encode_lost};
+use super::state::{INFO_XATTR, LOST_XATTR, ObjectState, encode_lost};
 use cairn_coding::{BLOCK, BlockSet, Blocks, Coded, SECTOR, union};
 use cairn_pg::Blob;
 use cairn_types::SnapId;
@@ -64,7 +64,8 @@ pub fn unfold(
     let gone: Vec<_> =
         lost.ranges().flat_map(|(start, len)| coded.ranges(start..state.size.min(start + len))).collect();
     if !gone.is_empty() {
-        let ranges = Some(union(state.lost(), &gone)).filter(|ranges| ranges.len() <= LOST_RANGES_MAX)?;
+        let ranges =
+            Some(union(state.lost(), &gone)).filter(|ranges| state.has_room_for_lost(ranges.len()))?;
         change.set_xattr("", LOST_XATTR, &encode_lost(&ranges));
         state.lost = Some(Arc::new(ranges));
     }

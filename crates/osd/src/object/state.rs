@@ -26,7 +26,7 @@ pub const CLIENT_XATTR_PREFIX: char = '.';
 
 /// Limit of watches on one object.
 pub const WATCHERS_MAX: usize = 128;
-/// Limit of lost ranges in one object.
+/// Lost ranges for which each object has room. Further ones count as attributes of clients.
 pub const LOST_RANGES_MAX: usize = 128;
 /// Part of the store's limit for an object's attributes that is reserved for the OSD's own, bytes. `_i`, `_v`,
 /// [`WATCHERS_MAX`] watchers of at most 47 bytes and [`LOST_RANGES_MAX`] ranges take less.
@@ -215,17 +215,28 @@ pub(crate) fn decode_lost(bytes: &[u8]) -> Result<Vec<(u64, u64)>, Malformed> {
     Ok(lost)
 }
 
+/// Bytes that so many lost ranges take beyond [`OWN_XATTRS_LEN`].
+pub(crate) fn excess_len(lost_count: usize) -> usize {
+    8 * lost_count.saturating_sub(LOST_RANGES_MAX)
+}
+
+fn have_room(lost_count: usize, others_len: usize) -> bool {
+    lost_count <= LOST_RANGES_MAX || others_len + excess_len(lost_count) <= CLIENT_XATTRS_LEN_MAX
+}
+
 /// Adds lost ranges to those of a stored object.
 ///
 /// # Errors
-/// [`BadObject::Malformed`] if those do not decode, or if there are more than [`LOST_RANGES_MAX`] in total.
+/// [`BadObject::Malformed`] if those do not decode, or if its attributes have no room for all.
 pub fn note_lost(stat: &mut Stat, lost: &[(u64, u64)]) -> Result<(), BadObject> {
     let bad = |_| BadObject::Malformed { name: LOST_XATTR };
     let before =
         stat.xattrs.get(LOST_XATTR).map_or(Ok(Vec::new()), |bytes| decode_lost(bytes)).map_err(bad)?;
     let mut all: Vec<(u64, u64)> = subtract(&before, lost).into_iter().chain(lost.iter().copied()).collect();
     all.sort_unstable();
-    if all.len() > LOST_RANGES_MAX {
+    let others = stat.xattrs.iter().filter(|(name, _)| *name != LOST_XATTR);
+    let others_len: usize = others.map(|(name, value)| name.len() + value.len()).sum();
+    if !have_room(all.len(), others_len + Coded::LEN_MAX) {
         return Err(bad(Malformed));
     }
     stat.xattrs.insert(LOST_XATTR.to_owned(), encode_lost(&all));
@@ -403,6 +414,12 @@ impl ObjectState {
     /// Bytes of the store's limit for attributes that the list of coded sectors may come to take.
     pub(crate) fn coded_reserve(&self) -> usize {
         if self.coded.is_some() { Coded::LEN_MAX } else { 0 }
+    }
+
+    /// Whether its attributes have room for so many lost ranges.
+    pub(crate) fn has_room_for_lost(&self, count: usize) -> bool {
+        let snaps_len = self.snaps.as_ref().map_or(0, |snaps| encode_snaps(snaps).len());
+        have_room(count, self.xattrs_len + snaps_len + self.coded_reserve())
     }
 
     /// Whether its data may go to shards. Its attributes must have room for the list of coded sectors.

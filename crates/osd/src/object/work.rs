@@ -2,7 +2,7 @@
 
 use super::bounds::{self, Effort};
 use super::change::Builder;
-use super::state::{CLIENT_XATTRS_LEN_MAX, LOST_XATTR, ObjectState, encode_lost};
+use super::state::{CLIENT_XATTRS_LEN_MAX, LOST_XATTR, ObjectState, encode_lost, excess_len};
 use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use bytes::{Bytes, BytesMut};
 use cairn_coding::SECTOR;
@@ -215,6 +215,16 @@ impl<'v> Work<'v> {
         Ok(())
     }
 
+    /// Fails if a change would split a lost range, and the store could not record one more.
+    fn may_replace(&self, offset: u64, end: u64) -> Result<(), Stop> {
+        let splits = self.lost().iter().any(|(at, len)| *at < offset && end < at + len);
+        if splits && !self.state.has_room_for_lost(self.lost().len() + 1) {
+            fail(ErrorCode::IO)
+        } else {
+            Ok(())
+        }
+    }
+
     /// Records that a range has new content, so that it is no longer lost or coded.
     fn replaced(&mut self, offset: u64, len: u64) {
         if let Some(coded) = &mut self.state.coded {
@@ -346,6 +356,7 @@ impl<'v> Work<'v> {
             return fail(FBIG);
         };
         self.effort.bytes(len)?;
+        self.may_replace(offset, end)?;
         self.unfold_edges([offset, end])?;
         self.layers.push(Layer::Bytes { offset, data: segment.data().clone() });
         self.state.exists = true;
@@ -375,6 +386,7 @@ impl<'v> Work<'v> {
             return Ok(());
         }
         let len = len.min(self.state.size - offset);
+        self.may_replace(offset, offset + len)?;
         self.unfold_edges([offset, offset + len])?;
         self.layers.push(Layer::Zeros { offset, len });
         self.is_user_change = true;
@@ -434,7 +446,7 @@ impl<'v> Work<'v> {
     pub fn set_xattr(&mut self, name: &str, value: Bytes) -> Result<(), Stop> {
         bounds::xattr(name, &value)?;
         let before = self.state.xattr(name).map_or(0, |value| 1 + name.len() + value.len());
-        if self.state.xattrs_len - before + 1 + name.len() + value.len()
+        if self.state.xattrs_len - before + 1 + name.len() + value.len() + excess_len(self.state.lost().len())
             > CLIENT_XATTRS_LEN_MAX - self.state.coded_reserve()
         {
             return fail(ErrorCode::OVERFLOW);

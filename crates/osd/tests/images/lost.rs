@@ -82,12 +82,24 @@ fn only_ordered_ranges_of_a_new_object_can_be_marked_as_lost() {
             let ops = vec![OpKind::Create { exclusive: false }.into(), set.into()];
             io.operate("object", ops, Payload::none(), OpFlags::default()).await.is_ok()
         };
-        let many: Vec<_> = (0..129).map(|at| (2 * at, 1)).collect();
+        let many: Vec<_> = (0..7_297).map(|at| (4 * at, 3)).collect();
         for ranges in [&[][..], &[(0, 0)], &[(0, 9), (8, 1)], &[(1, u64::MAX)], &many] {
             assert!(!mark(ranges).await, "{ranges:?}");
         }
         assert!(mark(&many[1..]).await);
         assert!(!mark(&[(0, 1)]).await, "it exists");
+
+        // The attributes are full, so only a change that splits no range is accepted.
+        let change = async |op: OpKind, data| {
+            io.operate("object", vec![op.into()], data, OpFlags::default()).await.is_ok()
+        };
+        let write = async |offset, len| {
+            change(OpKind::Write { offset, len }, Payload::of(offset, vec![1; len as usize].into())).await
+        };
+        assert!(!write(5, 1).await);
+        assert!(!change(OpKind::Zero { offset: 5, len: 1 }, Payload::none()).await);
+        assert!(!change(OpKind::SetXattr { name: "a".into(), value: "b".into() }, Payload::none()).await);
+        assert!(write(8, 3).await && write(5, 1).await);
     });
 }
 

@@ -1,7 +1,6 @@
 //! Class `cairn`: the lost ranges of an object, so that a clone can inherit them from its parent.
 
 use super::{Answer, Call, Method, answer, nothing, reads, writes};
-use crate::object::LOST_RANGES_MAX;
 use crate::object::work::fail;
 use bytes::Bytes;
 use cairn_wire::ErrorCode;
@@ -23,7 +22,7 @@ fn set(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     call.work.need()?;
     let mut from = Reader::new(input);
     let count = from.count(16)?;
-    if call.work.existed() || !(1..=LOST_RANGES_MAX).contains(&count) {
+    if call.work.existed() || count == 0 || !call.work.state.has_room_for_lost(count) {
         return fail(ErrorCode::INVAL);
     }
     let (mut lost, mut end) = (Vec::new(), 0);
