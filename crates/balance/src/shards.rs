@@ -345,6 +345,8 @@ impl Planner<'_> {
             });
             holder.is_complete &= !lets_folds_go_on || own.is_some_and(|osd| map.is_up(osd));
         }
+        // Balancing could take the OSD that a misplaced shard needs.
+        let balances = balances && (0..set.code.width()).all(|position| self.sites.is_placed(set, position));
         // Each change makes the primary begin its pass again, so only a rebuild joins one that runs.
         let may_begin = |holder: Holder| {
             holder.target.is_none()

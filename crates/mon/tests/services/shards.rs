@@ -69,6 +69,15 @@ fn a_new_osd_gets_its_share_and_nothing_else_moves() {
 }
 
 #[test]
+fn the_shards_of_a_drained_osd_move_once() {
+    let mut cluster = coded("a b c d e f");
+    cluster.ok(Request::Osd(OsdCommand::Out { osds: vec![OsdId(0)] }));
+    cluster.ok(create(6, "g"));
+    cluster.ok(boot(6, 1));
+    assert_eq!(settle(&mut cluster), sets(&cluster).len());
+}
+
+#[test]
 fn a_disk_is_rebuilt_on_its_own_machine_if_the_others_have_their_shards() {
     let mut cluster = coded("a b c a b c a b c");
     let had = positions(&cluster, 0);
