@@ -49,7 +49,12 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         step,
     );
     let summary = format!("{} without all shards", count_of(degraded.len() as u64, "pg"));
-    let step = "start the OSDs that are down, or replace their disks; until then new data stays replicated";
+    let mut holders = map.shards.values().flatten().flat_map(|set| &set.holders);
+    let step = if holders.any(|holder| holder.osds().any(|osd| !map.is_up(osd))) {
+        "start the OSDs that are down, or replace their disks; until then new data stays replicated"
+    } else {
+        "wait for the rebuild, which needs enough OSDs with free space, and neither norecover nor nobackfill"
+    };
     add(health, HealthCode::ShardsDegraded, Severity::Warning, summary, degraded, step);
     let stuck = stuck(view);
     let step = "add disks or machines, or choose a code that fits: `cairn pool set POOL coding auto`";
