@@ -106,8 +106,11 @@ impl BlockSet {
 
     /// The data of these blocks, as a segment for each run.
     pub fn pack(&self, blocks: &Blocks) -> Payload {
-        let data = |run: Range<usize>| run.map(|block| &blocks[&block][..]).collect::<Vec<_>>().concat();
-        self.runs().map(|run| Segment::new(0, data(run).into()).expect("a run is not empty")).collect()
+        let data = |run: Range<usize>| match run.len() {
+            1 => blocks[&run.start].clone(),
+            _ => run.map(|block| &blocks[&block][..]).collect::<Vec<_>>().concat().into(),
+        };
+        self.runs().map(|run| Segment::new(0, data(run)).expect("a run is not empty")).collect()
     }
 
     /// Pairs these blocks with their data.

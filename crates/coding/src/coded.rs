@@ -149,7 +149,13 @@ impl Coded {
 
     /// The stored form.
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.encoded_len());
+        self.encode_after(&[])
+    }
+
+    /// Some bytes, followed by the stored form.
+    pub fn encode_after(&self, prefix: &[u8]) -> Vec<u8> {
+        let mut out = Vec::with_capacity(prefix.len() + self.encoded_len());
+        out.extend(prefix);
         out.extend([self.generation.0, self.origin.0, self.whole_at].map(u64::to_le_bytes).as_flattened());
         out.extend([self.code, self.folded, self.unshared].map(u16::to_le_bytes).as_flattened());
         out.push(self.is_compressed.into());
@@ -159,7 +165,7 @@ impl Coded {
             out.extend(bitmap);
         }
         out.extend(self.mixed.values());
-        debug_assert_eq!(out.len(), self.encoded_len());
+        debug_assert_eq!(out.len(), prefix.len() + self.encoded_len());
         out
     }
 

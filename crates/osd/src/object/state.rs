@@ -91,7 +91,9 @@ impl Info {
     }
 
     fn encode_coded(&self, coded: &Coded) -> Vec<u8> {
-        [&[CODED_INFO_VERSION], &self.to_array()[1..], &coded.encode()].concat()
+        let mut out = coded.encode_after(&self.to_array());
+        out[0] = CODED_INFO_VERSION;
+        out
     }
 
     pub(crate) fn to_array(self) -> [u8; Info::ENCODED_LEN] {

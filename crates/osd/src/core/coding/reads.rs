@@ -22,6 +22,8 @@ use std::sync::Arc;
 /// Most generations that are remembered as not found.
 const UNFOUND_MAX: usize = 1_024;
 
+static ZEROS: [u8; 64 << 10] = [0; _];
+
 type Results = SmallVec<[ReadResult; 2]>;
 
 fn only_returns_data(op: &Op) -> bool {
@@ -49,7 +51,9 @@ pub(in crate::core) fn holes_for(op: &Op, needed: &[ReadNeeded]) -> Option<Resul
     let coded = op.view.state()?.coded()?;
     let hole = |need: &ReadNeeded| match *need {
         ReadNeeded::Data { offset, len } if coded.covers(offset..offset + len) => {
-            Some(ReadResult::Data(ReadData { data: vec![0; len as usize].into(), checksums: Vec::new() }))
+            let data =
+                ZEROS.get(..len as usize).map_or_else(|| vec![0; len as usize].into(), Bytes::from_static);
+            Some(ReadResult::Data(ReadData { data, checksums: Vec::new() }))
         }
         _ => None,
     };

@@ -9,7 +9,7 @@ use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
 use cairn_types::{Epoch, ObjectKey, OsdId, OsdMap, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Most blocks that the requests in progress may read or write, for clients and for all else.
+/// Most blocks that the requests in progress may read or write, in each budget.
 const BLOCKS_MAX: usize = 16_384;
 
 #[derive(Clone, Debug)]
@@ -58,6 +58,19 @@ fn blocks_of(request: &Request) -> usize {
     }
 }
 
+/// Reads of clients have a budget of their own.
+fn budget_of(tag: ShelfTag, request: &Request) -> usize {
+    (tag.is_urgent && !matches!(request.verb, Verb::Put(_))).into()
+}
+
+/// The positions of an OSD, with the ids of their codes.
+fn positions(sets: &[ShardSet], osd: OsdId) -> impl Iterator<Item = (u16, usize)> {
+    sets.iter().flat_map(move |set| {
+        let is_own = move |at: &usize| set.holders[*at].osds().any(|other| other == osd);
+        (0..set.holders.len()).filter(is_own).map(|at| (set.code.id, at))
+    })
+}
+
 /// A target that is filled by a listing of this shelf would miss a shard whose sender does not know of it.
 fn is_outdated_put(map: &OsdMap, Request { epoch, shelf, shard, verb }: &Request) -> bool {
     matches!(verb, Verb::Put(_)) && set_of(map, *shelf, shard.hash).is_some_and(|set| set.changed > *epoch)
@@ -71,7 +84,7 @@ pub(super) struct Shelves {
     last: u64,
     /// Jobs with a transaction in the store, in its order.
     writing: VecDeque<(u64, Answer)>,
-    /// Blocks of all jobs, by whether a client waits.
+    /// Blocks of all jobs, by [`budget_of`].
     blocks: [usize; 2],
     /// Whether a purge has begun since this OSD started, and since it last lost a position.
     is_purged: bool,
@@ -88,12 +101,15 @@ impl Osd {
 
     pub(super) fn shelves_on_map(&mut self, before: Option<&OsdMap>) {
         let (whoami, Some(map)) = (self.whoami(), self.maps.current()) else { return };
-        let is_own = |sets: &Vec<ShardSet>| sets.iter().flat_map(ShardSet::osds).any(|osd| osd == whoami);
-        if before.is_some_and(|before| {
-            before.shards.changes(&map.shards).any(|(_, old, _)| old.is_some_and(is_own))
-        }) {
-            self.coding.shelves.is_purged = false;
-        }
+        // A new PG may have inherited a position, and lost it in a map that was skipped here.
+        let has_lost = |(_, old, new): (_, Option<&Vec<_>>, Option<&Vec<_>>)| {
+            old.is_none_or(|old| {
+                positions(old, whoami)
+                    .any(|own| new.is_none_or(|new| positions(new, whoami).all(|kept| kept != own)))
+            })
+        };
+        self.coding.shelves.is_purged &=
+            !before.is_some_and(|before| before.shards.changes(&map.shards).any(has_lost));
         // Only these may have left shards.
         let has_removed_pools = map.pools.len() as i64 != map.pool_max.0;
         self.coding.shelves.is_purged |=
@@ -103,7 +119,7 @@ impl Osd {
 
     pub(super) fn shelf_request(&mut self, from: OsdId, tag: ShelfTag, request: Box<Request>) {
         let shelves = &mut self.coding.shelves;
-        let blocks = &mut shelves.blocks[usize::from(tag.is_urgent)];
+        let blocks = &mut shelves.blocks[budget_of(tag, &request)];
         if *blocks >= BLOCKS_MAX {
             return self.send_shelf_message(from, ShelfMessage::Answer(tag, Answer::Unavailable));
         }
@@ -229,7 +245,7 @@ impl Osd {
             Job::Purge(_) if answer == Answer::More => shelves.waiting.push_back(job),
             Job::Purge(_) => shelves.is_purging = false,
             Job::Request { from, tag, request } => {
-                shelves.blocks[usize::from(tag.is_urgent)] -= blocks_of(&request);
+                shelves.blocks[budget_of(tag, &request)] -= blocks_of(&request);
                 self.send_shelf_message(from, ShelfMessage::Answer(tag, answer));
             }
         }
