@@ -7,7 +7,7 @@ part store 11 "power cuts, histories and damaged images, on fresh seeds"
 part hostile 20 "10 million damaged messages of each kind"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
-part coded 3 "simulated clusters whose erasure code changes, and that then lose disks, on fresh seeds"
+part coded 4 "simulated clusters whose erasure code changes, or whose power is cut 200 times, and that then lose disks"
 part folding 1 "a full pool of the previous release is coded and unfolded under native, librbd and Linux clients"
 part paths 3 "simulated clusters with the short path on, off and at random, on fresh seeds"
 part counts 1 "the instructions of a read and a write, against their limits"
@@ -118,6 +118,7 @@ run_round() {
       CAIRN_THRASH_SEED=$seed CAIRN_TESTED_PROGRAM=${CAIRN_PROGRAM:-target/release/cairn} \
         long --run-ignored only -E 'test(/^thrasher::/)' --no-capture
       ;;
+    coded:4) CAIRN_CUTS_FIRST=$seed CAIRN_CUTS=200 long -p sim shard_tests::power ;;
     ageing:* | coded:*) simulate "$1" ;;
     sectors:3) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_CASES=30 long -E 'test(/^disks::sectors::/)' ;;
     sectors:*) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_RUNS=28 long -p sim bad_sectors --no-capture ;;

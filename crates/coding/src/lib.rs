@@ -13,7 +13,7 @@
 //! | reads, with decoding; differences between versions | `reader`; `diff` |
 //! | one version to shards, and back | `fold`, `unfold` |
 //! | move, rebuild and scrub of an object's shards | `repair` |
-//! | passes over a PG; garbage collection | [`pass`] |
+//! | passes over a PG; garbage collection | [`pass`]; `garbage` |
 //! | move and rebuild while the objects of a PG are unknown | `listing` |
 //!
 //! `docs/decisions/folding.md` has the invariants.
@@ -22,6 +22,7 @@ mod blocks;
 mod coded;
 mod diff;
 mod fold;
+mod garbage;
 mod listing;
 pub mod pass;
 mod reader;
@@ -35,6 +36,7 @@ pub use blocks::{BLOCK, BlockSet, Blocks};
 pub use coded::{Coded, Generation, SECTOR};
 pub use diff::{Ranges, correct_diff, union};
 pub use fold::write_shards;
+pub use garbage::{make_room, release};
 pub use listing::fill_targets;
 pub use reader::fill;
 pub use stripe::weighted_sum;
@@ -64,6 +66,9 @@ pub enum Canary {
     DiscardKeepsBit,
     EqualChecksumIsEqual,
     FoldPricedAsWrite,
+    SweepBeforeRedo,
+    MoveBeforeRedo,
+    FoldMakesClone,
 }
 
 impl Canary {

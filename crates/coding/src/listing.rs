@@ -17,6 +17,16 @@ use std::collections::BTreeMap;
 
 type Listing = Vec<(ObjectKey, bool)>;
 
+/// The last name that all listings cover; `None` if they reach the end of the PG.
+pub(crate) fn end_of<'a>(listings: impl Iterator<Item = &'a Listing>) -> Option<&'a ObjectKey> {
+    listings.filter_map(|listing| listing.get(SHARDS_MAX - 1)).map(|(last, _)| last).min()
+}
+
+/// Ends a page before the object of its last shard, unless that fills the page.
+pub(crate) fn next_page(end: &ObjectKey, after: &ObjectKey) -> ObjectKey {
+    Some(shard_name(end, Generation(0))).filter(|start| start > after).unwrap_or_else(|| end.clone())
+}
+
 /// The next shards of a set on each shelf.
 struct Inventory<'a> {
     set: &'a ShardSet,
@@ -43,10 +53,8 @@ impl<'a> Inventory<'a> {
             .ok_or(Error::Unavailable)
     }
 
-    /// The last name that all listings cover; `None` if they reach the end of the PG.
     fn end(&self) -> Option<&ObjectKey> {
-        let all = self.holders.iter().chain(self.targets.iter().map(|(_, listing)| listing));
-        all.filter_map(|listing| listing.get(SHARDS_MAX - 1)).map(|(last, _)| last).min()
+        end_of(self.holders.iter().chain(self.targets.iter().map(|(_, listing)| listing)))
     }
 
     /// The generations of each object up to `end`. One with fewer than k shards is garbage.
@@ -80,9 +88,7 @@ pub async fn fill_targets(cx: &Context, after: ObjectKey, bits: u8) -> Result<Pr
         inventories.push(Inventory::take(cx, set, (&after, bits)).await?);
     }
     // The generations of an object share their blocks only within a page.
-    let next = inventories.iter().filter_map(Inventory::end).min().map(|end| {
-        Some(shard_name(end, Generation(0))).filter(|start| *start > after).unwrap_or_else(|| end.clone())
-    });
+    let next = inventories.iter().filter_map(Inventory::end).min().map(|end| next_page(end, &after));
     let mut progress = Progress { next, is_unswept: true, ..Progress::default() };
     for inventory in &inventories {
         let rows = rows_of(inventory.set.code, &BlockSet::touching(&[(0, OBJECT_LEN_MAX)]));

@@ -6,6 +6,7 @@
 
 use crate::blocks::BLOCK;
 use crate::fold::Chain;
+use crate::garbage::collect;
 use crate::repair::{self, Gap};
 use crate::shelf::{Answer, SHARDS_MAX, Verb, shard_name};
 use crate::task::{Call, Context, Error, Reply, Result, Stored};
@@ -150,7 +151,7 @@ async fn scan(cx: &Context, mut after: ObjectKey, mut is_single: bool) -> Result
     Ok(all)
 }
 
-async fn versions_of(cx: &Context, object: &ObjectKey) -> Result<Vec<Stored>> {
+pub(crate) async fn versions_of(cx: &Context, object: &ObjectKey) -> Result<Vec<Stored>> {
     scan(cx, shard_name(object, Generation(0)), true).await
 }
 
@@ -166,63 +167,17 @@ async fn page(cx: &Context, after: ObjectKey) -> Result<(BTreeMap<ObjectKey, Vec
     Ok((objects, Progress { next, ..Progress::default() }))
 }
 
-fn named(set: &ShardSet, versions: &[Stored]) -> BTreeSet<Generation> {
+pub(crate) fn named(set: &ShardSet, versions: &[Stored]) -> BTreeSet<Generation> {
     let coded = versions.iter().filter_map(|version| version.coded.as_ref());
     coded.filter(|coded| coded.code == set.code.id).map(|coded| coded.generation).collect()
 }
 
-fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
+pub(crate) fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
     set.holders
         .iter()
         .enumerate()
         .flat_map(|(position, holder)| holder.osds().map(move |osd| (position, osd)))
         .collect()
-}
-
-/// Removes the shards of an object that no version names, and returns the versions. However late the request arrives,
-/// it spares later generations.
-async fn collect(cx: &Context, object: &ObjectKey, progress: &mut Progress) -> Result<Vec<Stored>> {
-    let Reply::Generation(limit) = cx.call(Call::Limit(object.clone())).await? else {
-        return Err(Error::Unavailable);
-    };
-    let limit = shard_name(
-        object,
-        if cx.has_bug(Canary::SweepNewerEpoch) { Generation(u64::MAX >> 1) } else { limit },
-    );
-    let versions = versions_of(cx, object).await?;
-    let skipped = if cx.has_bug(Canary::DropWhatACloneNames) { versions.len().saturating_sub(1) } else { 0 };
-    for set in &cx.setting.sets {
-        let keep = |shelf| {
-            (
-                shelf,
-                cx.ask(
-                    set,
-                    shelf,
-                    &limit,
-                    Verb::Keep(named(set, &versions[skipped..]).into_iter().collect()),
-                ),
-            )
-        };
-        let mut pending: Vec<_> = shelves(set).into_iter().map(keep).collect();
-        while let Some((shelf, ticket)) = pending.pop() {
-            match cx.answer(ticket).await {
-                Answer::Done => {}
-                Answer::More => pending.push(keep(shelf)),
-                _ => progress.is_unswept = true,
-            }
-        }
-    }
-    Ok(versions)
-}
-
-/// Removes the shards that deletions have left of some objects.
-pub async fn release(cx: &Context, objects: &[ObjectKey]) -> Result<Progress> {
-    let mut progress = Progress::default();
-    cx.call(Call::Barrier).await?;
-    for object in objects {
-        collect(cx, object, &mut progress).await?;
-    }
-    Ok(progress)
 }
 
 /// Counts the next objects. If it `may_change` them, it first folds, recodes, compresses or unfolds those that are due.

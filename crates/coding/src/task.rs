@@ -4,7 +4,7 @@
 use crate::blocks::{BlockSet, Blocks, zeros};
 use crate::shelf::{Answer, BLOCKS_MAX, Request, Shelf, Verb};
 use crate::{Canary, Coded, Generation};
-use cairn_pg::Version;
+use cairn_pg::{Settled, Version};
 use cairn_types::{ObjectKey, OsdId, ShardSet, SnapId, Timestamp};
 use parking_lot::Mutex;
 use std::future::poll_fn;
@@ -95,6 +95,8 @@ pub enum Call {
     NewGeneration,
     /// Returns a generation below which no running or later procedure makes shards of an object.
     Limit(ObjectKey),
+    /// Returns [`cairn_pg::Pg::settled_for`] an object. It fails if the PG does not serve.
+    Settled(ObjectKey),
     /// Has the replicas of a version compared and repaired.
     Suspect(ObjectKey),
     /// Orders a change, and waits until it is committed.
@@ -112,6 +114,8 @@ pub enum Reply {
     Versions(Vec<Stored>),
     /// To `NewGeneration` and `Limit`.
     Generation(Generation),
+    /// To `Settled`.
+    Settled(Option<Settled>),
     /// To all others, and any failure.
     Ended(Result<()>),
 }

@@ -93,7 +93,10 @@ impl MissingSet {
     }
 
     /// Entries after an object, or all of them, in object order.
-    pub fn after(&self, object: Option<&ObjectKey>) -> impl Iterator<Item = (&ObjectKey, &MissingItem)> {
+    pub fn after(
+        &self,
+        object: Option<&ObjectKey>,
+    ) -> impl Iterator<Item = (&ObjectKey, &MissingItem)> + use<'_> {
         self.items.range((object.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
     }
 

@@ -137,7 +137,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store, the lock and the shards.
-    pub const TOO_RARE: [(&'static str, Canary); 23] = [
+    pub const TOO_RARE: [(&'static str, Canary); 26] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
@@ -161,6 +161,9 @@ impl Canary {
         ("scrub-skips-parity", Canary::Coding(Coding::ScrubSkipsParity)),
         ("equal-checksum-is-equal", Canary::Coding(Coding::EqualChecksumIsEqual)),
         ("fold-priced-as-write", Canary::Coding(Coding::FoldPricedAsWrite)),
+        ("sweep-before-redo", Canary::Coding(Coding::SweepBeforeRedo)),
+        ("move-before-redo", Canary::Coding(Coding::MoveBeforeRedo)),
+        ("fold-makes-clone", Canary::Coding(Coding::FoldMakesClone)),
     ];
 }
 

@@ -497,6 +497,7 @@ impl World {
         let Some(life) = self.life(Proc::Osd(osd)) else { return };
         let times = self.osds.get(&osd).map_or(1, |node| node.disk.times);
         let latency_us = self.rng_disk.between(10, 200) * times;
+        self.shard_requests += u64::from(cairn_coding::shelf::Shelf::of(pgid).is_some());
         let answering = Box::new(Answering::new(pgid, query));
         self.line.after_us(latency_us, Ev::StoreQuery { osd, life, token, answering });
     }

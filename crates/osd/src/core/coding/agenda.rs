@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const NAMES_MAX: usize = 1_024;
 /// Pause after the first failure, milliseconds. It doubles up to 128 times as much.
 const RETRY_MS: u64 = 50;
-/// Time that a PG gets to settle before its targets are filled without that, milliseconds.
+/// Time that a PG gets to settle before its shards are looked after without that, milliseconds.
 const SETTLE_MS: u64 = 2_000;
 
 /// The kinds of work, the most urgent first.
@@ -23,7 +23,9 @@ pub(super) enum Work {
     Release,
     /// Repairs what a read has found damaged.
     Repair,
-    /// Fills targets while the PG is not settled. No other work runs then.
+    /// Removes garbage while `Reconcile` fails or cannot run.
+    MakeRoom,
+    /// Fills targets while the PG is not settled. Only `MakeRoom` runs then too.
     Rebuild,
     /// Fills targets, and removes garbage.
     Reconcile,
@@ -182,10 +184,25 @@ impl Agenda {
         }
     }
 
+    /// Begins or ends [`Work::MakeRoom`], with a rest between its passes.
+    pub fn plan_room(&mut self, now: Steady, rest_ms: u64) {
+        if self.basis.settled.is_none()
+            || self.passes.get(&Work::Reconcile).is_some_and(|pass| pass.failures > 0)
+        {
+            let rested = self.ended.get(&Work::MakeRoom).map_or(now, |at| at.plus_ms(rest_ms));
+            self.passes
+                .entry(Work::MakeRoom)
+                .or_insert(Pass { not_before: rested.max(now.plus_ms(SETTLE_MS)), ..Pass::default() });
+        } else {
+            self.passes.remove(&Work::MakeRoom);
+        }
+    }
+
     /// The passes that may have a turn now.
     pub fn due(&self, now: Steady) -> impl Iterator<Item = (&Work, &Pass)> {
         self.passes.iter().filter(move |(work, pass)| {
-            pass.not_before <= now && (**work == Work::Rebuild) == self.basis.settled.is_none()
+            pass.not_before <= now
+                && (**work == Work::MakeRoom || (**work == Work::Rebuild) == self.basis.settled.is_none())
         })
     }
 
@@ -248,7 +265,7 @@ impl Agenda {
                 (self.is_tidy, self.counted) =
                     ((is_eager || sum.foldable_bytes == 0) && !sum.is_incomplete, sum);
             }
-            Work::Release | Work::Repair | Work::Scrub => {}
+            Work::Release | Work::Repair | Work::MakeRoom | Work::Scrub => {}
         }
     }
 }

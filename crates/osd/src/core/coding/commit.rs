@@ -44,6 +44,9 @@ fn convert(
                     .map(|patch| BlockSet::touching(&patch.dirty));
                 rewritten = dirty.or(ignores_rollback.then_some(BlockSet::EMPTY))?;
             }
+            if Canary::FoldMakesClone.is(config.coding_canary) {
+                state.info.snap_seq = 0;
+            }
             if Canary::DiscardKeepsBit.is(config.coding_canary) {
                 state.coded.clone_from(&seen.coded);
             }

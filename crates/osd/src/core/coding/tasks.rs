@@ -176,6 +176,13 @@ impl Osd {
                 let head = group.pg.log().head();
                 return self.await_barrier((caller, pgid, head, self.now.steady));
             }
+            (Call::Settled(object), Some(group)) => {
+                let reply = match group.pg.is_serving() {
+                    true => Reply::Settled(group.pg.settled_for(&object)),
+                    false => Reply::Ended(Err(Error::Unavailable)),
+                };
+                return self.reply_to(caller, reply);
+            }
             (Call::NewGeneration, _) => return self.reply_with_generation(caller, pgid, None),
             (Call::Limit(object), _) => {
                 let floor = self

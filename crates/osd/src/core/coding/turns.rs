@@ -27,6 +27,8 @@ const RELEASED_MAX: usize = 32;
 const LOOK_MS: (u64, u64) = (100, 1_000);
 /// Pause for each object of a PG before a pass that can wait, milliseconds. It keeps scans below 1 % of the time.
 const REST_PER_OBJECT_MS: u64 = 20;
+/// Further pause between sweeps while a holder is down, since none of them finishes the work.
+const DEGRADED_REST_MS: u64 = 30_000;
 /// Time after which the monitors are told again, milliseconds.
 const REPEAT_MS: u64 = 2_000;
 /// What clients may write to a throttled pool besides half of what is folded, and the most that they can save up.
@@ -67,7 +69,10 @@ impl Osd {
             .current()
             .filter(|map| self.is_up() && self.leads(pgid) && map.shards.contains_key(&pgid))?;
         let pg = &self.groups.get(&pgid)?.pg;
-        let is_hasty = Canary::SweepUnfoundObject.is(self.config.coding_canary) && pg.is_serving();
+        let has_bug = |bug: Canary| bug.is(self.config.coding_canary) && pg.is_serving();
+        let is_moving = || map.shard_sets(pgid).iter().any(ShardSet::has_target);
+        let ignores_redo = has_bug(Canary::SweepBeforeRedo) || has_bug(Canary::MoveBeforeRedo) && is_moving();
+        let is_hasty = has_bug(Canary::SweepUnfoundObject) || ignores_redo && pg.missing().is_empty();
         Some(Basis {
             interval: pg.info().history.same_interval_since,
             settled: pg.settled().or(is_hasty.then(Default::default)),
@@ -204,20 +209,21 @@ impl Osd {
             .objects
             .saturating_mul(REST_PER_OBJECT_MS)
             .max(self.config.fold_quiet_ms / 10);
-        let has_rested = |work| {
+        agenda.plan_room(now, rest_ms);
+        let has_rested = |work, rest_ms| {
             !agenda.passes.contains_key(&work)
                 && agenda.ended.get(&work).is_none_or(|at| now.ms_since(*at) >= rest_ms)
         };
+        let are_up = agenda.basis.sets.iter().flat_map(ShardSet::osds).all(|osd| map.is_up(osd));
         let sweeps = agenda.is_unswept
-            && has_rested(Work::Reconcile)
-            && agenda.basis.sets.iter().flat_map(ShardSet::osds).all(|osd| map.is_up(osd));
+            && has_rested(Work::Reconcile, rest_ms + if are_up { 0 } else { DEGRADED_REST_MS });
         let is_quiet = now.ms_since(agenda.written.1) >= self.config.fold_quiet_ms;
         let is_cold = agenda.counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
         let converts = match wants_folding && may_change {
             true => is_quiet && (agenda.written.0 > 0 || !agenda.is_tidy),
             false => agenda.written.0 > 0,
         } || may_change && (is_cold || agenda.outdated().next().is_some());
-        if converts && has_rested(Work::Convert) {
+        if converts && has_rested(Work::Convert, rest_ms) {
             agenda.begin_convert(is_quiet);
         }
         if sweeps {
@@ -298,7 +304,7 @@ impl Osd {
     }
 
     fn begin_turn(&mut self, map: &OsdMap, pgid: PgId, work: Work) -> Option<()> {
-        let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
+        let Conditions { wants_folding, may_change, is_urgent, cold_before } = self.conditions(map, pgid);
         let (bits, seed) = (pgid.hash_bits(map.pools.get(&pgid.pool)?.pg_num), self.now.wall.0);
         let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
         let pass = agenda.passes.get_mut(&work)?;
@@ -318,7 +324,8 @@ impl Osd {
         let task = self.new_task(pgid, Owner::Agenda, |cx| async move {
             let page = match (work, objects.first()) {
                 (Work::Repair, Some(object)) => pass::repair_object(&cx, object, seed).await,
-                (Work::Release | Work::Repair, _) => pass::release(&cx, &objects).await,
+                (Work::Release | Work::Repair, _) => cairn_coding::release(&cx, &objects).await,
+                (Work::MakeRoom, _) => cairn_coding::make_room(&cx, after, bits, is_urgent).await,
                 (Work::Rebuild, _) => cairn_coding::fill_targets(&cx, after, bits).await,
                 (Work::Reconcile, _) => pass::reconcile(&cx, after, bits).await,
                 (Work::Convert, _) => pass::convert(&cx, after, policy, may_change).await,

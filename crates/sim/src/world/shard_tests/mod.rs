@@ -1,14 +1,15 @@
 //! Erasure coding in states that random faults rarely reach.
 
+mod garbage;
+mod power;
 mod script;
 
 use super::client::named;
 use crate::plan::{Deed, Proc};
 use crate::shape::Shape;
 use cairn_coding::Canary as Bug;
-use cairn_mon_api::{ClusterCommand, Request};
 use cairn_store::Edit;
-use cairn_types::{OsdFlag, OsdId};
+use cairn_types::OsdId;
 use script::{MONITOR, OSDS, holds, shape};
 use std::time::Duration;
 
@@ -53,7 +54,6 @@ fn shards_are_rebuilt_below_min_size_and_stay_shared() {
 #[test]
 fn an_unfound_object_keeps_its_shards_and_gets_them_rebuilt() {
     holds(shape(), &[Bug::SweepUnfoundObject], |world| {
-        let no_recover = |on| Request::Cluster(ClusterCommand::Flag { flag: OsdFlag::NoRecover, on });
         let primary = world.replicas()[0];
         world.write(0, 0, 64)?;
         world.kill(primary)?;
@@ -63,13 +63,13 @@ fn an_unfound_object_keeps_its_shards_and_gets_them_rebuilt() {
         world.write(1, 0, 64)?;
         world.wait(10)?;
         let (replicas, lost) = (world.replicas(), world.mere_holders()[0]);
-        world.demand(no_recover(true));
+        world.pause_recovery(true);
         world.deed(&Deed::In(primary));
         world.wait(1)?;
         world.start(Proc::Osd(primary));
         world.wait(10)?;
         replicas.iter().try_for_each(|osd| world.kill(*osd))?;
-        world.demand(no_recover(false));
+        world.pause_recovery(false);
         world.until("objects are unfound", |world| world.pg_on(primary).unfound_count() > 0)?;
 
         world.begin_rebuild(lost)?;
@@ -223,20 +223,7 @@ fn blocks_with_one_checksum_are_not_shared() {
 fn a_full_cluster_folds_and_its_writers_wait_for_that() {
     holds(Shape { data_bytes: 16 << 20, ..shape() }, &[Bug::FoldPricedAsWrite], |world| {
         world.write(0, 0, 192)?;
-        let host = cairn_osd::persist::HOST;
-        for osd in (0..OSDS.into()).map(OsdId) {
-            while let Some(usage) = world.osds.get_mut(&osd).unwrap().disk.usage()
-                && let left @ 4_096.. =
-                    (usage.data.total_bytes * 972 / 1_000).saturating_sub(usage.data.used_bytes)
-            {
-                let data = vec![1; left.min(1 << 20) as usize / 4_096 * 4_096].into();
-                world.tamper(
-                    osd,
-                    (host, &named(host.pool, format!("ballast.{left}"))),
-                    Edit::Write { offset: 0, data, checksums: None },
-                )?;
-            }
-        }
+        (0..OSDS.into()).try_for_each(|osd| world.add_ballast(OsdId(osd), 972))?;
         world.wait(10)?;
         assert!(world.write(1, 0, 4).is_err());
         world.osds.values_mut().for_each(|node| node.disk.slow_us = 20_000);
@@ -247,5 +234,61 @@ fn a_full_cluster_folds_and_its_writers_wait_for_that() {
         let refused = (0..8).try_for_each(|part| world.write(2, part << 17, 128)).unwrap_err();
         assert!(refused.contains(&format!("{:?}", cairn_wire::ErrorCode::NOSPC)), "{refused}");
         Ok(())
+    });
+}
+
+#[test]
+fn hundreds_of_lost_ranges_let_a_code_be_retired() {
+    holds(shape(), &[], |world| {
+        (0..3).try_for_each(|part| world.write(0, part << 17, 128))?;
+        world.set_code(2, 1)?;
+        world.deed(&Deed::MinSize(1));
+        let lost: Vec<_> = world.set().osds().skip(1).collect();
+        lost.iter().try_for_each(|osd| world.kill(*osd))?;
+        (0..384).try_for_each(|kib| world.write_as(false, 0, kib << 10, vec![1; 512]))?;
+        world.deed(&Deed::Code(None, false));
+        lost.iter().for_each(|osd| world.replace_disk(*osd));
+        world.until("the code is retired", |world| world.map().shard_sets(world.pgid()).is_empty())?;
+        for sector in 0..768 {
+            assert_eq!(
+                world.read(0, 512 * sector, 512).is_ok(),
+                sector % 2 == 0 || sector % 64 < 32,
+                "{sector}"
+            );
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn writes_need_no_shard() {
+    holds(shape(), &[], |world| {
+        world.write(0, 0, 192)?;
+        world.set_code(4, 2)?;
+        for (offset, len) in [(512, 512), (8_192, 4_096), (CHUNK - 512, 4_096)] {
+            let before = world.shard_requests;
+            world.write_as(false, 0, offset, vec![1; len])?;
+            assert_eq!(world.shard_requests, before);
+            world.until_at_rest()?;
+            assert!(world.shard_requests > before);
+            world.snapshot()?;
+        }
+        world.verify()
+    });
+}
+
+#[test]
+fn a_fold_causes_no_clone() {
+    holds(shape(), &[Bug::FoldMakesClone], |world| {
+        world.snapshot()?;
+        world.write(0, 0, 64)?;
+        world.set_code(4, 2)?;
+        world.write(0, 0, 4)?;
+        let (pgid, primary) = (world.pgid(), world.replicas()[0]);
+        let objects = world.store(primary).list(pgid, None, usize::MAX).unwrap();
+        (objects.iter().filter(|object| object.name == "disk.0").count() == 1)
+            .then_some(())
+            .ok_or("it has a clone")?;
+        world.verify()
     });
 }

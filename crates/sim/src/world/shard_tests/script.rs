@@ -2,16 +2,18 @@
 
 use super::super::World;
 use super::super::ageing::GUEST;
+use super::super::client::named;
 use super::super::verifier::Deed as Operation;
 use crate::canary::Canary;
 use crate::network::HostId;
 use crate::plan::{Deed, Proc};
 use crate::shape::{Host, Profile, Shape};
 use cairn_coding::shelf::Shelf;
-use cairn_osd::persist::Purpose;
+use cairn_mon_api::{ClusterCommand, Request};
+use cairn_osd::persist::{HOST, Purpose};
 use cairn_pg::Pg;
 use cairn_store::{Edit, Op, Transaction};
-use cairn_types::{ObjectId, OsdId, OsdMap, PgId, ShardSet, SnapId};
+use cairn_types::{ObjectId, OsdFlag, OsdId, OsdMap, PgId, ShardSet, SnapId};
 use cairn_wire::op::OpKind;
 
 pub type Outcome = Result<(), String>;
@@ -21,6 +23,10 @@ pub const MONITOR: HostId = HostId(0);
 pub const OSDS: u16 = 7;
 
 pub fn shape() -> Shape {
+    shape_of(OSDS)
+}
+
+pub fn shape_of(osds: u16) -> Shape {
     let host = |at: u16| Host {
         id: HostId(at),
         rack: at % 3,
@@ -28,8 +34,8 @@ pub fn shape() -> Shape {
         osds: Vec::from_iter(at.checked_sub(1).map(|osd| OsdId(osd.into()))),
     };
     Shape {
-        hosts: (0..=OSDS).map(host).collect(),
-        osds: OSDS,
+        hosts: (0..=osds).map(host).collect(),
+        osds,
         size: 3,
         pg_num: 1,
         mgr: false,
@@ -40,14 +46,16 @@ pub fn shape() -> Shape {
     }
 }
 
+pub fn start(seed: u64, shape: Shape, canary: Option<Canary>) -> Result<World, String> {
+    let mut world = World::new(seed, shape, Vec::new(), canary, None);
+    world.verifier.is_scripted = true;
+    world.until("the PG is clean", |world| world.led().any(|stats| stats.state.clean))?;
+    Ok(world)
+}
+
 /// Checks that a script succeeds, and that it fails with each of some bugs.
 pub fn holds(shape: Shape, bugs: &[cairn_coding::Canary], script: impl Fn(&mut World) -> Outcome) {
-    let run = |canary| {
-        let mut world = World::new(1, shape.clone(), Vec::new(), canary, None);
-        world.verifier.is_scripted = true;
-        world.until("the PG is clean", |world| world.led().any(|stats| stats.state.clean))?;
-        script(&mut world)
-    };
+    let run = |canary| script(&mut start(1, shape.clone(), canary)?);
     run(None).unwrap();
     for bug in bugs {
         println!("{bug:?}: {}", run(Some(Canary::Coding(*bug))).expect_err("the bug is found"));
@@ -55,7 +63,7 @@ pub fn holds(shape: Shape, bugs: &[cairn_coding::Canary], script: impl Fn(&mut W
 }
 
 impl World {
-    fn advance_by(&mut self, ms: u64) -> Outcome {
+    pub(super) fn advance_by(&mut self, ms: u64) -> Outcome {
         let end = self.now().0 + 1_000 * ms;
         while self.now().0 < end && self.failure.is_none() {
             let event = self.line.next().expect("timers go on");
@@ -159,7 +167,7 @@ impl World {
         self.until("it is rebuilt", |world| world.set().holders[position].is_complete)
     }
 
-    fn until_answered(&mut self) -> Outcome {
+    pub(super) fn until_answered(&mut self) -> Outcome {
         self.until("the client has its answers", |world| world.clients[&GUEST].in_flight() == 0)
     }
 
@@ -198,5 +206,36 @@ impl World {
     pub(super) fn verify(&mut self) -> Outcome {
         self.verify_everything();
         self.until_answered()
+    }
+
+    pub(super) fn delete(&mut self, object: usize) -> Outcome {
+        self.submit_verified(Operation {
+            object,
+            snap: SnapId::HEAD,
+            op: OpKind::Delete,
+            data: Default::default(),
+            is_bulk: false,
+        });
+        self.until_answered()
+    }
+
+    pub(super) fn pause_recovery(&mut self, on: bool) {
+        self.demand(Request::Cluster(ClusterCommand::Flag { flag: OsdFlag::NoRecover, on }));
+    }
+
+    /// Fills a store up to some thousandths, with data of no pool.
+    pub(super) fn add_ballast(&mut self, osd: OsdId, permille: u64) -> Outcome {
+        while let Some(usage) = self.osds.get_mut(&osd).unwrap().disk.usage()
+            && let left @ 4_096.. =
+                (usage.data.total_bytes * permille / 1_000).saturating_sub(usage.data.used_bytes)
+        {
+            let data = vec![1; left.min(1 << 20) as usize / 4_096 * 4_096].into();
+            self.tamper(
+                osd,
+                (HOST, &named(HOST.pool, format!("ballast.{left}"))),
+                Edit::Write { offset: 0, data, checksums: None },
+            )?;
+        }
+        Ok(())
     }
 }
