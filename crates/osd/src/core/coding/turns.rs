@@ -34,8 +34,8 @@ const REPEAT_MS: u64 = 2_000;
 /// What clients may write to a throttled pool besides half of what is folded, and the most that they can save up.
 const TRICKLE_BYTES_PER_MS: u64 = 1 << 10;
 const ALLOWANCE_MAX: i64 = 64 << 20;
-/// Milliseconds until the monitors know of the space that a fold has freed.
-const FREED_KNOWN_MS: u64 = 15_000;
+/// Milliseconds until the monitors know that space was taken or freed.
+const USAGE_KNOWN_MS: u64 = 15_000;
 
 /// What the map and the disk let a PG do.
 #[derive(Clone, Copy)]
@@ -120,16 +120,28 @@ impl Osd {
     }
 
     /// Whether a write that finds no room should wait for folding. Without writes, that ends.
-    pub(in crate::core) fn is_folding_for_room(&self, pool: PoolId) -> bool {
+    pub(in crate::core) fn is_folding_for_room(&mut self, pool: PoolId) -> bool {
         let is_within_quota =
             |map: &OsdMap| map.pools.get(&pool).is_some_and(|pool| !pool.flags.has(PoolFlag::Full));
         let Some(map) = self.maps.current().filter(|map| is_within_quota(map)) else { return false };
+        // A burst may fill an OSD before the monitors know, and let all PGs fold.
+        if map
+            .pools
+            .get(&pool)
+            .is_some_and(|pool| pool.coding.code.is_some() && pool.coding.pressure != Pressure::Urgent)
+        {
+            let now = self.now.steady;
+            self.coding.full_since.take_if(|at| now.ms_since(*at) >= 4 * USAGE_KNOWN_MS);
+            if now.ms_since(*self.coding.full_since.get_or_insert(now)) < USAGE_KNOWN_MS {
+                return true;
+            }
+        }
         self.coding.agendas.range(PgId { pool, seed: 0 }..=PgId { pool, seed: u32::MAX }).any(
             |(pgid, agenda)| {
                 let Conditions { wants_folding, may_change, .. } = self.conditions(map, *pgid);
                 let has_pass =
                     agenda.passes.get(&Work::Convert).is_some_and(|pass| pass.failures <= STUCK_FAILURES);
-                agenda.freed_at.is_some_and(|at| self.now.steady.ms_since(at) < FREED_KNOWN_MS)
+                agenda.freed_at.is_some_and(|at| self.now.steady.ms_since(at) < USAGE_KNOWN_MS)
                     || has_pass && wants_folding && may_change && agenda.basis.settled.is_some()
             },
         )

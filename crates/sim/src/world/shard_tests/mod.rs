@@ -292,3 +292,19 @@ fn a_fold_causes_no_clone() {
         world.verify()
     });
 }
+
+#[test]
+fn writers_wait_a_while_for_the_monitors_to_let_a_degraded_pg_fold() {
+    // Without a mgr they never learn that it is full.
+    holds(Shape { data_bytes: 16 << 20, ..shape() }, &[], |world| {
+        world.set_code(4, 2)?;
+        world.kill(world.mere_holders()[0].1)?;
+        world.write(0, 0, 192)?;
+        world.add_ballast(world.replicas()[0], 972)?;
+        world.wait(10)?;
+        let (since, refused) = (world.now(), world.write(1, 0, 4).unwrap_err());
+        assert!(refused.contains(&format!("{:?}", cairn_wire::ErrorCode::NOSPC)), "{refused}");
+        assert!((15..30).contains(&world.now().since(since).as_secs()));
+        Ok(())
+    });
+}
