@@ -121,7 +121,9 @@ impl Action for Set {
         }
         let is_rule = key != "trash" && key != "coding" && matches!(parse(key, value)?, PoolSetting::Rule(_));
         if !is_rule && (self.manner.dry_run || self.manner.no_pin) {
-            return Err(invalid("--dry-run and --no-pin apply only to --class, --failure-domain and rule"));
+            return Err(invalid(
+                "--dry-run and --no-pin apply only to --class, --failure-domain and rule; --dry-run also to coding",
+            ));
         }
         Ok(())
     }

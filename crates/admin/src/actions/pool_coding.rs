@@ -72,7 +72,7 @@ pub(super) async fn set(
     if code.is_some() && !pool.coding.is_eager {
         let percent = FOLD_FROM.as_f64() * 100.0;
         text += &format!(
-            "\nFolding begins when an OSD is {percent:.0} % full, or with `cairn pool set {word} coding_eager on`."
+            "\nFolding begins when an OSD is at least {percent:.0} % full, or with `cairn pool set {word} coding_eager on`."
         );
     }
     let value = code.map_or("off".to_owned(), |code| code.to_string());

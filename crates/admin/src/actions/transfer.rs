@@ -152,6 +152,7 @@ pub(super) async fn fill(
 ///
 /// The image must have the snapshot from which the diff starts, and not be changed since. It gets the snapshot with
 /// which the diff ends. An interrupted import can be repeated.
+/// A diff that starts from no snapshot replaces all data of the image.
 #[derive(clap::Args)]
 pub struct ImportDiff {
     /// File or pipe; - is the standard input

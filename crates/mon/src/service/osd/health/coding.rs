@@ -38,8 +38,14 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
             format!("pg {pg} lacks {} of {} shards: {}", absent.len(), set.code, absent.join(", "))
         }));
     }
-    let step = "start the OSDs that are down; reads wait for them. If their disks are gone, replace them, and restore the \
-                images that are then named here from backups";
+    let has_down = map.shards.values().flatten().flat_map(|set| set.osds()).any(|osd| !map.is_up(osd));
+    let step = if has_down {
+        "start the OSDs that are down; reads wait for them. If their disks are gone, replace them, and restore the \
+         images that are then named here from backups"
+    } else {
+        "replace the lost disks, and restore these images and their clones from backups. An image is named until \
+         its snapshots from before the loss are removed too"
+    };
     add(
         health,
         HealthCode::ShardsUnavailable,
@@ -49,15 +55,14 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         step,
     );
     let summary = format!("{} without all shards", count_of(degraded.len() as u64, "pg"));
-    let mut holders = map.shards.values().flatten().flat_map(|set| &set.holders);
-    let step = if holders.any(|holder| holder.osds().any(|osd| !map.is_up(osd))) {
-        "start the OSDs that are down, or replace their disks; until then new data stays replicated"
+    let step = if has_down {
+        "start the OSDs that are down, or replace their disks; until then new data stays replicated while there is room"
     } else {
         "wait for the rebuild, which needs enough OSDs with free space, and neither norecover nor nobackfill"
     };
     add(health, HealthCode::ShardsDegraded, Severity::Warning, summary, degraded, step);
     let stuck = stuck(view);
-    let step = "add disks or machines, or choose a code that fits: `cairn pool set POOL coding auto`";
+    let step = "take OSDs in again, add disks or machines, or choose a code that fits: `cairn pool set POOL coding auto`";
     add(
         health,
         HealthCode::CodingStuck,
