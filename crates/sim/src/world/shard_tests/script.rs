@@ -50,6 +50,7 @@ pub fn start(seed: u64, shape: Shape, canary: Option<Canary>) -> Result<World, S
     let mut world = World::new(seed, shape, Vec::new(), canary, None);
     world.verifier.is_scripted = true;
     world.until("the PG is clean", |world| world.led().any(|stats| stats.state.clean))?;
+    world.until("the client has a map", |world| world.clients[&GUEST].pool(world.pgid().pool).is_some())?;
     Ok(world)
 }
 
