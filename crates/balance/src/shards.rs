@@ -234,8 +234,7 @@ pub fn step(
     for (&id, pool) in before.pools.iter().filter(|(_, pool)| pool.coding.last_id > 0) {
         let sites = Sites::of(&before, layout, id, &disk);
         let fullest = sites.osds().filter_map(|osd| fills.get(&osd)).max();
-        let pressure =
-            fullest.map_or(pool.coding.pressure, |fullest| pressure(&before, pool.coding.pressure, *fullest));
+        let pressure = fullest.map_or(pool.coding.pressure, |fullest| pressure(&before, pool, *fullest));
         if pressure != pool.coding.pressure
             && let Some(pool) = map.pools.get_mut(&id)
         {
@@ -281,11 +280,14 @@ fn can_rebuild(map: &OsdMap, set: &ShardSet) -> bool {
     holders().filter(|osd| map.is_up(*osd)).count() >= holders().count().min(set.code.data.into())
 }
 
-fn pressure(map: &OsdMap, before: Pressure, fullest: Ratio) -> Pressure {
+fn pressure(map: &OsdMap, pool: &cairn_types::Pool, fullest: Ratio) -> Pressure {
+    // An unfolding that ends below nearfull may pass it on its way.
+    let urgent_from = if pool.coding.code.is_some() { map.ratios.nearfull } else { map.ratios.backfillfull };
+    let before = pool.coding.pressure;
     let is_reached = |(level, from): &(Pressure, Ratio)| {
         fullest.0 >= from.0.saturating_sub(if before >= *level { HYSTERESIS.0 } else { 0 })
     };
-    [(Pressure::Urgent, map.ratios.nearfull), (Pressure::High, FOLD_FROM)]
+    [(Pressure::Urgent, urgent_from), (Pressure::High, FOLD_FROM)]
         .into_iter()
         .find(is_reached)
         .map_or(Pressure::Low, |(level, _)| level)

@@ -127,3 +127,14 @@ fn a_rebuild_keeps_its_targets_when_more_holders_fail() {
     plan(&mut cluster, 10);
     assert!(sets(&cluster).contains(&rebuilding));
 }
+
+#[test]
+fn an_unfolding_stops_only_where_a_backfill_would() {
+    let mut cluster = coded("a b c d e f");
+    cluster.ok(set(PoolSetting::Coding(None)));
+    for (percent, is_stopped) in [(86, false), (84, false), (90, true), (84, false)] {
+        plan(&mut cluster, percent);
+        let pressure = cluster.state.osd_map().pools.values().next().unwrap().coding.pressure;
+        assert_eq!(pressure == cairn_types::Pressure::Urgent, is_stopped, "{percent}");
+    }
+}

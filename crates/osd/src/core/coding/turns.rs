@@ -88,8 +88,9 @@ impl Osd {
     pub(super) fn conditions(&self, map: &OsdMap, pgid: PgId) -> Conditions {
         let (coding, usage) =
             (map.pools.get(&pgid.pool).map(|pool| pool.coding).unwrap_or_default(), self.fullness.usage());
+        let urgent_from = if coding.code.is_some() { map.ratios.nearfull } else { map.ratios.backfillfull };
         let is_urgent = coding.pressure == Pressure::Urgent
-            || map.ratios.nearfull.reached_by(usage.used_bytes(), usage.total_bytes());
+            || urgent_from.reached_by(usage.used_bytes(), usage.total_bytes());
         // An absent replica may turn out to be the last one, and would then name shards that a fold has removed.
         let is_replicated = self
             .groups
