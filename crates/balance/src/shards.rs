@@ -281,13 +281,11 @@ fn can_rebuild(map: &OsdMap, set: &ShardSet) -> bool {
 }
 
 fn pressure(map: &OsdMap, pool: &cairn_types::Pool, fullest: Ratio) -> Pressure {
-    // An unfolding that ends below nearfull may pass it on its way.
-    let urgent_from = if pool.coding.code.is_some() { map.ratios.nearfull } else { map.ratios.backfillfull };
     let before = pool.coding.pressure;
     let is_reached = |(level, from): &(Pressure, Ratio)| {
         fullest.0 >= from.0.saturating_sub(if before >= *level { HYSTERESIS.0 } else { 0 })
     };
-    [(Pressure::Urgent, urgent_from), (Pressure::High, FOLD_FROM)]
+    [(Pressure::Urgent, pool.coding.urgent_from(map)), (Pressure::High, FOLD_FROM)]
         .into_iter()
         .find(is_reached)
         .map_or(Pressure::Low, |(level, _)| level)

@@ -17,6 +17,8 @@ pub(crate) struct Patch {
     pub shelf: (usize, OsdId),
     pub rows: Blocks,
     pub lost: BlockSet,
+    /// Whether its base is the shard itself, whose unreadable blocks must stay.
+    pub is_in_place: bool,
 }
 
 /// Stores shards durably. One that exceeds a transaction grows through generations that nothing names, so that no
@@ -33,13 +35,15 @@ pub(crate) async fn put(
     for at in 0..steps {
         let name =
             if at + 1 == steps { shard.clone() } else { shard_name(shard, cx.new_generation().await?) };
-        let ask = |Patch { shelf, rows, lost }: &Patch| {
+        let ask = |Patch { shelf, rows, lost, is_in_place }: &Patch| {
+            let (name, base) =
+                if *is_in_place { (shard, Some(Generation(shard.snap.0))) } else { (&name, base) };
             let mut put = Box::new(Put { base, lost: *lost, ..Put::default() });
             for (row, block) in rows.iter().skip(at * step).take(step) {
                 if *block == ZEROS[..] { &mut put.zeroed } else { &mut put.written }.insert(*row);
             }
             put.data = put.written.pack(rows);
-            cx.ask(set, *shelf, &name, Verb::Put(put))
+            cx.ask(set, *shelf, name, Verb::Put(put))
         };
         let awaited = if cx.has_bug(Canary::CommitAfterKShards) { set.code.data.into() } else { usize::MAX };
         let tickets: Vec<_> = patches.iter().map(ask).collect();
@@ -233,6 +237,7 @@ impl<'a> Chain<'a> {
                 shelf: (position, self.set.holders[position].complete()?),
                 rows,
                 lost: BlockSet::EMPTY,
+                is_in_place: false,
             })
         };
         Ok(shards.into_iter().enumerate().filter_map(patch).collect())

@@ -45,6 +45,8 @@ pub struct Progress {
     pub oldest_uncompressed: Option<Timestamp>,
     /// Whether an object was left out, so that the pass has to be repeated.
     pub is_incomplete: bool,
+    /// Whether an object was left out because some of its blocks could not be read.
+    pub has_unreadable: bool,
     /// Whether a shelf was left out, so that it may have garbage.
     pub is_unswept: bool,
     /// Shards that were found damaged, by their objects. Without an OSD, they cannot be repaired.
@@ -100,6 +102,7 @@ impl Progress {
         self.oldest_uncompressed = self.oldest_uncompressed.into_iter().chain(page.oldest_uncompressed).min();
         self.is_incomplete |= page.is_incomplete;
         self.is_unswept |= page.is_unswept;
+        self.has_unreadable |= page.has_unreadable;
     }
 
     fn count(&mut self, versions: &[Stored], policy: &Policy) {
@@ -186,16 +189,17 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
     for (object, mut versions) in objects {
         let compresses = policy.compresses(&versions);
         if may_change && versions.iter().any(|version| policy.is_due(version, policy.permille, compresses)) {
-            for losses in [Losses::Fail, Losses::Record] {
+            for is_retry in [false, true] {
+                let losses = if is_retry && cx.setting.accepts_loss { Losses::Record } else { Losses::Fail };
                 let result = convert_object(cx, &object, (&policy, losses), &mut progress).await;
                 versions = collect(cx, &object, &mut progress).await?;
                 match result {
-                    Err(Error::Lost) if losses == Losses::Fail => {
+                    Err(Error::Lost) if !is_retry => {
                         scrub_object(cx, &versions, 0, &mut progress).await?;
                         continue;
                     }
                     Err(Error::Overtaken) => progress.is_incomplete = true,
-                    Err(Error::Lost) => {}
+                    Err(Error::Lost) => progress.has_unreadable = true,
                     other => other?,
                 }
                 break;
@@ -324,6 +328,7 @@ pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progr
                 Ok(false) => progress.note_lost(&object),
                 // One block that waits for an OSD must not leave all later objects without redundancy.
                 Err(Error::Unavailable) => progress.is_incomplete = true,
+                Err(Error::Lost) => (progress.is_incomplete, progress.has_unreadable) = (true, true),
                 Err(error) => return Err(error),
             }
             collect(cx, &object, &mut progress).await?;

@@ -16,8 +16,16 @@ enum Cell {
     /// Its answer may still come, but others are asked as well.
     Late,
     Unavailable,
+    /// Its shard is there. The read error may pass.
+    Unreadable,
     Lost,
     Known(Bytes),
+}
+
+impl Cell {
+    fn is_lost(&self) -> bool {
+        matches!(self, Cell::Unreadable | Cell::Lost)
+    }
 }
 
 /// Reads one generation, and keeps what it has read.
@@ -56,6 +64,11 @@ impl<'a> Reader<'a> {
         if let Some(Cell::Known(block)) = self.cells.get(&place) { Some(block) } else { None }
     }
 
+    /// Whether the block is lost although the OSD that was asked has its shard.
+    pub fn is_unreadable(&self, place: Place) -> bool {
+        self.cells.get(&place) == Some(&Cell::Unreadable)
+    }
+
     /// Asks the holder, or else the target. `None` if the position has nobody to believe.
     pub fn ask(&self, position: usize, verb: Verb) -> Option<Ticket> {
         let osd = self.set.holders[position].osds().next().filter(|_| self.distrusted != Some(position))?;
@@ -70,7 +83,7 @@ impl<'a> Reader<'a> {
 
     /// Gets blocks, except those that are lost.
     pub async fn fetch(&mut self, mut wanted: Vec<Place>) -> Result<()> {
-        self.cells.retain(|_, cell| matches!(cell, Cell::Known(_) | Cell::Lost));
+        self.cells.retain(|_, cell| matches!(cell, Cell::Known(_)) || cell.is_lost());
         let (mut pending, mut codec) = (BTreeMap::<Ticket, (usize, Box<BlockSet>)>::new(), None);
         loop {
             wanted.retain(|place| !self.resolve(*place, &mut codec));
@@ -112,8 +125,8 @@ impl<'a> Reader<'a> {
         let known: Vec<_> =
             (0..code.width()).map(|other| self.get((other, row)).map(|block| &block[..])).collect();
         if known.iter().flatten().count() < code.data.into() {
-            return self.cells[&(position, row)] == Cell::Lost
-                && self.count(row, |cell| *cell == Cell::Lost) > code.parity.into();
+            return self.cells[&(position, row)].is_lost()
+                && self.count(row, Cell::is_lost) > code.parity.into();
         }
         let block = codec.get_or_insert_with(|| Codec::new(code)).decode(&known, position);
         self.learn((position, row), block);
@@ -148,7 +161,7 @@ impl<'a> Reader<'a> {
                 for row in rows.iter().filter(|row| !found.blocks.contains(*row)) {
                     self.note(
                         (position, row),
-                        if found.damaged.contains(row) { Cell::Lost } else { Cell::Known(zeros()) },
+                        if found.damaged.contains(row) { Cell::Unreadable } else { Cell::Known(zeros()) },
                     );
                 }
             }

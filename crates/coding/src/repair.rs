@@ -1,7 +1,7 @@
 //! Moves, rebuilds and scrubs the shards of one object in one code. Each generation is handled as its difference from
 //! the one before, so shared blocks are read once and stay shared.
 
-use crate::blocks::{BlockSet, Blocks};
+use crate::blocks::{BlockSet, Blocks, zeros};
 use crate::fold::{Patch, put};
 use crate::reader::Reader;
 use crate::shelf::{Answer, BLOCKS_MAX, Layout, Verb, shard_name};
@@ -36,7 +36,7 @@ pub(crate) fn generations<'a>(set: &ShardSet, versions: &'a [Stored]) -> Vec<(&'
 }
 
 /// Fills the gaps: from the position's holder where that can read, and otherwise from k others. Blocks that nobody
-/// has are marked as lost. Returns whether all data can be read.
+/// can read are marked as lost, but not overwritten. Returns whether all data can be read.
 pub(crate) async fn rebuild(
     cx: &Context,
     set: &ShardSet,
@@ -56,7 +56,7 @@ pub(crate) async fn rebuild_generations(
     gaps: &[Gap],
     distrusted: Option<usize>,
 ) -> Result<bool> {
-    let (mut before, mut is_whole) = (None::<Reader<'_>>, true);
+    let (mut before, mut is_whole, mut must_wait) = (None::<Reader<'_>>, true, false);
     for (coded, used) in generations {
         let mut reader = Reader::new(cx, object, coded)?;
         reader.distrusted = distrusted;
@@ -85,7 +85,7 @@ pub(crate) async fn rebuild_generations(
         reader.fetch(wanted).await?;
         let mut patches = Vec::new();
         for shelf in shelves {
-            let mut patch = Patch { shelf, rows: Blocks::new(), lost: BlockSet::EMPTY };
+            let mut patch = Patch { shelf, rows: Blocks::new(), lost: BlockSet::EMPTY, is_in_place: false };
             for place in changed(shelf.0) {
                 match reader.get(place) {
                     None => patch.lost.insert(place.1),
@@ -94,6 +94,15 @@ pub(crate) async fn rebuild_generations(
                 }
             }
             is_whole &= (patch.lost & used).is_empty();
+            if patch.lost.iter().any(|row| reader.is_unreadable((shelf.0, row))) {
+                patch.is_in_place = set.holders[shelf.0].osds().next() == Some(shelf.1);
+                // The end of a move removes the holder's shard.
+                must_wait |= !patch.is_in_place && !cx.setting.accepts_loss;
+            }
+            if base.is_some() && !patch.is_in_place {
+                // Otherwise a read would find the blocks of the base there.
+                patch.rows.extend(patch.lost.iter().map(|row| (row, zeros())));
+            }
             patches.push(patch);
         }
         put(cx, set, &shard_name(object, coded.generation), base.as_ref().map(Reader::generation), &patches)
@@ -101,7 +110,7 @@ pub(crate) async fn rebuild_generations(
         // A shard with lost blocks is no base: they may be known in the next generation.
         before = patches.iter().all(|patch| patch.lost.is_empty()).then_some(reader);
     }
-    Ok(is_whole)
+    if must_wait { Err(Error::Lost) } else { Ok(is_whole) }
 }
 
 /// What a scrub has found.

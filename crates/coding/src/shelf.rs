@@ -83,13 +83,13 @@ pub enum Verb {
 /// The content of a shard, as its difference from another one.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Put {
-    /// The generation with which it shares all other blocks.
+    /// The generation with which it shares all other blocks. With its own, it is repaired in place.
     pub base: Option<Generation>,
     /// Blocks that have data.
     pub written: BlockSet,
     /// Blocks of zeros.
     pub zeroed: BlockSet,
-    /// Blocks that could not be rebuilt.
+    /// Blocks that could not be rebuilt. Reads still try those of them that have data.
     pub lost: BlockSet,
     /// See [`BlockSet::pack`]. It is the payload of the frame.
     #[serde(skip)]
@@ -151,7 +151,6 @@ impl Request {
                 let lens = put.data.segments().iter().map(|segment| segment.data().len() as u64);
                 put.written.len() + put.zeroed.len() <= BLOCKS_MAX
                     && put.written.ranges().map(|(_, len)| len).eq(lens)
-                    && put.base != Some(Generation(shard.snap.0))
             }
             Verb::Keep(kept) => kept.is_sorted(),
             Verb::Compare(_) | Verb::List(_) => true,

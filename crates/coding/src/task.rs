@@ -137,6 +137,8 @@ pub struct Setting {
     pub sets: Vec<ShardSet>,
     /// Most blocks in a transaction.
     pub step_blocks: usize,
+    /// Whether read errors have lasted so long that a move or an unfolding gives their blocks up.
+    pub accepts_loss: bool,
     /// A deliberate bug.
     pub canary: Option<Canary>,
 }

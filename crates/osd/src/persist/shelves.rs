@@ -25,9 +25,8 @@ impl Writer {
         match change {
             ShelfChange::Put { shard, put, replaces, .. } => {
                 let mut edits = Edits::from_iter(replaces.then_some(Edit::Remove));
-                edits.push(
-                    put.base.map_or(Edit::Touch, |base| Edit::Clone { source: shard_name(&shard, base) }),
-                );
+                let source = put.base.map(|base| shard_name(&shard, base)).filter(|source| *source != shard);
+                edits.push(source.map_or(Edit::Touch, |source| Edit::Clone { source }));
                 edits.extend(put.zeroed.ranges().map(|(offset, len)| Edit::Zero { offset, len }));
                 for ((offset, _), run) in put.written.ranges().zip(put.data.segments()) {
                     edits.push(Edit::Write {
@@ -143,7 +142,8 @@ fn serve<D: Device>(
                 shared_blocks = engine.stat(pg, &base)?.size / BLOCK;
                 put.lost |= lost(engine, pg, &base)? - put.written - put.zeroed;
             }
-            let replaces = unless_damaged(&shard, engine.stat(pg, &shard))?.is_some();
+            let replaces = put.base != Some(Generation(shard.snap.0))
+                && unless_damaged(&shard, engine.stat(pg, &shard))?.is_some();
             CodingAnswer::Change(ShelfChange::Put { shard, put, replaces, shared_blocks }, Answer::Done)
         }
         Verb::Keep(kept) => {
@@ -277,7 +277,7 @@ impl BlockRead {
         seed: Option<u64>,
     ) -> Result<Step, ReadError> {
         let (lost, mut ranges) = (lost(engine, pg, &object)? & *wanted, Vec::new());
-        for (offset, len) in (*wanted - lost).ranges() {
+        for (offset, len) in wanted.ranges() {
             ranges.extend(
                 engine
                     .extents(pg, &object, offset, len)?
@@ -285,6 +285,8 @@ impl BlockRead {
                     .map(|(offset, len)| (offset, len.next_multiple_of(BLOCK))),
             );
         }
+        // A read error may have passed.
+        let lost = lost - BlockSet::touching(&ranges);
         Ok(Box::new(BlockRead { pg, object, ranges, lost, seed }).read()?)
     }
 

@@ -221,6 +221,14 @@ impl Disk {
         self.medium.clear_faults();
     }
 
+    /// Lets reads of data blocks fail until the device heals.
+    #[cfg(test)]
+    pub fn fail_data_reads(&self) {
+        let layout = StoreSuperblock::read(&*self.medium.blocking()).unwrap();
+        let data = layout.data_offset..layout.data_offset + layout.data_blocks * 4_096;
+        self.medium.inject(FaultRule::every(OpKind::Read, Fault::Error(5)).within(data));
+    }
+
     /// Damages the first data block with this content.
     #[cfg(test)]
     pub fn rot_block(&self, content: &[u8]) {

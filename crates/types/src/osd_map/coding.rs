@@ -1,7 +1,7 @@
 //! Erasure coding in the OSD map: the code that a pool wants, and where the shards of each PG are.
 
 use super::OsdMap;
-use crate::{Epoch, OsdId, PgId};
+use crate::{Epoch, OsdId, PgId, Ratio};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -77,6 +77,14 @@ pub struct Coding {
     pub compress_after_s: Option<u32>,
     /// Set by the monitors.
     pub pressure: Pressure,
+}
+
+impl Coding {
+    /// The fill level of an OSD at which the pressure is [`Pressure::Urgent`].
+    pub fn urgent_from(&self, map: &OsdMap) -> Ratio {
+        // An unfolding that ends below nearfull may pass it on its way.
+        if self.code.is_some() { map.ratios.nearfull } else { map.ratios.backfillfull }
+    }
 }
 
 /// Who has the shards of one position.

@@ -77,8 +77,12 @@ pub(super) struct Agenda {
     /// Whether that has folded all that it found.
     pub is_tidy: bool,
     pub lost: CodingStat,
+    /// Since when each pass of a kind has met blocks that nobody can read.
+    pub unreadable_since: BTreeMap<Work, Steady>,
     /// Bulk writes go to replicas until then.
     pub bulk_from: Steady,
+    /// `MakeRoom` yields to a rebuild until then, so that its waits for a silent holder do not slow that down.
+    pub room_from: Steady,
     /// When a fold has last taken data from the replicas.
     pub freed_at: Option<Steady>,
     /// What the monitors must hear, as in [`cairn_mon_api::ShardsDone`], and when they are told again.
@@ -100,7 +104,9 @@ impl Agenda {
             counted: Progress::default(),
             is_tidy: false,
             lost: CodingStat::default(),
+            unreadable_since: BTreeMap::new(),
             bulk_from: now,
+            room_from: now,
             freed_at: None,
             news: Default::default(),
         }
@@ -202,7 +208,13 @@ impl Agenda {
     pub fn due(&self, now: Steady) -> impl Iterator<Item = (&Work, &Pass)> {
         self.passes.iter().filter(move |(work, pass)| {
             pass.not_before <= now
-                && (**work == Work::MakeRoom || (**work == Work::Rebuild) == self.basis.settled.is_none())
+                && match work {
+                    Work::MakeRoom => {
+                        self.room_from <= now
+                            || self.passes.get(&Work::Rebuild).is_none_or(|pass| pass.failures > 0)
+                    }
+                    work => (**work == Work::Rebuild) == self.basis.settled.is_none(),
+                }
         })
     }
 
@@ -245,6 +257,11 @@ impl Agenda {
         }
         let Some(Pass { sum, is_eager, .. }) = self.passes.remove(&work) else { return };
         self.ended.insert(work, now);
+        match sum.has_unreadable {
+            true => _ = self.unreadable_since.entry(work).or_insert(now),
+            false if sum.is_incomplete => {}
+            false => _ = self.unreadable_since.remove(&work),
+        }
         match work {
             Work::Reconcile | Work::Rebuild if sum.is_incomplete => {
                 self.passes.insert(work, Pass { not_before: now.plus_ms(RETRY_MS << 7), ..Pass::default() });

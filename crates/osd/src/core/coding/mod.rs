@@ -137,8 +137,8 @@ pub(super) struct Coding {
     /// Time of the next look at them, and of the last one.
     turn_at: Option<Steady>,
     looked_at: Steady,
-    /// When writers last began to wait for the monitors to notice a full OSD.
-    full_since: Option<Steady>,
+    /// When the writers of a pool began to wait for the monitors to notice a full OSD.
+    full_since: BTreeMap<PoolId, Steady>,
     /// Generations that a read has not found, each with the newest operation at that time.
     unfound: VecDeque<(ObjectKey, Generation, OpId)>,
 }

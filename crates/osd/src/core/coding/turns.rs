@@ -36,6 +36,8 @@ const TRICKLE_BYTES_PER_MS: u64 = 1 << 10;
 const ALLOWANCE_MAX: i64 = 64 << 20;
 /// Milliseconds until the monitors know that space was taken or freed.
 const USAGE_KNOWN_MS: u64 = 15_000;
+/// Time that read errors get to pass, in units of `fold_quiet_ms`.
+const READ_ERROR_GRACE: u64 = 20;
 
 /// What the map and the disk let a PG do.
 #[derive(Clone, Copy)]
@@ -88,9 +90,9 @@ impl Osd {
     pub(super) fn conditions(&self, map: &OsdMap, pgid: PgId) -> Conditions {
         let (coding, usage) =
             (map.pools.get(&pgid.pool).map(|pool| pool.coding).unwrap_or_default(), self.fullness.usage());
-        let urgent_from = if coding.code.is_some() { map.ratios.nearfull } else { map.ratios.backfillfull };
+
         let is_urgent = coding.pressure == Pressure::Urgent
-            || urgent_from.reached_by(usage.used_bytes(), usage.total_bytes());
+            || coding.urgent_from(map).reached_by(usage.used_bytes(), usage.total_bytes());
         // An absent replica may turn out to be the last one, and would then name shards that a fold has removed.
         let is_replicated = self
             .groups
@@ -120,6 +122,12 @@ impl Osd {
         }
     }
 
+    /// See [`cairn_coding::task::Setting::accepts_loss`].
+    pub(super) fn accepts_loss(&self, pgid: PgId) -> bool {
+        let since = self.coding.agendas.get(&pgid).and_then(|agenda| agenda.unreadable_since.values().max());
+        since.is_some_and(|at| self.now.steady.ms_since(*at) >= READ_ERROR_GRACE * self.config.fold_quiet_ms)
+    }
+
     /// Whether a write that finds no room should wait for folding. Without writes, that ends.
     pub(in crate::core) fn is_folding_for_room(&mut self, pool: PoolId) -> bool {
         let is_within_quota =
@@ -132,8 +140,7 @@ impl Osd {
             .is_some_and(|pool| pool.coding.code.is_some() && pool.coding.pressure != Pressure::Urgent)
         {
             let now = self.now.steady;
-            self.coding.full_since.take_if(|at| now.ms_since(*at) >= 4 * USAGE_KNOWN_MS);
-            if now.ms_since(*self.coding.full_since.get_or_insert(now)) < USAGE_KNOWN_MS {
+            if now.ms_since(*self.coding.full_since.entry(pool).or_insert(now)) < USAGE_KNOWN_MS {
                 return true;
             }
         }
@@ -160,6 +167,10 @@ impl Osd {
             agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
         }
 
+        self.coding.full_since.retain(|pool, at| {
+            now.ms_since(*at) < 4 * USAGE_KNOWN_MS
+                && map.pools.get(pool).is_some_and(|pool| pool.coding.pressure != Pressure::Urgent)
+        });
         let mut ready = led.clone();
         ready.retain(|pgid| self.update_agenda(&map, *pgid).is_some());
         self.coding.allowances.retain(|pool, _| ready.iter().any(|pgid| pgid.pool == *pool));
@@ -382,6 +393,9 @@ impl Osd {
         // A page that has waited for a dead peer has not loaded anything.
         let until = Steady(now.0 + (now.0 - since.0).min(1_000_000) * percent / 100);
         agenda.advance(work, result, now, until);
+        if work == Work::MakeRoom {
+            agenda.room_from = now.plus_ms(4 * now.ms_since(since));
+        }
     }
 
     /// Scrubs the shards of a PG whose replicas were just scrubbed.

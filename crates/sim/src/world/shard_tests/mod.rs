@@ -2,6 +2,7 @@
 
 mod garbage;
 mod power;
+mod read_errors;
 mod script;
 
 use super::client::named;

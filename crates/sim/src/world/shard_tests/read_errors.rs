@@ -1,0 +1,73 @@
+//! Read errors that pass, on more disks than the code has parity.
+
+use super::super::World;
+use super::script::{Outcome, holds, shape_of};
+use crate::plan::{Deed, Proc};
+use cairn_types::OsdId;
+
+/// Folds an object and its snapshot, and returns three holders that then cannot read.
+fn fail_three_holders(world: &mut World) -> Result<Vec<OsdId>, String> {
+    world.write(0, 0, 192)?;
+    world.snapshot()?;
+    world.write(0, 0, 64)?;
+    world.set_code(4, 2)?;
+    let holders: Vec<_> = world.mere_holders().into_iter().map(|(_, osd)| osd).take(3).collect();
+    for osd in &holders {
+        // That empties its caches.
+        world.kill(*osd)?;
+        world.start(Proc::Osd(*osd));
+        world.until_at_rest()?;
+    }
+    holders.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+    assert!(world.read(0, 0, 192 << 10).is_err());
+    Ok(holders)
+}
+
+fn loses_nothing(meanwhile: impl Fn(&mut World, &[OsdId])) {
+    holds(shape_of(8), &[], |world| -> Outcome {
+        let holders = fail_three_holders(world)?;
+        meanwhile(world, &holders);
+        world.wait(6)?;
+        assert!(world.read(0, 0, 192 << 10).is_err());
+        world.wait(4)?;
+        world.osds.values_mut().for_each(|node| node.disk.heal());
+        world.wait(30)?;
+        world.verify()
+    });
+}
+
+#[test]
+fn a_repair_keeps_what_it_cannot_read() {
+    loses_nothing(|_, _| {});
+}
+
+#[test]
+fn a_rebuild_keeps_what_it_cannot_read() {
+    loses_nothing(|world, holders| holders[..2].iter().for_each(|osd| world.replace_disk(*osd)));
+}
+
+#[test]
+fn a_move_waits_for_what_it_cannot_read() {
+    loses_nothing(|world, holders| {
+        world.deed(&Deed::Out(holders[2]));
+        holders[..2].iter().for_each(|osd| world.replace_disk(*osd));
+    });
+}
+
+#[test]
+fn a_change_of_the_code_waits_for_what_it_cannot_read() {
+    for code in [None, Some((2, 1))] {
+        loses_nothing(|world, _| world.deed(&Deed::Code(code, false)));
+    }
+}
+
+#[test]
+fn a_move_ends_although_the_errors_last() {
+    holds(shape_of(8), &[], |world| {
+        let drained = fail_three_holders(world)?[0];
+        world.deed(&Deed::Out(drained));
+        world.until("it is drained", |world| world.set().osds().all(|osd| osd != drained))?;
+        assert!(world.read(0, 0, 192 << 10).is_err());
+        Ok(())
+    });
+}
