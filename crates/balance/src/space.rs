@@ -4,7 +4,7 @@ use crate::shards::{REPLICATED_SHARE, forced_moves, has_room_without};
 use crate::sizes::{SizedPg, hash_share, of_pgs};
 use cairn_crush::layout::{Layout, LayoutError};
 use cairn_crush::{CrushMap, Scratch};
-use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PoolFlag, PoolId, Weight};
+use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PoolFlag, PoolId, ShardSet, Weight};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,7 @@ pub enum Healing {
     NoSpace(f64),
     /// Too few failure domains are left.
     NoDomain,
-    /// Some PG has no other replica.
+    /// Some PG has no other replica, or too few shards, on OSDs that are up.
     DataLost,
 }
 
@@ -186,7 +186,7 @@ impl<'a> Survey<'a> {
         let (mut outcomes, mut receivers) = (Vec::new(), BTreeSet::new());
         for pg in self.pgs.iter().filter(|pg| pg.set.iter().any(|osd| lost.contains(osd))) {
             let pool = pg.id.pool;
-            if pg.set.iter().all(|osd| lost.contains(osd)) {
+            if pg.set.iter().all(|osd| lost.contains(osd) || !self.map.is_up(OsdId(*osd))) {
                 outcomes.push((pool, Healing::DataLost));
                 continue;
             }
@@ -206,6 +206,13 @@ impl<'a> Survey<'a> {
                 .filter(|pool| !has_room_without(&after, &layout, **pool, &[]))
                 .map(|pool| (*pool, Healing::NoDomain)),
         );
+        let is_unreadable = |set: &ShardSet| {
+            set.serving(self.map).filter(|osd| !lost.contains(&osd.0)).count() < set.code.data.into()
+        };
+        let has_shards = |pool| self.digest.coding.get(&pool).is_some_and(|stat| stat.coded_bytes > 0);
+        let unreadable =
+            self.map.shards.iter().filter(|(pg, sets)| has_shards(pg.pool) && sets.iter().any(is_unreadable));
+        outcomes.extend(unreadable.map(|(pg, _)| (pg.pool, Healing::DataLost)));
         for (&pool, stat) in self.digest.coding.iter().filter(|(pool, _)| after.pools.contains_key(pool)) {
             for step in forced_moves(&after, &layout, pool) {
                 let (osd, share) = (step.to, step.share * hash_share(step.pg, after.pools[&pool].pg_num));

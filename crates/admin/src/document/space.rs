@@ -141,7 +141,11 @@ impl Loss {
                 None,
                 "too few failure domains are left; replicas stay missing until it is replaced".to_owned(),
             ),
-            Healing::DataLost => (false, None, "data is lost: it has no replica elsewhere".to_owned()),
+            Healing::DataLost => (
+                false,
+                None,
+                "data is lost: too few replicas or shards are on other OSDs that are up".to_owned(),
+            ),
         };
         Loss { of: loss.name.clone(), heals, fullest, reason: format!("without {}, {outcome}", loss.name) }
     }

@@ -1,6 +1,6 @@
 use crate::cluster::{Cluster, FIRST};
 use cairn_balance::space::{Healing, PoolSpace, of_pools};
-use cairn_types::{Digest, OsdFlag, OsdId, Pool, Weight};
+use cairn_types::{Code, Digest, OsdFlag, OsdId, PgId, Pool, ShardSet, Weight};
 
 const HOST: &[u64] = &[2, 4, 8];
 
@@ -59,4 +59,21 @@ fn the_forecast_of_a_loss_comes_true() {
         matches!(loss.healing, Healing::Heals(fill) if (fill / fullest - 1.0).abs() < 0.05),
         "{loss:?} {fullest}"
     );
+}
+
+#[test]
+fn osds_that_are_down_heal_nothing() {
+    let loses_data = |is_coded: bool, down: &[i32]| {
+        let mut cluster = Cluster::new(&[&[4][..]; 5]).with_pool(32, 0.1);
+        let mut digest = cluster.digest();
+        if is_coded {
+            let set = ShardSet::new(Code::new(1, 2, 1, 1), cluster.map.epoch, (0..3).map(OsdId));
+            cluster.map.shards.insert(PgId { pool: FIRST, seed: 0 }, vec![set]);
+            digest.coding.entry(FIRST).or_default().coded_bytes = 1;
+        }
+        down.iter().for_each(|osd| cluster.map.osds.get_mut(&OsdId(*osd)).unwrap().up = false);
+        of_pools(&cluster.map, &digest).unwrap()[&FIRST].disk.as_ref().unwrap().healing == Healing::DataLost
+    };
+    assert!(!loses_data(false, &[0]) && loses_data(false, &[0, 1]));
+    assert!(!loses_data(true, &[4]) && loses_data(true, &[0]));
 }

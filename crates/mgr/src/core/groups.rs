@@ -200,6 +200,12 @@ impl Groups {
                 });
             }
         }
+        // A PG that is unfolded has no shard set any more.
+        for (pg, group) in self.0.iter().filter(|(_, group)| group.report.coding.is_none()) {
+            if let Some(stat) = digest.coding.get_mut(&pg.pool) {
+                stat.replicated_bytes = stat.replicated_bytes.saturating_add(group.report.stored_bytes);
+            }
+        }
         let wanted: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num)).sum();
         // A placement group without a report may need any old map.
         digest.last_epoch_clean_min = clean_min.filter(|_| self.0.len() as u64 == wanted);

@@ -270,6 +270,14 @@ fn an_active_mgr_makes_a_digest_every_second_even_after_late_wake_ups() {
 }
 
 #[test]
+fn unfolded_groups_count_as_replicated() {
+    let (mut mgr, mut coded) = (active(), group(1, 10, CLEAN));
+    coded.coding.get_or_insert_default().replicated_bytes = 7;
+    tell(&mut mgr, 0, report(0, 0, vec![group(0, 10, CLEAN), coded]));
+    assert_eq!(mgr.digest(now(100)).coding[&PoolId(1)].replicated_bytes, 1_007);
+}
+
+#[test]
 fn groups_are_summed_and_those_not_reported_are_unknown() {
     let mut mgr = active();
     tell(&mut mgr, 0, report(0, 0, vec![group(0, 10, CLEAN), group(1, 10, CLEAN)]));
