@@ -39,13 +39,16 @@ impl Model<'_> {
             pool.share = own / fills[pool.scope].max(own);
             let at_end =
                 pool.share * scope.capacity * self.map.ratios.full.as_f64() / f64::from(pool.entry.size);
-            let at_end = pool.entry.coding.code.filter(|_| pool.shard_bytes > 0.0).map_or(at_end, |code| {
+            let code = pool.entry.coding.code.filter(|_| pool.shard_bytes > 0.0);
+            let at_end = code.map_or(at_end, |code| {
                 let replicas = REPLICATED_SHARE * f64::from(pool.entry.size);
                 at_end * replicas / (replicas + code.width() as f64 / f64::from(code.data))
             });
             let growth = (at_end - stored).max(at_end * GROWTH_MIN);
             for pg in &mut self.pgs[pool.pgs.clone()] {
-                pg.projected = pg.bytes + growth * hash_share(pg.report.pg, pool.entry.pg_num);
+                let share = hash_share(pg.report.pg, pool.entry.pg_num);
+                // Replicas only wait to be folded, one PG after another. Moves would chase that, and interrupt it.
+                pg.projected = if code.is_some() { stored * share } else { pg.bytes } + growth * share;
             }
         }
     }

@@ -1,7 +1,7 @@
 use crate::cluster::{Cluster, FIRST, TIB, crush, limits};
 use cairn_balance::{Limits, Plan};
 use cairn_core::kit::Rng;
-use cairn_types::{OsdId, PgId, PgState, Pool, Weight};
+use cairn_types::{Code, OsdId, PgId, PgState, Pool, ShardSet, Weight};
 
 const SMALL: &[&[u64]] = &[&[1, 2, 4, 8], &[2, 2, 4, 8], &[4, 4, 4, 4]];
 const FIVE: &[u64] = &[2, 2, 4, 4, 8];
@@ -213,5 +213,18 @@ fn without_hysteresis_it_never_rests() {
             cluster.apply(&plan.sets);
             cluster.backfill();
         }
+    }
+}
+
+#[test]
+fn folding_moves_no_replica() {
+    let (mut cluster, code) = (Cluster::new(EQUAL).with_pool(64, 0.5), Code::new(1, 2, 1, 1));
+    cluster.settle();
+    cluster.pool(FIRST).coding.code = Some(code);
+    for pg in (0..64).map(|seed| PgId { pool: FIRST, seed }) {
+        let report = cluster.pgs.get_mut(&pg).unwrap();
+        report.coding.get_or_insert_default().coded_bytes = report.stored_bytes;
+        cluster.map.shards.insert(pg, vec![ShardSet::new(code, cluster.map.epoch, report.up.clone())]);
+        assert_eq!(cluster.plan(), Plan::default(), "after {pg}");
     }
 }

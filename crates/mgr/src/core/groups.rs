@@ -57,7 +57,7 @@ impl Groups {
     /// Stores an OSD's reports about the placement groups for which it is primary. If two OSDs report the
     /// same one, the report with the newer epoch is kept.
     pub(super) fn take(&mut self, at: Steady, from: OsdId, reports: Vec<PgReport>, map: Option<&OsdMap>) {
-        for report in reports {
+        for mut report in reports {
             // The pool may exist only in a newer map. The placement group is included with the next report
             // then.
             if !map.is_some_and(|map| exists(report.pg, map)) {
@@ -66,6 +66,15 @@ impl Groups {
             let known = self.0.get(&report.pg);
             if known.is_some_and(|known| known.from != from && known.report.epoch > report.epoch) {
                 continue;
+            }
+            // A new primary has yet to count. If the size changed meanwhile, the balancer would move the PG again.
+            if let Some(stat) = report
+                .coding
+                .as_mut()
+                .filter(|stat| stat.busy_pgs > 0 && (stat.coded_bytes, stat.replicated_bytes) == (0, 0))
+                && let Some(before) = known.and_then(|known| known.report.coding.as_ref())
+            {
+                (stat.coded_bytes, stat.replicated_bytes) = (before.coded_bytes, before.replicated_bytes);
             }
             let since = match known {
                 Some(known) if known.report.state == report.state => known.since,

@@ -278,6 +278,20 @@ fn unfolded_groups_count_as_replicated() {
 }
 
 #[test]
+fn a_coded_group_keeps_its_size_until_a_new_primary_has_counted() {
+    let mut mgr = active();
+    for (osd, busy_pgs, coded_bytes, expected) in
+        [(0, 0, 900, 900), (1, 1, 0, 900), (1, 1, 800, 800), (1, 0, 0, 0)]
+    {
+        let mut coded = group(0, 10, CLEAN);
+        let stat = coded.coding.get_or_insert_default();
+        (stat.busy_pgs, stat.coded_bytes) = (busy_pgs, coded_bytes);
+        tell(&mut mgr, 0, report(osd, 0, vec![coded]));
+        assert_eq!(mgr.digest(now(100)).coding[&PoolId(1)].coded_bytes, expected);
+    }
+}
+
+#[test]
 fn groups_are_summed_and_those_not_reported_are_unknown() {
     let mut mgr = active();
     tell(&mut mgr, 0, report(0, 0, vec![group(0, 10, CLEAN), group(1, 10, CLEAN)]));

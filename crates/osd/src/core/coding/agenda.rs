@@ -74,6 +74,8 @@ pub(super) struct Agenda {
     pub is_unswept: bool,
     /// The sum of the last `Convert`.
     pub counted: Progress,
+    /// Whether there was one. The first only counts, since one that folds may take hours.
+    pub is_counted: bool,
     /// Whether that has folded all that it found.
     pub is_tidy: bool,
     pub lost: CodingStat,
@@ -102,6 +104,7 @@ impl Agenda {
             suspects: BTreeSet::new(),
             is_unswept: false,
             counted: Progress::default(),
+            is_counted: false,
             is_tidy: false,
             lost: CodingStat::default(),
             unreadable_since: BTreeMap::new(),
@@ -129,7 +132,7 @@ impl Agenda {
                 .get(&Work::Scrub)
                 .map(|pass| (Work::Scrub, Pass { is_eager: pass.is_eager, ..Pass::default() })),
         );
-        (self.counted, self.lost) = (old.counted, old.lost);
+        (self.counted, self.is_counted, self.lost) = (old.counted, old.is_counted, old.lost);
     }
 
     /// Reads what clients have done from the log, so that their writes need not tell anybody.
@@ -277,6 +280,9 @@ impl Agenda {
                 let unused: Vec<_> =
                     self.outdated().map(|set| set.code.id).filter(|code| !sum.codes.contains(code)).collect();
                 self.news.0.extend(unused.into_iter().map(|code| (code, None)));
+                if !std::mem::replace(&mut self.is_counted, true) && sum.foldable_bytes > 0 {
+                    self.passes.insert(work, Pass::default());
+                }
                 // The lost blocks may have been overwritten or deleted.
                 self.is_unswept |= !self.lost.lost.is_empty();
                 (self.is_tidy, self.counted) =

@@ -10,6 +10,15 @@ impl Osd {
         let map = self.maps.current().filter(|map| map.shards.contains_key(&pgid))?;
         let agenda = self.coding.agendas.get(&pgid);
         let mut stat = agenda.map(|agenda| agenda.counted.stat.clone()).unwrap_or_default();
+        if let Some(pass) = agenda
+            .and_then(|agenda| agenda.passes.get(&Work::Convert))
+            .filter(|pass| pass.sum.folded_bytes > 0)
+        {
+            // The first fold of a PG shows its progress.
+            let folded = pass.sum.stat.coded_bytes.saturating_sub(stat.coded_bytes);
+            stat.coded_bytes += folded;
+            stat.replicated_bytes = stat.replicated_bytes.saturating_sub(folded);
+        }
         stat.lost = agenda.map(|agenda| agenda.lost.lost.clone()).unwrap_or_default();
         let is_idle = self.is_agenda_current(pgid)
             && agenda.is_some_and(|agenda| {

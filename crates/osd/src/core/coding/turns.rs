@@ -331,7 +331,7 @@ impl Osd {
         let Conditions { wants_folding, may_change, is_urgent, cold_before } = self.conditions(map, pgid);
         let (bits, seed) = (pgid.hash_bits(map.pools.get(&pgid.pool)?.pg_num), self.now.wall.0);
         let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
-        let pass = agenda.passes.get_mut(&work)?;
+        let (pass, may_change) = (agenda.passes.get_mut(&work)?, may_change && agenda.is_counted);
         pass.is_eager &= work != Work::Convert || wants_folding && may_change;
         let policy = Policy {
             code: agenda.basis.code.map(|code| code.id),
