@@ -93,6 +93,12 @@ use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 
 /// State machine of one placement group on one OSD.
+///
+/// Each interval begins in [`State::Reset`]. The primary then peers until it is `Active`, and the others are `Stray`
+/// until it activates them. `info`, `log`, `requests`, `missing`, `partial` and `past` are stored. They change here
+/// first, and whatever tells others of a change waits in `after_persist` until it is durable.
+///
+/// Debug builds assert the cheap invariants after each event. [`Pg::check`] has those that read the whole log.
 #[derive(Clone, Debug)]
 pub struct Pg {
     whoami: OsdId,
@@ -250,6 +256,7 @@ impl Core for Pg {
         self.report();
         self.is_plain = self.has_only_ops();
         std::mem::swap(&mut self.out, effects);
+        self.assert_invariants();
     }
 
     #[inline]
@@ -747,6 +754,24 @@ impl Pg {
             blocked_by: self.awaited(),
             ops_waiting: self.ops.waiting(),
         })
+    }
+
+    fn assert_invariants(&self) {
+        let (pgid, state) = (self.info.pgid, self.state);
+        debug_assert!(self.log.tail() <= self.log.head(), "the log of {pgid} ends before its tail");
+        debug_assert!(
+            matches!(state, State::Reset | State::Stray | State::ReplicaActive | State::Removed)
+                || self.is_primary(),
+            "{pgid} is {state:?} on an OSD that is not its primary"
+        );
+        debug_assert!(
+            state != State::ReplicaActive || !self.is_primary(),
+            "the primary of {pgid} acts as a replica"
+        );
+        debug_assert!(
+            self.after_persist.iter().is_sorted_by_key(|(token, _)| token.0),
+            "{pgid} awaits its transactions out of order"
+        );
     }
 
     /// Checks the invariants between log, missing set and info. Returns the first that is violated.

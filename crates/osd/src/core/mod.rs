@@ -143,6 +143,12 @@ impl From<QueryToken> for u64 {
 pub struct MonitorTag(pub u64);
 
 /// State machine of one OSD.
+///
+/// An incarnation boots, is up, boots again whenever it is marked down, and stops for good (`boot::Phase`). Each PG
+/// in the store is in `groups` or in `removing`. Groups never call each other or the OSD: their events wait in
+/// `todo`, and their effects are carried out one group at a time.
+///
+/// Debug builds assert the invariants between the fields after each event.
 #[derive(Clone, Debug)]
 pub struct Osd {
     config: Config,
@@ -242,6 +248,7 @@ impl Core for Osd {
             self.out.truncate(end + 1);
         }
         std::mem::swap(&mut self.out, effects);
+        self.assert_invariants();
     }
 
     fn next_wakeup(&self) -> Option<Steady> {
@@ -331,6 +338,26 @@ impl Osd {
         };
         osd.load_groups(groups);
         Ok(osd)
+    }
+
+    fn assert_invariants(&self) {
+        debug_assert!(
+            self.executing.is_none() && self.group_effects.is_empty(),
+            "a group's event is unfinished"
+        );
+        debug_assert!(
+            self.removing.iter().all(|pgid| self.groups.get(pgid).is_none()),
+            "a group is in use while it is removed"
+        );
+        debug_assert!(self.group_wakeups.len() <= self.groups.len(), "a group has several wake-ups");
+        debug_assert!(
+            self.group_wakeups.first().is_none_or(|(at, pgid)| self
+                .groups
+                .get(pgid)
+                .is_some_and(|group| group.wakes_at == Some(*at))),
+            "the next wake-up belongs to no group"
+        );
+        debug_assert!(self.was_up || !self.is_up(), "the OSD is up without a boot");
     }
 
     fn take(&mut self, event: Event) {

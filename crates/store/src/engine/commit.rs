@@ -338,6 +338,35 @@ impl<D: Device> Engine<D> {
         Ok(body.finish())
     }
 
+    pub(super) fn assert_invariants(&self) {
+        if !cfg!(debug_assertions) || self.failure.is_some() {
+            return;
+        }
+        let recorded = self.last_seq - self.staged.len() as u64;
+        assert!(
+            self.staged.iter().map(|staged| staged.seq).eq(recorded + 1..=self.last_seq),
+            "the staged transactions are the last ones, in order"
+        );
+        assert_eq!(self.staged_bytes, self.staged.iter().map(|staged| staged.record_bytes).sum::<u64>());
+        assert_eq!(
+            self.durable_seq < recorded,
+            matches!(self.commit, Commit::Recording(_)),
+            "all earlier ones are durable or in one record"
+        );
+        assert!(
+            self.durable_seq < self.last_seq || self.unstable.is_empty(),
+            "reads wait for no durable transaction"
+        );
+        assert!(
+            self.queue_bytes == 0 || self.unfinished() > 0,
+            "only unfinished transactions fill the queue"
+        );
+        assert!(
+            self.writebacks.max(self.backlog.len()) <= self.purposes.len(),
+            "each device operation has a purpose"
+        );
+    }
+
     fn refuse(&mut self, token: u64, payload_bytes: usize, error: TransactionError) {
         self.queue.pop_front();
         self.queue_bytes -= payload_bytes;

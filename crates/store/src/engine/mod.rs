@@ -162,6 +162,12 @@ struct Queued {
 }
 
 /// The open store of one OSD.
+///
+/// A transaction waits in `queue`. It then gets its number, changes `state`, and waits in `staged` for its data and
+/// for room in a record. In `commit` that record is written, and `durable_seq` passes it. Its blocks stay in the log
+/// until a checkpoint. Once `failure` is set, all requests fail.
+///
+/// Debug builds assert the invariants of these stages whenever the engine has done all that it can.
 #[derive(Debug)]
 pub struct Engine<D: Device> {
     device: Crypt<D>,
@@ -406,7 +412,7 @@ impl<D: Device> Engine<D> {
             self.step_reads();
             self.drain_backlog();
             if self.progress() == before && self.queued_ios == submitted {
-                return;
+                return self.assert_invariants();
             }
         }
     }
