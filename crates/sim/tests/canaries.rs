@@ -82,18 +82,18 @@ canaries! {
     small_pings: "small-pings", 5;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
-    commit_after_k_shards: "commit-after-k-shards", 4;
-    drop_before_commit: "drop-before-commit", 20;
+    commit_after_k_shards: "commit-after-k-shards", 6;
+    drop_before_commit: "drop-before-commit", 13;
     drop_what_a_clone_names: "drop-what-a-clone-names", 9;
     punch_rewritten_block: "punch-rewritten-block", 5;
     number_without_epoch: "number-without-epoch", 9;
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 71;
+    no_sweep: "no-sweep", 31;
     skip_position: "skip-position", 5;
     commit_after_rollback: "commit-after-rollback", 8;
     discard_keeps_bit: "discard-keeps-bit", 5;
-    patch_in_place: "patch-in-place", 2;
+    patch_in_place: "patch-in-place", 6;
     holders_not_inherited: "holders-not-inherited", 4;
 }
