@@ -74,6 +74,10 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     });
     assert_eq!(difference(), before);
 
+    // It has a shard of each PG, and replicas of some.
+    assert_eq!(cluster.json(&words("osd scrub 3"))["groups"], 4);
+    assert_eq!(cluster.json(&words("pg ls --osd 3")).as_array().unwrap().len(), 4);
+
     let served = Served::start(&cluster, "p/load");
     let load = Load::paced(&served.socket, Blocks::zeros(256), Duration::from_millis(20));
     load.wait_for_answers(300, SOON);

@@ -118,6 +118,11 @@ pub fn state(placed: &Placed) -> String {
     placed.state.map_or_else(|| "unknown".to_owned(), |state| state.to_string())
 }
 
+/// Whether an OSD has shards of a PG, or is getting them.
+pub fn has_shards_on(map: &OsdMap, pg: PgId, osd: OsdId) -> bool {
+    map.shard_sets(pg).iter().any(|set| set.osds().any(|holder| holder == osd))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! `cairn pg ls`.
 
-use super::placed::{Places, set, state};
+use super::placed::{Places, has_shards_on, set, state};
 use crate::cmd::output::columns;
 use crate::cmd::session::block_on;
 use crate::cmd::{Context, Format, pool, print, print_json};
@@ -12,7 +12,7 @@ pub struct Args {
     /// Only PGs of this pool
     #[arg(long, value_name = "NAME")]
     pool: Option<String>,
-    /// Only PGs with a replica on this OSD
+    /// Only PGs with a replica or shards on this OSD
     #[arg(long, value_name = "OSD", value_parser = crate::cmd::osd::parse_osd)]
     osd: Option<OsdId>,
     /// Only PGs in this state, such as active+clean
@@ -39,11 +39,12 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         None => map.pools.iter().for_each(|(id, pool)| groups.extend(places.of_pool(*id, pool))),
     }
     groups.retain(|group| {
-        args.osd.is_none_or(|osd| group.acting.contains(&osd) || group.up.contains(&osd))
-            && args.state.is_none_or(|wanted| match wanted {
-                PgState::UNKNOWN => group.state.is_none_or(|state| state == PgState::UNKNOWN),
-                wanted => group.state.is_some_and(|state| state.has(wanted)),
-            })
+        args.osd.is_none_or(|osd| {
+            group.acting.contains(&osd) || group.up.contains(&osd) || has_shards_on(&map, group.pg, osd)
+        }) && args.state.is_none_or(|wanted| match wanted {
+            PgState::UNKNOWN => group.state.is_none_or(|state| state == PgState::UNKNOWN),
+            wanted => group.state.is_some_and(|state| state.has(wanted)),
+        })
     });
     match context.format {
         Format::Json => print_json(&groups),

@@ -2,7 +2,7 @@
 
 use super::osd::parse_osd;
 use super::prelude::*;
-use crate::placed::Places;
+use crate::placed::{Places, has_shards_on};
 use crate::table::columns;
 use anyhow::anyhow;
 use cairn_client::image;
@@ -101,8 +101,10 @@ impl Action for ScrubOsd {
         }
         let places = Places::new(&map, None)?;
         let groups = map.pools.iter().flat_map(|(id, pool)| places.of_pool(*id, pool));
-        let groups: Vec<PgId> =
-            groups.filter(|group| group.acting.contains(&osd)).map(|group| group.pg).collect();
+        let groups: Vec<PgId> = groups
+            .filter(|group| group.acting.contains(&osd) || has_shards_on(&map, group.pg, osd))
+            .map(|group| group.pg)
+            .collect();
         let found = scrub(admin, &groups).await?;
         done(found.text(&osd.to_string()), Scrubbed { osd: Some(osd.0), groups: Some(groups.len()), ..found })
     }

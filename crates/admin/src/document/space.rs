@@ -62,7 +62,7 @@ impl PoolCoding {
             (Some(code), _) if has_room => format!("code {code} folds more when space is needed"),
             (Some(code), 0) => format!("folding with code {code} is done"),
             (Some(code), _) => {
-                format!("{busy_pgs} of {} PGs have data to fold with code {code}", pool.pg_num)
+                format!("{busy_pgs} of {} PGs have data to count or to fold with code {code}", pool.pg_num)
             }
         };
         let [coded, replicated] = [stat.coded_bytes, stat.replicated_bytes].map(crate::text::bytes);
@@ -139,12 +139,13 @@ impl Loss {
             Healing::NoDomain => (
                 false,
                 None,
-                "too few failure domains are left; replicas stay missing until it is replaced".to_owned(),
+                "too few failure domains are left; redundancy stays reduced until it is replaced".to_owned(),
             ),
             Healing::DataLost => (
                 false,
                 None,
-                "data is lost: too few replicas or shards are on other OSDs that are up".to_owned(),
+                "data cannot be read: too few of its replicas or shards are on other OSDs that are up"
+                    .to_owned(),
             ),
         };
         Loss { of: loss.name.clone(), heals, fullest, reason: format!("without {}, {outcome}", loss.name) }

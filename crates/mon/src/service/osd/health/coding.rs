@@ -43,8 +43,9 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         "start the OSDs that are down; reads wait for them. If their disks are gone, replace them, and restore the \
          images that are then named here from backups"
     } else {
-        "replace the lost disks, and restore these images and their clones from backups. An image is named until \
-         its snapshots from before the loss are removed too"
+        "if an OSD logs read errors, check its disk and cables, then run `cairn osd scrub` on it. Otherwise replace \
+         the lost disks, and restore these images and their clones from backups. An image is named until its \
+         snapshots from before the loss are removed too"
     };
     add(
         health,
