@@ -13,7 +13,8 @@
 //! that case.
 //!
 //! An object of which clients have found before that every copy is damaged is unfound. Its copies are compared in
-//! the same way when no OSD is left that could have another one ([`crate::Event::SalvageUnfound`]).
+//! the same way when no OSD is left that could have another one ([`crate::Event::SalvageUnfound`]). Only that gives
+//! up parts of an undersized group, or after read errors of a device, which first get time to pass.
 
 use crate::config::Canary as Bug;
 use crate::effect::{Effect, Scrubbed};
@@ -23,6 +24,7 @@ use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
 use crate::version::{Position, Version};
 use crate::{Draft, Pg, State};
+use cairn_core::Steady;
 use cairn_types::{Level, ObjectKey, OsdId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -33,6 +35,9 @@ const PAGE_LEN: usize = 128;
 const LOST_MAX: usize = 128;
 /// Most objects that wait to be compared because a read found damage. A later read names the others again.
 const SUSPECTS_MAX: usize = 64;
+/// Time that read errors of devices get to pass, and the shortest pause between two attempts, milliseconds.
+const READ_ERROR_GRACE_MS: u64 = 600_000;
+const READ_AGAIN_MS: u64 = 5_000;
 
 /// State of one copy of an object, as a complete read found it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
@@ -49,8 +54,8 @@ pub enum CopyState {
         version: Version,
         /// Size, bytes.
         len: u64,
-        /// Checksum of data, attributes and omap. It is the same for zeros and holes, and means nothing if a
-        /// part is damaged.
+        /// Checksum of data, attributes and omap. It is the same for zeros and holes. If a part is damaged, only
+        /// [`CopyState::READ_ERROR`] has a meaning.
         digest: u32,
         /// Ranges of the data that cannot be read: (offset, length), ascending.
         damaged: Vec<(u64, u64)>,
@@ -60,6 +65,13 @@ pub enum CopyState {
 }
 
 impl CopyState {
+    /// Digest of a damaged copy whose device has failed a read. Earlier releases ignore it, so it needs no level.
+    pub const READ_ERROR: u32 = u32::MAX;
+
+    fn has_read_error(&self) -> bool {
+        !self.is_intact() && matches!(self, CopyState::Read { digest: CopyState::READ_ERROR, .. })
+    }
+
     /// Returns whether the object is undamaged, or does not exist.
     fn is_intact(&self) -> bool {
         match self {
@@ -107,9 +119,17 @@ pub(crate) struct Scrub {
     /// Unfound objects of which no other OSD can have a copy. Their copies are compared next.
     to_salvage: VecDeque<ObjectKey>,
     /// Unfound objects whose copies were compared.
-    salvaged: BTreeSet<ObjectKey>,
+    salvaged: BTreeMap<ObjectKey, Salvage>,
     /// Objects that a replica could not read.
     suspects: BTreeSet<ObjectKey>,
+}
+
+/// Attempts to recover what is left of an unfound object.
+#[derive(Clone, Copy, Debug)]
+struct Salvage {
+    since: Steady,
+    /// When the next one is due. There is one only after a read error.
+    next: Option<Steady>,
 }
 
 /// Comparison of the copies of one object.
@@ -385,7 +405,18 @@ impl Pg {
     }
 
     fn repair_copies(&mut self, object: ObjectKey) {
+        let is_unfound = self.is_unfound(&object);
         let Some(comparison) = &mut self.scrub.comparison else { return };
+        let has_read_error = comparison.found.values().any(CopyState::has_read_error);
+        let may_give_up = match self.scrub.salvaged.get_mut(&object).filter(|_| is_unfound) {
+            Some(salvage) => {
+                let waited_ms = self.now.ms_since(salvage.since);
+                salvage.next = has_read_error.then(|| self.now.plus_ms(READ_AGAIN_MS.max(waited_ms / 10)));
+                !has_read_error || waited_ms >= READ_ERROR_GRACE_MS
+            }
+            // A replica that is down may have the parts.
+            None => !has_read_error && self.map.as_ref().is_some_and(|map| map.acting.len() >= map.size),
+        };
         let logged = self.log.object_version(&object);
         // Copies that are older than the log cannot miss anything newer.
         let verdict = judge(&comparison.found, logged)
@@ -393,6 +424,9 @@ impl Pg {
         let Some(Verdict { need, mut wrong, mut lost }) = verdict else {
             return self.end_comparison(BTreeSet::new(), true);
         };
+        if !lost.is_empty() && !may_give_up {
+            return self.end_comparison(BTreeSet::new(), !is_unfound);
+        }
         if self.config.canary(Bug::LeaveDamagedCopies) {
             wrong.clear();
         }
@@ -478,7 +512,7 @@ impl Pg {
         let may_have_parts = |(object, need): &(&ObjectKey, Version)| {
             let peers = self.peering.peers.values().map(|peer| &peer.missing);
             let mut all = peers.chain([&self.missing]);
-            !self.scrub.salvaged.contains(*object)
+            self.scrub.salvaged.get(*object).is_none_or(|salvage| salvage.next.is_some())
                 && (self.abandoned_deletion(object).is_some()
                     || all.any(|missing| missing.get(object).is_some_and(|item| item.may_be_damaged(*need))))
         };
@@ -492,7 +526,10 @@ impl Pg {
 
     /// Begins to compare the copies of the objects that are unfound now. An OSD that fails later may have others.
     pub(crate) fn salvage(&mut self) {
-        self.scrub.to_salvage = self.salvageable().take(PAGE_LEN).cloned().collect();
+        let is_due = |object: &&ObjectKey| {
+            self.scrub.salvaged.get(*object).is_none_or(|salvage| salvage.next <= Some(self.now))
+        };
+        self.scrub.to_salvage = self.salvageable().filter(is_due).take(PAGE_LEN).cloned().collect();
         self.work();
     }
 
@@ -503,7 +540,13 @@ impl Pg {
         {
             // An OSD with a copy may have appeared, or an operator has given the object up.
             if self.is_unfound(&object) && !self.is_moving(&object) {
-                self.scrub.salvaged.insert(object.clone());
+                let salvage = self
+                    .scrub
+                    .salvaged
+                    .entry(object.clone())
+                    .or_insert(Salvage { since: self.now, next: None });
+                // Errors that come and go may spare this comparison, and then fail the recovery.
+                salvage.next = salvage.next.map(|_| self.now.plus_ms(READ_AGAIN_MS));
                 self.recovery.moving.insert(object.clone(), Moving::Held);
                 self.read_copies(object, Stage::Held);
             }

@@ -44,6 +44,7 @@ struct Found {
     /// Whether the next reads are of single blocks, because a larger one failed.
     is_single: bool,
     damaged: Vec<(u64, u64)>,
+    has_read_error: bool,
     has_lost: bool,
     last_key: Option<Bytes>,
 }
@@ -76,7 +77,17 @@ impl Found {
         add(&mut digest, &stat.omap_header);
         let (damaged, last_key) = (Vec::new(), None);
         let (len, has_lost) = (stat.size, stat.xattrs.contains_key(LOST_XATTR));
-        Found { version, len, digest, offset: 0, is_single: false, damaged, has_lost, last_key }
+        Found {
+            version,
+            len,
+            digest,
+            offset: 0,
+            is_single: false,
+            damaged,
+            has_read_error: false,
+            has_lost,
+            last_key,
+        }
     }
 
     /// Goes past whole blocks. Those that are damaged stay out of the digest.
@@ -186,9 +197,10 @@ impl Scrubbing {
             found.last_key = page.into_iter().last().map(|(key, _)| key);
             return Ok(Step::Again(self.into()));
         }
-        let (len, digest) = (found.len, found.digest.clone().finalize());
+        let digest =
+            if found.has_read_error { CopyState::READ_ERROR } else { found.digest.clone().finalize() };
         let (damaged, has_lost) = (std::mem::take(&mut found.damaged), found.has_lost);
-        Ok(done(CopyState::Read { version, len, digest, damaged, has_lost }))
+        Ok(done(CopyState::Read { version, len: found.len, digest, damaged, has_lost }))
     }
 
     /// Handles the results of the reads.
@@ -211,6 +223,7 @@ impl Scrubbing {
                 Err(ReadError::Store(error)) => return Err(error),
                 Err(error) => {
                     tracing::error!(object = %self.object, %error, "a scrub found damage");
+                    found.has_read_error |= matches!(error, ReadError::Device { .. });
                     match found.damaged.last_mut() {
                         Some((from, before)) if *from + *before == offset => *before += len,
                         _ => found.damaged.push((offset, len)),

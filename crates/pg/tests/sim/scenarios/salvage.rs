@@ -110,3 +110,21 @@ fn a_salvage_that_fails_leaves_nothing_out_of_a_later_repair() {
     world.request(0, 0, Action::Read);
     assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "the damage is not left out");
 }
+
+#[test]
+fn nothing_is_given_up_while_the_intact_copy_is_down() {
+    let mut world = cluster(3, sim_config());
+    done(&mut world, 0, Action::Append(7));
+    let (first, others) = (primary(&world), replicas(&world));
+    world.crash(others[1], 10);
+    world.run_until(world.now + 5_000 * MS);
+    [first, others[0]].into_iter().for_each(|osd| world.rot(osd, 0));
+    let object = world.nodes[&first].store.rotten.keys().next().unwrap().clone();
+    world.drive(first, Event::Suspect(object));
+    world.run_until(world.now + 1_000 * MS);
+    assert!(world.nodes[&first].stats.as_ref().unwrap().state.inconsistent);
+    assert_eq!(world.nodes[&first].store.rotten.len(), 1, "the copy is left as it is");
+    world.restart(others[1]);
+    becomes_clean(&mut world);
+    done(&mut world, 0, Action::Read);
+}

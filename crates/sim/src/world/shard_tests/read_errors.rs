@@ -1,9 +1,17 @@
-//! Read errors that pass, on more disks than the code has parity.
+//! Read errors that pass, on all replicas or on more disks than the code has parity.
 
 use super::super::World;
 use super::script::{Outcome, holds, shape_of};
 use crate::plan::{Deed, Proc};
 use cairn_types::OsdId;
+
+fn empty_caches(world: &mut World, osds: &[OsdId]) -> Outcome {
+    osds.iter().try_for_each(|osd| {
+        world.kill(*osd)?;
+        world.start(Proc::Osd(*osd));
+        world.until_at_rest()
+    })
+}
 
 /// Folds an object and its snapshot, and returns three holders that then cannot read.
 fn fail_three_holders(world: &mut World) -> Result<Vec<OsdId>, String> {
@@ -12,12 +20,7 @@ fn fail_three_holders(world: &mut World) -> Result<Vec<OsdId>, String> {
     world.write(0, 0, 64)?;
     world.set_code(4, 2)?;
     let holders: Vec<_> = world.mere_holders().into_iter().map(|(_, osd)| osd).take(3).collect();
-    for osd in &holders {
-        // That empties its caches.
-        world.kill(*osd)?;
-        world.start(Proc::Osd(*osd));
-        world.until_at_rest()?;
-    }
+    empty_caches(world, &holders)?;
     holders.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
     assert!(world.read(0, 0, 192 << 10).is_err());
     Ok(holders)
@@ -68,6 +71,49 @@ fn a_move_ends_although_the_errors_last() {
         world.deed(&Deed::Out(drained));
         world.until("it is drained", |world| world.set().osds().all(|osd| osd != drained))?;
         assert!(world.read(0, 0, 192 << 10).is_err());
+        Ok(())
+    });
+}
+
+/// Writes an object, and returns its replicas, which then have it only on their disks.
+fn replicate(world: &mut World) -> Result<Vec<OsdId>, String> {
+    world.write(0, 0, 192)?;
+    world.wait(3)?;
+    empty_caches(world, &world.replicas())?;
+    Ok(world.replicas())
+}
+
+fn has_unfound(world: &mut World) -> bool {
+    world.pg_on(world.replicas()[0]).unfound_count() > 0
+}
+
+/// Leaves a read waiting for an object that no replica can read.
+fn fail_all_replicas(world: &mut World) -> Outcome {
+    replicate(world)?.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+    let waited = world.read(0, 0, 192 << 10).unwrap_err();
+    assert!(waited.starts_with("in a minute"), "{waited}");
+    world.until("it is unfound", has_unfound)
+}
+
+#[test]
+fn replicas_keep_what_none_of_them_can_read() {
+    holds(shape_of(3), &[], |world| {
+        fail_all_replicas(world)?;
+        world.osds.values_mut().for_each(|node| node.disk.heal());
+        world.until_answered()?;
+        world.until_at_rest()?;
+        world.verify()
+    });
+}
+
+#[test]
+fn replicas_give_up_after_ten_minutes_of_errors() {
+    holds(shape_of(3), &[], |world| {
+        fail_all_replicas(world)?;
+        world.wait(8 * 60)?;
+        world.wait(2 * 60).expect_err("the read fails");
+        world.until_at_rest()?;
+        assert!(world.led().any(|stats| stats.state.inconsistent));
         Ok(())
     });
 }
