@@ -104,7 +104,10 @@ pub async fn fill_targets(cx: &Context, after: ObjectKey, bits: u8) -> Result<Pr
             .await
             {
                 Err(Error::Unavailable) => progress.is_incomplete = true,
-                Err(Error::Lost) => (progress.is_incomplete, progress.has_unreadable) = (true, true),
+                Err(Error::Lost) => {
+                    progress.is_incomplete = true;
+                    progress.unreadable.insert(object.head());
+                }
                 other => _ = other?,
             }
         }

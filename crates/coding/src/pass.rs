@@ -45,8 +45,8 @@ pub struct Progress {
     pub oldest_uncompressed: Option<Timestamp>,
     /// Whether an object was left out, so that the pass has to be repeated.
     pub is_incomplete: bool,
-    /// Whether an object was left out because some of its blocks could not be read.
-    pub has_unreadable: bool,
+    /// Objects that were left out because some of their blocks could not be read.
+    pub unreadable: BTreeSet<ObjectKey>,
     /// Whether a shelf was left out, so that it may have garbage.
     pub is_unswept: bool,
     /// Shards that were found damaged, by their objects. Without an OSD, they cannot be repaired.
@@ -102,7 +102,7 @@ impl Progress {
         self.oldest_uncompressed = self.oldest_uncompressed.into_iter().chain(page.oldest_uncompressed).min();
         self.is_incomplete |= page.is_incomplete;
         self.is_unswept |= page.is_unswept;
-        self.has_unreadable |= page.has_unreadable;
+        self.unreadable.extend(page.unreadable);
     }
 
     fn count(&mut self, versions: &[Stored], policy: &Policy) {
@@ -190,7 +190,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
         let compresses = policy.compresses(&versions);
         if may_change && versions.iter().any(|version| policy.is_due(version, policy.permille, compresses)) {
             for is_retry in [false, true] {
-                let losses = if is_retry && cx.setting.accepts_loss { Losses::Record } else { Losses::Fail };
+                let losses = if is_retry && cx.accepts_loss(&object) { Losses::Record } else { Losses::Fail };
                 let result = convert_object(cx, &object, (&policy, losses), &mut progress).await;
                 versions = collect(cx, &object, &mut progress).await?;
                 match result {
@@ -199,7 +199,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
                         continue;
                     }
                     Err(Error::Overtaken) => progress.is_incomplete = true,
-                    Err(Error::Lost) => progress.has_unreadable = true,
+                    Err(Error::Lost) => _ = progress.unreadable.insert(object.head()),
                     other => other?,
                 }
                 break;
@@ -328,7 +328,10 @@ pub async fn reconcile(cx: &Context, after: ObjectKey, bits: u8) -> Result<Progr
                 Ok(false) => progress.note_lost(&object),
                 // One block that waits for an OSD must not leave all later objects without redundancy.
                 Err(Error::Unavailable) => progress.is_incomplete = true,
-                Err(Error::Lost) => (progress.is_incomplete, progress.has_unreadable) = (true, true),
+                Err(Error::Lost) => {
+                    progress.is_incomplete = true;
+                    progress.unreadable.insert(object.head());
+                }
                 Err(error) => return Err(error),
             }
             collect(cx, &object, &mut progress).await?;

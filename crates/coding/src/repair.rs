@@ -97,7 +97,7 @@ pub(crate) async fn rebuild_generations(
             if patch.lost.iter().any(|row| reader.is_unreadable((shelf.0, row))) {
                 patch.is_in_place = set.holders[shelf.0].osds().next() == Some(shelf.1);
                 // The end of a move removes the holder's shard.
-                must_wait |= !patch.is_in_place && !cx.setting.accepts_loss;
+                must_wait |= !patch.is_in_place && !cx.accepts_loss(object);
             }
             if base.is_some() && !patch.is_in_place {
                 // Otherwise a read would find the blocks of the base there.

@@ -7,6 +7,7 @@ use crate::{Canary, Coded, Generation};
 use cairn_pg::{Settled, Version};
 use cairn_types::{ObjectKey, OsdId, ShardSet, SnapId, Timestamp};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -137,8 +138,8 @@ pub struct Setting {
     pub sets: Vec<ShardSet>,
     /// Most blocks in a transaction.
     pub step_blocks: usize,
-    /// Whether read errors have lasted so long that a move or an unfolding gives their blocks up.
-    pub accepts_loss: bool,
+    /// Objects whose read errors have lasted so long that a move or an unfolding gives their blocks up.
+    pub hopeless: BTreeSet<ObjectKey>,
     /// A deliberate bug.
     pub canary: Option<Canary>,
 }
@@ -150,6 +151,10 @@ pub struct Context {
 }
 
 impl Context {
+    pub(crate) fn accepts_loss(&self, object: &ObjectKey) -> bool {
+        self.setting.hopeless.contains(&object.head())
+    }
+
     pub(crate) fn has_bug(&self, bug: Canary) -> bool {
         bug.is(self.setting.canary)
     }

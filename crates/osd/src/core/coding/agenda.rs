@@ -55,6 +55,30 @@ pub(super) struct Basis {
     pub code: Option<Code>,
 }
 
+/// Since when each kind of pass has found blocks of an object that nobody can read.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReadErrors(BTreeMap<(Work, ObjectKey), Steady>);
+
+impl ReadErrors {
+    fn note(&mut self, work: Work, pass: &Progress, now: Steady) {
+        // An object that was given up is not named again, and would wait anew if the pass is repeated.
+        if pass.unreadable.is_empty() && !pass.is_incomplete {
+            self.0.retain(|(kind, _), _| *kind != work);
+        }
+        for object in &pass.unreadable {
+            self.0.entry((work, object.clone())).or_insert(now);
+        }
+    }
+
+    pub fn older_than(&self, now: Steady, ms: u64) -> BTreeSet<ObjectKey> {
+        self.0
+            .iter()
+            .filter(|(_, since)| now.ms_since(**since) >= ms)
+            .map(|((_, object), _)| object.clone())
+            .collect()
+    }
+}
+
 /// Several passes may be under way, but only one has a task at a time, for one page.
 #[derive(Clone, Debug)]
 pub(super) struct Agenda {
@@ -79,8 +103,7 @@ pub(super) struct Agenda {
     /// Whether that has folded all that it found.
     pub is_tidy: bool,
     pub lost: CodingStat,
-    /// Since when each pass of a kind has met blocks that nobody can read.
-    pub unreadable_since: BTreeMap<Work, Steady>,
+    pub read_errors: ReadErrors,
     /// Bulk writes go to replicas until then.
     pub bulk_from: Steady,
     /// `MakeRoom` yields to a rebuild until then, so that its waits for a silent holder do not slow that down.
@@ -107,7 +130,7 @@ impl Agenda {
             is_counted: false,
             is_tidy: false,
             lost: CodingStat::default(),
-            unreadable_since: BTreeMap::new(),
+            read_errors: ReadErrors::default(),
             bulk_from: now,
             room_from: now,
             freed_at: None,
@@ -260,11 +283,7 @@ impl Agenda {
         }
         let Some(Pass { sum, is_eager, .. }) = self.passes.remove(&work) else { return };
         self.ended.insert(work, now);
-        match sum.has_unreadable {
-            true => _ = self.unreadable_since.entry(work).or_insert(now),
-            false if sum.is_incomplete => {}
-            false => _ = self.unreadable_since.remove(&work),
-        }
+        self.read_errors.note(work, &sum, now);
         match work {
             Work::Reconcile | Work::Rebuild if sum.is_incomplete => {
                 self.passes.insert(work, Pass { not_before: now.plus_ms(RETRY_MS << 7), ..Pass::default() });
@@ -290,5 +309,25 @@ impl Agenda {
             }
             Work::Release | Work::Repair | Work::MakeRoom | Work::Scrub => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use cairn_coding::shelf::start_of;
+    use cairn_types::PoolId;
+
+    #[test]
+    fn a_late_read_error_gets_its_own_time() {
+        let (objects, at) = ([1, 2].map(|hash| start_of(PoolId(1), hash)), |ms| Steady(0).plus_ms(ms));
+        let first = |count| BTreeSet::from_iter(objects[..count].iter().cloned());
+        let mut errors = ReadErrors::default();
+        for (count, ms) in [(1, 0), (2, 90)] {
+            errors.note(Work::Convert, &Progress { unreadable: first(count), ..Progress::default() }, at(ms));
+        }
+        assert_eq!([99, 189, 190].map(|ms| errors.older_than(at(ms), 100)), [0, 1, 2].map(first));
+        errors.note(Work::Convert, &Progress::default(), at(200));
+        assert_eq!(errors.older_than(at(300), 100), first(0));
     }
 }

@@ -112,7 +112,7 @@ impl Osd {
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
             step_blocks: step_blocks(&self.config),
-            accepts_loss: matches!(owner, Owner::Agenda) && self.accepts_loss(pgid),
+            hopeless: if matches!(owner, Owner::Agenda) { self.hopeless(pgid) } else { Default::default() },
             canary: self.config.coding_canary,
         };
         let tasks = &mut self.coding.tasks;

@@ -10,9 +10,9 @@ use cairn_coding::shelf::start_of;
 use cairn_coding::task::Error;
 use cairn_core::Steady;
 use cairn_mon_api::{PgCommand, Request, ShardsDone};
-use cairn_types::{Epoch, Holder, OsdMap, PgId, PoolFlag, PoolId, Pressure, ShardSet, Timestamp};
+use cairn_types::{Epoch, Holder, ObjectKey, OsdMap, PgId, PoolFlag, PoolId, Pressure, ShardSet, Timestamp};
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Thousandths of a pool that stay replicated under writes. Its fullest PG then has twice as much, and is folded. With
 /// less, a row would be encoded for each single block.
@@ -122,10 +122,10 @@ impl Osd {
         }
     }
 
-    /// See [`cairn_coding::task::Setting::accepts_loss`].
-    pub(super) fn accepts_loss(&self, pgid: PgId) -> bool {
-        let since = self.coding.agendas.get(&pgid).and_then(|agenda| agenda.unreadable_since.values().max());
-        since.is_some_and(|at| self.now.steady.ms_since(*at) >= READ_ERROR_GRACE * self.config.fold_quiet_ms)
+    /// See [`cairn_coding::task::Setting::hopeless`].
+    pub(super) fn hopeless(&self, pgid: PgId) -> BTreeSet<ObjectKey> {
+        let Some(agenda) = self.coding.agendas.get(&pgid) else { return BTreeSet::new() };
+        agenda.read_errors.older_than(self.now.steady, READ_ERROR_GRACE * self.config.fold_quiet_ms)
     }
 
     /// Whether a write that finds no room should wait for folding. Without writes, that ends.
