@@ -120,11 +120,11 @@ impl Drop for Debian<'_> {
 pub fn package() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let script = root.join("package");
-    // Beside other tests, xz takes minutes for an unoptimised program.
+    // Beside other tests, compression takes minutes for an unoptimised program.
     let path = tools::succeed(
         "env",
         &[
-            "DPKG_DEB_COMPRESSOR_TYPE=gzip",
+            "DPKG_DEB_COMPRESSOR_TYPE=none",
             script.to_str().unwrap(),
             "--program",
             super::program().to_str().unwrap(),
