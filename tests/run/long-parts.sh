@@ -57,10 +57,14 @@ build_release() (
 
 declare -A old_release=([folding]=7ccfd938 [upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
 
+# The same crates for all parts: other ones would change the features of dependencies, and so build them again.
+simulations=(-p sim -p cairn-osd -p cairn-mon --test all)
+
 # Builds what a part runs. That does not count towards its time.
 prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
+    seeds | hostile) cargo test --no-run --quiet --profile long "${simulations[@]}" --all-features --locked ;;
     counts) cargo build --release --locked -p counts ;;
     clusters | coded | paths | partial | ageing) cargo build --release --locked -p sim ;;
     guest | folding | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
@@ -72,6 +76,8 @@ prepare() {
 
 # A part whose tests were skipped has not passed.
 long() { CAIRN_SKIPS=fail ./test --profile long "$@"; }
+
+optimised() { long --cargo-profile long "${simulations[@]}" -E "$1"; }
 
 # run_round PART ROUND ROUNDS SEED
 run_round() {
@@ -86,10 +92,10 @@ run_round() {
   }
 
   case $1:$round in
-    seeds:1) CAIRN_SEEDS_TIMES=10 long -p sim -E 'test(/^scenarios::|^seeds::.*(once_failed|crowd|same_seed)/)' ;;
+    seeds:1) CAIRN_SEEDS_TIMES=10 optimised 'package(sim) & test(/^scenarios::|^seeds::.*(once_failed|crowd|same_seed)/)' ;;
     seeds:*)
       CAIRN_SEEDS_TIMES=10 CAIRN_SEEDS_SHARD=$((round - 1))/10 \
-        long -p sim -E 'test(/^seeds::/) - test(/once_failed|crowd|same_seed/)'
+        optimised 'package(sim) & test(/^seeds::/) - test(/once_failed|crowd|same_seed/)'
       ;;
     cores:1) CAIRN_MON_SEEDS=200 CAIRN_OSD_SEEDS=120 CAIRN_IMAGE_SEEDS=60 long -p cairn-mon -p cairn-osd -E 'kind(test)' ;;
     cores:2)
@@ -105,7 +111,7 @@ run_round() {
       CAIRN_CRASH_SEED=$seed CAIRN_CRASH_POINTS=100000 CAIRN_FUZZ_FIRST=$seed CAIRN_FUZZ_IMAGES=1500 \
         long -p cairn-store a_power_cut_at_any_boundary a_damaged_image
       ;;
-    hostile:*) CAIRN_HOSTILE_FIRST=$seed CAIRN_HOSTILE_INPUTS=500000 long -p cairn-osd -p cairn-mon hostile ;;
+    hostile:*) CAIRN_HOSTILE_FIRST=$seed CAIRN_HOSTILE_INPUTS=500000 optimised 'test(hostile)' ;;
     crush:*)
       CAIRN_CRUSH_SEED=$seed CAIRN_CRUSH_MAPS=1500 CAIRN_CRUSH_OSD_MAPS=1000 CAIRN_CRUSH_MAPPINGS=10000000 \
         long -E '(package(cairn-crush) and test(oracle)) or test(placement_keeps_its_promises)'
