@@ -468,7 +468,7 @@ impl GroupMessage {
                 true
             }
             Body::Pull { object, from, lost, .. } => {
-                if lost.len() > object::LOST_RANGES_MAX || !are_ranges(lost, OBJECT_LEN_MAX) {
+                if lost.len() > cairn_pg::LOST_MAX || !are_ranges(lost, OBJECT_LEN_MAX) {
                     return nonsense("its lost ranges are not in order");
                 }
                 can_have(pgid, [&**object]) && can_be(from)

@@ -66,7 +66,7 @@ pub use replica_reads::Confirmation;
 pub use requests::{
     KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
 };
-pub use scrub::CopyState;
+pub use scrub::{CopyState, LOST_MAX};
 pub use settled::Settled;
 pub use split::Split;
 pub use state::State;

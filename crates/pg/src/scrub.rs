@@ -31,8 +31,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Objects in one listing.
 const PAGE_LEN: usize = 128;
-/// Most lost ranges of an object. One with more stays damaged.
-const LOST_MAX: usize = 128;
+/// Most lost ranges that a recovery leaves out: more than every second block of the largest object.
+pub const LOST_MAX: usize = 2_048;
+/// What OSDs below level 3 accept. An object with more stays damaged.
+const OLD_LOST_MAX: usize = 128;
 /// Most objects that wait to be compared because a read found damage. A later read names the others again.
 const SUSPECTS_MAX: usize = 64;
 /// Time that read errors of devices get to pass, and the shortest pause between two attempts, milliseconds.
@@ -420,6 +422,7 @@ impl Pg {
         let logged = self.log.object_version(&object);
         // Copies that are older than the log cannot miss anything newer.
         let verdict = judge(&comparison.found, logged)
+            .filter(|verdict| verdict.lost.len() <= OLD_LOST_MAX || self.level >= Level(3))
             .filter(|verdict| logged == Some(verdict.need) || verdict.need <= self.log.tail());
         let Some(Verdict { need, mut wrong, mut lost }) = verdict else {
             return self.end_comparison(BTreeSet::new(), true);

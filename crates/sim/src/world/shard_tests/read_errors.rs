@@ -1,4 +1,4 @@
-//! Read errors that pass, on all replicas or on more disks than the code has parity.
+//! Read errors that pass or last, on all replicas or on more disks than the code has parity.
 
 use super::super::World;
 use super::script::{Outcome, holds, shape_of};
@@ -115,5 +115,22 @@ fn replicas_give_up_after_ten_minutes_of_errors() {
         world.until_at_rest()?;
         assert!(world.led().any(|stats| stats.state.inconsistent));
         Ok(())
+    });
+}
+
+#[test]
+fn an_object_with_many_lost_ranges_serves_the_rest() {
+    holds(shape_of(3), &[], |world| {
+        let data = world.random(130 * 8);
+        for (offset, part) in (0..).step_by(64 << 10).zip(data.chunks(64 << 10)) {
+            world.write_as(false, 0, offset, part.to_vec())?;
+        }
+        world.wait(3)?;
+        empty_caches(world, &world.replicas())?;
+        for node in world.osds.values() {
+            data.chunks(4_096).step_by(2).for_each(|block| node.disk.rot_block(block));
+        }
+        world.read(0, 0, 4_096).expect_err("it is lost");
+        (0..130).try_for_each(|pair| world.read(0, 8_192 * pair + 4_096, 4_096))
     });
 }
