@@ -3,6 +3,8 @@
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
 //! previous release, and `upgrade-0.1.1` the one before.
 
+mod features;
+
 use crate::harness::fio::Fio;
 use crate::harness::hosts::{Host, Hosts};
 use crate::harness::served::Served;

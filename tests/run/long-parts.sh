@@ -37,6 +37,7 @@ part package 1 "the Debian package, with lintian's checks of the man pages"
 part debian 1 "the package in an emulated Debian: udev, an OOM kill, needrestart, a firewall, VLANs, NFS, swapped disks"
 part upgrade 3 "three machines go from the previous release to this build and back, under a guest and fio"
 part upgrade-0.1.1 3 "the same from release 0.1.1, across two levels"
+part features 1 "a cluster of the previous release with VMs, backups and librbd is upgraded, encrypted and coded under load"
 part processes 8 "real clusters: thousands of snapshots, twenty failovers and twenty live migrations"
 
 cached_release() { echo "${XDG_CACHE_HOME:-$HOME/.cache}/cairn/release-$1"; }
@@ -55,7 +56,7 @@ build_release() (
   mv target/release/cairn "$program"
 )
 
-declare -A old_release=([folding]=7ccfd938 [upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
+declare -A old_release=([features]=7ccfd938 [folding]=7ccfd938 [upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
 
 # The same crates for all parts: other ones would change the features of dependencies, and so build them again.
 simulations=(-p sim -p cairn-osd -p cairn-mon --test all)
@@ -83,6 +84,7 @@ optimised() { long --cargo-profile long "${simulations[@]}" -E "$1"; }
 run_round() {
   local round=$2 rounds=$3 seed=$4
   export PROPTEST_RNG_SEED=$seed
+  [ -z "${old_release[$1]:-}" ] || export CAIRN_OLD_PROGRAM=${CAIRN_OLD_PROGRAM:-$(cached_release "${old_release[$1]}")}
   # Prints the argument whose turn it is.
   turn() { echo "${*:(round - 1) % $# + 1:1}"; }
   # Runs this round's share of some ignored cluster tests.
@@ -133,7 +135,7 @@ run_round() {
     real-guests:*) ignored 'test(/^real_guests::/)' --no-capture ;;
     growth:*) ignored 'test(/^growth::/)' --no-capture ;;
     ceph:*) tests/run/ceph "$(turn python import_export diff test_lock_fence libvirt)" ;;
-    folding:*) CAIRN_OLD_PROGRAM=${CAIRN_OLD_PROGRAM:-$(cached_release "${old_release[$1]}")} tests/run/folding ;;
+    folding:*) tests/run/folding ;;
     openstack:*) tests/run/openstack ;;
     ceph-faults:*) ignored 'test(/^ceph_failures::/)' --no-capture ;;
     ceph-mixed:*) CAIRN_MIXED_SEED=$seed CAIRN_MIXED_SEEDS=10 ignored 'test(/^ceph_mixed::/)' ;;
@@ -155,10 +157,8 @@ run_round() {
     operators:*) CAIRN_OPERATOR_SEED=$seed CAIRN_OPERATOR_STEPS=2000 long -E 'test(/^operators::what_was/)' ;;
     package:*) CAIRN_LINT_MANUAL=1 long -p cairn -E 'test(/^debian::/)' ;;
     debian:*) tests/run/debian ;;
-    upgrade*)
-      CAIRN_OLD_PROGRAM=${CAIRN_OLD_PROGRAM:-$(cached_release "${old_release[$1]}")} \
-        ignored 'test(/^upgrades::/)' --no-capture
-      ;;
+    upgrade*) ignored 'test(/^upgrades::/) - test(::features::)' --no-capture ;;
+    features:*) ignored 'test(/^upgrades::features::/)' --no-capture ;;
     processes:*)
       ignored 'not test(/^ceph_|^(growth|real_guests|bridges|servers|thrasher|ui|upgrades|vm_changes|whole_vms)::|^interfaces::record$|_with_(vhost|nbd)/)' \
         --cargo-profile release --no-capture

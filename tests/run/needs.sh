@@ -35,7 +35,7 @@ tests_of() {
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
     guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|disks::.*_guest)" ;;
-    rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|releases::ceph_clients)" ;;
+    rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|upgrades::features|releases::ceph_clients)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
     browser) echo "$BROWSER" ;;
