@@ -16,7 +16,7 @@ from pathlib import Path
 from .history import History, write_costs
 from .run import BuildFailed, Run
 from .schedule import Lane
-from .suite import Suite
+from .suite import LINTS, Suite
 
 # .ci/run then builds from scratch.
 BUILD_DAMAGED = 75
@@ -36,6 +36,8 @@ def parse() -> argparse.Namespace:
         arguments.pattern = re.compile(arguments.pattern)
     except re.error as error:
         parser.error(f"invalid pattern {arguments.pattern!r}: {error}")
+    if arguments.build and not any(map(arguments.pattern.search, LINTS)):
+        parser.error(f"no lint matches {arguments.pattern.pattern!r}: use {', '.join(LINTS)}")
     return arguments
 
 
@@ -62,10 +64,14 @@ def main() -> int:
     root = Path(__file__).resolve().parents[3]
     os.chdir(root)
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "cairn"
-    suite = Suite(root / "tests/run", History(cache / "history.tsv", subprocess.getoutput("git rev-parse HEAD")))
+    commit = subprocess.getoutput("git rev-parse -q --verify HEAD 2>/dev/null") or "none"
+    suite = Suite(root / "tests/run", History(cache / "history.tsv", commit))
     work = root / "target/tmp/jobs"
     if arguments.save_costs:
-        costs = {name: suite.job(name).cost for name in suite.costs if not suite.is_small(name)}
+        names = set(suite.costs)
+        if (known := work.with_suffix(".known")).exists():
+            names &= set(known.read_text().splitlines())
+        costs = {name: suite.job(name).cost for name in names if not suite.is_small(name)}
         write_costs(Path(os.environ.get("CAIRN_CHECKOUT", root)) / "tests/run/costs.tsv", costs)
         return 0
 

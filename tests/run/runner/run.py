@@ -164,9 +164,14 @@ class Run:
 
     def open_queue(self) -> None:
         history = self.suite.history
-        known = (name for name, test in self.tests.items() if not test.is_ignored or self.suite.may_queue_ignored(name))
-        for name in history.entries.keys() - {*known, *LINTS, SMALL}:
+        known = {name for name, test in self.tests.items() if not test.is_ignored or self.suite.may_queue_ignored(name)}
+        known |= {*LINTS, SMALL}
+        self.work.with_suffix(".known").write_text("\n".join(known))
+        for name in history.entries.keys() - known:
             del history.entries[name]
+        for pattern in self.suite.tiers["first"]:
+            if not any(map(pattern.search, known)):
+                self.failed.append(f"tests/run/tiers.txt: no test matches {pattern.pattern!r}: give it the new name")
         self.waiting.sort(key=lambda job: (-2, b"") if job.is_required else self.position(job))
         if self.budget is not None:
             # Not the time at which the build ended: tests have run beside it.

@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
 
@@ -85,6 +86,27 @@ class Tiers(Workspace):
         self.assertIn("queued", self.ci("--budget", "0"))
         self.assertNotIn("queued", self.ci("--budget", "0"))
 
+    def test_a_pass_on_another_commit_does_not_clear_a_failure(self):
+        self.write("later", "")
+        self.commit()
+        self.ci(status=1, FAILS="queued")
+        self.git("checkout", "HEAD~")
+        self.assertIn("queued", self.ci("--budget", "0"))
+        self.git("checkout", "-")
+        (self.top / "cairn/history.tsv").unlink()
+        self.ci("--budget", "0", status=1, FAILS="queued")
+
+    def test_a_renamed_test_leaves_neither_its_tier_nor_its_cost(self):
+        self.write("tests/cluster.rs", f"#[test] fn renamed() {BODY}")
+        self.ci(status=1)
+        self.assertIn("no test matches 'cluster first'", self.output)
+        self.ci("--save-costs")
+        self.assertRegex(costs := (self.checkout / "tests/run/costs.tsv").read_text(), "renamed")
+        self.assertNotIn("queued", costs)
+        self.write("tests/run/costs.tsv", "=======\n")
+        self.ci(status=1)
+        self.assertIn("costs.tsv:1: expected", self.output)
+
     def test_a_late_test_is_stopped_and_then_required(self):
         self.ci("--build")
         # On a busy machine, listing the tests can use up a short budget.
@@ -118,16 +140,36 @@ class BuildTree(Workspace):
 
     def test_a_damaged_cache_is_replaced(self):
         self.ci("--build")
-        for was_killed in (False, True):
+        for was_killed, content in ((False, b"\0\xff"), (True, b"\0\xff"), (True, b"\x7fELF"), (True, b"")):
             for file in (*self.programs(), self.top / "cairn/history.tsv"):
                 if file.suffix != ".d":
-                    file.write_bytes(b"\0\xff")
+                    file.write_bytes(content)
             if was_killed:
                 self.tree.with_suffix(".checksums").unlink()
             self.assertEqual(self.version(), "one")
             self.assertIn("from scratch", self.output)
         (self.tree / ".git/HEAD").write_text("damaged")
         self.assertEqual(self.version(), "one")
+
+    def test_staged_files_and_the_whole_history_reach_the_tree(self):
+        self.write(".gitignore", "/target\nignored\n")
+        self.commit()
+        self.git("clone", "--depth=1", self.checkout.as_uri(), self.top / "shallow")
+        self.write("ignored", "")
+        self.git("add", "--force", "ignored")
+        for self.checkout in (self.top / "shallow", self.top / "shallow", self.checkout):
+            self.ci("--long", "--help")
+            self.assertNotIn("damaged", self.output)
+        self.assertTrue((self.tree / "ignored").exists())
+        self.assertEqual(self.git("-C", self.tree, "rev-list", "--count", "HEAD"), "2")
+
+    def test_a_terminated_run_ends_its_tests(self):
+        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top), "HANGS": "first"}
+        with subprocess.Popen([self.checkout / ".ci/run"], env=variables, stdout=subprocess.DEVNULL) as run:
+            while run.poll() is None and not (self.top / "first").exists():
+                time.sleep(0.1)
+            run.terminate()
+        self.assertEqual((run.returncode, self.version()), (143, "one"))
 
     def test_an_error_in_the_sources_keeps_the_cache(self):
         self.ci("--build")
@@ -165,9 +207,33 @@ class LongChecks(Workspace):
         self.assertEqual(self.passes(), {"a": first, "b": "-", "c": first})
         self.commit()
         second = self.git("rev-parse", "--short=8", "HEAD")
-        self.assertEqual(self.long("due", status=1, FAILS="b2"), "a1 b2")
-        self.assertEqual(self.long("due", "2"), "b2 b3 c1")
-        self.assertEqual(self.passes(), {"a": second, "b": first, "c": second})
+        self.assertEqual(self.long("due", status=1, FAILS="b2"), "a1 b1 b2")
+        self.assertEqual(self.long("due", "2"), "b1 b2 b3 c1")
+        self.assertEqual(self.passes(), {"a": second, "b": second, "c": second})
+
+    def test_a_failed_part_is_due_with_its_seed(self):
+        self.long()
+        failed = self.ci("--long", "c", status=1, FAILS="c1")
+        self.long("list")
+        self.assertIn(f"FAILED with SEED={failed['c1'].strip()}", self.output)
+        self.assertEqual(self.ci("--long", "due"), failed)
+        self.assertNotEqual(self.ci("--long", "c"), failed)
+
+    def test_no_pass_is_recorded_that_was_not_earned(self):
+        self.long("a", CAIRN_HOSTILE_SEED="7")
+        self.assertEqual(self.passes(), {})
+        self.write("tests/run/long-passes.tsv", "b\t-\t-\tdeadbeef\t2\n")
+        self.assertEqual(self.long("b"), "b1 b2 b3")
+        self.write("tests/run/long-passes.tsv", "=======\n")
+        self.long("a", status=2)
+
+    def test_a_full_disk_keeps_the_passes(self):
+        self.write(".gitignore", "*.new\n")
+        self.commit()
+        self.long("a")
+        (self.checkout / "tests/run/long-passes.tsv.new").symlink_to("/dev/full")
+        self.long("c", status=1)
+        self.assertEqual(set(self.passes()), {"a"})
 
     def test_a_round_fails_by_time_only_if_it_had_all_of_it(self):
         self.long("b", HANGS="b2", PART_SECONDS="20")
