@@ -140,10 +140,10 @@ impl Disk {
     }
 
     /// Lets the store work, and appends its results for the core. Returns the time by which it needs the next turn.
-    pub fn turn(&mut self, events: &mut VecDeque<Event>) -> Result<Option<Instant>, String> {
+    pub fn turn(&mut self, now: Instant, events: &mut VecDeque<Event>) -> Result<Option<Instant>, String> {
         self.is_woken = false;
         let mut finished = std::mem::take(&mut self.finished);
-        let due = self.store.turn(Instant::now(), &mut finished).map_err(|error| last_words(&error))?;
+        let due = self.store.turn(now, &mut finished).map_err(|error| last_words(&error))?;
         for event in finished.drain(..) {
             match event {
                 cairn_store::Event::Committed { result, .. } => {

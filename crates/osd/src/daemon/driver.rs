@@ -4,6 +4,7 @@
 use super::ceph::CephOutlets;
 use super::disk::{Disk, StoreTask};
 use super::door::{PeerHandler, Who, accept};
+use super::fairness::Fairness;
 use super::link::Outlet;
 use super::probe::Probes;
 use super::reporter::{Mgr, report};
@@ -326,13 +327,15 @@ impl Shared {
     /// Gives the store a turn whenever this task is woken: by a request, by the ring, by another thread, or by the timer.
     async fn drive_store(self: Arc<Self>, task: Arc<StoreTask>, ring: Option<AsyncFd<OwnedFd>>) {
         let mut timer = std::pin::pin!(tokio::time::sleep(std::time::Duration::ZERO));
+        let mut fairness = Fairness::default();
         std::future::poll_fn(|cx| {
             task.0.get_or_init(|| cx.waker().clone());
             while let Some(Poll::Ready(Ok(mut ready))) = ring.as_ref().map(|ring| ring.poll_read_ready(cx)) {
                 ready.clear_ready();
             }
             // Under load each turn names a later time. An early wake-up costs less than following it.
-            if let Some(due) = self.turn_store().map(Into::into)
+            if let Some(due) =
+                std::task::ready!(fairness.turn(cx, |now| self.turn_store(now))).map(Into::into)
                 && (timer.is_elapsed() || due < timer.deadline() || timer.as_mut().poll(cx).is_ready())
             {
                 timer.as_mut().reset(due);
@@ -345,9 +348,9 @@ impl Shared {
         .await
     }
 
-    fn turn_store(self: &Arc<Self>) -> Option<Instant> {
+    fn turn_store(self: &Arc<Self>, now: Instant) -> Option<Instant> {
         let inner = &mut *self.inner.lock();
-        let turned = inner.disk.as_mut()?.turn(&mut inner.events);
+        let turned = inner.disk.as_mut()?.turn(now, &mut inner.events);
         let due = turned.map_err(|why| end(inner, Err(format!("its store failed: {why}")))).ok()?;
         self.run(inner);
         due

@@ -21,6 +21,7 @@ mod disk;
 mod door;
 mod driver;
 mod entropy;
+mod fairness;
 mod keys;
 mod link;
 mod maps;
