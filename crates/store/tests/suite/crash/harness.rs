@@ -53,6 +53,8 @@ pub struct Effort {
     pub fsck_one_in: u64,
     /// One image in this many is also used further, followed by another power cut.
     pub again_one_in: u64,
+    /// Share of the events before the first cut.
+    pub skipped_percent: usize,
 }
 
 /// A store that broke its guarantees, with what is needed to reproduce it.
@@ -119,7 +121,7 @@ pub fn torture<S: Subject>(
     .map_err(|problem| fail("workload", problem))?;
     let mut checked = Checked::default();
     each_cut(&run, &mut rng, |position, cut, image, rng| {
-        if has_failed_elsewhere() {
+        if has_failed_elsewhere() || 100 * position < effort.skipped_percent * run.recording.events.len() {
             return Ok(());
         }
         points.fetch_add(1, Ordering::Relaxed);

@@ -12,9 +12,9 @@ use engine::Store;
 use harness::{Effort, Failure, Subject, torture};
 use journal::{Flaw, Journal};
 
-const EFFORT: Effort = Effort { transactions: 16, fsck_one_in: 4, again_one_in: 200 };
-/// Enough transactions to wrap around the log.
-const LONG: Effort = Effort { transactions: 96, ..EFFORT };
+const EFFORT: Effort = Effort { transactions: 16, fsck_one_in: 4, again_one_in: 200, skipped_percent: 0 };
+/// Enough transactions to wrap around the log. The cuts before that would take minutes, and find nothing.
+const LONG: Effort = Effort { transactions: 96, skipped_percent: 90, ..EFFORT };
 
 /// Runs workloads with one seed each, on all processors, until `wanted` crash points were opened.
 fn crash_points<S: Subject>(
