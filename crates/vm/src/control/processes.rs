@@ -6,7 +6,7 @@ use crate::run_dir::{RunDir, Start, boot_id};
 use cairn_conf::Layout;
 use cairn_core::Steady;
 use cairn_ha::agent::Event;
-use cairn_ha::{End, Guest, Incarnation, Note, Order, Status, VmName};
+use cairn_ha::{End, Guest, Halt, Incarnation, Note, Order, Status, VmName};
 use cairn_mon_api::Hardware;
 use rustix::process::{Pid, Signal, kill_process_group, setsid};
 use std::collections::BTreeMap;
@@ -128,7 +128,8 @@ impl Processes {
         self.running.insert(incarnation, Running { vm, orders });
         let (run, events) = (self.run_dir(incarnation), self.events.clone());
         let socket = run.file(SOCKET);
-        tokio::spawn(keep_telling(socket, incarnation, told, events.clone()));
+        let (halts, halt) = watch::channel(None);
+        tokio::spawn(keep_telling(socket, incarnation, told, events.clone(), halts));
         // One thread for each VM: the kernel has no other way to wait for a lock.
         let wait = move || {
             // Only its parent learns how a process has ended.
@@ -141,7 +142,8 @@ impl Processes {
             let guest = run.guest(false);
             if guest == Guest::Ended(End::Failed) {
                 let error = run.error().or_else(|| Some(format!("the VM's process {end}").into()));
-                let status = Status { error, ..Status::default() };
+                // Without its halt, the guest would seem to run again until its end is recorded.
+                let status = Status { error, halt: *halt.borrow(), ..Status::default() };
                 let _ = events.send(Event::Status { incarnation, status });
             }
             let _ = events.send(Event::Guest { incarnation, guest });
@@ -223,12 +225,13 @@ async fn keep_telling(
     incarnation: Incarnation,
     mut orders: watch::Receiver<Option<(Order, Steady)>>,
     events: mpsc::UnboundedSender<Event>,
+    halts: watch::Sender<Option<Halt>>,
 ) {
     while orders.has_changed().is_ok() {
         if let Ok(stream) = UnixStream::connect(&socket).await {
             // A new connection begins with the newest order.
             orders.mark_changed();
-            if let Err(error) = tell(stream, incarnation, &mut orders, &events).await {
+            if let Err(error) = tell(stream, incarnation, &mut orders, &events, &halts).await {
                 tracing::info!(%incarnation, %error, "lost the connection to the process of a VM");
             }
         }
@@ -241,6 +244,7 @@ async fn tell(
     incarnation: Incarnation,
     orders: &mut watch::Receiver<Option<(Order, Steady)>>,
     events: &mpsc::UnboundedSender<Event>,
+    halts: &watch::Sender<Option<Halt>>,
 ) -> io::Result<()> {
     let (read, mut write) = stream.into_split();
     let mut lines = lines(read);
@@ -259,7 +263,7 @@ async fn tell(
                 let Some(line) = line? else { return Ok(()) };
                 let event = match known(line) {
                     Some(Message::Guest(guest)) => Event::Guest { incarnation, guest },
-                    Some(Message::Status(status)) => Event::Status { incarnation, status },
+                    Some(Message::Status(status)) => { halts.send_replace(status.halt); Event::Status { incarnation, status } }
                     Some(Message::Done | Message::Failed(_)) => Event::Handled { incarnation },
                     None => continue,
                 };

@@ -71,6 +71,23 @@ async fn a_new_agent_finds_a_running_vm_and_learns_how_it_ends() {
 }
 
 #[tokio::test]
+async fn a_halted_guest_stays_halted_when_its_process_fails() {
+    let dir = tempfile::tempdir().unwrap();
+    let layout = layout(&dir);
+    let run = RunDir::new(&RunDir::parent(&layout), SEVEN);
+    let (alive, halt) = (run.create(&start()).unwrap(), Some(cairn_ha::Halt::Panicked));
+    let mut host = Host::listen(&run).unwrap();
+    host.report_status(Status { halt, ..Status::default() });
+    let (mut processes, _, mut events) = Processes::open(&layout).unwrap();
+    processes.tell(SEVEN, Order::Keep, Steady(5));
+    host.next().await.answer.send(Ok(())).unwrap();
+    while !matches!(next(&mut events).await, Event::Status { .. }) {}
+    drop(alive);
+    let Event::Status { status, .. } = next(&mut events).await else { panic!("the cause comes first") };
+    assert_eq!((status.halt, status.error.is_some()), (halt, true));
+}
+
+#[tokio::test]
 async fn a_process_that_hangs_is_killed_with_its_children() {
     let dir = tempfile::tempdir().unwrap();
     let layout = layout(&dir);

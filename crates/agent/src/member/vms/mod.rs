@@ -159,7 +159,8 @@ impl Driver {
     }
 
     fn set_error(&mut self, incarnation: Incarnation, error: Option<Note>) {
-        self.handle(Event::Status { incarnation, status: Status { error, ..Status::default() } });
+        let halt = self.statuses.of(incarnation).halt;
+        self.handle(Event::Status { incarnation, status: Status { error, halt, ..Status::default() } });
     }
 
     fn follow_host(&mut self, layout: &Layout, findings: Findings) {
