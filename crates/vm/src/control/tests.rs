@@ -78,7 +78,7 @@ async fn a_halted_guest_stays_halted_when_its_process_fails() {
     let (alive, halt) = (run.create(&start()).unwrap(), Some(cairn_ha::Halt::Panicked));
     let mut host = Host::listen(&run).unwrap();
     host.report_status(Status { halt, ..Status::default() });
-    let (mut processes, _, mut events) = Processes::open(&layout).unwrap();
+    let (processes, _, mut events) = Processes::open(&layout).unwrap();
     processes.tell(SEVEN, Order::Keep, Steady(5));
     host.next().await.answer.send(Ok(())).unwrap();
     while !matches!(next(&mut events).await, Event::Status { .. }) {}
