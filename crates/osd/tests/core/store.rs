@@ -505,7 +505,13 @@ fn piece(
 /// Oldest version of an object that may show it as it was at a snapshot.
 fn version(group: &Group, head: &ObjectKey, snap: SnapId) -> ReadResult {
     let first = ObjectKey::new(ObjectId { snap, ..ObjectId::clone(head) });
-    let mut versions = group.objects.range(&first..=head).filter(|(key, _)| key.pool == head.pool);
+    // A client may name a snapshot beyond the head.
+    let last = head.head();
+    let mut versions = group
+        .objects
+        .range(&first..)
+        .take_while(|(key, _)| **key <= last)
+        .filter(|(key, _)| key.pool == head.pool);
     let found = versions.next();
     let at = found.map_or(SnapId::HEAD, |(key, _)| key.snap);
     ObjectState::from_stored(found.map(|(_, object)| object.stat()))
