@@ -119,14 +119,16 @@ impl Drop for Debian<'_> {
 /// Builds the package from the program under test, and returns its file.
 pub fn package() -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    // Beside a compiler, even gzip takes minutes for an unoptimised program. So the test's own deadline applies.
-    let mut script = Command::new(root.join("package"));
-    let output = script
-        .env("DPKG_DEB_COMPRESSOR_TYPE", "gzip")
-        .arg("--program")
-        .arg(super::program())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-    root.join(String::from_utf8(output.stdout).unwrap().trim())
+    let script = root.join("package");
+    // Beside other tests, xz takes minutes for an unoptimised program.
+    let path = tools::succeed(
+        "env",
+        &[
+            "DPKG_DEB_COMPRESSOR_TYPE=gzip",
+            script.to_str().unwrap(),
+            "--program",
+            super::program().to_str().unwrap(),
+        ],
+    );
+    root.join(path.trim())
 }
