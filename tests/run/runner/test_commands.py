@@ -214,7 +214,7 @@ class LongChecks(Workspace):
     def test_a_failed_part_is_due_with_its_seed(self):
         self.long()
         failed = self.ci("--long", "c", status=1, FAILS="c1")
-        self.long("list")
+        self.long("list", CAIRN_CHECKOUT=str(ROOT))
         self.assertIn(f"FAILED with SEED={failed['c1'].strip()}", self.output)
         self.assertEqual(self.ci("--long", "due"), failed)
         self.assertNotEqual(self.ci("--long", "c"), failed)
