@@ -49,7 +49,8 @@ def summarise(run: Run) -> None:
     section("Left for later runs, next first", [job.name for job in run.waiting])
     section("Stopped at the end of the budget, and required in the next run", run.stopped)
     if run.budget and run.waiting:
-        jobs = [job for job in run.steps if job.is_required] + run.waiting
+        # A job that was required for an earlier failure returns to the queue.
+        jobs = [job for job in run.steps if run.suite.is_first(job.name)] + run.waiting
         # Cargo's times are those of this run, which may have been cold. After `--build` it has nothing to do.
         runs = run.scheduler.runs_for((job for job in jobs if job.lane is not Lane.CARGO), run.budget)
         print(f"\nAt this budget they take {runs or 'more than 20'} more runs.")

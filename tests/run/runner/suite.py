@@ -65,6 +65,9 @@ class Suite:
     def is_in(self, tier: str, name: str) -> bool:
         return any(pattern.search(name) for pattern in self.tiers[tier])
 
+    def is_first(self, name: str) -> bool:
+        return name == SMALL or self.is_in("first", name)
+
     def may_queue_ignored(self, name: str) -> bool:
         """Ignored tests outside clusters are benchmarks, or the second process of another test."""
         return name.startswith(CLUSTER) and not self.is_in("long", name)
@@ -82,5 +85,5 @@ class Suite:
             cost = Cost(cost.cpu, min(cost.clock, SLOWDOWN_MAX * cost.cpu + 10))
         cost = Cost(min(cost.cpu, COST_MAX.cpu), min(cost.clock, COST_MAX.clock))
         # Otherwise a second run could pass by leaving the failure for later.
-        is_required = name == SMALL or self.is_in("first", name) or self.history.has_failed(name)
+        is_required = self.is_first(name) or self.history.has_failed(name)
         return Job(name, lane, cost, is_required)
