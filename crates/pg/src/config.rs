@@ -210,4 +210,10 @@ pub enum Canary {
     StaleHandle,
     /// Backfills and changes of the acting set wait for a recovery that cannot end.
     AwaitBlockedRecovery,
+    /// A copy that a scrub has outvoted stays a source of recovery.
+    TrustOutvotedCopy,
+    /// An unfound object is not compared again.
+    SalvageOnce,
+    /// Read errors of devices get no time to pass.
+    GiveUpAtReadError,
 }

@@ -652,7 +652,7 @@ impl Pg {
                 }
                 Body::Confirmed(confirmation) => self.on_confirmed(confirmation),
                 Body::ScrubObject { object, round } => self.scrub_copy(from, object, round),
-                Body::MarkMissing { object, need } => self.pull_failed(from, object, need),
+                Body::MarkMissing { object, need } => self.on_mark_missing(from, object, need),
                 Body::Recounted((head, tally)) => self.on_recounted(head, tally),
                 Body::RemoveCopy => self.on_remove_copy(),
                 _ => {}

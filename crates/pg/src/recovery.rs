@@ -14,7 +14,7 @@ use crate::patch::{Patch, outdated_head};
 use crate::peering::{Peer, unsettled};
 use crate::piece::{Piece, Progress};
 use crate::version::{Position, Version};
-use crate::{Draft, Pg, State, Then};
+use crate::{Draft, Pg, State, StoreChange, Then};
 use cairn_types::{ObjectKey, OsdId};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
@@ -102,7 +102,7 @@ pub(crate) enum Purpose {
     /// To find the objects to scrub.
     Scrub,
     /// To compare the copies of an object for a scrub.
-    ScrubObject { to: OsdId, round: u64 },
+    ScrubObject { to: OsdId, object: ObjectKey, round: u64 },
     /// To find the end of the next step of the backfill.
     BackfillNext,
     /// For the primary's side of the comparison.
@@ -448,8 +448,14 @@ impl Pg {
     }
 
     /// Reports to the primary that a pull failed. If this copy should have the object, its loss is durable
-    /// here first, so that the object is pushed here, too.
-    pub(crate) fn pull_failed(&mut self, to: OsdId, object: ObjectKey, need: Version) {
+    /// here first, so that the object is pushed here, too. `label` is stored with the loss.
+    pub(crate) fn pull_failed(
+        &mut self,
+        to: OsdId,
+        object: ObjectKey,
+        need: Version,
+        label: Option<StoreChange>,
+    ) {
         let is_member = self.state == State::ReplicaActive && self.info.last_backfill.covers(&object);
         let logged = self.log.object_version(&object);
         let is_current = logged.map_or(need <= self.log.tail(), |version| version == need);
@@ -464,6 +470,7 @@ impl Pg {
             draft.missing.push((object, item));
             self.persist(draft);
         } else if is_member && is_current && !self.missing.contains(&object) {
+            draft.objects.extend(label);
             self.lost_here(object, need, draft);
         } else {
             self.send(to, failed);
@@ -483,7 +490,7 @@ impl Pg {
                 Some((version, piece)) if version == need => {
                     self.send(to, Body::Push { object, version, piece })
                 }
-                _ => self.pull_failed(to, object, need),
+                _ => self.pull_failed(to, object, need, None),
             },
             Some(Purpose::PullHere { object, need }) => match found {
                 Some((version, piece)) if version == need => {

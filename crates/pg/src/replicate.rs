@@ -207,6 +207,7 @@ impl Pg {
     /// copy has their result in its store. For copies that have something else the object becomes missing.
     pub(crate) fn submit_redo(&mut self, object: ObjectKey, undone: Vec<LogEntry>) {
         self.backfill.will_redo(&object);
+        self.scrub.recovered(&object);
         let epoch = self.epoch();
         let follows = self.log.head();
         // Above the old versions, since the user versions that clients see are derived from these.

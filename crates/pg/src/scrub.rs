@@ -23,7 +23,7 @@ use crate::message::Body;
 use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
 use crate::version::{Position, Version};
-use crate::{Draft, Pg, State};
+use crate::{Draft, Pg, State, StoreChange};
 use cairn_core::Steady;
 use cairn_types::{Level, ObjectKey, OsdId, Timestamp};
 use serde::{Deserialize, Serialize};
@@ -124,14 +124,18 @@ pub(crate) struct Scrub {
     salvaged: BTreeMap<ObjectKey, Salvage>,
     /// Objects that a replica could not read.
     suspects: BTreeSet<ObjectKey>,
+    /// The object that this copy has read last, and its version, unless it was damaged.
+    intact: Option<(ObjectKey, Version)>,
 }
 
 /// Attempts to recover what is left of an unfound object.
 #[derive(Clone, Copy, Debug)]
 struct Salvage {
     since: Steady,
-    /// When the next one is due. There is one only after a read error.
+    /// When the next one is due. There is none if no copy has the needed version.
     next: Option<Steady>,
+    /// Since when each of them has met a read error.
+    failing_since: Option<Steady>,
 }
 
 /// Comparison of the copies of one object.
@@ -174,7 +178,7 @@ impl Scrub {
         }
     }
 
-    /// Notes that an object is recovered. It may be damaged again, and then has to be salvaged again.
+    /// Notes that an object is recovered or given up. It may be damaged again, and then has to be salvaged again.
     pub fn recovered(&mut self, object: &ObjectKey) {
         self.salvaged.remove(object);
     }
@@ -330,7 +334,8 @@ impl Pg {
             self.send(*osd, Body::ScrubObject { object: object.clone(), round });
         }
         waiting.insert(self.whoami);
-        let token = self.recovery.token(Purpose::ScrubObject { to: self.whoami, round });
+        let token =
+            self.recovery.token(Purpose::ScrubObject { to: self.whoami, object: object.clone(), round });
         self.out.push(Effect::ScrubObject { token, object: object.clone() });
         self.scrub.comparison = Some(Comparison { object, stage, waiting, found: BTreeMap::new() });
     }
@@ -355,7 +360,15 @@ impl Pg {
         let (object, stage) = (comparison.object.clone(), comparison.stage);
         let need = self.missing.get(&object).map(|item| item.need);
         let is_gone = comparison.found.values().all(|copy| copy.is_intact() && copy.version() != need);
+        let has_read_error = comparison.found.values().any(CopyState::has_read_error);
         let is_gone = is_gone && stage == Stage::Held && self.is_unfound(&object);
+        if let Some(salvage) = self.scrub.salvaged.get_mut(&object) {
+            // Whatever this comparison decides, errors that come and go may fail the recovery.
+            let pause_ms = (self.now.ms_since(salvage.since) / 10).clamp(READ_AGAIN_MS, READ_ERROR_GRACE_MS);
+            salvage.next =
+                (!is_gone && !self.config.canary(Bug::SalvageOnce)).then(|| self.now.plus_ms(pause_ms));
+            salvage.failing_since = has_read_error.then(|| salvage.failing_since.unwrap_or(self.now));
+        }
         if let Some(deletion) = self.abandoned_deletion(&object).filter(|_| is_gone) {
             // A deletion does not wait for recovery, so it may have removed the only copy.
             self.end_comparison(BTreeSet::new(), false);
@@ -377,7 +390,8 @@ impl Pg {
 
     /// Handles the state of this OSD's copy.
     pub(crate) fn on_copy_read(&mut self, token: ReadToken, copy: CopyState) {
-        if let Some(Purpose::ScrubObject { to, round }) = self.recovery.finish_read(token) {
+        if let Some(Purpose::ScrubObject { to, object, round }) = self.recovery.finish_read(token) {
+            self.scrub.intact = copy.version().filter(|_| copy.is_intact()).map(|version| (object, version));
             if to == self.whoami {
                 self.on_object_scrubbed(to, round, copy);
             } else {
@@ -410,11 +424,10 @@ impl Pg {
         let is_unfound = self.is_unfound(&object);
         let Some(comparison) = &mut self.scrub.comparison else { return };
         let has_read_error = comparison.found.values().any(CopyState::has_read_error);
-        let may_give_up = match self.scrub.salvaged.get_mut(&object).filter(|_| is_unfound) {
+        let may_give_up = match self.scrub.salvaged.get(&object).filter(|_| is_unfound) {
+            _ if self.config.canary(Bug::GiveUpAtReadError) => true,
             Some(salvage) => {
-                let waited_ms = self.now.ms_since(salvage.since);
-                salvage.next = has_read_error.then(|| self.now.plus_ms(READ_AGAIN_MS.max(waited_ms / 10)));
-                !has_read_error || waited_ms >= READ_ERROR_GRACE_MS
+                salvage.failing_since.is_none_or(|since| self.now.ms_since(since) >= READ_ERROR_GRACE_MS)
             }
             // A replica that is down may have the parts.
             None => !has_read_error && self.map.as_ref().is_some_and(|map| map.acting.len() >= map.size),
@@ -457,6 +470,7 @@ impl Pg {
             self.recovery.lost.insert(object.clone(), lost);
         }
         if wrong.contains(&self.whoami) {
+            draft.objects.extend(self.outvoted_label(&object, need));
             self.lost_here(object, need, draft);
         } else if !draft.objects.is_empty() {
             self.persist(draft);
@@ -543,13 +557,8 @@ impl Pg {
         {
             // An OSD with a copy may have appeared, or an operator has given the object up.
             if self.is_unfound(&object) && !self.is_moving(&object) {
-                let salvage = self
-                    .scrub
-                    .salvaged
-                    .entry(object.clone())
-                    .or_insert(Salvage { since: self.now, next: None });
-                // Errors that come and go may spare this comparison, and then fail the recovery.
-                salvage.next = salvage.next.map(|_| self.now.plus_ms(READ_AGAIN_MS));
+                let first = Salvage { since: self.now, next: None, failing_since: None };
+                self.scrub.salvaged.entry(object.clone()).or_insert(first).next = None;
                 self.recovery.moving.insert(object.clone(), Moving::Held);
                 self.read_copies(object, Stage::Held);
             }
@@ -558,9 +567,22 @@ impl Pg {
 
     // Copy's side.
 
+    pub(crate) fn on_mark_missing(&mut self, from: OsdId, object: ObjectKey, need: Version) {
+        let label = self.outvoted_label(&object, need);
+        self.pull_failed(from, object, need, label);
+    }
+
+    /// A copy that is to miss a version which it has just read without damage is outvoted. Its checksums would
+    /// pass wrong data to a recovery. It is not removed, because reads may be under way.
+    fn outvoted_label(&mut self, object: &ObjectKey, need: Version) -> Option<StoreChange> {
+        let is_outvoted = self.scrub.intact.take() == Some((object.clone(), need));
+        (is_outvoted && !self.config.canary(Bug::TrustOutvotedCopy))
+            .then(|| StoreChange::Relabel { object: object.clone(), version: Version::OUTVOTED })
+    }
+
     pub(crate) fn scrub_copy(&mut self, from: OsdId, object: ObjectKey, round: u64) {
         if self.state == State::ReplicaActive {
-            let token = self.recovery.token(Purpose::ScrubObject { to: from, round });
+            let token = self.recovery.token(Purpose::ScrubObject { to: from, object: object.clone(), round });
             self.out.push(Effect::ScrubObject { token, object });
         }
     }

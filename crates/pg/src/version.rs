@@ -18,6 +18,8 @@ pub struct Version {
 impl Version {
     /// Version before every change. As the version of an object it means that the object does not exist.
     pub const ZERO: Version = Version { epoch: Epoch(0), version: 0 };
+    /// Stored version of a copy that a scrub has outvoted. No change has it, so no recovery or backfill uses the copy.
+    pub const OUTVOTED: Version = Version { epoch: Epoch(0), version: 1 };
 }
 
 impl fmt::Display for Version {

@@ -1,7 +1,7 @@
 //! Scrubs: damaged copies are found and repaired without clients.
 
 use crate::core::world::{SECOND, World};
-use cairn_types::Timestamp;
+use cairn_types::{ObjectKey, Timestamp};
 use cairn_wire::op::{OpKind, OpOutput, ScrubStatus};
 use cairn_wire::{ErrorCode, Payload};
 
@@ -182,4 +182,22 @@ fn lost_data_is_remembered_by_the_next_primary_and_after_restarts() {
     restart_each(&mut world, true);
     check_and_heal(&mut world, 1);
     restart_each(&mut world, false);
+}
+
+#[test]
+fn an_outvoted_primary_is_repaired() {
+    let mut world = World::started(3, 3);
+    world.write(1, "a", 0, &[1; BLOCK]);
+    let object = world.object("a");
+    let (pg, primary) = (world.pg_of(&object), world.primary(&object).expect("a primary"));
+    let store = &mut world.nodes.get_mut(&primary).expect("a node").store;
+    for state in [&mut store.durable, &mut store.view] {
+        let objects = &mut state.groups.get_mut(&pg).expect("a group").objects;
+        let stored = objects.get_mut(&ObjectKey::new(object.clone())).expect("an object");
+        stored.xattrs.insert("stray".into(), "garbage".into());
+    }
+    assert_eq!(scrubbed(&mut world, "a").damaged, 1);
+    world.check_copies();
+    assert_eq!(scrubbed(&mut world, "a").damaged, 0);
+    assert_eq!(world.read(1, "a"), (ErrorCode::OK, vec![1; BLOCK]));
 }

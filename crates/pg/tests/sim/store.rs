@@ -28,6 +28,8 @@ pub struct Store {
     pub reads_see_pending: bool,
     /// Objects with a damaged block, until they are replaced as a whole, and the offset of that block.
     pub rotten: BTreeMap<ObjectKey, usize>,
+    /// Whether damage shows as a read error of the device, and not as a wrong checksum.
+    pub has_read_errors: bool,
     /// Whether the store is stuck: nothing becomes durable.
     pub is_stuck: bool,
 }
@@ -310,6 +312,7 @@ impl Store {
         });
         let digest =
             content.iter().fold(7_u32, |sum, byte| sum.wrapping_mul(31).wrapping_add((*byte).into()));
+        let digest = if damaged.is_some() && self.has_read_errors { CopyState::READ_ERROR } else { digest };
         let (version, len) = (*version, content.len() as u64);
         CopyState::Read { version, len, digest, damaged: damaged.into_iter().collect(), has_lost: false }
     }

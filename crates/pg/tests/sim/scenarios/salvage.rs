@@ -128,3 +128,105 @@ fn nothing_is_given_up_while_the_intact_copy_is_down() {
     becomes_clean(&mut world);
     done(&mut world, 0, Action::Read);
 }
+
+fn unfound(world: &World) -> usize {
+    world.nodes[&primary(world)].pg.as_ref().map_or(0, |pg| pg.unfound_count())
+}
+
+/// Stops before the next message or read can complete.
+fn run_just_until(world: &mut World, is_done: impl Fn(&World) -> bool) {
+    let end = world.now + SECOND;
+    while !is_done(world) {
+        assert!(world.now < end, "{}", world.state());
+        world.run_until(world.now + 10);
+    }
+}
+
+fn salvage_for(world: &mut World, seconds: u64) {
+    for _ in 0..seconds {
+        world.drive(primary(world), Event::SalvageUnfound);
+        world.run_until(world.now + SECOND);
+    }
+}
+
+fn fail_reads(world: &mut World) {
+    for osd in [primary(world)].into_iter().chain(replicas(world)) {
+        world.rot(osd, 0);
+        world.nodes.get_mut(&osd).unwrap().store.has_read_errors = true;
+    }
+}
+
+fn end_read_errors(world: &mut World) {
+    world.nodes.values_mut().for_each(|node| node.store.rotten.clear());
+}
+
+fn make_unfound(world: &mut World) {
+    done(world, 0, Action::Append(7));
+    fail_reads(world);
+    world.request(0, 0, Action::Read);
+    assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "{}", world.state());
+}
+
+#[test]
+fn read_errors_that_spare_the_comparison_do_not_leave_an_object_unfound() {
+    for canary in [None, Some(Canary::SalvageOnce)] {
+        let mut world = cluster(3, Config { canary, ..sim_config() });
+        make_unfound(&mut world);
+        end_read_errors(&mut world);
+        world.drive(primary(&world), Event::SalvageUnfound);
+        run_just_until(&mut world, |world| unfound(world) == 0);
+        fail_reads(&mut world);
+        assert!(world.run_while(20 * SECOND, |world| unfound(world) == 1), "{}", world.state());
+        end_read_errors(&mut world);
+        salvage_for(&mut world, 10);
+        assert_eq!(world.is_clean() && world.open_requests() == 0, canary.is_none(), "{}", world.state());
+    }
+}
+
+#[test]
+fn read_errors_get_ten_minutes_in_each_life_of_an_object() {
+    for canary in [None, Some(Canary::GiveUpAtReadError)] {
+        let mut world = cluster(3, Config { canary, ..sim_config() });
+        make_unfound(&mut world);
+        salvage_for(&mut world, 400);
+        assert_eq!(unfound(&world) == 1, canary.is_none());
+        if canary.is_none() {
+            world.give_up_unfound();
+            becomes_clean(&mut world);
+            make_unfound(&mut world);
+            salvage_for(&mut world, 500);
+            assert_eq!(unfound(&world), 1);
+            salvage_for(&mut world, 250);
+            assert!(world.is_clean(), "{}", world.state());
+        }
+    }
+}
+
+#[test]
+fn an_outvoted_copy_does_not_spread_while_the_others_cannot_read() {
+    for (canary, place) in
+        [None, Some(Canary::TrustOutvotedCopy)].into_iter().flat_map(|it| [(it, 0), (it, 1)])
+    {
+        let mut world = cluster(3, Config { canary, ..sim_config() });
+        done(&mut world, 0, Action::Append(7));
+        let outvoted = [primary(&world), replicas(&world)[0]][place];
+        let store = &mut world.nodes.get_mut(&outvoted).unwrap().store;
+        let right = store.durable.objects.clone();
+        let object = right.keys().next().unwrap().clone();
+        for state in [&mut store.durable, &mut store.view] {
+            let content = &mut state.objects.get_mut(&object).unwrap().1;
+            *content = vec![0; content.len()].into();
+        }
+        world.drive(primary(&world), Event::Suspect(object.clone()));
+        let is_marked =
+            |world: &World| world.nodes[&outvoted].pg.as_ref().unwrap().missing().contains(&object);
+        run_just_until(&mut world, is_marked);
+        fail_reads(&mut world);
+        world.nodes.get_mut(&outvoted).unwrap().store.rotten.clear();
+        salvage_for(&mut world, 10);
+        end_read_errors(&mut world);
+        salvage_for(&mut world, 10);
+        assert!(world.is_clean(), "{}", world.state());
+        assert_eq!(world.nodes.values().all(|node| node.store.durable.objects == right), canary.is_none());
+    }
+}
