@@ -24,8 +24,8 @@ const NOT_CHECKED: u8 = 8;
 /// Check a store that is not in use, and optionally repair it
 ///
 /// Without --repair, nothing is written. --repair fixes only what can be derived from other metadata: leaked
-/// extents, the free map, reference counts, and a damaged copy of the superblock. Damaged data cannot be
-/// repaired here; the OSD recovers it from its peers.
+/// extents, the free map, reference counts, and a damaged copy of the superblock or of a block of the index.
+/// Damaged data cannot be repaired here; the OSD recovers it from its peers.
 #[derive(clap::Args)]
 #[command(after_help = "Exit codes, as of fsck(8):
   0  no errors
