@@ -108,6 +108,9 @@ cairn_wire::flat! {
     Durable { pgid, epoch, version }
 }
 
+/// No log counts this far. A peer's entry near the end of the range would leave no versions for the next ones.
+const COUNTER_MAX: u64 = u64::MAX / 2;
+
 impl PeerWrite {
     #[inline(always)]
     fn checked(
@@ -118,7 +121,11 @@ impl PeerWrite {
         let PeerWrite { seq, header } = self;
         let is_text = |name: &[u8]| name.is_empty() || name.is_ascii() || str::from_utf8(name).is_ok();
         let why = match frame.payload().segments() {
-            _ if header.order.version <= header.order.follows => "its entries are not in order",
+            _ if header.order.version <= header.order.follows
+                || header.order.version.version > COUNTER_MAX =>
+            {
+                "its entries are not in order"
+            }
             _ if !is_text(&header.namespace) || !is_text(&header.name) => {
                 "it names an object that the group cannot have"
             }
@@ -388,7 +395,7 @@ impl GroupMessage {
         }
         let entries = |tail: Version, entries: &[LogEntry]| {
             let versions = std::iter::once(tail).chain(entries.iter().map(|entry| entry.version));
-            versions.is_sorted_by(|a, b| a < b)
+            versions.clone().all(|it| it.version <= COUNTER_MAX) && versions.is_sorted_by(|a, b| a < b)
         };
         let position = |position: &cairn_pg::Position| match position {
             cairn_pg::Position::At(object) => can_have(pgid, [&**object]),

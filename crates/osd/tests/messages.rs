@@ -116,6 +116,8 @@ fn what_cannot_be_is_refused() {
     (0..200_000).for_each(|_| too_many_entries.extend([1, 0, 0, 0, b'k', 0, 0, 0, 0]));
     for (message, why) in [
         (rep_op(2, vec![entry(2, a())], None), "its entries are not in order"),
+        (rep_op(2, vec![entry(u64::MAX, a())], None), "its entries are not in order"),
+        (activated(a(), vec![entry(u64::MAX, a())]), "what it took back is not in order"),
         (rep_op(2, vec![], None), "it has neither one entry nor two"),
         (rep_op(1, vec![entry(2, a()), entry(3, a())], None), "its entries belong to different objects"),
         (rep_op(1, vec![long_answer], None), "the answer to its request is too long"),
@@ -227,6 +229,10 @@ fn a_plain_write_is_checked_like_its_general_form() {
     }
     for (message, why) in [
         (write(WriteHeader { order: cairn_pg::Order { follows: version, ..order }, ..good }), "not in order"),
+        (
+            write(WriteHeader { order: cairn_pg::Order { version: v(u64::MAX), ..order }, ..good }),
+            "not in order",
+        ),
         (write(WriteHeader { name: text(&[0xff]), ..good }), "an object that the group cannot have"),
         (write(WriteHeader { offset: u64::MAX, ..good }), "not one range of an object"),
         (write(WriteHeader { size_before: u64::MAX, ..good }), "not one range of an object"),

@@ -116,7 +116,7 @@ impl Pg {
         is_plain.then(|| Order {
             epoch: self.activated_by,
             follows,
-            version: Version { epoch: self.epoch(), version: follows.version + 1 },
+            version: Version { epoch: self.epoch_of_changes(), version: follows.version + 1 },
             prior_version: self.log.object_version(&op.object).unwrap_or(stored_version),
             trim_to,
             committed_to: self.info.committed_to,

@@ -12,7 +12,7 @@ use crate::state::State;
 use crate::version::Version;
 use crate::{Draft, Pg, StoreChange, Then};
 use bytes::Bytes;
-use cairn_types::{ObjectKey, OsdId};
+use cairn_types::{Epoch, ObjectKey, OsdId};
 use smallvec::SmallVec;
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::RangeInclusive;
@@ -42,6 +42,11 @@ struct InFlight {
 }
 
 impl Pg {
+    /// Epoch in the versions of new entries. Only a faulty peer leaves the log ahead of a primary's map.
+    pub(crate) fn epoch_of_changes(&self) -> Epoch {
+        self.epoch().max(self.log.head().epoch)
+    }
+
     /// Whether all changes up to a version are durable on all copies that take them.
     pub fn has_committed(&self, version: Version) -> bool {
         self.replication.all_committed_before().is_none_or(|first| first > version)
@@ -103,7 +108,7 @@ impl Pg {
         result: Bytes,
     ) {
         let ClientOp { id, request, answered_below, ref object, .. } = *op;
-        let epoch = self.epoch();
+        let epoch = self.epoch_of_changes();
         let follows = self.log.head();
         let mut next = follows.version;
         let mut version = || {
@@ -208,7 +213,7 @@ impl Pg {
     pub(crate) fn submit_redo(&mut self, object: ObjectKey, undone: Vec<LogEntry>) {
         self.backfill.will_redo(&object);
         self.scrub.recovered(&object);
-        let epoch = self.epoch();
+        let epoch = self.epoch_of_changes();
         let follows = self.log.head();
         // Above the old versions, since the user versions that clients see are derived from these.
         let before = undone.iter().map(|entry| entry.version.version).fold(follows.version, u64::max);

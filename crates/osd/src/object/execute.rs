@@ -535,7 +535,7 @@ impl Run<'_> {
         }
         let mut user_version = stored;
         if work.is_user_change {
-            user_version = stamp.user_version.max(stored + 1);
+            user_version = stamp.user_version.max(stored.saturating_add(1));
         }
         let deletes = !work.state.exists;
         if !deletes {

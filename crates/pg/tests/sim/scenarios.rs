@@ -1076,3 +1076,24 @@ fn what_rots_before_a_backfill_has_copied_it_is_copied_with_all_its_changes() {
         assert_eq!(world.check_copies(), Ok(()), "{seed}");
     }
 }
+
+#[test]
+fn an_entry_from_a_future_epoch_does_not_stop_the_next_primary() {
+    let mut world = cluster(3, sim_config());
+    done(&mut world, 0, Action::Append(7));
+    let (first, epoch) = (primary(&world), world.authority.latest().epoch);
+    let mut entry = world.nodes[&first].pg.as_ref().unwrap().log().iter().last().unwrap().clone();
+    let follows = entry.version;
+    entry.version = cairn_pg::Version { epoch: Epoch(65_553), version: follows.version + 1 };
+    (entry.kind, entry.request) = (cairn_pg::EntryKind::Error, None);
+    let others = replicas(&world);
+    world.crash(first, 10);
+    for osd in others {
+        let (entries, trim_to) = (vec![entry.clone()], cairn_pg::Version::ZERO);
+        let body = Body::RepOp { follows, entries, payload: None, trim_to, committed_to: follows };
+        world.drive(osd, Event::Message { from: first, message: Message { epoch, body } });
+    }
+    world.run_until(world.now + 5 * SECOND);
+    done(&mut world, 0, Action::Append(8));
+    assert!(world.nodes[&primary(&world)].pg.as_ref().unwrap().log().head() > entry.version);
+}

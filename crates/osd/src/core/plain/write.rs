@@ -36,7 +36,7 @@ fn execute<'a>(
         && !op.follows_refused;
     is_plain.then_some(())?;
 
-    let (code, user_version) = (ErrorCode::OK, next_version.max(before.user_version + 1));
+    let (code, user_version) = (ErrorCode::OK, next_version.max(before.user_version.saturating_add(1)));
     let mut info = Info {
         user_version,
         mtime: request.mtime,
