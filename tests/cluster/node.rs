@@ -1,7 +1,7 @@
 //! The node agent with real processes: it starts daemons again, and they outlive it.
 
-use crate::harness::{Cluster, SOON, soon};
-use rustix::process::{Pid, Signal, kill_process};
+use crate::harness::{Cluster, SOON, soon, tools};
+use rustix::process::{Pid, Signal, getpriority_process, getsid, kill_process};
 use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::Duration;
@@ -34,6 +34,21 @@ fn daemons(cluster: &Cluster) -> Vec<(String, Pid)> {
 
 fn pid_of(cluster: &Cluster, name: &str) -> Option<Pid> {
     daemons(cluster).into_iter().find(|(is, _)| is == name).map(|(_, pid)| pid)
+}
+
+#[test]
+fn a_monitor_has_priority_over_other_processes_if_it_may() {
+    let cluster = Cluster::small("1GiB");
+    let allowed: i32 = tools::succeed("nice", &["-n", "-10", "nice"]).trim().parse().unwrap();
+    let priority = |name| getpriority_process(Some(pid_of(&cluster, name).unwrap())).unwrap();
+    assert_eq!((priority("mon.a"), priority("osd.0")), (allowed, getpriority_process(None).unwrap()));
+    let mon = pid_of(&cluster, "mon.a").unwrap();
+    assert_eq!(getsid(Some(mon)), Ok(mon));
+    if let Ok(autogroup) = std::fs::read_to_string(format!("/proc/{}/autogroup", mon.as_raw_nonzero()))
+        && allowed < 0
+    {
+        assert!(autogroup.ends_with(&format!(" nice {allowed}\n")), "{autogroup}");
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::crashes::{last_panic, oom_kills};
 use crate::directory::{hold, node_pid_file, release, up_pid_file};
 use crate::service::LOOK_INTERVAL;
 use cairn_conf::{Held, Layout, running};
-use cairn_types::EntityName;
+use cairn_types::{EntityKind, EntityName};
 use rustix::process::Signal;
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
@@ -80,7 +80,13 @@ impl Launcher {
             }
         }
         // Ctrl-C in the terminal must reach only the process that watches the daemon.
-        command.process_group(0);
+        if name.kind() == EntityKind::Mon {
+            // With autogroups, a monitor can have priority over VMs only in a session of its own.
+            // SAFETY: the function only makes a system call. It allocates nothing and takes no locks.
+            unsafe { command.pre_exec(|| Ok(rustix::process::setsid().map(drop)?)) };
+        } else {
+            command.process_group(0);
+        }
         let child = command.spawn().map_err(failed)?;
         let held = Held::of_child(&child).map_err(failed)?;
         Ok(Process {

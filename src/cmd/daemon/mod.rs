@@ -52,6 +52,11 @@ pub fn run(args: &Args) -> anyhow::Result<()> {
     if let Err(error) = closed {
         tracing::warn!(%error, "cannot close inherited files");
     }
+    if matches!(args.kind, Kind::Mon)
+        && let Err(error) = mon::raise_priority()
+    {
+        tracing::info!(%error, "cannot raise the scheduling priority, so busy processors may cause elections");
+    }
     if let Some(pid) = args.follow {
         follow(pid)?;
     }
