@@ -4,9 +4,6 @@ use super::{Cluster, tools};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
-/// librados logs this if it shuts down, and so drops its tickets, while it still connects to the mgr.
-const SHUTDOWN_RACE: &str = " -1 monclient: get_auth_request but no auth handler is set up";
-
 /// A cluster with one monitor and three OSDs that speaks the Ceph protocol.
 pub fn cluster() -> Cluster {
     let cluster = Cluster::new();
@@ -71,7 +68,7 @@ impl CephClient {
         let output = self.run(line);
         let [printed, said] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         assert!(
-            output.status.success() && !said.replace(SHUTDOWN_RACE, "").contains(" -1 "),
+            output.status.success() && !said.contains(" -1 "),
             "{line}: {}\n{printed}{said}",
             output.status
         );
