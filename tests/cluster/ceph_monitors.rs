@@ -24,7 +24,10 @@ fn commands_answer_within_the_rights_of_the_client() {
     }
     operator.refused("ceph osd pool rm other", "give its name twice");
     operator.ok(remove);
+    // This ends as soon as it has the maps. librados logs an error if the mgr's hello arrives during its shutdown.
+    cluster.ok(&["dev", "pause", "mgr.a"]);
     assert_eq!(client.ok("rados lspools"), "vms\n");
+    cluster.ok(&["dev", "resume", "mgr.a"]);
     client.refused("rbd perf image iostat vms", "No handler found");
 
     cluster.ok(&["auth", "rotate", "hv", "--out", "new key"]);
