@@ -109,6 +109,15 @@ ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}
 
+# Prints more arguments for apt-get, if a newer qemu-utils from elsewhere stands in the way of these packages.
+qemu_downgrade() {
+  local wanted installed
+  [[ " $1 " =~ \ qemu-(system-x86|block-extra)\  ]] || return 0
+  wanted=$(LC_ALL=C apt-cache policy qemu-system-x86 | awk '/Candidate: [0-9]/ { print $2 }')
+  installed=$(dpkg-query -Wf '${Version}' qemu-utils 2>/dev/null) || return 0
+  [ -z "$wanted" ] || dpkg --compare-versions "$installed" le "$wanted" || echo " --allow-downgrades qemu-utils=$wanted"
+}
+
 # Says what a need is, and how to get it.
 advice() {
   local packages
@@ -116,7 +125,7 @@ advice() {
   if [ "$1" = root ] && ! has_namespaces; then
     echo "root, with the right to create network namespaces: run ./test as root"
   elif [ -n "$packages" ] && type -P apt-get >/dev/null; then
-    echo "$1: sudo apt-get install --no-install-recommends $packages"
+    echo "$1: sudo apt-get install --no-install-recommends $packages$(qemu_downgrade "$packages")"
   elif [ -n "$packages" ]; then
     echo "$1: install what Debian calls $packages"
   else
@@ -153,16 +162,16 @@ update_lists() {
 
 apt_install() {
   may_install && update_lists || return 1
-  local install=(env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends) version
+  local install=(env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=600 install -y -qq --no-install-recommends) downgrade
   # QEMU's packages depend on each other by exact version. Unless all come together, apt removes one for another.
   [[ " $* " != *" qemu-system-x86 "* ]] || set -- "$@" qemu-utils ipxe-qemu seabios
   [[ " $* " != *" qemu-block-extra "* ]] || set -- "$@" qemu-utils
   echo "installing $*" >&2
   "${install[@]}" "$@" >/dev/null && return
-  # A newer qemu-utils from elsewhere may stand in the way. Only a machine for CI is downgraded.
-  [ "${CI:-}" = true ] && [[ " $* " == *" qemu-utils "* ]] || return 1
-  version=$(apt-cache policy qemu-system-x86 | awk '/Candidate:/ { print $2 }')
-  "${install[@]}" --allow-downgrades "${@/%qemu-utils/qemu-utils=$version}" >/dev/null
+  # Only a machine for CI is downgraded. Elsewhere the advice has the command.
+  read -ra downgrade <<<"$(qemu_downgrade "$*")"
+  [ "${CI:-}" = true ] && ((${#downgrade[@]})) || return 1
+  "${install[@]}" --allow-downgrades "${@/%qemu-utils/${downgrade[1]}}" >/dev/null
 }
 
 # fetch TARGET FUNCTION: calls the function in an empty directory, and moves the `result` that it makes to the target.
