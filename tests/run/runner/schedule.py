@@ -66,6 +66,9 @@ class Scheduler:
 
     def plan(self, waiting: Sequence[Job], running: Mapping[Job, float], left: float) -> list[Job]:
         """Returns the required jobs, and then those of the queue for which time remains."""
+        # Cargo's time is unknown until it ends, and beside the queue it would get too little to end in time.
+        if any(job.is_required and job.lane is Lane.CARGO for job in (*waiting, *running)):
+            left = 0
         cpu = left * self.cores * EFFICIENCY
         room = {lane: left * self.slots(lane) for lane in Lane}
         for job, age in running.items():

@@ -47,6 +47,13 @@ class Order(unittest.TestCase):
         self.assertEqual(TWO_CORES.to_start([*first, long], {}, 1000), [long, *first[:3]])
         self.assertEqual(TWO_CORES.to_start([*first, long], {}, 800), first[:6])
 
+    def test_the_queue_waits_for_required_jobs_of_cargo(self):
+        clippy, first = Job("clippy", Lane.CARGO, Cost(1, 1), True), Job("first", Lane.CLUSTER, Cost(1, 60), True)
+        queued, rustdoc = Job("queued", Lane.CLUSTER, Cost(1, 60), False), Job("rustdoc", Lane.CARGO, Cost(1, 1), False)
+        self.assertEqual(TWO_CORES.to_start([clippy, first, queued], {}, 1000), [clippy, first])
+        self.assertEqual(TWO_CORES.to_start([first, queued], {clippy: 500}, 1000), [first])
+        self.assertEqual(TWO_CORES.to_start([queued], {rustdoc: 500}, 1000), [queued])
+
     def test_new_and_changed_tests_come_before_the_oldest_pass(self):
         with tempfile.TemporaryDirectory() as folder:
             for name in ("old", "recent", "changed"):
