@@ -216,4 +216,6 @@ pub enum Canary {
     SalvageOnce,
     /// Read errors of devices get no time to pass.
     GiveUpAtReadError,
+    /// A primary orders a change of a part of a block without knowing that it can read the block.
+    MergeUnchecked,
 }

@@ -137,7 +137,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store, the lock and the shards.
-    pub const TOO_RARE: [(&'static str, Canary); 26] = [
+    pub const TOO_RARE: [(&'static str, Canary); 27] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
@@ -150,6 +150,7 @@ impl Canary {
         ("trust-bases", Canary::Pg(Group::TrustBases)),
         ("patch-last-change-only", Canary::Pg(Group::PatchLastChangeOnly)),
         ("replica-reads-before-fence", Canary::Pg(Group::ReplicaReadsBeforeFence)),
+        ("merge-unchecked", Canary::Pg(Group::MergeUnchecked)),
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
         ("trust-last-record", Canary::Store(Store::TrustLastRecord)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),

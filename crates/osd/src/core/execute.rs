@@ -13,8 +13,8 @@ use crate::object::{
 };
 use bytes::Bytes;
 use cairn_pg::{
-    Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind, Outcome, PgTransaction,
-    Position, ReadToken, StoreChange, Version,
+    Blob, Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind, Outcome,
+    PgTransaction, Position, ReadToken, StoreChange, Version,
 };
 use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput, OpRequest, OpResult};
@@ -214,6 +214,9 @@ impl Osd {
             }
             Executed::Write { clone: Some(_), .. } if self.drop_removed_snaps(id) => self.step(id),
             Executed::Write { change, clone, results, code, deletes, mut after, user_version, watch } => {
+                if self.checks_merged_blocks(id, &change) {
+                    return;
+                }
                 let Some(change) = self.divert_to_shards(id, change, &mut after) else { return };
                 let remembered = Remembered { code, user_version, results: results.into() };
                 // A resend gets the answer from the group's log.
@@ -256,6 +259,22 @@ impl Osd {
                 self.executed(id, Outcome::Change { changes, payload: change, result });
             }
         }
+    }
+
+    /// Starts to check the blocks that a change rewrites in part, unless they are known to be intact. Returns whether it
+    /// did. A store that cannot read such a block leaves it damaged for good, so at least this one must be able to.
+    pub(super) fn checks_merged_blocks(&mut self, id: OpId, change: &Blob) -> bool {
+        let Some(op) = self.ops.get(&id).filter(|_| !self.config.pg.canary(Canary::MergeUnchecked)) else {
+            return false;
+        };
+        let blocks = Footprint::merged_blocks(change, op.view.state().map_or(0, ObjectState::size));
+        let unknown = blocks.into_iter().filter(|offset| !op.view.is_intact(*offset));
+        let needed: SmallVec<_> = unknown.map(|offset| ReadNeeded::Intact { offset }).collect();
+        let checks = !needed.is_empty();
+        if checks {
+            self.need(id, needed);
+        }
+        checks
     }
 
     /// Drops removed snapshots from a request: nobody would delete a clone for them any more. Returns whether
@@ -312,7 +331,11 @@ impl Osd {
             || needed
                 .iter()
                 .any(|need| matches!(need, ReadNeeded::Version { .. } | ReadNeeded::Changes { .. }));
-        if group.is_unstable(&op.object) || is_of_versions && group.has_unstable_version(&op.object) {
+        // If these waited, small writes to one object would become durable one after the other.
+        let only_checks = needed.iter().all(|need| matches!(need, ReadNeeded::Intact { .. }));
+        if !only_checks && group.is_unstable(&op.object)
+            || is_of_versions && group.has_unstable_version(&op.object)
+        {
             group.wait(&op.object, id);
             return;
         }

@@ -7,6 +7,7 @@ use cairn_store::limits::{BLOCK_BYTES, SHARED_BLOCK_BYTES};
 use cairn_store::{block_copy_bytes, shard_copy_bytes};
 use cairn_wire::ceph::{Malformed, Reader};
 use cairn_wire::op::OBJECT_LEN_MAX;
+use smallvec::SmallVec;
 
 /// Upper bounds of what a change makes a store copy, and the kind of its steps. The same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -27,12 +28,24 @@ pub(crate) struct Footprint {
     replaces: bool,
 }
 
+/// A step that changes data.
+enum DataEdit {
+    Write { offset: u64, end: u64 },
+    Zero { offset: u64, end: u64 },
+    Truncate { size: u64 },
+}
+
+/// Offset of the block with old content inside which a write begins or ends, in an object of this size.
+pub(crate) fn merged_by_write(edge: u64, size: u64) -> Option<u64> {
+    Some(edge - edge % BLOCK_BYTES).filter(|block| *block < edge.min(size))
+}
+
 impl Footprint {
     /// Reads a change. Steps after a malformed one do not count, since no store gets such a change.
     pub fn of(change: &Blob) -> Footprint {
         let mut from = Reader::new(change.meta.get(HEADER_LEN..).unwrap_or_default());
         let (mut footprint, mut may_share) = (Footprint::default(), true);
-        while footprint.step(&mut from, &mut may_share).is_ok() {}
+        while footprint.step(&mut from, &mut may_share, &mut |_| {}).is_ok() {}
         if !may_share {
             (footprint.block_copy_bytes, footprint.shard_copy_bytes) = (0, 0);
         }
@@ -44,14 +57,54 @@ impl Footprint {
         (!self.replaces).then(|| self.touched.with(before.min(after), before.max(after)))
     }
 
-    fn step(&mut self, from: &mut Reader<'_>, may_share: &mut bool) -> Result<(), Malformed> {
+    /// Offsets of the blocks whose old content a store must read to apply a change to an object of this size.
+    pub fn merged_blocks(change: &Blob, mut size: u64) -> SmallVec<[u64; 2]> {
+        let (mut blocks, mut old_len) = (SmallVec::new(), size);
+        let mut note = |edit: DataEdit| {
+            // Behind its end, an object has zeros already.
+            let zeroed = |edge| merged_by_write(edge, old_len).filter(|_| edge < size);
+            let (edges, new_size) = match edit {
+                DataEdit::Write { offset, end } => {
+                    ([offset, end].map(|edge| merged_by_write(edge, old_len)), size.max(end))
+                }
+                DataEdit::Zero { offset, end } => ([offset, end].map(zeroed), size),
+                DataEdit::Truncate { size } => ([zeroed(size), None], size),
+            };
+            (size, old_len) = (new_size, old_len.min(new_size));
+            blocks.extend(edges.into_iter().flatten());
+        };
+        let mut from = Reader::new(change.meta.get(HEADER_LEN..).unwrap_or_default());
+        while Footprint::default().step(&mut from, &mut true, &mut note).is_ok() {}
+        blocks.sort_unstable();
+        blocks.dedup();
+        blocks
+    }
+
+    fn step(
+        &mut self,
+        from: &mut Reader<'_>,
+        may_share: &mut bool,
+        note: &mut impl FnMut(DataEdit),
+    ) -> Result<(), Malformed> {
         let tag = from.u8()?;
         self.replaces |= [step::REMOVE, step::REMOVE_XATTR, step::ROLL_BACK, step::SHARE].contains(&tag);
         let mut adds = true;
         match tag {
-            step::WRITE => self.range(from.u64()?, Some(from.u32()?.into()), false),
-            step::ZERO => self.range(from.u64()?, Some(from.u64()?), true),
-            step::TRUNCATE => self.range(from.u64()?, None, true),
+            step::WRITE => {
+                let (offset, len) = (from.u64()?, from.u32()?.into());
+                self.range(offset, Some(len), false);
+                note(DataEdit::Write { offset, end: offset.saturating_add(len) });
+            }
+            step::ZERO => {
+                let (offset, len) = (from.u64()?, from.u64()?);
+                self.range(offset, Some(len), true);
+                note(DataEdit::Zero { offset, end: offset.saturating_add(len) });
+            }
+            step::TRUNCATE => {
+                let size = from.u64()?;
+                self.range(size, None, true);
+                note(DataEdit::Truncate { size });
+            }
             step::SET_XATTR | step::REMOVE_XATTR => {
                 let len = from.u16()?;
                 let is_info = from.take(len.into())? == INFO_XATTR.as_bytes();
@@ -77,7 +130,11 @@ impl Footprint {
                     from.bytes()?;
                 }
             }
-            step::REMOVE | step::OMAP_CLEAR => adds = false,
+            step::REMOVE => {
+                adds = false;
+                note(DataEdit::Truncate { size: 0 });
+            }
+            step::OMAP_CLEAR => adds = false,
             step::SHARE => {
                 let (_clone, offset, len) = (from.u64()?, from.u64()?, from.u64()?);
                 self.range(offset, Some(len), false);
@@ -130,6 +187,32 @@ mod tests {
         assert_eq!(copies(MIB - 512, 1024), (2, 2));
         let truncated = of(1, |change| change.truncate(MIB + 1));
         assert_eq!((truncated.shard_copy_bytes, truncated.block_copy_bytes), (SHARD_COPY_BYTES, 4096));
+    }
+
+    #[test]
+    fn only_blocks_with_old_content_that_change_in_part_are_merged() {
+        let merged = |steps: &dyn Fn(&mut Builder)| {
+            let mut change = Builder::new();
+            steps(&mut change);
+            Footprint::merged_blocks(&change.finish(false, None), 10_000).to_vec()
+        };
+        let write = |change: &mut Builder, offset, len| {
+            change.write(offset, cairn_wire::Segment::new(offset, vec![1; len].into()).unwrap());
+        };
+        assert_eq!(merged(&|change| write(change, 4096, 4096)), [0; 0]);
+        assert_eq!(merged(&|change| write(change, 512, 512)), [0]);
+        assert_eq!(merged(&|change| write(change, 4000, 4096)), [0, 4096]);
+        assert_eq!(merged(&|change| write(change, 10_000, 5_000)), [8192]);
+        assert_eq!(merged(&|change| write(change, 12_300, 5)), [0; 0]);
+        assert_eq!(merged(&|change| change.zero(4096, 5_904)), [0; 0]);
+        assert_eq!(merged(&|change| change.zero(4096, 5_903)), [8192]);
+        assert_eq!(merged(&|change| change.truncate(5_000)), [4096]);
+        assert_eq!(merged(&|change| change.truncate(11_000)), [0; 0]);
+        let after_removal = |change: &mut Builder| {
+            change.remove(true);
+            write(change, 512, 512);
+        };
+        assert_eq!(merged(&after_removal), [0; 0]);
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub use bounds::OMAP_PAGE_LEN_MAX;
 pub use change::{BadChange, CHANGE_META_LEN_MAX, apply, check, removal};
 pub(crate) use change::{PLAIN_WRITE_LEN, plain_write, shared_blocks, whole_block_sums};
 pub use execute::execute;
-pub(crate) use footprint::Footprint;
+pub(crate) use footprint::{Footprint, merged_by_write};
 pub use kind::kind_of;
 pub use pack::{Changed, PIECE_DATA_LEN, PieceLimit, Shared, pack, partial_object, remove, restore, unpack};
 pub(crate) use snap_set::{SnapListing, list_snaps};

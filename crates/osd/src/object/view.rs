@@ -63,6 +63,12 @@ pub enum ReadNeeded {
         /// Length in bytes.
         len: u64,
     },
+    /// Whether a block can be read, of which a change rewrites a part. The answer has no data, so the object may have
+    /// changes in flight.
+    Intact {
+        /// Offset of the block.
+        offset: u64,
+    },
 }
 
 /// Answer to a [`ReadNeeded`]: the variant of the same name, or [`ReadResult::Unreadable`].
@@ -97,6 +103,8 @@ pub enum ReadResult {
     },
     /// Differences between two versions.
     Changes(Changes),
+    /// The block can be read, or is a hole.
+    Intact,
     /// The data cannot be read: an operation that needs it fails with IO.
     Unreadable,
 }
@@ -152,6 +160,8 @@ pub struct View {
     versions: Vec<KnownVersion>,
     changes: Vec<Changes>,
     samples: Vec<Option<Bytes>>,
+    /// Offsets of blocks that were checked.
+    intact: Vec<u64>,
     pub(crate) is_unreadable: bool,
     /// Version whose state is what cannot be read.
     pub(crate) unreadable_at: Option<SnapId>,
@@ -184,6 +194,7 @@ impl View {
             versions: Vec::new(),
             changes: Vec::new(),
             samples: Vec::new(),
+            intact: Vec::new(),
             is_unreadable: false,
             unreadable_at: None,
         };
@@ -302,11 +313,22 @@ impl View {
             (ReadNeeded::Changes { .. }, ReadResult::Changes(changes)) => self.changes.push(changes),
             (ReadNeeded::Sample { .. }, ReadResult::Data(read)) => self.samples.push(Some(read.data)),
             (ReadNeeded::Sample { .. }, _) => self.samples.push(None),
+            (&ReadNeeded::Intact { offset }, ReadResult::Intact) => self.intact.push(offset),
             (_, ReadResult::UnreadableVersion { at }) => {
                 (self.is_unreadable, self.unreadable_at) = (true, Some(at))
             }
             _ => self.is_unreadable = true,
         }
+    }
+
+    /// Whether the store has read the block at an offset for this request.
+    pub(crate) fn is_intact(&self, offset: u64) -> bool {
+        let has_block = |known: &KnownData| {
+            known.offset < offset + BLOCK_LEN as u64 && offset < known.offset + known.read.data.len() as u64
+        };
+        // Coded data comes from the shards.
+        let is_local = self.state().is_some_and(|state| state.coded().is_none());
+        self.intact.contains(&offset) || is_local && self.data.iter().any(has_block)
     }
 
     /// Known read that covers a range within the object, and the range's position in it.

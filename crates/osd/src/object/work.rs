@@ -2,6 +2,7 @@
 
 use super::bounds::{self, Effort};
 use super::change::Builder;
+use super::footprint::merged_by_write;
 use super::state::{CLIENT_XATTRS_LEN_MAX, LOST_XATTR, ObjectState, encode_lost, excess_len};
 use super::view::{Changes, KnownVersion, ReadNeeded, View};
 use bytes::{Bytes, BytesMut};
@@ -370,6 +371,13 @@ impl<'v> Work<'v> {
     /// Replaces all data.
     pub fn write_full(&mut self, segment: Option<Segment>) -> Result<(), Stop> {
         let len = segment.as_ref().map_or(0, |segment| segment.data().len() as u64);
+        // Otherwise a store would read the old last block, which may be damaged.
+        if let Some(last) = merged_by_write(len, self.state.size) {
+            // The write must not fail after the truncation.
+            let mut effort = self.effort;
+            effort.bytes(len)?;
+            self.truncate(last)?;
+        }
         match segment {
             Some(segment) => self.write(0, segment)?,
             None => self.touch(),

@@ -230,6 +230,13 @@ fn answer_reads<D: Device>(
                 answers.push(None);
                 continue;
             }
+            &ReadNeeded::Intact { offset } => match engine.check_block(pgid, object, offset) {
+                // The change that creates it is still queued.
+                Err(ReadError::NoObject { .. }) => ReadResult::Intact,
+                checked => {
+                    unless_damaged(object, checked)?.map_or(ReadResult::Unreadable, |()| ReadResult::Intact)
+                }
+            },
             ReadNeeded::Attrs => {
                 state_of(engine, pgid, object)?.map_or(ReadResult::Unreadable, ReadResult::Attrs)
             }

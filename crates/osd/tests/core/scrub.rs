@@ -139,6 +139,54 @@ fn only_the_block_that_no_copy_has_is_lost_until_it_is_written() {
 }
 
 #[test]
+fn a_write_into_a_block_that_no_copy_has_is_kept() {
+    let mut world = World::started(5, 3);
+    world.write(1, "a", 0, &[1; 4 * BLOCK]);
+    let acting = world.acting(world.pg_of(&world.object("a")));
+    acting.iter().for_each(|osd| world.rot(*osd, "a", 1));
+    assert_eq!(world.write(1, "a", BLOCK as u64, &[1; 50]).code, ErrorCode::OK);
+    let (reply, data) =
+        world.ask(1, "a", vec![OpKind::Read { offset: BLOCK as u64, len: 50 }], Payload::none());
+    assert_eq!(reply.code, ErrorCode::OK);
+    assert_eq!(data.segments()[0].data()[..], [1; 50]);
+    check_and_heal(&mut world, 1);
+}
+
+#[test]
+fn a_damaged_object_is_replaced_without_a_repair() {
+    let mut world = World::started(5, 3);
+    world.write(1, "a", 0, &[1; 4 * BLOCK]);
+    let acting = world.acting(world.pg_of(&world.object("a")));
+    acting.iter().for_each(|osd| world.rot(*osd, "a", 1));
+    let (op, data) = (OpKind::WriteFull { len: 5_000 }, Payload::of(0, vec![2; 5_000].into()));
+    assert_eq!(world.ask(1, "a", vec![op], data).0.code, ErrorCode::OK);
+    world.run(5 * SECOND);
+    let found = |osd| world.nodes[osd].reports.last().expect("a report").stat.damaged_objects;
+    assert_eq!(acting.iter().map(found).sum::<u64>(), 0);
+}
+
+#[test]
+fn checks_of_partial_blocks_do_not_wait_for_earlier_writes() {
+    let mut world = World::started(5, 3);
+    world.write(1, "a", 0, &[1; 4 * BLOCK]);
+    let primary = world.primary(&world.object("a")).expect("a primary");
+    for offset in (0..4 * BLOCK as u64).step_by(512) {
+        world.call(
+            1,
+            "a",
+            vec![OpKind::Write { offset, len: 512 }],
+            Payload::of(offset, vec![2; 512].into()),
+        );
+    }
+    let in_flight = |_| {
+        world.run(50);
+        world.nodes[&primary].store.pending.len()
+    };
+    assert!((0..2_000).map(in_flight).max() > Some(2));
+    assert_eq!(world.read(1, "a"), (ErrorCode::OK, vec![2; 4 * BLOCK]));
+}
+
+#[test]
 fn every_group_is_scrubbed_in_time_by_itself() {
     let mut world = World::new(6, 3);
     // A week in a minute.

@@ -534,6 +534,10 @@ fn supply(object: Option<&Object>, need: &ReadNeeded) -> ReadResult {
         ReadNeeded::Data { offset, len } => {
             ReadResult::Data(object.map_or(Object::default().read(0, 0), |object| object.read(*offset, *len)))
         }
+        ReadNeeded::Intact { offset } if object.is_some_and(|object| object.is_damaged(*offset, 1)) => {
+            ReadResult::Unreadable
+        }
+        ReadNeeded::Intact { .. } => ReadResult::Intact,
         ReadNeeded::Extents { offset, len } => {
             let end = object.map_or(0, |object| object.data.len() as u64).min(offset + len);
             ReadResult::Extents((end > *offset).then(|| (*offset, end - offset)).into_iter().collect())

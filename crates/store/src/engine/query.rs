@@ -1,4 +1,4 @@
-//! Queries that need no object data. They are answered at once, from memory or the index. Outside of
+//! Queries that return no object data. They are answered at once, from memory or the index. Outside of
 //! [`Engine::attempt`] they may wait for the device.
 //!
 //! They see every sequenced transaction, durable or not. A caller that must only see durable changes queries
@@ -260,6 +260,26 @@ impl<D: Device> Engine<D> {
             block += 1;
         }
         Ok(extents)
+    }
+
+    /// Checks that the block with this byte can be read, as a change of a part of it requires. Unlike a read, it does
+    /// not wait for transactions. The read cache keeps the block for that change.
+    ///
+    /// # Errors
+    /// [`ReadError::NoObject`], [`ReadError::Corrupt`] or [`ReadError::Device`].
+    pub fn check_block(&mut self, pg: PgId, object: &ObjectId, offset: u64) -> Result<(), ReadError> {
+        let (head, block) = (self.head(pg, object)?, offset / BLOCK_BYTES);
+        let slot = self.state.slot(head.nid, block)?;
+        if slot.is_hole() || self.state.read_cache.get(slot.unit).is_some() {
+            return Ok(());
+        }
+        let read = self.state.read_block(slot, || (object.to_string().into(), block * BLOCK_BYTES));
+        match &read {
+            Ok(data) => self.state.read_cache.put(slot.unit, data, self.state.read_cache.changes()),
+            Err(ReadError::Store(_)) => {}
+            Err(_) => self.state.found_damaged(slot.unit),
+        }
+        read.map(drop)
     }
 
     /// Returns the omap entries with the given keys. Keys that do not exist are left out.

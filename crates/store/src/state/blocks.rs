@@ -236,6 +236,10 @@ impl Planner<'_> {
         if let Some(data) = self.blocks.get(&slot.unit) {
             return Ok(data.clone());
         }
+        let cached = if slot.is_hole() { None } else { self.state.read_cache.get(slot.unit) };
+        if let Some(data) = cached.filter(|data| crc32fast::hash(data) == slot.crc) {
+            return Ok(Bytes::copy_from_slice(data));
+        }
         let read = self.state.read_block(slot, || (object.to_string().into(), block * BLOCK_BYTES));
         Ok(read.map_err(|error: ReadError| TransactionError::Read(error))?)
     }

@@ -108,6 +108,9 @@ impl Osd {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         };
         let frees = !matches!(&commit.change, Conversion::Unfold { blocks, .. } if !blocks.is_empty());
+        if self.checks_merged_blocks(id, &payload) {
+            return;
+        }
         let has_room = frees || self.has_room_to_unfold(id, &payload);
         let (Some(op), Some(CodingOp::Commit(.., result))) =
             (self.ops.get_mut(&id), self.coding.ops.get_mut(&id))

@@ -7,7 +7,7 @@ use crate::core::credit::Price;
 use crate::core::peers::Incoming;
 use crate::core::room::is_marked_full;
 use crate::core::{Effect, Osd, PeerMessage};
-use crate::object::{Info, ObjectState};
+use crate::object::{Info, ObjectState, merged_by_write};
 use cairn_coding::Coded;
 use cairn_pg::{Canary, ClientOp, LogEntry, PersistToken};
 use cairn_pg::{Stored, Version};
@@ -30,6 +30,9 @@ fn execute<'a>(
     let is_plain = len == segment.data().len() as u64
         && state.exists()
         && state.lost().is_empty()
+        && [offset, offset.saturating_add(len)]
+            .iter()
+            .all(|edge| merged_by_write(*edge, state.size()).is_none())
         && request.snaps.ids.first().is_none_or(|newest| newest.0 <= before.snap_seq)
         && !request.flags.contains(OpFlags::FULL_TRY)
         && !request.flags.contains(OpFlags::BULK)

@@ -135,7 +135,7 @@ impl Cluster {
                 }
             }
             ReadNeeded::Sample { .. } => unreachable!("only the core lists clones"),
-            ReadNeeded::Changes { .. } => {
+            ReadNeeded::Changes { .. } | ReadNeeded::Intact { .. } => {
                 let query = Query::Reads { object: object.clone(), needed: smallvec![need.clone()] };
                 let QueryAnswer::Reads(mut answers) = self.query(query) else { panic!("no answer") };
                 answers.remove(0)

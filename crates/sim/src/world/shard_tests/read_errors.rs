@@ -1,9 +1,13 @@
 //! Read errors that pass or last, on all replicas or on more disks than the code has parity.
 
 use super::super::World;
-use super::script::{Outcome, holds, shape_of};
+use super::super::verifier::Deed as Operation;
+use super::script::{Outcome, holds, shape_of, start};
+use crate::canary::Canary;
 use crate::plan::{Deed, Proc};
-use cairn_types::OsdId;
+use crate::shape::Shape;
+use cairn_types::{OsdId, SnapId};
+use cairn_wire::op::OpKind;
 
 fn empty_caches(world: &mut World, osds: &[OsdId]) -> Outcome {
     osds.iter().try_for_each(|osd| {
@@ -103,6 +107,59 @@ fn replicas_keep_what_none_of_them_can_read() {
         world.until_answered()?;
         world.until_at_rest()?;
         world.verify()
+    });
+}
+
+/// Checks that nothing is lost if `begin` changes a part of a block that no replica can read for a while.
+fn merges_only_intact_blocks(shape: Shape, begin: impl Fn(&mut World) -> Outcome) {
+    let run = |canary| {
+        let world = &mut start(1, shape.clone(), canary)?;
+        begin(world)?;
+        world.wait(20)?;
+        world.osds.values_mut().for_each(|node| node.disk.heal());
+        world.until_answered()?;
+        world.wait(30)?;
+        world.until_at_rest()?;
+        world.verify()
+    };
+    run(None).unwrap();
+    println!("{}", run(Some(Canary::Pg(cairn_pg::Canary::MergeUnchecked))).expect_err("the bug is found"));
+}
+
+#[test]
+fn a_change_of_a_part_of_a_block_waits_for_read_errors_to_pass() {
+    for (op, len) in [
+        (OpKind::Write { offset: 4_608, len: 512 }, 512),
+        (OpKind::Write { offset: 4_096, len: 8_704 }, 8_704),
+        (OpKind::Zero { offset: 4_000, len: 4_192 }, 0),
+        (OpKind::Truncate { size: 10_000 }, 0),
+    ] {
+        merges_only_intact_blocks(shape_of(3), |world| {
+            replicate(world)?.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+            // The next write finds the object in the cache, as the short path needs it.
+            world.write(0, 64 << 10, 4)?;
+            let (op, data) = (op.clone(), vec![7; len].into());
+            world.submit_verified(Operation { object: 0, snap: SnapId::HEAD, op, data, is_bulk: false });
+            Ok(())
+        });
+    }
+}
+
+#[test]
+fn an_unfolding_waits_for_the_replicated_part_of_a_block() {
+    merges_only_intact_blocks(shape_of(12), |world| {
+        world.write(0, 0, 192)?;
+        world.set_code(4, 2)?;
+        // Holders that cannot read keep the block half coded, until the replicas have it only on their disks.
+        let holders: Vec<_> = world.mere_holders().into_iter().map(|(_, osd)| osd).collect();
+        empty_caches(world, &holders)?;
+        holders.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+        world.write_as(false, 0, 512, vec![7; 512])?;
+        world.deed(&Deed::Code(None, false));
+        world.wait(20)?;
+        world.replicas().iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+        holders.iter().for_each(|osd| world.osds.get_mut(osd).unwrap().disk.heal());
+        Ok(())
     });
 }
 

@@ -115,6 +115,23 @@ fn a_partial_change_can_leave_a_damaged_block_damaged() {
 }
 
 #[test]
+fn a_block_that_was_checked_is_merged_although_it_rots_afterwards() {
+    let options = OpenOptions { keeps_damage: true, read_cache_bytes: 1 << 20, ..OpenOptions::default() };
+    let mut store = open_with(in_place().device.image(), &options).unwrap();
+    let rotten = find(&store.device.image(), 25) + 1000;
+    store.device.rot(rotten, 3);
+    let error = store.engine.check_block(PG, &object("victim"), 25 * BLOCK + 7).unwrap_err();
+    assert!(matches!(error, ReadError::Corrupt { offset: 102_400, .. }), "{error}");
+    store.engine.check_block(PG, &object("victim"), 99 * BLOCK).expect("a hole");
+
+    store.device.rot(rotten, 3);
+    store.engine.check_block(PG, &object("victim"), 25 * BLOCK + 7).unwrap();
+    store.device.rot(rotten, 3);
+    store.run(vec![write("victim", 25 * BLOCK + 7, vec![1])]).unwrap();
+    assert_eq!(Sim::on(store.device.image()).read("victim", 25 * BLOCK + 6, 3).unwrap()[..], [25, 1, 25]);
+}
+
+#[test]
 fn a_partial_change_of_a_shared_damaged_block_damages_only_its_object() {
     let options = OpenOptions { stops_at_refusal: true, keeps_damage: true, ..OpenOptions::default() };
     let mut store = open_with(in_place().device.image(), &options).unwrap();
