@@ -19,6 +19,7 @@ pub enum Command {
     Ls,
     Set(Call<user::Set>),
     Passwd(Call<user::Passwd>),
+    RotateSessionKey(Call<user::RotateSessionKey>),
     /// Show the audit log, newest entry last
     Log,
     /// Manage the identity provider for single sign-on (OpenID Connect)
@@ -34,6 +35,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Ls => ls(context),
         Command::Set(call) => act(context, &call),
         Command::Passwd(call) => act(context, &call),
+        Command::RotateSessionKey(call) => act(context, &call),
         Command::Log => log(context),
         Command::Provider(command) => provider::run(context, command),
         Command::Rm(call) => act(context, &call),

@@ -54,6 +54,7 @@ const COMMANDS: &str = "
     user create anna --group ops
     user ls
     user passwd anna
+    user rotate-session-key
     group ls
     user set anna --role operator --no-groups
     group rm ops

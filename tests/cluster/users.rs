@@ -113,6 +113,13 @@ fn people_sign_in_at_any_mgr_and_may_do_what_their_role_says() {
     assert_eq!(ask(other, "/api/v1/nodes", &program, None).0, 403);
     cluster.ok(&["token", "rm", "one-pool"]);
 
+    cluster.ok(&["user", "rotate-session-key"]);
+    soon("no mgr takes the old key", || {
+        addresses.iter().all(|address| ask(address, "/api/v1/status", &signed_in, None).0 == 401)
+    });
+    assert_eq!(sign_in(&user["password"]).0, 204);
+    assert_eq!(ask(other, "/api/v1/status", &signed_in, None).0, 200);
+
     cluster.ok(&["user", "passwd", "anna"]);
     soon("her session has ended", || ask(other, "/api/v1/status", &signed_in, None).0 == 401);
     cluster.ok(&["user", "rm", "anna"]);

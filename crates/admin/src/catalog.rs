@@ -114,7 +114,8 @@ pub static ALL: &[Entry] = entries! {
     transfer: Import, Download, ImportDiff;
     trash: Move, Restore, Remove, Purge;
     upgrade: Finish, RequireClients;
-    user: Create, Set, Passwd, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken, SetProvider, RemoveProvider;
+    user: Create, Set, Passwd, RotateSessionKey, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken,
+        SetProvider, RemoveProvider;
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
     vm_bulk: Bulk;
     vm_cd: Insert, Eject;

@@ -42,6 +42,11 @@ fn sha512_crypt(password: &str, salt: &str) -> Result<String, String> {
         .map_err(|error| format!("cannot hash the password: {error:?}"))
 }
 
+/// Makes a key that signs web sessions.
+pub fn random_ticket_key() -> Secret {
+    Secret(cairn_net::random_bytes::<32>().iter().map(|byte| format!("{byte:02x}")).collect())
+}
+
 /// Makes a password of 80 random bits.
 pub fn random_password() -> Secret {
     let random = u128::from(cairn_net::random_u64()) << 64 | u128::from(cairn_net::random_u64());

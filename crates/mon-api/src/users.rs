@@ -3,7 +3,7 @@
 
 use crate::notices::Secret;
 use crate::rights::Grant;
-use cairn_types::{SharedMap, Timestamp};
+use cairn_types::{SharedMap, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -181,4 +181,7 @@ pub enum UserCommand {
         /// 32 random bytes in hexadecimal digits.
         key: Secret,
     },
+    /// Replaces the key for tickets with 32 random bytes in hexadecimal digits, which ends all sessions.
+    #[serde(with = "VariantSince::<3>")]
+    ReplaceTicketKey(Secret),
 }

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use crate::call::Content;
-use crate::passwords::{hash_password, make_token, random_password};
+use crate::passwords::{hash_password, make_token, random_password, random_ticket_key};
 use cairn_files::text::{secret, token};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::provider::{Provider, ProviderCommand};
@@ -18,6 +18,8 @@ outputs! {
     WithPassword { name: String, password: Option<String> }
     /// A token that is not shown again.
     CreatedToken { name: String, token: String, expires_ms: Option<u64> }
+    /// The key that signs web sessions was replaced.
+    RotatedSessionKey { rotated: bool }
     /// The identity provider.
     Issuer { issuer: String }
     /// There is no identity provider any more.
@@ -191,6 +193,22 @@ impl Action for Passwd {
             format!("{name} has another password, and has to sign in again{}", told(&password)),
             WithPassword { name, password },
         )
+    }
+}
+
+/// Replace the key that signs web sessions, which signs out all users
+#[derive(clap::Args)]
+pub struct RotateSessionKey {}
+
+impl Action for RotateSessionKey {
+    const COMMAND: &str = "user rotate-session-key";
+    const RIGHT: &str = USERS;
+    type Output = RotatedSessionKey;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        change(admin, UserCommand::ReplaceTicketKey(random_ticket_key())).await?;
+        let text = "The session key is replaced, and all users have to sign in again. API tokens stay valid.";
+        done(text, RotatedSessionKey { rotated: true })
     }
 }
 

@@ -15,6 +15,7 @@ use axum::http::header::LOCATION;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use cairn_admin::actions::user::WEB_PORT;
+use cairn_admin::passwords::random_ticket_key;
 use cairn_admin::session::options_of;
 use cairn_admin::session::{Session, block_on};
 use cairn_api::accounts::Accounts;
@@ -22,7 +23,6 @@ use cairn_api::ui;
 use cairn_conf::{DaemonConf, Layout, MgrConf};
 use cairn_mgr::http::{Security, serve};
 use cairn_mon_api::Request as Change;
-use cairn_mon_api::notices::Secret;
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_client::{CallError, MonClient};
 use hyper_util::service::TowerToHyperService;
@@ -113,8 +113,7 @@ async fn update(mon: &MonClient, accounts: &Accounts) -> Result<(), CallError> {
     let (newest, known) = (newest?, accounts.map());
     let map = newest.as_ref().unwrap_or(&known);
     if map.ticket_key.is_none() && (!map.users.is_empty() || accounts.has_provider()) {
-        let random: [u64; 4] = std::array::from_fn(|_| cairn_net::random_u64());
-        let key = Secret(random.iter().map(|part| format!("{part:016x}")).collect());
+        let key = random_ticket_key();
         // Another process may be faster. The next look shows whose key counts.
         mon.change(Change::User(UserCommand::SetTicketKey { key })).await?;
         return Ok(());

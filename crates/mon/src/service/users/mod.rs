@@ -175,12 +175,12 @@ impl Command<UserMap> for UserCommand {
             UserCommand::RemoveToken { name } => {
                 map.tokens.remove(name).ok_or_else(|| missing("token", name))?;
             }
-            UserCommand::SetTicketKey { key } => {
+            UserCommand::SetTicketKey { key } | UserCommand::ReplaceTicketKey(key) => {
                 let is_valid = key.0.len() == TICKET_KEY_LEN && key.0.chars().all(|c| c.is_ascii_hexdigit());
                 if !is_valid {
                     return Err(Rejected::BadKey.into());
                 }
-                if map.ticket_key.is_some() {
+                if map.ticket_key.is_some() && matches!(self, UserCommand::SetTicketKey { .. }) {
                     // Another process was faster. All use its key.
                     return Ok(Reply::Done);
                 }

@@ -94,8 +94,13 @@ fn secrets_are_read_only_by_those_who_check_them() {
     let key = |digit: &str| UserCommand::SetTicketKey { key: Secret(digit.repeat(64)) };
     cluster.run(key("a")).unwrap();
     cluster.run(key("b")).unwrap();
+    assert_eq!(cluster.map().ticket_key, Some(Secret("a".repeat(64))));
+    let (replace, version) =
+        (|key: String| UserCommand::ReplaceTicketKey(Secret(key)), cluster.map().version);
+    assert!(cluster.run(replace("c".into())).unwrap_err().starts_with("invalid key"));
+    cluster.run(replace("c".repeat(64))).unwrap();
     let map = cluster.map().clone();
-    assert_eq!(map.ticket_key, Some(Secret("a".repeat(64))));
+    assert_eq!((&map.ticket_key, map.version), (&Some(Secret("c".repeat(64))), version + 1));
 
     let shown = map.read(Query::Users).unwrap().unwrap();
     let Reading::Users(Some(shown)) = shown else { panic!("{shown:?}") };
