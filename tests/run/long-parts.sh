@@ -5,6 +5,7 @@ part seeds 11 "the fixed seeds of ./test, twenty times as many; each scenario wi
 part cores 12 "Paxos, monitors, placement groups, OSDs, images, HA and signers, each alone, on fresh seeds"
 part store 11 "power cuts, histories and damaged images, on fresh seeds"
 part hostile 20 "10 million damaged messages of each kind"
+part fuzz 11 "each fuzz target for 10 million inputs or ten minutes"
 part crush 1 "placement compared with crushtool and osdmaptool, on fresh maps"
 part clusters 20 "simulated clusters on fresh seeds: heavy, wide, images, full and growth"
 part coded 4 "simulated clusters whose erasure code changes, or whose power is cut 200 times, and that then lose disks"
@@ -66,6 +67,7 @@ prepare() {
   [ -z "${old_release[$1]:-}" ] || build_release "${old_release[$1]}"
   case $1 in
     seeds | hostile) cargo test --no-run --quiet --profile long "${simulations[@]}" --all-features --locked ;;
+    fuzz) tests/run/fuzz --build ;;
     counts) cargo build --release --locked -p counts ;;
     clusters | coded | paths | partial | ageing) cargo build --release --locked -p sim ;;
     guest | folding | ceph | openstack | rbd-guests | debian) [ -n "${CAIRN_PROGRAM:-}" ] || cargo build --release --locked ;;
@@ -114,6 +116,7 @@ run_round() {
         long -p cairn-store a_power_cut_at_any_boundary a_damaged_image
       ;;
     hostile:*) CAIRN_HOSTILE_FIRST=$seed CAIRN_HOSTILE_INPUTS=500000 optimised 'test(hostile)' ;;
+    fuzz:*) basename -s .rs fuzz/fuzz_targets/*.rs | split -n "r/$round/$rounds" | SEED=$seed xargs tests/run/fuzz ;;
     crush:*)
       CAIRN_CRUSH_SEED=$seed CAIRN_CRUSH_MAPS=1500 CAIRN_CRUSH_OSD_MAPS=1000 CAIRN_CRUSH_MAPPINGS=10000000 \
         long -E '(package(cairn-crush) and test(oracle)) or test(placement_keeps_its_promises)'
