@@ -18,6 +18,8 @@ enum Weights {
 ///
 /// Weights have three decimals. If the map has more precise ones, compiling the text results in slightly
 /// different weights; see [`decompile_exact`].
+///
+/// A map without type 0 gets `type 0 osd`, unless another type has that name. `crushtool` then prints it twice.
 pub fn decompile(map: &CrushMap) -> Result<String, DecompileError> {
     Decompiler { map, weights: Weights::ThreeDecimals, out: String::new() }.run()
 }
@@ -128,7 +130,8 @@ impl Decompiler<'_> {
     fn types(&mut self) {
         let map = self.map;
         put!(self, "\n# types\n");
-        if !map.type_names.is_empty() && !map.type_names.contains_key(&0) {
+        let is_taken = map.type_names.iter().any(|(id, name)| *id == 0 || name == "osd");
+        if !map.type_names.is_empty() && !is_taken {
             put!(self, "type 0 osd\n");
         }
         for (id, name) in map.type_names.range(0..) {
