@@ -9,6 +9,7 @@ pub const BLOCK: u64 = 4096;
 pub const SECTOR: usize = 512;
 pub const SHARD_BLOCKS: u64 = 256;
 const OBJECT_BLOCKS_MAX: u64 = 1 << 20;
+/// The first unit whose byte position does not fit into 64 bits.
 const UNITS_MAX: u64 = 1 << 52;
 /// The snapshot number of an object as clients write it.
 pub const HEAD: u64 = u64::MAX - 1;
@@ -115,7 +116,7 @@ pub fn shard(bytes: &[u8]) -> io::Result<Vec<(u64, Slot)>> {
     let (mut places, mut end) = (Vec::new(), 0);
     for _ in 0..from.u32()? {
         let (first, count, unit) = (u64::from(from.u8()?), u64::from(from.u8()?) + 1, from.u64()? >> 1);
-        require(first >= end && first + count <= SHARD_BLOCKS && unit + count <= UNITS_MAX)?;
+        require(first >= end && first + count <= SHARD_BLOCKS && unit + count < UNITS_MAX)?;
         end = first + count;
         places.extend((0..count).map(|at| (first + at, (unit + at) * BLOCK)));
     }
@@ -160,7 +161,7 @@ impl<'a> Mutation<'a> {
                 let (nid, first, unit, count) =
                     (from.u64()?, from.u64()?, from.u64()?, u64::from(from.u32()?));
                 blocks(first, count)?;
-                require(unit <= UNITS_MAX - count)?;
+                require(unit < UNITS_MAX - count)?;
                 let mut crcs = Reader(from.take(count as usize * 4)?);
                 // Data that is in the record is read from there: it may not have reached its units.
                 let start = if kind == 5 { end - from.0.len() as u64 } else { unit * BLOCK };
