@@ -38,7 +38,7 @@ macro_rules! canaries {
 }
 
 canaries! {
-    acknowledge_before_persisting: "acknowledge-before-persisting", 581;
+    acknowledge_before_persisting: "acknowledge-before-persisting", 607;
     one_replica_not_durable: "one-replica-not-durable", 7;
     forget_up_thru: "forget-up-thru", 30;
     activate_without_up_thru: "activate-without-up-thru", 2;
@@ -50,7 +50,7 @@ canaries! {
     forget_blocklist: "forget-blocklist", 4;
     take_lock_without_blocklist: "take-lock-without-blocklist", 15;
     store_record_not_durable: "store-record-not-durable", 1;
-    skip_checksum: "skip-checksum", 134;
+    skip_checksum: "skip-checksum", 140;
     store_reuses_early: "store-reuses-early", 1;
     accept_old_ballot: "accept-old-ballot", 4;
     count_twice_in_a_quorum: "count-twice-in-a-quorum", 122;
@@ -67,7 +67,7 @@ canaries! {
     child_starts_empty: "child-starts-empty", 1;
     stray_does_not_split: "stray-does-not-split", 1;
     parent_keeps_objects: "parent-keeps-objects", 1;
-    child_lacks_past: "child-lacks-past", 81;
+    child_lacks_past: "child-lacks-past", 626;
     child_lacks_leases: "child-lacks-leases", 582;
     child_lacks_missing: "child-lacks-missing", 74;
     child_lacks_requests: "child-lacks-requests", 39;
@@ -77,23 +77,23 @@ canaries! {
     upmap_not_inherited: "upmap-not-inherited", 1;
     no_hysteresis: "no-hysteresis", 1;
     replica_outlives_lease: "replica-outlives-lease", 203;
-    replica_reads_uncommitted: "replica-reads-uncommitted", 298;
+    replica_reads_uncommitted: "replica-reads-uncommitted", 403;
     no_path_probes: "no-path-probes", 2;
     small_pings: "small-pings", 5;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
-    commit_after_k_shards: "commit-after-k-shards", 6;
-    drop_before_commit: "drop-before-commit", 13;
+    commit_after_k_shards: "commit-after-k-shards", 8;
+    drop_before_commit: "drop-before-commit", 19;
     drop_what_a_clone_names: "drop-what-a-clone-names", 9;
     punch_rewritten_block: "punch-rewritten-block", 5;
-    number_without_epoch: "number-without-epoch", 9;
+    number_without_epoch: "number-without-epoch", 11;
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 31;
+    no_sweep: "no-sweep", 189;
     skip_position: "skip-position", 5;
     commit_after_rollback: "commit-after-rollback", 8;
     discard_keeps_bit: "discard-keeps-bit", 5;
-    patch_in_place: "patch-in-place", 6;
+    patch_in_place: "patch-in-place", 19;
     holders_not_inherited: "holders-not-inherited", 4;
 }
