@@ -21,7 +21,7 @@ const NEWEST_MAX: usize = 32;
 /// `unstable` makes reads of the store safe. An object is in it from the moment a transaction that changes it
 /// is handed to the store until that transaction is durable. The store's answers reflect at least what was
 /// durable when it was asked. So an execution queries an object only while it is not in `unstable`, and waits
-/// until then.
+/// until then. Only the check of a partial block does not wait, because it returns no data.
 ///
 /// Blind writes need only the object's state, which the cache has as the last execution left it, so they do
 /// not wait. The cache never evicts an object that is in `unstable`.
