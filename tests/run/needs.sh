@@ -312,5 +312,6 @@ provide() {
 
 get_nextest() {
   PATH=$PATH:$cache/nextest/bin
-  cargo nextest --version >/dev/null 2>&1 || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.143
+  # In the checkout, a mistake in cargo's configuration would look like a missing nextest.
+  (cd / && cargo nextest --version) &>/dev/null || cargo install --locked --root "$cache/nextest" cargo-nextest@0.9.143
 }

@@ -13,7 +13,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from .history import History, write_costs
+from .history import History, read_costs, write_costs
 from .run import BuildFailed, Run
 from .schedule import Lane
 from .suite import LINTS, Suite
@@ -60,6 +60,14 @@ def summarise(run: Run) -> None:
     print(f"{len(run.passed)} passed, {len(run.failed)} failed, {left} skipped")
 
 
+def save_costs(suite: Suite, path: Path) -> None:
+    names = suite.costs.keys() & (suite.history.last_known() or suite.costs)
+    costs = {name: suite.job(name).cost for name in names if not suite.is_small(name)}
+    before = read_costs(path).keys()
+    write_costs(path, costs)
+    print(f"{path} has {len(costs)} tests: {len(costs.keys() - before)} added, {len(before - costs.keys())} removed")
+
+
 def main() -> int:
     arguments = parse()
     root = Path(__file__).resolve().parents[3]
@@ -69,11 +77,7 @@ def main() -> int:
     suite = Suite(root / "tests/run", History(cache / "history.tsv", commit))
     work = root / "target/tmp/jobs"
     if arguments.save_costs:
-        names = set(suite.costs)
-        if (known := work.with_suffix(".known")).exists():
-            names &= set(known.read_text().splitlines())
-        costs = {name: suite.job(name).cost for name in names if not suite.is_small(name)}
-        write_costs(Path(os.environ.get("CAIRN_CHECKOUT", root)) / "tests/run/costs.tsv", costs)
+        save_costs(suite, Path(os.environ.get("CAIRN_CHECKOUT", root)) / "tests/run/costs.tsv")
         return 0
 
     work.parent.mkdir(parents=True, exist_ok=True)

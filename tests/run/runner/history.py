@@ -8,6 +8,7 @@ import os
 import subprocess
 import sys
 import time
+from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -15,6 +16,8 @@ from .schedule import Cost
 
 # Seconds after which a failure on another branch is forgotten.
 FAILURE_KEPT = 90 * 86400
+# Runs after which a test is forgotten that the checkout does not have. Another branch may have it.
+UNKNOWN_KEPT = 100
 
 
 class Entry(NamedTuple):
@@ -45,36 +48,51 @@ def write_costs(path: Path, costs: dict[str, Cost]) -> None:
     path.write_text("# Test, CPU seconds, seconds beside other tests. From `./test --save-costs`.\n" + "".join(rows))
 
 
+def git(*arguments: str) -> list[str]:
+    """Returns the lines that git prints, or none outside a repository."""
+    return subprocess.run(["git", *arguments], capture_output=True, text=True, errors="replace").stdout.splitlines()
+
+
 class Failures:
-    """An empty file for each failure and its commit. Only a pass on that commit or a descendant removes it."""
+    """An empty file for each failure, named after the change that may have caused it and after the test.
+
+    Only a pass in a checkout that has this change removes it. A commit is known by its author date, which an amend and
+    a rebase keep, and by its rank among those of that second. Uncommitted edits add the hash of the commit below them:
+    a pass on exactly that commit, as after `git stash`, says nothing about them.
+    """
 
     def __init__(self, folder: Path, commit: str) -> None:
-        self.folder, self.commit = folder, commit
-        files = list(folder.glob("*.*"))
-        self.ancestors = {commit, *filter(self.is_ancestor, {file.stem for file in files})}
-        for file in files:
-            with contextlib.suppress(OSError):
-                if file.stem not in self.ancestors and time.time() > file.stat().st_mtime + FAILURE_KEPT:
-                    file.unlink()
+        self.folder = folder
+        dates = git("log", "--format=%at") or ["none"]
+        counts = Counter(dates)
+        changes = {f"{date}-{rank + 1}" for date, count in counts.items() for rank in range(count)}
+        # `git stash` leaves new files where they are.
+        is_edited = bool(git("diff", "--name-only", "--diff-filter=a", "HEAD", "--"))
+        self.change = f"{dates[0]}-{counts[dates[0]]}" + (f"+{commit}" if is_edited else "")
+        self.included = {self.change}
+        for file in folder.glob("*.*"):
+            change, _, edited = file.stem.partition("+")
+            if change in changes and (is_edited or edited != commit):
+                self.included.add(file.stem)
+            else:
+                with contextlib.suppress(OSError):
+                    if time.time() > file.stat().st_mtime + FAILURE_KEPT:
+                        file.unlink()
 
-    def is_ancestor(self, commit: str) -> bool:
-        command = ["git", "merge-base", "--is-ancestor", commit, self.commit]
-        return commit == self.commit or subprocess.run(command, capture_output=True).returncode == 0
-
-    def file(self, commit: str, name: str) -> Path:
-        return self.folder / f"{commit}.{hashlib.sha256(name.encode()).hexdigest()[:16]}"
+    def file(self, change: str, name: str) -> Path:
+        return self.folder / f"{change}.{hashlib.sha256(name.encode()).hexdigest()[:16]}"
 
     def __contains__(self, name: str) -> bool:
-        return any(self.file(commit, name).exists() for commit in self.ancestors)
+        return any(self.file(change, name).exists() for change in self.included)
 
     def record(self, name: str, has_passed: bool) -> None:
         try:
             if not has_passed:
                 self.folder.mkdir(parents=True, exist_ok=True)
-                self.file(self.commit, name).touch()
+                self.file(self.change, name).touch()
             elif name in self:
-                for commit in self.ancestors:
-                    self.file(commit, name).unlink(missing_ok=True)
+                for change in self.included:
+                    self.file(change, name).unlink(missing_ok=True)
         except OSError as error:
             print(f"the next run will not know the result of {name}: {error}", file=sys.stderr)
 
@@ -99,6 +117,21 @@ class History:
             if all(0 <= seconds < 86400 for seconds in entry.cost):
                 self.entries[name] = entry
         self.run = 1 + max((entry.run for entry in self.entries.values()), default=0)
+
+    def note_known(self, names: set[str]) -> None:
+        """Notes the tests and lints that exist now."""
+        kept = {name for name, entry in self.entries.items() if name in names or entry.run > self.run - UNKNOWN_KEPT}
+        self.entries = {name: self.entries[name] for name in kept}
+        with contextlib.suppress(OSError):
+            self.path.parent.mkdir(parents=True, exist_ok=True)
+            self.path.with_suffix(".known").write_text("\n".join(names))
+
+    def last_known(self) -> set[str]:
+        """Returns the tests and lints that existed in the last run, or none if there was no run."""
+        try:
+            return set(self.path.with_suffix(".known").read_text(errors="replace").splitlines())
+        except OSError:
+            return set()
 
     def has_failed(self, name: str) -> bool:
         return name in self.failures or (name in self.entries and not self.entries[name].has_passed)

@@ -27,7 +27,10 @@ def blames_sources(output: str) -> bool:
     """Whether cargo failed for a reason that a build from scratch would meet again."""
     damage = r"E046[0-4]|E0514|E0786|internal compiler error|unexpectedly panicked|couldn't read .*target/"
     fault = r"^error.*\n *--> (?!/|target/)|--locked was passed|failed to (parse|load) manifest|failed to download"
-    return not re.search(damage, output) and bool(re.search(fault, output, re.MULTILINE))
+    # What ends before it looks at earlier builds has met a fault in the configuration.
+    has_begun = re.search(r"^ *(Compiling|Checking|Finished) |target/", output, re.MULTILINE)
+    is_config = not has_begun or "failed to parse nextest config" in output
+    return not re.search(damage, output) and (is_config or bool(re.search(fault, output, re.MULTILINE)))
 
 
 @functools.lru_cache(maxsize=None)

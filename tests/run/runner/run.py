@@ -163,12 +163,9 @@ class Run:
         return len(names) == sum(self.suite.is_small(test.name) and not test.is_ignored for test in self.tests.values())
 
     def open_queue(self) -> None:
-        history = self.suite.history
         known = {name for name, test in self.tests.items() if not test.is_ignored or self.suite.may_queue_ignored(name)}
         known |= {*LINTS, SMALL}
-        self.work.with_suffix(".known").write_text("\n".join(known))
-        for name in history.entries.keys() - known:
-            del history.entries[name]
+        self.suite.history.note_known(known)
         for pattern in self.suite.tiers["first"]:
             if not any(map(pattern.search, known)):
                 self.failed.append(f"tests/run/tiers.txt: no test matches {pattern.pattern!r}: give it the new name")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+import sys
 from pathlib import Path
 
 from .history import History, read_costs
@@ -46,10 +47,13 @@ def scripts_hash() -> str:
 
 def read_tiers(path: Path) -> dict[str, list[re.Pattern[str]]]:
     tiers: dict[str, list[re.Pattern[str]]] = {"first": [], "long": []}
-    for line in path.read_text().splitlines():
+    for number, line in enumerate(path.read_text().splitlines(), 1):
         if line and not line.startswith("#"):
-            tier, pattern = line.split(maxsplit=1)
-            tiers[tier].append(re.compile(pattern))
+            try:
+                tier, pattern = line.split(maxsplit=1)
+                tiers[tier].append(re.compile(pattern))
+            except (ValueError, KeyError, re.error):
+                sys.exit(f"{path}:{number}: expected {' or '.join(tiers)}, and a regular expression: correct it")
     return tiers
 
 
