@@ -299,7 +299,7 @@ class LongChecks(Workspace):
         self.assertRegex(second.stdout.decode(), "\na .* FAILED.* another .*\nc .* passed\n")
 
     def test_a_full_disk_keeps_the_passes(self):
-        self.write(".gitignore", "*.new\n")
+        self.write(".gitignore", "/target\n*.new\n")
         self.commit()
         self.long("a")
         (self.checkout / "tests/run/long-passes.tsv.new").symlink_to("/dev/full")
