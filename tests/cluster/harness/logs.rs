@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Time after which a test is about to be ended by nextest (`.config/nextest.toml`), which runs no destructors.
-const HANGS_AFTER: Duration = Duration::from_secs(590);
+const HANGS_AFTER: Duration = Duration::from_secs(290);
 /// Lines from the end of each log.
 const LINES: usize = 20;
 
