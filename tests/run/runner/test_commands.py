@@ -2,12 +2,14 @@
 
 import functools
 import os
+import re
 import shutil
 import subprocess
 import tempfile
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
 ROOT = Path(__file__).resolve().parents[3]
 BODY = """{
@@ -37,6 +39,12 @@ class Workspace(unittest.TestCase):
         self.top = Path(tempfile.mkdtemp(prefix="with space "))
         self.addCleanup(shutil.rmtree, self.top)
         self.checkout, self.tree = self.top / "checkout", self.top / "cairn/tree"
+        # The run that has started these tests must neither steer the scripts nor get their results.
+        inherited = re.compile("(CAIRN|GIT|NEXTEST)_.*|SEED|MINUTES|PART_SECONDS|ONLY|OSDS|OSD_MIB|SNAPSHOTS")
+        kept = {name: value for name, value in os.environ.items() if not inherited.fullmatch(name)}
+        environment = mock.patch.dict(os.environ, kept, clear=True, XDG_CACHE_HOME=str(self.top), RAN=str(self.top))
+        environment.start()
+        self.addCleanup(environment.stop)
         for name in (".ci", "tests/run"):
             shutil.copytree(ROOT / name, self.checkout / name)
         shutil.copy(ROOT / "test", self.checkout)
@@ -60,7 +68,7 @@ class Workspace(unittest.TestCase):
     def ci(self, *arguments, status=0, **variables):
         """Returns the tests that ran, each with the version that was compiled into it."""
         ran = Path(tempfile.mkdtemp(dir=self.top))
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(ran), **variables}
+        variables = {**os.environ, "RAN": str(ran), **variables}
         command = [self.checkout / ".ci/run", *arguments]
         done = subprocess.run(command, env=variables, capture_output=True, text=True, timeout=900)
         self.output = done.stdout + done.stderr
@@ -119,8 +127,7 @@ class Tiers(Workspace):
         self.assertNotIn("queued", self.ci("--budget", "0", "queued|first"))
 
     def test_the_cost_of_a_new_test_outlives_runs_that_do_not_know_it(self):
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top)}
-        here = functools.partial(subprocess.run, env=variables, check=True, capture_output=True)
+        here = functools.partial(subprocess.run, check=True, capture_output=True)
         here([self.checkout / "test", "--budget", "0", "first"])
         self.write("tests/cluster.rs", f"#[test] fn first() {BODY} #[test] fn new() {BODY}")
         self.ci("--budget", "9", "cluster new")
@@ -208,7 +215,7 @@ class BuildTree(Workspace):
         self.assertEqual(self.git("-C", self.tree, "rev-list", "--count", "HEAD"), "2")
 
     def test_a_terminated_run_ends_its_tests(self):
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top), "HANGS": "first"}
+        variables = {**os.environ, "HANGS": "first"}
         with subprocess.Popen([self.checkout / ".ci/run"], env=variables, stdout=subprocess.DEVNULL) as run:
             while run.poll() is None and not (self.top / "first").exists():
                 time.sleep(0.1)
@@ -286,7 +293,7 @@ class LongChecks(Workspace):
         self.assertEqual((self.checkout / "tests/run/long-passes.tsv").read_text(), recorded)
 
     def test_a_run_excludes_others_until_its_tests_end(self):
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top), "HANGS": "a1"}
+        variables = {**os.environ, "HANGS": "a1"}
         command = [self.checkout / ".ci/run", "--long", "a"]
         with subprocess.Popen(command, env=variables, stdout=subprocess.DEVNULL) as run:
             while run.poll() is None and not (self.top / "a1").exists():
