@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import signal
 import time
@@ -10,7 +11,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from .schedule import Cost, Job
+from .schedule import Cost, Job, Lane
 
 # Nextest gives its tests ten seconds to end.
 KILL_AFTER = 20
@@ -44,7 +45,11 @@ class Processes:
         # Children inherit ignored signals: Python's two, and those of a shell's background job.
         signals = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT]
         environment = {**os.environ, "CARGO_TERM_COLOR": "never", **environment}
-        pid = os.posix_spawnp(command[0], command, environment, file_actions=files, setpgroup=0, setsigdef=signals)
+        spawn = functools.partial(os.posix_spawnp, command[0], command, environment, file_actions=files)
+        # Linux divides the processors among sessions (autogroups), and each daemon has one. In this process's session,
+        # all tests would get one daemon's share together. The compiler stays, since `nice` counts only within one.
+        is_cluster = job.lane is Lane.CLUSTER
+        pid = spawn(setsid=True, setsigdef=signals) if is_cluster else spawn(setpgroup=0, setsigdef=signals)
         self.running[job] = pid, time.monotonic()
 
     def ages(self) -> dict[Job, float]:
