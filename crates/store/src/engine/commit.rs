@@ -235,6 +235,7 @@ impl<D: Device> Engine<D> {
                 return false;
             }
         };
+        self.state.checked.release_merged();
         let (token, payload_bytes) = (queued.token, queued.payload_bytes);
         if plan.mutations.capacity() <= SPARE_LEN_MAX {
             plan.mutations.clear();

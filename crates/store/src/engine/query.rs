@@ -263,19 +263,27 @@ impl<D: Device> Engine<D> {
     }
 
     /// Checks that the block with this byte can be read, as a change of a part of it requires. Unlike a read, it does
-    /// not wait for transactions. The read cache keeps the block for that change.
+    /// not wait for transactions. The block is kept in memory for that change.
     ///
     /// # Errors
     /// [`ReadError::NoObject`], [`ReadError::Corrupt`] or [`ReadError::Device`].
     pub fn check_block(&mut self, pg: PgId, object: &ObjectId, offset: u64) -> Result<(), ReadError> {
         let (head, block) = (self.head(pg, object)?, offset / BLOCK_BYTES);
         let slot = self.state.slot(head.nid, block)?;
-        if slot.is_hole() || self.state.read_cache.get(slot.unit).is_some() {
+        if slot.is_hole() {
+            return Ok(());
+        }
+        let checked = self.state.checked.get(slot.unit).cloned();
+        if let Some(data) =
+            checked.or_else(|| self.state.read_cache.get(slot.unit).map(Bytes::copy_from_slice))
+        {
+            self.state.checked.keep(slot.unit, data);
             return Ok(());
         }
         let read = self.state.read_block(slot, || (object.to_string().into(), block * BLOCK_BYTES));
         match &read {
-            Ok(data) => self.state.read_cache.put(slot.unit, data, self.state.read_cache.changes()),
+            // The data may be a part of a long write, which would stay in memory with it.
+            Ok(data) => self.state.checked.keep(slot.unit, Bytes::copy_from_slice(data)),
             Err(ReadError::Store(_)) => {}
             Err(_) => self.state.found_damaged(slot.unit),
         }

@@ -159,6 +159,7 @@ impl State {
             self.damaged.remove(&damaged);
         }
         self.read_cache.forget(unit, count);
+        self.checked.forget(unit, count);
         self.device.forget(unit * BLOCK_BYTES..(unit + count).saturating_mul(BLOCK_BYTES));
     }
 

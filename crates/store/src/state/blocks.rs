@@ -236,6 +236,10 @@ impl Planner<'_> {
         if let Some(data) = self.blocks.get(&slot.unit) {
             return Ok(data.clone());
         }
+        let checked = if slot.is_hole() { None } else { self.state.checked.merge(slot.unit) };
+        if let Some(data) = checked.filter(|data| crc32fast::hash(data) == slot.crc) {
+            return Ok(data);
+        }
         let cached = if slot.is_hole() { None } else { self.state.read_cache.get(slot.unit) };
         if let Some(data) = cached.filter(|data| crc32fast::hash(data) == slot.crc) {
             return Ok(Bytes::copy_from_slice(data));

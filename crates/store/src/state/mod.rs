@@ -5,6 +5,7 @@
 mod apply;
 mod blocks;
 mod cache;
+mod checked;
 mod common;
 mod evicted;
 mod family;
@@ -115,6 +116,8 @@ pub struct State {
     pub arriving: BTreeMap<u64, Bytes>,
     /// Blocks that were read lately.
     pub read_cache: ReadCache,
+    /// Blocks for which a partial change is on its way.
+    pub checked: checked::CheckedBlocks,
     /// Units that could not be read, until they are written again. Objects are not made to share them.
     pub damaged: BTreeSet<u64>,
     freed: Vec<Freed>,
@@ -193,6 +196,7 @@ impl State {
             alloc,
             arriving: BTreeMap::new(),
             read_cache: ReadCache::new(options.read_cache_bytes),
+            checked: checked::CheckedBlocks::default(),
             damaged: BTreeSet::new(),
             freed: Vec::new(),
             spare_mutations: Vec::new(),

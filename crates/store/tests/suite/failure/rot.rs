@@ -132,6 +132,25 @@ fn a_block_that_was_checked_is_merged_although_it_rots_afterwards() {
 }
 
 #[test]
+fn a_checked_block_does_not_depend_on_the_read_cache() {
+    for read_cache_bytes in [0, 2 * BLOCK as usize] {
+        let options = OpenOptions { keeps_damage: true, read_cache_bytes, ..OpenOptions::default() };
+        let mut store = open_with(in_place().device.image(), &options).unwrap();
+        let rotten = find(&store.device.image(), 25) + 1000;
+        // The check may find the block in the cache.
+        store.read("victim", 25 * BLOCK, 9).unwrap();
+        store.engine.check_block(PG, &object("victim"), 25 * BLOCK + 7).unwrap();
+        for block in (10..25).chain(10..25) {
+            store.read("victim", block * BLOCK, 9).unwrap();
+        }
+        store.device.rot(rotten, 3);
+        store.run(vec![write("victim", 25 * BLOCK + 7, vec![1])]).unwrap();
+        let read = Sim::on(store.device.image()).read("victim", 25 * BLOCK + 6, 3);
+        assert_eq!(read.unwrap()[..], [25, 1, 25], "a cache of {read_cache_bytes} bytes");
+    }
+}
+
+#[test]
 fn a_partial_change_of_a_shared_damaged_block_damages_only_its_object() {
     let options = OpenOptions { stops_at_refusal: true, keeps_damage: true, ..OpenOptions::default() };
     let mut store = open_with(in_place().device.image(), &options).unwrap();
