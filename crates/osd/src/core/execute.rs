@@ -97,6 +97,12 @@ fn snaps_of(request: &OpRequest) -> [SnapId; 2] {
     [request.object.snap, other]
 }
 
+/// The state to cache after a change. Without one, the next write waits until the change is durable. It has to if the
+/// object gets blocks of a clone: until then, the check of a partial block would read the block that is being replaced.
+pub(super) fn state_to_cache(change: &Footprint, after: ObjectState) -> Option<ObjectState> {
+    (!change.takes_blocks).then_some(after)
+}
+
 impl Osd {
     pub(super) fn ask(&mut self, pgid: PgId, query: Query, asked: Asked) {
         let token = self.store_waits.ask(asked);
@@ -228,18 +234,17 @@ impl Osd {
                     return self.executed_without_change(id, code, results);
                 }
                 let Some(op) = self.ops.get(&id) else { return };
-                let before = op.view.state();
+                let (before, footprint) = (op.view.state(), Footprint::of(&change));
                 let change_of = ObjectChange {
                     object: op.object.clone(),
                     len_before: before.filter(|before| before.exists()).map(ObjectState::size),
                     len_after: (!deletes).then(|| after.size()),
                     stored_version: before.map_or(Version::ZERO, ObjectState::stored_version),
-                    dirty: before
-                        .and_then(|before| Footprint::of(&change).dirty(before.size(), after.size())),
+                    dirty: before.and_then(|before| footprint.dirty(before.size(), after.size())),
                 };
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data: Payload::none() });
-                    op.after = Some(after);
+                    op.after = state_to_cache(&footprint, after);
                     op.watch = watch;
                 }
                 let mut changes = SmallVec::new();

@@ -24,7 +24,7 @@ const NEWEST_MAX: usize = 32;
 /// until then. Only the check of a partial block does not wait, because it returns no data.
 ///
 /// Blind writes need only the object's state, which the cache has as the last execution left it, so they do
-/// not wait. The cache never evicts an object that is in `unstable`.
+/// not wait. The cache never evicts an object that is in `unstable`. It lacks one that takes blocks of a clone.
 ///
 /// While an execution runs, the group releases no other change of its object: one write at a time, no write
 /// beside a read, and nothing that is being recovered. So all answers to one execution reflect the same

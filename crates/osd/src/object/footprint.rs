@@ -22,6 +22,8 @@ pub(crate) struct Footprint {
     pub changes_data: bool,
     /// Whether it stores anything besides the object's version and time.
     pub adds: bool,
+    /// Whether the object gets blocks of a clone.
+    pub takes_blocks: bool,
     /// Bytes that it writes, zeroes or cuts off.
     touched: DirtyRange,
     /// Whether it removes an attribute, replaces the object or shares blocks, which a patch cannot do.
@@ -88,6 +90,7 @@ impl Footprint {
     ) -> Result<(), Malformed> {
         let tag = from.u8()?;
         self.replaces |= [step::REMOVE, step::REMOVE_XATTR, step::ROLL_BACK, step::SHARE].contains(&tag);
+        self.takes_blocks |= [step::ROLL_BACK, step::SHARE].contains(&tag);
         let mut adds = true;
         match tag {
             step::WRITE => {

@@ -1,7 +1,7 @@
 //! Scrubs: damaged copies are found and repaired without clients.
 
 use crate::core::world::{SECOND, World};
-use cairn_types::{ObjectKey, Timestamp};
+use cairn_types::{ObjectId, ObjectKey, Timestamp};
 use cairn_wire::op::{OpKind, OpOutput, ScrubStatus};
 use cairn_wire::{ErrorCode, Payload};
 
@@ -184,6 +184,26 @@ fn checks_of_partial_blocks_do_not_wait_for_earlier_writes() {
     };
     assert!((0..2_000).map(in_flight).max() > Some(2));
     assert_eq!(world.read(1, "a"), (ErrorCode::OK, vec![2; 4 * BLOCK]));
+}
+
+#[test]
+fn a_write_behind_a_rollback_into_a_block_that_no_copy_has_is_kept() {
+    for seed in 0..12 {
+        let mut world = World::started(seed, 3);
+        world.write(1, "a", 0, &[1; 4 * BLOCK]);
+        let snap = world.take_snapshot();
+        world.write(1, "a", 0, &[2; 4 * BLOCK]);
+        let clone = ObjectId { snap, ..world.object("a") };
+        for osd in world.acting(world.pg_of(&clone)) {
+            world.rot_version(osd, clone.clone(), 1);
+        }
+        world.call(1, "a", vec![OpKind::Rollback { snap }], Payload::none());
+        assert_eq!(world.write(1, "a", BLOCK as u64, &[3; 512]).code, ErrorCode::OK);
+        let read = OpKind::Read { offset: BLOCK as u64, len: 512 };
+        let (reply, data) = world.ask(1, "a", vec![read], Payload::none());
+        assert_eq!(reply.code, ErrorCode::OK, "seed {seed}");
+        assert_eq!(data.segments()[0].data()[..], [3; 512]);
+    }
 }
 
 #[test]

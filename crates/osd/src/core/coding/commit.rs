@@ -121,8 +121,9 @@ impl Osd {
         if !has_room {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         }
-        let (len, dirty) = (Some(after.size), Footprint::of(&payload).dirty(after.size, after.size));
-        op.after = Some(after);
+        let footprint = Footprint::of(&payload);
+        let (len, dirty) = (Some(after.size), footprint.dirty(after.size, after.size));
+        op.after = crate::core::execute::state_to_cache(&footprint, after);
         let changes =
             smallvec![ObjectChange { object, len_before: len, len_after: len, stored_version, dirty }];
         self.executed(id, Outcome::Change { changes, payload, result: Remembered::default().encode() });
