@@ -9,14 +9,18 @@ use cairn_types::Level;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::Stdio;
+use std::path::Path;
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Oldest first.
 const RELEASES: [&str; 3] = ["8da68bb", "80fdb4b4", "7ccfd938"];
 /// The release whose clusters give all commands something to show.
 const CLUSTERS: &str = RELEASES[RELEASES.len() - 1];
-const LISTS: [&str; 7] = ["commands", "configuration", "flags", "health", "json", "metrics", "routes"];
+/// The lists that the program shows by itself.
+const OF_PROGRAM: [&str; 3] = ["commands", "flags", "health"];
+/// The lists that need running clusters.
+const OF_CLUSTERS: [&str; 4] = ["configuration", "json", "metrics", "routes"];
 /// Commands that the help does not list. Node agents and service managers of older releases call them.
 const HIDDEN: [&str; 3] = ["daemon", "generate", "vm run"];
 /// JSON objects whose keys are data.
@@ -287,6 +291,11 @@ const ENDLESS: [&str; 5] = ["watch", "ui", "nbd serve", "vhost serve", "node run
 struct Offers(BTreeMap<&'static str, BTreeSet<String>>);
 
 #[test]
+fn no_command_flag_or_health_code_of_a_release_is_gone() {
+    Offers::of_program(Path::new(env!("CARGO_BIN_EXE_cairn"))).assert_has(CLUSTERS, &OF_PROGRAM);
+}
+
+#[test]
 fn nothing_that_a_release_offered_is_gone() {
     isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, compare);
 }
@@ -297,15 +306,17 @@ fn nothing_of_80fdb4b4_is_gone_at_level_1() {
 }
 
 fn compare(mut clusters: Released) {
-    let mut offers = Offers::of(&mut clusters);
+    let mut offers = Offers::default();
+    // They give the fields of each output their name.
+    lines(&recorded(CLUSTERS, "commands")).for_each(|command| offers.add("commands", command));
+    offers.add_clusters(&mut clusters);
     let until = Instant::now() + SOON;
     let may_come = |line: &String| line.contains("/json.txt") || line.contains("/metrics.txt");
-    while offers.missing(clusters.release).iter().any(may_come) && Instant::now() < until {
+    while offers.missing(clusters.release, &OF_CLUSTERS).iter().any(may_come) && Instant::now() < until {
         std::thread::sleep(Duration::from_secs(1));
         offers.reports(&clusters);
     }
-    let missing = offers.missing(clusters.release);
-    assert!(missing.is_empty(), "this program no longer offers:\n{}", missing.join("\n"));
+    offers.assert_has(clusters.release, &OF_CLUSTERS);
 }
 
 #[test]
@@ -315,12 +326,13 @@ fn record() {
         let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
         let folder = path(&variable("CAIRN_RELEASE"));
         clusters.program = std::fs::canonicalize(variable("CAIRN_PROGRAM")).unwrap();
-        let mut offers = Offers::of(&mut clusters);
+        let mut offers = Offers::of_program(&clusters.program);
+        offers.add_clusters(&mut clusters);
         // Machines report every 10 s.
         std::thread::sleep(Duration::from_secs(15));
         offers.reports(&clusters);
         std::fs::create_dir_all(&folder).unwrap();
-        for list in LISTS {
+        for list in OF_PROGRAM.into_iter().chain(OF_CLUSTERS) {
             let text: String = offers.0[list].iter().flat_map(|line| [line, "\n"]).collect();
             std::fs::write(folder.join(format!("{list}.txt")), text).unwrap();
         }
@@ -340,49 +352,63 @@ fn manual(name: &str) -> String {
     std::fs::read_to_string(path("../../docs").join(name)).unwrap()
 }
 
+fn recorded(release: &str, list: &str) -> String {
+    let text = std::fs::read_to_string(path(release).join(format!("{list}.txt"))).unwrap();
+    assert!(!text.is_empty() && text.lines().is_sorted(), "{release}/{list}.txt");
+    text
+}
+
 impl Offers {
-    fn of(clusters: &mut Released) -> Self {
+    fn of_program(program: &Path) -> Self {
         let mut offers = Offers::default();
         for command in [""].into_iter().chain(HIDDEN) {
-            offers.help(clusters, command);
+            offers.help(program, command);
         }
-        offers.health_codes(clusters);
-        offers.configuration_files(clusters);
+        offers.health_codes(program);
+        offers
+    }
+
+    fn add_clusters(&mut self, clusters: &mut Released) {
+        self.configuration_files(clusters);
         std::fs::write(clusters.path("map.txt"), CRUSH_MAP).unwrap();
-        offers.run(clusters, OFFLINE);
+        self.run(clusters, OFFLINE);
         clusters.start(&[&MACHINES[..], &[FAR]].concat());
-        offers.settings(clusters);
-        offers.routes(clusters);
+        self.settings(clusters);
+        self.routes(clusters);
         let has_level_2 = level(clusters) >= Level(2);
         if has_level_2 {
             std::fs::write(clusters.path("live.txt"), clusters.ok("osd crush get")).unwrap();
-            offers.run(clusters, LEVEL_2_COMMANDS);
+            self.run(clusters, LEVEL_2_COMMANDS);
         }
-        offers.run(clusters, COMMANDS);
+        self.run(clusters, COMMANDS);
         if has_level_2 {
-            offers.run(clusters, UPGRADE);
+            self.run(clusters, UPGRADE);
         }
-        offers.reports(clusters);
-        offers
+        self.reports(clusters);
     }
 
     fn add(&mut self, list: &'static str, line: impl Into<String>) {
         self.0.entry(list).or_default().insert(line.into());
     }
 
+    fn assert_has(&self, last: &str, lists: &[&str]) {
+        let missing = self.missing(last, lists);
+        assert!(missing.is_empty(), "this program no longer offers:\n{}", missing.join("\n"));
+    }
+
     /// The recorded lines of the releases up to `last` that are not offered, each with its file.
-    fn missing(&self, last: &str) -> Vec<String> {
+    fn missing(&self, last: &str, lists: &[&str]) -> Vec<String> {
         let folders = std::fs::read_dir(path("")).unwrap().map(|entry| entry.unwrap().path());
         let folders: Vec<_> = folders.filter(|folder| folder.is_dir()).collect();
         assert_eq!(folders.len(), RELEASES.len(), "{folders:?}");
         let releases = RELEASES.split_inclusive(|release| *release == last).next().unwrap();
         let mut missing = Vec::new();
-        for (release, list) in releases.iter().flat_map(|release| LISTS.map(|list| (release, list))) {
-            let file = path(release).join(format!("{list}.txt"));
-            let recorded = std::fs::read_to_string(&file).unwrap();
-            assert!(!recorded.is_empty() && recorded.lines().is_sorted(), "{}", file.display());
+        for (release, list) in
+            releases.iter().flat_map(|release| lists.iter().map(move |list| (release, list)))
+        {
+            let recorded = recorded(release, list);
             let gone = recorded.lines().filter(|line| !self.has(list, line));
-            missing.extend(gone.map(|line| format!("{}: {line}", file.display())));
+            missing.extend(gone.map(|line| format!("tests/releases/{release}/{list}.txt: {line}")));
         }
         missing
     }
@@ -395,9 +421,10 @@ impl Offers {
     }
 
     /// Adds a command with its flags and their possible values, and its subcommands.
-    fn help(&mut self, clusters: &Released, command: &str) {
+    fn help(&mut self, program: &Path, command: &str) {
+        let mut asked = Command::new(program);
         let output =
-            tools::output(clusters.command(&format!("{command} -h")).env("COLUMNS", "10000")).unwrap();
+            tools::output(asked.args(command.split_whitespace()).arg("-h").env("COLUMNS", "10000")).unwrap();
         if !output.status.success() {
             return;
         }
@@ -411,7 +438,7 @@ impl Offers {
             }
             let first = line.split_whitespace().next().unwrap_or_default();
             if section == "Commands:" && first != "help" {
-                self.help(clusters, format!("{command} {first}").trim());
+                self.help(program, format!("{command} {first}").trim());
             } else if section == "Arguments:" {
                 subject = name.clone();
             } else if first.starts_with('-') {
@@ -437,10 +464,10 @@ impl Offers {
     }
 
     /// No command lists the codes. The manual has all of them (`tests/house.rs`), and the program has their texts.
-    fn health_codes(&mut self, clusters: &Released) {
+    fn health_codes(&mut self, program: &Path) {
         let manual = manual("operating.md");
         let codes: Vec<&str> = manual.lines().filter_map(|line| line.strip_prefix("### ")).collect();
-        let found = tools::succeed("grep", &["-aoF", &codes.join("\n"), clusters.program.to_str().unwrap()]);
+        let found = tools::succeed("grep", &["-aoF", &codes.join("\n"), program.to_str().unwrap()]);
         found.lines().for_each(|code| self.add("health", code));
     }
 
