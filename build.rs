@@ -17,10 +17,6 @@ fn main() {
             println!("cargo::rerun-if-changed={path}");
         }
     }
-    // Tests start the program thousands of times, and relocating an unoptimised one takes a third of each start.
-    if std::env::var("PROFILE").is_ok_and(|profile| profile == "debug") {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
-    }
     let commit = git(&["rev-parse", "HEAD"]).and_then(|commit| Some(format!("+{}", commit.get(..8)?)));
     println!("cargo::rustc-env=CAIRN_COMMIT={}", commit.unwrap_or_default());
 }
