@@ -5,6 +5,7 @@ use crate::harness::served::Served;
 use crate::harness::{Cluster, SOON, soon};
 use cairn_core::kit::Rng;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const IMAGE_LEN: u64 = 32 << 20;
@@ -48,6 +49,15 @@ fn assert_image(cluster: &Cluster, image: &str, file: &str) {
     );
 }
 
+/// Offsets of the 4 KiB blocks in the output of `image diff`.
+fn blocks_of(diff: &Value) -> BTreeSet<u64> {
+    let blocks = |extent: &Value| {
+        let [offset, len] = ["offset", "length"].map(|key| extent[key].as_u64().unwrap());
+        (offset..offset + len).step_by(4096)
+    };
+    diff.as_array().unwrap().iter().flat_map(blocks).collect()
+}
+
 #[test]
 fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     let cluster = six_osds();
@@ -60,6 +70,14 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     ok("image create p/load --size 1MiB");
     let difference = || cluster.json(&words("image diff p/base --from-snap first"));
     let before = difference();
+    // While a shard is late, a diff has all rows that have changed in another shard. It never lacks a block.
+    let check_difference = || {
+        soon("the diff is as it was before folding", || {
+            let now = difference();
+            assert!(blocks_of(&now).is_superset(&blocks_of(&before)), "{now} lacks blocks of {before}");
+            now == before
+        });
+    };
     let check = || {
         [("p/base", "base"), ("p/clone", "first")]
             .into_iter()
@@ -72,7 +90,7 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     wait_for_df(&cluster, "a byte takes 1.55", |used, coding| {
         coding["coded_bytes"].as_u64() >= Some(IMAGE_LEN) && used <= IMAGE_LEN * 155 / 100
     });
-    assert_eq!(difference(), before);
+    check_difference();
 
     // It has a shard of each PG, and replicas of some.
     assert_eq!(cluster.json(&words("osd scrub 3"))["groups"], 4);
@@ -91,7 +109,7 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     std::fs::remove_file(cluster.path(".cairn/osd.1/store")).unwrap();
     ok("osd create --id 1 --size 1GiB");
     cluster.wait_until_clean(SOON);
-    assert_eq!(difference(), before);
+    check_difference();
 
     assert!(ok("osd out 2").contains("too few OSDs left for code 4+2"));
     ok("osd in 2");
