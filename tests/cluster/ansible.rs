@@ -41,7 +41,8 @@ fn changes(said: &str) -> Vec<u32> {
 
 #[test]
 fn the_role_makes_one_healthy_cluster_and_then_changes_nothing() {
-    let (hosts, package) = (Hosts::new(3), package());
+    let hosts = Hosts::new(3);
+    let package = package(&hosts.all()[0]);
     let (control, root) = (&hosts.all()[0], tools::cached("CAIRN_GUEST_MANAGED", "debian-12-python"));
     let machines: Vec<_> =
         hosts.all().iter().map(|host| Debian::boot_from(&root, host, package.parent().unwrap())).collect();

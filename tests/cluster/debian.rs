@@ -99,7 +99,7 @@ fn pids(machine: &Debian) -> BTreeMap<String, String> {
 #[test]
 fn three_machines_of_the_document_have_a_disk_each_and_survive_the_package() {
     let hosts = Hosts::new(3);
-    let package = package();
+    let package = package(&hosts.all()[0]);
     let packages = package.parent().unwrap().to_owned();
     let lintian = std::thread::spawn(move || {
         let mut lintian = Command::new("lintian");

@@ -116,8 +116,8 @@ impl Drop for Debian<'_> {
     }
 }
 
-/// Builds the package from the program under test, and returns its file.
-pub fn package() -> PathBuf {
+/// Builds the package from the program under test, and returns its file, alone in a folder of this host.
+pub fn package(host: &Host) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let script = root.join("package");
     // Beside other tests, xz takes minutes for an unoptimised program.
@@ -130,5 +130,10 @@ pub fn package() -> PathBuf {
             super::program().to_str().unwrap(),
         ],
     );
-    root.join(path.trim())
+    // Another test may replace that file at any time.
+    let (built, folder) = (root.join(path.trim()), host.path("packages"));
+    let own = folder.join(built.file_name().unwrap());
+    std::fs::create_dir(folder).unwrap();
+    std::fs::copy(built, &own).unwrap();
+    own
 }
