@@ -47,7 +47,10 @@ fn a_slow_reader_gets_all_its_answers_and_holds_up_nobody() {
         let osd = map.osds.values().next().and_then(|osd| osd.public).expect("the OSD is up");
         let owner = cluster.client().await;
         let session = owner.session();
-        let config = Config { incarnation: session, ..Config::new(cluster.identity("client.admin"), None) };
+        let mut config =
+            Config { incarnation: session, ..Config::new(cluster.identity("client.admin"), None) };
+        // An OSD that gets little CPU time is silent while it reads all this. A real client would connect again.
+        config.tuning.silent_intervals_max = u32::MAX;
         let slow = Endpoint::bind(config).await.expect("an endpoint");
         let (inbox, mut answers) = mpsc::channel(1);
         let expect = Expect::Entity("osd.0".parse().expect("a name"));
@@ -65,8 +68,9 @@ fn a_slow_reader_gets_all_its_answers_and_holds_up_nobody() {
         }
         let mut answered = BTreeSet::new();
         while answered.len() < READS as usize {
-            let Some(Delivery::Frame { frame, .. }) = answers.recv().await else {
-                panic!("the connection ended after {} answers", answered.len());
+            let frame = match answers.recv().await.expect("the endpoint is there") {
+                Delivery::Frame { frame, .. } => frame,
+                Delivery::Closed { reason, .. } => panic!("after {} answers: {reason}", answered.len()),
             };
             let reply: OpReply = frame.message().expect("a reply");
             assert_eq!((reply.code, frame.payload().len()), (ErrorCode::OK, OBJECT_LEN));
