@@ -47,8 +47,10 @@ fn a_bad_sector_is_repaired_and_rarely_costs_its_osd() {
         |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
     let (first, runs): (u64, u64) = (setting("CAIRN_SECTOR_SEED", 1), setting("CAIRN_SECTOR_RUNS", 2));
     // Most sectors were never written, so each second run chooses among the others.
-    let replaced =
-        [false, true].map(|is_written| (0..runs / 2).map(|n| damage(first + n, is_written)).sum::<u64>());
+    // With the same seed, both kinds would often hit the same sector, and count one loss twice.
+    let replaced = [(false, first), (true, first + runs / 2)].map(|(is_written, first)| {
+        (first..first + runs / 2).map(|seed| damage(seed, is_written)).sum::<u64>()
+    });
     println!(
         "OSDs replaced after {} sectors each, of all and of the written ones: {replaced:?}",
         runs / 2 * SECTORS
