@@ -127,7 +127,9 @@ impl LogSegment {
     /// Size of the group before the first entry.
     pub(crate) fn tally_before(&self) -> Tally {
         let entries = self.entries.iter();
-        entries.fold(self.tally, |tally, entry| tally.plus(-entry.objects_change(), -entry.len_change))
+        entries.fold(self.tally, |tally, entry| {
+            tally.plus(-entry.objects_change(), entry.len_change.wrapping_neg())
+        })
     }
 }
 
@@ -364,7 +366,7 @@ impl PgLog {
         self.head = self.entries.back().map_or(self.tail, |entry| entry.version);
         self.weight_bytes -= cut.iter().map(LogEntry::weight_bytes).sum::<usize>();
         for entry in &cut {
-            self.tally = self.tally.plus(-entry.objects_change(), -entry.len_change);
+            self.tally = self.tally.plus(-entry.objects_change(), entry.len_change.wrapping_neg());
         }
         if !cut.is_empty() {
             self.reindex();
@@ -625,6 +627,17 @@ mod tests {
             result,
             answered_below,
             dirty: None,
+        }
+    }
+
+    #[test]
+    fn a_rewind_undoes_any_change_of_length_that_a_peer_sends() {
+        for len_change in [i64::MIN, -1, i64::MAX] {
+            let mut log = log(&[]);
+            let before = log.tally;
+            log.append(LogEntry { len_change, ..entry("a", v(1, 1), Version::ZERO, EntryKind::Modify) });
+            log.rewind(Version::ZERO);
+            assert_eq!(log.tally, before, "{len_change}");
         }
     }
 

@@ -156,7 +156,7 @@ impl PgLog {
         let mut lens: BTreeMap<ObjectKey, i64> = BTreeMap::new();
         for entry in self.iter().filter(|entry| objects.contains(&entry.object)) {
             let len = lens.entry(entry.object.clone()).or_default();
-            *len = (*len + entry.len_change).max(0);
+            *len = entry.len_change.saturating_add(*len).max(0);
         }
         lens
     }
