@@ -578,7 +578,7 @@ pub(crate) fn object_fates(
                     }
                     _ => Vec::new(),
                 };
-                ObjectFate::Missing(MissingItem { need: want, have, undone, deleted_by: None })
+                ObjectFate::Missing(MissingItem { undone, ..MissingItem::new(want, have) })
             };
             (object.clone(), fate)
         })

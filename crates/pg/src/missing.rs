@@ -1,6 +1,6 @@
 //! Objects that a copy should have according to its log, but lacks.
 
-use crate::log::{EntryKind, LogEntry};
+use crate::log::LogEntry;
 use crate::version::Version;
 use cairn_types::{Level, ObjectKey, Since};
 use cairn_wire::RequestId;
@@ -18,15 +18,15 @@ pub struct MissingItem {
     /// Changes that led from `need` to `have`, oldest first. Only set if this copy has rolled them back.
     /// Without their requests they are *abandoned*: only an operator applies them again.
     pub undone: Vec<LogEntry>,
-    /// The request of the first abandoned change, if that is a deletion.
+    /// The requests that were taken out of `undone`, in its order. Their clients may still resend them.
     #[serde(default, with = "Since::<3>")]
-    pub deleted_by: Option<Box<RequestId>>,
+    pub abandoned_requests: Vec<Option<RequestId>>,
 }
 
 impl MissingItem {
     /// Creates an item without rolled-back changes.
     pub fn new(need: Version, have: Version) -> MissingItem {
-        MissingItem { need, have, undone: Vec::new(), deleted_by: None }
+        MissingItem { need, have, undone: Vec::new(), abandoned_requests: Vec::new() }
     }
 
     /// Returns whether the rolled-back changes, if any, lead from `need` to `have`.
@@ -47,9 +47,9 @@ impl MissingItem {
 
     /// Leaves the rolled-back changes to an operator.
     pub(crate) fn abandon(&mut self, level: Level) {
-        let deletion =
-            self.undone.first().filter(|first| first.kind == EntryKind::Delete && level >= Level(3));
-        self.deleted_by = deletion.and_then(|it| it.request.map(Box::new).or(self.deleted_by.clone()));
+        if self.may_be_redone() && level >= Level(3) {
+            self.abandoned_requests = self.undone.iter().map(|entry| entry.request).collect();
+        }
         self.undone.iter_mut().for_each(|entry| entry.request = None);
     }
 
@@ -122,7 +122,7 @@ impl MissingSet {
     /// Forgets the stored version of an object, which cannot be read.
     pub(crate) fn forget_stored(&mut self, object: &ObjectKey) {
         if let Some(item) = self.items.get_mut(object) {
-            (item.have, item.undone) = (Version::ZERO, Vec::new());
+            *item = MissingItem::new(item.need, Version::ZERO);
         }
     }
 

@@ -20,6 +20,7 @@ use crate::recovery::{Moving, Purpose, Wanted};
 use crate::version::Version;
 use crate::{Draft, Pg};
 use cairn_types::{ObjectKey, OsdId};
+use cairn_wire::RequestId;
 
 impl Pg {
     /// Returns whether another copy remembers rolled-back changes of the object.
@@ -58,11 +59,15 @@ impl Pg {
         let all = std::iter::once((self.whoami, own)).chain(peers);
         let fits = all.filter(|(_, item)| item.need == own.need && item.is_right());
         // A request that is in the log by now was resent and carried out again.
-        let is_known = |id| self.log.find_request(&id).is_some() || self.requests.find(&id).is_some();
-        let unknown = |entry: &LogEntry| entry.request.is_some_and(|id| !is_known(id));
+        let unknown = |entry: &LogEntry| entry.request.is_some_and(|id| !self.is_answered(&id));
         let may = fits.filter(|(_, item)| item.undone.iter().all(unknown));
         let last = may.filter_map(|(osd, item)| Some((osd, item.undone.last()?)));
         last.max_by_key(|(osd, last)| (last.version, *osd)).map(|(osd, last)| (osd, last.clone()))
+    }
+
+    /// Returns whether the log, or the memory of trimmed entries, has the answer to a request.
+    pub(crate) fn is_answered(&self, id: &RequestId) -> bool {
+        self.log.find_request(id).is_some() || self.requests.find(id).is_some()
     }
 
     fn redo(&mut self, object: &ObjectKey, from: OsdId) {

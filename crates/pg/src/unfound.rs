@@ -8,6 +8,7 @@ use crate::effect::{Effect, Reply};
 use crate::event::ClientOp;
 use crate::log::{EntryKind, LogEntry};
 use crate::message::Body;
+use crate::missing::MissingItem;
 use crate::state::State;
 use crate::version::Version;
 use crate::{Pg, PgLog};
@@ -72,11 +73,23 @@ impl Pg {
     /// Abandoned changes whose result a copy still stores. It includes all that was acknowledged of the unfound
     /// object, which is therefore kept when it is given up.
     pub fn abandoned_changes(&self, object: &ObjectKey) -> Option<&[LogEntry]> {
+        self.with_abandoned_changes(object).map(|item| &item.undone[..])
+    }
+
+    fn with_abandoned_changes(&self, object: &ObjectKey) -> Option<&MissingItem> {
         let own = self.missing.get(object)?;
         let items = self.peering.peers.values().filter_map(|peer| peer.missing.get(object)).chain([own]);
         let stored = items.filter(|item| item.have != Version::ZERO && !item.undone.is_empty());
         let fitting = stored.filter(|item| item.need == own.need && item.is_right());
-        fitting.max_by_key(|item| item.have).map(|item| &item.undone[..])
+        fitting.max_by_key(|item| item.have)
+    }
+
+    /// A copy's rolled-back changes with their requests, except those that were resent and have their answer.
+    fn with_open_requests(&self, item: &MissingItem) -> impl Iterator<Item = LogEntry> {
+        item.undone.iter().enumerate().map(|(at, entry)| {
+            let request = entry.request.or_else(|| *item.abandoned_requests.get(at)?);
+            LogEntry { request: request.filter(|id| !self.is_answered(id)), ..entry.clone() }
+        })
     }
 
     /// Abandoned deletion that has removed the needed version of an unfound object from a copy.
@@ -84,13 +97,9 @@ impl Pg {
         let own = self.missing.get(object).filter(|_| self.abandoned_changes(object).is_none())?;
         let mut items = self.peering.peers.values().filter_map(|peer| peer.missing.get(object)).chain([own]);
         items.find_map(|item| {
-            let is_it =
-                |first: &&LogEntry| first.kind == EntryKind::Delete && first.prior_version == own.need;
-            let request = item.deleted_by.as_deref().copied()?;
-            // Otherwise it was resent, and has its answer.
-            let is_open = self.log.find_request(&request).is_none() && self.requests.find(&request).is_none();
-            let deletion = item.undone.first().filter(is_it).filter(|_| is_open)?;
-            Some(LogEntry { request: Some(request), ..deletion.clone() })
+            let first = self.with_open_requests(item).next().filter(|_| !item.may_be_redone())?;
+            let is_it = first.kind == EntryKind::Delete && first.prior_version == own.need;
+            (is_it && first.request.is_some()).then_some(first)
         })
     }
 
@@ -133,15 +142,14 @@ impl Pg {
                 dirty: None,
             };
             self.recovery.unfound.remove(&object);
-            let mut entries = self.abandoned_changes(&object).unwrap_or_default().to_vec();
-            entries.iter_mut().for_each(|kept| kept.request = None);
-            match entries.last_mut() {
-                Some(kept) => {
-                    (kept.request, kept.result, kept.answered_below) =
-                        (entry.request, entry.result, entry.answered_below);
+            let entries = match self.with_abandoned_changes(&object) {
+                // The operator's request gets an entry that changes nothing: the others keep their clients'.
+                Some(item) => {
+                    let own = is_last.then_some(LogEntry { kind: EntryKind::Modify, len_change: 0, ..entry });
+                    own.into_iter().chain(self.with_open_requests(item)).collect()
                 }
-                None => entries.push(entry),
-            }
+                None => vec![entry],
+            };
             self.submit_redo(object, entries);
         }
         // Every copy must confirm each deletion, so the last one becomes durable after all others.

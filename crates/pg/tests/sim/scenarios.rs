@@ -630,25 +630,31 @@ fn what_was_taken_back_is_made_again_when_nothing_else_is_left() {
     }
 }
 
-#[test]
-fn giving_up_keeps_an_object_that_is_stored_with_an_abandoned_change() {
-    let mut world = cluster_of(2, 2, sim_config());
+/// The only copy of an object has abandoned appends, and an operator gives the object up. Returns its content.
+fn given_up_with(appends: &[u64], is_resent: bool, canary: Option<Canary>) -> Vec<u64> {
+    let mut world = cluster_of(2, 2, Config { canary, ..sim_config() });
     world.authority.set_min_size(1);
     world.publish_maps();
     done(&mut world, 0, Action::Set(1));
     world.run_until(world.now + SECOND);
     let (ahead, behind) = (primary(&world), replicas(&world)[0]);
     world.nodes.get_mut(&behind).unwrap().store.is_stuck = true;
-    let request = world.request(1, 0, Action::Append(9));
-    world.run_until(world.now + 50 * MS);
-    world.give_up(request);
+    let mut append = |value: &u64| {
+        let request = world.request(1, 0, Action::Append(*value));
+        world.run_until(world.now + 25 * MS);
+        request
+    };
+    let requests: Vec<u64> = appends.iter().map(&mut append).collect();
     let store = &mut world.nodes.get_mut(&behind).unwrap().store;
     store.pending.clear();
     store.is_stuck = false;
     world.crash(ahead, 50);
     world.crash(behind, 50);
+    world.cut_client(1, true);
     world.restart(behind);
-    assert_eq!(done(&mut world, 0, Action::Read), [1]);
+    let read = world.request(0, 0, Action::Read);
+    assert!(world.run_while(5 * SECOND, |world| world.answer(read).is_some()), "{}", world.state());
+    assert_eq!(world.answer(read).unwrap()[..], 1_u64.to_be_bytes());
 
     world.rot(behind, 0);
     world.restart(ahead);
@@ -660,7 +666,23 @@ fn giving_up_keeps_an_object_that_is_stored_with_an_abandoned_change() {
         "{}",
         world.state()
     );
-    assert_eq!(done(&mut world, 0, Action::Read), [1, 9]);
+    requests.iter().filter(|_| !is_resent).for_each(|request| world.give_up(*request));
+    world.cut_client(1, false);
+    world.run_until(world.now + SECOND);
+    assert!(requests.iter().all(|request| world.answer(*request).is_some() == is_resent));
+    done(&mut world, 0, Action::Read)
+}
+
+#[test]
+fn giving_up_keeps_an_object_that_is_stored_with_an_abandoned_change() {
+    assert_eq!(given_up_with(&[9], false, None), [1, 9]);
+}
+
+#[test]
+fn an_abandoned_change_that_is_kept_is_not_repeated_by_its_resend() {
+    assert_eq!(given_up_with(&[9], true, None), [1, 9]);
+    assert_eq!(given_up_with(&[8, 9], true, None), [1, 8, 9]);
+    assert_eq!(given_up_with(&[9], true, Some(Canary::ForgetRedoneRequests)), [1, 9, 9]);
 }
 
 #[test]

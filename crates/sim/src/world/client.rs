@@ -22,7 +22,7 @@ use cairn_mon_client::{
     Wants,
     core::{Event as SessionEvent, Outcome, Ticket},
 };
-use cairn_types::{Epoch, ObjectId, Pool, PoolId, SessionId, SnapId};
+use cairn_types::{Epoch, ObjectId, PgId, Pool, PoolId, SessionId, SnapId};
 use cairn_wire::op::{Backoff, NotifyAck, Op, OpFlags, OpKind, OpReply, WatchEvent};
 use cairn_wire::{ErrorCode, Lane, Message, Payload};
 use std::collections::BTreeMap;
@@ -436,6 +436,17 @@ impl World {
         };
         let pool = self.shape.pool_of(pool, number);
         Some(client.submit(object(pool, "object", number), ops, data, asked, sent))
+    }
+
+    /// Sends the request of `cairn pg mark-unfound-lost`, through any client.
+    pub(super) fn give_up_unfound(&mut self, pgid: PgId) {
+        let now = self.now();
+        let is_able = |(_, client): &(_, &mut ClientProc)| client.core.is_some() && !client.is_out;
+        let Some((&n, client)) = self.clients.iter_mut().find(is_able) else { return };
+        let group = ObjectId { hash: pgid.seed, ..named(pgid.pool, String::new()) };
+        let ops = vec![OpKind::GiveUpUnfound { is_forced: false }.into()];
+        let submit = client.submit(group, ops, Payload::none(), Asked::Anything, now);
+        self.tell_client(n, Event::Submit(submit));
     }
 
     /// Restarts a fenced client with a new session.
