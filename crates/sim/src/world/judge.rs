@@ -5,7 +5,7 @@ use crate::plan::Proc;
 use crate::timeline::Instant;
 use cairn_osd::core::{CloneSearch, Osd, Query, QueryAnswer};
 use cairn_osd::persist::{Answering, Step};
-use cairn_pg::{ListRange, Pg, PgStats, Position, Progress};
+use cairn_pg::{ListRange, PgStats, Position, Progress};
 use cairn_store::device::Wait;
 use cairn_store::{Event, ReadData, ReadError};
 use cairn_types::{Epoch, OsdId, PgId, SnapId};
@@ -45,7 +45,7 @@ impl World {
         }
         self.guest_leaves();
         if now.since(busy_until) > Duration::from_millis(SETTLE_MS / 2) {
-            self.keep_abandoned_changes();
+            self.follow_advice();
         }
         let waits_for = self.unsettled().or_else(|| self.entries_left()).or_else(|| self.guest_unsettled());
         match waits_for.or_else(|| self.shards_unsettled()).or_else(|| self.lose_disks_and_verify()) {
@@ -139,19 +139,6 @@ impl World {
             })?;
             Some((group.pgid(), osd))
         })
-    }
-
-    /// After the loss of a disk, the last copy of an object may have a write that was rolled back. Only an operator may
-    /// keep that. No object is given up for this, so all acknowledged writes must still be there.
-    fn keep_abandoned_changes(&mut self) {
-        let is_kept = |group: &&Pg| {
-            group.unfound_count() > 0
-                && group.unfound(None).all(|(object, _)| group.abandoned_changes(object).is_some())
-        };
-        let waiting = self.cores().flat_map(|(_, core)| core.groups()).find(is_kept).map(Pg::pgid);
-        if let Some(pgid) = waiting.filter(|_| self.osds.values().any(|node| node.disks > 1)) {
-            self.give_up_unfound(pgid);
-        }
     }
 
     fn has_lost_to_rot(&self) -> bool {

@@ -20,6 +20,7 @@
 //! | lasting partial faults; what must hold during them | `partial`; `progress` |
 //! | checks of the state, for verdicts | `judge` |
 
+mod advice;
 mod ageing;
 mod agreement;
 mod ambush;
