@@ -46,10 +46,6 @@ class Disk:
             self.writer.close()
         self.writer = None
 
-    def free_lock(self):
-        if isinstance(self.writer, Native):
-            self.close()
-
 
 class Model:
     def __init__(self, seed):
@@ -96,10 +92,16 @@ class Model:
 
     def resize(self, disk):
         size = self.random.randint(1, 2 * OBJECTS_MAX) * OBJECT // 2
-        if size < len(disk.data):
-            disk.free_lock()
         line = f"resize vms/{disk.name} --size {size >> 10}KiB --allow-shrink"
-        self.either(disk, line, lambda image: image.resize(size))
+        is_native = self.is_native(line)
+        # cairn refuses to shrink an image that another client has open.
+        if size < len(disk.data) and (is_native or isinstance(disk.writer, Native)):
+            disk.close()
+        if is_native:
+            cairn(f"image {line}")
+        else:
+            with librbd(disk.name) as image:
+                image.resize(size)
         disk.data = resized(disk.data, size)
 
     def snapshot(self, disk):
