@@ -18,6 +18,7 @@
 //! | VMs of a cluster | `vm` |
 //! | documents with commands and their output | `transcript` |
 //! | where the directories of clusters are | `directory` |
+//! | ports that no other cluster takes | `ports` |
 //! | the daemons' logs, after a failure or a hang | `logs` |
 
 pub mod cd;
@@ -33,6 +34,7 @@ pub mod load;
 mod logs;
 pub mod metrics;
 pub mod nbd;
+mod ports;
 pub mod released;
 pub mod served;
 pub mod sinks;
@@ -43,6 +45,7 @@ pub mod vm;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use std::net::UdpSocket;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -61,6 +64,7 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 pub struct Cluster {
     dir: tempfile::TempDir,
     guard: Child,
+    ports: Mutex<Vec<UdpSocket>>,
     _alone: MutexGuard<'static, ()>,
 }
 
@@ -70,7 +74,7 @@ impl Cluster {
         let alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let dir = directory::create();
         let guard = spawn_guard(dir.path());
-        Cluster { dir, guard, _alone: alone }
+        Cluster { dir, guard, ports: Mutex::default(), _alone: alone }
     }
 
     /// A healthy cluster with three monitors, three mgrs and three OSDs of this size.
@@ -103,7 +107,15 @@ impl Cluster {
 
     /// Runs `cairn` and waits for its end.
     pub fn run(&self, arguments: &[&str]) -> Output {
-        tools::output(&mut self.command(arguments)).unwrap()
+        let named = arguments.iter().skip_while(|argument| **argument != "--dir").nth(1);
+        let (dir, mut command) = (self.path(named.unwrap_or(&".cairn")), self.command(arguments));
+        let (output, reserved) = match arguments {
+            ["up", ..] => ports::up(&mut command, &dir),
+            ["osd" | "mon" | "dev", ..] => (tools::output(&mut command).unwrap(), ports::reserve(&dir)),
+            _ => return tools::output(&mut command).unwrap(),
+        };
+        self.ports.lock().unwrap().extend(reserved);
+        output
     }
 
     /// Runs `cairn`, which must succeed, and returns its output.
