@@ -1,7 +1,6 @@
 """Runs .ci/run and ./test with real git, cargo and nextest on a tiny workspace."""
 
 import functools
-import functools
 import os
 import re
 import shutil
@@ -148,49 +147,6 @@ class Tiers(Workspace):
         self.ci("--quick", "smal1", status=1)
         self.assertIn("no quick test matches", self.output)
 
-    def test_a_failure_outlives_a_pass_without_the_change_that_has_caused_it(self):
-        def fail_then_pass_after(*command):
-            self.ci("--budget", "9", "queued", status=1, FAILS="queued")
-            self.git(*command)
-            self.assertIn("queued", self.ci("--budget", "0", "queued"))
-
-        self.git("branch", "base")
-        self.write("src/lib.rs", 'pub const VERSION: &str = "two";\n')
-        fail_then_pass_after("stash")
-        self.git("stash", "pop")
-        self.ci("--budget", "0", "queued|first", status=1, FAILS="queued")
-        self.git("commit", "--all", "--no-gpg-sign", "--date=2001-01-01T00:00", "-m", "fault")
-        fail_then_pass_after("checkout", "base")
-        self.write("later", "")
-        self.commit()
-        self.git("checkout", "-")
-        self.git("rebase", "--no-gpg-sign", "base")
-        self.ci("--budget", "0", "queued|first", status=1, FAILS="queued")
-        self.assertIn("queued", self.ci("--budget", "0", "queued"))
-        self.assertNotIn("queued", self.ci("--budget", "0", "queued|first"))
-
-    def test_the_cost_of_a_new_test_outlives_runs_that_do_not_know_it(self):
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top)}
-        here = functools.partial(subprocess.run, env=variables, check=True, capture_output=True)
-        here([self.checkout / "test", "--budget", "0", "first"])
-        self.write("tests/cluster.rs", f"#[test] fn first() {BODY} #[test] fn new() {BODY}")
-        self.ci("--budget", "9", "cluster new")
-        here([self.checkout / "test", "--save-costs"])
-        self.assertIn("cluster new", (self.checkout / "tests/run/costs.tsv").read_text())
-        self.git("stash")
-        self.ci("--budget", "0", "first")
-        self.assertIn("cluster new", (self.top / "cairn/history.tsv").read_text())
-
-    def test_mistyped_names_are_errors(self):
-        self.write("tests/run/tiers.txt", "frist cluster first\n")
-        self.ci(status=1)
-        self.assertIn("tiers.txt:1: expected", self.output)
-        self.write("Cargo.toml", FILES["Cargo.toml"] + '[[test]]\nname = "house"\npath = "tests/other.rs"\n')
-        self.write("tests/pure_cores.rs", "")
-        self.assertEqual(set(self.ci("--quick", "small")), {"small"})
-        self.ci("--quick", "smal1", status=1)
-        self.assertIn("no quick test matches", self.output)
-
     def test_a_renamed_test_leaves_neither_its_tier_nor_its_cost(self):
         self.write("tests/cluster.rs", f"#[test] fn renamed() {BODY}")
         self.ci(status=1)
@@ -277,11 +233,6 @@ class BuildTree(Workspace):
             self.write(name, "<<<<<<< HEAD\n")
             self.ci(status=1)
             self.assertNotIn("from scratch", self.output)
-        for name in ("Cargo.lock", ".config/nextest.toml", ".cargo/config.toml"):
-            self.git("stash", "--include-untracked")
-            self.write(name, "<<<<<<< HEAD\n")
-            self.ci(status=1)
-            self.assertNotIn("from scratch", self.output)
 
 
 class LongChecks(Workspace):
@@ -354,27 +305,6 @@ class LongChecks(Workspace):
         second = subprocess.run([self.checkout / "test", "--long", "a", "c"], env=variables, capture_output=True)
         self.assertRegex(second.stdout.decode(), "\na .* FAILED.* another .*\nc .* passed\n")
 
-    def test_a_pass_on_an_older_commit_replaces_nothing(self):
-        self.write("later", "")
-        self.commit()
-        self.long("a", "c", status=1, FAILS="c1")
-        recorded = (self.checkout / "tests/run/long-passes.tsv").read_text()
-        self.git("checkout", "HEAD~")
-        self.assertEqual(self.long("a", "c"), "a1 c1")
-        self.assertEqual((self.checkout / "tests/run/long-passes.tsv").read_text(), recorded)
-
-    def test_a_run_excludes_others_until_its_tests_end(self):
-        variables = {**os.environ, "XDG_CACHE_HOME": str(self.top), "RAN": str(self.top), "HANGS": "a1"}
-        with subprocess.Popen([self.checkout / ".ci/run", "--long", "a"], env=variables) as run:
-            while run.poll() is None and not (self.top / "a1").exists():
-                time.sleep(0.1)
-            children = Path(f"/proc/{run.pid}/task/{run.pid}/children").read_text().split()
-            self.addCleanup(subprocess.run, ["kill", *children])
-            run.kill()
-        self.assertEqual(subprocess.run(["flock", "-n", self.tree.with_suffix(".lock"), "true"]).returncode, 1)
-        second = subprocess.run([self.checkout / "test", "--long", "a", "c"], env=variables, capture_output=True)
-        self.assertRegex(second.stdout.decode(), "\na .* FAILED.* another .*\nc .* passed\n")
-
     def test_a_full_disk_keeps_the_passes(self):
         self.write(".gitignore", "/target\n*.new\n")
         self.commit()
@@ -394,8 +324,6 @@ class LongChecks(Workspace):
         seeds = self.ci("--long", "b", SEED="5")
         self.assertEqual(len(set(seeds.values())), 3)
         self.assertEqual(self.ci("--long", "b:2", SEED="5"), {"b2": seeds["b2"]})
-        self.long("a", status=1, FAILS="a1")
-        self.assertRegex(self.output, "(?s)src/lib.rs.*FAILED[^\n]*not recorded")
         self.long("a", status=1, FAILS="a1")
         self.assertRegex(self.output, "(?s)src/lib.rs.*FAILED[^\n]*not recorded")
         self.assertEqual(self.passes(), {})
