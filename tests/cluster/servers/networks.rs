@@ -4,12 +4,13 @@ use super::emulated::{FILES, IFUPDOWN, LEASE_S, NETWORKD, Server, at_switch};
 use crate::harness::hosts::Hosts;
 use crate::harness::soon;
 use crate::harness::vm::why;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 impl Server<'_> {
     #[track_caller]
     fn has_its_stack(&self) {
         self.works_on("br0");
+        let connected = Instant::now();
         soon("the bond is whole", || {
             self.run("cd /sys/class/net; ls -d br0/brif/bond0 bond0/lower_eth0 bond0/lower_eth1").is_ok()
         });
@@ -25,6 +26,12 @@ impl Server<'_> {
                 !at_switch(self.first, "nft list ruleset").contains("packets 0 ")
             });
         }
+        // Until then, commands take the machine for down.
+        soon("its node agent reports again", || {
+            let waited = connected.elapsed();
+            let silent_ms = self.first.json(&["node", "ls"])[1]["silent_ms"].as_u64();
+            silent_ms.is_some_and(|silent_ms| Duration::from_millis(silent_ms) < waited)
+        });
     }
 
     fn loses_a_link_under_a_vm(&self) {
