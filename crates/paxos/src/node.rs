@@ -302,7 +302,10 @@ impl Node {
     #[must_use]
     pub fn responsive(&self) -> BTreeSet<MonId> {
         let Role::Leader(lead) = &self.role else { return BTreeSet::new() };
-        let recent = |stamp: &Steady| self.now.since(*stamp) <= self.election_timeout();
+        // As of the last heartbeat, like the leader's own timeout: in between, the answers of a slow link age beyond it.
+        let next_beat = lead.beat_at.max(self.now);
+        let recent =
+            |stamp: &Steady| next_beat.since(*stamp) <= self.election_timeout() + self.timing.heartbeat;
         lead.heard.iter().filter(|(_, stamp)| recent(stamp)).map(|(mon, _)| *mon).collect()
     }
 

@@ -36,6 +36,15 @@ fn slow_links_get_a_lasting_leader() {
 }
 
 #[test]
+fn a_dead_follower_stops_being_responsive() {
+    let mut world = cluster(3, None);
+    let timing = Timing::default();
+    world.crash(MonId(3));
+    world.run_ms((timing.election + timing.heartbeat).as_millis() as u64 + 1);
+    assert_eq!(world.node(MonId(1)).responsive(), [MonId(1), MonId(2)].into());
+}
+
+#[test]
 fn slow_disks_get_a_lasting_leader() {
     for seed in 1..=36 {
         let mut world = cluster(seed, None);

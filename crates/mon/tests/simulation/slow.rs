@@ -44,6 +44,20 @@ fn changes_and_reads_are_answered() {
 }
 
 #[test]
+fn round_trips_just_within_the_election_timeout_turn_no_caller_away() {
+    for (seed, one_way_ms) in [(168, 250), (167, 265), (167, 280), (169, 295)] {
+        let mut world = slow_cluster(seed, one_way_ms);
+        for _ in 0..200 {
+            world.run_ms(50);
+            assert_eq!(world.monitor(leader(&world)).quorum().members.len(), 3, "{one_way_ms} ms");
+            for mon in (0..3).map(MonId) {
+                assert!(!world.monitor(mon).turns_callers_away(), "{one_way_ms} ms");
+            }
+        }
+    }
+}
+
+#[test]
 fn a_leader_that_is_cut_off_answers_nothing_while_it_waits() {
     let mut world = slow_cluster(1, 1_500);
     let former = leader(&world);
