@@ -13,6 +13,7 @@ use crate::{
 };
 use cairn_core::{Now, Steady};
 use cairn_types::{HostName, Level};
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -310,8 +311,37 @@ impl Manager {
         }
         match self.planned(state, machines, name, false) {
             Some(node) => Ok(node),
-            None => Planner::new(state, machines).start(name).or_else(NoPlace::last_resort),
+            None => {
+                let machines = self.without_reserved(state, machines, name);
+                Planner::new(state, &machines).start(name).or_else(NoPlace::last_resort)
+            }
         }
+    }
+
+    /// The machines without the memory that is planned for VMs which rank before this one, and have yet to leave a
+    /// machine that shuts down.
+    fn without_reserved<'a>(
+        &self,
+        state: &State,
+        machines: &'a Machines,
+        name: &VmName,
+    ) -> Cow<'a, Machines> {
+        let mut machines = Cow::Borrowed(machines);
+        for (from, node) in self.nodes.iter().filter(|(_, node)| self.shuts_down(node)) {
+            for (other, to) in node.plan.iter().flatten() {
+                let Some(vm) = state.vms.get(other).filter(|vm| vm.is_wanted()) else { continue };
+                // One that migrates counts already, a lost one has had its turn, and a group is placed as a whole.
+                let is_reserved = vm.placement.occupies() == Some(from)
+                    && vm.placement.migration.is_none()
+                    && vm.placement.phase != Phase::Recovery
+                    && state.rank(other) < state.rank(name)
+                    && !state.group(name).1.contains(other);
+                if is_reserved && let Some(capacity) = machines.to_mut().get_mut(to) {
+                    capacity.memory_mib = capacity.memory_mib.saturating_sub(vm.spec.memory_mib);
+                }
+            }
+        }
+        machines
     }
 
     /// Has a VM leave its machine, with those that run together with it, if it has to run elsewhere.

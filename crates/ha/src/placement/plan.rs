@@ -3,7 +3,7 @@
 use super::{Candidates, Load, Machines, NoPlace, choose_under, load};
 use crate::{Phase, Restart, State, Step, Vm, VmName, canary_on};
 use cairn_types::{HostName, Timestamp};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 type Plan = Vec<(VmName, Result<HostName, NoPlace>)>;
 
@@ -35,10 +35,14 @@ impl<'a> Planner<'a> {
         by_node.into_iter().map(|(node, vms)| (node.clone(), self.without(node, vms))).collect()
     }
 
-    fn without(&self, lost: &HostName, mut vms: Vec<&VmName>) -> Plan {
+    fn without(&self, lost: &HostName, vms: Vec<&VmName>) -> Plan {
         let (mut state, mut used) = (self.state.clone(), self.used.clone());
         let left: Vec<_> = self.machines.iter().filter(|(node, _)| *node != lost).collect();
-        vms.sort_by_cached_key(|vm| state.rank(vm));
+        // A VM that has waited for room beside one of these starts with it, and takes memory too.
+        let waits = |vm: &VmName| self.state.vms.get(vm).is_some_and(is_waiting);
+        let partners: BTreeSet<VmName> = vms.iter().flat_map(|vm| state.group(vm).1).filter(waits).collect();
+        let mut starting: Vec<&VmName> = vms.iter().copied().chain(&partners).collect();
+        starting.sort_by_cached_key(|vm| state.rank(vm));
         let is_moving = |vm: &&VmName| state.vms[*vm].placement.phase == Phase::Migrate;
         let frees_memory = vms.iter().any(is_moving);
         for &vm in &vms {
@@ -59,8 +63,12 @@ impl<'a> Planner<'a> {
             }
             (vm.clone(), choice)
         };
-        vms.into_iter().map(place).collect()
+        starting.into_iter().map(place).filter(|(vm, _)| !partners.contains(vm)).collect()
     }
+}
+
+fn is_waiting(vm: &Vm) -> bool {
+    vm.is_wanted() && vm.placement.phase == Phase::Recovery && vm.placement.occupies().is_none()
 }
 
 /// The machine after whose loss a VM is started elsewhere.

@@ -137,3 +137,27 @@ fn vms_that_forward_the_same_port_need_a_machine_each() {
     }
     assert_eq!(whatif(&state, &machines, &node("n1")), [(a, Err(NoPlace::Feature(port)))]);
 }
+
+#[test]
+fn a_plan_counts_a_waiting_vm_that_starts_together_with_a_lost_one() {
+    for (priority, place_of_c) in [(1, Err(NoPlace::Memory(2_000))), (-1, Ok(node("n2")))] {
+        let mut state = State::default();
+        let spec = Spec { memory_mib: 2_000, ..Spec::default() };
+        let [a, c] = ["a", "c"].map(|name| add(&mut state, name, spec.clone()));
+        for vm in [&a, &c] {
+            place(&mut state, &machines(&[("n1", 4_000)]), vm).unwrap();
+        }
+        let b = add(&mut state, "b", Spec { priority, ..spec });
+        let rule = crate::Rule::Together([a.clone(), b.clone()].into());
+        state
+            .run(
+                &Command::AddRule { rule, accepts_moves: true },
+                &[node("n1"), node("n2")].into(),
+                Timestamp(0),
+            )
+            .unwrap();
+        let machines = machines(&[("n1", 4_000), ("n2", 4_000)]);
+        assert!(choose(&state, &machines, &b, false).is_err());
+        assert_eq!(whatif(&state, &machines, &node("n1")), [(a, Ok(node("n2"))), (c, place_of_c)]);
+    }
+}

@@ -239,6 +239,11 @@ fn a_lost_answer_to_the_receiver_of_a_guest_breaks_no_promise() {
 }
 
 #[test]
+fn a_waiting_vm_does_not_take_the_planned_place_of_one_that_leaves() {
+    assert_eq!(run(1_500_907_072, MIXED, false, &mut BTreeMap::new()), None);
+}
+
+#[test]
 fn broken_promises_are_found() {
     for &canary in Canary::OF_HOSTS.iter().rev() {
         let (trial, promise) = match canary {
