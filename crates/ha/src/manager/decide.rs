@@ -289,10 +289,12 @@ impl Manager {
         now: Steady,
     ) -> Result<HostName, NoPlace> {
         let placement = &vm.placement;
-        if let Some(home) = placement.home.as_ref().filter(|home| self.is_in_maintenance(home))
+        // Its home may be a machine that it left long ago: only the last one keeps it stopped.
+        if let Some(last) = placement.node.as_ref().filter(|last| self.is_in_maintenance(last))
+            && (placement.home.as_ref() == Some(last) || placement.why == Reason::Maintenance(last.clone()))
             && state.way_to_leave(name) == Leave::Stop
         {
-            return Err(NoPlace::Maintenance(home.clone()));
+            return Err(NoPlace::Maintenance(last.clone()));
         }
         if let Some(&pool) = vm.spec.pools.intersection(&self.pools_down).next() {
             return Err(NoPlace::Pool(pool));

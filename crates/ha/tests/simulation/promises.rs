@@ -244,6 +244,11 @@ fn a_waiting_vm_does_not_take_the_planned_place_of_one_that_leaves() {
 }
 
 #[test]
+fn a_vm_does_not_wait_for_the_maintenance_of_a_machine_that_it_left_earlier() {
+    assert_eq!(run(1_501_907_158, MIXED, false, &mut BTreeMap::new()), None);
+}
+
+#[test]
 fn broken_promises_are_found() {
     for &canary in Canary::OF_HOSTS.iter().rev() {
         let (trial, promise) = match canary {
