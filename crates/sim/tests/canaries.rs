@@ -48,7 +48,7 @@ canaries! {
     forget_missing_object: "forget-missing-object", 2;
     trim_log_too_far: "trim-log-too-far", 52;
     forget_blocklist: "forget-blocklist", 4;
-    take_lock_without_blocklist: "take-lock-without-blocklist", 15;
+    take_lock_without_blocklist: "take-lock-without-blocklist", 25;
     store_record_not_durable: "store-record-not-durable", 1;
     skip_checksum: "skip-checksum", 140;
     store_reuses_early: "store-reuses-early", 1;
