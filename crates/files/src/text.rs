@@ -57,12 +57,13 @@ fn unreadable(path: &Path) -> String {
 
 /// Decodes the bytes of a text file. Its lines then end with `\n`.
 pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
-    let text = match bytes {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => bail!("it is UTF-32; save it as UTF-8"),
-        // Without a mark, a first character of ASCII shows the byte order.
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => utf16(bytes, u16::from_le_bytes)?,
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => utf16(bytes, u16::from_be_bytes)?,
-        _ => String::from_utf8(bytes.to_vec()).map_err(|error| {
+    ensure!(
+        !matches!(bytes, [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..]),
+        "it is UTF-32; save it as UTF-8"
+    );
+    let text = match utf16_order(bytes) {
+        Some(unit) => utf16(bytes, unit)?,
+        None => String::from_utf8(bytes.to_vec()).map_err(|error| {
             let line = bytes[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
             anyhow!("line {line} is neither UTF-8 nor UTF-16; save the file as UTF-8")
         })?,
@@ -71,6 +72,23 @@ pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
     // DOS programs end a file with Ctrl-Z.
     let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
+
+/// The part of a text file before its first zero character, or all of it.
+pub(crate) fn before_zero(bytes: &[u8]) -> &[u8] {
+    let width = if utf16_order(bytes).is_some() { 2 } else { 1 };
+    let zero = bytes.chunks(width).position(|unit| unit.iter().all(|byte| *byte == 0));
+    zero.map_or(bytes, |at| &bytes[..at * width])
+}
+
+/// How two bytes make a unit, if the text is UTF-16.
+fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
+    match bytes {
+        // Without a mark, a first character of ASCII shows the byte order.
+        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
+        _ => None,
+    }
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> anyhow::Result<String> {

@@ -31,13 +31,12 @@ impl Descriptor {
         ensure!(len <= LEN_MAX, "the VMDK descriptor is longer than {} MiB", LEN_MAX >> 20);
         let mut bytes = vec![0; len as usize];
         file.read_exact_at(&mut bytes, 0)?;
-        // VMware pads descriptors with zeros, and writes them in the host's code page.
-        while bytes.ends_with(&[0, 0]) {
-            bytes.truncate(bytes.len() - 2);
-        }
-        let text = crate::text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into());
+        // VMware pads descriptors with zeros, and QEMU leaves the end of a longer one behind the first.
+        let bytes = crate::text::before_zero(&bytes);
+        // VMware writes them in the host's code page.
+        let text = crate::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into());
         let mut extents = Vec::new();
-        for (index, line) in text.lines().map(|line| line.trim_matches('\0').trim()).enumerate() {
+        for (index, line) in text.lines().map(str::trim).enumerate() {
             let key = line.split([' ', '\t', '=']).next().unwrap_or_default().to_ascii_lowercase();
             match key.as_str() {
                 "parentfilenamehint" => bail!(REFERS),
@@ -105,5 +104,33 @@ impl Extent {
         let (len, needed) = (file.metadata()?.len(), offset.saturating_add(self.sectors).saturating_mul(512));
         ensure!(len >= needed, "it is truncated: it has {len} of {needed} bytes");
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_descriptor_ends_at_its_first_zero() {
+        let encodings: [fn(&str) -> Vec<u8>; 3] = [
+            |text| text.into(),
+            |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ];
+        // In UTF-16 the name has two zero bytes in a row, of different characters.
+        let name = "a\u{100}a.vmdk";
+        for (mark, end) in [("", "\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
+            for rest in ["", "\0", "\0\n\0\0", "\0\nRW 8 FLAT \"stale.vmdk\" 0\n"] {
+                let text = format!("{mark}# Disk DescriptorFile{end}RW 8 FLAT \"{name}\" 0{end}{rest}");
+                for (bytes, padding) in encodings.iter().flat_map(|encode| (0..4).map(|n| (encode(&text), n)))
+                {
+                    let (file, bytes) = (tempfile::tempfile().unwrap(), [bytes, vec![0; padding]].concat());
+                    file.write_all_at(&bytes, 0).unwrap();
+                    let descriptor = Descriptor::read(&file).with_context(|| format!("{bytes:?}")).unwrap();
+                    assert_eq!(descriptor.names().collect::<Vec<_>>(), [name], "{bytes:?}");
+                }
+            }
+        }
     }
 }
