@@ -8,8 +8,8 @@ use crate::timing::{
     SHUTDOWN_MOVE_MAX, SHUTDOWN_MOVES_MAX, STABLE_AFTER, lease_end,
 };
 use crate::{
-    End, Guest, Halt, Incarnation, Leave, Machines, NoPlace, Phase, Reason, Requested, Restart, Rule, State,
-    Step, Vm, VmName, canary_on,
+    End, Guest, Halt, Incarnation, Leave, Machines, NoPlace, Phase, Placement, Reason, Requested, Restart,
+    Rule, State, Step, Vm, VmName, canary_on,
 };
 use cairn_core::{Now, Steady};
 use cairn_types::{HostName, Level};
@@ -42,6 +42,21 @@ impl Draft {
 
     fn is_unfenced(&self, vm: &VmName) -> bool {
         self.state.vms[vm].placement.status.halt == Some(Halt::Unfenced)
+    }
+}
+
+/// What has a timeout or a pause of its own: one phase of one incarnation, and one attempt to migrate it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Stage {
+    incarnation: Incarnation,
+    phase: Phase,
+    migration: Option<Incarnation>,
+}
+
+impl Stage {
+    fn of(placement: &Placement) -> Stage {
+        let migration = placement.migration.as_ref().map(|migration| migration.incarnation);
+        Stage { incarnation: placement.incarnation, phase: placement.phase, migration }
     }
 }
 
@@ -135,10 +150,16 @@ impl Manager {
             if is_calm && placement.migration.is_none() {
                 continue;
             }
-            let present = (placement.incarnation, placement.phase);
-            let known = before.remove(name).filter(|known| (known.0, known.1) == present);
-            self.unsettled.insert(name.clone(), known.unwrap_or((present.0, present.1, now)));
+            let present = Stage::of(placement);
+            let known = before.remove(name).filter(|(stage, _)| *stage == present);
+            self.unsettled.insert(name.clone(), known.unwrap_or((present, now)));
         }
+    }
+
+    /// For how long a VM with failures, or that moves, has been as it is. A stage that the draft has made begins now.
+    fn lasted(&self, name: &VmName, placement: &Placement, now: Steady) -> Duration {
+        let known = self.unsettled.get(name).filter(|(stage, _)| *stage == Stage::of(placement));
+        known.map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
 
     /// Releases fences whose processes are gone, and the former length of leases.
@@ -187,10 +208,8 @@ impl Manager {
             _ => {}
         }
         self.follow_move(draft, name);
-        let is_stable = |(_, phase, since): &(_, Phase, Steady)| {
-            *phase == Phase::Started && draft.now.steady >= *since + STABLE_AFTER
-        };
-        if self.unsettled.get(name).is_some_and(is_stable) {
+        if placement.phase == Phase::Started && self.lasted(name, placement, draft.now.steady) >= STABLE_AFTER
+        {
             draft.add(Step::Settled { vm: name.clone(), incarnation });
         }
     }
@@ -205,10 +224,8 @@ impl Manager {
                 || self.shuts_down(node)
                 || matches!(node.guest(migration.incarnation), Some(Guest::Ended(_)))
         });
-        let is_late = migration.listens.is_none()
-            && self.unsettled.get(name).is_some_and(|(_, phase, since)| {
-                *phase == Phase::Migrate && draft.now.steady >= *since + LISTEN_MAX
-            });
+        let is_late =
+            migration.listens.is_none() && self.lasted(name, placement, draft.now.steady) >= LISTEN_MAX;
         let is_last_minute =
             placement.node.as_ref().is_some_and(|from| self.ends_moves(from, draft.now.steady));
         if has_ended || is_late || is_last_minute || draft.is_unfenced(name) {
@@ -299,10 +316,7 @@ impl Manager {
         if let Some(&pool) = vm.spec.pools.intersection(&self.pools_down).next() {
             return Err(NoPlace::Pool(pool));
         }
-        if let Some((_, _, since)) = self.unsettled.get(name)
-            && matches!(placement.why, Reason::Failed(_))
-            && now < *since + pause(vm)
-        {
+        if matches!(placement.why, Reason::Failed(_)) && self.lasted(name, placement, now) < pause(vm) {
             return Err(NoPlace::Pause);
         }
         // The first restarts after a failure are on the same machine.
@@ -375,10 +389,8 @@ impl Manager {
             draft.state.way_to_leave(name) == Leave::Migrate
                 && draft.state.processor_mismatch(name, on).is_none()
         });
-        if on.is_some()
-            && let Some((_, _, since)) = self.unsettled.get(name)
-            && draft.now.steady < *since + doubling(vm.placement.failed_moves.into())
-        {
+        let pause = doubling(vm.placement.failed_moves.into());
+        if on.is_some() && self.lasted(name, &vm.placement, draft.now.steady) < pause {
             return; // It could not move a moment ago.
         }
         let moving = |vm: &&Vm| vm.placement.migration.is_some() && vm.placement.occupies() == Some(node);

@@ -126,7 +126,7 @@ pub struct Manager {
     boots: startup::Boots,
     proposal: Option<Proposal>,
     /// Time since which each VM with failures, or that moves, is as it is.
-    unsettled: BTreeMap<VmName, (Incarnation, crate::Phase, Steady)>,
+    unsettled: BTreeMap<VmName, (decide::Stage, Steady)>,
     /// Time since which leases have their present length.
     leases_since: Steady,
     /// VMs are placed from then on.

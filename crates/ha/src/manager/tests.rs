@@ -221,6 +221,71 @@ fn a_vm_that_fails_again_and_again_has_pauses() {
 }
 
 #[test]
+fn the_pause_before_a_restart_counts_from_the_failure() {
+    let mut cluster = Cluster::new(2, vms(1));
+    (0..2).for_each(|index| cluster.renew(index, &[]));
+    let placement = |cluster: &Cluster| cluster.state.vms[&vm(0)].placement.clone();
+    cluster.renew(0, &[(placement(&cluster).incarnation, Guest::Ended(End::Failed))]);
+    let second = placement(&cluster).incarnation;
+    let mut phases = Vec::new();
+    for guest in [[Guest::Running; 20].as_slice(), &[Guest::Ended(End::Failed); 6]].concat() {
+        cluster.sleep(1_000);
+        cluster.renew(1, &[]);
+        cluster.renew(0, &[(second, guest)]);
+        phases.push(placement(&cluster).phase);
+    }
+    assert_eq!(phases, [[Phase::Started; 20].as_slice(), &[Phase::Recovery; 5], &[Phase::Starting]].concat());
+}
+
+/// A cluster whose only VM runs on the first of two machines, with the report of that machine.
+fn one_running_vm() -> (Cluster, [(Incarnation, Guest); 1]) {
+    let mut cluster = Cluster::new(2, vms(1));
+    cluster.renew(0, &[]);
+    let guests = [(cluster.state.vms[&vm(0)].placement.incarnation, Guest::Running)];
+    cluster.renew(0, &guests);
+    cluster.renew(1, &[]);
+    (cluster, guests)
+}
+
+/// The second in which each migration of the first VM begins or ends, while no process listens for the guest.
+fn migrations(cluster: &mut Cluster, guests: &[(Incarnation, Guest)], seconds: u64) -> Vec<(u64, bool)> {
+    let attempt = |cluster: &Cluster| cluster.state.vms[&vm(0)].placement.migration.clone();
+    let mut changes = Vec::new();
+    for second in 1..=seconds {
+        let before = attempt(cluster);
+        cluster.sleep(1_000);
+        cluster.renew(0, guests);
+        cluster.renew(1, &[]);
+        if attempt(cluster) != before {
+            changes.push((second, attempt(cluster).is_some()));
+        }
+    }
+    changes
+}
+
+#[test]
+fn a_migration_that_times_out_is_repeated_after_a_pause() {
+    let (mut cluster, guests) = one_running_vm();
+    cluster.hand(Event::Nodes([(node(0), true), (node(1), false)].into()));
+    let expected = [(60, false), (65, true), (125, false), (135, true), (195, false)];
+    assert_eq!(migrations(&mut cluster, &guests, 200), expected);
+}
+
+#[test]
+fn a_migration_that_replaces_another_has_its_own_timeout() {
+    let (mut cluster, guests) = one_running_vm();
+    let migrate = Command::Migrate { vm: vm(0), to: node(1) };
+    for commands in [vec![migrate.clone()], vec![Command::Stay { vm: vm(0) }, migrate]] {
+        for command in commands {
+            cluster.state.run(&command, &[node(0), node(1)].into(), Timestamp(0)).unwrap();
+        }
+        cluster.hand(Event::Applied(cluster.state.clone()));
+        assert_eq!(migrations(&mut cluster, &guests, 50), []);
+    }
+    assert_eq!(migrations(&mut cluster, &guests, 20), [(10, false)]);
+}
+
+#[test]
 fn a_vm_that_has_failed_does_not_pause_when_its_machine_is_lost() {
     let mut cluster = Cluster::new(3, vms(1));
     let place = |cluster: &Cluster| {

@@ -72,6 +72,12 @@ fn every_vm_runs_once_after_cuts_and_pauses() {
     run_or_replay(Profile::Narrow, 100);
 }
 
+/// The target of a migration is cut off until the attempt times out, which must not make all later ones time out.
+#[test]
+fn a_seed_that_once_failed_holds() {
+    assert_eq!(plan::run(1_507_907_229, Profile::Everything, false).failure, None);
+}
+
 #[test]
 fn nobody_is_restarted_because_of_a_switch() {
     run_seeds(Profile::Switch, 40);
