@@ -194,7 +194,8 @@ impl Guard {
         }
         let is_overdue = self.return_at.take_if(|at| *at <= now).is_some();
         let may_return = self.state == State::HandedOver && self.order != Order::Kill;
-        if may_return && (is_overdue || self.order != Order::Send) {
+        // QEMU resumes a guest that it cannot send, and only the fence would keep that off the network.
+        if may_return && (is_overdue || self.order != Order::Send || !self.has_fence) {
             self.ask_back(effects);
         }
         if canary_on!(ThawWithoutAsking) && self.state == State::Frozen && now >= self.until + SECOND {

@@ -196,3 +196,12 @@ fn a_guest_is_frozen_while_it_has_no_fence() {
     assert_eq!(order(&mut driver, Order::ShutDownWithin(1)), []);
     assert_eq!(driver.sleep(SECOND), [Effect::Silence, Effect::Kill], "it can still be stopped");
 }
+
+/// QEMU lets such a guest go on by itself if sending fails, and then only the fence keeps it off the network.
+#[test]
+fn a_guest_that_loses_its_fence_during_the_handover_is_frozen() {
+    let mut driver = handed_over();
+    assert_eq!(driver.handle(Event::Fence { is_intact: false }), [Effect::Freeze, Effect::Return]);
+    assert_eq!(driver.handle(Event::Returned { is_accepted: true }), []);
+    assert!(driver.handle(Event::Fence { is_intact: true }).contains(&Effect::Thaw));
+}

@@ -92,7 +92,9 @@ impl Machine {
     pub fn on_network(&self, real: Steady) -> impl Iterator<Item = (Incarnation, &VmProcess)> {
         let now = self.clock.at(real);
         let talks = move |vm: &VmProcess| {
-            vm.qemu == Qemu::Running && (now < vm.admitted_until || vm.halt == Some(Halt::Unfenced))
+            // SIGKILL stops the processors as the SIGSTOP of a freeze does, however long the process lingers.
+            let is_unchecked = vm.halt == Some(Halt::Unfenced) && !vm.is_killed;
+            vm.qemu == Qemu::Running && (now < vm.admitted_until || is_unchecked)
         };
         let all = self.vms.iter().filter(|_| self.lives());
         all.filter(move |(_, vm)| talks(vm)).map(|(&incarnation, vm)| (incarnation, vm))

@@ -249,6 +249,11 @@ fn a_vm_does_not_wait_for_the_maintenance_of_a_machine_that_it_left_earlier() {
 }
 
 #[test]
+fn a_killed_sender_of_a_guest_needs_no_fence() {
+    assert_eq!(run(1_600_002_073, MIXED, false, &mut BTreeMap::new()), None);
+}
+
+#[test]
 fn broken_promises_are_found() {
     for &canary in Canary::OF_HOSTS.iter().rev() {
         let (trial, promise) = match canary {
