@@ -4,7 +4,7 @@
 //! leader knows them. If [`problems`] and [`without_storage`] find none, every VM that restarts runs again after the
 //! loss of any one machine.
 
-use crate::placement::Planner;
+use crate::placement::{Planner, after_relocations, restart_in_place};
 use crate::{Halt, Leave, Machines, NoPlace, Phase, Restart, State, Vm, VmName, canary_on};
 use cairn_types::{HealthCode, HostName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,9 +39,24 @@ pub fn problems(state: &State, machines: Option<&Machines>, now: Timestamp) -> V
         }
         return found;
     };
-    for (node, name, why) in stranded(state, machines) {
+    // A relocation may end between the loss of a machine and the failover.
+    let after = after_relocations(state, machines);
+    let mut all =
+        [state].into_iter().chain(&after).flat_map(|state| stranded(state, machines)).collect::<Vec<_>>();
+    let mut named = BTreeSet::new();
+    all.retain(|(_, name, _)| named.insert(name.clone()));
+    for (node, name, why) in all {
         let what = format!("VM {name} has no other place if {node} fails: it {why}");
         add(HealthCode::VmUnprotected, what, remedy(&name, &state.vms[&name], &why));
+    }
+    for (name, vm, node) in placed(state).filter(|(_, vm, _)| vm.placement.phase == Phase::Relocate) {
+        if let Some(to) = vm.placement.why.returns_to()
+            && let Err(why) = restart_in_place(state, machines, name)
+        {
+            let what =
+                format!("VM {name} is restarted on {to}, and cannot start on {node} if that fails: it {why}");
+            add(HealthCode::VmUnprotected, what, remedy(name, vm, &why));
+        }
     }
     let used: BTreeSet<&String> = placed(state).flat_map(|(_, vm, _)| &vm.spec.bridges).collect();
     let told: BTreeSet<_> =

@@ -1,8 +1,9 @@
 //! What is due: each step is tried on a draft of the state, so that later ones see it.
 
+use super::returns::without_returning;
 use super::{Manager, Node, Reach};
 use crate::limits::MAX_STEPS;
-use crate::placement::{Planner, choose, preference, whatif};
+use crate::placement::{Planner, choose, is_waiting, preference, restart_in_place, whatif};
 use crate::timing::{
     LISTEN_MAX, MOST_SILENT_WAIT, MOVES_AT_ONCE, PAUSE_MAX, PAUSE_MIN, RETURN_AFTER, SHUTDOWN_MAX,
     SHUTDOWN_MOVE_MAX, SHUTDOWN_MOVES_MAX, STABLE_AFTER, lease_end,
@@ -126,12 +127,16 @@ impl Manager {
     /// The planned machine of a VM, if it is still a place for it.
     fn planned(&self, state: &State, machines: &Machines, name: &VmName, moves: bool) -> Option<HostName> {
         let from = self.nodes.get(state.vms[name].placement.node.as_ref()?)?;
-        let to = from
-            .plan
-            .as_ref()?
-            .get(name)
-            .filter(|to| !moves || state.processor_mismatch(name, to).is_none())?;
-        choose(state, &only(machines, to), name, moves).ok()
+        let plan = from.plan.as_ref()?;
+        let to = plan.get(name).filter(|to| !moves || state.processor_mismatch(name, to).is_none())?;
+        // A partner that was waiting for room before must not make the VM wait too.
+        let mut state = Cow::Borrowed(state);
+        for partner in state.group(name).1.iter().filter(|vm| !plan.contains_key(*vm)) {
+            if state.vms.get(partner).is_some_and(is_waiting) {
+                state.to_mut().vms.get_mut(partner)?.requested = Requested::ShutDown;
+            }
+        }
+        choose(&state, &only(machines, to), name, moves).ok()
     }
 
     /// Whether a machine shuts down so soon that guests have to shut down as well instead of moving.
@@ -157,7 +162,7 @@ impl Manager {
     }
 
     /// For how long a VM with failures, or that moves, has been as it is. A stage that the draft has made begins now.
-    fn lasted(&self, name: &VmName, placement: &Placement, now: Steady) -> Duration {
+    pub(super) fn lasted(&self, name: &VmName, placement: &Placement, now: Steady) -> Duration {
         let known = self.unsettled.get(name).filter(|(stage, _)| *stage == Stage::of(placement));
         known.map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
@@ -228,7 +233,10 @@ impl Manager {
             migration.listens.is_none() && self.lasted(name, placement, draft.now.steady) >= LISTEN_MAX;
         let is_last_minute =
             placement.node.as_ref().is_some_and(|from| self.ends_moves(from, draft.now.steady));
-        if has_ended || is_late || is_last_minute || draft.is_unfenced(name) {
+        let gives_way = migration.listens.is_none()
+            && placement.why.returns_to().is_some()
+            && self.is_any_going(draft.now.steady);
+        if has_ended || is_late || gives_way || is_last_minute || draft.is_unfenced(name) {
             draft.add(Step::NotMoved { vm: name.clone(), incarnation: placement.incarnation });
             if let Some(node) = node {
                 draft.add_cause(name, node, migration.incarnation);
@@ -448,20 +456,22 @@ impl Manager {
             return None;
         }
         // VMs that have to leave their machine come first.
-        let is_going =
-            |node: &Node| now < node.until && (self.shuts_down(node) || self.recent(node, now).is_none());
-        if self.members().any(is_going) {
+        if self.is_any_going(now) {
             return None;
         }
         let is_back =
             |name: &HostName| self.nodes.get(name).is_some_and(|node| now >= node.up_since + RETURN_AFTER);
-        let mut back = machines.clone();
+        // The other machine may fail while the guest shuts down.
+        let is_safe = || way == Leave::Migrate || restart_in_place(state, machines, name).is_ok();
+        let mut back = without_returning(state, machines);
         // A return is not worth the restart of a guest that was meant to migrate.
         back.retain(|to, _| {
             is_back(to) && (way != Leave::Migrate || state.processor_mismatch(name, to).is_none())
         });
         let present = preference(state, name, node);
-        let best = || elsewhere(&back, true).ok().filter(|node| preference(state, name, node) >= present);
+        let best = || {
+            elsewhere(&back, true).ok().filter(|node| preference(state, name, node) >= present && is_safe())
+        };
         if let Some(home) = vm.placement.home.as_ref().filter(|home| back.contains_key(*home)) {
             return best().filter(|node| node == home).map(|home| (Reason::Home(home.clone()), Some(home)));
         }

@@ -10,6 +10,7 @@
 mod decide;
 mod observe;
 mod orders;
+mod returns;
 mod shutdown;
 mod startup;
 mod storage;

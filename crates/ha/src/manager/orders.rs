@@ -69,7 +69,11 @@ impl Manager {
         let arriving = self.state.vms.iter().filter_map(|(name, vm)| {
             let migration = vm.placement.migration.as_ref().filter(|migration| migration.to == *node)?;
             // A second process would not be accepted.
-            let order = if migration.listens.is_some() { Order::Keep } else { Order::Receive };
+            let order = match migration.listens {
+                Some(_) => Order::Keep,
+                None if self.holds_return(name, vm, now) => Order::Hold,
+                None => Order::Receive,
+            };
             Some((migration.incarnation, Assignment { vm: name.clone(), order }))
         });
         let fenced = self.state.fenced.values().filter(|fence| fence.node == *node);

@@ -1,3 +1,5 @@
+mod returns;
+
 use super::*;
 use crate::timing::{SHUTDOWN_MOVE_MAX, SHUTDOWN_MOVES_MAX};
 use crate::{Canary, Command, End, Moment, Order, Phase, Reason, Spec};

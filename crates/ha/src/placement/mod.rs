@@ -4,7 +4,7 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use plan::Planner;
+pub(crate) use plan::{Planner, after_relocations, is_waiting};
 pub use plan::{unprotected, whatif};
 
 use crate::{Feature, Host, Note, Phase, RuleId, State, Vm, VmName, canary_on};
@@ -234,6 +234,12 @@ pub fn destination(
         Some(feature) => Err(NoPlace::Feature(feature.clone())),
         None => place,
     }
+}
+
+/// Checks that a running VM, and those that run together with it, could start on its machine again.
+pub(crate) fn restart_in_place(state: &State, machines: &Machines, vm: &VmName) -> Result<(), NoPlace> {
+    let present = state.vms.get(vm).and_then(|vm| machines.get_key_value(vm.placement.occupies()?));
+    choose_under(state, present.as_slice(), &load(state.vms.values()), vm, true).map(drop)
 }
 
 /// The priority that a rule gives a machine for a VM. `None` is the lowest.

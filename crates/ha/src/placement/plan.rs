@@ -1,7 +1,7 @@
 //! Where VMs start, and where they would if their machine were lost. The manager and the plans use one function.
 
 use super::{Candidates, Load, Machines, NoPlace, choose_under, load};
-use crate::{Phase, Restart, State, Step, Vm, VmName, canary_on};
+use crate::{End, Phase, Restart, State, Step, Vm, VmName, canary_on};
 use cairn_types::{HostName, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -67,7 +67,7 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn is_waiting(vm: &Vm) -> bool {
+pub(crate) fn is_waiting(vm: &Vm) -> bool {
     vm.is_wanted() && vm.placement.phase == Phase::Recovery && vm.placement.occupies().is_none()
 }
 
@@ -93,6 +93,28 @@ fn start(state: &State, machines: &Candidates<'_>, used: &Load, vm: &VmName) -> 
     }
     choose_under(&forgiving, machines, used, vm, false)
         .map_err(|it| if matches!(it, NoPlace::Flawed(_)) { it } else { why })
+}
+
+/// The state in which the VMs that shut down in order to start elsewhere have done so, if there are any.
+pub(crate) fn after_relocations(state: &State, machines: &Machines) -> Option<State> {
+    let relocates = |vm: &Vm| {
+        vm.placement.phase == Phase::Relocate || matches!(vm.placement.waits_for, Some(NoPlace::Leaving(_)))
+    };
+    let mut vms: Vec<_> = state.vms.iter().filter(|(_, vm)| vm.is_wanted() && relocates(vm)).collect();
+    vms.sort_by_cached_key(|(name, _)| state.rank(name));
+    let mut after = (!vms.is_empty()).then(|| state.clone())?;
+    for &(name, vm) in &vms {
+        after.step(
+            &Step::Ended { vm: name.clone(), incarnation: vm.placement.incarnation, how: End::Asked },
+            Timestamp(0),
+        );
+    }
+    for (name, vm) in vms {
+        if let Ok(on) = Planner::new(&after, machines).start(name).or_else(NoPlace::last_resort) {
+            after.step(&Step::Place { vm: name.clone(), after: vm.placement.incarnation, on }, Timestamp(0));
+        }
+    }
+    Some(after)
 }
 
 /// Returns where the VMs of a machine would go if it were lost now, in the order in which they would start.

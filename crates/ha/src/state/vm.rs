@@ -216,6 +216,16 @@ pub enum Reason {
     NotMoved(HostName),
 }
 
+impl Reason {
+    /// The machine to which a VM returns, if nothing forces it to leave its present one.
+    pub(crate) fn returns_to(&self) -> Option<&HostName> {
+        match self {
+            Reason::Home(node) | Reason::Failback(node) => Some(node),
+            _ => None,
+        }
+    }
+}
+
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

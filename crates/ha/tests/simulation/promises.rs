@@ -104,7 +104,9 @@ impl World {
     fn shut_down_all(&mut self) -> &'static str {
         (0..VMS).for_each(|index| self.halt(&vm(index), None));
         // Earlier faults have cut these off.
-        let gone = |vm: &VmName| self.machines.iter().flat_map(|it| it.vms.values()).all(|it| it.vm != *vm);
+        let gone = |vm: &VmName| {
+            self.machines.iter().flat_map(|it| it.vms.values()).all(|it| it.vm != *vm || it.is_killed)
+        };
         self.dirty.retain(|vm| !gone(vm));
         let wanted = self.wanted(|vm| vm.spec.restart == Restart::Always || vm.condition() == "running");
         let is_asked = self.rng.permille(400) && self.ask(&Command::ShutDownAll(90)).is_some();
@@ -251,6 +253,36 @@ fn a_vm_does_not_wait_for_the_maintenance_of_a_machine_that_it_left_earlier() {
 #[test]
 fn a_killed_sender_of_a_guest_needs_no_fence() {
     assert_eq!(run(1_600_002_073, MIXED, false, &mut BTreeMap::new()), None);
+}
+
+fn hold(seeds: &[u64]) {
+    let failure = |&seed| Some((seed, run(seed, MIXED, false, &mut BTreeMap::new())?));
+    assert_eq!(seeds.iter().filter_map(failure).collect::<Vec<_>>(), []);
+}
+
+#[test]
+fn a_vm_that_restarts_to_return_keeps_a_place() {
+    hold(&[1_610_000_630, 1_610_001_423, 1_610_005_782, 1_650_002_296, 1_650_005_029, 1_650_005_396]);
+}
+
+#[test]
+fn health_counts_a_relocated_vm_at_its_next_place() {
+    hold(&[1_650_003_322, 1_650_004_912]);
+}
+
+#[test]
+fn a_return_takes_no_memory_from_the_vms_of_a_machine_that_has_just_failed() {
+    hold(&[1_610_002_997, 1_650_003_877]);
+}
+
+#[test]
+fn a_vm_that_leaves_does_not_wait_for_a_partner_that_did_not_run() {
+    hold(&[1_650_000_092]);
+}
+
+#[test]
+fn a_guest_that_was_killed_before_a_shutdown_is_not_its_fault() {
+    hold(&[1_650_000_858]);
 }
 
 #[test]
