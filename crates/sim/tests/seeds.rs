@@ -133,7 +133,7 @@ once_failed! {
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
     coded_growth_seeds_that_once_failed_hold: Growth, [1_830_000_135, 1_830_000_137];
     partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];
-    wide_partial_seeds_that_once_failed_hold: PartialWide, [810_010];
+    wide_partial_seeds_that_once_failed_hold: PartialWide, [810_010, 1_547_744_437];
     full_seeds_that_once_failed_hold: Full, [1_920_000_003, 1_940_000_479];
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307, 553_012_764];

@@ -6,7 +6,7 @@ use crate::core::{Amount, Effect, Osd, Query, QueryAnswer, ShelfMessage, ShelfTa
 use cairn_coding::shelf::{Answer, Request, Shelf, Verb};
 use cairn_coding::{BLOCK, BlockSet, Canary};
 use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
-use cairn_types::{Epoch, ObjectKey, OsdId, OsdMap, ShardSet};
+use cairn_types::{Epoch, ObjectKey, OsdId, OsdMap, PgId, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Most blocks that the requests in progress may read or write, in each budget.
@@ -171,7 +171,23 @@ impl Osd {
         self.ask(collection, Query::Coding(query.into()), Asked::Shelf(number));
     }
 
+    /// Whether a job is a put whose sender no longer leads the PG. Its successor may have swept this shelf already.
+    fn is_put_of_former_primary(&mut self, number: u64) -> bool {
+        let Some(Job::Request { from, request, .. }) = self.coding.shelves.running.get(&number) else {
+            return false;
+        };
+        let is_put = matches!(request.verb, Verb::Put(_));
+        let Some(view) = self.view.as_ref().filter(|view| is_put && view.epoch >= request.epoch) else {
+            return false;
+        };
+        let pgid = view.ancestor(PgId { pool: request.shelf.pool, seed: request.shard.hash });
+        view.group(pgid, &mut self.places).is_some_and(|map| map.primary != Some(*from))
+    }
+
     pub(in crate::core) fn shelf_queried(&mut self, number: u64, answer: QueryAnswer) {
+        if self.is_put_of_former_primary(number) {
+            return self.end_job(number, Answer::Unavailable);
+        }
         let (whoami, Some(map), QueryAnswer::Coding(answer)) = (self.whoami(), self.maps.current(), answer)
         else {
             return self.end_job(number, Answer::Unavailable);

@@ -238,7 +238,18 @@ impl Osd {
         self.reply_to(caller, reply);
     }
 
-    fn ask_shelf(&mut self, caller: Caller, pgid: PgId, is_urgent: bool, osd: OsdId, request: Box<Request>) {
+    fn ask_shelf(
+        &mut self,
+        caller: Caller,
+        pgid: PgId,
+        is_urgent: bool,
+        osd: OsdId,
+        mut request: Box<Request>,
+    ) {
+        // The holder must know this interval before it takes or lists shards, in order to refuse former primaries.
+        if let (Verb::Put(_) | Verb::List(_), Some(group)) = (&request.verb, self.groups.get(&pgid)) {
+            request.epoch = request.epoch.max(group.pg.info().history.same_interval_since);
+        }
         let info = self.maps.current().and_then(|map| map.osds.get(&osd)).copied();
         let late = self.coding.tasks.late.get(&(osd, is_urgent)).copied().unwrap_or(0);
         let (Some(up_from), Some(holder)) = (self.up_from(), info.filter(|info| info.up && late < LATE_MAX))
