@@ -90,7 +90,7 @@ canaries! {
     dead_neighbour_not_zeroed: "dead-neighbour-not-zeroed", 9;
     fold_during_move: "fold-during-move", 11;
     diff_ignores_shards: "diff-ignores-shards", 9;
-    no_sweep: "no-sweep", 189;
+    no_sweep: "no-sweep", 295;
     skip_position: "skip-position", 5;
     commit_after_rollback: "commit-after-rollback", 8;
     discard_keeps_bit: "discard-keeps-bit", 5;
