@@ -56,6 +56,7 @@ fn a_bridge_returns_after_a_boot_and_one_that_cuts_contact_is_rolled_back() {
     shell(second, &format!("ip link del br0 && ip address add 10.77.0.2/24 dev eth0 && {add_route}"));
     second.switch_on();
     soon("the bridge is back", || routes(second) == bridged);
+    soon("its mgr listens again", || first.run(&["node", "log", "n2"]).status.success());
     first.refused(&["node", "bridge", "rm", "n2", "br1"], "cairn has not created a bridge br1");
     first.ok(&["node", "bridge", "rm", "n2", "br0"]);
     assert_eq!(routes(second), plain);

@@ -11,7 +11,9 @@ use cairn_mon_api::{DaemonNews, Need, NodeId, NodeStatus, Query, REPORTS_PER_ANS
 use cairn_mon_client::console::send;
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{BindError, Config, Connection, Delivery, Endpoint, Identity, Incoming, Listen, Receive};
-use cairn_types::{EntityAddr, EntityKind, EntityName, Epoch, KeyHash, OsdId, OsdReport, Rights};
+use cairn_types::{
+    EntityAddr, EntityKind, EntityName, Epoch, KeyHash, OsdId, OsdMap, OsdMapIncremental, OsdReport, Rights,
+};
 use cairn_wire::console::ConsoleReply;
 use cairn_wire::handshake::RefusalCode;
 use cairn_wire::{Frame, GoodbyeReason, MessageError};
@@ -34,6 +36,8 @@ const INBOX_FRAMES: usize = 256;
 const QUESTIONS: usize = 8;
 /// Peers that read figures at the same time. The connections of others are closed.
 const READERS_MAX: usize = 64;
+/// Peers whose rights are being asked of the monitors. The connections of others are closed.
+const STRANGERS_MAX: usize = 16;
 /// Updates from the monitors that may wait to be processed.
 const UPDATES: usize = 16;
 /// Answers from the monitors that may wait to be processed. Only one query is pending at a time.
@@ -201,6 +205,7 @@ impl Driver {
         // Handshakes run in the background, so a slow OSD delays nobody. The endpoint limits their number.
         let mut greetings = JoinSet::new();
         let mut readers = JoinSet::new();
+        let mut strangers = JoinSet::new();
         let mut stop = pin!(stop);
         let mut serving = pin!(async {
             match page {
@@ -220,18 +225,26 @@ impl Driver {
                 () = &mut stop => break,
                 () = &mut serving => {}
                 Some(incoming) = endpoint.accept() => {
-                    let rights = self.rights(incoming.name(), &incoming.key());
-                    if !rights.is_some_and(may_read) {
-                        greetings.spawn(admit(incoming, inbox.clone()));
-                    } else if readers.len() < READERS_MAX {
-                        let consoles = rights.is_some_and(Rights::is_operator).then(|| self.consoles.clone());
-                        let serving = serve_reader(incoming, self.questions.clone(), consoles);
-                        match endpoint.background() {
-                            Some(there) => readers.spawn_on(serving, &there),
-                            None => readers.spawn(serving),
-                        };
+                    if !self.is_stranger(&incoming) {
+                        self.greet(incoming, endpoint, &inbox, &mut greetings, &mut readers);
+                    } else if strangers.len() < STRANGERS_MAX {
+                        let monitors = self.monitors.with_timeout(QUERY_TIMEOUT);
+                        strangers.spawn(async move { (incoming, monitors.osd_map().await) });
                     }
                 }
+                Some(Ok((incoming, map))) = strangers.join_next() => match map {
+                    Ok(map) => {
+                        self.take_osd_maps(Some(map), Vec::new(), &answer);
+                        self.greet(incoming, endpoint, &inbox, &mut greetings, &mut readers);
+                    }
+                    Err(error) => {
+                        let text = format!("the mgr cannot look up the rights of {}: {error}", incoming.name());
+                        greetings.spawn(async {
+                            incoming.refuse(RefusalCode::BUSY, text).await;
+                            None
+                        });
+                    }
+                },
                 Some(_) = readers.join_next() => {}
                 Some(greeted) = greetings.join_next() => {
                     if let Ok(Some((osd, connection))) = greeted {
@@ -241,14 +254,7 @@ impl Driver {
                 Some(delivery) = frames.recv() => self.take(delivery, &answer),
                 Some(update) = news.recv() => match update {
                     Update::MgrMap(map) => self.handle(Event::MgrMap(map), &answer),
-                    Update::OsdMaps(batch) => {
-                        let event = Event::OsdMaps { full: batch.full, increments: batch.increments };
-                        self.handle(event, &answer);
-                        self.consoles.end_unless(|connection| {
-                            let peer = connection.peer();
-                            self.rights(&peer.name, &peer.key).is_some_and(Rights::is_operator)
-                        });
-                    }
+                    Update::OsdMaps(batch) => self.take_osd_maps(batch.full, batch.increments, &answer),
                     Update::Config { values, .. } => self.handle(Event::Config(values), &answer),
                     Update::MonMap(_) | Update::Tasks(_) | Update::HasVms(_) | Update::Lease(_)
                     | Update::Schedules => {}
@@ -280,6 +286,46 @@ impl Driver {
     /// The rights of a peer that is no OSD.
     fn rights(&self, name: &EntityName, key: &KeyHash) -> Option<&Rights> {
         self.mgr.osd_map().filter(|_| name.kind() != EntityKind::Osd)?.rights(name, key)
+    }
+
+    /// Whether only the monitors can tell a peer's rights: this mgr has just started, or the key may be newer
+    /// than its map.
+    fn is_stranger(&self, incoming: &Incoming) -> bool {
+        incoming.name().kind() != EntityKind::Osd && self.rights(incoming.name(), &incoming.key()).is_none()
+    }
+
+    fn greet(
+        &self,
+        incoming: Incoming,
+        endpoint: &Endpoint,
+        inbox: &mpsc::Sender<Delivery>,
+        greetings: &mut JoinSet<Option<(OsdId, Connection)>>,
+        readers: &mut JoinSet<()>,
+    ) {
+        let rights = self.rights(incoming.name(), &incoming.key());
+        if !rights.is_some_and(may_read) {
+            greetings.spawn(admit(incoming, inbox.clone()));
+        } else if readers.len() < READERS_MAX {
+            let consoles = rights.is_some_and(Rights::is_operator).then(|| self.consoles.clone());
+            let serving = serve_reader(incoming, self.questions.clone(), consoles);
+            match endpoint.background() {
+                Some(there) => readers.spawn_on(serving, &there),
+                None => readers.spawn(serving),
+            };
+        }
+    }
+
+    fn take_osd_maps(
+        &mut self,
+        full: Option<OsdMap>,
+        increments: Vec<OsdMapIncremental>,
+        answer: &mpsc::Sender<Arc<Overview>>,
+    ) {
+        self.handle(Event::OsdMaps { full, increments }, answer);
+        self.consoles.end_unless(|connection| {
+            let peer = connection.peer();
+            self.rights(&peer.name, &peer.key).is_some_and(Rights::is_operator)
+        });
     }
 
     fn admitted(&mut self, osd: OsdId, connection: Connection) {
