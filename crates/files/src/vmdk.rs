@@ -32,7 +32,11 @@ impl Descriptor {
         let mut bytes = vec![0; len as usize];
         file.read_exact_at(&mut bytes, 0)?;
         // VMware pads descriptors with zeros, and QEMU leaves the end of a longer one behind the first.
-        let bytes = crate::text::before_zero(&bytes);
+        let (bytes, rest) = bytes.split_at(crate::text::before_zero(&bytes).len());
+        ensure!(
+            !names_a_file(rest),
+            "the VMDK descriptor is damaged: it names a file after a zero byte; copy or export it again"
+        );
         // VMware writes them in the host's code page.
         let text = crate::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into());
         let mut extents = Vec::new();
@@ -85,6 +89,15 @@ impl Descriptor {
     }
 }
 
+/// Whether bytes in UTF-8 or UTF-16 have a line about an extent or a parent, even without its beginning.
+fn names_a_file(bytes: &[u8]) -> bool {
+    let text: String = bytes.iter().filter(|byte| **byte != 0).map(|byte| char::from(*byte)).collect();
+    text.split(['\r', '\n']).filter_map(|line| line.split_once('"')).any(|(before, _)| {
+        let word = before.split([' ', '\t', '=']).rfind(|word| !word.is_empty()).unwrap_or_default();
+        ["flat", "vmfs", "sparse", "parentfilenamehint"].iter().any(|key| word.eq_ignore_ascii_case(key))
+    })
+}
+
 impl Extent {
     /// Parses a line such as `RW 2048 FLAT "disk-flat.vmdk" 0`.
     fn parse(line: &str) -> Option<Extent> {
@@ -121,7 +134,7 @@ mod tests {
         // In UTF-16 the name has two zero bytes in a row, of different characters.
         let name = "a\u{100}a.vmdk";
         for (mark, end) in [("", "\n"), ("\u{feff}", "\r\n"), ("", "\r")] {
-            for rest in ["", "\0", "\0\n\0\0", "\0\nRW 8 FLAT \"stale.vmdk\" 0\n"] {
+            for rest in ["", "\0", "\0\n\0\0", "\0Type = \"ide\"\n"] {
                 let text = format!("{mark}# Disk DescriptorFile{end}RW 8 FLAT \"{name}\" 0{end}{rest}");
                 for (bytes, padding) in encodings.iter().flat_map(|encode| (0..4).map(|n| (encode(&text), n)))
                 {
@@ -130,6 +143,23 @@ mod tests {
                     let descriptor = Descriptor::read(&file).with_context(|| format!("{bytes:?}")).unwrap();
                     assert_eq!(descriptor.names().collect::<Vec<_>>(), [name], "{bytes:?}");
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_zero_hides_no_extent_and_no_parent() {
+        let first = "# Disk DescriptorFile\nRW 8 FLAT \"a.vmdk\" 0\n";
+        for line in
+            ["RW 8 FLAT \"b.vmdk\" 0\n", "RW 8 SPARSE \"b.vmdk\"\n", "parentFileNameHint=\"b.vmdk\"\n"]
+        {
+            let text = format!("{first}\0{line}");
+            for bytes in [text.clone().into_bytes(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()]
+            {
+                let file = tempfile::tempfile().unwrap();
+                file.write_all_at(&bytes, 0).unwrap();
+                let error = Descriptor::read(&file).unwrap_err().to_string();
+                assert!(error.contains("after a zero byte"), "{line}: {error}");
             }
         }
     }
