@@ -52,7 +52,8 @@ pub enum Event {
         /// The last slot to drop.
         upto: Slot,
     },
-    /// The process is about to stop. A leader gives up leadership; other monitors ignore the event.
+    /// The process is about to stop, or is badly connected. A leader gives up leadership, and is the last to
+    /// campaign; other monitors ignore the event.
     Resign,
 }
 

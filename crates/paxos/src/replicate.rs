@@ -399,5 +399,7 @@ impl Node {
         self.step_down(None);
         self.grants.release(ballot);
         self.wait_for_leader();
+        // Peers that miss the resignation wait for their timers, and may need a second attempt.
+        self.election_at += self.timing.election * 2 * self.backoff_factor();
     }
 }

@@ -194,6 +194,17 @@ fn a_leader_that_resigns_is_followed_at_once() {
 }
 
 #[test]
+fn a_leader_whose_resignation_is_lost_is_not_elected_again() {
+    let mut world = cluster(3);
+    writes(&mut world, A, 1);
+    world.isolate(A);
+    world.handle(A, Event::Resign);
+    world.run_ms(100);
+    world.heal();
+    assert_eq!(led(&mut world, FAILOVER_MS), B);
+}
+
+#[test]
 fn a_follower_away_past_the_trim_gets_the_full_state() {
     let mut setup = Setup::calm(3);
     // Large enough for more than two chunks.
