@@ -33,13 +33,15 @@ pub enum Canary {
     NoHysteresis,
     /// Keep-alives and probes do not fill their packets.
     SmallPings,
+    /// The probes of monitors, and so those of and to a witness, never show loss.
+    BlindMonitors,
     /// A bug in erasure coding.
     Coding(Coding),
 }
 
 impl Canary {
     /// Canaries that random runs must find, with their command-line names.
-    pub const ALL: [(&'static str, Canary); 58] = [
+    pub const ALL: [(&'static str, Canary); 59] = [
         ("acknowledge-before-persisting", Canary::Pg(Group::AckBeforePersist)),
         ("one-replica-not-durable", Canary::Pg(Group::AckWithOneReplicaNotDurable)),
         ("forget-up-thru", Canary::Pg(Group::ForgetUpThru)),
@@ -82,6 +84,7 @@ impl Canary {
         ("replica-reads-uncommitted", Canary::Pg(Group::ReplicaReadsUncommitted)),
         ("no-path-probes", Canary::Pg(Group::NoPathProbes)),
         ("small-pings", Canary::SmallPings),
+        ("blind-monitors", Canary::BlindMonitors),
         ("keep-stalled-link", Canary::Pg(Group::KeepStalledLink)),
         ("stale-handle", Canary::Pg(Group::StaleHandle)),
         ("commit-after-k-shards", Canary::Coding(Coding::CommitAfterKShards)),
@@ -128,7 +131,9 @@ impl Canary {
                 | Group::ChildLacksMissing
                 | Group::ChildLacksRequests,
             ) => Profile::Growth,
-            Canary::SmallPings | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
+            Canary::SmallPings
+            | Canary::BlindMonitors
+            | Canary::Pg(Group::NoPathProbes | Group::KeepStalledLink) => Profile::Partial,
             Canary::Pg(Group::KeepForgottenLink) => Profile::PartialWide,
             _ => Profile::Narrow,
         }

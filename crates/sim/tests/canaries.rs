@@ -80,6 +80,7 @@ canaries! {
     replica_reads_uncommitted: "replica-reads-uncommitted", 403;
     no_path_probes: "no-path-probes", 2;
     small_pings: "small-pings", 5;
+    blind_monitors: "blind-monitors", 6;
     keep_stalled_link: "keep-stalled-link", 15;
     stale_handle: "stale-handle", 1;
     commit_after_k_shards: "commit-after-k-shards", 8;

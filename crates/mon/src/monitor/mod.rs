@@ -403,7 +403,7 @@ impl Monitor {
                 }
             }
         } else if let DaemonNews::Path(report) = news {
-            self.probe_as_witness(report, out);
+            self.probe_with_witness(report, out);
             self.take_path_report(report);
         } else if let DaemonNews::Failure(report) = news {
             self.take_failure_report(report);

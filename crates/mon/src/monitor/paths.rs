@@ -5,7 +5,7 @@ use super::{Effect, Monitor, PeerMessage, ProbeTarget, fresh};
 use cairn_core::Steady;
 use cairn_mon_api::{DaemonNews, Evidence, FailureReport, PathReport, Request};
 use cairn_paxos::{Event as LogEvent, MonId};
-use cairn_types::{EntityAddr, Level, Network, PathFault, PathProbe};
+use cairn_types::{EntityAddr, Level, MonInfo, Network, PathFault, PathProbe};
 
 /// Time without a leader after which callers are sent away. Even a few failed elections take less.
 const LEADERLESS_MAX_MS: u64 = 5_000;
@@ -22,26 +22,50 @@ impl Monitor {
     pub(super) fn take_path_report(&mut self, report: PathReport) {
         let (Some(state), now) = (&self.state, self.now) else { return };
         self.paths.report(state, report, now.steady);
-        let (quorum, is_lossy) = (self.quorum(), self.is_lossy());
-        let Some(lead) = &mut self.lead else { return };
-        // With fewer than three, the others need this monitor for each decision anyway.
-        if is_lossy && state.mon_map().mons.len() > 2 && now.steady >= self.may_resign_at {
-            self.may_resign_at = now.steady.plus_ms(RESIGN_INTERVAL_MS);
-            return self.tell_log(LogEvent::Resign);
+        if self.lead.is_none() || self.is_lossy() && self.resign() || self.doubts_own_port() {
+            return;
         }
+        let quorum = self.quorum();
+        let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         for command in self.paths.isolate(state, &quorum, fresh(&self.digest, now), now.steady) {
             lead.want(Request::Leader(command));
         }
     }
 
+    /// Leaves the lead to a monitor that is better connected. Returns whether it did.
+    fn resign(&mut self) -> bool {
+        // With fewer than three, the others need this monitor for each decision anyway.
+        let resigns =
+            self.lead.is_some() && self.mon_map().mons.len() > 2 && self.now.steady >= self.may_resign_at;
+        if resigns {
+            self.may_resign_at = self.now.steady.plus_ms(RESIGN_INTERVAL_MS);
+            self.tell_log(LogEvent::Resign);
+        }
+        resigns
+    }
+
+    fn doubts_own_port(&mut self) -> bool {
+        let Some(state) = &self.state else { return false };
+        let own = state.mon_map().name_of(self.node.id());
+        own.is_some_and(|own| self.paths.doubts_own_port(state, own, self.now.steady))
+    }
+
+    /// The witness, if this monitor is on one of two machines.
+    fn witness(&mut self) -> Option<&MonInfo> {
+        let state = self.state.as_ref()?;
+        let witness = self.paths.witness_of(state, state.mon_map().name_of(self.node.id())?)?;
+        state.mon_map().mons.get(witness)
+    }
+
     pub(super) fn take_failure_report(&mut self, report: FailureReport) {
-        let (quorum, now) = (self.quorum(), self.now.steady);
+        let (quorum, now, is_in_doubt) = (self.quorum(), self.now.steady, self.doubts_own_port());
         let (Some(state), Some(lead)) = (&self.state, &mut self.lead) else { return };
         self.paths.heard(state, report.reporter, now);
         self.paths.note_failure(state, &report);
         // One report suffices between two machines, and the faulty one may be the first. Probes decide that better.
         let target = lead.osds().host_judged_alone(report.target).filter(|_| state.level() >= Level(3));
         let is_left_to_probes = target.is_some_and(|host| match report.evidence {
+            Evidence::Unanswered { .. } | Evidence::Silence { .. } if is_in_doubt => true,
             Evidence::Unanswered { .. } => {
                 quorum.members.contains(&host) || !self.paths.is_unreachable(&host, now)
             }
@@ -55,13 +79,16 @@ impl Monitor {
         }
     }
 
-    /// Two machines alone cannot tell whose port loses packets. A monitor on a machine without OSDs probes both.
-    pub(super) fn probe_as_witness(&mut self, report: PathReport, out: &mut Vec<Effect>) {
-        let Some(state) =
-            self.state.as_ref().filter(|_| report.fault.is_some() && report.network == Network::Public)
-        else {
+    /// Two machines alone cannot tell whose port loses packets. A monitor on a machine without OSDs probes both, and
+    /// their monitors probe it.
+    pub(super) fn probe_with_witness(&mut self, report: PathReport, out: &mut Vec<Effect>) {
+        if report.fault.is_none() || report.network != Network::Public {
             return;
-        };
+        }
+        if let Some((mon, addr)) = self.witness().map(|info| (info.id, info.addrs.first().copied())) {
+            return self.probe(ProbeTarget::Mon(mon), addr, out);
+        }
+        let Some(state) = &self.state else { return };
         if !state.mon_map().name_of(self.node.id()).is_some_and(|own| self.paths.is_witness(state, own)) {
             return;
         }
@@ -92,6 +119,12 @@ impl Monitor {
     pub(super) fn take_probe(&mut self, target: ProbeTarget, probe: PathProbe, out: &mut Vec<Effect>) {
         if !self.probing.remove(&target) {
             return;
+        }
+        if self.witness().is_some_and(|info| target == ProbeTarget::Mon(info.id))
+            && self.paths.probed_witness(probe, self.now.steady)
+            && self.state.as_ref().is_some_and(|state| self.paths.divide_osds(state, self.now.steady))
+        {
+            self.resign();
         }
         match (target, probe) {
             (_, PathProbe::Lost(0 | 1) | PathProbe::Failed(PathFault::Refused)) => {}

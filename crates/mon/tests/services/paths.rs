@@ -6,7 +6,7 @@ use cairn_mon::service::health::Quorum;
 use cairn_mon::service::paths::Paths;
 use cairn_mon_api::{Evidence, FailureReport, OsdCommand, PathReport, Request};
 use cairn_types::PathFault::{self, Lossy, Unanswered};
-use cairn_types::{Digest, Network, OsdId, PgId, PgProblem, PgState, PoolId};
+use cairn_types::{Digest, Network, OsdId, PathProbe, PgId, PgProblem, PgState, PoolId};
 
 struct Net {
     cluster: Cluster,
@@ -223,4 +223,39 @@ fn a_wrong_choice_under_which_nothing_was_written_is_undone_without_recovery() {
     assert_eq!(net.run(4, &both, loss), [1]);
     net.paths.witnessed_loss(OsdId(0), net.now);
     assert_eq!(net.run(2, &both, loss), [0]);
+}
+
+#[test]
+fn a_machine_that_reports_a_cut_is_unreachable_only_if_the_witness_says_so() {
+    let mut net = pair();
+    let unreachable = |net: &Net| ["a", "b"].map(|host| net.paths.is_unreachable(host, net.now));
+    net.run(1, &[(1, 0)], Some(Unanswered));
+    assert_eq!(unreachable(&net), [true, false]);
+    net.paths.witnessed_loss(OsdId(1), net.now);
+    assert_eq!(unreachable(&net), [false, true]);
+}
+
+#[test]
+fn a_leader_on_one_of_two_machines_decides_only_after_a_probe_of_the_witness() {
+    let off = PathProbe::Failed(Unanswered);
+    let cases: [(&[PathProbe], bool); 6] = [
+        (&[], true),
+        (&[PathProbe::CLEAN], false),
+        (&[PathProbe::CLEAN, PathProbe::Lost(5)], true),
+        (&[off], true),
+        (&[off, off], false),
+        (&[PathProbe::Failed(PathFault::Refused)], false),
+    ];
+    for (probes, doubts) in cases {
+        let mut net = pair();
+        assert!(!net.paths.doubts_own_port(&net.cluster.state, "a", net.now), "no fault is known");
+        net.run(1, &[(0, 1)], Some(Unanswered));
+        for &probe in probes {
+            assert_eq!(net.paths.probed_witness(probe, net.now), probe == PathProbe::Lost(5));
+        }
+        assert_eq!(net.paths.doubts_own_port(&net.cluster.state, "a", net.now), doubts, "{probes:?}");
+        assert!(!net.paths.doubts_own_port(&net.cluster.state, "c", net.now), "it is the witness");
+        net.run(10, &[(0, 1)], Some(Unanswered));
+        assert!(!net.paths.doubts_own_port(&net.cluster.state, "a", net.now), "nobody else has decided");
+    }
 }

@@ -145,7 +145,10 @@ impl World {
     fn probe(&mut self, who: Proc, peer: Proc) -> (PathProbe, u64) {
         let (from, to, listens) = (self.host_of(who), self.host_of(peer), self.life(peer).is_some());
         let is_cut = self.network.is_cut(from, to) || self.network.is_cut(to, from);
-        let probe = if is_cut || self.is_filtered(who, peer) || !self.is_powered(to) {
+        let is_blind = self.canary == Some(Canary::BlindMonitors) && matches!(who, Proc::Mon(_));
+        let probe = if is_blind {
+            PathProbe::CLEAN
+        } else if is_cut || self.is_filtered(who, peer) || !self.is_powered(to) {
             PathProbe::Failed(PathFault::Unanswered)
         } else if !listens {
             return (PathProbe::Failed(PathFault::Refused), 1_000);

@@ -8,11 +8,13 @@
 //! | what is known of each path | here |
 //! | which machines go out, and when they may return | `isolate` |
 //! | the smallest set of machines that has an end of each faulty path | `cover` |
+//! | whether a leader on one of two machines may trust its own port | `witness` |
 //! | the words for operators | `health` |
 
 mod cover;
 mod health;
 mod isolate;
+mod witness;
 
 pub use health::Findings;
 pub(super) use health::check;
@@ -132,6 +134,7 @@ pub struct Paths {
     culprits: BTreeSet<String>,
     /// Earliest time at which the PGs of machines are counted again.
     weigh_at: u64,
+    own_port: witness::OwnPort,
 }
 
 impl Paths {
@@ -286,11 +289,12 @@ impl Paths {
         self.lossy(now).any(|(hosts, _)| hosts.contains(&host))
     }
 
-    /// Whether no probe gets through to a machine, and no witness blames the sender.
+    /// Whether no probe gets through to a machine, and a witness blames it or it has no complaint itself.
     pub fn is_unreachable(&self, host: &str, now: Steady) -> bool {
-        let mut own = self.public().filter(|(hosts, path)| hosts.contains(&host) && path.is_fresh(ms(now)));
-        own.any(|(hosts, path)| {
-            path.fault != PathFault::Lossy && path.faulty_end(ms(now)).is_none_or(|end| hosts[end] == host)
+        self.public().filter(|(_, path)| path.is_fresh(ms(now))).any(|(hosts, path)| {
+            let Some(own) = hosts.iter().position(|name| *name == host) else { return false };
+            path.fault != PathFault::Lossy
+                && path.faulty_end(ms(now)).map_or(!path.accuses[own], |end| end == own)
         })
     }
 
