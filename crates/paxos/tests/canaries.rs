@@ -17,10 +17,10 @@ fn first_seed(canary: Canary) -> u64 {
         Canary::ReadWithoutLease => 47,
         Canary::ReadBeforeRecovery => 63,
         Canary::LeaseFromArrival => 167,
-        Canary::DriftIgnored => 713,
-        Canary::LowestBallotWins => 446,
+        Canary::DriftIgnored => 1168,
+        Canary::LowestBallotWins => 520,
         Canary::ApplyTwice => 105,
-        Canary::PromiseSpeaksForDecided => 42,
+        Canary::PromiseSpeaksForDecided => 46,
         _ => 1,
     }
 }

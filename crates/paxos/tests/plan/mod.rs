@@ -28,12 +28,18 @@ impl Plan {
         // If the election timeout is barely longer than the lease, only the lease prevents two active
         // leaders.
         let election = beat * 5 + if rng.permille(500) { Duration::from_millis(1) } else { beat };
+        // Drift shows only if the next leader is elected before the slowest clock has ended the lease.
+        let step = if election < beat * 6 && drift_ppm > 10_000 && beat.as_millis() == 100 {
+            beat / 10
+        } else {
+            beat
+        };
         let timing = Timing {
             heartbeat: beat,
             lease: beat * 5,
             election,
-            rank_step: beat / 2,
-            jitter: beat * 3 / 2,
+            rank_step: step / 2,
+            jitter: step * 3 / 2,
             drift_ppm,
             learn_retry: beat * 2,
             forward_retry: beat * 3,
