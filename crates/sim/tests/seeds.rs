@@ -130,6 +130,7 @@ once_failed! {
     light_seeds_that_once_failed_hold: Light, [920_006_133, 1_900_005_191];
     heavy_seeds_that_once_failed_hold: Heavy, [11, 33, 100, 162, 391, 487, 100_261, 1_736_192_727];
     ageing_seeds_that_once_failed_hold: Ageing, [7, 16, 22, 33, 38, 39, 94, 111];
+    the_seed_of_an_inactive_pg_on_full_osds_holds: Ageing, [1_409_951_907];
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
     coded_growth_seeds_that_once_failed_hold: Growth, [1_830_000_135, 1_830_000_137];
     partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];

@@ -207,18 +207,14 @@ impl Osd {
         let Some(map) = self.maps.current() else { return false };
         let (flags, backfillfull) = (map.flags, map.ratios.backfillfull);
         let usage = self.fullness.usage();
-        let is_full = [
-            (
-                Reservation::RemoteBackfill,
-                backfillfull.reached_by(usage.used_bytes(), usage.total_bytes().max(1)),
-            ),
-            (
-                Reservation::RemoteRecovery,
-                self.fullness.left_for_recovery(self.config.recovery_full).at_most.is_used_up(),
-            ),
-        ];
+        let is_used_up = self.fullness.left_for_recovery(self.config.recovery_full).at_most.is_used_up();
+        let is_backfillfull = backfillfull.reached_by(usage.used_bytes(), usage.total_bytes().max(1));
+        // An inactive group serves no deletion, so its backfill may use what recovery may.
+        let most = if is_used_up { SlotPriority::Inactive } else { SlotPriority::Degraded };
+        let is_full =
+            [(Reservation::RemoteBackfill, is_backfillfull), (Reservation::RemoteRecovery, is_used_up)];
         for (reservation, _) in is_full.into_iter().filter(|(_, is_full)| *is_full) {
-            for pgid in self.reserver.refuse_all(reservation) {
+            for pgid in self.reserver.refuse_up_to(reservation, most) {
                 self.tell(pgid, PgEvent::ReservationRefused(reservation));
             }
         }

@@ -11,7 +11,7 @@ type Place = (Reverse<SlotPriority>, u64);
 /// Slots of one kind: the groups that hold one and those that wait.
 #[derive(Clone, Debug, Default)]
 struct Slots {
-    held: BTreeSet<PgId>,
+    held: BTreeMap<PgId, SlotPriority>,
     waiting: BTreeMap<PgId, Place>,
     queue: BTreeSet<(Place, PgId)>,
 }
@@ -24,7 +24,7 @@ impl Slots {
     }
 
     fn release(&mut self, pgid: PgId) -> bool {
-        self.leave_queue(pgid).is_some() | self.held.remove(&pgid)
+        self.leave_queue(pgid).is_some() | self.held.remove(&pgid).is_some()
     }
 }
 
@@ -54,7 +54,8 @@ impl Reserver {
         self.asked += 1;
         let asked = self.asked;
         let slots = self.slots(what);
-        if slots.held.contains(&pgid) {
+        if let Some(held) = slots.held.get_mut(&pgid) {
+            *held = priority;
             return;
         }
         let since = slots.leave_queue(pgid).map_or(asked, |(_, since)| since);
@@ -80,11 +81,16 @@ impl Reserver {
         self.slots(what).release(pgid)
     }
 
-    /// Revokes all slots and requests of a kind. Returns their groups.
-    pub fn refuse_all(&mut self, what: Reservation) -> BTreeSet<PgId> {
-        let Slots { mut held, waiting, .. } = std::mem::take(self.slots(what));
-        held.extend(waiting.into_keys());
-        held
+    /// Revokes the slots and requests of a kind that have at most the priority `most`. Returns their groups.
+    pub fn refuse_up_to(&mut self, what: Reservation, most: SlotPriority) -> BTreeSet<PgId> {
+        let slots = self.slots(what);
+        let waiting = slots.waiting.iter().map(|(pgid, (Reverse(priority), _))| (pgid, priority));
+        let all = slots.held.iter().chain(waiting);
+        let refused: BTreeSet<PgId> = all.filter(|(_, own)| **own <= most).map(|(pgid, _)| *pgid).collect();
+        for pgid in &refused {
+            slots.release(*pgid);
+        }
+        refused
     }
 
     /// Grants a slot to the next group, if one of `slots_max` is free and the group has at least the priority
@@ -99,7 +105,7 @@ impl Reserver {
             return None;
         }
         slots.leave_queue(pgid);
-        slots.held.insert(pgid);
+        slots.held.insert(pgid, priority);
         Some(pgid)
     }
 }
@@ -147,8 +153,21 @@ mod tests {
         }
         assert_eq!(reserver.grant(RemoteBackfill, 1, Misplaced), Some(pg(1)));
         assert!(reserver.refuse(RemoteBackfill, pg(2)) && !reserver.refuse(RemoteBackfill, pg(2)));
-        assert_eq!(reserver.refuse_all(RemoteBackfill), BTreeSet::from([pg(1), pg(3)]));
+        assert_eq!(reserver.refuse_up_to(RemoteBackfill, Degraded), BTreeSet::from([pg(1), pg(3)]));
         reserver.ask(RemoteBackfill, pg(4), Degraded);
         assert_eq!(reserver.grant(RemoteBackfill, 1, Misplaced), Some(pg(4)));
+    }
+
+    #[test]
+    fn a_refusal_spares_what_is_more_urgent() {
+        let mut reserver = Reserver::default();
+        for (seed, priority) in [(1, Inactive), (2, Inactive), (3, Degraded), (4, Misplaced)] {
+            reserver.ask(RemoteBackfill, pg(seed), priority);
+        }
+        assert_eq!(reserver.grant(RemoteBackfill, 1, Misplaced), Some(pg(1)));
+        assert_eq!(reserver.refuse_up_to(RemoteBackfill, Degraded), BTreeSet::from([pg(3), pg(4)]));
+        reserver.ask(RemoteBackfill, pg(1), Degraded);
+        assert_eq!(reserver.refuse_up_to(RemoteBackfill, Degraded), BTreeSet::from([pg(1)]));
+        assert_eq!(reserver.refuse_up_to(RemoteBackfill, Inactive), BTreeSet::from([pg(2)]));
     }
 }

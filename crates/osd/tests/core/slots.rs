@@ -52,6 +52,32 @@ fn groups_that_move_to_a_full_osd_do_not_hold_up_the_others() {
 }
 
 #[test]
+fn a_group_below_min_size_is_backfilled_beyond_the_backfillfull_ratio() {
+    let mut world = World::new(22, 3);
+    world.config.pg.log_min_entries = 4;
+    world.config.pg.log_max_entries = 6;
+    (0..3).map(OsdId).for_each(|osd| world.start(osd));
+    assert!(world.run_until_clean(30), "{}", world.state());
+    world.kill(OsdId(2), 4);
+    assert!(world.run_until(5, |world| !world.map().is_up(OsdId(2))));
+    for n in 0..400 {
+        world.write(1, &format!("o{}", n % 50), 0, b"here");
+    }
+    world.kill(OsdId(1), 4);
+    assert!(world.run_until(5, |world| !world.map().is_up(OsdId(1))));
+    world.change(|map| map.flags = map.flags.with(OsdFlag::NoBackfill, true));
+    world.start(OsdId(2));
+    world.fill(OsdId(2), (1 << 30) / 100 * 92);
+    world.run(5 * SECOND);
+    assert!(groups(&world).iter().any(|group| group.acting.len() == 1), "{}", world.state());
+    world.change(|map| map.flags = map.flags.with(OsdFlag::NoBackfill, false));
+    let has_min_size =
+        |world: &World| groups(world).iter().filter(|group| group.acting.len() == 2).count() == 8;
+    assert!(world.run_until(30, has_min_size), "{}", world.state());
+    assert_eq!(world.write(1, "o1", 0, b"again").code, ErrorCode::OK);
+}
+
+#[test]
 fn a_write_does_not_wait_for_heartbeats_when_its_object_needs_space_that_was_granted_to_others() {
     for phase in 0..8 {
         let mut world = World::started(23, 3);
