@@ -165,6 +165,25 @@ fn groups_that_do_not_serve() {
 }
 
 #[test]
+fn a_group_without_room_for_min_size_names_the_ways_out() {
+    let (mut digest, state) = (digest(), PgState::PEERED | PgState::BACKFILL_TOOFULL);
+    digest.pg_states = [(CLEAN, 31), (state, 1)].into();
+    let pg = PgId { pool: PoolId(1), seed: 3 };
+    digest.problems.push(PgProblem {
+        pg,
+        state,
+        acting: vec![OsdId(1)],
+        for_ms: 4_000,
+        blocked_by: Vec::new(),
+    });
+    let step = &read(&healthy(), Some(&digest)).checks[&HealthCode::PgAvailability].next_step;
+    assert!(
+        step.contains("add or enlarge disks") && step.contains("`cairn pool set vms min_size 1`"),
+        "{step}"
+    );
+}
+
+#[test]
 fn what_an_operator_stopped_is_told_at_once_with_what_undoes_it() {
     // The statistics are older than the change.
     let check = |commands: Vec<Request>, code: HealthCode| {

@@ -7,12 +7,29 @@ use cairn_balance::shards::has_room_without;
 use cairn_crush::layout::Layout;
 use cairn_pg::Pg;
 
+/// Use of a store from which on the next piece of an object may not fit.
+const FULL_PERCENT: u64 = 95;
+
 impl World {
     pub(super) fn follow_advice(&mut self) {
         self.keep_abandoned_changes();
         if self.is_idle() && self.lacks_osds_for_code() {
             self.deed(&Deed::Code(None, false));
         }
+        if self.is_idle() && self.lacks_room_for_min_size() {
+            self.deed(&Deed::MinSize(1));
+        }
+    }
+
+    /// Whether an inactive group fits on no further OSD. A copy may share fewer blocks than its source.
+    fn lacks_room_for_min_size(&mut self) -> bool {
+        let Some(group) = self.led().find(|group| group.state.peered && group.state.backfill_toofull) else {
+            return false;
+        };
+        group.up.iter().filter(|osd| !group.acting.contains(osd)).all(|osd| {
+            let usage = self.osds.get_mut(osd).and_then(|node| node.disk.usage());
+            usage.is_some_and(|usage| usage.data.used_bytes * 100 >= usage.data.total_bytes * FULL_PERCENT)
+        })
     }
 
     /// After the loss of a disk, the last copy of an object may have a write that was rolled back. Only an operator may

@@ -130,6 +130,17 @@ fn undo(view: View<'_>) -> Option<String> {
     {
         steps.push(format!("give those that are destroyed ({destroyed}) new disks with `cairn osd create --id ID`, or mark them out"));
     }
+    let lacks_room =
+        |pg: &&PgProblem| pg.state.has(PgState::PEERED) && pg.state.has(PgState::BACKFILL_TOOFULL);
+    let waiting = view.digest.and_then(|digest| digest.problems.iter().find(lacks_room));
+    if let Some((pg, pool)) = waiting.and_then(|pg| Some((pg, map.pools.get(&pg.pg.pool)?))) {
+        steps.push(format!(
+            "add or enlarge disks, because no other OSD has room for them, or accept fewer copies while you delete \
+             data: `cairn pool set {} min_size {}`",
+            pool.name,
+            pg.acting.len().max(1)
+        ));
+    }
     let is_lacking = !steps.is_empty()
         || view.digest.is_some_and(|it| it.pgs_where(|state| state.has(PgState::PEERED)) > 0);
     for pool in map.pools.values().filter(|pool| is_lacking && pool.size > 1 && pool.min_size == pool.size) {
