@@ -12,7 +12,8 @@
 //! The memory is limited ([`RequestLimits`]). If an unconfirmed request is dropped and resent later, it is
 //! unknown whether it was carried out. [`RequestMemory::may_have_forgotten`] recognises such a request by its
 //! age. Ages are elapsed time: a [`RequestClock`] continues from the newest stored time and does not count
-//! while the process is down, so an age is never overstated.
+//! while the process is down, so an age is never overstated. While a later request of its session is kept, that
+//! one records the loss instead.
 //!
 //! Ceph's clients tell no age, and a forgotten request of theirs is carried out again, as in Ceph. Their requests form
 //! a ring of their own, which displaces no other request and casts no doubt on one.
@@ -219,7 +220,7 @@ impl RequestMemory {
                 changed.extend(self.shorten_session(&request, &mut gone));
             }
         }
-        let forgotten_ms = self.drop_oldest(clock_ms, limits, &mut gone);
+        let forgotten_ms = self.drop_oldest(clock_ms, limits, &mut gone, &mut changed);
         gone.retain(|version| !new.contains(version));
         let keep = new.union(&changed).filter_map(|version| self.kept.get(version)).cloned().collect();
         RequestsChange { keep, drop: gone, forgotten_ms }
@@ -240,7 +241,13 @@ impl RequestMemory {
         Some(last.version)
     }
 
-    fn drop_oldest(&mut self, clock_ms: u64, limits: &RequestLimits, gone: &mut Vec<Version>) -> Option<u64> {
+    fn drop_oldest(
+        &mut self,
+        clock_ms: u64,
+        limits: &RequestLimits,
+        gone: &mut Vec<Version>,
+        changed: &mut BTreeSet<Version>,
+    ) -> Option<u64> {
         let before = self.forgotten_ms;
         let (ring, others): (Vec<_>, Vec<_>) = self.kept.values().partition(|kept| kept.request.is_of_ceph());
         let excess = |all: &[&KeptRequest], max: usize| {
@@ -250,10 +257,21 @@ impl RequestMemory {
         };
         let (forgotten, left) = others.split_at(excess(&others, limits.total_max));
         let ring_max = (limits.total_max - left.len()).max(limits.total_max.div_ceil(RING_PART));
-        self.forgotten_ms = before.max(forgotten.iter().map(|kept| kept.kept_ms).max());
+        let dropped: Vec<_> = forgotten.iter().map(|kept| (kept.request, kept.kept_ms)).collect();
         let first = gone.len();
         gone.extend(forgotten.iter().chain(&ring[..excess(&ring, ring_max)]).map(|kept| kept.version));
         gone[first..].iter().for_each(|version| self.remove(*version));
+        for (request, kept_ms) in dropped {
+            // A later request of the same session can carry the doubt, which then spares all other sessions.
+            let later = self.of_session(&request).next_back().filter(|last| last.request.tid > request.tid);
+            match later.map(|last| last.version).and_then(|version| self.kept.get_mut(&version)) {
+                Some(last) => {
+                    last.answered_below = last.answered_below.max(request.tid + 1);
+                    changed.insert(last.version);
+                }
+                None => self.forgotten_ms = self.forgotten_ms.max(Some(kept_ms)),
+            }
+        }
         self.forgotten_ms.filter(|_| self.forgotten_ms != before)
     }
 
@@ -407,6 +425,20 @@ mod tests {
         assert!(memory.may_have_forgotten(&request(1, 1), 1, 5));
         assert!(!memory.may_have_forgotten(&request(1, 9), 1, 5));
         assert!(!memory.may_have_forgotten(&request(2, 3), 1, 5));
+    }
+
+    #[test]
+    fn a_session_that_overflows_the_memory_casts_no_doubt_on_others() {
+        let mut memory = RequestMemory::default();
+        let all: Vec<_> = (1..=3).flat_map(|client| (1..=3).map(move |tid| (client, tid, 1))).collect();
+        trim(&mut memory, &log(&all), 9, 0);
+        assert_eq!((memory.len(), memory.find(&request(1, 1)), memory.forgotten_ms()), (8, None, None));
+        assert!(memory.may_have_forgotten(&request(1, 1), 9, 5));
+        assert!(!memory.may_have_forgotten(&request(1, 4), 9, 5));
+        assert!(!memory.may_have_forgotten(&request(4, 1), 9, 5));
+        // With the session's last request, only its age is left.
+        trim(&mut memory, &log(&all), 0, 1_001);
+        assert!(memory.may_have_forgotten(&request(1, 1), 1_001, 1_001));
     }
 
     #[test]

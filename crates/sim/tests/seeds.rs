@@ -131,6 +131,7 @@ once_failed! {
     heavy_seeds_that_once_failed_hold: Heavy, [11, 33, 100, 162, 391, 487, 100_261, 1_736_192_727];
     ageing_seeds_that_once_failed_hold: Ageing, [7, 16, 22, 33, 38, 39, 94, 111];
     the_seed_of_an_inactive_pg_on_full_osds_holds: Ageing, [1_409_951_907];
+    the_seed_of_a_dead_session_with_many_requests_holds: Ageing, [1_411_951_801];
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
     coded_growth_seeds_that_once_failed_hold: Growth, [1_830_000_135, 1_830_000_137];
     partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];
