@@ -259,3 +259,17 @@ fn a_leader_on_one_of_two_machines_decides_only_after_a_probe_of_the_witness() {
         assert!(!net.paths.doubts_own_port(&net.cluster.state, "a", net.now), "nobody else has decided");
     }
 }
+
+#[test]
+fn failed_probes_of_an_earlier_fault_do_not_show_the_witness_to_be_off() {
+    let off = PathProbe::Failed(Unanswered);
+    let mut net = pair();
+    net.paths.probed_witness(off, net.now);
+    net.paths.probed_witness(off, net.now);
+    net.run(60, &[], None);
+    net.run(1, &[(0, 1)], Some(Unanswered));
+    for doubts in [true, false] {
+        net.paths.probed_witness(off, net.now);
+        assert_eq!(net.paths.doubts_own_port(&net.cluster.state, "a", net.now), doubts);
+    }
+}

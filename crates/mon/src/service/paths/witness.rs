@@ -19,6 +19,8 @@ pub(super) struct OwnPort {
     trusted_until: u64,
     /// Probes in a row that failed.
     failures: u8,
+    /// Until when a further probe continues that row. A later one belongs to another fault.
+    row_until: u64,
 }
 
 impl Paths {
@@ -35,7 +37,9 @@ impl Paths {
         let port = &mut self.own_port;
         let is_clean = matches!(probe, PathProbe::Lost(0 | 1) | PathProbe::Failed(PathFault::Refused));
         let has_failed = !is_clean && matches!(probe, PathProbe::Failed(_));
-        port.failures = if has_failed { port.failures.saturating_add(1) } else { 0 };
+        let before = if ms(now) < port.row_until { port.failures } else { 0 };
+        port.failures = if has_failed { before.saturating_add(1) } else { 0 };
+        port.row_until = ms(now) + DOUBT_MAX_MS;
         port.trusted_until = if is_clean || port.failures >= OFF_FAILURES { ms(now) + FRESH_MS } else { 0 };
         !is_clean && !has_failed
     }
