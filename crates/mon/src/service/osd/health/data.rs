@@ -135,8 +135,8 @@ fn undo(view: View<'_>) -> Option<String> {
     let waiting = view.digest.and_then(|digest| digest.problems.iter().find(lacks_room));
     if let Some((pg, pool)) = waiting.and_then(|pg| Some((pg, map.pools.get(&pg.pg.pool)?))) {
         steps.push(format!(
-            "add or enlarge disks, because no other OSD has room for them, or accept fewer copies while you delete \
-             data: `cairn pool set {} min_size {}`",
+            "add or enlarge disks, because the OSDs that should hold them have no room, or delete data after \
+             `cairn pool set {} min_size {}` and then raise it again (until then, one more failed disk can lose data)",
             pool.name,
             pg.acting.len().max(1)
         ));
