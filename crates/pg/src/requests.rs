@@ -226,19 +226,23 @@ impl RequestMemory {
         RequestsChange { keep, drop: gone, forgotten_ms }
     }
 
-    /// Drops the first request of a session that has too many, and records that in its newest one. So only
-    /// this session gets the answer that a request may have been forgotten.
+    /// Drops the first request of a session that has too many. Returns the version that records the loss.
     fn shorten_session(&mut self, of: &RequestId, gone: &mut Vec<Version>) -> Option<Version> {
-        let (first, last) = {
-            let mut session = self.of_session(of);
-            (session.next()?, session.next_back()?)
-        };
-        let (first, last, below) = (first.version, last.version, first.request.tid + 1);
-        self.remove(first);
-        gone.push(first);
-        let last = self.kept.get_mut(&last)?;
-        last.answered_below = last.answered_below.max(below);
-        Some(last.version)
+        let (version, request) = self.of_session(of).next().map(|first| (first.version, first.request))?;
+        let recorded = self.record_loss(&request)?;
+        self.remove(version);
+        gone.push(version);
+        Some(recorded)
+    }
+
+    /// Records a dropped request in the newest one of its session, if that is later, and returns its version. So
+    /// only this session gets the answer that a request may have been forgotten.
+    fn record_loss(&mut self, dropped: &RequestId) -> Option<Version> {
+        let version =
+            self.of_session(dropped).next_back().filter(|last| last.request.tid > dropped.tid)?.version;
+        let last = self.kept.get_mut(&version)?;
+        last.answered_below = last.answered_below.max(dropped.tid + 1);
+        Some(version)
     }
 
     fn drop_oldest(
@@ -262,13 +266,8 @@ impl RequestMemory {
         gone.extend(forgotten.iter().chain(&ring[..excess(&ring, ring_max)]).map(|kept| kept.version));
         gone[first..].iter().for_each(|version| self.remove(*version));
         for (request, kept_ms) in dropped {
-            // A later request of the same session can carry the doubt, which then spares all other sessions.
-            let later = self.of_session(&request).next_back().filter(|last| last.request.tid > request.tid);
-            match later.map(|last| last.version).and_then(|version| self.kept.get_mut(&version)) {
-                Some(last) => {
-                    last.answered_below = last.answered_below.max(request.tid + 1);
-                    changed.insert(last.version);
-                }
+            match self.record_loss(&request) {
+                Some(version) => _ = changed.insert(version),
                 None => self.forgotten_ms = self.forgotten_ms.max(Some(kept_ms)),
             }
         }
