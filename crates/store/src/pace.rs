@@ -3,7 +3,7 @@
 //! At full speed a checkpoint has a processor and the disk for a tenth of a second or more, on all copies at the same
 //! time. While nothing waits for it, it therefore works in short turns.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -19,6 +19,7 @@ pub const TURN_BLOCKS: usize = 16;
 #[derive(Debug, Default)]
 pub struct Pace {
     is_on: AtomicBool,
+    steps: AtomicU64,
     turn_began: Mutex<Option<Instant>>,
 }
 
@@ -31,8 +32,14 @@ impl Pace {
         self.is_on.load(Relaxed)
     }
 
+    /// Number of calls of [`Self::rest`]: the work of all commits so far.
+    pub(crate) fn steps(&self) -> u64 {
+        self.steps.load(Relaxed)
+    }
+
     /// Sleeps if the turn is over. Call it between small pieces of work, without a lock that readers need.
     pub fn rest(&self) {
+        self.steps.fetch_add(1, Relaxed);
         if !self.is_on() {
             return;
         }

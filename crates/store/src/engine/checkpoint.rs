@@ -1,6 +1,7 @@
 //! Checkpoints bring the index up to date with the log, so that log space and freed blocks can be reused.
 //! Writers continue meanwhile.
 
+use super::throttle::Throttle;
 use super::{Engine, Purpose};
 use crate::canary::Canary;
 use crate::device::{Device, Io};
@@ -24,6 +25,7 @@ pub struct Checkpointing {
     pub turn_blocks: Option<usize>,
     /// The last transaction that [`Engine::checkpoint_if_quiet`] has seen, and how many calls have seen it again.
     quiet: (u64, u64),
+    throttle: Throttle,
 }
 
 #[derive(Debug, Default)]
@@ -96,11 +98,17 @@ impl<D: Device> Engine<D> {
 
     /// Whether the running checkpoint needs [`Self::begin_turn`] to go on.
     pub(crate) fn wants_turns(&self) -> bool {
-        matches!(self.checkpointing.step, Step::InPlace { .. }) && self.is_paced()
+        (matches!(self.checkpointing.step, Step::InPlace { .. }) && self.is_paced()) || self.is_throttled()
+    }
+
+    /// Whether transactions wait for the commit of the index to advance.
+    pub(super) fn is_throttled(&self) -> bool {
+        self.checkpointing.throttle.holds(self.log.usage().0 + self.staged_bytes) && !self.queue.is_empty()
     }
 
     pub(crate) fn begin_turn(&mut self) {
         self.checkpointing.turn_blocks = Some(TURN_BLOCKS);
+        self.checkpointing.throttle.advance(self.state.index().pace.steps());
     }
 
     /// Whether a checkpoint has time: nobody has requested it, and transactions are far from waiting for memory or
@@ -109,6 +117,7 @@ impl<D: Device> Engine<D> {
         let Checkpointing { wanted, was_wanted, turn_blocks, .. } = self.checkpointing;
         let (used, len) = self.log.usage();
         let is_behind = self.starved
+            || self.is_throttled()
             || self.is_writing_back
             || used > len / 4 * 3
             || self.log.replay_bytes() > REPLAY_BYTES_MAX / 4 * 3
@@ -121,7 +130,7 @@ impl<D: Device> Engine<D> {
         self.checkpointing.wanted
             || self.starved
             || self.log.replay_bytes() * CHECKPOINT_LOG_SHARE > len.min(REPLAY_BYTES_MAX)
-|| (used * CHECKPOINT_LOG_SHARE > len && used > self.pinned_bytes() + len / 4)
+            || (used * CHECKPOINT_LOG_SHARE > len && used > self.pinned_bytes() + len / 4)
             || self.state.dirty_entries() > CHECKPOINT_ENTRIES
             // Make freed blocks available before they are needed.
             || self.state.freed_blocks() > self.state.alloc.free_blocks() / 4 + 256
@@ -138,6 +147,7 @@ impl<D: Device> Engine<D> {
             Step::None if self.is_checkpoint_due() => {
                 self.checkpointing.was_wanted = std::mem::take(&mut self.checkpointing.wanted);
                 let cut = self.last_seq;
+                self.checkpointing.throttle.entries = self.state.dirty_entries() as u64;
                 let (batch, freed) = self.state.take_batch(cut + 1, 0);
                 self.state.pending.begin_checkpoint(cut);
                 self.checkpointing.oldest_evicted =
@@ -196,11 +206,19 @@ impl<D: Device> Engine<D> {
 
     fn commit_index(&mut self, cut: u64, mut batch: Batch, freed: Vec<Freed>) -> Step {
         batch.checkpoint.log_position = self.log.position_after(cut);
+        if self.checkpointing.turn_blocks.is_some() {
+            let (used, len) = self.log.usage();
+            let longest = self.log.record_bytes(self.body_bytes_max());
+            let room = (len - used).saturating_sub(longest);
+            let room = room.min(REPLAY_BYTES_MAX.saturating_sub(self.log.replay_bytes()));
+            self.checkpointing.throttle.begin(self.state.index().pace.steps(), used, room);
+        }
         self.runner.start(self.state.index(), batch);
         Step::Committing { cut, freed }
     }
 
     fn committed(&mut self, cut: u64, freed: Vec<Freed>, index_bytes: u64) -> Result<(), StoreError> {
+        self.checkpointing.throttle.end(self.state.index().pace.steps());
         self.state.committed(index_bytes)?;
         self.state.pending.end_checkpoint();
         self.log.trim(cut);

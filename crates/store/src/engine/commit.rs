@@ -166,7 +166,8 @@ impl<D: Device> Engine<D> {
         while !self.queue.is_empty() && !self.starved && self.failure.is_none() {
             let is_full = self.staged_bytes >= 2 * RECORD_BYTES_MAX as u64
                 || self.arriving_bytes >= ARRIVING_BYTES_MAX
-                || self.state.pending.bytes() >= self.dirty_bounds().1;
+                || self.state.pending.bytes() >= self.dirty_bounds().1
+                || self.is_throttled();
             if is_full {
                 return;
             }

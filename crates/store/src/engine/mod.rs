@@ -39,6 +39,7 @@ mod scrub;
 #[cfg(test)]
 mod split_tests;
 mod sums;
+mod throttle;
 mod torn;
 mod writeback;
 
