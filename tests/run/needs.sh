@@ -56,6 +56,7 @@ programs_of() {
     ceph) echo crushtool:ceph-base osdmaptool:ceph-base ;;
     fio) echo fio:fio ;;
     valgrind) echo valgrind:valgrind ;;
+    libfuzzer) echo c++:g++ ;;
     nbd) echo nbdinfo:libnbd-bin nbdcopy:libnbd-bin ;;
     qemu-utils) echo qemu-img:qemu-utils qemu-io:qemu-utils ;;
     archives) echo qemu-img:qemu-utils xz:xz-utils zip:zip zstd:zstd ;;
