@@ -355,17 +355,18 @@ fn a_late_copy_of_a_refused_call_is_refused_whatever_has_changed_since() {
     solo.ok(pool("vms", 8));
     let once = Some(Once { id: RequestId { client: 7, incarnation: 0, tid: 1 }, born: 0 });
     let call = Call::Change { once, request: pool("vms", 8) };
-    let copy = || PeerMessage::Call { incarnation: 5, tag: CallTag(1), call: call.clone() };
-    let told = |solo: &mut Solo| {
-        let event = Event::Peer { from: MonId(9), message: copy() };
-        solo.effects(event).into_iter().any(|effect| {
-            matches!(&effect, Effect::Send(MonId(9), PeerMessage::Answer { answer: Answer::Refused { code, .. }, .. })
-                if *code == ErrorCode::EXIST)
-        })
-    };
-    assert!(told(&mut solo), "the pool exists");
+    let first = solo.call(call.clone());
+    let first = solo.answers.remove(&first).expect("an answer");
+    assert!(matches!(first, Answer::Refused { code: ErrorCode::EXIST, .. }), "{first:?}");
     solo.ok(Request::Pool(PoolCommand::Remove { name: "vms".to_owned(), confirm: "vms".to_owned() }));
-    assert!(told(&mut solo));
+    // The second of these is a copy of the first.
+    for _ in 0..2 {
+        let message = PeerMessage::Call { incarnation: 5, tag: CallTag(1), call: call.clone() };
+        let effects = solo.effects(Event::Peer { from: MonId(9), message });
+        assert!(effects.iter().any(|effect| {
+            matches!(effect, Effect::Send(MonId(9), PeerMessage::Answer { answer, .. }) if *answer == first)
+        }));
+    }
     assert!(solo.monitor.state().expect("a state").osd_map().pools.is_empty());
 }
 

@@ -6,6 +6,8 @@
 mod hostile;
 #[path = "simulation/levels.rs"]
 mod levels;
+#[path = "simulation/rejections.rs"]
+mod rejections;
 #[path = "simulation/slow.rs"]
 mod slow;
 

@@ -129,6 +129,7 @@ macro_rules! once_failed {
 once_failed! {
     light_seeds_that_once_failed_hold: Light, [920_006_133, 1_900_005_191];
     heavy_seeds_that_once_failed_hold: Heavy, [11, 33, 100, 162, 391, 487, 100_261, 1_736_192_727];
+    the_seed_of_a_late_copy_of_a_rejected_request_holds: Heavy, [1_746_192_948];
     ageing_seeds_that_once_failed_hold: Ageing, [7, 16, 22, 33, 38, 39, 94, 111];
     the_seed_of_an_inactive_pg_on_full_osds_holds: Ageing, [1_409_951_907];
     the_seed_of_a_dead_session_with_many_requests_holds: Ageing, [1_411_951_801];

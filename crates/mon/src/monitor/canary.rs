@@ -25,3 +25,10 @@ pub enum PlacementCanary {
     /// Gives them no holders of shards.
     HoldersNotInherited,
 }
+
+/// A deliberate bug of the leader about calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CallCanary {
+    /// Leaves rejections out of the state, so that the next leader does not know them.
+    RejectionNotStored,
+}

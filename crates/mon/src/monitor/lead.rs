@@ -4,11 +4,12 @@
 //! Only one entry is in progress at a time. Requests that arrive meanwhile wait and share the next entry, so
 //! a burst costs two round trips instead of one per request. A request is checked once the lease covers its
 //! arrival, against everything decided so far. A rejection, or the answer that nothing needs to change, is
-//! therefore as reliable as a read.
+//! therefore as reliable as a read. The rejection of a request that counts once is also final: it waits for an entry.
 
 use super::format::encode_entry_from;
 use super::inbox::{Inbox, Input};
-use super::{Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
+use super::recent::Recent;
+use super::{CallCanary, Effect, Entry, LevelCanary, Monitor, Now, Origin, fresh, level_of_payload};
 use crate::service::nodes::Unreachable;
 use crate::service::sessions::Sessions;
 use crate::service::timing::REPORT_LIFETIME_MS;
@@ -25,6 +26,7 @@ use cairn_paxos::{
     Change, Event as LogEvent, Outcome, Payload, ProposalId, Request as LogRequest, Slot, Steady,
 };
 use cairn_types::{AuthEntity, EntityKind, EntityName, HostName, Level, MonId, MonStep, Rights, SessionId};
+use cairn_wire::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -38,9 +40,6 @@ pub const MAX_CALLS_PER_ENTRY: usize = 256;
 /// cluster as a whole are spread over several log entries, so that messages and timers are handled in
 /// between.
 const DRAFT_WORK_MAX: usize = 1 << 20;
-
-/// Recent rejections the leader keeps to answer late copies of the same calls.
-const MAX_REJECTED: usize = 1024;
 
 /// Time for which a monitor counts as running after it asked for new entries. It asks several times within
 /// it.
@@ -70,6 +69,8 @@ struct Flight {
     /// Rejections to send once the entry is decided, because they were checked against a state that includes
     /// it.
     refused: Vec<(Origin, Answer)>,
+    /// The new ones among them that have an id.
+    refused_ids: Vec<(RequestId, Refusal)>,
 }
 
 /// State of a leading monitor. It is dropped when leadership ends; the origins send their calls to the next
@@ -93,8 +94,10 @@ pub(super) struct Lead {
     own: BTreeSet<LeaderCommand>,
     flight: Option<Flight>,
     /// Recently rejected calls with their answers. A late copy of such a call must not take effect.
-    rejected: BTreeMap<Origin, Answer>,
-    rejected_order: VecDeque<Origin>,
+    rejected: Recent<Origin, Answer>,
+    /// The same for copies that come through other monitors, if the state lacks the rejection: below level 3, or
+    /// if the entry could not be encoded.
+    rejected_ids: Recent<RequestId, Refusal>,
     /// Number of calls to combine in the next entry. Reduced after an entry was too large.
     batch: usize,
     change: Option<ProposalId>,
@@ -122,8 +125,8 @@ impl Lead {
             known: BTreeSet::new(),
             own: BTreeSet::new(),
             flight: None,
-            rejected: BTreeMap::new(),
-            rejected_order: VecDeque::new(),
+            rejected: Recent::new(),
+            rejected_ids: Recent::new(),
             batch: MAX_CALLS_PER_ENTRY,
             change: None,
             learner: None,
@@ -253,11 +256,6 @@ impl Lead {
     fn remember_refusals(&mut self, refused: &[(Origin, Answer)]) {
         for (origin, answer) in refused {
             self.rejected.insert(*origin, answer.clone());
-            self.rejected_order.push_back(*origin);
-        }
-        let excess = self.rejected_order.len().saturating_sub(MAX_REJECTED);
-        for origin in self.rejected_order.drain(..excess) {
-            self.rejected.remove(&origin);
         }
     }
 
@@ -356,6 +354,10 @@ impl Lead {
             Ok(()) => {
                 flight.items.iter().for_each(|item| self.forget(item));
                 self.remember_refusals(&flight.refused);
+                flight
+                    .refused_ids
+                    .into_iter()
+                    .for_each(|(id, refusal)| self.rejected_ids.insert(id, refusal));
                 flight.refused
             }
             Err(ApplyError::Stale { .. }) => {
@@ -546,6 +548,7 @@ impl Monitor {
             return;
         }
         let canary = self.level_canary();
+        let stores_rejections = self.call_canary() != Some(CallCanary::RejectionNotStored);
         let is_raised = lead.queue.iter().take(lead.batch).any(|item| raises(state, &item.request).is_some());
         let fences = lead.queue.iter().take(lead.batch).any(|item| fences_silent(&item.request).is_some());
         let versions =
@@ -556,11 +559,15 @@ impl Monitor {
         #[cfg(feature = "canary")]
         draft.set_canary(self.placement_canary);
         let mut voting = voting(state, self.node.responsive());
-        let (mut answers, mut refused) = (Vec::new(), Vec::new());
+        let (mut answers, mut refused, mut refused_ids) = (Vec::new(), Vec::new(), Vec::new());
         let mut needs_entry = false;
         while items.len() < lead.batch && draft.work() < DRAFT_WORK_MAX {
             let Some(item) = lead.queue.pop_front() else { break };
-            let result = keep_quorum(state, &voting, &item.request).and_then(|lost| {
+            let mut run = |draft: &mut Draft<'_>| {
+                if let Some(refusal) = item.once.and_then(|once| lead.rejected_ids.get(&once.id)) {
+                    return Err(refusal.clone());
+                }
+                let lost = keep_quorum(state, &voting, &item.request)?;
                 if let Some((versions, level)) = versions.as_ref().zip(raises(state, &item.request)) {
                     may_raise(versions, level)?;
                 }
@@ -578,9 +585,19 @@ impl Monitor {
                 }?;
                 voting.retain(|mon| Some(*mon) != lost);
                 Ok(reply)
-            });
-            // An earlier leader may have accepted the same request when more monitors ran, and its entry may be on
-            // the way. So this answer counts only with an entry of its own.
+            };
+            let recalled = item.once.and_then(|once| draft.recall(once));
+            let is_new = recalled.is_none();
+            let result = recalled.unwrap_or_else(|| run(&mut draft));
+            // An earlier leader may have accepted the same request, and its entry may be on the way. So these answers
+            // count only with an entry of their own.
+            if let (Some(once), Err(refusal)) = (item.once.filter(|_| is_new), &result) {
+                needs_entry = true;
+                refused_ids.push((once.id, refusal.clone()));
+                if stores_rejections {
+                    draft.reject(once.id, refusal);
+                }
+            }
             needs_entry |= matches!(result, Err(Refusal::LosesQuorum { .. }));
             needs_entry |= result.is_err() && raises(state, &item.request).is_some();
             match (item.origin, result) {
@@ -611,7 +628,8 @@ impl Monitor {
                 let (id, born) =
                     (ProposalId { session: self.incarnation, seq: self.next_proposal }, self.node.decided());
                 self.next_proposal += 1;
-                lead.flight = Some(Flight { id, born, payload: payload.clone(), items, refused });
+                lead.flight =
+                    Some(Flight { id, born, payload: payload.clone(), items, refused, refused_ids });
                 self.tell_log(LogEvent::Propose { id, born, request: LogRequest::App(payload) });
             }
             Err(refusal) => self.shrink(items, &refusal, out),
@@ -629,6 +647,9 @@ impl Monitor {
         }
         lead.batch = MAX_CALLS_PER_ENTRY;
         items.iter().for_each(|item| lead.forget(item));
+        for once in items.iter().filter_map(|item| item.once) {
+            lead.rejected_ids.insert(once.id, refusal.clone());
+        }
         for origin in items.into_iter().filter_map(|item| item.origin) {
             self.deliver(origin, refusal.answer(), out);
         }

@@ -30,12 +30,13 @@ mod moved;
 mod paths;
 mod publish;
 mod query;
+mod recent;
 
 pub use cairn_core::Now;
 use cairn_core::{Core, Steady};
 use cairn_mon_api::{Answer, DaemonNews};
 pub use calls::{CALL_TIMEOUT_MS, MAX_CALLS};
-pub use canary::{LevelCanary, PlacementCanary};
+pub use canary::{CallCanary, LevelCanary, PlacementCanary};
 pub use event::{
     Checkpoint, Effect, Event, Fault, Notice, PeerMessage, ProbeTarget, Save, Subscriber, Subscription,
     WriteBatch,
@@ -185,6 +186,8 @@ pub struct Monitor {
     canary: Option<LevelCanary>,
     #[cfg(feature = "canary")]
     placement_canary: Option<PlacementCanary>,
+    #[cfg(feature = "canary")]
+    call_canary: Option<CallCanary>,
     /// The mgr statistics and their arrival time, in milliseconds of this monitor's monotonic time.
     digest: Option<(Digest, u64)>,
     /// Slot of the newest checkpoint, which may still be in the process of being written.
@@ -294,6 +297,8 @@ impl Monitor {
             canary: None,
             #[cfg(feature = "canary")]
             placement_canary: None,
+            #[cfg(feature = "canary")]
+            call_canary: None,
             digest: None,
             checkpointed: applied,
             saving: false,
@@ -589,6 +594,19 @@ impl Monitor {
     #[cfg(feature = "canary")]
     pub fn set_placement_canary(&mut self, canary: Option<PlacementCanary>) {
         self.placement_canary = canary;
+    }
+
+    /// Switches a deliberate bug about calls on or off.
+    #[cfg(feature = "canary")]
+    pub fn set_call_canary(&mut self, canary: Option<CallCanary>) {
+        self.call_canary = canary;
+    }
+
+    fn call_canary(&self) -> Option<CallCanary> {
+        #[cfg(feature = "canary")]
+        return self.call_canary;
+        #[cfg(not(feature = "canary"))]
+        None
     }
 
     fn level_canary(&self) -> Option<LevelCanary> {

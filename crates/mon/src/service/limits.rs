@@ -23,6 +23,8 @@ pub const CONFIG_VALUE_LEN_MAX: usize = 1 << 10;
 /// Completed requests whose replies are stored. At a thousand commands per minute they cover a quarter of an
 /// hour.
 pub const MAX_REMEMBERED: usize = 1 << 14;
+/// Stored bytes of the message of a rejected request.
+pub const REJECTION_LEN_MAX: usize = 400;
 /// Settings in a cluster.
 pub const MAX_SETTINGS: usize = 1 << 14;
 /// Entities that may connect. Every OSD map has the list.

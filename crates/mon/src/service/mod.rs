@@ -66,7 +66,7 @@ pub mod watch;
 pub use draft::Draft;
 pub use rebuild::{Heir, RebuildError, Remains};
 pub use refusal::Refusal;
-pub use remembered::Remembered;
+pub use remembered::{Rejection, Remembered};
 pub use services::{Change, Service, Services};
 pub use state::{ClusterState, Genesis};
 pub use transaction::{ApplyError, Transaction};

@@ -128,7 +128,7 @@ impl ClusterState {
     /// depend on its clock. A transaction based on another version of the state is rejected, and the leader
     /// tries again.
     pub fn apply(&mut self, transaction: &Transaction) -> Result<(), ApplyError> {
-        let Transaction { version, changes, last_client, remember, .. } = transaction;
+        let Transaction { version, changes, last_client, remember, rejected, .. } = transaction;
         if *version != self.version + 1 {
             return Err(ApplyError::Stale { made_for: *version, have: self.version });
         }
@@ -140,6 +140,9 @@ impl ClusterState {
         self.last_client = last_client.unwrap_or(self.last_client);
         for (id, reply) in remember {
             self.remembered.push(*version, *id, reply.clone());
+        }
+        for (id, rejection) in rejected {
+            self.remembered.push_rejection(*version, *id, rejection.clone());
         }
         Ok(())
     }

@@ -22,12 +22,18 @@ pub struct Transaction {
     pub last_client: Option<u64>,
     /// Requests that must not be carried out again, with their replies.
     pub remember: Vec<(RequestId, Reply)>,
+    /// Requests that must never be carried out.
+    #[serde(default, with = "cairn_types::Since::<3>")]
+    pub rejected: Vec<(RequestId, super::Rejection)>,
 }
 
 impl Transaction {
     /// Checks whether the transaction changes nothing but the version.
     pub fn is_empty(&self) -> bool {
-        self.changes.is_empty() && self.last_client.is_none() && self.remember.is_empty()
+        self.changes.is_empty()
+            && self.last_client.is_none()
+            && self.remember.is_empty()
+            && self.rejected.is_empty()
     }
 
     /// The cluster's level after the transaction, if it changes the levels.
