@@ -135,6 +135,7 @@ once_failed! {
     the_seed_of_a_dead_session_with_many_requests_holds: Ageing, [1_411_951_801];
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
     coded_growth_seeds_that_once_failed_hold: Growth, [1_830_000_135, 1_830_000_137];
+    the_seed_of_a_write_that_a_store_still_lacks_holds: Growth, [1_750_195_681];
     partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];
     seeds_of_lossy_leaders_that_once_failed_hold: Partial, [1_546_744_306, 1_546_745_304, 1_810_002_411];
     seeds_of_late_witnesses_that_once_failed_hold: Partial, [1_810_003_642, 1_810_004_732];

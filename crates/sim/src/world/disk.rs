@@ -338,6 +338,11 @@ impl Disk {
         }
     }
 
+    /// Whether a transaction of the group is not yet durable.
+    pub fn is_writing(&self, pgid: PgId) -> bool {
+        self.jobs.values().any(|purpose| matches!(purpose, Purpose::Group(group, _) if *group == pgid))
+    }
+
     fn is_busy(&self) -> bool {
         let works = |engine: &Engine<SimDevice>| engine.unfinished() > 0 || engine.is_busy();
         !self.waiting.is_empty() || self.engine.as_ref().is_some_and(works)

@@ -93,8 +93,8 @@ impl World {
         self.untrimmed().map(|(pgid, osd)| format!("{pgid} on {osd} may have objects of removed snapshots"))
     }
 
-    /// Names a replica that still waits for a write. No client waits for it if its sender was killed. A replica that
-    /// stays behind is left to the last judgement.
+    /// Names a replica whose store still lacks a write. No client waits for it if its sender was killed, or is an OSD.
+    /// A replica that stays behind is left to the last judgement.
     fn write_in_flight(&self) -> Option<String> {
         if self.now().since(Instant(self.shape.busy_ms * 1_000)) > Duration::from_millis(SETTLE_MS / 10) {
             return None;
@@ -105,7 +105,8 @@ impl World {
         };
         self.led().find_map(|PgStats { pgid, acting, .. }| {
             let newest = head(acting.first()?, pgid);
-            let behind = acting.iter().find(|osd| head(osd, pgid) < newest)?;
+            let is_writing = |osd| self.osds.get(osd).is_some_and(|node| node.disk.is_writing(pgid));
+            let behind = acting.iter().find(|osd| head(osd, pgid) < newest || is_writing(*osd))?;
             Some(format!("a write of {pgid} has not reached {behind}"))
         })
     }
