@@ -21,6 +21,9 @@ use cairn_types::{EntityAddr, Epoch, MonMap, OsdId, OsdUuid, SnapId, Weight};
 use cairn_wire::RequestId;
 use std::collections::BTreeSet;
 
+const STORM: Weather =
+    Weather { loss_permille: 60, dup_permille: 60, slow_permille: 100, slow_us: 400 * MS, flush_us: 8 * MS };
+
 fn env(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} is a number")))
 }
@@ -58,13 +61,7 @@ fn storm(seed: u64, count: u16, habit: Habit) -> World {
     for n in 0..CLIENTS as usize {
         world.wake_client(n, 1);
     }
-    world.weather = Weather {
-        loss_permille: 60,
-        dup_permille: 60,
-        slow_permille: 100,
-        slow_us: 400 * MS,
-        flush_us: 8 * MS,
-    };
+    world.weather = STORM;
     for _ in 0..25 {
         let id = MonId(world.rng.below(count.into()) as u32);
         match world.rng.below(6) {

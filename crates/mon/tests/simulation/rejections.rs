@@ -1,7 +1,7 @@
 //! A request that was rejected never takes effect, however late a copy of it arrives.
 
-use super::{calm_by, finish, once, seeds};
-use crate::harness::{MS, Weather, World};
+use super::{STORM, calm_by, finish, once, seeds};
+use crate::harness::{Weather, World};
 use cairn_mon::monitor::CallCanary;
 use cairn_mon_api::{Answer, Call, PoolCommand, Request};
 use cairn_paxos::MonId;
@@ -45,13 +45,7 @@ fn start_all(world: &mut World, canary: Option<CallCanary>) {
 fn rejected_and_done(seed: u64, canary: Option<CallCanary>) -> (usize, usize) {
     let mut world = calm_by(seed, 3);
     start_all(&mut world, canary);
-    world.weather = Weather {
-        loss_permille: 60,
-        dup_permille: 60,
-        slow_permille: 100,
-        slow_us: 400 * MS,
-        flush_us: 8 * MS,
-    };
+    world.weather = STORM;
     let mut calls = Vec::new();
     for pool in 0..POOLS {
         let created_at = world.rng.below(3);
