@@ -82,6 +82,9 @@ fn three_disks_that_rot_in_different_places_serve_an_image_and_are_repaired() {
 
     assert!(rot(&cluster, 10) >= 3 * (BLOCKS / 100));
     compare();
+    // A repair moves blocks, and the status may be older than its start. A scrub waits for each PG itself.
+    cluster.ok(&["osd", "scrub", "osd.0"]);
+    assert_eq!(cluster.json(&["osd", "scrub", "osd.0"])["damaged"], 0);
     cluster.wait_until_clean(SOON);
 
     assert!(rot(&cluster, 20) >= 3 * (BLOCKS / 100));
