@@ -4,6 +4,10 @@ use super::{Cluster, tools};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 
+/// librados logs this if it exits during a handshake, as with the mgr, for which no command waits.
+/// `MonClient::shutdown` drops the handler before the messenger stops; no answer of a server does.
+const EXIT_RACE: &str = "monclient: get_auth_request but no auth handler is set up";
+
 /// A cluster with one monitor and three OSDs that speaks the Ceph protocol.
 pub fn cluster() -> Cluster {
     let cluster = Cluster::new();
@@ -67,11 +71,8 @@ impl CephClient {
     pub fn ok(&self, line: &str) -> String {
         let output = self.run(line);
         let [printed, said] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
-        assert!(
-            output.status.success() && !said.contains(" -1 "),
-            "{line}: {}\n{printed}{said}",
-            output.status
-        );
+        let has_error = said.lines().any(|logged| logged.contains(" -1 ") && !logged.ends_with(EXIT_RACE));
+        assert!(output.status.success() && !has_error, "{line}: {}\n{printed}{said}", output.status);
         printed.into_owned()
     }
 
