@@ -133,6 +133,7 @@ once_failed! {
     ageing_seeds_that_once_failed_hold: Ageing, [7, 16, 22, 33, 38, 39, 94, 111];
     the_seed_of_an_inactive_pg_on_full_osds_holds: Ageing, [1_409_951_907];
     the_seed_of_a_dead_session_with_many_requests_holds: Ageing, [1_411_951_801];
+    the_seed_of_an_inactive_pg_with_a_hoarded_index_holds: Ageing, [1_659_218_421];
     growth_seeds_that_once_failed_hold: Growth, [142, 926, 7_401_170, 7_402_388, 7_402_863, 7_403_132];
     coded_growth_seeds_that_once_failed_hold: Growth, [1_830_000_135, 1_830_000_137];
     the_seed_of_a_write_that_a_store_still_lacks_holds: Growth, [1_750_195_681];

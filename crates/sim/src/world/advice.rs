@@ -5,6 +5,7 @@ use super::operator::POOL;
 use crate::plan::Deed;
 use cairn_balance::shards::has_room_without;
 use cairn_crush::layout::Layout;
+use cairn_osd::core::Usage;
 use cairn_pg::Pg;
 
 /// Use of a store from which on the next piece of an object may not fit.
@@ -26,9 +27,15 @@ impl World {
         let Some(group) = self.led().find(|group| group.state.peered && group.state.backfill_toofull) else {
             return false;
         };
+        let mut usage_of = |osd| self.osds.get_mut(osd).and_then(|node| node.disk.usage());
+        let source = group.acting.first().and_then(&mut usage_of);
+        let entries = source.map_or(0, |usage| usage.index.used_bytes);
         group.up.iter().filter(|osd| !group.acting.contains(osd)).all(|osd| {
-            let usage = self.osds.get_mut(osd).and_then(|node| node.disk.usage());
-            usage.is_some_and(|usage| usage.data.used_bytes * 100 >= usage.data.total_bytes * FULL_PERCENT)
+            usage_of(osd).is_some_and(|Usage { data, index, .. }| {
+                // Changes marked FULL_TRY can fill the last sixth of the reserve, which recovery leaves free.
+                data.used_bytes * 100 >= data.total_bytes * FULL_PERCENT
+                    || entries > index.total_bytes - index.reserve_bytes / 6
+            })
         })
     }
 
