@@ -56,6 +56,19 @@ impl Solo {
         solo
     }
 
+    fn restart(&mut self, listen: Option<cairn_types::SocketAddrs>) {
+        let setup = Setup {
+            id: MonId(0),
+            incarnation: 2,
+            timing: Timing::default(),
+            log: self.disk.clone(),
+            checkpoint: self.checkpoint.clone(),
+            mon_map: self.monitor.mon_map().clone(),
+            listen,
+        };
+        self.monitor = Monitor::start(setup, Solo::clock(self.now_ms)).expect("it starts again");
+    }
+
     fn clock(ms: u64) -> Now {
         Now { wall: Timestamp(1_000_000 + ms), steady: Steady(ms * 1_000) }
     }
@@ -240,16 +253,7 @@ fn only_an_address_that_others_can_reach_enters_the_monitor_map() {
     for (listen, enters) in [("0.0.0.0:3300", false), ("10.0.0.9:0", false), ("10.0.0.9:3300", true)] {
         let mut solo = Solo::new();
         let before = solo.monitor.mon_map().clone();
-        let setup = Setup {
-            id: MonId(0),
-            incarnation: 2,
-            timing: Timing::default(),
-            log: solo.disk.clone(),
-            checkpoint: solo.checkpoint.clone(),
-            mon_map: before.clone(),
-            listen: Some(listen.parse().expect("an address")),
-        };
-        solo.monitor = Monitor::start(setup, Solo::clock(solo.now_ms)).expect("it starts again");
+        solo.restart(Some(listen.parse().expect("an address")));
         solo.wait(20_000);
         assert_eq!(*solo.monitor.mon_map() != before, enters, "{listen}");
     }
@@ -296,8 +300,8 @@ fn a_monitor_without_a_state_forwards_nothing() {
     assert_eq!(solo.monitor.backlog(), 0);
 }
 
-#[test]
-fn a_batch_that_is_too_large_for_the_log_is_split() {
+/// A monitor with three OSDs and three pools of 65,536 PGs.
+fn with_large_pools() -> Solo {
     let mut solo = Solo::new();
     // Without OSDs there is no limit on placement groups per OSD.
     solo.ok(pool("p", 1 << 16));
@@ -321,16 +325,48 @@ fn a_batch_that_is_too_large_for_the_log_is_split() {
             ready: Readiness::default(),
         }));
     }
+    solo
+}
+
+/// The `n`th of 48 requests that give the large pools temporary acting sets.
+fn temporary_sets(n: u32) -> Request {
+    let pgs = (0..4096).map(|at| PgId { pool: PoolId(i64::from(n % 3) + 1), seed: (n / 3) * 4096 + at });
+    let sets = pgs.map(|pg| (pg, vec![OsdId(2), OsdId(1), OsdId(0)])).collect();
+    Request::Pg(PgCommand::Temp { from: OsdId(0), sets })
+}
+
+#[test]
+fn the_next_leader_knows_that_a_change_was_too_large() {
+    let mut solo = with_large_pools();
+    (0..24).for_each(|n| drop(solo.ok(temporary_sets(n))));
+    let born = solo.monitor.state().expect("a state").version();
+    let once = Some(Once { id: RequestId { client: 7, incarnation: 0, tid: 1 }, born });
+    // It removes all sets.
+    let request = Request::Osd(OsdCommand::Down { osds: [0, 1, 2].map(OsdId).into() });
+    let answer = |solo: &mut Solo| {
+        let tag = solo.call(Call::Change { once, request: request.clone() });
+        solo.wait(200);
+        solo.answers.remove(&tag).expect("an answer")
+    };
+    let first = answer(&mut solo);
+    assert!(matches!(first, Answer::Refused { code: ErrorCode::OVERFLOW, .. }), "{first:?}");
+    solo.ok(Request::Pool(PoolCommand::Remove { name: "p".to_owned(), confirm: "p".to_owned() }));
+    solo.restart(None);
+    solo.wait(2_000);
+    assert_eq!(answer(&mut solo), first);
+    solo.ok(request);
+}
+
+#[test]
+fn a_batch_that_is_too_large_for_the_log_is_split() {
+    let mut solo = with_large_pools();
     let before = solo.monitor.state().expect("a state").version();
-    let set = vec![OsdId(2), OsdId(1), OsdId(0)];
     // The first call gets an entry of its own. The others wait for it, because the disk reports it later, and
     // are then too many for one entry.
     let mut last = WriteBatch::default();
     for n in 0..36u32 {
-        let pgs = (0..4096).map(|at| PgId { pool: PoolId(i64::from(n % 3) + 1), seed: (n / 3) * 4096 + at });
-        let sets = pgs.map(|pg| (pg, set.clone())).collect();
-        let request = Request::Pg(PgCommand::Temp { from: OsdId(0), sets });
-        let (tag, call) = (CallTag(5_000 + n as u64), Call::Change { once: None, request });
+        let (tag, call) =
+            (CallTag(5_000 + n as u64), Call::Change { once: None, request: temporary_sets(n) });
         for effect in solo.effects(Event::Call { tag, call }) {
             if let Effect::Write(batch) = effect {
                 last = batch;

@@ -646,10 +646,14 @@ impl Monitor {
             return lead.put_back(items);
         }
         lead.batch = MAX_CALLS_PER_ENTRY;
-        items.iter().for_each(|item| lead.forget(item));
-        for once in items.iter().filter_map(|item| item.once) {
+        if let [Item { once: Some(once), .. }] = items[..]
+            && lead.rejected_ids.get(&once.id).is_none()
+        {
+            // The next draft rejects it with an entry, so that a later leader does too.
             lead.rejected_ids.insert(once.id, refusal.clone());
+            return lead.put_back(items);
         }
+        items.iter().for_each(|item| lead.forget(item));
         for origin in items.into_iter().filter_map(|item| item.origin) {
             self.deliver(origin, refusal.answer(), out);
         }
