@@ -338,7 +338,9 @@ fn temporary_sets(n: u32) -> Request {
 #[test]
 fn the_next_leader_knows_that_a_change_was_too_large() {
     let mut solo = with_large_pools();
-    (0..24).for_each(|n| drop(solo.ok(temporary_sets(n))));
+    for n in 0..24 {
+        solo.ok(temporary_sets(n));
+    }
     let born = solo.monitor.state().expect("a state").version();
     let once = Some(Once { id: RequestId { client: 7, incarnation: 0, tid: 1 }, born });
     // It removes all sets.
