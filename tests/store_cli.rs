@@ -406,20 +406,24 @@ fn a_wrong_free_map_is_found_and_mended() {
 fn what_another_has_open_is_left_alone() {
     let dir = used();
     let all = |code_of_info: i32, says: &str| {
-        for (arguments, code) in [
+        let commands = [
             (&["info", "disk"][..], code_of_info),
             (&["dump", "disk"], code_of_info),
             (&["fsck", "disk"], if code_of_info == 0 { 0 } else { 8 }),
             (&["fsck", "disk", "--repair"], 8),
             (&["bench", "disk"], 1),
             (&["create", "disk", "--force"], 1),
-        ] {
-            let output = cairn(dir.path(), arguments);
-            match code {
-                0 => drop(stdout(&output)),
-                code => refused(&output, code, says),
+        ];
+        // Each waits for the lock before it gives up.
+        std::thread::scope(|scope| {
+            for (arguments, code) in commands {
+                let dir = dir.path();
+                scope.spawn(move || match (code, cairn(dir, arguments)) {
+                    (0, output) => drop(stdout(&output)),
+                    (code, output) => refused(&output, code, says),
+                });
             }
-        }
+        });
     };
     let owner = FileMedium::open(&dir.path().join("disk"), Access::ReadWrite).unwrap();
     all(1, "disk is in use by another process; stop that process first");

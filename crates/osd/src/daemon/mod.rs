@@ -38,7 +38,7 @@ use cairn_mon_api::Need;
 use cairn_mon_api::timing::UNANSWERED_MS;
 use cairn_mon_client::{MonClient, Monitors, Wants};
 use cairn_net::{BindError, Endpoint, Identity, Listen};
-use cairn_store::device::file::{OpenError, QueueKind};
+use cairn_store::device::file::QueueKind;
 use cairn_store::keys::DiskKey;
 use cairn_store::{LocalStore, OpenOptions, StoreError, Transaction};
 use cairn_types::{EntityAddr, EntityName, Epoch, Fsid, OsdId};
@@ -46,19 +46,12 @@ use disk::StoreTask;
 use driver::{Driver, Parts};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use thiserror::Error;
 use tokio::io::{Interest, unix::AsyncFd};
 use tokio::sync::{mpsc, oneshot};
-
-/// Longest time that a start waits for a store that another process has open. The kernel releases the files
-/// of a killed process only when the last request of its io_uring has ended, which is after the process is
-/// gone.
-const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Interval between attempts to open the store.
-const LOCK_RETRY: Duration = Duration::from_millis(20);
 
 /// Time that a stopping OSD gives its connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -208,7 +201,8 @@ pub async fn run_with_key(
     open.cluster = Some(identity.fsid().0);
     let store_error = |source| OsdError::Store { path: path.clone(), source };
     let store_task = Arc::new(StoreTask::default());
-    let mut store = open_when_free(&path, key, &open, &store_task).await.map_err(store_error)?;
+    let mut store =
+        LocalStore::open(&path, key, &open, QueueKind::Auto, store_task.clone()).map_err(store_error)?;
     let ring = watch_ring(&store)
         .map_err(|error| OsdError::Failed { why: format!("cannot watch io_uring: {error}") })?;
     let engine = store.engine();
@@ -304,26 +298,6 @@ pub async fn run_with_key(
     match (result, closed) {
         (Ok(()), Ok(Err(source))) => Err(OsdError::Store { path, source }),
         (result, _) => result,
-    }
-}
-
-/// Opens the store. The previous process may hold it for a moment after its end.
-async fn open_when_free(
-    path: &Path,
-    key: Option<&DiskKey>,
-    open: &OpenOptions,
-    task: &Arc<StoreTask>,
-) -> Result<LocalStore, StoreError> {
-    let began = Instant::now();
-    loop {
-        match LocalStore::open(path, key, open, QueueKind::Auto, task.clone()) {
-            Err(StoreError::Open(error))
-                if matches!(*error, OpenError::InUse(_)) && began.elapsed() < LOCK_TIMEOUT =>
-            {
-                tokio::time::sleep(LOCK_RETRY).await;
-            }
-            opened => return opened,
-        }
     }
 }
 

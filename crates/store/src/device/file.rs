@@ -29,8 +29,8 @@ const BOUNCE_BYTES: usize = 1 << 20;
 const WRITERS: usize = 16;
 /// Idle memory kept for unaligned transfers, in bytes.
 const BOUNCE_POOL_BYTES: usize = 8 << 20;
-/// Longest wait for a block device that is in use. The kernel keeps the claim of a closed ring for a while, and udev
-/// locks a disk to read its partitions.
+/// Longest wait for a medium that is in use. The ring of a killed process keeps its lock until the last request has
+/// ended, which is after the process is gone. And udev locks a disk to read its partitions.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const BUSY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -103,18 +103,15 @@ pub struct FileMedium {
 }
 
 impl FileMedium {
-    /// Opens and locks an existing file or block device. Waits up to 5 s for a block device that is in use.
+    /// Opens and locks an existing file or block device. Waits up to 5 s if it is in use.
     ///
     /// # Errors
     /// [`OpenError`].
     pub fn open(path: &Path, access: Access) -> Result<Arc<Self>, OpenError> {
         let until = Instant::now() + BUSY_TIMEOUT;
-        let is_block_device = || path.metadata().is_ok_and(|found| found.file_type().is_block_device());
         loop {
             match Self::open_now(path, access) {
-                Err(OpenError::InUse(_)) if Instant::now() < until && is_block_device() => {
-                    std::thread::sleep(BUSY_INTERVAL);
-                }
+                Err(OpenError::InUse(_)) if Instant::now() < until => std::thread::sleep(BUSY_INTERVAL),
                 opened => return opened,
             }
         }

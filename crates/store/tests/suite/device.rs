@@ -271,6 +271,24 @@ fn a_loop_device_is_trimmed_and_locked_without_keeping_udev_out() {
     assert!(matches!(FileDevice::open(&path), Err(OpenError::InUse(_))));
 }
 
+/// The ring of a killed process keeps the lock like this.
+#[test]
+fn a_lock_that_ends_in_a_moment_is_waited_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("disk");
+    drop(FileMedium::create(&path, LEN).unwrap());
+    for access in [Access::ReadWrite, Access::ReadOnly] {
+        let holder = FileMedium::open(&path, Access::ReadWrite).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                std::thread::sleep(std::time::Duration::from_millis(200));
+                drop(holder);
+            });
+            FileMedium::open(&path, access).expect("free after a moment");
+        });
+    }
+}
+
 #[test]
 fn a_device_has_one_writer_or_many_readers() {
     let fixture = file(QueueKind::Threads, &on_disk());
