@@ -524,6 +524,17 @@ fn a_machine_that_does_not_answer_is_one_problem() {
 }
 
 #[test]
+fn a_destroyed_osd_is_neither_started_nor_destroyed_again() {
+    let mut cluster = healthy();
+    cluster.ok(down(2));
+    cluster.ok(Request::Osd(OsdCommand::Destroy { osd: OsdId(2), confirmed: true }));
+    assert_eq!(
+        read(&cluster, Some(&digest())).checks[&HealthCode::OsdDown].next_step,
+        "a destroyed OSD cannot start; replace it: `cairn osd create --id 2`"
+    );
+}
+
+#[test]
 fn a_dead_disk_in_a_machine_that_answers_is_replaced_by_one_command() {
     let mut cluster = healthy();
     let addr = crate::services::support::addr(9001, 1);

@@ -63,10 +63,13 @@ fn osds_down(view: View<'_>, topology: &Topology, health: &mut Health) {
         })
         .collect();
     let summary = format!("{} down", count_of(down.len() as u64, "OSD"));
-    let step = format!(
-        "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {}",
-        replacement(view, topology, &down)
-    );
+    let replacement = replacement(view, topology, &down);
+    let step = match are_destroyed(view, &down) {
+        true => format!("a destroyed OSD cannot start; replace it: {replacement}"),
+        false => format!(
+            "look at the OSD's log and its disk, and start it again; if the disk is dead, replace it: {replacement}"
+        ),
+    };
     let is_orphan = |osd: &OsdId| {
         !map.osds[osd].is_destroyed() && map.auth.get(&(*osd).into()).is_some_and(|it| it.is_revoked())
     };
@@ -118,8 +121,13 @@ fn replacement(view: View<'_>, topology: &Topology, osds: &[OsdId]) -> String {
             format!("`cairn osd replace {} --with {} --device PATH`", osds[0].0, with.join(","))
         }
         true => format!("`cairn osd replace {id} --device PATH`"),
+        false if are_destroyed(view, osds) => format!("`cairn osd create --id {id}`"),
         false => format!("`cairn osd destroy {id} --yes`, then `cairn osd create --id {id}`"),
     }
+}
+
+fn are_destroyed(view: View<'_>, osds: &[OsdId]) -> bool {
+    osds.iter().all(|osd| view.state.osd_map().osds.get(osd).is_some_and(|info| info.is_destroyed()))
 }
 
 fn flapping(view: View<'_>, health: &mut Health) {
