@@ -455,5 +455,5 @@ fn what_is_no_store_is_told_from_what_is_a_part_of_one() {
     File::create(dir.path().join("disk")).unwrap();
     all("disk: this is not a cairn store");
     std::fs::remove_file(dir.path().join("disk")).unwrap();
-    all("disk does not exist; create a store with `cairn store create`");
+    all("disk does not exist; give the file or device of a store, or make one with `cairn store create`");
 }

@@ -28,7 +28,9 @@ pub enum StoreError {
     #[error("cannot flush the device: {0}")]
     Flush(Arc<io::Error>),
     /// Neither copy of the superblock is valid.
-    #[error("this is not a cairn store: no superblock found (create one with `cairn store create`)")]
+    #[error(
+        "this is not a cairn store: no superblock found; check the path, or replace the OSD if this was its disk"
+    )]
     NotAStore,
     /// The device already holds a store.
     #[error("this is already the store of osd.{osd}; overwrite it with --force")]

@@ -21,7 +21,7 @@ pub const PROBE_BYTES: u64 = 1 << 20;
 pub fn open(path: &Path, access: Access) -> anyhow::Result<Arc<FileMedium>> {
     FileMedium::open(path, access).map_err(|error| match &error {
         OpenError::System { source, .. } if source.kind() == io::ErrorKind::NotFound => {
-            anyhow!("{} does not exist; create a store with `cairn store create`", path.display())
+            anyhow!("{} does not exist; give the file or device of a store, or make one with `cairn store create`", path.display())
         }
         _ => error.into(),
     })

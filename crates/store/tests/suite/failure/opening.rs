@@ -100,7 +100,7 @@ fn a_truncated_store_is_rejected() {
     let path = made(&dir);
     let whole = std::fs::metadata(&path).unwrap().len();
     let log_end = BLOCK + options().log_bytes.unwrap();
-    let no_store = "this is not a cairn store: no superblock found (create one with `cairn store create`)";
+    let no_store = "this is not a cairn store: no superblock found; check the path, or replace the OSD if this was its disk";
     let copy = dir.path().join("copy");
     let cut = |len: u64| {
         std::fs::copy(&path, &copy).unwrap();
@@ -239,6 +239,6 @@ fn paths_without_a_store_are_rejected() {
     File::create(&path).unwrap().set_len(16 << 20).unwrap();
     assert_eq!(
         refusal(&path),
-        "this is not a cairn store: no superblock found (create one with `cairn store create`)"
+        "this is not a cairn store: no superblock found; check the path, or replace the OSD if this was its disk"
     );
 }

@@ -401,6 +401,6 @@ fn one_superblock_copy_is_sufficient() {
     places.into_iter().for_each(|place| device.rot(place + 40, 2));
     assert_eq!(
         open(device.image()).err().unwrap().to_string(),
-        "this is not a cairn store: no superblock found (create one with `cairn store create`)"
+        "this is not a cairn store: no superblock found; check the path, or replace the OSD if this was its disk"
     );
 }
