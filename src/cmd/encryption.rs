@@ -7,7 +7,8 @@ use crate::local::unlock::{RecoveryArg, unlock_all};
 use crate::local::{self, DEFAULT_DIR};
 use anyhow::{Context as _, bail, ensure};
 use cairn_admin::Call;
-use cairn_admin::actions::encryption::{Convert, KeyProtection, Protect, Unprotect};
+use cairn_admin::actions::encryption::{Convert, KeyProtection, NEEDS_MACHINES, Protect, Unprotect};
+use cairn_mon_api::NodeInfo;
 use cairn_mon_api::keys::{KeyMap, KeyState, Protection};
 use cairn_types::{OsdId, OsdMap};
 use serde_json::json;
@@ -70,7 +71,8 @@ async fn read(session: &super::session::Session) -> anyhow::Result<(KeyMap, OsdM
 }
 
 async fn status(context: &Context) -> anyhow::Result<()> {
-    let (keys, map) = read(&context.session().await?).await?;
+    let session = context.session().await?;
+    let (keys, map) = read(&session).await?;
     let KeyProtection { protection, recovery_key_id, .. } = KeyProtection::of(keys.policy.protection);
     let holders: Vec<String> =
         keys.policy.recipients().into_iter().flat_map(|to| to.holders.into_keys()).collect();
@@ -89,6 +91,9 @@ async fn status(context: &Context) -> anyhow::Result<()> {
                 "Key protection is on: any two of {} unlock the OSDs, or recovery key {id}.\n",
                 holders.join(", ")
             )
+        }
+        Protection::Unset if session.mon.nodes().await?.nodes.values().all(NodeInfo::is_local) => {
+            format!("Key protection is off: {NEEDS_MACHINES}.\n")
         }
         Protection::Unset | Protection::Off => {
             "Key protection is off: `cairn encryption protect` turns it on.\n".to_owned()

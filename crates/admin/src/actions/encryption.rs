@@ -12,6 +12,9 @@ use cairn_types::Level;
 /// Longest wait for machines that have just joined to get their monitor and their key.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// Why a cluster whose nodes are all local has no key protection.
+pub const NEEDS_MACHINES: &str = "key protection needs a cluster of `cairn node init`, not one of `cairn up`";
+
 outputs! {
     /// The protection of disk keys. A recovery key is shown only when it is new.
     KeyProtection { protection: String, recovery_key: Option<String>, recovery_key_id: Option<String> }
@@ -62,11 +65,6 @@ impl Protect {
         let until = Instant::now() + HOLDERS_TIMEOUT;
         loop {
             let nodes = admin.mon().nodes().await?;
-            if nodes.nodes.values().all(NodeInfo::is_local) {
-                return Err(invalid(
-                    "key protection needs a cluster of `cairn node init`, not one of `cairn up`",
-                ));
-            }
             let policy = nodes.keys.policy;
             let is_ready = policy.holders.len() >= HOLDERS_MIN || policy.protection.recovery().is_some();
             if is_ready || self.manual_unlock || nodes.nodes.len() < HOLDERS_MIN || Instant::now() > until {
@@ -84,6 +82,10 @@ impl Action for Protect {
     type Output = KeyProtection;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        // Before the level: nobody should finish an upgrade for a command that then refuses.
+        if admin.mon().nodes().await?.nodes.values().all(NodeInfo::is_local) {
+            return Err(invalid(NEEDS_MACHINES));
+        }
         check_level(admin).await?;
         let from = self.policy(admin).await?.protection;
         let (public, new) = match from.recovery().filter(|_| !self.new_recovery_key) {

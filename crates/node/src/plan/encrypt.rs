@@ -115,9 +115,7 @@ impl Plan for EncryptOsds {
         }
         let host = seen.hosts().get(&osd).and_then(|host| host.parse::<HostName>().ok());
         let Some(node) = host.filter(|host| seen.nodes.nodes.contains_key(host)) else {
-            return Step::Blocked(format!(
-                "{osd} is on no machine of `cairn node ls`: replace it on its machine"
-            ));
+            return super::replace::by_hand(osd);
         };
         if keys.converting == Some(osd) && (info.is_destroyed() || info.up_from.0 == 0) {
             return Step::Work(node, Work::EncryptOsd(osd));

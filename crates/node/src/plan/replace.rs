@@ -256,9 +256,7 @@ impl Plan for ReplaceOsd {
         };
         let host = seen.hosts().get(&osd).and_then(|host| host.parse::<HostName>().ok());
         let Some(node) = host.filter(|host| seen.nodes.nodes.contains_key(host)) else {
-            return Step::Blocked(format!(
-                "{osd} is on no machine of `cairn node ls`: replace it on its machine"
-            ));
+            return by_hand(osd);
         };
         if let Some(other) = self.all.iter().find(|other| seen.hosts().get(*other) != seen.hosts().get(&osd))
         {
@@ -296,4 +294,13 @@ impl Plan for ReplaceOsd {
             },
         }
     }
+}
+
+/// Says how to replace an OSD that no agent keeps, such as one of `cairn up`.
+pub(super) fn by_hand(osd: OsdId) -> Step {
+    Step::Blocked(format!(
+        "{osd} is on no machine of `cairn node ls`, so replace it by hand: `cairn dev stop {osd}`, \
+         `cairn osd destroy {id} --yes`, remove its store, `cairn osd create --id {id}`",
+        id = osd.0
+    ))
 }
