@@ -19,6 +19,7 @@
 #[path = "../../crates/store/tests/suite/model.rs"]
 mod model;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -103,7 +104,7 @@ fn sim(image: Image) -> SimHandle {
 fn damaged(seed: &Seed, input: &[u8]) -> (Image, bool) {
     let mut device = sim(seed.image.clone());
     let mut is_sealed = false;
-    for step in input.chunks_exact(STEP_BYTES).take(STEPS_MAX) {
+    for (number, step) in input.chunks_exact(STEP_BYTES).take(STEPS_MAX).enumerate() {
         let [kind, region, a, b, c, d, more, value] = *step else { break };
         let end = device.image().len_bytes();
         let place = u64::from(u32::from_le_bytes([a, b, c, d]));
@@ -142,8 +143,11 @@ fn damaged(seed: &Seed, input: &[u8]) -> (Image, bool) {
             }
             _ => {
                 is_sealed = true;
-                // An index that cannot be opened cannot be forged.
-                let _ = forge_entry(seed, &device, region, place, more, value);
+                // An index that earlier steps have damaged may make the library fail or panic. It then cannot
+                // be forged.
+                let forge = || forge_entry(seed, &device, region, place, more, value);
+                let has_panicked = catch_unwind(AssertUnwindSafe(forge)).is_err();
+                assert!(number > 0 || !has_panicked, "a healthy index could not be forged");
             }
         }
     }

@@ -34,3 +34,22 @@ fn a_damaged_image_is_an_error_or_a_state_of_its_history() {
     }
     assert!(failed.is_empty(), "{failed:?}");
 }
+
+/// Lost writes of a page of the index and of its checksum leave an old page that looks valid. The index
+/// library panics on it.
+#[test]
+fn a_panic_of_the_index_library_on_an_old_page_stays_inside_the_store() {
+    let lost_writes: [u64; 6] = [
+        0x060c_1235_1dd7_7ec4,
+        0x032a_bd9d_b4fb_24ac,
+        0x057e_045d_88a3_b4d7,
+        0x0665_577b_7d76_15b6,
+        0x0251_334f_c658_d9af,
+        0x01d1_de0e_bd40_43f2,
+    ];
+    let mut input = lost_writes.map(u64::to_be_bytes).concat();
+    store_image::torture(&input);
+    let forged_entry: u64 = 0x0b55_0094_ca3b_85ba;
+    input.extend(forged_entry.to_be_bytes());
+    store_image::torture(&input);
+}
