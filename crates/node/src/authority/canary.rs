@@ -20,6 +20,8 @@ pub(super) enum Canary {
     RenewedByOldCa,
     /// An expired machine knows signers only by its newest CA.
     NewestCaOnly,
+    /// An expired signer learns of other signers only from the monitors.
+    ListedSignersOnly,
 }
 
 #[cfg(test)]

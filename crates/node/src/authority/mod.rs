@@ -92,11 +92,19 @@ pub(crate) struct Request {
     keys: BTreeMap<EntityName, String>,
     /// Older clients send none, and older signers ignore it. Both mean certificates.
     want: Option<Want>,
+    /// Where a signer that asks for the time signs itself. Anybody can claim that. Older signers ignore it.
+    signs_at: Option<SocketAddrs>,
 }
 
 impl Request {
     fn new(node: &str, want: Want) -> Self {
-        Request { node: node.to_owned(), token: None, keys: BTreeMap::new(), want: Some(want) }
+        Request {
+            node: node.to_owned(),
+            token: None,
+            keys: BTreeMap::new(),
+            want: Some(want),
+            signs_at: None,
+        }
     }
 }
 

@@ -63,6 +63,11 @@ impl<V: Env, E: Entities> Office<V, E> {
             shares: Vec::new(),
         };
         if want == Want::Time {
+            if let Some(claimed) = request.signs_at
+                && let Err(error) = signers::learn(&self.env, layout, &self.node, ca, claimed).await
+            {
+                tracing::warn!("cannot remember the signer at {claimed}: {error}");
+            }
             return Ok(answer);
         }
         if let Want::Shares(of) = &want {

@@ -5,7 +5,7 @@ use super::clocks::{Clock, Verdict, is_on, judge};
 use super::entities::Entities;
 use super::env::Env;
 use super::talk::Who;
-use super::{Request, Want, key, own};
+use super::{Certified, Request, Want, key, own};
 use crate::NodeError;
 use cairn_conf::{ClientConf, Layout, NodeConf, replace_file};
 use cairn_mon_api::{NodeMap, REPORT_INTERVAL};
@@ -53,6 +53,50 @@ pub(super) fn remember(layout: &Layout, signers: &[SocketAddrs]) -> Result<(), N
     Ok(())
 }
 
+/// Adds a signer to the copy. A monitor can be known before its machine is listed as a signer. If certificates then
+/// expire, the monitors cannot list it any more, and this machine may need its clock to bring them back.
+pub(super) async fn learn(
+    env: &impl Env,
+    layout: &Layout,
+    node: &NodeConf,
+    ca: &ClusterCa,
+    claimed: SocketAddrs,
+) -> Result<(), NodeError> {
+    let mut missing = ClientConf::load(&layout.client_conf())?.monitors;
+    let known = remembered(layout);
+    missing.retain(|&monitor| !known.iter().any(|signer| is_on(monitor.into(), signer.ips())));
+    // A stranger must not have this machine connect to any other.
+    let Some(at) = claimed.all().find(|at| missing.iter().any(|monitor| monitor.ip() == at.ip())) else {
+        return Ok(());
+    };
+    if own::are_valid(env, layout)? || Canary::ListedSignersOnly.is_on() {
+        return Ok(());
+    }
+    // Only a machine with the CA key can answer. The request names no address, or two signers could ask in a circle.
+    let (env, ca_pem) = (env.clone(), ca.certificate_pem().to_owned());
+    let request = Request::new(&node.name, Want::Time);
+    let mut asked = JoinSet::new();
+    asked.spawn(async move { ask_time(&env, at.into(), &ca_pem, &request).await });
+    // The other one waits for the time, and must get it even if it cannot be reached from here.
+    match timeout(POLL_TIMEOUT / 2, asked.join_next()).await {
+        Ok(Some(Ok(Some(answer)))) if answer.authority == claimed => {
+            remember(layout, &[known, vec![claimed]].concat())
+        }
+        _ => Ok(()),
+    }
+}
+
+async fn ask_time(env: &impl Env, signer: SocketAddrs, ca_pem: &str, request: &Request) -> Option<Certified> {
+    // The other one may not have the newest CA yet, or trust no other any more.
+    for ca_pem in key::each_ca(ca_pem) {
+        let asking = env.ask(signer.all().collect(), Who::Stranger(ca_pem), request);
+        if let Ok(answer) = timeout(POLL_TIMEOUT, asking).await.ok()? {
+            return Some(answer);
+        }
+    }
+    None
+}
+
 /// What the signers have answered.
 pub(super) struct Poll {
     /// This machine's clock, and theirs.
@@ -67,17 +111,11 @@ pub(super) struct Poll {
 pub(super) async fn poll(env: &impl Env, node: &NodeConf, ca: &ClusterCa, signers: &[SocketAddrs]) -> Poll {
     let mut asked = JoinSet::new();
     for &signer in signers.iter().filter(|signer| !is_on(**signer, node.address)) {
-        let (ca_pem, request) = (ca.certificate_pem().to_owned(), Request::new(&node.name, Want::Time));
-        let env = env.clone();
+        let request = Request { signs_at: Some(node.authority), ..Request::new(&node.name, Want::Time) };
+        let (env, ca_pem) = (env.clone(), ca.certificate_pem().to_owned());
         asked.spawn(async move {
-            // The other one may not have the newest CA yet, or trust no other any more.
-            for ca_pem in key::each_ca(&ca_pem) {
-                let asking = env.ask(signer.all().collect(), Who::Stranger(ca_pem), &request);
-                if let Ok(answer) = timeout(POLL_TIMEOUT, asking).await.ok()? {
-                    return Some((signer, answer.time?.0.abs_diff(env.now().wall.0), answer.ca_pem));
-                }
-            }
-            None
+            let answer = ask_time(&env, signer, &ca_pem, &request).await?;
+            Some((signer, answer.time?.0.abs_diff(env.now().wall.0), answer.ca_pem))
         });
     }
     let mut poll = Poll {

@@ -10,7 +10,9 @@ mod promises;
 mod world;
 
 use crate::authority::canary::{ACTIVE, Canary};
+use crate::authority::{key, signers};
 use cairn_core::kit::Rng;
+use cairn_types::SocketAddrs;
 use events::{DAY_MS, Event, HOUR_MS};
 use world::World;
 
@@ -143,6 +145,45 @@ fn signers_keep_their_promises() {
     };
     let failed: Vec<String> = (first..first + seeds).filter_map(shuffled).take(10).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));
+}
+
+/// Two monitors with expired certificates. n1 has learned of that on n4 before n4 was listed as a signer.
+async fn expired_beside_an_unknown_signer() -> World {
+    let mut world = World::new(1).await;
+    fill(&mut world).await.unwrap();
+    let replaced = [(3, Event::Destroy), (4, Event::AddMonitor), (1, Event::Check), (4, Event::Check)];
+    for (n, event) in replaced.into_iter().chain([(2, Event::Destroy), (1, Event::Days(1_200))]) {
+        world.step(n, event).await.unwrap();
+        assert!(world.trace.last().unwrap().ends_with("Ok(())"), "{:#?}", world.trace);
+    }
+    world
+}
+
+#[tokio::test]
+async fn expired_signers_find_a_new_monitor_that_they_do_not_know_as_a_signer() {
+    let mut world = expired_beside_an_unknown_signer().await;
+    ACTIVE.set(Some(Canary::ListedSignersOnly));
+    assert_eq!(world.settle().await, Err("there is no quorum".to_owned()));
+    ACTIVE.set(None);
+    assert_eq!(world.settle().await, Ok(()), "{:#?}", world.trace);
+}
+
+#[tokio::test]
+async fn a_false_claim_to_be_a_signer_is_not_remembered() {
+    let world = expired_beside_an_unknown_signer().await;
+    let (n1, n4) = (&world.machines[&1], world.machines[&4].conf().authority);
+    let (node, ca) = (n1.conf(), key::load(&n1.layout).unwrap());
+    let before = signers::remembered(&n1.layout);
+    let other_port = n4.ips().at(n4.port() ^ 1);
+    let other_machine = SocketAddrs { second: Some(network::address(9).first), ..n4 };
+    for claimed in [other_port, other_machine, network::address(9).at(n4.port())] {
+        signers::learn(&n1.host, &n1.layout, &node, &ca, claimed).await.unwrap();
+        assert_eq!(signers::remembered(&n1.layout), before, "{claimed}");
+    }
+    for _ in 0..2 {
+        signers::learn(&n1.host, &n1.layout, &node, &ca, n4).await.unwrap();
+        assert_eq!(signers::remembered(&n1.layout), [before.as_slice(), &[n4]].concat());
+    }
 }
 
 #[test]
