@@ -11,6 +11,7 @@ mod world;
 
 use crate::authority::canary::{ACTIVE, Canary};
 use crate::authority::{key, signers};
+use cairn_conf::ClientConf;
 use cairn_core::kit::Rng;
 use cairn_types::SocketAddrs;
 use events::{DAY_MS, Event, HOUR_MS};
@@ -180,6 +181,12 @@ async fn a_false_claim_to_be_a_signer_is_not_remembered() {
         signers::learn(&n1.host, &n1.layout, &node, &ca, claimed).await.unwrap();
         assert_eq!(signers::remembered(&n1.layout), before, "{claimed}");
     }
+    let monitors = ClientConf::load(&n1.layout.client_conf()).unwrap().monitors;
+    let others: Vec<_> = monitors.iter().copied().filter(|monitor| monitor.ip() != n4.ip()).collect();
+    n1.layout.set_monitors(&others).unwrap();
+    signers::learn(&n1.host, &n1.layout, &node, &ca, n4).await.unwrap();
+    assert_eq!(signers::remembered(&n1.layout), before, "only the machine of a known monitor is asked");
+    n1.layout.set_monitors(&monitors).unwrap();
     for _ in 0..2 {
         signers::learn(&n1.host, &n1.layout, &node, &ca, n4).await.unwrap();
         assert_eq!(signers::remembered(&n1.layout), [before.as_slice(), &[n4]].concat());
