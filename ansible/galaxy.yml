@@ -1,6 +1,6 @@
 namespace: cairn
 name: cluster
-version: 0.3.0
+version: 0.4.0
 readme: README.md
 authors: [The cairn developers]
 description: Set up a cairn cluster, manage its VMs, and use them as an inventory

@@ -196,6 +196,10 @@ codes! {
     ShardsUnavailable = "SHARDS_UNAVAILABLE",
     /// Shards cannot be placed as their code demands, or there is no room to unfold them.
     CodingStuck = "CODING_STUCK",
+    /// A pool of three or more replicas acknowledges writes that only one disk has.
+    PoolMinSize = "POOL_MIN_SIZE",
+    /// OSDs that count as up have stopped reporting, so the other checks rest on old news.
+    OsdSilent = "OSD_SILENT",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

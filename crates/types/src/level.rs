@@ -49,7 +49,7 @@ impl Level {
     /// The level of data and programs that state none.
     pub const FIRST: Level = Level(1);
     /// The newest level that this program has.
-    pub const NEWEST: Level = Level(3);
+    pub const NEWEST: Level = Level(4);
 
     /// All levels that this program has, oldest first.
     pub fn all() -> impl Iterator<Item = Level> {

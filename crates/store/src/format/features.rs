@@ -21,6 +21,9 @@ impl Features {
     /// The `incompat` bit of level 3: data that is flushed together with its record, and evicted blocks.
     pub const LEVEL_3: u64 = 1 << 3;
 
+    /// The `incompat` bit of level 4, whose forms an OSD may have stored.
+    pub const LEVEL_4: u64 = 1 << 4;
+
     /// The `incompat` bit of a store that is encrypted with AES-256-XTS. It is set at creation, or never.
     pub const ENCRYPTED: u64 = 1 << 32;
 
@@ -28,7 +31,7 @@ impl Features {
     pub const KNOWN: Features = Features {
         compat: 0,
         ro_compat: 0,
-        incompat: Features::LEVEL_2 | Features::LEVEL_3 | Features::ENCRYPTED,
+        incompat: Features::LEVEL_2 | Features::LEVEL_3 | Features::LEVEL_4 | Features::ENCRYPTED,
     };
 
     /// Unknown features that prevent reading the store.

@@ -67,6 +67,8 @@ const PROBLEMS = {
   PG_NOT_DEEP_SCRUBBED: ['Some data has not been verified for too long', DISKS],
   SHARDS_DEGRADED: ['Some erasure-coded data lacks shards', DISKS],
   SHARDS_UNAVAILABLE: ['Some erasure-coded data cannot be read', DISKS],
+  POOL_MIN_SIZE: ['A pool accepts writes on a single disk', POOLS],
+  OSD_SILENT: ['Some OSDs have stopped reporting', DISKS],
   CODING_STUCK: ['Erasure coding lacks disks or space', POOLS],
   PG_LOST: ['Some data has lost all replicas', BACKUPS],
   OBJECT_UNFOUND: ['The newest version of some data is missing', DISKS],
