@@ -35,7 +35,8 @@ pub enum Command {
 #[derive(clap::Subcommand)]
 pub enum JobCommand {
     Add(Call<backup_job::Add>),
-    /// List the jobs; `cairn vm schedule ls` shows their results
+    Set(Call<backup_job::Set>),
+    /// List the jobs with their results
     Ls,
     Rm(Call<backup_job::Remove>),
 }
@@ -71,6 +72,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Rm(call) => act(context, &call),
         Command::Serve(args) => block_on(super::backup_serve::run(context, &args)),
         Command::Job(JobCommand::Add(call)) => act(context, &call),
+        Command::Job(JobCommand::Set(call)) => act(context, &call),
         Command::Job(JobCommand::Ls) => jobs(context),
         Command::Job(JobCommand::Rm(call)) => act(context, &call),
         Command::Target(TargetCommand::Add(call)) => act(context, &call),
@@ -129,7 +131,8 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
                     (None, Some(at)) => format!("{} ago", text::age(now_ms().saturating_sub(at))),
                     (None, None) => "-".to_owned(),
                 };
-                let kind = if it.scheduled { "scheduled" } else { "manual" }.to_owned();
+                let kind = if it.scheduled { "scheduled" } else { "manual" };
+                let kind = it.job_id.map_or(kind.to_owned(), |id| format!("job {id}"));
                 let (size, added) = (text::bytes(it.size), text::bytes(it.stored));
                 [vm, it.id, it.target, size, added, kind, verified, it.problem.unwrap_or(it.note)]
             }),
@@ -170,10 +173,15 @@ fn jobs(context: &Context) -> anyhow::Result<()> {
     match context.format {
         Format::Json => print_json(&jobs),
         Format::Text => print(&columns(
-            ["VMS", "TARGET", "EVERY", "AT", "KEEP", "FULL", "VERIFY"],
+            ["JOB", "VMS", "TARGET", "EVERY", "AT", "KEEP", "FULL", "VERIFY", ">LAST RUN", "PROBLEM"],
             jobs.into_iter().map(|it| {
                 let vms = it.tag.map_or("all".to_owned(), |tag| format!("tag {tag}"));
+                let problem = it.failures.first_key_value().map(|(vm, why)| {
+                    format!("fails for {} of {} VMs, first {vm}: {why}", it.failures.len(), it.vms)
+                });
+                let ago = |at| format!("{} ago", text::age(now_ms().saturating_sub(at)));
                 [
+                    it.id.map_or("-".to_owned(), |id| id.to_string()),
                     vms,
                     it.target,
                     every(Some(it.every_ms)),
@@ -181,6 +189,8 @@ fn jobs(context: &Context) -> anyhow::Result<()> {
                     it.keep,
                     every(it.full_every_ms),
                     every(it.verify_every_ms),
+                    it.newest_ms.map_or("-".to_owned(), ago),
+                    problem.unwrap_or("-".to_owned()),
                 ]
             }),
         )),

@@ -168,10 +168,12 @@ const COMMANDS: &str = "
     backup restore web --replace
     backup rm web TOKEN
     backup job add --every 1d --tag none
+    backup job set --every 2d --tag none
     backup job ls
     backup job rm --tag none
     backup target rm nas
     vm schedule add web --every 1d
+    vm schedule set web --every 2d
     vm schedule ls
     vm schedule run web
     vm schedule rm web

@@ -82,7 +82,7 @@ macro_rules! entries {
 pub static ALL: &[Entry] = entries! {
     auth: Create, Set, Rotate, Revoke, Remove;
     backup: Create, Verify, Remove;
-    backup_job: Add, Remove;
+    backup_job: Add, Set, Remove;
     backup_restore: Restore;
     backup_target: Add, Remove;
     balancer: On, Off;
@@ -129,7 +129,7 @@ pub static ALL: &[Entry] = entries! {
     vm_mirror: Promote, Demote;
     vm_net: Add, Set, Remove;
     vm_rename: Rename;
-    vm_schedule: Add, Run, Remove;
+    vm_schedule: Add, Set, Run, Remove;
     vm_settings: Set;
     vm_snap: Create, Remove, Rollback;
 };

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
 use cairn_mon_api::hardware::ImageId;
-use cairn_mon_api::vm_schedules::Plan;
+use cairn_mon_api::vm_schedules::{Plan, Series};
 use cairn_types::{Level, Timestamp};
 use serde::{Deserialize, Serialize};
 
@@ -77,6 +77,9 @@ pub struct Manifest {
     /// Releases before level 3 did not record them.
     #[serde(default)]
     pub surroundings: Option<Surroundings>,
+    /// The job or schedule that made it. Releases before level 4 did not record that.
+    #[serde(default)]
+    pub series: Option<Series>,
 }
 
 /// The settings of a cluster that name a VM.

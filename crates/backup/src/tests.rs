@@ -87,6 +87,7 @@ impl Model {
             images: vec![SavedImage { image, pool: "vms".into(), size, order: 22, state: self.state }],
             full_at: None,
             surroundings: None,
+            series: None,
         };
         let time = self.saved.keys().last().map_or(Timestamp(0), |id| id.time());
         assert_eq!(self.saved.insert(writer.commit(time, &manifest).unwrap(), self.disk.clone()), None);

@@ -173,15 +173,23 @@ pub struct ScheduleMap {
     /// Directories for backups, by name.
     #[serde(default, with = "Since::<2>")]
     pub targets: SharedMap<String, BackupTarget>,
-    /// The backup jobs. Each VM that one covers has an entry in `vms`.
+    /// The backup jobs. Each has an entry in `vms` for each VM that it covers.
     #[serde(default, with = "Since::<3>")]
     pub jobs: SharedMap<BackupJob, Plan>,
     /// What is known of the backups of each VM in each target, scheduled or not.
     #[serde(default, with = "Since::<3>")]
     pub backups: SharedMap<VmJob, BackupState>,
+    /// Number of the newest backup job.
+    #[serde(default, with = "Since::<4>")]
+    pub last_job: u32,
 }
 
 impl ScheduleMap {
+    /// The schedules with the same VM and target: the VM's own first, then those of jobs.
+    pub fn siblings(&self, of: &VmJob) -> impl Iterator<Item = (&VmJob, &VmSchedule)> {
+        self.vms.range(of.without_job()..=VmJob { job: Some(u32::MAX), ..of.clone() })
+    }
+
     /// Returns the schedules without their results.
     pub fn without_results(&self) -> ScheduleMap {
         let reset = |(image, schedule): (&ImagePath, &Schedule)| {

@@ -3,7 +3,7 @@
 use crate::notices::Secret;
 use crate::schedules::{Destination, Keep, ScheduleFailure};
 use cairn_ha::VmName;
-use cairn_types::{PoolId, Since, Timestamp, VariantSince};
+use cairn_types::{Level, PoolId, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Most schedules of VMs in a cluster.
@@ -12,6 +12,10 @@ pub const VM_SCHEDULES_MAX: usize = 1 << 11;
 pub const TARGETS_MAX: usize = 16;
 /// Most backup jobs in a cluster.
 pub const JOBS_MAX: usize = 64;
+/// Most backup jobs for the same VMs in one target. Each gives each of them a schedule.
+pub const SIBLING_JOBS_MAX: usize = 8;
+/// The level from which a VM can have several schedules in one target, each with its own [`Series`].
+pub const SERIES_LEVEL: Level = Level(4);
 /// The tag of VMs that no backup job covers.
 pub const NO_BACKUP: &str = "no-backup";
 /// Length of the path of a backup target in bytes.
@@ -70,6 +74,18 @@ pub struct BackupJob {
     pub target: String,
     /// The tag of its VMs; `None` for all VMs.
     pub tag: Option<String>,
+    /// Its number. The monitors give one to each job that lacks it, from [`SERIES_LEVEL`] on.
+    #[serde(default, with = "Since::<4>")]
+    pub number: Option<u32>,
+}
+
+/// Marks the backups of one job, or of one schedule of a VM. No other prunes them, not even a successor.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Series {
+    /// Time at which the job or schedule was added.
+    pub since: Timestamp,
+    /// Number of the job.
+    pub job: Option<u32>,
 }
 
 /// The backups of a VM in a target, as the last command or schedule that worked on them has found them.
@@ -95,17 +111,33 @@ pub fn parse_target_name(name: &str) -> Result<String, String> {
     }
 }
 
-/// Identifies a schedule. A VM has at most one for snapshots, and one for each backup target.
+/// Identifies a schedule. A VM has at most one for snapshots, one of its own for each backup target, and one for
+/// each job that covers it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct VmJob {
     /// Name of the VM.
     pub vm: VmName,
     /// Name of the backup target; `None` for snapshots.
     pub backup: Option<String>,
+    /// Number of the [`BackupJob`] that it comes from.
+    #[serde(default, with = "Since::<4>")]
+    pub job: Option<u32>,
+}
+
+impl VmJob {
+    /// A VM's own schedule. It also stands for all backups of the VM in the target.
+    pub fn own(vm: VmName, backup: Option<String>) -> VmJob {
+        VmJob { vm, backup, job: None }
+    }
+
+    /// The same VM and target, whatever the job.
+    pub fn without_job(&self) -> VmJob {
+        VmJob { job: None, ..self.clone() }
+    }
 }
 
 /// What an operator decides about a schedule.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Plan {
     /// Time between two runs, milliseconds.
     pub every_ms: u64,
@@ -118,6 +150,29 @@ pub struct Plan {
     /// How its backups are kept restorable.
     #[serde(default, with = "Since::<3>")]
     pub upkeep: Upkeep,
+    /// The mark of its backups. The monitors set it.
+    #[serde(default, with = "Since::<4>")]
+    pub series: Option<Series>,
+    /// Whether it made the VM's scheduled backups that have no mark, before it got a series.
+    #[serde(default, with = "Since::<4>")]
+    pub owns_unmarked: bool,
+}
+
+impl Plan {
+    /// Whether it may prune a scheduled backup with this mark.
+    pub fn owns(&self, mark: Option<Series>) -> bool {
+        mark == self.series || (mark.is_none() && self.owns_unmarked)
+    }
+
+    /// Its settings, with the backups of another plan.
+    pub fn with_series_of(&self, other: &Plan) -> Plan {
+        Plan { series: other.series, owns_unmarked: other.owns_unmarked, ..self.clone() }
+    }
+
+    /// Whether both have the same settings.
+    pub fn is_like(&self, other: &Plan) -> bool {
+        self.with_series_of(other) == *other
+    }
 }
 
 /// Intervals of a backup schedule in milliseconds. `None` means never.
@@ -178,7 +233,7 @@ pub enum VmScheduleCommand {
     SetTarget(String, BackupTarget),
     /// Forgets a backup target. No schedule may use it.
     RemoveTarget(String),
-    /// Adds or changes a backup job, or with `None` ends it.
+    /// Adds a backup job, changes the one with that number, or with `None` ends it.
     #[serde(with = "VariantSince::<3>")]
     Job((BackupJob, Option<Plan>)),
     /// Records the state of a VM's backups in a target.

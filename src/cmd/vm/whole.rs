@@ -42,6 +42,7 @@ pub enum Snap {
 #[derive(clap::Subcommand)]
 pub enum Schedule {
     Add(Call<vm_schedule::Add>),
+    Set(Call<vm_schedule::Set>),
     /// List the schedules of VMs with their results
     Ls,
     Run(Call<vm_schedule::Run>),
@@ -63,6 +64,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
         Command::Clone(call) => act(context, &call),
         Command::Template(call) => act(context, &call),
         Command::Schedule(Schedule::Add(call)) => act(context, &call),
+        Command::Schedule(Schedule::Set(call)) => act(context, &call),
         Command::Schedule(Schedule::Ls) => schedules(context),
         Command::Schedule(Schedule::Run(call)) => act(context, &call),
         Command::Schedule(Schedule::Rm(call)) => act(context, &call),
@@ -107,8 +109,9 @@ fn schedules(context: &Context) -> anyhow::Result<()> {
         return print_json(&all);
     }
     let rows = all.into_iter().map(|it| {
+        let by = it.job_id.map(|id| format!(" by job {id}")).unwrap_or_default();
         let what = match (it.backup, it.to) {
-            (Some(target), _) => format!("backup to {target}"),
+            (Some(target), _) => format!("backup to {target}{by}"),
             (None, Some(to)) => format!("mirror in {to}"),
             (None, None) => "snapshot".to_owned(),
         };

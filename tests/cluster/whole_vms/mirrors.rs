@@ -185,10 +185,10 @@ fn a_trial_restore_and_a_later_mirror_prune_only_their_own_snapshots() {
     run_trial("vm schedule run trial");
     assert_eq!(snapshots("web"), mirrored);
 
-    json(west, "vm schedule add trial --keep 8h");
+    json(west, "vm schedule set trial --keep 8h");
     run_trial("vm schedule run trial");
     let own = snapshots("trial");
-    json(east, "vm schedule add web --every 1d --keep 1d");
+    json(east, "vm schedule set web --every 1d --keep 1d");
     send(east, "vm schedule run web", west);
     send(east, "vm schedule run web", west);
     assert!(mirrored.iter().any(|name| !snapshots("web").contains(name)), "the mirror is pruned");
@@ -279,8 +279,8 @@ fn a_demotion_is_cancelled_in_all_pools_and_after_an_outage() {
     let demoted =
         || json(west, "vm mirror ls").as_array().unwrap().iter().filter(|it| it["demoted"] == true).count();
     sh(east, "cairn image create vms/disk --size 1MiB");
-    for to in ["other:vms", "more:two"] {
-        sh(east, &format!("cairn vm schedule add web --every 7d --to {to} && cairn vm demote web"));
+    for (verb, to) in [("add", "other:vms"), ("set", "more:two")] {
+        sh(east, &format!("cairn vm schedule {verb} web --every 7d --to {to} && cairn vm demote web"));
     }
     sh(east, "cairn schedule add vms/disk --every 7d --to other:vms && cairn image demote vms/disk");
     assert_eq!(demoted(), 2);

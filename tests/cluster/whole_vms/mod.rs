@@ -5,6 +5,7 @@ mod disaster;
 mod fleet;
 mod identities;
 mod imports;
+mod jobs;
 mod killed;
 mod mirrors;
 mod moves;

@@ -48,7 +48,7 @@ fn a_job_covers_tagged_vms_verifies_and_starts_afresh() {
     host.wait_for_health("BACKUP_DAMAGED");
     soon("it has made a whole one", || intact(host, "web").starts_with(&[false, false, true]));
 
-    sh(host, "cairn backup job add --tag prod --full-every 1s && cairn vm schedule run web --backup nas");
+    sh(host, "cairn backup job set --tag prod --full-every 1s && cairn vm schedule run web --backup nas");
     soon("it has run again", || intact(host, "web").len() > 3);
     assert!(json(host, "backup ls web")["backups"][3]["stored"].as_u64() > Some(128 << 10));
     sh(host, "cairn backup restore web --as copy");

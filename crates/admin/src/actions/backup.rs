@@ -55,13 +55,8 @@ impl Action for Create {
         let (target, known) = targets::named(admin.mon(), self.target.as_deref()).await?;
         let folder = targets::open(&target, &known)?.folder_for(name, vm.uuid())?;
         let note = self.note.as_deref().unwrap_or_default();
-        let options = Options {
-            target: known.id,
-            note,
-            is_full: self.full,
-            is_scheduled: false,
-            freezes: !self.no_freeze,
-        };
+        let options =
+            Options { target: known.id, note, is_full: self.full, schedule: None, freezes: !self.no_freeze };
         let made = vm.back_up(&folder.writer()?, &options).await;
         targets::report(admin, &target, &folder).await;
         let Made { id, manifest, read, .. } = made?;

@@ -40,7 +40,7 @@ impl Action for Demote {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = &self.name;
         let map = schedules(admin.mon(), Query::Schedules).await?;
-        let to = map.vms.get(&VmJob { vm: name.clone(), backup: None }).and_then(|it| it.plan.to.as_ref());
+        let to = map.vms.get(&VmJob::own(name.clone(), None)).and_then(|it| it.plan.to.as_ref());
         let work = async |vm: Subject<'_>| {
             let snapshot = vm.alone(Lease::Snapshots, demote).await?;
             let (arrived, next) = match to {

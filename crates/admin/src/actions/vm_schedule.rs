@@ -9,7 +9,7 @@ use cairn_ha::VmName;
 use cairn_mon_api::Query;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Destination, Keep};
-use cairn_mon_api::vm_schedules::{Plan, Upkeep, VmJob, VmScheduleCommand, parse_target_name};
+use cairn_mon_api::vm_schedules::{Plan, SERIES_LEVEL, Upkeep, VmJob, VmScheduleCommand, parse_target_name};
 
 /// The retention of backups for which none is given: `24h,7d,4w,6mo`.
 const BACKUPS_KEPT: Keep = Keep { all_ms: 24 * 3_600_000, days: 7, weeks: 4, months: 6 };
@@ -33,12 +33,21 @@ struct Which {
 
 impl Which {
     fn job(&self) -> VmJob {
-        VmJob { vm: self.name.clone(), backup: self.backup.clone() }
+        VmJob::own(self.name.clone(), self.backup.clone())
     }
 
     fn what(&self) -> String {
         self.backup.as_ref().map_or("snapshot".to_owned(), |target| format!("backup in {target}"))
     }
+}
+
+/// Fails while `what` would take the place of another schedule, and prune its backups.
+pub(super) async fn require_series(admin: &Admin, what: &str) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        admin.mon().osd_map().await?.levels.cluster >= SERIES_LEVEL,
+        "{what} needs cluster level {SERIES_LEVEL}: run `cairn upgrade finish` first"
+    );
+    Ok(())
 }
 
 /// Returns the milliseconds since midnight.
@@ -100,10 +109,9 @@ impl Timing {
         let has_upkeep = is_backup && admin.mon().osd_map().await?.levels.cluster >= cairn_types::Level(3);
         let new = Plan {
             every_ms,
-            at_ms: 0,
             keep: if is_backup { BACKUPS_KEPT } else { Keep::USUAL },
-            to: None,
             upkeep: if has_upkeep { USUAL_UPKEEP } else { Upkeep::default() },
+            ..Plan::default()
         };
         let Plan { at_ms, keep, upkeep, .. } = *known.unwrap_or(&new);
         let upkeep = Upkeep {
@@ -114,11 +122,8 @@ impl Timing {
     }
 }
 
-/// Add or change the snapshot or backup schedule of a VM
-///
-/// The first run begins at once. Options that are left out keep their value. A schedule removes only what it has made.
 #[derive(clap::Args)]
-pub struct Add {
+struct Settings {
     #[command(flatten)]
     which: Which,
     #[command(flatten)]
@@ -131,23 +136,24 @@ pub struct Add {
     no_copy: bool,
 }
 
-impl Action for Add {
-    const COMMAND: &str = "vm schedule add";
-    const RIGHT: &str = VMS;
-    type Output = ScheduledVm;
-
-    fn subject(&self) -> Option<String> {
-        Some(self.which.name.to_string())
-    }
-
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+impl Settings {
+    async fn apply(&self, admin: &Admin, is_new: bool) -> anyhow::Result<Done<ScheduledVm>> {
         let (Which { name, backup }, job) = (&self.which, self.which.job());
         let vm = Subject::read(admin, name).await?;
         if backup.is_none() {
             scheduled::check_images(&vm).await?;
         }
         let map = schedules(admin.mon(), Query::Schedules).await?;
+        if map.vms.get(&job).is_some_and(|known| known.is_of_job) {
+            require_series(admin, &format!("a schedule beside the backup job of VM {name}")).await?;
+        }
         let known = map.vms.get(&job).map(|known| &known.plan);
+        let which = backup.as_ref().map_or(name.to_string(), |target| format!("{name} --backup {target}"));
+        if known.is_none() && !is_new {
+            return Err(missing(format!(
+                "VM {name} has no such schedule: `cairn vm schedule add {which}` adds one"
+            )));
+        }
         let to = match &self.to {
             Some(to) => {
                 // As for the mirror of an image: the data leaves the cluster.
@@ -160,6 +166,14 @@ impl Action for Add {
             None => known.and_then(|known| known.to.clone()).filter(|_| !self.no_copy),
         };
         let plan = Plan { to, ..self.timing.plan(admin, known, backup.is_some()).await? };
+        // A mirror can be added, since that takes nothing away.
+        let is_replaced =
+            |known: &Plan| !plan.is_like(&Plan { to: known.to.clone().or(plan.to.clone()), ..known.clone() });
+        if is_new && known.is_some_and(is_replaced) {
+            bail!(
+                "VM {name} has this schedule already, with other settings: `cairn vm schedule set {which}` changes it"
+            );
+        }
         let Plan { every_ms, keep, .. } = plan;
         let to = plan.to.as_ref().map(|(to, _)| to.to_string());
         admin.change(VmScheduleCommand::Set(job, plan).into()).await?;
@@ -179,7 +193,56 @@ impl Action for Add {
     }
 }
 
+/// Add a snapshot or backup schedule to a VM
+///
+/// The first run begins at once. A schedule removes only what it has made. It fails if the VM has this schedule with
+/// other settings.
+#[derive(clap::Args)]
+pub struct Add {
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Action for Add {
+    const COMMAND: &str = "vm schedule add";
+    const RIGHT: &str = VMS;
+    type Output = ScheduledVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.settings.which.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        self.settings.apply(admin, true).await
+    }
+}
+
+/// Change a schedule of a VM
+///
+/// Options that are left out keep their value. With a shorter retention, its next runs remove what is older.
+#[derive(clap::Args)]
+pub struct Set {
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Action for Set {
+    const COMMAND: &str = "vm schedule set";
+    const RIGHT: &str = VMS;
+    type Output = ScheduledVm;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.settings.which.name.to_string())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        self.settings.apply(admin, false).await
+    }
+}
+
 /// Run a VM's schedule now
+///
+/// If it has none of its own for that target, each job that covers it runs.
 #[derive(clap::Args)]
 pub struct Run {
     #[command(flatten)]
@@ -196,7 +259,14 @@ impl Action for Run {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        admin.change(VmScheduleCommand::Run(self.which.job()).into()).await?;
+        let (own, map) = (self.which.job(), schedules(admin.mon(), Query::Schedules).await?);
+        let mut due: Vec<VmJob> = map.siblings(&own).map(|(job, _)| job.clone()).collect();
+        if due.first().is_none_or(|first| *first == own) {
+            due = vec![own];
+        }
+        for job in due {
+            admin.change(VmScheduleCommand::Run(job).into()).await?;
+        }
         let name = self.which.name.to_string();
         let text = match admin.mon().vm(&self.which.name).await?.hardware.hold {
             Some(Hold::Mirror) => {
@@ -230,8 +300,11 @@ impl Action for Remove {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         admin.change(VmScheduleCommand::Remove(self.which.job()).into()).await?;
         let removed = self.which.name.to_string();
-        if schedules(admin.mon(), Query::Schedules).await?.vms.contains_key(&self.which.job()) {
-            return done(format!("VM {removed} follows a backup job again."), Removed { removed });
+        if schedules(admin.mon(), Query::Schedules).await?.siblings(&self.which.job()).next().is_some() {
+            let text = format!(
+                "The schedule of VM {removed} is removed, and its backups stay. A backup job still covers it."
+            );
+            return done(text, Removed { removed });
         }
         done(
             format!("VM {removed} gets no further scheduled {}. Those that it has stay.", self.which.what()),

@@ -46,6 +46,8 @@ pub struct Backup {
     pub stored: u64,
     /// Whether a schedule made it, and may prune it.
     pub scheduled: bool,
+    /// Number of the job that made it, if that is recorded.
+    pub job_id: Option<u32>,
     /// Whether the guest's file systems were frozen.
     pub frozen: bool,
     /// The operator's remark.
@@ -139,6 +141,7 @@ impl Backups {
                         .fold(0, u64::saturating_add),
                     stored: manifest.map_or(0, |it| it.stored),
                     scheduled: manifest.is_some_and(|it| it.scheduled),
+                    job_id: manifest.and_then(|it| it.series?.job),
                     frozen: manifest.is_some_and(|it| it.frozen),
                     note: manifest.map(|it| it.note.clone()).unwrap_or_default(),
                     verified_ms: backup.verified.map(|at| at.0),
@@ -164,6 +167,8 @@ impl FromIterator<Backups> for Backups {
 /// A job that backs up many VMs.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BackupJob {
+    /// Its number; none below cluster level 4.
+    pub id: Option<u32>,
     /// Name of its target.
     pub target: String,
     /// The tag of its VMs; none for all VMs.
@@ -178,18 +183,41 @@ pub struct BackupJob {
     pub full_every_ms: Option<u64>,
     /// Time between two verifications, likewise.
     pub verify_every_ms: Option<u64>,
+    /// Number of VMs that it backs up now.
+    pub vms: usize,
+    /// Start time of its last successful run for any of them, milliseconds since 1970.
+    pub newest_ms: Option<u64>,
+    /// The VMs whose last run failed, each with the reason.
+    pub failures: BTreeMap<String, String>,
 }
 
-/// All backup jobs.
+/// All backup jobs, oldest first.
 pub fn jobs(map: &cairn_mon_api::ScheduleMap) -> Vec<BackupJob> {
-    let describe = |(job, plan): (&vm_schedules::BackupJob, &vm_schedules::Plan)| BackupJob {
-        target: job.target.clone(),
-        tag: job.tag.clone(),
-        every_ms: plan.every_ms,
-        at: super::vm_snapshots::time_of_day(plan.at_ms),
-        keep: plan.keep.to_string(),
-        full_every_ms: plan.upkeep.full_every_ms,
-        verify_every_ms: plan.upkeep.verify_every_ms,
+    let describe = |(job, plan): (&vm_schedules::BackupJob, &vm_schedules::Plan)| {
+        // Below level 4, only its settings tell which job a VM follows.
+        let runs = map.vms.iter().filter(|(key, it)| {
+            it.is_of_job
+                && key.job == job.number
+                && key.backup.as_ref() == Some(&job.target)
+                && it.plan.is_like(plan)
+        });
+        BackupJob {
+            id: job.number,
+            target: job.target.clone(),
+            tag: job.tag.clone(),
+            every_ms: plan.every_ms,
+            at: super::vm_snapshots::time_of_day(plan.at_ms),
+            keep: plan.keep.to_string(),
+            full_every_ms: plan.upkeep.full_every_ms,
+            verify_every_ms: plan.upkeep.verify_every_ms,
+            vms: runs.clone().count(),
+            newest_ms: runs.clone().filter_map(|(_, it)| Some(it.last?.at.0)).max(),
+            failures: runs
+                .filter_map(|(key, it)| Some((key.vm.to_string(), it.failure.as_ref()?.why.clone())))
+                .collect(),
+        }
     };
-    map.jobs.iter().map(describe).collect()
+    let mut all: Vec<BackupJob> = map.jobs.iter().map(describe).collect();
+    all.sort_by_key(|job| job.id);
+    all
 }

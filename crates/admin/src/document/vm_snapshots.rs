@@ -87,6 +87,8 @@ pub struct VmSchedule {
     pub failure: Option<String>,
     /// Whether it comes from a backup job.
     pub job: bool,
+    /// The number of that job.
+    pub job_id: Option<u32>,
     /// Time between two full backups, milliseconds; none for never.
     pub full_every_ms: Option<u64>,
     /// Time between two verifications of its backups, likewise.
@@ -110,6 +112,7 @@ pub fn schedules(map: &ScheduleMap, vm: Option<&VmName>) -> Vec<VmSchedule> {
         newest_ms: schedule.last.map(|last| last.at.0),
         failure: schedule.failure.as_ref().map(|failure| failure.why.clone()),
         job: schedule.is_of_job,
+        job_id: job.job,
         full_every_ms: schedule.plan.upkeep.full_every_ms,
         verify_every_ms: schedule.plan.upkeep.verify_every_ms,
     })

@@ -11,6 +11,7 @@ use cairn_backup::{BackupId, Chains, Contents, FORMAT, Manifest, SavedImage, Sta
 use cairn_client::ObjectIo;
 use cairn_client::image::{self, Comparison, export_diff_as};
 use cairn_mon_api::hardware::ImageId;
+use cairn_mon_api::vm_schedules::Plan;
 use cairn_mon_api::{Query, Reading};
 use cairn_types::Timestamp;
 
@@ -20,7 +21,8 @@ pub struct Options<'a> {
     pub target: u64,
     pub note: &'a str,
     pub is_full: bool,
-    pub is_scheduled: bool,
+    /// The schedule that makes it.
+    pub schedule: Option<&'a Plan>,
     pub freezes: bool,
 }
 
@@ -167,7 +169,8 @@ impl<A: AdminIo> Subject<'_, A> {
         let manifest = Manifest {
             format: FORMAT,
             cluster: map.fsid.to_string(),
-            scheduled: options.is_scheduled,
+            scheduled: options.schedule.is_some(),
+            series: options.schedule.and_then(|plan| plan.series),
             frozen: record.frozen,
             note,
             stored,

@@ -118,9 +118,7 @@ impl Promotion {
         vm.alone(Lease::Snapshots, async |vm| promote(&vm, &snapshot, &heads).await).await?;
         if !is_told {
             // It may have no schedule.
-            let _ = admin
-                .change(VmScheduleCommand::Run(VmJob { vm: vm.name.clone(), backup: None }).into())
-                .await;
+            let _ = admin.change(VmScheduleCommand::Run(VmJob::own(vm.name.clone(), None)).into()).await;
         }
         for (pool, head) in own {
             if head.origin != Origin::DemotedHere && pool.pool_id() != snapshot.shelf.pool.pool_id() {

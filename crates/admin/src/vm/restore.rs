@@ -137,7 +137,7 @@ impl Restoring<'_> {
         for (backup, plan) in &surroundings.schedules {
             // The mirror follows the former images.
             left_out.extend(plan.to.as_ref().map(|(to, _)| format!("the mirror in {to}")));
-            let job = VmJob { vm: self.name.clone(), backup: backup.clone() };
+            let job = VmJob::own(self.name.clone(), backup.clone());
             let set = VmScheduleCommand::Set(job, Plan { to: None, ..plan.clone() });
             if !is_heir || admin.change(set.into()).await.is_err() {
                 let what = backup

@@ -47,8 +47,8 @@ pub async fn run(
             let (_, target) = targets::named(admin.mon(), Some(name)).await?;
             let folder = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?;
             let known = schedules(admin.mon(), Query::Schedules).await?.backups;
-            let have_vanished =
-                known.get(job).is_some_and(|it| it.newest.is_some()) && folder.contents()?.backups.is_empty();
+            let have_vanished = known.get(&job.without_job()).is_some_and(|it| it.newest.is_some())
+                && folder.contents()?.backups.is_empty();
             let outcome = back_up(&vm, (name, target.id), &folder, plan, surplus).await;
             targets::report_with(admin, name, &folder, have_vanished.into()).await;
             match outcome? {
@@ -145,7 +145,7 @@ async fn back_up(
         |every_ms: Option<u64>, last| every_ms.is_some_and(|ms| now.since_ms(last) + plan.every_ms / 2 >= ms);
     let before = writer.contents()?;
     let is_full = last_full(&before).is_some_and(|last| is_due(full_every_ms, last));
-    let options = Options { target, note: "", is_full, is_scheduled: true, freezes: true };
+    let options = Options { target, note: "", is_full, schedule: Some(plan), freezes: true };
     // Without a new backup, no old one is removed.
     let mut made = vm.back_up(&writer, &options).await?;
     let is_stale = |it: &Backup| {
@@ -163,16 +163,18 @@ async fn back_up(
     if made.has_holes {
         return Ok(Ok(()));
     }
-    Ok(prune_backups(&writer, &made, surplus)
+    Ok(prune_backups(&writer, &made, plan, surplus)
         .await
         .context("the backup is made, but old ones cannot be pruned"))
 }
 
-async fn prune_backups(writer: &Writer, made: &Made, surplus: Surplus<'_>) -> Pruned {
+async fn prune_backups(writer: &Writer, made: &Made, plan: &Plan, surplus: Surplus<'_>) -> Pruned {
     let contents = writer.contents()?;
     // A cluster into which the VM was restored for a test must not prune the backups of the original.
     let is_own = |it: &&Backup| {
-        it.manifest.as_ref().is_ok_and(|it| it.scheduled && it.cluster == made.manifest.cluster)
+        it.manifest
+            .as_ref()
+            .is_ok_and(|it| it.scheduled && plan.owns(it.series) && it.cluster == made.manifest.cluster)
     };
     // A damaged backup must not take the place of an intact one, and stays until the operator has seen it.
     let own: Vec<&Backup> =

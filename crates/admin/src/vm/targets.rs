@@ -107,7 +107,7 @@ pub(crate) async fn report_with(admin: &Admin, target: &str, folder: &Folder, va
         let (newest, damaged) = (whole.last().map(|it| it.id.time()), damaged.len() as u32 + vanished);
         let state = BackupState { checked: Timestamp(now_ms()), newest, damaged };
         admin
-            .change(VmScheduleCommand::Checked((VmJob { vm, backup: Some(target.to_owned()) }, state)).into())
+            .change(VmScheduleCommand::Checked((VmJob::own(vm, Some(target.to_owned())), state)).into())
             .await?;
         anyhow::Ok(())
     };

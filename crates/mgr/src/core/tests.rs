@@ -234,7 +234,7 @@ pub(crate) fn overview(health: Health) -> Overview {
         vms: failed_over(1),
         schedules: {
             use cairn_mon_api::vm_schedules::{BackupState, VmJob};
-            let (job, at) = (VmJob { vm: guest.vm.clone(), backup: Some("nas".into()) }, Timestamp(5_000));
+            let (job, at) = (VmJob::own(guest.vm.clone(), Some("nas".into())), Timestamp(5_000));
             let backups =
                 [(job, BackupState { checked: at, newest: Some(at), damaged: 0 })].into_iter().collect();
             cairn_mon_api::ScheduleMap { backups, ..Default::default() }

@@ -78,11 +78,15 @@ fn add_node(page: &mut Page, nodes: &NodeMap, status: &NodeStatus) {
 }
 
 fn add_backups(page: &mut Page, map: &cairn_mon_api::ScheduleMap) {
-    for job in std::collections::BTreeSet::from_iter(map.backups.keys().chain(map.vms.keys())) {
+    let all = map.backups.keys().chain(map.vms.keys()).map(|job| job.without_job());
+    for job in &std::collections::BTreeSet::from_iter(all) {
         let Some(target) = &job.backup else { continue };
         let (vm, state) = (&job.vm.to_string(), map.backups.get(job));
         // Below level 3, only the last good run is known.
-        let newest = state.map_or_else(|| Some(map.vms.get(job)?.last?.at), |state| state.newest);
+        let newest = state.map_or_else(
+            || map.siblings(job).filter_map(|(_, it)| Some(it.last?.at)).max(),
+            |state| state.newest,
+        );
         page.add(&VM_BACKUP_TIME, [vm, target], newest.map_or(0.0, |at| at.0 as f64 / 1e3));
         page.add(&VM_BACKUPS_DAMAGED, [vm, target], f64::from(state.map_or(0, |state| state.damaged)));
     }

@@ -5,8 +5,10 @@ use super::services::Drafts;
 use super::vms::images;
 use super::{Refusal, schedules, tasks, users};
 use cairn_ha::Command as HaCommand;
-use cairn_mon_api::vm_schedules::VmScheduleCommand;
-use cairn_mon_api::{NodeCommand, PoolCommand, PoolSetting, Request, ScheduleCommand, VmCommand};
+use cairn_mon_api::vm_schedules::{SERIES_LEVEL, VmScheduleCommand};
+use cairn_mon_api::{
+    ClusterCommand, NodeCommand, PoolCommand, PoolSetting, Request, ScheduleCommand, VmCommand,
+};
 use cairn_types::Timestamp;
 use std::borrow::Cow;
 
@@ -54,12 +56,15 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         Request::Schedule(ScheduleCommand::Vm(command)) => {
             return match &**command {
                 VmScheduleCommand::Remove(job) => follow_jobs(next, &job.vm, now),
-                VmScheduleCommand::Job(_) => {
-                    next.vms.hardware.clone().keys().map(|vm| follow_jobs(next, vm, now)).sum()
+                VmScheduleCommand::Job(_) => follow_all_jobs(next, now),
+                VmScheduleCommand::Set(job, _) if has_series(next) => {
+                    schedules::backups::begin_series(&mut next.schedules, job, now);
+                    1
                 }
                 _ => 0,
             };
         }
+        Request::Cluster(ClusterCommand::Raise(_)) => return follow_all_jobs(next, now),
         Request::Vm(VmCommand::Ha(HaCommand::Remove { vm })) => {
             schedules::vms::move_vm(&mut next.schedules, vm, None);
             users::move_roles(&mut next.users, "vms", &vm.to_string(), None);
@@ -79,6 +84,17 @@ pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> us
         + next.vms.hardware.len()
         + next.users.users.len()
         + next.users.tokens.len()
+}
+
+fn has_series(next: &Drafts) -> bool {
+    next.osd.level() >= SERIES_LEVEL
+}
+
+fn follow_all_jobs(next: &mut Drafts, now: Timestamp) -> usize {
+    if has_series(next) {
+        schedules::backups::number_jobs(&mut next.schedules, &next.vms, now);
+    }
+    next.vms.hardware.clone().keys().map(|vm| follow_jobs(next, vm, now)).sum()
 }
 
 fn follow_jobs(next: &mut Drafts, vm: &cairn_ha::VmName, now: Timestamp) -> usize {

@@ -147,7 +147,7 @@ impl Story {
             }
             Procedure::Backup => {
                 let options =
-                    backup::Options { target: 1, note, is_full: false, is_scheduled: false, freezes: true };
+                    backup::Options { target: 1, note, is_full: false, schedule: None, freezes: true };
                 Box::pin(vm.back_up(&self.folder.writer()?, &options)).await?;
                 self.check_backups().await?;
             }

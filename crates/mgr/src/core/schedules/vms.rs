@@ -145,7 +145,9 @@ impl VmScheduler {
         });
         for (job, entry) in due {
             let lane = Lane::of(job, &entry.schedule);
-            if self.running.values().filter(|other| **other == lane).count() >= lane.places() {
+            // The backups of a VM in a target share a lock and a snapshot, whatever job makes them.
+            let is_locked = self.running.keys().any(|other| other.vm == job.vm && other.backup == job.backup);
+            if is_locked || self.running.values().filter(|other| **other == lane).count() >= lane.places() {
                 continue;
             }
             let new =
@@ -199,12 +201,11 @@ mod tests {
     const AT_MS: u64 = 150 * 60_000;
 
     fn job(vm: &str, backup: Option<&str>) -> VmJob {
-        VmJob { vm: vm.parse().unwrap(), backup: backup.map(str::to_owned) }
+        VmJob::own(vm.parse().unwrap(), backup.map(str::to_owned))
     }
 
     fn nightly(jobs: &[VmJob], requests: u32) -> Event {
-        let plan =
-            Plan { every_ms: DAY_MS, at_ms: AT_MS, keep: Keep::USUAL, to: None, upkeep: Default::default() };
+        let plan = Plan { every_ms: DAY_MS, at_ms: AT_MS, keep: Keep::USUAL, ..Plan::default() };
         let schedule = VmSchedule { requests, ..VmSchedule::new(plan, Timestamp(1)) };
         Event::Schedules(jobs.iter().map(|job| (job.clone(), schedule.clone())).collect())
     }
@@ -233,6 +234,18 @@ mod tests {
         let jobs = [job("a", nas), job("b", nas), job("c", nas), job("d", Some("usb")), job("e", None)];
         assert_eq!(names(scheduler.handle(nightly(&jobs, 0))), "abde");
         assert_eq!(names(scheduler.handle(Event::Ended(jobs[0].clone(), false))), "c");
+    }
+
+    #[test]
+    fn the_jobs_of_a_vm_take_turns_in_a_target() {
+        let mut scheduler = Driver::new(VmScheduler::default());
+        let jobs = [None, Some(1), Some(2)].map(|number| VmJob { job: number, ..job("a", Some("nas")) });
+        let mut runs = scheduler.handle(nightly(&jobs, 0));
+        for job in &jobs {
+            assert!(matches!(&runs[..], [run] if run.job == *job), "{runs:?}");
+            runs = scheduler.handle(Event::Ended(job.clone(), true));
+        }
+        assert_eq!(runs, []);
     }
 
     #[test]

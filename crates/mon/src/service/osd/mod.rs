@@ -143,6 +143,11 @@ pub struct Working {
 }
 
 impl Working {
+    /// The cluster's level after the requests so far.
+    pub(super) fn level(&self) -> Level {
+        self.osd_map.levels.cluster
+    }
+
     fn has_bug(&self, bug: PlacementCanary) -> bool {
         cfg!(feature = "canary") && self.canary == Some(bug)
     }

@@ -6,59 +6,127 @@ use crate::service::health::add;
 use crate::service::nodes::health::duration;
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::parse_tag;
-use cairn_mon_api::vm_schedules::{BackupJob, BackupState, JOBS_MAX, NO_BACKUP, Plan, VmJob, VmSchedule};
-use cairn_mon_api::{Hardware, ScheduleMap};
+use cairn_mon_api::vm_schedules::{
+    BackupJob, BackupState, JOBS_MAX, NO_BACKUP, Plan, SIBLING_JOBS_MAX, Series, VmJob, VmSchedule,
+};
+use cairn_mon_api::{Hardware, ScheduleMap, VmMap};
 use cairn_types::{Health, HealthCode, Severity, Timestamp};
 use cairn_wire::ErrorCode;
+use std::collections::BTreeMap;
 
 pub(super) fn set_job(map: &mut ScheduleMap, job: &BackupJob, plan: Option<&Plan>) -> Result<(), Refusal> {
-    let Some(plan) = plan else {
-        let none =
-            || refusal(ErrorCode::NOENT, "there is no such backup job; `cairn backup job ls` lists all");
-        return map.jobs.remove(job).map(drop).ok_or_else(none);
-    };
+    let none = || refusal(ErrorCode::NOENT, "there is no such backup job; `cairn backup job ls` lists all");
+    let Some(plan) = plan else { return map.jobs.remove(job).map(drop).ok_or_else(none) };
     check_plan(map, Some(&job.target), plan)?;
     job.tag
         .as_deref()
         .map(parse_tag)
         .transpose()
         .map_err(|why| refusal(ErrorCode::INVAL, why.to_string()))?;
-    if !map.jobs.contains_key(job) && map.jobs.len() >= JOBS_MAX {
+    if let Some(known) = map.jobs.get_mut(job) {
+        *known = plan.with_series_of(known);
+        return Ok(());
+    }
+    if job.number.is_some() {
+        return Err(none());
+    }
+    let siblings = || map.jobs.iter().filter(|(other, _)| other.target == job.target && other.tag == job.tag);
+    // A script that runs twice adds one job.
+    if siblings().any(|(_, other)| other.is_like(plan)) {
+        return Ok(());
+    }
+    if siblings().count() >= SIBLING_JOBS_MAX {
+        return Err(Refusal::TooMany { what: "backup jobs for the same VMs", limit: SIBLING_JOBS_MAX });
+    }
+    if map.jobs.len() >= JOBS_MAX {
         return Err(Refusal::TooMany { what: "backup jobs", limit: JOBS_MAX });
     }
-    map.jobs.insert(job.clone(), plan.clone());
+    map.jobs.insert(job.clone(), plan.with_series_of(&Plan::default()));
     Ok(())
 }
 
-/// Gives a VM the schedules that the jobs ask for, and ends those that they no longer do. A schedule of its own wins
-/// over a job, a job for a tag over one for all VMs, and otherwise the shorter interval.
+fn covering<'a>(
+    map: &'a ScheduleMap,
+    target: &str,
+    hardware: &Hardware,
+) -> impl Iterator<Item = (&'a BackupJob, &'a Plan)> {
+    let is_covered = !hardware.tags.contains(NO_BACKUP) && hardware.written_images().next().is_some();
+    map.jobs.iter().filter(move |(job, _)| {
+        is_covered && job.target == target && job.tag.as_ref().is_none_or(|tag| hardware.tags.contains(tag))
+    })
+}
+
+/// Among jobs without numbers a VM follows only one: a job for a tag before one for all, then the shorter interval.
+fn followed<'a>(
+    map: &'a ScheduleMap,
+    target: &str,
+    hardware: &Hardware,
+) -> Option<(&'a BackupJob, &'a Plan)> {
+    covering(map, target, hardware)
+        .filter(|(job, _)| job.number.is_none())
+        .min_by_key(|(job, plan)| (job.tag.is_none(), plan.every_ms))
+}
+
+/// Gives a number and a series to each job that lacks them. A VM's earlier backups stay with the job that it followed.
+pub(in crate::service) fn number_jobs(map: &mut ScheduleMap, vms: &VmMap, now: Timestamp) {
+    let (before, mut numbers) = (map.clone(), BTreeMap::new());
+    for (job, plan) in before.jobs.iter().filter(|(job, _)| job.number.is_none()) {
+        map.last_job += 1;
+        let number = Some(map.last_job);
+        let series = Some(Series { since: now, job: number });
+        map.jobs.remove(job);
+        map.jobs.insert(BackupJob { number, ..job.clone() }, Plan { series, ..plan.clone() });
+        map.version += 1;
+        numbers.insert(job, series);
+    }
+    for (key, schedule) in before.vms.iter().filter(|(key, it)| it.is_of_job && key.job.is_none()) {
+        map.vms.remove(key);
+        let place = key.backup.as_ref().zip(vms.hardware.get(&key.vm));
+        let job = place.and_then(|(target, hardware)| followed(&before, target, hardware));
+        if let Some(series) = job.and_then(|(job, _)| numbers[job]) {
+            let plan = Plan { series: Some(series), owns_unmarked: true, ..schedule.plan.clone() };
+            map.vms.insert(VmJob { job: series.job, ..key.clone() }, VmSchedule { plan, ..schedule.clone() });
+        }
+    }
+}
+
+/// Gives a series to a backup schedule that was just added. That of a restored VM has one already.
+pub(in crate::service) fn begin_series(map: &mut ScheduleMap, key: &VmJob, now: Timestamp) {
+    if let Some(schedule) = map.vms.get_mut(key).filter(|it| key.backup.is_some() && it.since == now) {
+        schedule.plan.series.get_or_insert(Series { since: now, job: None });
+    }
+}
+
+/// Gives a VM a schedule for each job that covers it, and ends those of other jobs.
 pub(in crate::service) fn follow_jobs(
     map: &mut ScheduleMap,
     vm: &VmName,
     hardware: &Hardware,
     now: Timestamp,
 ) {
-    let covers = |job: &BackupJob| {
-        !hardware.tags.contains(NO_BACKUP)
-            && hardware.written_images().next().is_some()
-            && job.tag.as_ref().is_none_or(|tag| hardware.tags.contains(tag))
-    };
     for target in map.targets.clone().keys() {
-        let jobs = map.jobs.iter().filter(|(job, _)| job.target == *target && covers(job));
-        let wanted =
-            jobs.min_by_key(|(job, plan)| (job.tag.is_none(), plan.every_ms)).map(|(_, plan)| plan.clone());
-        let key = VmJob { vm: vm.clone(), backup: Some(target.clone()) };
-        match (map.vms.get(&key).cloned(), wanted) {
-            (None, Some(plan)) => {
-                map.vms.insert(key, VmSchedule { is_of_job: true, ..VmSchedule::new(plan, now) })
-            }
-            (Some(known), None) if known.is_of_job => map.vms.remove(&key),
-            (Some(known), Some(plan)) if known.is_of_job && known.plan != plan => {
-                map.vms.insert(key, VmSchedule { plan, ..known })
-            }
-            _ => continue,
-        };
-        map.version += 1;
+        let own = VmJob::own(vm.clone(), Some(target.clone()));
+        let numbered = covering(map, target, hardware).filter(|(job, _)| job.number.is_some());
+        let wanted: BTreeMap<VmJob, Plan> = numbered
+            .chain(followed(map, target, hardware))
+            .map(|(job, plan)| (VmJob { job: job.number, ..own.clone() }, plan.clone()))
+            .collect();
+        let ended = map.siblings(&own).filter(|(key, it)| it.is_of_job && !wanted.contains_key(key));
+        for key in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            map.vms.remove(&key);
+            map.version += 1;
+        }
+        for (key, plan) in wanted {
+            let schedule = match map.vms.get(&key) {
+                None => VmSchedule { is_of_job: true, ..VmSchedule::new(plan, now) },
+                Some(known) if known.is_of_job && !known.plan.is_like(&plan) => {
+                    VmSchedule { plan: plan.with_series_of(&known.plan), ..known.clone() }
+                }
+                Some(_) => continue,
+            };
+            map.vms.insert(key, schedule);
+            map.version += 1;
+        }
     }
 }
 
@@ -67,20 +135,20 @@ pub(super) fn record(map: &mut ScheduleMap, job: &VmJob, state: BackupState) -> 
     if !map.targets.contains_key(target) {
         return Err(no_target(target));
     }
-    map.backups.insert(job.clone(), state);
+    map.backups.insert(job.without_job(), state);
     Ok(())
 }
 
 pub(super) fn health(map: &ScheduleMap, now: Timestamp, health: &mut Health) {
     let (mut damaged, mut missing) = (Vec::new(), Vec::new());
-    for (job @ VmJob { vm, backup }, state) in &map.backups {
+    for (job @ VmJob { vm, backup, .. }, state) in &map.backups {
         let target = backup.as_deref().unwrap_or_default();
         if state.damaged > 0 {
             damaged
                 .push(format!("{} of the backups of VM {vm} in {target} cannot be restored", state.damaged));
         }
         // A schedule that makes no backups has a check of its own.
-        let ran = map.vms.get(job).and_then(|it| Some((it.last?.at, late_ms(&it.plan))));
+        let ran = map.siblings(job).filter_map(|(_, it)| Some((it.last?.at, late_ms(&it.plan)))).max();
         match (state.newest, ran) {
             (None, ran) if ran.is_some() || state.damaged > 0 => {
                 missing.push(format!("VM {vm} has no restorable backup in {target}"));

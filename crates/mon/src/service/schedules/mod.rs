@@ -101,6 +101,9 @@ pub struct SchedulesChange {
     jobs: BTreeMap<BackupJob, Option<Plan>>,
     #[serde(default, with = "Since::<3>")]
     backups: BTreeMap<VmJob, Option<BackupState>>,
+    /// Zero keeps [`ScheduleMap::last_job`].
+    #[serde(default, with = "Since::<4>")]
+    last_job: u32,
 }
 
 impl Service for ScheduleMap {
@@ -136,6 +139,7 @@ impl Service for ScheduleMap {
             targets,
             jobs,
             backups,
+            last_job: if next.last_job == self.last_job { 0 } else { next.last_job },
         })
     }
 
@@ -147,6 +151,7 @@ impl Service for ScheduleMap {
         set(&mut self.targets, &change.targets);
         set(&mut self.jobs, &change.jobs);
         set(&mut self.backups, &change.backups);
+        self.last_job = self.last_job.max(change.last_job);
         Ok(())
     }
 

@@ -2,7 +2,7 @@ use super::*;
 use crate::service::health::Quorum;
 use crate::service::{ClusterState, Draft};
 use cairn_mon_api::Request;
-use cairn_types::Fsid;
+use cairn_types::{Fsid, Level};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -18,13 +18,17 @@ fn disk() -> ImagePath {
 
 impl Cluster {
     fn new() -> Self {
+        Cluster::at_level(Level::NEWEST)
+    }
+
+    fn at_level(level: Level) -> Self {
         let genesis = Genesis {
             fsid: Fsid([3; 16]),
             now: Timestamp(0),
             mons: BTreeMap::new(),
             auth: Default::default(),
         };
-        Cluster { state: ClusterState::new(genesis), now: Timestamp(MINUTE_MS) }
+        Cluster { state: ClusterState::at_level(genesis, level), now: Timestamp(MINUTE_MS) }
     }
 
     fn run(&mut self, command: ScheduleCommand) -> Result<Reply, ErrorCode> {
@@ -237,9 +241,8 @@ fn a_late_backup_is_reported_and_its_schedule_follows_its_vm() {
     use cairn_mon_api::{Hardware, VmCommand};
     const HOUR_MS: u64 = 60 * MINUTE_MS;
     let name = |name: &str| name.parse().unwrap();
-    let job = |vm| VmJob { vm: name(vm), backup: Some("nas".into()) };
-    let plan =
-        Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, to: None, upkeep: Default::default() };
+    let job = |vm| VmJob::own(name(vm), Some("nas".into()));
+    let plan = Plan { every_ms: 24 * HOUR_MS, at_ms: 0, keep: Keep::USUAL, ..Plan::default() };
     let target = |path: &str| BackupTarget { path: path.into(), id: 1, key: None, nfs: None };
     let mut cluster = Cluster::new();
     assert_eq!(cluster.ask(Of::SetTarget("nas".into(), target("nas"))), Err(ErrorCode::INVAL));
@@ -271,12 +274,12 @@ mod backups {
     use cairn_mon_api::{Hardware, VmCommand};
 
     fn job(vm: &str) -> VmJob {
-        VmJob { vm: vm.parse().unwrap(), backup: Some("nas".into()) }
+        VmJob::own(vm.parse().unwrap(), Some("nas".into()))
     }
 
     fn plan(hours: u64) -> Plan {
         let every_ms = hours * 60 * MINUTE_MS;
-        Plan { every_ms, at_ms: 0, keep: Keep::USUAL, to: None, upkeep: Default::default() }
+        Plan { every_ms, at_ms: 0, keep: Keep::USUAL, ..Plan::default() }
     }
 
     fn hardware(tag: &str) -> Box<Hardware> {
@@ -289,7 +292,11 @@ mod backups {
     }
 
     fn with_target() -> Cluster {
-        let (mut cluster, key) = (Cluster::new(), Some(Secret("a".repeat(64))));
+        with_target_at(Level::NEWEST)
+    }
+
+    fn with_target_at(level: Level) -> Cluster {
+        let (mut cluster, key) = (Cluster::at_level(level), Some(Secret("a".repeat(64))));
         cluster
             .ask(Of::SetTarget("nas".into(), BackupTarget { path: "/nas".into(), id: 1, key, nfs: None }))
             .unwrap();
@@ -297,12 +304,92 @@ mod backups {
         cluster
     }
 
+    fn numbered(number: Option<u32>, tag: Option<&str>, plan: Option<Plan>) -> Of {
+        Of::Job((BackupJob { target: "nas".into(), tag: tag.map(Into::into), number }, plan))
+    }
+
+    fn of_tag(tag: Option<&str>, plan: Option<Plan>) -> Of {
+        numbered(None, tag, plan)
+    }
+
+    /// The plans of a VM: its own, and then by job.
+    fn plans(cluster: &Cluster, vm: &str) -> Vec<Plan> {
+        cluster.state.services.schedules.siblings(&job(vm)).map(|(_, it)| it.plan.clone()).collect()
+    }
+
+    fn hours(plans: &[Plan]) -> Vec<u64> {
+        plans.iter().map(|plan| plan.every_ms / MINUTE_MS / 60).collect()
+    }
+
     #[test]
-    fn a_job_covers_vms_as_they_come_and_change_their_tags() {
+    fn jobs_and_an_own_schedule_coexist_and_none_owns_the_backups_of_another() {
         let mut cluster = with_target();
-        let of_tag = |tag: Option<&str>, plan| {
-            Of::Job((BackupJob { target: "nas".into(), tag: tag.map(Into::into) }, plan))
-        };
+        for (tag, every) in [(Some("test"), 24), (Some("test"), 1), (Some("test"), 24), (None, 2)] {
+            cluster.ask(of_tag(tag, Some(plan(every)))).unwrap();
+        }
+        cluster.ask(Of::Set(job("a"), plan(5))).unwrap();
+        let before = plans(&cluster, "a");
+        assert_eq!(hours(&before), [5, 24, 1, 2]);
+        for plan in &before {
+            assert_eq!(before.iter().filter(|other| other.owns(plan.series)).collect::<Vec<_>>(), [plan]);
+            assert!(!plan.owns(None));
+        }
+
+        cluster.now = cluster.now.plus_ms(1);
+        cluster.ask(numbered(Some(1), Some("test"), Some(plan(12)))).unwrap();
+        cluster.ask(Of::Set(job("a"), plan(6))).unwrap();
+        let changed = plans(&cluster, "a");
+        assert_eq!(hours(&changed), [6, 12, 1, 2]);
+        assert!(changed.iter().zip(&before).all(|(now, then)| now.owns(then.series)));
+
+        cluster.ask(numbered(Some(3), None, None)).unwrap();
+        cluster.ask(Of::Remove(job("a"))).unwrap();
+        assert_eq!(cluster.ask(Of::Remove(job("a"))), Err(ErrorCode::BUSY));
+        assert_eq!(cluster.ask(numbered(Some(3), None, Some(plan(2)))), Err(ErrorCode::NOENT));
+        cluster.ask(of_tag(None, Some(plan(2)))).unwrap();
+        cluster.ask(Of::Set(job("a"), plan(5))).unwrap();
+        let successors = plans(&cluster, "a");
+        assert!([0, 3].iter().all(|at| !successors[*at].owns(before[*at].series)));
+
+        let untag = VmCommand::Set { vm: job("a").vm, hardware: hardware("old"), spec: Default::default() };
+        cluster.ask(Request::Vm(untag)).unwrap();
+        assert_eq!(hours(&plans(&cluster, "a")), [5, 2]);
+    }
+
+    #[test]
+    fn backups_from_before_the_upgrade_stay_with_the_schedule_that_made_them() {
+        let mut cluster = with_target_at(Level(3));
+        for request in [
+            create("b", "prod"),
+            create("c", "prod"),
+            of_tag(None, Some(plan(1))).into(),
+            of_tag(Some("prod"), Some(plan(24))).into(),
+            Of::Set(job("c"), plan(5)).into(),
+            Of::Record(job("b"), Some(LastRun { at: cluster.now, requests: 0 }), None).into(),
+        ] {
+            cluster.ask(request).unwrap();
+        }
+        cluster.now = cluster.now.plus_ms(1);
+        let levels = cairn_types::Levels { cluster: Level(4), clients: Level::FIRST };
+        cluster.ask(Request::Cluster(cairn_mon_api::ClusterCommand::Raise(levels))).unwrap();
+        for request in
+            [of_tag(Some("prod"), Some(plan(2))), Of::Set(job("b"), plan(3)), Of::Set(job("c"), plan(6))]
+        {
+            cluster.ask(request).unwrap();
+        }
+        for (vm, all, owner) in [("a", vec![1], 1), ("b", vec![3, 1, 24, 2], 24), ("c", vec![6, 1, 24, 2], 6)]
+        {
+            let mut plans = plans(&cluster, vm);
+            assert_eq!(hours(&plans), all);
+            plans.retain(|plan| plan.owns(None));
+            assert_eq!(hours(&plans), [owner]);
+        }
+        assert!(cluster.state.services.schedules.vms[&VmJob { job: Some(2), ..job("b") }].last.is_some());
+    }
+
+    #[test]
+    fn below_level_4_a_vm_follows_one_job_as_it_comes_and_changes_its_tags() {
+        let mut cluster = with_target_at(Level(3));
         let mut hours_after = |request: Request| {
             cluster.ask(request)?;
             Ok(cluster

@@ -37,7 +37,13 @@ pub(super) fn run(map: &mut ScheduleMap, command: &VmScheduleCommand, now: Times
         VmScheduleCommand::Set(job, plan) => set(map, job, plan, now)?,
         VmScheduleCommand::Job((job, plan)) => backups::set_job(map, job, plan.as_ref())?,
         VmScheduleCommand::Checked((job, state)) => return backups::record(map, job, *state),
-        VmScheduleCommand::Remove(job) if map.vms.get(job).is_some_and(|it| it.is_of_job) => {
+        VmScheduleCommand::Remove(job)
+            if map
+                .vms
+                .get(job)
+                .or(map.siblings(job).next().map(|(_, it)| it))
+                .is_some_and(|it| it.is_of_job) =>
+        {
             let why = format!(
                 "a backup job covers VM {}: give it the tag no-backup, or see `cairn backup job ls`",
                 job.vm
@@ -128,13 +134,19 @@ pub(super) fn check_plan(map: &ScheduleMap, target: Option<&String>, plan: &Plan
 
 fn set(map: &mut ScheduleMap, job: &VmJob, plan: &Plan, now: Timestamp) -> Result<(), Refusal> {
     check_plan(map, job.backup.as_ref(), plan)?;
+    if job.job.is_some() {
+        return Err(refusal(
+            ErrorCode::INVAL,
+            "this schedule is a backup job's: `cairn backup job set` changes it",
+        ));
+    }
     let new = VmSchedule::new(plan.clone(), now);
     let schedule = match map.vms.get(job) {
         // Results say nothing about another mirror.
         Some(known) if known.plan.to == plan.to => {
-            VmSchedule { plan: new.plan, is_of_job: false, ..known.clone() }
+            VmSchedule { plan: plan.with_series_of(&known.plan), is_of_job: false, ..known.clone() }
         }
-        None if map.vms.len() >= VM_SCHEDULES_MAX => {
+        None if map.vms.values().filter(|it| !it.is_of_job).count() >= VM_SCHEDULES_MAX => {
             return Err(Refusal::TooMany { what: "schedules of VMs", limit: VM_SCHEDULES_MAX });
         }
         _ => new,
@@ -180,9 +192,14 @@ pub(in crate::service) fn move_vm(map: &mut ScheduleMap, from: &VmName, to: Opti
 }
 
 /// Returns what is wrong with a schedule.
-pub(super) fn problem(VmJob { vm, backup }: &VmJob, schedule: &VmSchedule, now: Timestamp) -> Option<String> {
+pub(super) fn problem(
+    VmJob { vm, backup, job }: &VmJob,
+    schedule: &VmSchedule,
+    now: Timestamp,
+) -> Option<String> {
+    let by = job.map(|number| format!(" by job {number}")).unwrap_or_default();
     let what = match (backup, &schedule.plan.to) {
-        (Some(target), _) => format!("the backup of VM {vm} to {target}"),
+        (Some(target), _) => format!("the backup of VM {vm} to {target}{by}"),
         (None, Some((to, _))) => format!("the mirror of VM {vm} in {to}"),
         (None, None) => format!("the scheduled snapshot of VM {vm}"),
     };

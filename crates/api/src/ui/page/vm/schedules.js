@@ -54,7 +54,7 @@ function edit(name, { backup, every_ms, at: time, keep }) {
     verb: 'Save',
     note: 'With a shorter retention, the next runs remove what is older.',
     fields,
-    call: (values) => ['vm schedule add', { name }, { backup, ...edited(fields, values) }],
+    call: (values) => ['vm schedule set', { name }, { backup, ...edited(fields, values) }],
     done: 'Saved',
   });
 }
