@@ -73,6 +73,10 @@ canaries! {
     StorageIgnored,
     /// VMs leave a machine that does not reach the OSDs although no other does.
     EvictWithoutRefuge,
+    /// A guest that was only asked to shut down is killed after the usual time.
+    CutUnasked,
+    /// A guest that was once asked to shut down never gets a deadline again.
+    SparedForEver,
 }
 
 thread_local! {
@@ -103,6 +107,9 @@ impl Canary {
 
     /// Bugs that need a lasting cut between machines and the storage.
     pub const OF_STORAGE: &'static [Canary] = &[Canary::StorageIgnored, Canary::EvictWithoutRefuge];
+
+    /// Bugs that need a guest that ignores its power button.
+    pub const OF_DEAF_GUESTS: &'static [Canary] = &[Canary::CutUnasked, Canary::SparedForEver];
 
     /// Whether a test fails with this bug.
     #[cfg(test)]

@@ -212,6 +212,10 @@ impl Manager {
             Some(Guest::Sending(percent)) if !is_silent => draft.add(Step::Sent { vm, incarnation, percent }),
             _ => {}
         }
+        let runs = !is_silent && matches!(node.guest(incarnation), Some(Guest::Running | Guest::Frozen));
+        if runs && self.spares(&draft.state.vms[name]) {
+            draft.add(Step::KeepsRunning((name.clone(), incarnation)));
+        }
         self.follow_move(draft, name);
         if placement.phase == Phase::Started && self.lasted(name, placement, draft.now.steady) >= STABLE_AFTER
         {

@@ -56,9 +56,7 @@ impl Manager {
             let is_started = vm.placement.session.is_some();
             let order = match (vm.placement.phase, vm.requested) {
                 (Phase::Stopping, Requested::Killed) => Order::Kill,
-                (Phase::Stopping | Phase::Relocate, _) => {
-                    self.timeout_s(vm).map_or(Order::ShutDown, Order::ShutDownWithin)
-                }
+                (Phase::Stopping | Phase::Relocate, _) => self.order_to_shut_down(vm),
                 _ if vm.placement.migration.as_ref().is_some_and(|it| it.listens.is_some()) => Order::Send,
                 _ if is_started => Order::Keep,
                 _ if starts.contains(&vm.placement.incarnation) => Order::Start,

@@ -1,13 +1,15 @@
 //! The order in which things stop: guests first, then the monitors and OSDs that they need.
 
 use super::{Manager, Node};
-use crate::timing::{LINGER, LINGER_IF_NEEDED};
-use crate::{Step, Vm};
+use crate::timing::{LINGER, LINGER_IF_NEEDED, SHUTDOWN_MAX};
+use crate::{Order, Step, Vm, canary_on};
 use cairn_core::Steady;
 use cairn_types::{HostName, Level};
 
 /// Fewest machines that serve without any one of them.
 const REDUNDANT_FROM: usize = 3;
+/// A deadline that never comes, in seconds. Processes of earlier releases follow it, too.
+const NEVER_S: u32 = u32::MAX;
 
 impl Manager {
     /// Whether a machine that is being shut down may stop its daemons.
@@ -29,6 +31,21 @@ impl Manager {
     /// The time that a guest has to shut down, if it is not the default.
     pub(super) fn timeout_s(&self, vm: &Vm) -> Option<u32> {
         vm.placement.timeout_s.or(self.state.shutdown.map(|shutdown| shutdown.timeout_s))
+    }
+
+    /// Whether a guest that is asked to shut down keeps its power if it does not. Its machine cannot wait for ever.
+    pub(super) fn spares(&self, vm: &Vm) -> bool {
+        let node = vm.placement.occupies().and_then(|node| self.nodes.get(node));
+        vm.placement.asked_until.is_some() && !node.is_some_and(|node| self.shuts_down(node))
+    }
+
+    pub(super) fn order_to_shut_down(&self, vm: &Vm) -> Order {
+        if self.spares(vm) && !canary_on!(CutUnasked) {
+            return Order::ShutDownWithin(NEVER_S);
+        }
+        let restores = vm.placement.was_spared() && !canary_on!(SparedForEver);
+        let default = restores.then_some(SHUTDOWN_MAX.as_secs() as u32);
+        self.timeout_s(vm).or(default).map_or(Order::ShutDown, Order::ShutDownWithin)
     }
 
     /// Ends the shutdown of the cluster when half of the machines that are up have restarted. Not all have to: one may

@@ -4,7 +4,7 @@ use super::{Phase, Placement, Reason, Requested, Rule, Shutdown, Spec, State, Vm
 use crate::limits::{MAX_FENCED, MAX_VMS};
 use crate::timing::{LEASE_MS_MAX, LEASE_MS_MIN, SHUTDOWN_S_MAX};
 use crate::{Incarnation, Moment, Refusal, RuleId, VmName, canary_on};
-use cairn_types::{HostName, SessionId, Timestamp, UnitSince, VariantSince};
+use cairn_types::{HostName, Level, SessionId, Timestamp, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -120,6 +120,14 @@ pub enum Command {
     /// Gives a VM that is stopped the second name, also in its rules.
     #[serde(with = "VariantSince::<2>")]
     Rename((VmName, VmName)),
+    /// Has a guest shut down, and leaves it running if it has not done so after this many seconds.
+    #[serde(with = "VariantSince::<4>")]
+    AskToShutDown((VmName, u32)),
+}
+
+impl Command {
+    /// The level that has [`Command::AskToShutDown`].
+    pub const ASKING_LEVEL: Level = Level(4);
 }
 
 fn check_timeout(found_s: u32) -> Result<u32, Refusal> {
@@ -194,6 +202,10 @@ impl State {
                 let vm = self.vm_mut(vm)?;
                 vm.stop(false, now);
                 vm.placement.timeout_s = Some(check_timeout(*timeout_s)?);
+            }
+            Command::AskToShutDown((vm, timeout_s)) => {
+                let until = now.plus_ms(u64::from(check_timeout(*timeout_s)?) * 1_000);
+                self.vm_mut(vm)?.ask_to_shut_down(until, now);
             }
             Command::ShutDownAll(timeout_s) => {
                 let shutdown = Shutdown { version: self.version + 1, timeout_s: check_timeout(*timeout_s)? };
@@ -294,10 +306,23 @@ impl Vm {
         }
     }
 
+    fn ask_to_shut_down(&mut self, until: Timestamp, now: Timestamp) {
+        // A power cut that is under way is not taken back.
+        if self.requested == Requested::Killed && self.placement.phase == Phase::Stopping {
+            return;
+        }
+        self.stop(false, now);
+        let placement = &mut self.placement;
+        if placement.phase == Phase::Stopping {
+            (placement.timeout_s, placement.asked_until) = (None, Some(until));
+            placement.spared = Some(placement.incarnation);
+        }
+    }
+
     fn stop(&mut self, at_once: bool, now: Timestamp) {
         self.requested = if at_once { Requested::Killed } else { Requested::ShutDown };
         let placement = &mut self.placement;
-        placement.home = None;
+        (placement.home, placement.asked_until) = (None, None);
         let phase = if placement.is_gone { Phase::Stopped } else { Phase::Stopping };
         if placement.phase != phase {
             placement.enter(phase, Reason::Asked, now);

@@ -140,6 +140,9 @@ pub enum Step {
     /// The machines have restarted since the [shutdown](super::Shutdown) with this version.
     #[serde(with = "VariantSince::<2>")]
     PoweredOn(u64),
+    /// A guest that was [asked to shut down](super::Command::AskToShutDown) has not done so in time, and keeps running.
+    #[serde(with = "VariantSince::<4>")]
+    KeepsRunning((VmName, Incarnation)),
 }
 
 impl State {
@@ -169,6 +172,7 @@ impl State {
             Step::Place { vm, after, on } => return self.place(vm, *after, on, now).is_some(),
             Step::Lost { vm, incarnation }
             | Step::Cause((vm, incarnation, _))
+            | Step::KeepsRunning((vm, incarnation))
             | Step::Abandon { vm, incarnation }
             | Step::Wait { vm, incarnation, .. }
             | Step::Started { vm, incarnation }
@@ -247,6 +251,14 @@ impl State {
                 (placement.restarts, placement.failed_moves) = (0, 0);
                 placement.failed.clear();
             }
+            Step::KeepsRunning(_) => {
+                // Its owner may have given it more time, or a deadline, since the leader decided.
+                if placement.asked_until.is_none_or(|until| now < until) {
+                    return false;
+                }
+                placement.enter(Phase::Started, Reason::Asked, now);
+                vm.requested = Requested::Started;
+            }
             Step::Cause((.., error)) => placement.error = Some(error.clone()),
             Step::Ended { how, .. } => return vm.ended(*how, now),
             Step::Place { .. }
@@ -321,6 +333,11 @@ impl super::Vm {
         let placement = &mut self.placement;
         let Some(node) = placement.occupies().cloned() else { return false };
         placement.is_gone = true;
+        // A guest that follows the request late stays off.
+        let is_late = how == End::Asked
+            && placement.was_spared()
+            && matches!(placement.phase, Phase::Started | Phase::Migrate);
+        let how = if is_late { End::ShutDown } else { how };
         if matches!(how, End::ShutDown | End::Asked) {
             // It has written everything, and nothing of it is under way: there is nothing to fence.
             placement.session = None;

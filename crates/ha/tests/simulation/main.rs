@@ -87,10 +87,11 @@ fn nobody_is_restarted_because_of_a_switch() {
 fn the_simulation_finds_every_canary() {
     std::panic::set_hook(Box::new(|_| {}));
     let mut missed = Vec::new();
-    for &canary in Canary::ALL
-        .iter()
-        .filter(|canary| ![Canary::TOO_RARE, Canary::OF_HOSTS, Canary::OF_STORAGE].concat().contains(canary))
-    {
+    for &canary in Canary::ALL.iter().filter(|canary| {
+        ![Canary::TOO_RARE, Canary::OF_HOSTS, Canary::OF_STORAGE, Canary::OF_DEAF_GUESTS]
+            .concat()
+            .contains(canary)
+    }) {
         Canary::set(Some(canary));
         let found = (1..=CANARY_SEEDS).find_map(|seed| {
             let run = catch_unwind(AssertUnwindSafe(|| plan::run(seed, Profile::Narrow, false).failure));

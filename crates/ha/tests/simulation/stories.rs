@@ -5,8 +5,9 @@
 //! "stays" means that nothing changes for three minutes.
 
 use super::faults::Fault;
-use super::world::{Speed, World};
-use cairn_ha::{Command, Leave, Phase, Restart, Rule, Spec, VmName};
+use super::world::{Event, Speed, World};
+use cairn_core::Steady;
+use cairn_ha::{Canary, Command, Leave, Phase, Restart, Rule, Spec, VmName};
 use cairn_types::HostName;
 use std::time::Duration;
 
@@ -120,6 +121,23 @@ impl Story {
             }
             [name, "is", "started"] => self.ask(Command::Start { vm: vm(name) }),
             [name, "is", "shut", "down"] => self.ask(Command::Stop { vm: vm(name), at_once: false }),
+            [name, "is", "asked", "to", "shut", "down", "for", seconds, "s"] => {
+                self.ask(Command::AskToShutDown((vm(name), seconds.parse().expect("a number"))))
+            }
+            [name, "ignores", "its", "button"] => {
+                let all = self.world.machines.iter_mut().flat_map(|machine| machine.vms.values_mut());
+                all.filter(|it| it.vm == vm(name)).for_each(|it| it.hears_from = Steady(u64::MAX));
+                Ok(())
+            }
+            [name, "powers", "off"] => {
+                for machine in 0..self.world.machines.len() {
+                    let found = self.world.machines[machine].vms.iter().find(|(_, it)| it.vm == vm(name));
+                    if let Some((&incarnation, _)) = found {
+                        self.world.line.after_us(1, Event::PowersOff { machine, incarnation });
+                    }
+                }
+                Ok(())
+            }
             [machine, "loses", "power"] => {
                 self.world.begin(Fault::Power(index(machine)));
                 Ok(())
@@ -197,6 +215,39 @@ fn the_highest_priority_that_is_up_wins() {
          web runs on n2
          web stays on n2",
     );
+}
+
+fn a_deaf_guest_keeps_its_power_until_it_is_told_otherwise() {
+    for end in [
+        "web powers off\n web is stopped",
+        "web is shut down\n web is stopped",
+        "web is asked to shut down for 86400 s\n n0 shuts down\n web is stopped",
+    ] {
+        story(&format!(
+            "there are 3 machines
+             there is a VM web
+             web needs n0
+             web is started
+             web runs on n0
+             web ignores its button
+             web is asked to shut down for 150 s
+             web is stopping
+             web runs on n0
+             web stays on n0
+             {end}"
+        ));
+    }
+}
+
+#[test]
+fn a_guest_that_is_only_asked_to_shut_down_is_not_killed() {
+    a_deaf_guest_keeps_its_power_until_it_is_told_otherwise();
+    for &canary in Canary::OF_DEAF_GUESTS {
+        Canary::set(Some(canary));
+        let outcome = std::panic::catch_unwind(a_deaf_guest_keeps_its_power_until_it_is_told_otherwise);
+        Canary::set(None);
+        assert!(outcome.is_err(), "{canary:?} is not found");
+    }
 }
 
 #[test]
