@@ -21,6 +21,7 @@ mod admin;
 mod audit;
 mod call;
 pub mod catalog;
+mod cloud_config;
 pub mod dependants;
 pub mod document;
 mod error;

@@ -66,7 +66,13 @@ pub(super) struct UserData {
 }
 
 pub(super) fn read_user_data(admin: &Admin, Content(given): &Content) -> anyhow::Result<Vec<u8>> {
-    if admin.is_local() { bytes(given.as_ref(), TEXT_LEN_MAX) } else { Ok(given.as_encoded_bytes().to_vec()) }
+    let content = if admin.is_local() {
+        bytes(given.as_ref(), TEXT_LEN_MAX)?
+    } else {
+        given.as_encoded_bytes().to_vec()
+    };
+    crate::cloud_config::check(&content).map_err(invalid)?;
+    Ok(content)
 }
 
 impl UserData {
