@@ -37,8 +37,8 @@ fn a_duplicate_address_needs_force() {
 
     sh(host, "cairn vm rm old --disks");
     refused(host, "backup restore old --as copy", "as VM new");
-    let said = sh(host, "cairn backup restore old --as copy --unique");
-    assert!(said.contains("Left out: static address 192.0.2.5/24."), "{said}");
+    let said = sh(host, "cairn backup restore old --as copy --unique 2>&1");
+    assert!(said.contains("restored without static address 192.0.2.5/24"), "{said}");
     assert_ne!(identity(host, "copy")[1], identity(host, "new")[1]);
 }
 
@@ -53,7 +53,7 @@ fn a_restored_vm_has_its_schedule_and_its_labels() {
     assert_eq!(column(&json(host, "vm schedule ls"), "keep"), ["3w"]);
 
     sh(host, "cairn vm set db --tag prod --notes 'of Ann' --start-order 2 && cairn backup create db");
-    assert!(sh(host, "cairn backup restore db --as copy").contains("Left out: the schedule of snapshots."));
+    assert!(sh(host, "cairn backup restore db --as copy 2>&1").contains("without the schedule of snapshots"));
     let copy = json(host, "vm show copy");
     assert_eq!(
         format!("{} {} {}", copy["tags"], copy["notes"], copy["start_order"]),

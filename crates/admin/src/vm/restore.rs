@@ -44,7 +44,7 @@ async fn fill<P: PoolIo>(reader: &Reader, saved: &SavedImage, image: &Image<P>) 
 }
 
 impl Restoring<'_> {
-    /// Returns sentences on what differs from the original.
+    /// Returns a remark for the result. What the VM loses is told in notes.
     pub async fn run<A: AdminIo>(
         &self,
         admin: &A,
@@ -81,21 +81,27 @@ impl Restoring<'_> {
         }
         let command = VmCommand::Create { vm: self.name.clone(), hardware: Box::new(hardware), spec };
         images.hand_over(self.name, uuid, command).await?;
-        let mut remarks = match uuid == saved.hardware.uuid {
-            true if self.is_beside => {
-                " It has the UUID and the addresses of the original; --unique gives a copy new ones."
-            }
-            true => "",
-            false if self.unique => " It has a new UUID and new MAC addresses.",
-            false if self.force => " The original or its mirror exists, so it has a new UUID.",
-            false => " The original or its mirror exists, so it has a new UUID and new MAC addresses.",
+        // Notes, so that the web UI and `--format json` show them too.
+        let is_original = uuid == saved.hardware.uuid;
+        if !is_original && !self.unique {
+            let addresses = if self.force { "" } else { " and new MAC addresses" };
+            progress::note(&format!(
+                "the original or its mirror exists, so VM {} has a new UUID{addresses}",
+                self.name
+            ));
         }
-        .to_owned();
         left_out.extend(self.add_schedules(admin, manifest).await);
         if !left_out.is_empty() {
-            remarks += &format!(" Left out: {}.", left_out.join(", "));
+            progress::note(&format!("VM {} is restored without {}", self.name, left_out.join(", ")));
         }
-        Ok(remarks)
+        let remark = if self.unique {
+            " It has a new UUID and new MAC addresses."
+        } else if is_original && self.is_beside {
+            " It has the UUID and the addresses of the original; --unique gives a copy new ones."
+        } else {
+            ""
+        };
+        Ok(remark.to_owned())
     }
 
     /// Decides on UUID and addresses. Returns the settings that it loses, in words.
