@@ -150,7 +150,7 @@ fn a_shutdown_is_heard_or_says_that_it_cut_the_power() {
     host.ok(&["vm", "start", "web"]);
     assert_eq!(last_end(host), "clean");
 
-    assert!(host.ok(&["vm", "shutdown", "web", "--timeout", "1s"]).contains("its power was cut"));
+    assert!(host.ok(&["vm", "shutdown", "web", "--timeout", "1s", "--force"]).contains("its power was cut"));
     assert_eq!(why(host, "web"), ["requested", "it did not shut down: its power was cut"]);
     assert_eq!(host.json(&["vm", "shutdown", "web"])["power_cut"], false, "it was off already");
 

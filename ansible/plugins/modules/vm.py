@@ -20,7 +20,7 @@ description:
 options:
   name: {description: Name of the VM., type: str, required: true}
   state:
-    description: C(present) neither starts nor stops it. C(stopped) and C(absent) shut the guest down.
+    description: C(present) neither starts nor stops it. C(stopped) and C(absent) shut the guest down, or fail.
     type: str
     choices: [present, started, stopped, absent]
     default: present
@@ -43,6 +43,8 @@ options:
   user: {description: "For a new VM: the user that cloud-init sets up.", type: str}
   ssh_key: {description: "For a new VM: public SSH keys, one in each line.", type: str}
   user_data: {description: "For a new VM: the text of its cloud-init user data.", type: str}
+  timeout: {description: "The time that the guest has to shut down; 2m if omitted.", type: str}
+  force: {description: Cut the power of a guest that has not shut down in time., type: bool, default: false}
   remove_disks: {description: "With C(absent): also remove its images.", type: bool, default: false}
   conf: {description: "The cairn.toml of the cluster, if it is not the machine's.", type: path}
   executable: {description: The program., type: path, default: cairn}
@@ -60,13 +62,14 @@ Values = dict[str, Any]
 ARGUMENTS: dict[str, Values] = {
     "name": {"required": True},
     "state": {"choices": ["present", "started", "stopped", "absent"], "default": "present"},
-    **{name: {} for name in ("memory", "notes", "clone", "image", "iso", "disk", "pool", "user")},
+    **{name: {} for name in ("memory", "notes", "clone", "image", "iso", "disk", "pool", "user", "timeout")},
     **{name: {"type": "int"} for name in ("cpus", "start_order")},
     **{name: {"type": "list", "elements": "str"} for name in ("tags", "ip", "gateway", "dns", "net")},
     "os": {"choices": ["linux", "windows", "other"]},
     "uefi": {"type": "bool"},
     "ssh_key": {"no_log": False},
     "user_data": {"no_log": True},
+    "force": {"type": "bool", "default": False},
     "remove_disks": {"type": "bool", "default": False},
     "conf": {"type": "path"},
     "executable": {"type": "path", "default": "cairn"},
@@ -175,7 +178,7 @@ class Vm:
         if vm is None:
             return
         if state in ("stopped", "absent") and vm["state"] != "stopped":
-            self.change("shutdown", {})
+            self.change("shutdown", {name: self.params[name] for name in ("timeout", "force")})
         if state == "absent":
             self.change("rm", {"disks": self.params["remove_disks"]})
         elif changes := differences(wanted, settings_of(vm)):

@@ -15,6 +15,7 @@ use cairn_mon_api::{Reply, Request};
 use cairn_mon_client::{CallError, MonClient};
 use cairn_types::Level;
 use futures_util::FutureExt as _;
+use futures_util::future::{LocalBoxFuture, join_all};
 use std::cell::RefCell;
 use std::path::PathBuf;
 use tokio::sync::{OnceCell, mpsc};
@@ -39,6 +40,9 @@ enum Asker {
     Remote(Caller),
 }
 
+/// Waits for what an action has begun, and returns its result for people.
+type Wait = Box<dyn for<'a> FnOnce(&'a Admin) -> LocalBoxFuture<'a, anyhow::Result<String>> + Send>;
+
 /// A session with a cluster, for one caller. It carries out one action at a time.
 pub struct Admin {
     pub(crate) session: Session,
@@ -47,6 +51,10 @@ pub struct Admin {
     client: OnceCell<Client>,
     /// The command line of the current action.
     command: RefCell<String>,
+    /// What the caller of the current action does not wait for.
+    waits: RefCell<Vec<Wait>>,
+    /// The audit entry that these keep open, with the action's result and notes so far.
+    unfinished: RefCell<Option<(Audit, String)>>,
 }
 
 impl Admin {
@@ -63,7 +71,8 @@ impl Admin {
     }
 
     fn new(session: Session, options: ClientOptions, asker: Asker) -> Admin {
-        Admin { session, asker, options, client: OnceCell::new(), command: RefCell::default() }
+        let (command, waits, unfinished) = Default::default();
+        Admin { session, asker, options, client: OnceCell::new(), command, waits, unfinished }
     }
 
     /// Checks the caller's right, does the action, and writes its audit entry.
@@ -79,8 +88,37 @@ impl Admin {
         // Without its type, one copy of `follow` serves all actions.
         audit.follow(async { outcome = Some(call.request.run(self).await) }.boxed_local()).await;
         let outcome = outcome.expect("the action has ended");
-        self.audit(audit, outcome.as_ref().map_or("", |done| &done.text), outcome.as_ref().err()).await;
+        let text = outcome.as_ref().map_or("", |done| &done.text);
+        if outcome.is_ok() && !self.waits.borrow().is_empty() {
+            audit.announce(text).await;
+            self.unfinished
+                .replace(Some((audit, [vec![text.to_owned()], progress::notes()].concat().join("\n"))));
+        } else {
+            self.audit(audit, text, outcome.as_ref().err()).await;
+        }
         outcome
+    }
+
+    /// For a caller that does not wait: has [`Admin::finish`] do so.
+    pub(crate) fn wait_later(
+        &self,
+        wait: impl for<'a> FnOnce(&'a Admin) -> LocalBoxFuture<'a, anyhow::Result<String>> + Send + 'static,
+    ) {
+        self.waits.borrow_mut().push(Box::new(wait));
+    }
+
+    /// Waits for what the caller of the last action has not waited for, and writes the audit entry with the real outcome.
+    pub async fn finish(&self) {
+        let (waits, Some((audit, mut text))) = (self.waits.take(), self.unfinished.take()) else { return };
+        let mut failures = Vec::new();
+        for outcome in audit.follow(join_all(waits.into_iter().map(|wait| wait(self)))).await {
+            match outcome {
+                Ok(result) => text += &format!("\n{result}"),
+                Err(error) => failures.push(sentence(&error)),
+            }
+        }
+        let failure = (!failures.is_empty()).then(|| anyhow::anyhow!(failures.join(". ")));
+        self.audit(audit, if failure.is_some() { "" } else { &text }, failure.as_ref()).await;
     }
 
     fn who(&self) -> String {

@@ -77,6 +77,11 @@ impl Audit {
         self.mon.change(Request::Activity(ActivityCommand::Report(Box::new(report)))).await.map(drop)
     }
 
+    /// Lists the action as in progress now. If that fails, a later report does.
+    pub async fn announce(&self, result: &str) {
+        let _ = self.report(Some(Progress::default()), result, None).await;
+    }
+
     /// Runs the action, and reports its progress meanwhile.
     pub async fn follow<T>(&self, action: impl Future<Output = T>) -> T {
         let (latest, ended) = (Arc::new(Mutex::new(progress::State::default())), Notify::new());

@@ -32,6 +32,8 @@ const WORK_MAX: usize = 4;
 /// Actions on pools and images at the same time, as many long ones, and as many others, so that copies never keep a VM
 /// from stopping.
 const ACTIONS_MAX: usize = 16;
+/// Actions that have answered, and wait for their VMs without taking the place of another action.
+const UNFINISHED_MAX: usize = 128;
 /// As much as a command's thread has.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -51,6 +53,7 @@ pub struct Cluster {
     client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
     actions: [Arc<Semaphore>; 3],
+    unfinished: Arc<Semaphore>,
 }
 
 impl Cluster {
@@ -65,6 +68,7 @@ impl Cluster {
             client: Arc::default(),
             work: Arc::new(Semaphore::new(WORK_MAX)),
             actions: std::array::from_fn(|_| Arc::new(Semaphore::new(ACTIONS_MAX))),
+            unfinished: Arc::new(Semaphore::new(UNFINISHED_MAX)),
         }
     }
 
@@ -112,15 +116,20 @@ impl Cluster {
         let caller = Caller { name: caller.name.clone(), grants: caller.grants.clone(), is_user, waits };
         let admin = Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.options).clone(), caller);
         let (sender, ended) = oneshot::channel();
+        let unfinished = self.unfinished.clone();
+        let run = async move || {
+            let outcome = cairn_admin::progress::with_notes(Box::pin(work(&admin))).await;
+            let _place = unfinished.try_acquire_owned().unwrap_or(place);
+            // The audit log has the outcome if nobody waits for it.
+            let _ = sender.send(outcome);
+            admin.finish().await;
+            Ok(())
+        };
         let thread =
             std::thread::Builder::new().name("action".to_owned()).stack_size(STACK_BYTES).spawn(move || {
-                let outcome =
-                    block_on(
-                        async move { Ok(cairn_admin::progress::with_notes(Box::pin(work(&admin))).await) },
-                    );
-                drop(place);
-                // The audit log has the outcome if nobody waits for it.
-                let _ = sender.send(outcome);
+                if let Err(error) = block_on(run()) {
+                    tracing::error!(%error, "cannot run an action");
+                }
             });
         thread.map_err(|error| busy(format!("cannot start a thread ({error})")))?;
         let crashed = |_| {
@@ -129,7 +138,7 @@ impl Cluster {
                 "the action has failed; see the mgr's log".to_owned(),
             )
         };
-        let output = match ended.await.map_err(crashed)?? {
+        let output = match ended.await.map_err(crashed)? {
             (Ok(output), warnings) => (output, warnings),
             (Err(error), warnings) => return Err(Problem::from(error).with_warnings(warnings)),
         };

@@ -51,3 +51,13 @@
     - cairn.cluster.vm: {name: lost, pool: nowhere}
       register: result
       failed_when: "'nowhere' not in result.msg"
+
+    # It has nothing to boot, so it ignores its power button.
+    - cairn.cluster.vm: {name: copy, state: started}
+    - cairn.cluster.vm: {name: copy, state: absent, timeout: 1s}
+      register: result
+      failed_when: "'keeps running' not in result.msg"
+
+    - cairn.cluster.vm: {name: copy, state: stopped, timeout: 1s, force: true}
+      register: result
+      failed_when: not result.changed or result.vm.state != 'stopped'

@@ -9,6 +9,7 @@ mod jobs;
 mod killed;
 mod mirrors;
 mod moves;
+mod outcomes;
 mod snapshots;
 mod upkeep;
 

@@ -12,7 +12,7 @@ use crate::vm::promotions;
 use crate::vm::snapshots::{self, Kind, Snapshot};
 use cairn_client::image::{self, ImageError};
 use cairn_ha::timing::{SHUTDOWN_MAX, SHUTDOWN_S_MAX};
-use cairn_ha::{Command, Phase, Vm, VmName};
+use cairn_ha::{Command, Phase, Placement, Vm, VmName};
 use cairn_mon_api::hardware::{ImageId, Link};
 use cairn_mon_api::{VmAction, VmCommand, WholeVm, Work};
 use cairn_types::{HostName, ShellWord};
@@ -43,7 +43,17 @@ pub(super) async fn ask(admin: &Admin, command: Command) -> anyhow::Result<Reply
     Ok(admin.change(Request::Vm(VmCommand::Ha(command))).await?)
 }
 
-async fn as_it_is(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
+/// Waits for the outcome of a request. If the caller does not wait, only the audit log gets it.
+async fn follow(
+    admin: &Admin,
+    name: &VmName,
+    outcome: impl AsyncFnOnce(&Admin, &VmName) -> anyhow::Result<Done<Placed>> + Send + 'static,
+) -> anyhow::Result<Done<Placed>> {
+    if admin.waits() {
+        return outcome(admin, name).await;
+    }
+    let own = name.clone();
+    admin.wait_later(move |admin| Box::pin(async move { Ok(outcome(admin, &own).await?.text) }));
     let vm = admin.mon().vm(name).await?.vm;
     done(format!("VM {name} is {}.", vm.placement.phase.in_words()), placed(name, &vm))
 }
@@ -59,9 +69,10 @@ async fn unusable_images(
 pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     let before = admin.mon().vm(name).await?.vm.placement;
     ask(admin, Command::Start { vm: name.clone() }).await?;
-    if !admin.waits() {
-        return as_it_is(admin, name).await;
-    }
+    follow(admin, name, async move |admin, name| started(admin, name, &before).await).await
+}
+
+async fn started(admin: &Admin, name: &VmName, before: &Placement) -> anyhow::Result<Done<Placed>> {
     if let (Phase::Started | Phase::Migrate, Some(node)) = (before.phase, before.occupies()) {
         confirm_machine(&admin.session, name, node).await?;
     }
@@ -77,9 +88,10 @@ pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<P
 
 async fn stop(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     ask(admin, Command::Stop { vm: name.clone(), at_once: true }).await?;
-    if !admin.waits() {
-        return as_it_is(admin, name).await;
-    }
+    follow(admin, name, stopped).await
+}
+
+async fn stopped(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     done(
         format!("VM {name} is stopped."),
         placed(name, &until_it_stops(&admin.session, name, SHUTDOWN_MAX).await?),
@@ -148,14 +160,18 @@ buttons! {
 
 /// Shut down a VM gracefully
 ///
-/// Resumes a paused guest, and presses its ACPI power button every 10 s. After the timeout it is powered off.
+/// Resumes a paused guest, and presses its ACPI power button every 10 s. If it has not shut down after the timeout, this
+/// fails and the VM keeps running.
 #[derive(clap::Args)]
 pub struct Shutdown {
     /// Name of the VM
     name: VmName,
-    /// Timeout after which it is powered off; 2m if omitted
+    /// Time that the guest has to shut down; 2m if omitted
     #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
     timeout: Option<Duration>,
+    /// Cut its power after the timeout
+    #[arg(long)]
+    force: bool,
 }
 
 impl Action for Shutdown {
@@ -168,25 +184,37 @@ impl Action for Shutdown {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let name = &self.name;
-        let command = match self.timeout {
-            Some(timeout) => Command::ShutDownWithin((name.clone(), timeout_s(timeout)?)),
-            None => Command::Stop { vm: name.clone(), at_once: false },
-        };
+        let (name, force) = (&self.name, self.force);
         let before = admin.mon().vm(name).await?.vm.placement;
-        ask(admin, command).await?;
-        if !admin.waits() {
-            return as_it_is(admin, name).await;
-        }
-        let earlier = before.timeout_s.map(|seconds| Duration::from_secs(seconds.into()));
-        let vm =
-            until_it_stops(&admin.session, name, self.timeout.or(earlier).unwrap_or(SHUTDOWN_MAX)).await?;
-        let is_cut = !before.is_gone && vm.placement.was_cut_off();
-        let how = match is_cut {
-            true => ", but did not shut down: its power was cut. Its disks may need a check",
-            false => "",
+        let earlier = before.timeout_s.filter(|_| force).map(|seconds| Duration::from_secs(seconds.into()));
+        let timeout = self.timeout.or(earlier).unwrap_or(SHUTDOWN_MAX);
+        let within = (name.clone(), timeout_s(timeout)?);
+        let command = if !force && admin.mon().osd_map().await?.levels.cluster >= Command::ASKING_LEVEL {
+            Command::AskToShutDown(within)
+        } else if !force && !before.is_gone {
+            bail!(
+                "below cluster level {}, a guest that does not shut down in time has its power cut: \
+                 accept that with --force, or run `cairn upgrade finish` first",
+                Command::ASKING_LEVEL
+            );
+        } else if self.timeout.is_some() {
+            Command::ShutDownWithin(within)
+        } else {
+            Command::Stop { vm: name.clone(), at_once: false }
         };
-        done(format!("VM {name} is stopped{how}."), Placed { power_cut: Some(is_cut), ..placed(name, &vm) })
+        ask(admin, command).await?;
+        let outcome = async move |admin: &Admin, name: &VmName| {
+            let vm = until_it_stops(&admin.session, name, timeout).await?;
+            let is_cut = !before.is_gone && vm.placement.was_cut_off();
+            let cut = format!(
+                "VM {name} is stopped, but did not shut down: its power was cut. Its disks may need a check"
+            );
+            // Its machine was lost or shut down, or somebody has stopped it.
+            anyhow::ensure!(force || !is_cut, cut);
+            let text = if is_cut { format!("{cut}.") } else { format!("VM {name} is stopped.") };
+            done(text, Placed { power_cut: Some(is_cut), ..placed(name, &vm) })
+        };
+        follow(admin, name, outcome).await
     }
 }
 
@@ -240,6 +268,8 @@ impl Action for Migrate {
         let since = Instant::now();
         ask(admin, Command::Migrate { vm: name.clone(), to: to.clone() }).await?;
         if !admin.waits() {
+            let (vm, there) = (name.clone(), to.clone());
+            admin.wait_later(move |admin| Box::pin(async move { arrived(admin, &vm, &there).await }));
             return done(
                 format!("VM {name} moves to {to}."),
                 moved(&admin.mon().vm(name).await?.vm, Duration::ZERO),
@@ -251,6 +281,11 @@ impl Action for Migrate {
             moved(&vm, took),
         )
     }
+}
+
+/// Waits for a migration that has begun.
+pub(super) async fn arrived(admin: &Admin, name: &VmName, to: &HostName) -> anyhow::Result<String> {
+    until_it_has_moved(&admin.session, name, to).await.map(|_| format!("VM {name} has moved to {to}."))
 }
 
 /// Remove a VM that is stopped

@@ -3,19 +3,20 @@
 use super::prelude::*;
 use super::{backup, vm};
 use crate::{Call, sentence};
-use cairn_ha::VmName;
+use cairn_ha::{Phase, VmName};
 use cairn_mon_api::VmOutline;
 use cairn_mon_api::hardware::{Hold, parse_tag};
 use cairn_mon_api::vm_schedules::parse_target_name;
 use cairn_types::HostName;
 use futures_util::{StreamExt, stream};
+use std::collections::BTreeMap;
 
 /// Starts or shutdowns that are waited for at a time.
 const WIDTH: usize = 16;
 
 outputs! {
-    /// The VMs for which it was done, and those that needed nothing.
-    Bulked { done: Vec<String>, skipped: Vec<String> }
+    /// The VMs for which it was done, and those that were skipped. `summary` says why.
+    Bulked { done: Vec<String>, skipped: Vec<String>, summary: String }
 }
 
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -54,37 +55,69 @@ pub struct Bulk {
     /// The backup target, if there are several
     #[arg(long, value_name = "NAME", value_parser = parse_target_name)]
     target: Option<String>,
+    /// Time that each guest has to shut down; 2m if omitted
+    #[arg(long, value_name = "TIME", value_parser = text::parse_duration)]
+    timeout: Option<Duration>,
+    /// Cut the power of those that have not shut down after the timeout
+    #[arg(long)]
+    force: bool,
 }
+
+/// The VMs that are skipped for each reason.
+type Skipped = BTreeMap<&'static str, Vec<String>>;
 
 async fn one<A: Action>(admin: &Admin, arguments: Vec<String>) -> anyhow::Result<String> {
     Ok(Box::pin(Call::<A>::parse(arguments)?.request.run(admin)).await?.text)
 }
 
+/// The counts come first, since the audit log cuts long texts.
+fn summary(done: usize, failed: usize, skipped: &Skipped) -> String {
+    let count: usize = skipped.values().map(Vec::len).sum();
+    let all = text::counted((done + failed + count) as u64, "VM");
+    let mut text = match failed {
+        0 => format!("{done} of {all} done"),
+        _ => format!("{failed} of {all} failed, {done} done"),
+    };
+    if count > 0 {
+        let reasons: Vec<_> =
+            skipped.iter().map(|(why, names)| format!("{} ({why})", names.join(", "))).collect();
+        text += &format!(", {count} skipped: {}", reasons.join("; "));
+    }
+    text
+}
+
 impl Bulk {
-    /// The selected VMs in their order, and the names of those that need nothing.
-    async fn select(&self, admin: &Admin) -> anyhow::Result<(Vec<VmOutline>, Vec<String>)> {
+    fn why_skipped(&self, vm: &cairn_ha::Vm, hold: Option<&Hold>) -> Option<&'static str> {
+        let node = vm.placement.occupies();
+        match (self.operation, hold) {
+            (Operation::Start, Some(Hold::Template)) => Some("template"),
+            (Operation::Start | Operation::Backup, Some(Hold::Mirror)) => Some("mirror"),
+            // One that is shutting down or has lost its machine has a node, too.
+            (Operation::Start, _) if matches!(vm.placement.phase, Phase::Started | Phase::Migrate) => {
+                Some("running")
+            }
+            (Operation::Shutdown, _) if node.is_none() && !vm.is_wanted() => Some("not running"),
+            (Operation::Migrate, _) if node.is_none() => Some("not running"),
+            (Operation::Migrate, _) if node == self.to.as_ref() => Some("on that machine"),
+            _ => None,
+        }
+    }
+
+    /// The selected VMs in their order, and those that are skipped.
+    async fn select(&self, admin: &Admin) -> anyhow::Result<(Vec<VmOutline>, Skipped)> {
         let (outlines, state) = (admin.mon().vm_outlines().await?, admin.mon().vms().await?);
         if let Some(vm) = self.names.iter().find(|name| !state.vms.contains_key(*name)) {
             return Err(missing(cairn_ha::Refusal::NoVm { vm: vm.clone() }.to_string()));
         }
-        let (mut due, mut skipped) = (Vec::new(), Vec::new());
+        let (mut due, mut skipped) = (Vec::new(), Skipped::new());
         for (vm, outline) in outlines.into_iter().filter_map(|it| Some((state.vms.get(&it.name)?, it))) {
             let is_selected = (self.names.is_empty() || self.names.contains(&outline.name))
                 && self.tag.iter().all(|tag| outline.tags.contains(tag))
                 && (self.node.is_none() || self.node == vm.placement.node);
-            let node = vm.placement.occupies();
-            let is_due = match self.operation {
-                Operation::Start => {
-                    node.is_none() && !matches!(outline.hold, Some(Hold::Template | Hold::Mirror))
-                }
-                Operation::Shutdown => node.is_some() || vm.is_wanted(),
-                Operation::Migrate => node.is_some() && node != self.to.as_ref(),
-                Operation::Backup => outline.hold != Some(Hold::Mirror),
-            };
-            match (is_selected, is_due) {
-                (true, true) => due.push(outline),
-                (true, false) => skipped.push(outline.name.to_string()),
-                _ => {}
+            match self.why_skipped(vm, outline.hold.as_ref()) {
+                _ if !is_selected => {}
+                Some(why) => skipped.entry(why).or_default().push(outline.name.to_string()),
+                None => due.push(outline),
             }
         }
         if due.is_empty() && skipped.is_empty() {
@@ -101,6 +134,8 @@ impl Bulk {
         let mut arguments = vec![name.to_string()];
         arguments.extend(self.to.iter().map(|to| format!("--to={to}")));
         arguments.extend(self.target.iter().map(|target| format!("--target={target}")));
+        arguments.extend(self.timeout.map(|timeout| format!("--timeout={}s", timeout.as_secs())));
+        arguments.extend(self.force.then(|| "--force".to_owned()));
         match self.operation {
             Operation::Start => one::<vm::Start>(admin, arguments).await,
             Operation::Shutdown => one::<vm::Shutdown>(admin, arguments).await,
@@ -108,11 +143,11 @@ impl Bulk {
             Operation::Migrate => {
                 // An affinity rule may have taken it along.
                 let now = admin.mon().vm(name).await?.vm.placement;
-                match before.vms.get(name).is_some_and(|vm| vm.placement.node != now.node)
-                    || now.migration.is_some()
-                {
-                    true => Ok(format!("VM {name} migrates with another VM.")),
-                    false => one::<vm::Migrate>(admin, arguments).await,
+                let has_left = before.vms.get(name).is_some_and(|vm| vm.placement.node != now.node);
+                let to = now.migration.map(|it| it.to).or(now.node.filter(|_| has_left));
+                match to.filter(|to| self.to.as_ref().is_none_or(|wanted| wanted == to)) {
+                    Some(to) => vm::arrived(admin, name, &to).await,
+                    None => one::<vm::Migrate>(admin, arguments).await,
                 }
             }
         }
@@ -132,6 +167,8 @@ impl Action for Bulk {
             "--to is only for migrate"
         } else if self.target.is_some() && self.operation != Operation::Backup {
             "--target is only for backup"
+        } else if (self.force || self.timeout.is_some()) && self.operation != Operation::Shutdown {
+            "--force and --timeout are only for shutdown"
         } else {
             return Ok(());
         };
@@ -160,16 +197,15 @@ impl Action for Bulk {
         };
         // Otherwise Ctrl-C would end only one of the backups.
         admin.interruptible(work).await?;
+        let summary = summary(names.len(), failures.len(), &skipped);
         if !failures.is_empty() {
-            bail!(
-                "{} of {} failed{}. {}",
-                failures.len(),
-                text::counted(due.len() as u64, "VM"),
-                if failures.len() < due.len() { "; the others are done" } else { "" },
-                failures.join(". ")
-            );
+            let others =
+                if names.is_empty() { String::new() } else { format!(". Done: {}", names.join(", ")) };
+            bail!("{summary}. {}{others}", failures.join(". "));
         }
-        lines.extend((!skipped.is_empty()).then(|| format!("Nothing to do for {}.", skipped.join(", "))));
-        done(lines.join("\n"), Bulked { done: names, skipped })
+        let mut skipped: Vec<String> = skipped.into_values().flatten().collect();
+        skipped.sort();
+        lines.insert(0, format!("{summary}."));
+        done(lines.join("\n"), Bulked { done: names, skipped, summary })
     }
 }

@@ -99,6 +99,10 @@ pub async fn until_it_stops(session: &Session, name: &VmName, timeout: Duration)
         let vm = session.mon.vm(name).await?.vm;
         match vm.placement.phase {
             Phase::Stopped | Phase::Error => return Ok(vm),
+            Phase::Started | Phase::Migrate if vm.placement.was_spared() => bail!(
+                "VM {name} did not shut down in time, and keeps running: retry with a longer --timeout, \
+                 or cut its power afterwards with --force"
+            ),
             _ if vm.is_wanted() => bail!("VM {name} was started again by another request"),
             phase if since.elapsed() > timeout.max(SHUTDOWN_MAX) + KILL_TIMEOUT => {
                 bail!("VM {name} is still {phase}; `cairn vm stop {name}` powers it off")

@@ -66,7 +66,7 @@ async fn start(State(cluster): State<Cluster>, caller: Identity, Path(One { name
     accepted(&cluster, &name).await
 }
 
-/// Shut down a VM gracefully; after 2 min it is powered off
+/// Shut down a VM gracefully; if it has not done so after 2 min, it keeps running
 #[utoipa::path(post, path = "/vms/{name}/shutdown", params(One), responses((status = 202, body = Vm)))]
 async fn shutdown(
     State(cluster): State<Cluster>,
