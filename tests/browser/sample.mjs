@@ -188,7 +188,9 @@ export function sample(size, note = 'Debian 13') {
     'nodes/n1/history': history,
     'vms/web-1/history': history,
     backups: { targets, backups },
-    'backup-jobs': [{ target: targets[0].name, tag: 'prod', every_ms: 86_400_000, at: '02:00', keep: '24h,7d,4w,6mo' }],
+    'backup-jobs': [{
+      id: 1, target: targets[0].name, tag: 'prod', every_ms: 86_400_000, at: '02:00', keep: '24h,7d,4w,6mo', vms: 2, newest_ms: now - 7 * HOUR, failures: {},
+    }],
     'vms/web-1/backups': { targets, backups: backups.filter(({ vm }) => vm === 'web-1') },
     ...details(vms[0], note),
   };

@@ -51,7 +51,7 @@ test('the VMs with a tag are started together', () => visit('/vms', async (page)
   await page.getByRole('button', { name: 'Bulk action' }).click();
   await page.getByLabel('Select all').check();
   await page.getByRole('button', { name: 'Run', exact: true }).click();
-  await page.getByText('The bulk action is done').waitFor();
+  await page.getByText('2 of 2 VMs done').waitFor();
   assert.deepEqual(Object.keys(tags).map((name) => json('vm', 'show', name).state), ['started', 'started', 'stopped']);
   for (const name of Object.keys(tags)) {
     json('vm', 'stop', name);

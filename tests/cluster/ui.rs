@@ -208,6 +208,14 @@ fn the_page_works_in_a_browser() {
 }
 
 #[test]
+fn the_page_works_with_failures_of_vms_and_backups() {
+    let cluster = Cluster::new();
+    cluster.ok(&["up", "--detach", "--nodes", "--osd-size", "1GiB"]);
+    let status = checks(Command::new("node"), "outcomes.mjs").current_dir(cluster.path("")).status();
+    assert!(status.unwrap().success());
+}
+
+#[test]
 #[ignore = "takes minutes: ./test --long browser"]
 fn the_page_works_with_3_and_with_300_vms() {
     assert!(checks(Command::new("node"), "gallery.mjs").status().unwrap().success());

@@ -1,5 +1,5 @@
 /** @file Dialogs for the API's actions. The request and the command that is shown come from the same values. */
-import { change } from './api.js';
+import { ask, at, change } from './api.js';
 import { open, quote } from './dialog.js';
 import { h } from './draw.js';
 import { words } from './parts.js';
@@ -40,25 +40,53 @@ export const send = ([command, positional, options], waits = true) => change(
   'POST', `actions/${command.replaceAll(' ', '/')}?wait=${waits}`, Object.fromEntries(given({ ...positional, ...options })));
 
 /**
- * Asks, and carries out the call. `note` says what will happen, and `done` what has. `leadsTo` replaces a page that is gone then.
- * @param {Pick<import('./dialog.js').Question, 'title' | 'verb' | 'fields' | 'isDangerous' | 'isWide'> & {
- *   note?: string, call: (values: Values) => Call, done: string, waits?: boolean, leadsTo?: (values: Values) => string }} action
+ * The pending changes of the VM that a call edits.
+ * @param {Call} call
+ * @returns {Promise<string[]>}
  */
-export function confirm({ note, call, done, waits, leadsTo, ...question }) {
+async function pendingBefore([command, { name }]) {
+  if (!/^vm (set|disk|net|cd)\b/.test(command)) return [];
+  return ask(at`vms/${name}`).then(({ pending }) => pending, () => []);
+}
+
+/**
+ * What a call has done. Earlier changes that wait for a start do not make this one wait.
+ * @param {string} done
+ * @param {string[]} pending
+ * @param {string[]} before
+ */
+function result(done, pending, before) {
+  if (!pending.length) return done;
+  const isNew = pending.some((it) => !before.includes(it));
+  return `${isNew ? 'Saved. Pending' : `${done}. Still pending`} until the next start: ${pending.join('; ')}`;
+}
+
+/**
+ * Asks, and carries out the call. `note` says what will happen, and `done` what has. `leadsTo` replaces a page that is gone then.
+ * `follow` is called once the cluster has taken the request.
+ * @param {Pick<import('./dialog.js').Question, 'title' | 'verb' | 'fields' | 'isDangerous' | 'isWide'> & {
+ *   note?: string, call: (values: Values) => Call, done: string, waits?: boolean, leadsTo?: (values: Values) => string,
+ *   follow?: (values: Values) => void }} action
+ */
+export function confirm({ note, call, done, waits, leadsTo, follow, ...question }) {
+  /** @type {string[]} */
+  let before = [];
   open({
     ...question,
     text: () => note && h('p', null, words(note)),
     command: (values) => commandLine(call(values)),
     act: async (values) => {
       const address = location.href;
+      before = await pendingBefore(call(values));
       const answer = await send(call(values), waits);
+      follow?.(values);
       if (leadsTo && location.href === address) {
         history.replaceState(null, '', leadsTo(values));
         dispatchEvent(new Event('popstate'));
       }
       return answer;
     },
-    done: (_, { pending, warning }) => [pending?.length && waits !== false ? `Saved. Pending until the next start: ${pending.join('; ')}` : done, warning].filter(Boolean).join('. '),
+    done: (_, { pending = [], warning }) => [waits === false ? done : result(done, pending, before), warning].filter(Boolean).join('. '),
   });
 }
 

@@ -25,12 +25,14 @@ addEventListener('paint', () => box.open && repaint());
 
 /** Time for which the result of a change is shown. */
 const NEWS_MS = 10_000;
+let newsTimer = 0;
 
 /** Text as one word of a shell. @param {unknown} text */
 export const quote = (text) => (/^[\p{L}\p{N}_./:=@%+,-]+$/u.test(`${text}`) ? `${text}` : `'${`${text}`.replaceAll("'", "'\\''")}'`);
 
 /** An error with the labels of fields in place of their options, except in commands. @param {string} text @param {Field[]} fields */
-const withLabels = (text, fields) => text.replace(/`[^`]*`|(?<= )--([a-z-]+)/g, (found, option) => {
+const withLabels = (text, fields) => text.replace(/`[^`]*`|(?<= )--([a-z-]+)|'--([a-z-]+) <[^>]*>'/g, (found, named, quoted) => {
+  const option = named ?? quoted;
   const field = fields.find(({ name }) => name.replaceAll('_', '-') === option);
   return field ? `“${field.label}”` : found;
 });
@@ -136,8 +138,9 @@ function input({ name, label, type = 'text', options, only, hint, optional, min,
 
 /** Shows what has happened for a moment, also to those who listen. Warnings stay until they are dismissed.
  * @param {string} text @param {string[]} [warnings] */
-function tell(text, warnings = []) {
+export function tell(text, warnings = []) {
   draw(news, text, ...warnings.map((warning) => h('span', null, 'Warning: ', words(warning))),
     warnings.length > 0 ? h('button', { type: 'button', onclick: () => draw(news) }, 'Dismiss') : '');
-  setTimeout(() => news.textContent === text && draw(news), NEWS_MS);
+  clearTimeout(newsTimer);
+  if (!warnings.length) newsTimer = window.setTimeout(() => draw(news), NEWS_MS);
 }

@@ -46,7 +46,8 @@ const ROWS_MAX = 2000;
 const filters = {};
 
 /** A table. Names of columns with numbers begin with `>`, and the one with buttons has none. The first cell of a row identifies it.
- * @param {string} caption @param {string[]} columns @param {any[][]} rows @param {string} empty @param {Content} [tools] */
+ * `tools` may depend on the rows that pass the filter.
+ * @param {string} caption @param {string[]} columns @param {any[][]} rows @param {string} empty @param {Content | ((found: any[][]) => Content)} [tools] */
 export function table(caption, columns, rows, empty, tools) {
   const kinds = columns.map((name) => ({ class: name ? name.startsWith('>') && 'number' : 'actions' }));
   const id = `${location.href} ${caption}`;
@@ -72,7 +73,7 @@ export function table(caption, columns, rows, empty, tools) {
           filters[id] = target.value;
           window.dispatchEvent(new Event('paint'));
         },
-      }), tools)),
+      }), typeof tools === 'function' ? tools(found) : tools)),
     !rows.length && h('p', { class: 'dim' }, words(empty)),
     // On a narrow screen it scrolls, also by keyboard.
     rows.length > 0 && h('div', { key: 'table', class: 'wide', tabindex: 0, role: 'region', 'aria-label': caption },

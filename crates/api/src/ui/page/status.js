@@ -17,11 +17,12 @@ export const byName = (a, b) => COLLATOR.compare(a.name, b.name);
  * @param {Vm} vm
  * @returns {[string, string]}
  */
-export function vmStatus({ state, condition = state, network_fault, migration, template, hold }) {
+export function vmStatus({ state, reason, condition = state, network_fault, migration, template, hold }) {
   if (template) return ['template', 'off'];
   if (hold) return [hold, hold === 'rollback' ? 'bad' : 'off'];
   if (state === 'error') return ['failed', 'bad'];
-  if (state === 'recovery') return ['recovering', 'bad'];
+  // One that was only asked to start has nothing to recover from.
+  if (state === 'recovery') return reason.startsWith('requested') ? ['waiting to start', 'warning'] : ['recovering', 'bad'];
   if (migration) return [`migrating ${migration.percent} %`, 'busy'];
   if (condition === 'running' && state === 'stopping') return ['shutting down', 'busy'];
   if (condition === 'running') return network_fault ? ['no network', 'bad'] : ['running', 'good'];

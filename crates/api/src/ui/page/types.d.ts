@@ -47,12 +47,17 @@ interface Rule { rule: number; kind: string; vms: string[]; nodes: Record<string
 
 interface Snapshot { name: string; created_ms: number; kind: string; note: string | null; frozen: boolean; complete: boolean; lost: string[]; detached: string[] }
 interface Schedule {
+  vm: string; job: boolean; job_id: number | null;
   backup: string | null; to: string | null; every_ms: number; at: string | null; keep: string; newest_ms: number | null; failure: string | null;
+}
+interface BackupJob {
+  id: number | null; target: string; tag: string | null; every_ms: number; at: string; keep: string;
+  vms: number; newest_ms: number | null; failures: Record<string, string>;
 }
 interface Target { name: string; path: string; nfs: string | null; free: number | null; problem: string | null }
 interface Backup {
   vm: string; vm_now: string | null; uuid: string; id: string; target: string; created_ms: number; size: number; stored: number; scheduled: boolean;
-  note: string | null; verified_ms: number | null; problem: string | null;
+  job_id: number | null; note: string | null; verified_ms: number | null; problem: string | null;
 }
 interface Backups { targets: Target[]; backups: Backup[] }
 

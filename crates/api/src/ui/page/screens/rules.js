@@ -25,6 +25,8 @@ export const vmRules = (vm, cluster) => [
     'If it fails': RESTART[vm.restart],
     'Before maintenance': MAINTENANCE[vm.maintenance],
     'Start priority': vm.priority,
+    'Start order': vm.start_order ?? 'none',
+    'Start delay': `${vm.start_delay_s} s`,
     'Max. restarts': vm.max_restart,
     'Max. relocations': vm.max_relocate,
   }), may(cluster.me, `/vms/${vm.name}`) && button('Edit', () => haSettings(vm), 'HA settings')),

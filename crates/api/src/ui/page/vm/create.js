@@ -2,7 +2,8 @@
 import { confirm } from '../action.js';
 import { h } from '../draw.js';
 import { may } from '../parts.js';
-import { SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, loginFields, netOption, poolField, size, sizeField } from './fields.js';
+import { SAME_ADDRESS, SYSTEMS, freeImages, initFields, initOptions, isIso, linkFields, loginFields, netOption, poolField, size, sizeField } from './fields.js';
+import { tellFailure } from './outcome.js';
 
 /**
  * How an image is used, by the option that says so.
@@ -71,14 +72,16 @@ export function create(me, snapshot) {
       ];
     },
     call: (values) => {
-      const { name, source = snapshot, use = 'from', disk, memory, cpus, pool, os, drivers, uefi, start } = values;
+      const { name, source = snapshot, use = 'from', disk, memory, cpus, pool, os, drivers, uefi, start, force } = values;
       return ['vm create', { name }, {
         [use]: source, disk: size(disk), memory: size(memory), cpus, pool: pool !== 'vms' && pool, os: os !== 'linux' && os, drivers,
-        uefi: Boolean(uefi), net: netOption(values), ...initOptions(values), no_start: !start,
+        uefi: Boolean(uefi), net: netOption(values), ...initOptions(values), no_start: !start, force,
       }];
     },
     waits: false,
+    override: SAME_ADDRESS,
     done: 'The VM is created',
+    follow: ({ name, start }) => start && tellFailure('vm create', name, 'is created, but has not started'),
   });
 }
 
@@ -102,8 +105,12 @@ export function clone({ name, template, container }, snapshot) {
       ...(container ? [] : loginFields()),
       { name: 'start', label: 'Start it now', type: 'checkbox', value: false },
     ],
-    call: (values) => ['vm clone', { name, new: values.clone }, { snapshot, full: Boolean(values.full), ...initOptions(values), start: values.start }],
+    call: (values) => ['vm clone', { name, new: values.clone }, {
+      snapshot, full: Boolean(values.full), ...initOptions(values), start: values.start, force: values.force,
+    }],
     waits: false,
+    override: SAME_ADDRESS,
     done: 'The clone is created',
+    follow: (values) => values.start && tellFailure('vm clone', values.clone, 'is created, but has not started'),
   });
 }

@@ -104,6 +104,9 @@ export function linkFields(me, { link = '' }, card) {
   ];
 }
 
+/** Offered when another VM has an address. */
+export const SAME_ADDRESS = { name: 'force', label: 'Accept an address that another VM has' };
+
 /**
  * The value of `--net`.
  * @param {Values} values

@@ -4,7 +4,7 @@ import { h } from '../draw.js';
 import { card, count, facts } from '../layout.js';
 import { bytes, button, may, table, words } from '../parts.js';
 import { disks } from './disks.js';
-import { GIB, SYSTEMS, initFields, initOptions, linkFields, loginFields, netOption, size, sizeField } from './fields.js';
+import { GIB, SAME_ADDRESS, SYSTEMS, initFields, initOptions, linkFields, loginFields, netOption, size, sizeField } from './fields.js';
 
 /** @type {Record<string, string>} */
 const MODELS = { virtio: 'VirtIO', e1000: 'Intel E1000' };
@@ -69,7 +69,10 @@ export function hardware(vm, { me }) {
  * @param {(changed: Values) => Values} [options]
  */
 function edit(title, name, fields, options = (changed) => changed) {
-  confirm({ title: `${title} of ${name}`, verb: 'Save', fields, call: (values) => ['vm set', { name }, options(edited(fields, values))], done: 'Saved' });
+  confirm({
+    title: `${title} of ${name}`, verb: 'Save', fields, override: SAME_ADDRESS,
+    call: (values) => ['vm set', { name }, { ...options(edited(fields, values)), force: values.force }], done: 'Saved',
+  });
 }
 
 /**
@@ -130,7 +133,8 @@ function editCard(name, me, net) {
       { name: 'mac', label: 'MAC address', optional: true, placeholder: 'automatic', value: net?.mac },
       { name: 'mtu', label: 'MTU', type: 'number', optional: true, placeholder: 'default', value: net?.mtu },
     ],
-    call: (values) => [net ? 'vm net set' : 'vm net add', { name, card: net?.id }, { net: netOption(values) }],
+    call: (values) => [net ? 'vm net set' : 'vm net add', { name, card: net?.id }, { net: netOption(values), force: values.force }],
+    override: SAME_ADDRESS,
     done: 'Saved',
   });
 }

@@ -57,7 +57,8 @@ export function list(vms, cluster, empty) {
   drawn = new Map();
   const tags = [...new Set(vms.flatMap((vm) => vm.tags))].sort();
   const shown = vms.filter((vm) => !tags.includes(tag) || vm.tags.includes(tag));
-  const rows = shown.toSorted((a, b) => rank(a) - rank(b) || byName(a, b)).map((vm) => {
+  const sorted = shown.toSorted((a, b) => rank(a) - rank(b) || byName(a, b));
+  const rows = sorted.map((vm) => {
     const guest = vm.condition === 'running' ? guests.get(vm.name) : undefined;
     const key = [vm.name, vm.state, vm.node, vm.template, vm.hold, vm.restart, vm.maintenance, cluster.me.changes].join();
     drawn.set(key, before.get(key) ?? h('span', { key: REUSED }, actions(vm, cluster, true)));
@@ -67,12 +68,13 @@ export function list(vms, cluster, empty) {
       guest ? `${Math.round(guest.cpu_percent)} % of ${vm.cpus}` : vm.cpus, bytes(vm.memory), vm.up_since_ms && age(vm.up_since_ms, cluster.status.time), drawn.get(key),
     ];
   });
-  const tools = vms.length > 1 && [
+  const vmsIn = (/** @type {Set<unknown>} */ found) => sorted.filter((_, at) => found.has(rows[at])).sort(byName);
+  const tools = (/** @type {unknown[]} */ found) => vms.length > 1 && [
     tags.length > 0 && h('label', { key: 'tag' }, 'Tag ',
       h('select', { onchange: filter }, ['', ...tags].map((name) => h('option', { key: name, value: name, selected: name === tag }, name || 'Any')))),
     h('label', { key: 'order' }, 'Sort by ',
       h('select', { onchange: sort }, Object.keys(ORDERS).map((name) => h('option', { selected: name === order }, name)))),
-    may(cluster.me, '/vms') && button('Bulk action', () => bulk(shown.toSorted(byName), cluster)),
+    may(cluster.me, '/vms') && found.length > 0 && button('Bulk action', () => bulk(vmsIn(new Set(found)), cluster)),
   ];
   return table('Virtual machines', ['Name', 'Status', 'HA state', 'Machine', 'IP address', '>CPUs', '>Memory', '>Uptime', ''], rows, empty, tools);
 }

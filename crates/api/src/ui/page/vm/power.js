@@ -4,15 +4,25 @@ import { h } from '../draw.js';
 import { icon } from '../layout.js';
 import { button, may } from '../parts.js';
 import { clone } from './create.js';
+import { tellFailure } from './outcome.js';
 
-/** Actions that need only the name of the VM. */
+/** @type {Field[]} */
+export const SHUTDOWN_FIELDS = [
+  { name: 'timeout', label: 'Time to shut down', optional: true, placeholder: '2m' },
+  { name: 'force', label: 'Cut the power after that time', type: 'checkbox', value: false },
+];
+
+/** Actions of one button. The request does not wait for those that say what has `failed`. */
 const SIMPLE = {
-  start: { verb: 'Start', note: 'The cluster chooses its machine.', done: 'is starting' },
-  shutdown: { verb: 'Shut down', note: 'The guest is asked to shut down. If it has not done so after 2 min, its power is cut.', done: 'is shutting down' },
-  stop: { verb: 'Stop', note: 'Its power is cut. What it has not written to disk is lost.', done: 'is stopping', isDangerous: true },
-  reset: { verb: 'Reset', note: 'Its reset button is pressed. What it has not written to disk is lost.', done: 'is reset', isDangerous: true, waits: true },
-  pause: { verb: 'Pause', note: 'Its CPUs stop. It keeps its memory.', done: 'is paused', waits: true },
-  resume: { verb: 'Resume', note: 'It continues where it was paused.', done: 'is running', waits: true },
+  start: { verb: 'Start', note: 'The cluster chooses its machine.', done: 'is starting', failed: 'has not started' },
+  shutdown: {
+    verb: 'Shut down', note: 'The guest is asked to shut down. If it does not, it keeps running.', fields: SHUTDOWN_FIELDS,
+    done: 'is shutting down', failed: 'has not shut down',
+  },
+  stop: { verb: 'Stop', note: 'Its power is cut. What it has not written to disk is lost.', done: 'is stopping', failed: 'has not stopped', isDangerous: true },
+  reset: { verb: 'Reset', note: 'Its reset button is pressed. What it has not written to disk is lost.', done: 'is reset', isDangerous: true },
+  pause: { verb: 'Pause', note: 'Its CPUs stop. It keeps its memory.', done: 'is paused' },
+  resume: { verb: 'Resume', note: 'It continues where it was paused.', done: 'is running' },
 };
 
 /** @type {Record<string, string>} */
@@ -32,8 +42,15 @@ export const isOff = ({ state }) => ['stopped', 'error'].includes(state);
  * @param {string} name
  */
 function simple(command, name) {
-  const { verb, done } = SIMPLE[command];
-  confirm({ waits: false, ...SIMPLE[command], title: `${verb} ${name}`, call: () => [`vm ${command}`, { name }], done: `${name} ${done}` });
+  const { done, failed, ...question } = { failed: '', ...SIMPLE[command] };
+  confirm({
+    ...question,
+    title: `${question.verb} ${name}`,
+    call: (options) => [`vm ${command}`, { name }, options],
+    waits: !failed,
+    done: `${name} ${done}`,
+    follow: () => failed && tellFailure(`vm ${command}`, name, failed),
+  });
 }
 
 /**
@@ -85,6 +102,7 @@ function migrate({ name, node }, machines) {
     call: (options) => ['vm migrate', { name }, options],
     waits: false,
     done: `${name} is migrating`,
+    follow: () => tellFailure('vm migrate', name, 'has not migrated'),
   });
 }
 
@@ -148,7 +166,7 @@ function remove(name) {
     title: `Remove ${name}`,
     verb: 'Remove',
     isDangerous: true,
-    note: 'Its backups stay. So do its disks, under Pools and images, unless you delete them here.',
+    note: 'Its backups stay. So do its disks, under Pools and images, unless you delete them here. It leaves its HA rules, and a restore does not bring them back.',
     fields: [retype(name), { name: 'disks', label: 'Delete its disks and snapshots', type: 'checkbox', value: false }],
     call: ({ disks }) => ['vm rm', { name }, { disks }],
     leadsTo: () => '/vms',

@@ -1,6 +1,7 @@
 /** @file The schedules of a VM's snapshots and backups. */
 import { confirm, edited, plainOptions } from '../action.js';
 import { at } from '../api.js';
+import { h } from '../draw.js';
 import { moment } from '../layout.js';
 import { age, button, may, state, table } from '../parts.js';
 import { CALM_MS, watched } from '../watch.js';
@@ -12,7 +13,7 @@ const KEEP = { name: 'keep', label: 'Retention', value: '8h,7d,4w', hint: '8h,7d
 const TIME = { name: 'at', label: 'Time in UTC', type: 'time', value: '02:00' };
 
 /**
- * The table. A VM has one schedule for snapshots, and one for each target.
+ * The table. A VM has one schedule for snapshots, one for each target, and those of backup jobs.
  * @param {string} name of the VM
  * @param {Me} me
  * @param {Target[]} [targets] given for the schedules of backups
@@ -20,11 +21,11 @@ const TIME = { name: 'at', label: 'Time in UTC', type: 'time', value: '02:00' };
 export function schedules(name, me, targets) {
   const isMine = may(me, `/vms/${name}`);
   const row = (/** @type {Schedule} */ schedule) => {
-    const { backup, to, every_ms, at: time, keep, newest_ms, failure } = schedule;
+    const { backup, to, every_ms, at: time, keep, newest_ms, failure, job, job_id } = schedule;
     const what = `the schedule${backup ? ` for ${backup}` : ''}`;
     return [
       `every ${age(0, every_ms)}${every_ms >= DAY_MS ? ` at ${time} UTC` : ''}`, backup ?? to, keep, failure ? state(failure, false) : newest_ms && moment(newest_ms),
-      isMine && [button('Edit', () => edit(name, schedule), what), button('Remove', () => confirm({
+      job ? h('a', { href: '/backups' }, job_id ? `From job ${job_id}` : 'From a job') : isMine && [button('Edit', () => edit(name, schedule), what), button('Remove', () => confirm({
         title: `Remove the schedule of ${name}`, verb: 'Remove', isDangerous: true, note: 'What it has made stays.',
         call: () => ['vm schedule rm', { name }, { backup }], done: 'The schedule is removed',
       }), what)],
@@ -32,7 +33,7 @@ export function schedules(name, me, targets) {
   };
   return watched(at`vms/${name}/schedules`, CALM_MS, (/** @type {Schedule[]} */ all) => {
     const own = all.filter(({ backup }) => Boolean(backup) === Boolean(targets));
-    const free = targets?.filter((target) => !own.some(({ backup }) => backup === target.name));
+    const free = targets?.filter((target) => !own.some(({ backup, job }) => backup === target.name && !job));
     const hasRoom = free ? free.length > 0 : own.length === 0;
     return table('Schedules', ['Interval', targets ? 'Target' : 'Mirror', 'Retention', 'Last run', ''], own.map(row),
       'Nothing is scheduled.', isMine && hasRoom && button('Add a schedule', () => add(name, free)));

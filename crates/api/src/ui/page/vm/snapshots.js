@@ -42,7 +42,7 @@ export function snapshots(vm, { me, status }) {
   ];
   return [
     watched(at`vms/${name}/snapshots`, RARE_MS, (/** @type {Snapshot[]} */ all) => table('Snapshots', ['Name', 'Taken', 'Kind', 'File systems', 'Note', ''],
-      all.toSorted((a, b) => b.created_ms - a.created_ms).map(row), 'It has no snapshot.', isMine && button('Take a snapshot', () => take(name, status.time)))),
+      all.toSorted((a, b) => b.created_ms - a.created_ms).map(row), 'It has no snapshot.', isMine && button('Take a snapshot', () => take(name, all)))),
     schedules(name, me),
   ];
 }
@@ -50,15 +50,17 @@ export function snapshots(vm, { me, status }) {
 /**
  * Takes one.
  * @param {string} name
- * @param {number} now_ms
+ * @param {Snapshot[]} all those that it has
  */
-function take(name, now_ms) {
+function take(name, all) {
+  const time = new Date().toISOString().slice(0, 19).replaceAll(':', '');
+  const namesakes = all.filter((it) => it.name.startsWith(time)).length;
   confirm({
     title: `Take a snapshot of ${name}`,
     verb: 'Take',
     note: 'It has all disks at one moment, the firmware state and the hardware, but not the memory.',
     fields: [
-      { name: 'snapshot', label: 'Name', value: new Date(now_ms).toISOString().slice(0, 16).replace(':', '') },
+      { name: 'snapshot', label: 'Name', value: namesakes ? `${time}-${namesakes + 1}` : time },
       { name: 'note', label: 'Note', optional: true },
     ],
     call: ({ snapshot, note }) => ['vm snap create', { name, snapshot }, { note }],

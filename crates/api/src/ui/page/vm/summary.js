@@ -59,12 +59,12 @@ function editLabels({ name, tags, notes }) {
     title: `Tags and notes of ${name}`,
     verb: 'Save',
     fields: [
-      { name: 'tags', label: 'Tags', optional: true, value: tags.join(' '), placeholder: 'prod web' },
+      { name: 'tag', label: 'Tags', optional: true, value: tags.join(' '), placeholder: 'prod web' },
       { name: 'notes', label: 'Notes', type: 'textarea', optional: true, value: notes },
     ],
     call: (values) => ['vm set', { name }, {
-      tag: listOf(values.tags).filter((tag) => !tags.includes(tag)),
-      untag: tags.filter((tag) => !listOf(values.tags).includes(tag)),
+      tag: listOf(values.tag).filter((tag) => !tags.includes(tag)),
+      untag: tags.filter((tag) => !listOf(values.tag).includes(tag)),
       // An empty text would be left out.
       notes: values.notes !== notes && (values.notes || ' '),
     }],
