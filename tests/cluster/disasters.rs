@@ -200,7 +200,7 @@ fn two_machines_and_a_witness_survive_each_of_them() {
     for host in [first, second] {
         host.ok(&["osd", "create", "--size", "1GiB", "--dir", "DIR"]);
     }
-    first.ok(&["pool", "create", "vms", "--size", "2"]);
+    first.ok(&["pool", "create", "vms", "--size", "2", "--min-size", "1"]);
     let is_whole = |status: &Value| is_clean(status) && quorum(status) == 3;
     first.wait_for("all is clean, and three monitors agree", is_whole);
 

@@ -88,7 +88,8 @@ fn the_crush_map_is_edited_by_commands_and_as_text() {
         assert_eq!(cluster.run(&words(line)).status.code(), Some(2));
     }
     ok("osd crush class hdd 0");
-    assert!(ok("pool set vms size 4").contains("only 3 of its 4 replicas"));
+    refused("pool set vms size 4", "accept that with --yes");
+    assert!(ok("pool set vms size 4 --yes").contains("only 3 of its 4 replicas"));
     assert!(!ok("pool set vms size 3").contains("Warning"));
     refused("pool create fast --class ssd", "only 2 of the 3 failure domains");
     ok("osd crush rack r1 n1");

@@ -13,7 +13,7 @@ const REFUSED: [(&str, &str); 17] = [
     ("image export other/secret -", "operation not permitted"),
     ("object ls other", "operation not permitted"),
     ("pool create mine --pg-num 8", "client.hv1 may not change pools"),
-    ("pool set vms size 1", "client.hv1 may not change pools"),
+    ("pool set vms size 1 --yes", "client.hv1 may not change pools"),
     ("pool rm vms --confirm vms", "client.hv1 may not change pools"),
     ("osd out 0", "client.hv1 may not change OSDs"),
     ("osd destroy 0 --yes", "client.hv1 may not change OSDs"),

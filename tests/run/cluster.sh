@@ -69,12 +69,12 @@ holds() { query "$@" >/dev/null; }
 # dev ACTION DAEMON
 dev() { quietly dev "$@" --dir "$cluster"; }
 
-# start_cluster NAME OSDS OSD_MIB PGS: each OSD has a replica of the pool.
+# start_cluster NAME OSDS OSD_MIB PGS: each OSD has a replica of the pool. Of two, one may be stopped.
 start_cluster() {
   cluster=$work/$1
   quietly up --dir "$cluster" --detach --mons 1 --osds "$2" --osd-size "$3MiB" --timeout "${PATIENCE}s"
   quietly pool rm vms --confirm vms
-  quietly pool create p --size "$2" --pg-num "$4"
+  quietly pool create p --size "$2" --min-size "$((($2 + 1) / 2))" --pg-num "$4"
 }
 
 # await_clean OSDS: waits until all PGs are clean on exactly these OSDs, such as 0,1.

@@ -1,6 +1,6 @@
 //! Requests about pools.
 
-use cairn_types::{PoolFlag, PoolId, SnapId, VariantSince};
+use cairn_types::{Level, PoolFlag, PoolId, SnapId, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// A change to pools.
@@ -12,7 +12,8 @@ pub enum PoolCommand {
         name: String,
         /// Number of copies. Default: 3.
         size: Option<u8>,
-        /// Copies that must be available for I/O. Default: half of `size`, rounded up.
+        /// Copies that must be available for I/O. Default: half of `size`, rounded up, and at least 2 if
+        /// there are as many.
         min_size: Option<u8>,
         /// Number of placement groups. Default: based on the number of OSDs.
         pg_num: Option<u32>,
@@ -59,6 +60,14 @@ pub enum PoolCommand {
     /// Takes a step of the autoscaler, whatever name the pool has by now.
     #[serde(with = "VariantSince::<2>")]
     Scale((PoolId, ScaleStep)),
+    /// Changes settings of the pool with this name, in their order: all of them, or none.
+    #[serde(with = "VariantSince::<4>")]
+    Edit((String, Vec<PoolSetting>)),
+}
+
+impl PoolCommand {
+    /// The level that has [`PoolCommand::Edit`].
+    pub const EDIT_LEVEL: Level = Level(4);
 }
 
 /// A step of the autoscaler.
@@ -88,7 +97,7 @@ pub struct NamedImage {
 /// A setting of a pool.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum PoolSetting {
-    /// Number of copies.
+    /// Number of copies. `min_size` follows it.
     Size(u8),
     /// Copies that must be available for I/O.
     MinSize(u8),

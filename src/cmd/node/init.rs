@@ -85,7 +85,7 @@ pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Ar
         }
         true => format!(
             "The pool vms keeps one copy: if the disk fails, its data is lost. With more machines: `cairn node invite{option}`, and \
-             when they have OSDs `cairn pool set vms size 3`, then `cairn pool set vms min_size 2`\n"
+             when they have OSDs `cairn pool set vms size 3`\n"
         ),
         false => format!("To add another machine: `cairn node invite{option}`\n"),
     };

@@ -30,6 +30,7 @@ pub mod peer;
 pub mod pg;
 pub mod pool;
 mod pool_coding;
+mod pool_replicas;
 mod pool_rule;
 pub mod power;
 pub mod rule;

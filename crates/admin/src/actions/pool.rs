@@ -2,7 +2,8 @@
 
 use super::crush::{Manner, edit, refused};
 use super::pool_coding::{self, Choice};
-use super::pool_rule::{RuleOptions, check_size};
+use super::pool_replicas::Replicas;
+use super::pool_rule::{RuleOptions, too_few_domains};
 use super::prelude::*;
 use crate::Refused;
 use crate::dependants::{References, refuse};
@@ -12,9 +13,10 @@ use crate::vm::needed::spare_vm_snapshots;
 use crate::vm::snapshots::Snapshot;
 use cairn_client::image::{self, check_unused};
 use cairn_mon::service::Refusal;
-use cairn_mon::service::osd::DEFAULT_SIZE;
+use cairn_mon::service::osd::{DEFAULT_SIZE, usual_min_size};
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting};
-use cairn_types::{Level, Pool, PoolFlag, ShellWord};
+use cairn_types::{Level, PoolFlag, ShellWord};
+use std::collections::BTreeSet;
 
 /// Time without a write after which `compression on` compresses an object, seconds.
 const COMPRESS_AFTER_S: u32 = 3 * 86_400;
@@ -39,7 +41,7 @@ pub struct Create {
     /// Number of replicas [default: 3]
     #[arg(long, value_name = "N")]
     size: Option<u8>,
-    /// Replicas that must be available for I/O [default: half of --size, rounded up]
+    /// Replicas that must be available for I/O [default: half of --size, rounded up; 2 for two replicas]
     #[arg(long, value_name = "N")]
     min_size: Option<u8>,
     /// Number of placement groups [default: from the number of OSDs]
@@ -61,10 +63,12 @@ impl Action for Create {
     type Output = NewPool;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Create { size, min_size, pg_num, .. } = *self;
+        let Create { size, pg_num, .. } = *self;
+        let replicas = size.unwrap_or(DEFAULT_SIZE);
+        let min_size = Some(self.min_size.unwrap_or(usual_min_size(replicas)));
         let (name, application) = (self.name.clone(), self.application.clone());
         let rule = match self.placement.is_given() {
-            true => Some(self.placement.create_for(admin, &name, size.unwrap_or(DEFAULT_SIZE)).await?),
+            true => Some(self.placement.create_for(admin, &name, replicas).await?),
             false => self.rule.clone(),
         };
         let reply = admin
@@ -72,21 +76,35 @@ impl Action for Create {
             .await?;
         let Reply::Pool { pool, pg_num } = reply else { return Err(unexpected(&reply)) };
         let mut text = format!("Created pool '{}' (id {pool}, {pg_num} placement groups).", self.name);
-        if min_size.or(size.map(Pool::default_min_size)) == Some(1) && size != Some(1) {
+        if replicas == 1 {
+            text += " It has no redundancy: a single failed disk loses data.";
+        } else if min_size == Some(1) {
             text += " It serves also with a single copy: what is written then is lost if that disk fails.";
+        } else if min_size == Some(replicas) {
+            text += " Its I/O waits while a replica is down, also during a reboot.";
         }
         if self.placement.failure_domain.as_deref() == Some("osd") && size != Some(1) {
-            text += &format!("\nWarning: {}.", shared_domain(&self.name, "host"));
+            text += &warn(admin, &shared_domain(&self.name, "host"));
         }
         // The pool exists, whether or not this can be told.
-        text += &size_warning(admin, &self.name, size.unwrap_or(DEFAULT_SIZE)).await.unwrap_or_default();
+        if let Ok(Some(domains)) = missing_domains(admin, &self.name).await {
+            text += &warn(
+                admin,
+                &format!(
+                    "pool '{}' has a place for only {domains} of its {replicas} replicas, and is degraded until you add machines",
+                    self.name
+                ),
+            );
+        }
         done(text, NewPool { name: self.name.clone(), id: pool, pg_num })
     }
 }
 
-/// Change a setting of a pool
+/// Change settings of a pool
 ///
-/// Settings: size and min_size (copies), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
+/// Several settings apply together or not at all, such as `size 2 min_size 1`.
+///
+/// Settings: size (replicas) and min_size (follows size), pg_num and pgp_num (can only rise), rule, application, quota_bytes and
 /// quota_objects (0 for none), autoscale, local_reads, nodelete, nopgchange and nosizechange (on or off, true or false),
 /// name, trash (time for which removed images can be restored, such as 7d; 0 deletes them at once).
 ///
@@ -102,6 +120,12 @@ pub struct Set {
     key: Option<String>,
     /// New value
     value: Option<String>,
+    /// Further settings, each followed by its value
+    #[arg(value_name = "KEY VALUE")]
+    more: Vec<String>,
+    /// Accept a single replica, or more replicas than there are failure domains
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     placement: RuleOptions,
     #[command(flatten)]
@@ -116,6 +140,9 @@ impl Action for Set {
 
     fn check(&self) -> anyhow::Result<()> {
         let Some((key, value)) = self.key.as_ref().zip(self.value.as_ref()) else { return Ok(()) };
+        if !self.more.is_empty() {
+            self.check_several()?;
+        }
         if key == "coding" && !self.manner.no_pin {
             return Choice::parse(value).map(drop);
         }
@@ -143,33 +170,82 @@ impl Action for Set {
         {
             return self.set_rule(admin).await;
         }
-        let mut warning = String::new();
-        let understood = if key == "trash" {
-            text::time_in_words(self.set_trash(admin, &value).await?)
+        let text = if key == "trash" {
+            format!(
+                "Set pool '{name}': trash = {}.",
+                text::time_in_words(self.set_trash(admin, &value).await?)
+            )
         } else {
-            let setting = parse(&key, &value)?;
-            if let PoolSetting::Compression(Some(_)) = setting {
-                warning = " It applies to erasure-coded data only.".to_owned();
-            }
-            if let PoolSetting::Size(size) = setting {
-                warning = size_warning(admin, &name, size).await?;
-            }
-            admin
-                .change(Request::Pool(PoolCommand::Set { name: name.clone(), setting: setting.clone() }))
-                .await?;
-            match setting {
-                PoolSetting::QuotaBytes(bytes @ 1..) => text::size(bytes),
-                _ => value.clone(),
-            }
+            self.set_all(admin).await?
         };
-        done(
-            format!("Set pool '{name}': {key} = {understood}.{warning}"),
-            Setting { name, key, value, forecast: None },
-        )
+        done(text, Setting { name, key, value, forecast: None })
     }
 }
 
 impl Set {
+    /// All keys, each with its value.
+    fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        let more = self.more.iter().step_by(2).zip(self.more.iter().skip(1).step_by(2));
+        self.key.iter().zip(&self.value).chain(more).map(|(key, value)| (key.as_str(), value.as_str()))
+    }
+
+    fn check_several(&self) -> anyhow::Result<()> {
+        if let Some(key) = self.more.last().filter(|_| !self.more.len().is_multiple_of(2)) {
+            return Err(invalid(format!("the setting '{key}' has no value")));
+        }
+        let mut keys = BTreeSet::new();
+        for (key, value) in self.pairs() {
+            if key == "trash" || key == "coding" || matches!(parse(key, value)?, PoolSetting::Rule(_)) {
+                return Err(invalid(format!("{key} cannot be set together with other settings")));
+            }
+            if !keys.insert(key) {
+                return Err(invalid(format!("{key} is given twice")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the monitors change the settings, by one request. Returns the text for the operator.
+    async fn set_all(&self, admin: &Admin) -> anyhow::Result<String> {
+        let name = self.name.clone();
+        let (mut settings, mut said, mut remark) = (Vec::new(), Vec::new(), String::new());
+        for (key, value) in self.pairs() {
+            let setting = parse(key, value)?;
+            said.push(match setting {
+                PoolSetting::QuotaBytes(bytes @ 1..) => format!("{key} = {}", text::size(bytes)),
+                _ => format!("{key} = {value}"),
+            });
+            if let PoolSetting::Compression(Some(_)) = setting {
+                remark += " It applies to erasure-coded data only.";
+            }
+            settings.push(setting);
+        }
+        // A size would overwrite a min_size before it, and flags lock what follows them.
+        settings.sort_by_key(|setting| match setting {
+            PoolSetting::Flag(_, false) => 0,
+            PoolSetting::Size(_) => 1,
+            PoolSetting::Flag(_, true) => 3,
+            _ => 2,
+        });
+        let replicas = Replicas::check(admin, &name, &settings, self.yes).await?;
+        let command = if let [setting] = &settings[..] {
+            PoolCommand::Set { name: name.clone(), setting: setting.clone() }
+        } else if admin.mon().osd_map().await?.levels.cluster >= PoolCommand::EDIT_LEVEL {
+            PoolCommand::Edit((name.clone(), settings))
+        } else {
+            bail!("nothing was changed: change one setting at a time, or run `cairn upgrade finish` first");
+        };
+        admin.change(Request::Pool(command)).await?;
+        if let Some(replicas) = replicas {
+            replicas.keep_serving(admin).await?;
+            if self.pairs().all(|(key, _)| key != "min_size") {
+                said.push(format!("min_size = {}", replicas.min_size));
+            }
+            remark.extend(replicas.warning.map(|warning| warn(admin, &warning)));
+        }
+        Ok(format!("Set pool '{name}': {}.{remark}", said.join(", ")))
+    }
+
     /// Gives the pool the rule that the value names, or that the options describe.
     async fn set_rule(&self, admin: &Admin) -> Outcome<Self> {
         let (name, map) = (self.name.clone(), admin.mon().osd_map().await?);
@@ -202,11 +278,19 @@ impl Set {
     }
 }
 
-/// A line to append if a pool cannot place this many replicas.
-async fn size_warning(admin: &Admin, name: &str, size: u8) -> anyhow::Result<String> {
+/// The number of failure domains of a pool, if they are too few for its replicas.
+async fn missing_domains(admin: &Admin, name: &str) -> anyhow::Result<Option<usize>> {
     let map = admin.mon().osd_map().await?;
-    let Some((_, pool)) = map.pool_by_name(name) else { return Ok(String::new()) };
-    Ok(check_size(&map, pool, size)?.map(|warning| format!("\nWarning: {warning}.")).unwrap_or_default())
+    map.pool_by_name(name).map_or(Ok(None), |(_, pool)| too_few_domains(&map, pool, pool.size))
+}
+
+/// Returns the line that a command prints for a warning. A caller of the API gets no text, but the notes.
+fn warn(admin: &Admin, warning: &str) -> String {
+    if admin.is_local() {
+        return format!("\nWarning: {warning}.");
+    }
+    progress::note(warning);
+    String::new()
 }
 
 fn parse(key: &str, value: &str) -> anyhow::Result<PoolSetting> {

@@ -30,10 +30,9 @@ fn parse_choice(class: &str) -> Result<String, String> {
     }
 }
 
-/// Checks that a pool's rule has a failure domain for each of `size` replicas. If not, that is an error for a rule
-/// that [`RuleOptions`] have made. For others it returns a warning, because scripts set the size before they add
-/// machines.
-pub(super) fn check_size(map: &OsdMap, pool: &Pool, size: u8) -> anyhow::Result<Option<String>> {
+/// Returns the number of failure domains of a pool's rule, if that is below `size`. For a rule that [`RuleOptions`] have
+/// made, such a size is an error.
+pub(super) fn too_few_domains(map: &OsdMap, pool: &Pool, size: u8) -> anyhow::Result<Option<usize>> {
     let pools = [(PoolId(1), Pool { size, ..pool.clone() })].into_iter().collect();
     let Some((_, domains)) = oversized_pools(&OsdMap { pools, ..map.clone() })?.pop_first() else {
         return Ok(None);
@@ -44,10 +43,7 @@ pub(super) fn check_size(map: &OsdMap, pool: &Pool, size: u8) -> anyhow::Result<
     if is_chosen && size > pool.size {
         return Err(refused(edit::unplaceable(&pool.name, size.into(), domains)).into());
     }
-    Ok(Some(format!(
-        "pool '{}' has a place for only {domains} of its {size} replicas, and is degraded until you add machines",
-        pool.name
-    )))
+    Ok(Some(domains))
 }
 
 impl RuleOptions {

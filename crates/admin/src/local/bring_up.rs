@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 /// Name of the pool that a new cluster gets.
 const FIRST_POOL: &str = "vms";
 const FIRST_POOL_SIZE: u8 = 3;
-const FIRST_POOL_MIN_SIZE: u8 = 2;
 const FIRST_POOL_PG_NUM: u32 = 32;
 
 /// The daemons of a directory, started kind by kind.
@@ -119,7 +118,7 @@ pub async fn create_first_pool(session: &Session, places: u64) -> anyhow::Result
     let command = PoolCommand::Create {
         name: FIRST_POOL.to_owned(),
         size: Some(size),
-        min_size: Some(FIRST_POOL_MIN_SIZE.min(size)),
+        min_size: Some(cairn_mon::service::osd::usual_min_size(size)),
         pg_num: Some(FIRST_POOL_PG_NUM),
         rule: None,
         application: "rbd".to_owned(),

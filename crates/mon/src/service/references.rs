@@ -26,10 +26,13 @@ pub(super) fn resolve<'a>(next: &Drafts, request: &'a Request) -> Result<Cow<'a,
 /// Updates the other services after an accepted request. Returns the number of entries examined.
 pub(super) fn follow(next: &mut Drafts, request: &Request, now: Timestamp) -> usize {
     match request {
-        Request::Pool(PoolCommand::Set { name, setting: PoolSetting::Name(new) }) if name != new => {
-            next.osd.note_rename(name, new, next.last_client);
-            schedules::names::move_pool(&mut next.schedules, name, Some(new));
-            users::move_roles(&mut next.users, "pools", name, Some(new));
+        Request::Pool(PoolCommand::Set { name, setting: PoolSetting::Name(new) }) => {
+            follow_pool(next, name, new)
+        }
+        Request::Pool(PoolCommand::Edit((name, settings))) => {
+            let last_name = settings.iter().rfind(|setting| matches!(setting, PoolSetting::Name(_)));
+            let Some(PoolSetting::Name(new)) = last_name else { return 0 };
+            follow_pool(next, name, new);
         }
         Request::Pool(PoolCommand::Remove { name, .. }) => {
             schedules::names::move_pool(&mut next.schedules, name, None);
@@ -95,6 +98,14 @@ fn follow_all_jobs(next: &mut Drafts, now: Timestamp) -> usize {
         schedules::backups::number_jobs(&mut next.schedules, &next.vms, now);
     }
     next.vms.hardware.clone().keys().map(|vm| follow_jobs(next, vm, now)).sum()
+}
+
+fn follow_pool(next: &mut Drafts, name: &str, new: &str) {
+    if name != new {
+        next.osd.note_rename(name, new, next.last_client);
+        schedules::names::move_pool(&mut next.schedules, name, Some(new));
+        users::move_roles(&mut next.users, "pools", name, Some(new));
+    }
 }
 
 fn follow_jobs(next: &mut Drafts, vm: &cairn_ha::VmName, now: Timestamp) -> usize {

@@ -71,9 +71,7 @@ pub enum Refusal {
     PoolExists { pool: String },
     #[error("pool '{pool}' has flag '{flag}' set; clear it first with `cairn pool set {pool} {flag} false`")]
     PoolFlagSet { pool: String, flag: PoolFlag },
-    #[error(
-        "invalid size {size} with min_size {min_size}: need 1 <= min_size <= size <= 10; change the other one first"
-    )]
+    #[error("invalid size {size} with min_size {min_size}: need 1 <= min_size <= size <= 10")]
     BadSizes { size: u8, min_size: u8 },
     #[error("invalid number of placement groups {found}: must be 1 to 65536")]
     BadPgNum { found: u32 },

@@ -384,7 +384,23 @@ fn an_osd_that_is_kept_down_for_its_disk_is_told_with_the_way_back() {
 fn pool(name: &str, size: u8, pg_num: u32) -> Request {
     let (name, application) = (name.to_owned(), String::new());
     let (size, pg_num) = (Some(size), Some(pg_num));
-    Request::Pool(PoolCommand::Create { name, size, min_size: Some(1), pg_num, rule: None, application })
+    Request::Pool(PoolCommand::Create { name, size, min_size: None, pg_num, rule: None, application })
+}
+
+#[test]
+fn three_replicas_that_serve_with_one_are_named() {
+    let mut cluster = healthy();
+    let set = |setting| Request::Pool(PoolCommand::Set { name: "vms".to_owned(), setting });
+    cluster.ok(set(PoolSetting::MinSize(1)));
+    let health = read(&cluster, Some(&digest()));
+    assert_eq!(codes(&health), [HealthCode::PoolMinSize]);
+    assert_eq!(
+        health.checks[&HealthCode::PoolMinSize].detail,
+        ["pool 'vms' keeps 3 copies, but has min_size 1"]
+    );
+    cluster.ok(set(PoolSetting::Size(2)));
+    cluster.ok(set(PoolSetting::MinSize(1)));
+    assert_eq!(codes(&read(&cluster, Some(&digest()))), []);
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn an_unknown_rule_names_those_there_are() {
 fn settings_are_checked_against_each_other_and_the_flags() {
     let mut cluster = Cluster::usual();
     cluster.ok(set(PoolSetting::Size(2)));
-    assert_eq!(cluster.refused(set(PoolSetting::Size(1))), Refusal::BadSizes { size: 1, min_size: 2 });
+    assert_eq!(cluster.refused(set(PoolSetting::MinSize(3))), Refusal::BadSizes { size: 2, min_size: 3 });
     cluster.ok(set(PoolSetting::MinSize(1)));
     cluster.ok(set(PoolSetting::Size(1)));
     cluster.ok(set(PoolSetting::Flag(PoolFlag::NoSizeChange, true)));
@@ -105,6 +105,49 @@ fn settings_are_checked_against_each_other_and_the_flags() {
     assert_eq!(taken, Refusal::PoolExists { pool: "other".to_owned() });
     cluster.ok(set(PoolSetting::Name("vms2".to_owned())));
     assert!(matches!(cluster.refused(set(PoolSetting::MinSize(1))), Refusal::NoPool { .. }));
+}
+
+fn sizes(cluster: &Cluster, name: &str) -> (u8, u8) {
+    let (_, pool) = cluster.state.osd_map().pool_by_name(name).expect("the pool");
+    (pool.size, pool.min_size)
+}
+
+#[test]
+fn min_size_follows_size_and_is_1_only_on_request() {
+    use PoolSetting::{MinSize, Size};
+    let mut cluster = Cluster::usual();
+    for (name, size, min_size) in [("one", 1, 1), ("two", 2, 2), ("four", 4, 2), ("five", 5, 3)] {
+        cluster.ok(create(name, Some(size), None, Some(1)));
+        assert_eq!(sizes(&cluster, name), (size, min_size));
+    }
+    for (setting, wanted) in [
+        (Size(1), (1, 1)),
+        (Size(2), (2, 2)),
+        (MinSize(1), (2, 1)),
+        (Size(2), (2, 1)),
+        (Size(3), (3, 2)),
+        (MinSize(3), (3, 3)),
+        (Size(4), (4, 3)),
+        (Size(3), (3, 2)),
+        (MinSize(1), (3, 1)),
+        (Size(2), (2, 2)),
+    ] {
+        cluster.ok(set(setting.clone()));
+        assert_eq!(sizes(&cluster, "vms"), wanted, "{setting:?}");
+    }
+}
+
+#[test]
+fn an_edit_applies_wholly_or_not_at_all() {
+    use PoolSetting::{MinSize, Name, PgNum, Size};
+    let mut cluster = Cluster::usual();
+    let edit =
+        |last| Request::Pool(PoolCommand::Edit(("vms".into(), vec![Size(2), Name("new".into()), last])));
+    let before = cluster.state.osd_map().clone();
+    assert!(matches!(cluster.refused(edit(PgNum(1))), Refusal::PgNumFixed { .. }));
+    assert_eq!(*cluster.state.osd_map(), before);
+    cluster.ok(edit(MinSize(1)));
+    assert_eq!((sizes(&cluster, "new"), cluster.epoch()), ((2, 1), before.epoch.next()));
 }
 
 #[test]

@@ -130,6 +130,7 @@ fn nobody_is_marked_down_where_too_few_copies_would_be_left() {
     cluster.ok(set(PoolSetting::MinSize(1)));
     assert_eq!(wanted(&cluster, &digest(&cluster)), [quarantine(&cluster)]);
     cluster.ok(set(PoolSetting::Size(2)));
+    cluster.ok(set(PoolSetting::MinSize(1)));
     assert_eq!(
         wanted(&cluster, &digest(&cluster)),
         [],

@@ -51,7 +51,7 @@ pub use failure::Verdict;
 pub use former_names::FormerName;
 pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
-pub use pool::DEFAULT_SIZE;
+pub use pool::{DEFAULT_SIZE, min_size_after, usual_min_size};
 pub use quarantine::{Quarantine, QuarantineState};
 pub use watch::Watch;
 

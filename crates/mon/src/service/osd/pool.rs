@@ -9,6 +9,7 @@ use crate::service::vms::images;
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply, ScaleStep};
 use cairn_types::{OsdFlag, OsdId, OsdMap, Pool, PoolFlag, PoolId, SnapId};
 use cairn_wire::ErrorCode;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Largest number of snapshots in a pool. Each may add 16 bytes to the map, which every daemon and client
@@ -28,6 +29,23 @@ const PG_NUM_CHOSEN_MIN: u32 = 8;
 const PG_NUM_CHOSEN_MAX: u32 = 4096;
 /// Size up to which a new pool is not refused because of larger ones.
 const PG_NUM_SMALL: u32 = 32;
+/// Most settings in one edit.
+const EDIT_SETTINGS_MAX: usize = 32;
+
+/// Returns the `min_size` of a new pool for which none is given. No write rests on a single disk unless the pool has
+/// one replica.
+pub fn usual_min_size(size: u8) -> u8 {
+    Pool::default_min_size(size).max(size.min(2))
+}
+
+/// Returns the `min_size` that a pool gets with this size. More replicas never lower it.
+pub fn min_size_after(pool: &Pool, size: u8) -> u8 {
+    match size.cmp(&pool.size) {
+        Ordering::Less => usual_min_size(size),
+        Ordering::Equal => pool.min_size,
+        Ordering::Greater => usual_min_size(size).max(pool.min_size),
+    }
+}
 
 impl Command<OsdState> for PoolCommand {
     fn run(&self, draft: &mut Draft<'_>) -> Result<Reply, Refusal> {
@@ -36,6 +54,7 @@ impl Command<OsdState> for PoolCommand {
                 create(draft, name, *size, *min_size, *pg_num, rule.as_deref(), application)
             }
             PoolCommand::Set { name, setting } => set(draft, name, setting),
+            PoolCommand::Edit((name, settings)) => set_all(draft, name, settings),
             PoolCommand::Scale((pool, step)) => scale(draft, *pool, *step),
             PoolCommand::Remove { name, confirm } => remove(draft, name, confirm),
             PoolCommand::NameImage(named) => {
@@ -101,7 +120,7 @@ fn create(
         return Err(Refusal::TooMany { what: "pools", limit: MAX_POOLS });
     }
     let size = size.unwrap_or(DEFAULT_SIZE);
-    let min_size = min_size.unwrap_or(Pool::default_min_size(size));
+    let min_size = min_size.unwrap_or(usual_min_size(size));
     check_sizes(size, min_size)?;
     let crush_rule = crush::rule(&draft.crush()?, rule)?;
     let map = &mut draft.next.osd_map;
@@ -216,6 +235,7 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
     match setting {
         PoolSetting::Size(size) => {
             held(PoolFlag::NoSizeChange)?;
+            pool.min_size = min_size_after(&pool, *size);
             check_sizes(*size, pool.min_size)?;
             check_pg_num(Load::of(map, pool.crush_rule, Some(id))?, pool.pg_num, *size)?;
             pool.size = *size;
@@ -270,6 +290,18 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
         super::shards::check_count(draft.map(), id, &pool)?;
         pool.last_change = epoch;
         draft.next.osd_map.pools.insert(id, pool);
+    }
+    Ok(Reply::Done)
+}
+
+fn set_all(draft: &mut Draft<'_>, name: &str, settings: &[PoolSetting]) -> Result<Reply, Refusal> {
+    if settings.len() > EDIT_SETTINGS_MAX {
+        return Err(Refusal::TooMany { what: "settings in one edit", limit: EDIT_SETTINGS_MAX });
+    }
+    let (id, _) = draft.pool(name)?;
+    for setting in settings {
+        let name = draft.next.pool_name(id)?;
+        set(draft, &name, setting)?;
     }
     Ok(Reply::Done)
 }

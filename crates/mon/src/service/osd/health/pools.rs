@@ -127,6 +127,14 @@ fn redundancy(map: &OsdMap, health: &mut Health) {
     let summary = format!("{} without redundancy", count_of(detail.len() as u64, "pool"));
     let step = "a single dead disk loses data: `cairn pool set POOL size 3`";
     add(health, HealthCode::PoolNoRedundancy, Severity::Warning, summary, detail, step);
+
+    // With two replicas it is the price of I/O during a reboot. More do not need it.
+    let say = |pool: &Pool| format!("pool '{}' keeps {} copies, but has min_size 1", pool.name, pool.size);
+    let detail = pools(map, |pool| pool.size > 2 && pool.min_size == 1, say);
+    let summary =
+        format!("{} may acknowledge writes on a single disk", count_of(detail.len() as u64, "pool"));
+    let step = "such writes are lost with that disk: once no copies are missing, run `cairn pool set POOL min_size 2`";
+    add(health, HealthCode::PoolMinSize, Severity::Warning, summary, detail, step);
 }
 
 /// Reports pools that contain data but name no application.
