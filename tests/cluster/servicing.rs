@@ -62,7 +62,9 @@ fn machines_and_disks_are_serviced_replaced_and_removed_under_load() {
     // A disk is replaced from another machine.
     let store = || first.json(&["osd", "ls"])["osds"][2]["uuid"].clone();
     let before = store();
-    assert_eq!(first.json(&["osd", "replace", "2", "--size", "1GiB"])["filled"], true);
+    first.refused(&["osd", "replace", "2", "--size", "1GiB"], "its data has no other place");
+    assert_eq!(store(), before);
+    assert_eq!(first.json(&["osd", "replace", "2", "--size", "1GiB", "--allow-degraded"])["filled"], true);
     assert_ne!(store(), before);
     assert!(first.status().is_some_and(|status| is_clean(&status)));
 
@@ -149,7 +151,9 @@ fn osds_that_share_a_disk_are_created_reported_and_replaced_together() {
     assert_eq!(replaced, repeated);
     assert!(first.ok(&["osd", "df", "--format", "json"]).contains(&format!("{new}p2")));
     assert!(first.ok(&["osd", "replace", "2", "--with", "3"]).contains("must stay: it still has osd.4"));
-    assert!(first.ok(&replace[..5]).contains("The disk of osd.3, osd.4 may be taken out"));
+    first.refused(&replace[..5], "osd.4 still works, and its data has no other place");
+    let last = first.ok(&[&replace[..5], &["--allow-degraded"]].concat());
+    assert!(last.contains("The disk of osd.3, osd.4 may be taken out"));
 
     std::fs::write(format!("{new}p2"), "data").unwrap();
     let osds = || first.json(&["osd", "ls"])["osds"].as_array().unwrap().len();

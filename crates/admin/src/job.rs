@@ -214,7 +214,8 @@ async fn wait(session: &Session, id: TaskId, node: &HostName, work: &Work) -> an
     bail!(why)
 }
 
-async fn look(session: &Session, stops: Vec<OsdId>, needs_reports: bool) -> anyhow::Result<Seen> {
+/// Reads what a plan decides by.
+pub(crate) async fn look(session: &Session, stops: Vec<OsdId>, needs_reports: bool) -> anyhow::Result<Seen> {
     Ok(Seen {
         stop_check: session.mon.osd_stop_check(stops).await?,
         osd_map: session.mon.osd_map().await?,

@@ -9,7 +9,7 @@ use crate::power::{PowerJob, Shutdown};
 use crate::{LeaseCommand, StopLease};
 use cairn_ha::VmName;
 use cairn_types::{
-    EntityKind, EntityName, HostName, OsdId, SharedMap, ShellWord, Since, Timestamp, VariantSince,
+    EntityKind, EntityName, HostName, Level, OsdId, SharedMap, ShellWord, Since, Timestamp, VariantSince,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -91,6 +91,9 @@ pub enum Work {
     /// Has systemd shut this machine down.
     #[serde(with = "VariantSince::<3>")]
     Shutdown(Shutdown),
+    /// As `ReplaceOsds`, also for one OSD. It fails rather than give up a working OSD whose data has no other place.
+    #[serde(with = "VariantSince::<4>")]
+    DrainAndReplace((Vec<OsdId>, Option<NewDisk>)),
 }
 
 /// A disk that somebody looks for.
@@ -217,6 +220,9 @@ fn is_disk(path: &str, serial: Option<&str>) -> bool {
 }
 
 impl Work {
+    /// The level that has [`Work::DrainAndReplace`].
+    pub const DRAIN_LEVEL: Level = Level(4);
+
     /// Whether it can be done again from the start after it was interrupted.
     pub fn is_repeatable(&self) -> bool {
         !matches!(
@@ -240,6 +246,7 @@ impl Work {
             | Work::RestartNode(_)
             | Work::ReplaceOsd { .. }
             | Work::ReplaceOsds(_)
+            | Work::DrainAndReplace(_)
             | Work::BlinkDisk(_)
             | Work::AdoptOsd(_)
             | Work::EncryptOsds(_)
@@ -265,6 +272,7 @@ impl Work {
             Work::RestartNode(_)
                 | Work::ReplaceOsd { .. }
                 | Work::ReplaceOsds(_)
+                | Work::DrainAndReplace(_)
                 | Work::EncryptOsds(_)
                 | Work::Power(_)
         )
@@ -293,6 +301,9 @@ impl Work {
             Work::AdoptOsd(path) => is_disk(path, None),
             Work::ReplaceOsds((osds, disk)) => {
                 (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
+            }
+            Work::DrainAndReplace((osds, disk)) => {
+                (1..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
             }
             Work::BlinkDisk(Blink { path, serial, seconds }) => {
                 is_disk(path, serial.as_deref()) && (1..=BLINK_MAX_S).contains(seconds)
@@ -354,7 +365,7 @@ impl fmt::Display for Work {
             Work::EncryptOsd(osd) => write!(f, "erase the disk of {osd} and encrypt it"),
             Work::EncryptOsds(_) => f.write_str("encrypt all OSDs"),
             Work::AdoptOsd(path) => write!(f, "adopt the OSD on {path}"),
-            Work::ReplaceOsds((osds, _)) => write!(
+            Work::ReplaceOsds((osds, _)) | Work::DrainAndReplace((osds, _)) => write!(
                 f,
                 "replace the disk of {}",
                 osds.iter().map(OsdId::to_string).collect::<Vec<_>>().join(", ")

@@ -139,6 +139,11 @@ impl Action for Create {
             })
             .await;
         };
+        if admin.mon().nodes().await?.nodes.get(node).is_some_and(|node| node.is_local()) {
+            bail!(
+                "{node} is a local node of `cairn up`, which has no disks of its own: run `cairn osd create --host {node}`"
+            );
+        }
         check_is_disk(admin, node, self.device.as_ref()).await?;
         let disk = match (&self.device, size) {
             (Some(path), _) if path.starts_with('/') => {
@@ -171,7 +176,7 @@ impl Action for Create {
 
 /// Replace the disk of an OSD, from any machine
 ///
-/// Drains the OSD if there is room, waits until it is safe to destroy, and destroys it. With --device or
+/// Drains the OSD, waits until it is safe to destroy, and destroys it. With --device or
 /// --size it then recreates the OSD and waits for backfill. Without them it ends when the disk can be pulled;
 /// run it again with the new one. After Ctrl-C the same command resumes, or says why it cannot.
 #[derive(clap::Args)]
@@ -194,6 +199,9 @@ pub struct Replace {
     /// Use a new file of this size instead of a disk
     #[arg(long, value_parser = text::parse_large_size, conflicts_with = "device")]
     size: Option<u64>,
+    /// Give up a working OSD whose data has no other place; pools lack a replica until the new disk is filled
+    #[arg(long)]
+    allow_degraded: bool,
 }
 
 impl Replace {
@@ -234,8 +242,10 @@ impl Action for Replace {
             tree.iter().filter(|node| osds.contains(&OsdId(node.id))).flat_map(|node| &node.same_disk);
         let staying: BTreeSet<OsdId> = neighbours.copied().filter(|other| !osds.contains(other)).collect();
         let staying = Vec::from_iter(staying);
+        let plans = ReplaceOsd::together(&osds, disk.as_ref());
+        let plans = Vec::from_iter(plans.into_iter().map(|plan| plan.allow_degraded(self.allow_degraded)));
         if admin.is_local() {
-            for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
+            for mut plan in plans {
                 job::carry_out(&admin.session, &mut plan, &admin.command()).await?;
             }
         } else {
@@ -244,8 +254,15 @@ impl Action for Replace {
             let node = machine.and_then(|(machine, _)| machine.name.parse().ok());
             let node =
                 node.ok_or_else(|| missing(format!("there is no {osd}: `cairn osd tree` lists all")))?;
+            // The caller may not wait for the task.
+            let seen = job::look(&admin.session, Vec::new(), false).await?;
+            if let Some(why) = plans.iter().find_map(|plan| plan.obstacle(&seen)) {
+                bail!(why);
+            }
             check_is_disk(admin, &node, self.device.as_ref()).await?;
-            let work = if osds.len() > 1 {
+            let work = if !self.allow_degraded && seen.osd_map.levels.cluster >= Work::DRAIN_LEVEL {
+                Work::DrainAndReplace((osds.clone(), disk))
+            } else if osds.len() > 1 {
                 Work::ReplaceOsds((osds.clone(), disk))
             } else {
                 Work::ReplaceOsd { osd, disk }

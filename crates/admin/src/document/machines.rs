@@ -15,6 +15,8 @@ pub struct Machine {
     /// `up`, `down`, `maintenance`, or `unknown` for the first seconds of a new leader of the monitors; `None` if it
     /// is not a node.
     pub state: Option<&'static str>,
+    /// Whether it is a local node of `cairn up`. These share one computer, and have no disks of their own.
+    pub local: bool,
     /// Addresses for clients.
     #[schema(value_type = Option<String>)]
     pub address: Option<IpAddrs>,
@@ -83,6 +85,7 @@ fn add_reports(
 ) -> BTreeMap<String, Vec<Disk>> {
     for (name, node) in &nodes.nodes {
         let machine = machines.entry(name.to_string()).or_default();
+        machine.local = node.is_local();
         machine.address = IpAddrs::of(&node.public);
         machine.cluster_address = IpAddrs::of(&node.cluster);
         machine.version = Some(node.version.clone());

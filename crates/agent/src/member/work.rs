@@ -126,13 +126,19 @@ impl Machine {
                 }
             }
             Work::BlinkDisk(disk) => return Ok(Output::Note(blink(&disk, told).await?)),
-            Work::ReplaceOsds((osds, disk)) => {
+            Work::DrainAndReplace((osds, disk)) => {
                 for mut plan in ReplaceOsd::together(&osds, disk.as_ref()) {
                     job::steps(session, &mut plan, command, told).await?;
                 }
             }
+            Work::ReplaceOsds((osds, disk)) => {
+                for plan in ReplaceOsd::together(&osds, disk.as_ref()) {
+                    job::steps(session, &mut plan.allow_degraded(true), command, told).await?;
+                }
+            }
             Work::ReplaceOsd { osd, disk } => {
-                job::steps(session, &mut ReplaceOsd::new(osd, disk), command, told).await?;
+                job::steps(session, &mut ReplaceOsd::new(osd, disk).allow_degraded(true), command, told)
+                    .await?;
             }
         }
         Ok(Output::Nothing)

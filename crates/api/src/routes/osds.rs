@@ -78,6 +78,9 @@ struct ReplaceOsd {
     /// Whether to lose what is on the new disk.
     #[serde(default)]
     wipe: bool,
+    /// Whether to give up a working OSD whose data has no other place.
+    #[serde(default)]
+    allow_degraded: bool,
 }
 
 /// Replace the disk of an OSD
@@ -86,11 +89,11 @@ async fn replace(
     State(cluster): State<Cluster>,
     caller: Identity,
     Path(osd): Path<OsdId>,
-    Json(ReplaceOsd { device, serial, wipe }): Json<ReplaceOsd>,
+    Json(ReplaceOsd { device, serial, wipe, allow_degraded }): Json<ReplaceOsd>,
 ) -> Result<(StatusCode, Json<Begun>), Problem> {
     // Both say nothing without a disk.
     let (serial, wipe) = (serial.filter(|_| device.is_some()), wipe && device.is_some());
-    let fields = json!({"osd": osd, "device": device, "serial": serial, "wipe": wipe});
+    let fields = json!({"osd": osd, "device": device, "serial": serial, "wipe": wipe, "allow_degraded": allow_degraded});
     begun(cluster.act::<osd_disk::Replace>(&caller, fields).await?.task)
 }
 

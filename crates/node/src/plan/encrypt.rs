@@ -113,9 +113,9 @@ impl Plan for EncryptOsds {
             (self.current, self.has_stopped) = (Some(osd), false);
             return Step::Wait(format!("checking {osd}"));
         }
-        let host = seen.hosts().get(&osd).and_then(|host| host.parse::<HostName>().ok());
-        let Some(node) = host.filter(|host| seen.nodes.nodes.contains_key(host)) else {
-            return super::replace::by_hand(osd);
+        let node = match super::replace::machine(seen, osd) {
+            Ok(node) => node,
+            Err(why) => return Step::Blocked(why),
         };
         if keys.converting == Some(osd) && (info.is_destroyed() || info.up_from.0 == 0) {
             return Step::Work(node, Work::EncryptOsd(osd));

@@ -20,6 +20,8 @@ pub struct ReplaceOsd {
     all: Vec<OsdId>,
     /// The new disk. Without one, the job ends when the old disk may be taken out.
     disk: Option<NewDisk>,
+    /// Whether a working OSD is given up although its data has no other place.
+    allows_degraded: bool,
     /// Time of each machine's report before the job, or before it last waited.
     last_reports: BTreeMap<HostName, Timestamp>,
     has_marked_out: bool,
@@ -35,11 +37,34 @@ impl ReplaceOsd {
             osd,
             all: vec![osd],
             disk,
+            allows_degraded: false,
             last_reports: BTreeMap::new(),
             has_marked_out: false,
             old: None,
             is_old_removed: false,
         }
+    }
+
+    /// Sets whether a working OSD is given up although its data has no other place.
+    pub fn allow_degraded(self, allows_degraded: bool) -> Self {
+        ReplaceOsd { allows_degraded, ..self }
+    }
+
+    /// The reason against the job that the maps show before it begins, if there is one.
+    pub fn obstacle(&self, seen: &Seen) -> Option<String> {
+        let osd = self.osd;
+        let node = match machine(seen, osd) {
+            Ok(node) => node,
+            Err(why) => return Some(why),
+        };
+        if self.allows_degraded || !seen.is_up(osd) {
+            return None;
+        }
+        let pool = seen.pool_without_room(&self.all)?;
+        Some(format!(
+            "{osd} still works, and its data has no other place: pool '{pool}' would lack a replica until a new disk is \
+             filled. Create another OSD on {node} first, or accept that with --allow-degraded"
+        ))
     }
 
     /// The jobs for OSDs that share their disks, to be done one after the other. Each gets a partition of the new one.
@@ -211,7 +236,10 @@ impl ReplaceOsd {
         let (osd, osds) = (self.osd, [self.osd]);
         let is_in = seen.osd_map.osds.get(&osd).is_some_and(|info| info.is_in());
         if seen.is_up(osd) {
-            // With as many copies as machines, the data has no other place, and the new disk gets it.
+            if let Some(why) = self.obstacle(seen) {
+                return Step::Blocked(why);
+            }
+            // If the data has no other place, the new disk gets it from the other replicas.
             if seen.pool_without_room(&self.all).is_none() {
                 match seen.pgs_on(&osds) {
                     _ if is_in => {
@@ -251,13 +279,11 @@ impl Plan for ReplaceOsd {
 
     fn next(&mut self, seen: &Seen) -> Step {
         let osd = self.osd;
-        let Some(info) = seen.osd_map.osds.get(&osd) else {
-            return Step::Blocked(format!("{osd} does not exist: `cairn osd ls` lists the OSDs"));
+        let node = match machine(seen, osd) {
+            Ok(node) => node,
+            Err(why) => return Step::Blocked(why),
         };
-        let host = seen.hosts().get(&osd).and_then(|host| host.parse::<HostName>().ok());
-        let Some(node) = host.filter(|host| seen.nodes.nodes.contains_key(host)) else {
-            return by_hand(osd);
-        };
+        let info = &seen.osd_map.osds[&osd];
         if let Some(other) = self.all.iter().find(|other| seen.hosts().get(*other) != seen.hosts().get(&osd))
         {
             return Step::Blocked(format!("{other} is not on {node}, so it cannot share a disk with {osd}"));
@@ -296,11 +322,18 @@ impl Plan for ReplaceOsd {
     }
 }
 
-/// Says how to replace an OSD that no agent keeps, such as one of `cairn up`.
-pub(super) fn by_hand(osd: OsdId) -> Step {
-    Step::Blocked(format!(
-        "{osd} is on no machine of `cairn node ls`, so replace it by hand: `cairn dev stop {osd}`, \
-         `cairn osd destroy {id} --yes`, remove its store, `cairn osd create --id {id}`",
-        id = osd.0
-    ))
+/// The machine whose agent can replace an OSD, or what to do without one.
+pub(super) fn machine(seen: &Seen, osd: OsdId) -> Result<HostName, String> {
+    if !seen.osd_map.osds.contains_key(&osd) {
+        return Err(format!("{osd} does not exist: `cairn osd ls` lists the OSDs"));
+    }
+    let host = seen.hosts().get(&osd).and_then(|host| host.parse::<HostName>().ok());
+    // The OSDs of `cairn up` are in the cluster's directory, also if their host is a local node.
+    host.filter(|host| seen.nodes.nodes.get(host).is_some_and(|node| !node.is_local())).ok_or_else(|| {
+        format!(
+            "no node agent manages {osd}, as in a cluster of `cairn up`, so replace it by hand: `cairn dev stop {osd}`, \
+             `cairn osd destroy {id} --yes`, remove its store, `cairn osd create --id {id}`",
+            id = osd.0
+        )
+    })
 }

@@ -240,12 +240,12 @@ fn remove(node: &str) -> impl Fn() -> Box<dyn Peek> {
 
 fn replace(disk: bool) -> impl Fn() -> Box<dyn Peek> {
     let disk = disk.then_some(NewDisk::File { size_bytes: 1 << 30 });
-    move || Box::new(ReplaceOsd::new(OsdId(1), disk.clone()))
+    move || Box::new(ReplaceOsd::new(OsdId(1), disk.clone()).allow_degraded(true))
 }
 
 fn replace_by(path: &str) -> impl Fn() -> Box<dyn Peek> {
     let disk = NewDisk::Device { path: path.to_owned(), serial: None, wipe: false };
-    move || Box::new(ReplaceOsd::new(OsdId(1), Some(disk.clone())))
+    move || Box::new(ReplaceOsd::new(OsdId(1), Some(disk.clone())).allow_degraded(true))
 }
 
 fn restart() -> Box<dyn Peek> {
@@ -354,6 +354,31 @@ fn a_disk_is_replaced_after_its_data_has_moved() {
     // With as many copies as machines there is no other place for the data.
     all.remove(1);
     assert_eq!(run(&mut cluster(3), &replace(true), false), all);
+}
+
+#[test]
+fn a_working_osd_is_not_given_up_unasked_if_its_data_has_no_other_place() {
+    for disk in [None, Some(NewDisk::File { size_bytes: 1 << 30 })] {
+        let make = || Box::new(ReplaceOsd::new(OsdId(1), disk.clone())) as Box<dyn Peek>;
+        let mut seen = cluster(3);
+        let steps = run(&mut seen, &make, false);
+        assert!(steps.len() == 1 && steps[0].ends_with("accept that with --allow-degraded"), "{steps:?}");
+        assert_eq!(seen.osd_map, cluster(3).osd_map);
+
+        edit(&mut seen.osd_map.osds, OsdId(1), |info| info.up = false);
+        for mut seen in [seen, cluster(4)] {
+            assert!(run(&mut seen, &make, false).contains(&"destroy osd.1".to_owned()));
+        }
+    }
+}
+
+#[test]
+fn the_osd_of_a_local_node_is_replaced_by_hand() {
+    let mut seen = cluster(4);
+    let node = seen.nodes.nodes.get_mut(&seen.reports[1].name).expect("n2");
+    node.labels.insert(NodeInfo::LOCAL_LABEL.to_owned(), String::new());
+    let steps = run(&mut seen, &replace(true), false);
+    assert!(steps.len() == 1 && steps[0].contains("`cairn dev stop osd.1`"), "{steps:?}");
 }
 
 #[test]

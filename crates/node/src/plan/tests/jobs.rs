@@ -133,7 +133,9 @@ impl World {
 fn simulate(seed: u64, has_faults: bool, is_canary: bool) -> Option<World> {
     let (mut rng, mut world) = (Rng::new(seed), World::new());
     let runner = |osd| {
-        let plan = Box::new(ReplaceOsd::new(OsdId(osd), Some(NewDisk::File { size_bytes: 1 << 30 })));
+        let plan = Box::new(
+            ReplaceOsd::new(OsdId(osd), Some(NewDisk::File { size_bytes: 1 << 30 })).allow_degraded(true),
+        );
         (osd as u64, Runner { plan, job: Job::default(), seen: None, task: None, paused_until: Steady(0) })
     };
     let mut runners: BTreeMap<u64, Runner> = (0..3).map(runner).collect();
