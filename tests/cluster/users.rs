@@ -120,6 +120,18 @@ fn people_sign_in_at_any_mgr_and_may_do_what_their_role_says() {
     assert_eq!(sign_in(&user["password"]).0, 204);
     assert_eq!(ask(other, "/api/v1/status", &signed_in, None).0, 200);
 
+    // She signs in and out in another browser, whose cookie somebody has copied.
+    let copied = cluster.path("copied");
+    let copied = copied.to_str().unwrap();
+    let anna = json!({"name": "anna", "password": user["password"]});
+    assert_eq!(ask(one, "/api/v1/login", &["--cookie-jar", copied], Some(anna)).0, 204);
+    let status_at = |address| ask(address, "/api/v1/status", &["--cookie", copied], None).0;
+    assert_eq!(status_at(other), 200);
+    assert_eq!(ask(one, "/api/v1/logout", &["--cookie", copied], Some(json!({}))).0, 204);
+    assert_eq!(status_at(one), 401);
+    soon("no mgr takes that cookie", || addresses.iter().all(|address| status_at(address) == 401));
+    assert_eq!(ask(other, "/api/v1/status", &signed_in, None).0, 200);
+
     cluster.ok(&["user", "passwd", "anna"]);
     soon("her session has ended", || ask(other, "/api/v1/status", &signed_in, None).0 == 401);
     cluster.ok(&["user", "rm", "anna"]);

@@ -12,6 +12,7 @@ use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::users::UserCommand;
 use cairn_mon_api::{Reply, Request};
 use cairn_mon_client::MonClient;
+use cairn_types::Timestamp;
 use serde_json::Value;
 use std::fmt::Display;
 use std::future::Future;
@@ -162,6 +163,17 @@ impl Cluster {
         change: UserCommand,
     ) -> Result<(), Problem> {
         self.change(caller, command, Request::User(change)).await?;
+        self.reload_users().await
+    }
+
+    /// Ends the sign-in that a user began at this time. Below the level that tells them apart, it ends all of theirs.
+    pub async fn end_sign_in(&self, name: String, since: Timestamp) -> Result<(), Problem> {
+        let command = if self.mon.osd_map().await?.levels.cluster >= UserCommand::END_SIGN_IN_LEVEL {
+            UserCommand::EndSignIn((name, since))
+        } else {
+            UserCommand::SignOut { name }
+        };
+        self.mon.with_timeout(CHANGE_TIMEOUT).change(Request::User(command)).await?;
         self.reload_users().await
     }
 

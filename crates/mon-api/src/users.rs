@@ -3,7 +3,7 @@
 
 use crate::notices::Secret;
 use crate::rights::Grant;
-use cairn_types::{SharedMap, Timestamp, VariantSince};
+use cairn_types::{Level, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -21,6 +21,10 @@ pub const GROUPS_PER_USER_MAX: usize = 8;
 pub const NAME_LEN_MAX: usize = 64;
 /// Length of the hash of a password in bytes.
 pub const PASSWORD_LEN_MAX: usize = 256;
+/// Time for which a sign-in is valid: a working day with some room.
+pub const SIGN_IN_VALID_MS: u64 = 12 * 3_600_000;
+/// Most ended sign-ins that are kept for a user. One more ends all of theirs.
+pub const SIGNED_OUT_MAX: usize = 32;
 
 /// Someone who signs in with a password.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -36,6 +40,9 @@ pub struct User {
     pub generation: u64,
     /// Time at which the user was created.
     pub created: Timestamp,
+    /// The sign-ins that have ended early, by the times at which they began.
+    #[serde(default, with = "Since::<4>")]
+    pub signed_out: Vec<Timestamp>,
 }
 
 /// Users with common roles.
@@ -184,4 +191,17 @@ pub enum UserCommand {
     /// Replaces the key for tickets with 32 random bytes in hexadecimal digits, which ends all sessions.
     #[serde(with = "VariantSince::<3>")]
     ReplaceTicketKey(Secret),
+    /// Adds a group with these roles. It must not exist.
+    #[serde(with = "VariantSince::<4>")]
+    CreateGroup((String, Vec<Grant>)),
+    /// Ends the sign-in of this user that began at this time.
+    #[serde(with = "VariantSince::<4>")]
+    EndSignIn((String, Timestamp)),
+}
+
+impl UserCommand {
+    /// The level that has [`UserCommand::CreateGroup`].
+    pub const CREATE_GROUP_LEVEL: Level = Level(4);
+    /// The level that has [`UserCommand::EndSignIn`].
+    pub const END_SIGN_IN_LEVEL: Level = Level(4);
 }

@@ -188,9 +188,24 @@ impl Accounts {
         if let Some(given) = text(AUTHORIZATION) {
             return by_token(&map, given.strip_prefix("Bearer ")?, now);
         }
+        let ticket = self.ticket(&map, headers, now)?;
+        Some(Identity {
+            grants: map.grants(map.users.get(&ticket.user)?),
+            name: ticket.user,
+            is_program: false,
+        })
+    }
+
+    /// The user who has signed in in the browser that sends these headers, and the time at which they did.
+    pub(crate) fn sign_in_of(&self, headers: &HeaderMap, now: Timestamp) -> Option<(String, Timestamp)> {
+        self.ticket(&self.map(), headers, now).map(|ticket| (ticket.user, ticket.since))
+    }
+
+    /// The ticket in these headers, if it is still valid.
+    fn ticket(&self, map: &UserMap, headers: &HeaderMap, now: Timestamp) -> Option<Ticket> {
         let ticket = Ticket::read(cookie(headers, &self.cookie)?, &map.ticket_key.as_ref()?.0, now)?;
-        let user = map.users.get(&ticket.user).filter(|user| user.generation == ticket.generation)?;
-        Some(Identity { grants: map.grants(user), name: ticket.user, is_program: false })
+        let user = map.users.get(&ticket.user)?;
+        (user.generation == ticket.generation && !user.signed_out.contains(&ticket.since)).then_some(ticket)
     }
 }
 

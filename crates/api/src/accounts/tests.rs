@@ -15,7 +15,7 @@ fn accounts() -> (Accounts, &'static str) {
     let accounts = Accounts::new(&Fsid([0xab; 16])).unwrap();
     let password = hash_password("correct horse").unwrap();
     let (grants, groups) = (grants(Role::Operator), Vec::new());
-    let user = User { password, grants, groups, generation: 3, created: NOW };
+    let user = User { password, grants, groups, generation: 3, created: NOW, signed_out: Vec::new() };
     let users = [("anna".to_owned(), user)].into_iter().collect();
     accounts.set(UserMap { ticket_key: Some(Secret("ab".repeat(32))), users, ..UserMap::default() });
     (accounts, "correct horse")

@@ -1,12 +1,11 @@
 //! Tickets: what a browser shows after its user has signed in. They are valid at every machine, because they are signed
-//! with a key of the cluster. Nobody has to remember them.
+//! with a key of the cluster. The monitors remember only those that have ended early.
 
 use aws_lc_rs::hmac;
+pub use cairn_mon_api::users::SIGN_IN_VALID_MS as VALID_MS;
 use cairn_types::Timestamp;
 use std::fmt::Write;
 
-/// Time for which a ticket is valid: a working day with some room.
-pub const VALID_MS: u64 = 12 * 3_600_000;
 /// By how much the clock of another machine may be ahead.
 const CLOCK_AHEAD_MS: u64 = 300_000;
 

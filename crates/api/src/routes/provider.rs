@@ -195,6 +195,7 @@ mod tests {
     #[test]
     fn nobody_gets_in_without_a_role() {
         let user = |grants: &[Grant], groups: &[&str]| User {
+            signed_out: Vec::new(),
             password: Secret(String::new()),
             grants: grants.to_vec(),
             groups: groups.iter().map(|group| (*group).to_owned()).collect(),

@@ -8,8 +8,8 @@ use crate::rights::Need;
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::{DefaultBodyLimit, Extension, State};
-use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::users::UserCommand;
@@ -55,10 +55,16 @@ async fn sign_in(
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
-/// Sign out in this browser
+/// Sign out: end this sign-in at every machine
 #[utoipa::path(post, path = "/logout", responses((status = 204)))]
-async fn sign_out(State(cluster): State<Cluster>) -> Result<Response, Problem> {
-    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, accounts(&cluster)?.sign_out())]).into_response())
+async fn sign_out(State(cluster): State<Cluster>, headers: HeaderMap) -> Result<Response, Problem> {
+    let accounts = accounts(&cluster)?;
+    // The browser forgets its ticket also if the monitors do not answer.
+    let forget = [(SET_COOKIE, accounts.sign_out())];
+    let Some((name, since)) = accounts.sign_in_of(&headers, cairn_clock::now().wall) else {
+        return Ok((StatusCode::NO_CONTENT, forget).into_response());
+    };
+    Ok((forget, cluster.end_sign_in(name, since).await.map(|()| StatusCode::NO_CONTENT)).into_response())
 }
 
 /// A new password of the caller.

@@ -7,8 +7,8 @@ use super::{ApplyError, Genesis, Refusal};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Path};
 use cairn_mon_api::users::{
-    GRANTS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, Group, NAME_LEN_MAX, PASSWORD_LEN_MAX, TOKENS_MAX, Token,
-    USERS_MAX, User, UserCommand, UserMap,
+    GRANTS_MAX, GROUPS_MAX, GROUPS_PER_USER_MAX, Group, NAME_LEN_MAX, PASSWORD_LEN_MAX, SIGN_IN_VALID_MS,
+    SIGNED_OUT_MAX, TOKENS_MAX, Token, USERS_MAX, User, UserCommand, UserMap,
 };
 use cairn_mon_api::{Query, Reading, Reply};
 use cairn_types::{SharedMap, Timestamp};
@@ -129,7 +129,14 @@ impl Command<UserMap> for UserCommand {
                 check_grants(grants)?;
                 check_groups(map, groups)?;
                 let (password, grants, groups) = (password.clone(), grants.clone(), groups.clone());
-                let user = User { password, grants, groups, generation: version, created: now };
+                let user = User {
+                    password,
+                    grants,
+                    groups,
+                    generation: version,
+                    created: now,
+                    signed_out: Vec::new(),
+                };
                 map.users.insert(name.clone(), user);
             }
             UserCommand::Set { name, grants, groups } => {
@@ -145,13 +152,23 @@ impl Command<UserMap> for UserCommand {
                 (user.password, user.generation) = (password.clone(), version);
             }
             UserCommand::SignOut { name } => user(map, name)?.generation = version,
+            UserCommand::EndSignIn((name, since)) => {
+                let user = user(map, name)?;
+                // The clocks of other machines may be behind.
+                user.signed_out.retain(|other| other != since && now.since_ms(*other) < 2 * SIGN_IN_VALID_MS);
+                user.signed_out.push(*since);
+                if user.signed_out.len() > SIGNED_OUT_MAX {
+                    (user.signed_out, user.generation) = (Vec::new(), version);
+                }
+            }
             UserCommand::Remove { name } => {
                 map.users.remove(name).ok_or_else(|| missing("user", name))?;
             }
-            UserCommand::SetGroup { name, grants } => {
+            UserCommand::SetGroup { name, grants } | UserCommand::CreateGroup((name, grants)) => {
                 check_grants(grants)?;
-                if !map.groups.contains_key(name) {
-                    check_new("group", name, false, map.groups.len(), GROUPS_MAX)?;
+                let exists = map.groups.contains_key(name);
+                if !exists || matches!(self, UserCommand::CreateGroup(_)) {
+                    check_new("group", name, exists, map.groups.len(), GROUPS_MAX)?;
                 }
                 map.groups.insert(name.clone(), Group { grants: grants.clone() });
             }

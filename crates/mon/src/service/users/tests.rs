@@ -65,6 +65,31 @@ fn a_session_does_not_outlive_its_user_or_password() {
 }
 
 #[test]
+fn ended_sign_ins_are_kept_while_they_are_valid_or_else_all_end() {
+    let mut cluster = Cluster::new();
+    cluster.create("anna", &[]).unwrap();
+    let generation = cluster.map().users["anna"].generation;
+    let mut end = |n: usize| {
+        cluster.run(UserCommand::EndSignIn(("anna".to_owned(), NOW.plus_ms(n as u64)))).unwrap();
+        let user = &cluster.map().users["anna"];
+        (user.signed_out.len(), user.generation == generation)
+    };
+    for n in 1..=SIGNED_OUT_MAX {
+        assert_eq!([end(n), end(n)], [(n, true); 2]);
+    }
+    assert_eq!(end(0), (0, false));
+}
+
+#[test]
+fn a_new_group_replaces_none() {
+    let mut cluster = Cluster::new();
+    let create = |role| UserCommand::CreateGroup(("ops".to_owned(), grants("/", role)));
+    cluster.run(create(Role::Viewer)).unwrap();
+    assert!(cluster.run(create(Role::Admin)).unwrap_err().starts_with("there is a group 'ops' already"));
+    assert_eq!(cluster.map().groups["ops"].grants, grants("/", Role::Viewer));
+}
+
+#[test]
 fn a_group_gives_its_roles_to_its_users() {
     let mut cluster = Cluster::new();
     assert!(cluster.create("anna", &["ops"]).unwrap_err().starts_with("there is no group 'ops'"));
