@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 #[derive(clap::Subcommand)]
 pub enum Command {
     Add(Call<schedule::Add>),
+    Set(Call<schedule::Set>),
     /// List the schedules with their results
     Ls,
     Run(Call<schedule::Run>),
@@ -26,6 +27,7 @@ pub enum Command {
 pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
     match command {
         Command::Add(call) => act(context, &call),
+        Command::Set(call) => act(context, &call),
         Command::Ls => ls(context),
         Command::Run(call) => act(context, &call),
         Command::Rm(call) => act(context, &call),

@@ -109,7 +109,10 @@ fn a_schedule_keeps_what_is_left_out_and_follows_its_image() {
     play(
         &cluster,
         "schedule add vms/a --every 1h --keep 8h,30d,52w
-         schedule add vms/a --every 30m
+         schedule add vms/a --every 1h
+         schedule add vms/a --every 1h --keep 2h ! has a schedule already
+         schedule add vms/a --every 30m ! cairn schedule set vms/a
+         schedule set vms/a --every 30m
          schedule ls = 8h,30d,52w
          pool set vms name new
          schedule ls = new/a",

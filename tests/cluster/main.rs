@@ -48,6 +48,7 @@ mod notices;
 mod operators;
 mod partial_faults;
 mod placement;
+mod pools;
 mod power;
 mod programs;
 mod real_guests;

@@ -50,6 +50,7 @@ const COMMANDS: &str = "
     auth rm gone
     auth create tenant --kind hypervisor --pool vms/a
     auth set tenant --pool vms
+    group create ops
     group set ops --role viewer
     user create anna --group ops
     user ls
@@ -112,6 +113,7 @@ const COMMANDS: &str = "
     image merge-diff one.diff two.diff both.diff
     image snap rm vms/disk@friday
     schedule add vms/disk --every 24h
+    schedule set vms/disk --every 12h
     schedule ls
     schedule run vms/disk
     schedule rm vms/disk

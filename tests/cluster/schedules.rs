@@ -82,7 +82,7 @@ fn a_schedule_follows_its_pool_and_prunes_it_when_it_is_full() {
 
     cluster.ok(&["pool", "set", "old", "quota_bytes", "1MiB"]);
     soon("snapshots fail", || !cluster.json(&["schedule", "ls"])[0]["failure"].is_null());
-    cluster.ok(&["schedule", "add", "old/disk", "--every", "5s", "--keep", "1s"]);
+    cluster.ok(&["schedule", "set", "old/disk", "--every", "5s", "--keep", "1s"]);
     soon("only the newest is left", || scheduled(&cluster, "old/disk").len() == 1);
     assert!(cluster.run(&["image", "export", "vms/other@mine", "-"]).stdout == vec![0; 1 << 20]);
 }

@@ -109,13 +109,13 @@ pub static ALL: &[Entry] = entries! {
     pool: Create, Set, Remove;
     power: Reboot, PowerOff;
     rule: Nodes, Together, Apart, Remove, Lease;
-    schedule: Add, Run, Remove;
+    schedule: Add, Set, Run, Remove;
     snap: Create, Remove, Rollback, Protect, Unprotect, Rename;
     transfer: Import, Download, ImportDiff;
     trash: Move, Restore, Remove, Purge;
     upgrade: Finish, RequireClients;
-    user: Create, Set, Passwd, RotateSessionKey, Remove, SetGroup, RemoveGroup, CreateToken, RemoveToken,
-        SetProvider, RemoveProvider;
+    user: Create, Set, Passwd, RotateSessionKey, Remove, CreateGroup, SetGroup, RemoveGroup, CreateToken,
+        RemoveToken, SetProvider, RemoveProvider;
     vm: Start, Shutdown, Stop, Reset, Pause, Resume, Migrate, Remove;
     vm_bulk: Bulk;
     vm_cd: Insert, Eject;

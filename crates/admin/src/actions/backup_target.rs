@@ -42,6 +42,9 @@ pub struct Add {
     /// Make a new key, and save it to --key-file, which must not exist
     #[arg(long, requires = "key_file")]
     new_key: bool,
+    /// Give a target that exists another directory or export; its backups are no longer listed
+    #[arg(long)]
+    replace: bool,
 }
 
 fn save(key: &Key, path: &Path) -> std::io::Result<()> {
@@ -81,6 +84,15 @@ impl Action for Add {
         };
         let nfs = self.nfs.clone().map(|source| NfsExport { source, version: self.nfs_version.clone() });
         let nfs = nfs.or(known.as_ref().filter(|_| self.path.is_none()).and_then(|it| it.nfs.clone()));
+        let source = |nfs: &Option<NfsExport>| nfs.as_ref().map(|export| export.source.clone());
+        if let Some(known) = known.as_ref().filter(|_| !self.replace)
+            && (Path::new(&known.path) != Path::new(&path) || source(&known.nfs) != source(&nfs))
+        {
+            bail!(
+                "there is a backup target '{name}' already, at {}: use another name, or move it with --replace",
+                source(&known.nfs).unwrap_or_else(|| known.path.clone())
+            );
+        }
         if let Some(export) = &nfs {
             if !export.is_valid() {
                 return Err(invalid("invalid --nfs: must be SERVER:/PATH, such as nas:/volume1/backups"));

@@ -20,12 +20,8 @@ fn path(name: &ImageName) -> ImagePath {
     ImagePath { pool: name.pool.clone(), image: name.image.clone() }
 }
 
-/// Add or change the snapshot schedule of an image
-///
-/// Omitted options keep their value. A VM that uses the image keeps running. Only scheduled snapshots are
-/// pruned, never manual ones.
 #[derive(clap::Args)]
-pub struct Add {
+struct Settings {
     /// Pool and name of the image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
@@ -72,25 +68,68 @@ pub(super) async fn pool_there(admin: &Admin, to: &Destination) -> anyhow::Resul
     Ok(pool.id())
 }
 
+/// Add a snapshot schedule to an image
+///
+/// A VM that uses the image keeps running. Only scheduled snapshots are pruned, never manual ones. It fails if the image
+/// has a schedule with other settings.
+#[derive(clap::Args)]
+pub struct Add {
+    #[command(flatten)]
+    settings: Settings,
+}
+
 impl Action for Add {
     const COMMAND: &str = "schedule add";
     const RIGHT: &str = POOLS;
     type Output = Scheduled;
 
     fn subject(&self) -> Option<String> {
-        Some(self.name.pool.clone())
+        Some(self.settings.name.pool.clone())
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        self.settings.apply(admin, true).await
+    }
+}
+
+/// Change the snapshot schedule of an image
+///
+/// Options that are left out keep their value. With a shorter retention, its next runs remove what is older.
+#[derive(clap::Args)]
+pub struct Set {
+    #[command(flatten)]
+    settings: Settings,
+}
+
+impl Action for Set {
+    const COMMAND: &str = "schedule set";
+    const RIGHT: &str = POOLS;
+    type Output = Scheduled;
+
+    fn subject(&self) -> Option<String> {
+        Some(self.settings.name.pool.clone())
+    }
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        self.settings.apply(admin, false).await
+    }
+}
+
+impl Settings {
+    async fn apply(&self, admin: &Admin, is_new: bool) -> anyhow::Result<Done<Scheduled>> {
         super::target::check_plain_pool(&self.name.pool)?;
         let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
         image::info(&target.pool, &name.image).await?;
         // Each would prune the other's snapshots.
         let (map, vms) = (schedules(admin.mon(), Query::Schedules).await?, target.vms());
         if let Some(job) = map.vms.keys().find(|job| job.backup.is_none() && vms.contains(&job.vm)) {
-            bail!("VM {0} has a schedule that covers {name}: `cairn vm schedule add {0}` changes it", job.vm);
+            bail!("VM {0} has a schedule that covers {name}: `cairn vm schedule set {0}` changes it", job.vm);
         }
         let known = target.schedule().map(|(_, known)| known);
+        let word = cairn_types::ShellWord(&name.to_string()).to_string();
+        if known.is_none() && !is_new {
+            return Err(missing(format!("{name} has no schedule: `cairn schedule add {word}` adds one")));
+        }
         let every_ms = self.every.map(text::millis).or(known.map(|known| known.every_ms));
         let every_ms = every_ms.ok_or_else(|| {
             invalid(format!("{name} has no schedule yet: say how often, such as --every 1h"))
@@ -104,6 +143,18 @@ impl Action for Add {
         };
         let keep = self.keep.or(known.map(|known| known.keep)).unwrap_or(Keep::USUAL);
         let to = self.to.clone().or_else(|| Some(known?.copy.as_ref()?.to.clone())).filter(|_| !self.no_copy);
+        if let Some(known) = known.filter(|_| is_new) {
+            // A mirror can be added, since that takes nothing away.
+            let has_other_mirror =
+                known.copy.as_ref().zip(to.as_ref()).is_some_and(|(copy, to)| copy.to != *to);
+            if known.every_ms != every_ms || known.keep != keep || has_other_mirror {
+                bail!(
+                    "{name} has a schedule already, every {} with the retention {}: `cairn schedule set {word}` changes it",
+                    text::time_in_words(Duration::from_millis(known.every_ms)),
+                    known.keep
+                );
+            }
+        }
         let command = if target.has_ids {
             // A rename that was killed has left the schedule under the old name.
             target.tell_name(Some(&name.image)).await?;

@@ -35,6 +35,37 @@ struct Roles {
     role: Vec<Grant>,
 }
 
+impl Roles {
+    /// The roles, unless one is on a pool or a machine that does not exist. Whoever later gave that name to another would
+    /// grant it unawares.
+    async fn checked(&self, admin: &Admin) -> anyhow::Result<Vec<Grant>> {
+        for Grant { path, .. } in &self.role {
+            let Some((kind, name)) = path.as_str()[1..].split_once('/') else { continue };
+            let none = |what: &str, list: &str| {
+                missing(format!(
+                    "there is no {what} '{name}' for the role on {path}: `cairn {list} ls` lists them"
+                ))
+            };
+            match kind {
+                "pools" if admin.mon().osd_map().await?.pool_by_name(name).is_none() => {
+                    return Err(none("pool", "pool"));
+                }
+                "nodes" if !admin.mon().nodes().await?.nodes.keys().any(|node| node.as_str() == name) => {
+                    return Err(none("machine", "node"));
+                }
+                // That is how somebody gets the right to create one VM.
+                "vms" if !admin.mon().vms().await?.vms.keys().any(|vm| vm.to_string() == name) => {
+                    progress::note(&format!(
+                        "there is no VM '{name}' yet: the role counts for the one that gets this name"
+                    ));
+                }
+                _ => {}
+            }
+        }
+        Ok(self.role.clone())
+    }
+}
+
 fn parse_grant(text: &str) -> Result<Grant, String> {
     let (role, path) = text.split_once('@').unwrap_or((text, "/"));
     let grant = Grant { role: role.parse::<Role>()?, path: path.parse::<Path>()? };
@@ -120,7 +151,8 @@ impl Action for Create {
     type Output = WithPassword;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (name, grants, groups) = (self.name.clone(), self.roles.role.clone(), self.group.clone());
+        let (name, grants, groups) =
+            (self.name.clone(), self.roles.checked(admin).await?, self.group.clone());
         if grants.is_empty() && groups.is_empty() {
             return Err(invalid(format!(
                 "say what {name} may do, such as `cairn user create {name} --role operator`"
@@ -160,7 +192,8 @@ impl Action for Set {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let name = self.name.clone();
-        let grants = (self.no_roles || !self.roles.role.is_empty()).then(|| self.roles.role.clone());
+        let grants =
+            Some(self.roles.checked(admin).await?).filter(|grants| self.no_roles || !grants.is_empty());
         let groups = (self.no_groups || !self.group.is_empty()).then(|| self.group.clone());
         // An empty patch is valid in HTTP.
         if grants.is_none() && groups.is_none() && admin.is_local() {
@@ -229,6 +262,38 @@ impl Action for Remove {
     }
 }
 
+/// Add a group
+#[derive(clap::Args)]
+pub struct CreateGroup {
+    /// Name of the group
+    name: String,
+    #[command(flatten)]
+    roles: Roles,
+}
+
+impl Action for CreateGroup {
+    const COMMAND: &str = "group create";
+    const RIGHT: &str = USERS;
+    type Output = Named;
+
+    async fn run(&self, admin: &Admin) -> Outcome<Self> {
+        let (name, grants) = (self.name.clone(), self.roles.checked(admin).await?);
+        if admin.mon().users().await?.groups.contains_key(&name) {
+            bail!("there is a group '{name}' already: use another name, or change its roles");
+        }
+        let command = if admin.mon().osd_map().await?.levels.cluster >= UserCommand::CREATE_GROUP_LEVEL {
+            UserCommand::CreateGroup((name.clone(), grants))
+        } else {
+            UserCommand::SetGroup { name: name.clone(), grants }
+        };
+        change(admin, command).await?;
+        done(
+            format!("Group {name} is created. `cairn user set USER --group {name}` adds somebody."),
+            Named { name },
+        )
+    }
+}
+
 /// Add a group, or replace its roles
 #[derive(clap::Args)]
 pub struct SetGroup {
@@ -247,7 +312,7 @@ impl Action for SetGroup {
     type Output = Named;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (name, grants) = (self.name.clone(), self.roles.role.clone());
+        let (name, grants) = (self.name.clone(), self.roles.checked(admin).await?);
         if self.no_roles || !grants.is_empty() || !admin.mon().users().await?.groups.contains_key(&name) {
             change(admin, UserCommand::SetGroup { name: name.clone(), grants }).await?;
         }
@@ -293,7 +358,7 @@ impl Action for CreateToken {
     type Output = CreatedToken;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (name, grants) = (self.name.clone(), self.roles.role.clone());
+        let (name, grants) = (self.name.clone(), self.roles.checked(admin).await?);
         if grants.is_empty() {
             return Err(invalid(format!(
                 "say what it may do, such as `cairn token create {name} --role viewer`"
@@ -421,6 +486,7 @@ mod tests {
             groups,
             generation: 1,
             created: Timestamp(0),
+            signed_out: Vec::new(),
         };
         let (ops, anna, ben) = ("ops".to_owned(), "anna".to_owned(), "ben".to_owned());
         let map = UserMap {
