@@ -45,6 +45,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 /// Subcommands of `cairn group`.
 #[derive(clap::Subcommand)]
 pub enum GroupCommand {
+    Create(Call<user::CreateGroup>),
     Set(Call<user::SetGroup>),
     /// List the groups
     Ls,
@@ -54,6 +55,7 @@ pub enum GroupCommand {
 /// Runs a subcommand of `cairn group`.
 pub fn run_group(context: &Context, command: GroupCommand) -> anyhow::Result<()> {
     match command {
+        GroupCommand::Create(call) => act(context, &call),
         GroupCommand::Set(call) => act(context, &call),
         GroupCommand::Ls => ls_groups(context),
         GroupCommand::Rm(call) => act(context, &call),
@@ -86,13 +88,13 @@ fn ls(context: &Context) -> anyhow::Result<()> {
 }
 
 fn log(context: &Context) -> anyhow::Result<()> {
-    let log = block_on(async { Ok(context.session().await?.mon.activity().await?) })?;
-    let changes = activity::all(&log);
+    let changes = block_on(async { Ok(activity::read(&context.session().await?.mon).await?) })?;
     if context.format == Format::Json {
         return print_json(&changes);
     }
     let rows = changes.into_iter().map(|change| {
-        let outcome = change.failure.map_or("done".to_owned(), |why| format!("failed: {why}"));
+        let why = change.failure.filter(|_| change.state == "failed");
+        let outcome = why.map_or(change.state.to_owned(), |why| format!("failed: {why}"));
         [age(change.at_ms), change.who, change.command, outcome]
     });
     print(&columns([">AGE", "WHO", "COMMAND THAT DOES THE SAME", "OUTCOME"], rows))

@@ -9,6 +9,7 @@ use crate::{Action, Call, Refused, progress, sentence};
 use anyhow::Context as _;
 use cairn_client::{Client, ClientError, ClientOptions, Pool};
 use cairn_conf::{ClientConf, Layout};
+use cairn_mon_api::activity::STOPPED;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::rights::{Grant, Path, Right};
 use cairn_mon_api::{Reply, Request};
@@ -18,7 +19,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, join_all};
 use std::cell::RefCell;
 use std::path::PathBuf;
-use tokio::sync::{OnceCell, mpsc};
+use std::sync::Arc;
+use tokio::sync::{Notify, OnceCell, mpsc};
 
 /// Somebody who asks by the API.
 #[derive(Clone, Debug)]
@@ -55,6 +57,8 @@ pub struct Admin {
     waits: RefCell<Vec<Wait>>,
     /// The audit entry that these keep open, with the action's result and notes so far.
     unfinished: RefCell<Option<(Audit, String)>>,
+    /// Gets a permit when somebody stops the current action.
+    stop: RefCell<Arc<Notify>>,
 }
 
 impl Admin {
@@ -71,8 +75,8 @@ impl Admin {
     }
 
     fn new(session: Session, options: ClientOptions, asker: Asker) -> Admin {
-        let (command, waits, unfinished) = Default::default();
-        Admin { session, asker, options, client: OnceCell::new(), command, waits, unfinished }
+        let (command, waits, unfinished, stop) = Default::default();
+        Admin { session, asker, options, client: OnceCell::new(), command, waits, unfinished, stop }
     }
 
     /// Checks the caller's right, does the action, and writes its audit entry.
@@ -84,6 +88,7 @@ impl Admin {
             return call.request.run(self).await;
         }
         let audit = Audit::begin(self.mon(), self.who(), A::COMMAND, self.command());
+        self.stop.replace(audit.stop());
         let mut outcome = None;
         // Without its type, one copy of `follow` serves all actions.
         audit.follow(async { outcome = Some(call.request.run(self).await) }.boxed_local()).await;
@@ -235,12 +240,18 @@ impl Admin {
         Ok(self.client().await?.pool_or_namespace(name).await?.with_timeout(OPERATION_TIMEOUT))
     }
 
-    /// Lets Ctrl-C end `work` with an error, so that the action can clean up.
+    /// Lets Ctrl-C or a request to stop end `work` with an error, so that the action can clean up.
     pub(crate) async fn interruptible<T, E: Into<anyhow::Error>>(
         &self,
         work: impl Future<Output = Result<T, E>>,
     ) -> anyhow::Result<T> {
-        let work = async { work.await.map_err(Into::into) };
+        let stop = self.stop.borrow().clone();
+        let work = async {
+            tokio::select! {
+                outcome = work => outcome.map_err(Into::into),
+                () = stop.notified() => Err(anyhow::anyhow!(STOPPED)),
+            }
+        };
         if self.is_local() { unless_asked_to(work).await } else { work.await }
     }
 

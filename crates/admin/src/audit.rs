@@ -16,6 +16,10 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const INTERVAL: Duration = Duration::from_secs(2);
 /// Longest time between two reports.
 const HEARTBEAT: Duration = Duration::from_secs(30);
+/// The same for an action that can be stopped. It learns of that from the answer.
+const STOPPABLE_HEARTBEAT: Duration = Duration::from_secs(3);
+/// The commands that can be stopped from elsewhere, because they then leave nothing behind.
+const STOPPABLE: [&str; 2] = ["cairn image download ", "cairn image import "];
 /// The commands whose results viewers may read. Others print passwords, keys or tokens.
 const PUBLIC: [&str; 13] = [
     "backup", "balancer", "cluster", "config", "image", "mon", "node", "osd", "pg", "pool", "rule", "task",
@@ -27,6 +31,11 @@ fn has_public_output(command: &str) -> bool {
     command != "vm user-data" && command.split(' ').next().is_some_and(|word| PUBLIC.contains(&word))
 }
 
+/// Whether others can stop the action with this command line.
+pub(crate) fn is_stoppable(command: &str) -> bool {
+    STOPPABLE.iter().any(|start| command.starts_with(start))
+}
+
 /// One action on its way into the audit log.
 pub struct Audit {
     mon: MonClient,
@@ -35,6 +44,7 @@ pub struct Audit {
     command: String,
     is_public: bool,
     begun: Instant,
+    stop: Arc<Notify>,
 }
 
 fn clip(mut text: String) -> String {
@@ -43,6 +53,7 @@ fn clip(mut text: String) -> String {
 }
 
 impl Audit {
+    /// `words` name the command, and `command` is its whole line.
     pub fn begin(mon: &MonClient, who: String, words: &str, command: String) -> Audit {
         Audit {
             mon: mon.with_timeout(TIMEOUT),
@@ -51,7 +62,18 @@ impl Audit {
             command,
             is_public: has_public_output(words),
             begun: Instant::now(),
+            stop: Arc::default(),
         }
+    }
+
+    /// Gets one permit when [`Audit::follow`] learns that somebody has asked the action to stop.
+    pub fn stop(&self) -> Arc<Notify> {
+        self.stop.clone()
+    }
+
+    /// Adds to the command line what was not known at its begin.
+    pub fn add_options(&mut self, options: &str) {
+        self.command += options;
     }
 
     async fn report(
@@ -91,6 +113,7 @@ impl Audit {
             outcome
         };
         let reports = async {
+            let heartbeat = if is_stoppable(&self.command) { STOPPABLE_HEARTBEAT } else { HEARTBEAT };
             let mut told: Option<(Progress, Instant)> = None;
             while timeout(INTERVAL, ended.notified()).await.is_err() {
                 let state = latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -98,10 +121,14 @@ impl Audit {
                     .checked_div(state.total.into())
                     .map(|it| it.min(100) as u8);
                 let now = Progress { percent, step: clip(state.step) };
-                if told.as_ref().is_none_or(|(last, at)| *last != now || at.elapsed() >= HEARTBEAT) {
+                if told.as_ref().is_none_or(|(last, at)| *last != now || at.elapsed() >= heartbeat) {
                     let mut report = std::pin::pin!(self.report(Some(now.clone()), "", None));
                     tokio::select! {
-                        answer = &mut report => if let Err(CallError::Refused { .. }) = answer { return },
+                        answer = &mut report => match answer {
+                            Err(CallError::Refused { code: ErrorCode::CANCELED, .. }) => return self.stop.notify_one(),
+                            Err(CallError::Refused { .. }) => return,
+                            _ => {}
+                        },
                         // It should not arrive after the last one, but silent monitors must not hold up the command.
                         () = ended.notified() => return drop(timeout(INTERVAL / 2, report).await),
                     }
@@ -112,6 +139,7 @@ impl Audit {
         tokio::join!(work, reports).0
     }
 
+    /// Writes the entry.
     pub async fn end(self, result: &str, failure: Option<String>) -> Result<(), CallError> {
         match self.report(None, result, failure.clone()).await {
             // Below level 3.

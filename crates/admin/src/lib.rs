@@ -18,7 +18,7 @@
 mod action;
 pub mod actions;
 mod admin;
-mod audit;
+pub mod audit;
 mod call;
 pub mod catalog;
 mod cloud_config;

@@ -186,12 +186,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Does work that may take long. It goes on if the caller does not wait for its end. `command` does the same; without
-    /// it, the work is not recorded.
-    pub async fn work<T: Send + Sync + 'static, E: Display + Into<Problem> + Send + Sync + 'static>(
+    /// Does work that may take long. It goes on if the caller does not wait for its end.
+    pub async fn work<T: Send + 'static, E: Into<Problem> + Send + 'static>(
         &self,
-        caller: &Identity,
-        command: Option<String>,
         work: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<T, Problem> {
         let Ok(place) = self.work.clone().try_acquire_owned() else {
@@ -199,13 +196,9 @@ impl Cluster {
                 format!("{WORK_MAX} other changes of images are in progress: try again when one has ended");
             return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, why));
         };
-        let (caller, cluster) = (caller.clone(), self.clone());
         let task = tokio::spawn(async move {
             let outcome = work.await;
             drop(place);
-            if let Some(command) = command {
-                cluster.log(&caller, &command, &outcome).await;
-            }
             outcome
         });
         let ended = task.await.map_err(|error| {

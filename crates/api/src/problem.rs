@@ -194,15 +194,23 @@ pub async fn describe(request: Request, next: Next) -> Response {
         StatusCode::METHOD_NOT_ALLOWED if text.is_empty() => {
             "this path has no such method: /api/openapi.json lists all".into()
         }
-        _ => String::from_utf8_lossy(&text),
+        _ => without_parser_words(&String::from_utf8_lossy(&text)),
     };
     // Others, such as the allowed methods, are kept.
     for name in [CONTENT_TYPE, axum::http::header::CONTENT_LENGTH] {
         parts.headers.remove(name);
     }
-    let mut response = Problem::new(status, text.into_owned()).into_response();
+    let mut response = Problem::new(status, text).into_response();
     response.headers_mut().extend(parts.headers);
     response
+}
+
+/// Leaves the field and the reason of what axum says about a body with an invalid value.
+fn without_parser_words(text: &str) -> String {
+    let Some(why) = text.strip_prefix("Failed to deserialize the JSON body into the target type: ") else {
+        return text.to_owned();
+    };
+    why.rsplit_once(" at line ").map_or(why, |(why, _)| why).to_owned()
 }
 
 /// The type of a body, without its parameters.

@@ -3,6 +3,7 @@
 //! None of this has to survive: whatever is missing here is opened again.
 
 mod convert;
+pub mod report;
 
 use cairn_client::image::{self, CreateOptions, Image, ImageError};
 use cairn_client::{ObjectIo, Pool};
@@ -25,10 +26,14 @@ struct Open {
     used: Instant,
 }
 
+/// The reports of uploads, by their places and ids.
+type Reports = HashMap<((String, String), String), report::Report>;
+
 /// The open images by the ids of their uploads. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct Uploads {
     open: Arc<Mutex<HashMap<String, Open>>>,
+    reports: Arc<Mutex<Reports>>,
     pub conversions: convert::Conversions,
 }
 
@@ -44,6 +49,11 @@ impl Uploads {
             self.close(&id).await;
         }
         let image = image::begin(pool, name, CreateOptions::of_size(size)).await?;
+        let replaced: Vec<_> =
+            self.reports().iter().filter(|(key, _)| key.0 == place).map(|(_, it)| it.clone()).collect();
+        for report in replaced {
+            report.end(Err("interrupted: another upload has taken its name".to_owned())).await;
+        }
         let id = image.info().id;
         self.keep(&id, image, place).await;
         Ok(id)
@@ -93,6 +103,10 @@ impl Uploads {
                 sleep_until(used + IDLE_TIMEOUT).await;
             }
         });
+    }
+
+    fn reports(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn open(&self) -> MutexGuard<'_, HashMap<String, Open>> {

@@ -1,6 +1,6 @@
 //! What people and programs have changed by the API. The monitors keep the newest entries.
 
-use cairn_types::{SharedMap, Since, Timestamp, VariantSince};
+use cairn_types::{Level, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 
 /// Entries that are kept. With the limit below, all of them fit into one message.
@@ -13,6 +13,8 @@ pub const RUNNING_MAX: usize = 128;
 pub const SILENT_MAX_MS: u64 = 120_000;
 /// The failure of such an action.
 pub const INTERRUPTED: &str = "interrupted: its process ended, or lost contact with the monitors";
+/// The failure of an action that somebody has stopped. One that has it while it runs was asked to stop.
+pub const STOPPED: &str = "stopped on request";
 
 /// A change, or an attempt.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -82,4 +84,12 @@ pub enum ActivityCommand {
     /// Lists an action as in progress, or adds its entry.
     #[serde(with = "VariantSince::<3>")]
     Report(Box<Report>),
+    /// Asks the action with this user and run to stop. Its next report of progress is refused with `ECANCELED`.
+    #[serde(with = "VariantSince::<4>")]
+    Stop((String, u64)),
+}
+
+impl ActivityCommand {
+    /// The level that has [`ActivityCommand::Stop`].
+    pub const STOP_LEVEL: Level = Level(4);
 }

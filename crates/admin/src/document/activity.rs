@@ -1,8 +1,10 @@
 //! Changes that were made by the API.
 
-use cairn_mon_api::activity::ActivityLog;
+use super::operations::{self, Operation, entry_key};
+use cairn_mon_client::{CallError, MonClient};
 use cairn_types::Timestamp;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// A change, or an attempt.
@@ -17,18 +19,21 @@ pub struct Change {
     pub who: String,
     /// The command that does the same.
     pub command: String,
-    /// Why it failed, if it did.
+    /// `done`, `failed` or `stopped`; `running` while a machine works on the task that it has begun.
+    pub state: &'static str,
+    /// Why it or its task failed or stopped, if it did.
     pub failure: Option<String>,
 }
 
-/// The entries of a log, the newest last.
-pub fn all(log: &ActivityLog) -> Vec<Change> {
-    let change = |(id, entry): (&u64, &cairn_mon_api::activity::Entry)| Change {
-        id: *id,
-        at_ms: entry.at,
-        who: entry.who.clone(),
-        command: entry.command.clone(),
-        failure: entry.failure.clone(),
-    };
-    log.entries.iter().map(change).collect()
+/// The entries of the audit log, the newest last. One that has begun a task has the outcome of that task.
+pub async fn read(mon: &MonClient) -> Result<Vec<Change>, CallError> {
+    let (log, tasks) = (mon.activity().await?, mon.tasks(None).await?);
+    let all = operations::all(&log, &tasks, cairn_clock::now().wall);
+    let mut by_key: BTreeMap<String, Operation> = all.into_iter().map(|it| (it.key.clone(), it)).collect();
+    let changes = log.entries.iter().filter_map(|(id, entry)| {
+        let Operation { user: who, command, state, detail, .. } = by_key.remove(&entry_key(*id))?;
+        let failure = matches!(state, "failed" | "stopped").then_some(detail);
+        Some(Change { id: *id, at_ms: entry.at, who, command, state, failure })
+    });
+    Ok(changes.collect())
 }

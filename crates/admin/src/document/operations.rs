@@ -1,7 +1,8 @@
 //! What operators have asked for: the actions of the audit log, joined with the tasks that machines do for them.
 
 use super::tasks;
-use cairn_mon_api::activity::{ActivityLog, INTERRUPTED, SILENT_MAX_MS};
+use crate::audit::is_stoppable;
+use cairn_mon_api::activity::{ActivityLog, INTERRUPTED, SILENT_MAX_MS, STOPPED};
 use cairn_mon_api::{Outcome, Task, TaskId, TaskState, Work};
 use cairn_types::Timestamp;
 use serde::Serialize;
@@ -31,13 +32,20 @@ pub struct Operation {
     pub detail: String,
     /// Its result and its warnings.
     pub output: String,
+    /// While it can be stopped by `POST operations/RUN/stop`: the number for that request.
+    pub run: Option<String>,
     /// What machines do for it, the oldest first.
     pub tasks: Vec<tasks::Task>,
 }
 
 impl Operation {
     fn end(&mut self, at: Timestamp, failure: Option<&str>) {
-        (self.state, self.ended_ms) = (if failure.is_some() { "failed" } else { "done" }, Some(at.0));
+        self.state = match failure {
+            None => "done",
+            Some(STOPPED) => "stopped",
+            Some(_) => "failed",
+        };
+        self.ended_ms = Some(at.0);
         (self.percent, self.detail) = (None, failure.unwrap_or_default().to_owned());
     }
 
@@ -57,11 +65,14 @@ impl Operation {
             TaskState::Ended { at, outcome: Outcome::Expired } => {
                 self.end(*at, Some(&format!("{} did not begin it in time", task.node)))
             }
-            TaskState::Ended { at, outcome: Outcome::Stopped } => {
-                (self.state, self.ended_ms) = ("stopped", Some(at.0))
-            }
+            TaskState::Ended { at, outcome: Outcome::Stopped } => self.end(*at, Some(STOPPED)),
         }
     }
+}
+
+/// The key of the operation that has this entry in the audit log.
+pub(super) fn entry_key(id: u64) -> String {
+    format!("entry {id}")
 }
 
 /// All operations: those that run, and then the newest first.
@@ -77,7 +88,7 @@ pub fn all(log: &ActivityLog, tasks: &[(TaskId, Task)], now: Timestamp) -> Vec<O
     let mut all = Vec::new();
     for (id, entry) in &log.entries {
         let mut it =
-            new(format!("entry {id}"), &entry.who, &entry.command, entry.at.0.saturating_sub(entry.took_ms));
+            new(entry_key(*id), &entry.who, &entry.command, entry.at.0.saturating_sub(entry.took_ms));
         it.end(entry.at, entry.failure.as_deref());
         all.push(Operation { output: entry.output.clone(), ..it });
     }
@@ -89,7 +100,11 @@ pub fn all(log: &ActivityLog, tasks: &[(TaskId, Task)], now: Timestamp) -> Vec<O
             at.0.saturating_sub(report.took_ms),
         );
         match report.progress.clone().filter(|_| now.since_ms(*at) <= SILENT_MAX_MS) {
-            Some(progress) => (it.percent, it.detail) = (progress.percent, progress.step),
+            Some(_) if report.failure.is_some() => it.detail = "stopping".to_owned(),
+            Some(progress) => {
+                (it.percent, it.detail) = (progress.percent, progress.step);
+                it.run = is_stoppable(&report.command).then(|| report.run.to_string());
+            }
             None => it.end(*at, Some(INTERRUPTED)),
         }
         all.push(Operation { output: report.output.clone(), ..it });

@@ -91,7 +91,12 @@ async fn figures(
         let mean = points.iter().map(|point| known(point.mean)).collect();
         (series.what, Series { mean, max: points.iter().map(|point| known(point.max)).collect() })
     });
-    let is_visible = |part: &String| path(part).is_some_and(|path| caller.may(Right::View, &path));
+    // The mgr keeps the series of pools that were removed or renamed.
+    let map = cluster.mon.osd_map().await?;
+    let is_visible = |part: &String| {
+        part.strip_prefix("pool ").is_none_or(|name| map.pool_by_name(name).is_some())
+            && path(part).is_some_and(|path| caller.may(Right::View, &path))
+    };
     Ok(Json(Figures {
         series: series.collect(),
         parts: reply.parts.into_vec().into_iter().filter(is_visible).collect(),

@@ -6,7 +6,7 @@ use crate::document::images::{self, Listed, Snapshot};
 use crate::rights::{Need, visible};
 use crate::{Identity, Problem};
 use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use cairn_admin::actions::{self, snap};
 use cairn_client::image::{self};
@@ -72,12 +72,25 @@ impl OneSnapshot {
     }
 }
 
+/// Selects images.
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct Selection {
+    /// Only those of this pool.
+    pool: Option<String>,
+}
+
 /// List the images of all pools that you may see
-#[utoipa::path(get, path = "/images", responses((status = 200, body = Vec<Listed>)))]
-async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Vec<Listed>>, Problem> {
+#[utoipa::path(get, path = "/images", params(Selection), responses((status = 200, body = Vec<Listed>)))]
+async fn list(
+    State(cluster): State<Cluster>,
+    caller: Identity,
+    Query(only): Query<Selection>,
+) -> Result<Json<Vec<Listed>>, Problem> {
     let client = cluster.client().await?;
     let map = client.refresh().await?;
-    let pools = map.pools.values().map(|pool| pool.name.clone()).collect();
+    let names = map.pools.values().map(|pool| pool.name.clone());
+    let pools = names.filter(|name| only.pool.as_ref().is_none_or(|only| only == name)).collect();
     let pools = visible(&caller, "/pools", pools, String::clone);
     Ok(Json(images::of_pools(client, &pools, LIST_TIMEOUT).await?))
 }
@@ -85,11 +98,11 @@ async fn list(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<V
 /// A new image.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub struct CreateImage {
+struct CreateImage {
     /// Name of the image.
-    pub name: String,
+    name: String,
     /// Size in bytes.
-    pub size: u64,
+    size: u64,
 }
 
 /// Create an empty image

@@ -2,9 +2,10 @@
 //! never looks like the whole. What a browser leaves behind when it dies is replaced by the next upload.
 
 use super::Routes;
-use super::images::{CreateImage, One, POOL};
+use super::images::{One, POOL};
 use crate::cluster::Cluster;
 use crate::rights::Need;
+use crate::uploads::report::{Subject, command};
 use crate::{Identity, Problem};
 use axum::Json;
 use axum::body::Bytes;
@@ -13,7 +14,6 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use cairn_client::image::{self, ImageError};
 use cairn_files::Import;
-use cairn_types::ShellWord;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
@@ -30,6 +30,18 @@ pub fn add(routes: Routes) -> Routes {
         .add(Need::change(POOL), routes!(finish))
 }
 
+/// A file that is to become an image.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewUpload {
+    /// Name of the image.
+    name: String,
+    /// Size in bytes.
+    size: u64,
+    /// Name of the file, for the audit log.
+    file: Option<String>,
+}
+
 /// An upload that has begun.
 #[derive(Serialize, ToSchema)]
 struct Upload {
@@ -40,17 +52,25 @@ struct Upload {
 /// Begin an upload: create an image that nobody can open yet
 ///
 /// It replaces what an interrupted upload has left under the same name.
-#[utoipa::path(post, path = "/pools/{pool}/uploads", params(("pool" = String, Path)), request_body = CreateImage, responses((status = 201, body = Upload)))]
+#[utoipa::path(post, path = "/pools/{pool}/uploads", params(("pool" = String, Path)), request_body = NewUpload, responses((status = 201, body = Upload)))]
 async fn begin(
     State(cluster): State<Cluster>,
     caller: Identity,
     Path(pool): Path<String>,
-    Json(CreateImage { name, size }): Json<CreateImage>,
+    Json(NewUpload { name, size, file }): Json<NewUpload>,
 ) -> Result<(StatusCode, Json<Upload>), Problem> {
-    let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
-    let begun = async move { uploads.begin(&pool, &name, size).await };
-    // It is recorded when it is finished.
-    let upload = cluster.work(&caller, None, begun).await?;
+    let (pool, server, user) = (cluster.pool(&pool).await?, cluster.clone(), caller.clone());
+    let file = file.map(|file| file.replace(char::is_control, " "));
+    let begun = async move {
+        let begun = server.uploads.begin(&pool, &name, size).await;
+        if let Ok(id) = &begun {
+            server.uploads.report(Subject { who: user.name, file, pool, name, id: id.clone(), size });
+        } else {
+            server.log(&user, &command(file.as_deref(), &pool, &name), &begun).await;
+        }
+        begun
+    };
+    let upload = cluster.work(begun).await?;
     Ok((StatusCode::CREATED, Json(Upload { upload })))
 }
 
@@ -104,14 +124,18 @@ async fn write(
     let written = async move {
         let _turn = turn;
         let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
+        let (id, size, end) = (upload.clone(), image.size(), offset.saturating_add(data.len() as u64));
+        let report = uploads.report(Subject { who: caller.name, file: None, pool, name, id, size });
         if let Err(error) = image.write_bulk(offset, data).await {
+            report.piece(Err(error.to_string()));
             // It may have lost its lock. Then the next piece gets it again.
             uploads.close(&upload).await;
             return Err(error.into());
         }
+        report.piece(Ok(end));
         Ok::<_, Problem>(())
     };
-    cluster.work(&caller, None, written).await?;
+    cluster.work(written).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -135,8 +159,6 @@ async fn finish(
     Query(Which { upload }): Query<Which>,
     Query(Treatment { raw }): Query<Treatment>,
 ) -> Result<StatusCode, Problem> {
-    let option = if raw { " --raw" } else { "" };
-    let command = format!("cairn image import FILE {}{option}", ShellWord(&format!("{pool}/{name}")));
     let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
     // The answer to an earlier request may have been lost.
     if let Some(outcome) = uploads.conversions.outcome(&pool, &name, &upload) {
@@ -145,26 +167,26 @@ async fn finish(
     if image::info(&pool, &name).await.is_ok_and(|image| image.id == upload) {
         return Ok(StatusCode::NO_CONTENT);
     }
-    // Not recorded, since a client asks again and again while it waits for its turn.
-    let examined = {
-        let (pool, uploads, name, upload) = (pool.clone(), uploads.clone(), name.clone(), upload.clone());
-        async move {
-            let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
-            let is_raw = raw || Import::is_raw(&image, &name).await?;
-            (!is_raw).then(|| uploads.conversions.begin(&pool, &name, &upload)).transpose()
-        }
-    };
-    let conversion = cluster.work(&caller, None, examined).await?;
     let finished = async move {
-        if let Some(conversion) = conversion {
+        let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
+        let is_raw = raw || Import::is_raw(&image, &name).await?;
+        // It is no outcome if the client has to wait for its turn.
+        let conversion = (!is_raw).then(|| uploads.conversions.begin(&pool, &name, &upload)).transpose()?;
+        let (who, id, size) = (caller.name, upload.clone(), image.size());
+        let report = uploads.report(Subject { who, file: None, pool: pool.clone(), name, id, size });
+        report.finishing(raw);
+        let outcome = if let Some(conversion) = conversion {
             uploads.close(&upload).await;
-            return conversion.run(&pool).await;
-        }
-        let finished = uploads.image(&pool, &name, &upload).await.map_err(busy)?.finish().await;
-        uploads.close(&upload).await;
-        Ok(finished?)
+            conversion.run(&pool, &report).await
+        } else {
+            let finished = image.finish().await;
+            uploads.close(&upload).await;
+            finished.map_err(Problem::from)
+        };
+        report.end(outcome.clone().map_err(|problem| problem.to_string())).await;
+        outcome
     };
-    cluster.work(&caller, Some(command), finished).await?;
+    cluster.work(finished).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -172,18 +194,20 @@ async fn finish(
 #[utoipa::path(delete, path = "/images/{pool}/{name}/data", params(One, Which), responses((status = 204)))]
 async fn abandon(
     State(cluster): State<Cluster>,
-    caller: Identity,
     Path(One { pool, name }): Path<One>,
     Query(Which { upload }): Query<Which>,
 ) -> Result<StatusCode, Problem> {
     let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
     let abandoned = async move {
+        if let Some(report) = uploads.known_report(&pool, &name, &upload) {
+            report.cancel().await;
+        }
         // Only who may change this image closes it.
         uploads.image(&pool, &name, &upload).await?;
         uploads.close(&upload).await;
         image::abandon(&pool, &name, &upload).await
     };
-    cluster.work(&caller, None, abandoned).await?;
+    cluster.work(abandoned).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

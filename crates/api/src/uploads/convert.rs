@@ -1,5 +1,6 @@
 //! Uploads that are not raw disks. The disk in the file replaces the image that has received the file.
 
+use super::report::Report;
 use crate::Problem;
 use axum::http::StatusCode;
 use cairn_client::image::{self, ImageError};
@@ -56,14 +57,14 @@ impl Conversions {
 
 impl Conversion {
     /// Converts an upload whose image is closed. A file that is refused stays, to be finished raw or abandoned.
-    pub async fn run(self, pool: &Pool) -> Result<(), Problem> {
+    pub async fn run(self, pool: &Pool, report: &Report) -> Result<(), Problem> {
         let [_, name, id] = &self.key;
         let upload = image::resume(pool, name, id).await?;
-        let import = Import::of_upload(&upload, name, &|_, _, _| {}).await;
+        let import = report.unless_stopped(Import::of_upload(&upload, name, &|_, _, _| {})).await;
         upload.close().await?;
         let import = import.map_err(refused)?;
         image::abandon(pool, name, id).await?;
-        let outcome = create(pool, name, import).await;
+        let outcome = create(pool, name, import, report).await;
         let mut state = self.all.state();
         state.ended.push_front((self.key.clone(), outcome.clone()));
         state.ended.truncate(ENDED_MAX);
@@ -77,7 +78,7 @@ impl Drop for Conversion {
     }
 }
 
-async fn create(pool: &Pool, name: &str, import: Import) -> Result<(), Problem> {
+async fn create(pool: &Pool, name: &str, import: Import, report: &Report) -> Result<(), Problem> {
     // The file is gone, so no status may ask the client to try again.
     let failed = |error: anyhow::Error| {
         Problem::new(
@@ -87,7 +88,7 @@ async fn create(pool: &Pool, name: &str, import: Import) -> Result<(), Problem> 
     };
     let image = image::begin(pool, name, import.options()).await.map_err(|error| failed(error.into()))?;
     let filled = async {
-        import.copy_to(&image, &|_, _, _| {}).await?;
+        report.unless_stopped(import.copy_to(&image, &|_, _, _| {})).await?;
         Ok(image.finish().await?)
     };
     let filled = filled.await.map_err(failed);

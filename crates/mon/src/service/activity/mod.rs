@@ -6,10 +6,11 @@ use super::transaction::{changes, set};
 use super::{ApplyError, Genesis, Refusal};
 use cairn_mon_api::activity::{
     ActivityCommand, ActivityLog, ENTRIES_MAX, Entry, INTERRUPTED, RUNNING_MAX, Report, SILENT_MAX_MS,
-    TEXT_LEN_MAX,
+    STOPPED, TEXT_LEN_MAX,
 };
 use cairn_mon_api::{Progress, Query, Reading, Reply};
 use cairn_types::{EntityName, Since, Timestamp};
+use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -74,7 +75,20 @@ impl Command<ActivityLog> for ActivityCommand {
                     Entry { at: draft.now, who, command, failure, output: String::new(), took_ms: 0 },
                 );
             }
-            ActivityCommand::Report(report) => take_report(draft, report),
+            ActivityCommand::Report(report) => {
+                let last = draft.next.running.get(&(clip(&report.who), report.run));
+                if report.progress.is_some() && last.is_some_and(|(_, last)| last.failure.is_some()) {
+                    return Err(Refusal::OfService { code: ErrorCode::CANCELED, why: STOPPED.to_owned() });
+                }
+                take_report(draft, report);
+            }
+            ActivityCommand::Stop(key) => {
+                let Some((_, report)) = draft.next.running.get_mut(key) else {
+                    let why = "the action has ended already".to_owned();
+                    return Err(Refusal::OfService { code: ErrorCode::STALE, why });
+                };
+                report.failure = Some(STOPPED.to_owned());
+            }
         }
         Ok(Reply::Done)
     }
@@ -175,6 +189,34 @@ mod tests {
         );
         let most = (4..200).map(|run| tell(5 + SILENT_MAX_MS, "a", run, true).running.len()).max();
         assert_eq!(most, Some(RUNNING_MAX / 4));
+    }
+
+    #[test]
+    fn an_action_learns_from_its_next_report_that_it_is_to_stop() {
+        let (fsid, now, mons) = (Fsid([3; 16]), Timestamp(0), BTreeMap::new());
+        let state = ClusterState::new(Genesis { fsid, now, mons, auth: Default::default() });
+        let mut draft = Draft::new(&state, now);
+        let mut run = |command| draft.run(&Request::Activity(command)).map(drop).map_err(|why| why.code());
+        let report = |run, progress| {
+            let (who, command, output) = ("a".to_owned(), String::new(), String::new());
+            ActivityCommand::Report(Box::new(Report {
+                run,
+                who,
+                command,
+                took_ms: 0,
+                output,
+                progress,
+                failure: None,
+            }))
+        };
+        let (running, stop) =
+            (|run| report(run, Some(Progress::default())), || ActivityCommand::Stop(("a".to_owned(), 1)));
+        for command in [running(1), running(2), stop(), running(2)] {
+            assert_eq!(run(command), Ok(()));
+        }
+        assert_eq!(run(running(1)), Err(ErrorCode::CANCELED));
+        assert_eq!(run(report(1, None)), Ok(()));
+        assert_eq!(run(stop()), Err(ErrorCode::STALE));
     }
 
     #[test]

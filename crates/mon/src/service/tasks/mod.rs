@@ -338,7 +338,7 @@ fn change(map: &mut TaskMap, id: TaskId, state: TaskState) {
     }
 }
 
-/// Ends a task, and drops the oldest ended one if there are too many.
+/// Ends a task, and drops an old ended one if there are too many.
 fn end(draft: &mut ServiceDraft<'_, TaskMap>, id: TaskId, outcome: Outcome) {
     *draft.work += draft.next.tasks.len();
     end_at(draft.next, id, outcome, draft.now);
@@ -346,12 +346,17 @@ fn end(draft: &mut ServiceDraft<'_, TaskMap>, id: TaskId, outcome: Outcome) {
 
 fn end_at(map: &mut TaskMap, id: TaskId, outcome: Outcome, at: Timestamp) {
     change(map, id, TaskState::Ended { at, outcome });
-    let ended_at = |(id, task): (&TaskId, &Task)| match task.state {
-        TaskState::Ended { at, .. } => Some((at, *id)),
-        _ => None,
-    };
-    let ended: BTreeSet<_> = map.tasks.iter().filter_map(ended_at).collect();
-    if let Some((_, oldest)) = ended.first().filter(|_| ended.len() > MAX_ENDED) {
+    let (mut done, mut others) = (BTreeSet::new(), BTreeSet::new());
+    for (id, task) in map.tasks.iter() {
+        match task.state {
+            TaskState::Ended { at, outcome: Outcome::Done(_) } => done.insert((at, *id)),
+            TaskState::Ended { at, .. } => others.insert((at, *id)),
+            _ => continue,
+        };
+    }
+    // The audit log learns of a failure from its task, so routine work must not push that out.
+    let larger = if done.len() > others.len() { &done } else { &others };
+    if let Some((_, oldest)) = larger.first().filter(|_| done.len() + others.len() > MAX_ENDED) {
         map.tasks.remove(oldest);
     }
 }

@@ -195,3 +195,18 @@ fn tasks_and_their_texts_are_limited() {
     cluster.end(1, 7).unwrap();
     assert!(cluster.outcome(1).is_some(), "the oldest task is the newest that ended");
 }
+
+#[test]
+fn tasks_that_succeed_do_not_push_out_one_that_did_not() {
+    let mut cluster = Cluster::new();
+    cluster.ask("n1", restart(1)).unwrap();
+    cluster.run(TaskCommand::Stop { task: TaskId(1) }).unwrap();
+    for task in 2..MAX_ENDED as u64 + 9 {
+        cluster.now = cluster.now.plus_ms(1);
+        cluster.ask("n1", restart(1)).unwrap();
+        cluster.claim(task, "n1", 7, None).unwrap();
+        cluster.end(task, 7).unwrap();
+    }
+    let tasks = &cluster.state.services.tasks.tasks;
+    assert_eq!((tasks.len(), tasks.contains_key(&TaskId(1))), (MAX_ENDED, true));
+}
