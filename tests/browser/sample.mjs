@@ -170,7 +170,7 @@ export function sample(size, note = 'Debian 13') {
     ],
     tasks: [{ task: 1, node: 'n1', work: 'create bridge br0 on eno1', state: 'done', asked_ms: now - DAY, user: 'admin', asked_by: 'client.n1', command: 'cairn node bridge create n1 br0 --port eno1' }],
     activity: ['vm migrate db-1 --to n2', 'vm disk add web-1 --size 500GiB', `vm snap create web-1 before-upgrade --note '${note}'`]
-      .map((command, id) => ({ id, at_ms: now - (3 - id) * 25 * MINUTE, who: 'anna', command: `cairn ${command}`, failure: null })),
+      .map((command, id) => ({ id, at_ms: now - (3 - id) * 25 * MINUTE, who: 'anna', command: `cairn ${command}`, state: 'done', failure: null })),
     operations: [
       { command: 'cairn backup create db-1', state: 'running', ended_ms: null, percent: 62, detail: 'copying vms/db-1' },
       { command: 'cairn node interface set n2 br0 --gateway 10.10.0.99', state: 'failed', detail: 'the change was rolled back: gateway 10.10.0.99 does not answer' },

@@ -118,7 +118,7 @@ test('an upload whose browser dies leaves no image, and the next one replaces it
 
     // One that is cancelled leaves nothing.
     await page.route('**/data?*offset=4194304', async (route) => {
-      await page.keyboard.press('Escape');
+      await page.getByRole('button', { name: 'Cancel' }).click();
       await route.continue();
     });
     await upload(page);

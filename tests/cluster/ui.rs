@@ -216,6 +216,23 @@ fn the_page_works_with_failures_of_vms_and_backups() {
 }
 
 #[test]
+fn the_page_runs_changes_of_storage_and_users_as_it_shows_them() {
+    let cluster = Cluster::new();
+    cluster.ok(&["up", "--detach", "--mons", "1", "--osd-size", "1GiB", "--nodes"]);
+    let mut node = Command::new("node");
+    node.current_dir(cluster.path("")).env_remove("CAIRN_CONF");
+    assert!(checks(node, "changes.mjs").status().unwrap().success());
+}
+
+#[test]
+fn the_page_runs_tasks_of_disks_and_shows_how_they_end() {
+    let hosts = Hosts::with_cluster(3, "1GiB");
+    let [first, second, _] = hosts.all() else { panic!() };
+    let mut browser = checks(first.program("node"), "disk-tasks.mjs");
+    assert!(browser.env("EMPTY_DISK", second.attach_disk("", 1 << 30)).status().unwrap().success());
+}
+
+#[test]
 #[ignore = "takes minutes: ./test --long browser"]
 fn the_page_works_with_3_and_with_300_vms() {
     assert!(checks(Command::new("node"), "gallery.mjs").status().unwrap().success());

@@ -64,7 +64,7 @@ function result(done, pending, before) {
 /**
  * Asks, and carries out the call. `note` says what will happen, and `done` what has. `leadsTo` replaces a page that is gone then.
  * `follow` is called once the cluster has taken the request.
- * @param {Pick<import('./dialog.js').Question, 'title' | 'verb' | 'fields' | 'isDangerous' | 'isWide'> & {
+ * @param {Pick<import('./dialog.js').Question, 'title' | 'verb' | 'fields' | 'isDangerous' | 'isWide' | 'override'> & {
  *   note?: string, call: (values: Values) => Call, done: string, waits?: boolean, leadsTo?: (values: Values) => string,
  *   follow?: (values: Values) => void }} action
  */

@@ -40,7 +40,8 @@ async function persist(act, patience = PATIENCE_MS) {
  * @param {string} pool @param {string} name @param {File} file @param {boolean} raw @param {(text: string) => boolean} progress */
 export async function upload(pool, name, file, raw, progress) {
   if (file.size === 0 && !raw) throw new Error(`${file.name} is empty: check its download`);
-  const { upload: id } = await change('POST', at`pools/${pool}/uploads`, { name, size: Math.max(512, Math.ceil(file.size / 512) * 512) });
+  progress('0 %');
+  const { upload: id } = await change('POST', at`pools/${pool}/uploads`, { name, file: file.name, size: Math.max(512, Math.ceil(file.size / 512) * 512) });
   const [data, query] = [`${at`images/${pool}/${name}`}/data`, `upload=${id}`];
   // Without this page nobody has the rest of the file.
   const askFirst = (/** @type {Event} */ event) => event.preventDefault();
@@ -51,7 +52,7 @@ export async function upload(pool, name, file, raw, progress) {
       const piece = new Uint8Array(await file.slice(offset, offset + PIECE_LEN).arrayBuffer());
       if (piece.some((byte) => byte !== 0)) await persist(() => ask(`${data}?${query}&offset=${offset}`, { method: 'PUT', body: piece }));
     }
-    progress('Finishing…');
+    if (!progress('Finishing…')) throw new Error('The upload was cancelled');
     await persist(() => ask(`${at`images/${pool}/${name}`}/finish?${query}&raw=${raw}`, { method: 'POST' }), CONVERSION_MS);
   } catch (error) {
     // If this fails as well, the rest is listed as unfinished, and the next upload replaces it.

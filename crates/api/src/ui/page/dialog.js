@@ -11,7 +11,8 @@ import { words } from './parts.js';
 
 /** `text` says what will happen, `verb` is on the button, and `done` is shown after `act` has succeeded. `progress` tells whether the dialog is still open.
  * `shows` makes another dialog of its answer. Without `act`, the dialog only shows something. `fields` may depend on the values.
- * @typedef {{ title: string, verb: string, text?: (values: Values) => any, isWide?: boolean,
+ * `override` is an option that accepts a risk. It is offered once a refusal names it, and `typed` has to be typed for it.
+ * @typedef {{ title: string, verb: string, text?: (values: Values) => any, isWide?: boolean, override?: { name: string, label: string, typed?: string },
  *   fields?: Field[] | ((values: Values) => (Field | false | undefined)[]), command?: (values: Values) => string, isDangerous?: boolean,
  *   act?: (values: Values, progress: (text: string) => boolean) => Promise<any>, shows?: (answer: any) => Question,
  *   done?: (values: Values, answer: any) => string }} Question */
@@ -39,7 +40,9 @@ const withLabels = (text, fields) => text.replace(/`[^`]*`|(?<= )--([a-z-]+)|'--
 
 /** Opens a dialog. @param {Question} question */
 export function open(question) {
-  const { title, verb, text, fields = [], command, isDangerous, isWide, act, shows, done } = question;
+  const { title, verb, text, fields: own = [], command, isDangerous, isWide, act, shows, done, override } = question;
+  let isOverrideOffered = false;
+  const fields = (/** @type {Values} */ current) => [...(typeof own === 'function' ? own(current) : own), ...(override && isOverrideOffered ? overrideFields(override, current) : [])];
   /** @type {Values} */
   const entered = {};
   let { shown, values } = settle(fields, entered);
@@ -48,6 +51,8 @@ export function open(question) {
   let failure = '';
   let isBusy = false;
   let label = verb;
+  /** Whether closing the dialog ends what it does. */
+  const isUnderWay = () => isBusy && label.endsWith('%');
 
   /** @param {Event} event */
   const submit = async (event) => {
@@ -67,7 +72,10 @@ export function open(question) {
       if (shows) open(shows(answer));
     } catch (error) {
       failure = error instanceof TypeError ? 'The server does not answer. It may have done it: look before you try again.' : String(/** @type {Error} */ (error).message);
+      isOverrideOffered ||= Boolean(override && failure.includes(`--${override.name.replaceAll('_', '-')}`));
+      ({ shown, values } = settle(fields, entered));
       failure = withLabels([failure, ...Object(error).warnings ?? []].join('. '), shown);
+      if (command && / --[a-z]/.test(failure.replace(/`[^`]*`/g, ''))) failure += `. This dialog lacks that option: add it to \`${command(values)}\` in a terminal`;
       if (!isOpen()) tell(failure);
     }
     [isBusy, label] = [false, verb];
@@ -95,13 +103,25 @@ export function open(question) {
         h('code', null, command(values).split(/ (?=--|cairn )/).map((part, at) => [at > 0 && ' ', h('span', null, part)]))),
       h('p', { class: 'bad', role: 'alert' }, words(failure)),
       h('p', { class: 'buttons' },
-        act && h('button', { type: 'button', onclick: () => box.close() }, isBusy && label === 'Wait…' ? 'Close' : 'Cancel'),
-        h('button', { type: 'submit', class: isDangerous ? 'danger' : 'main', 'aria-busy': String(isBusy) }, label))));
+        act && h('button', { type: 'button', onclick: () => box.close() }, isBusy && !isUnderWay() ? 'Close' : 'Cancel'),
+        h('button', { type: 'submit', class: isDangerous || (override && values[override.name]) ? 'danger' : 'main', 'aria-busy': String(isBusy) }, label))));
+  };
+  box.onkeydown = (event) => {
+    if (event.key !== 'Escape' || !isUnderWay()) return;
+    event.preventDefault();
+    failure = 'Stop it? Cancel throws away what was sent.';
+    paint();
   };
   repaint = paint;
   paint();
   box.showModal();
 }
+
+/** @param {NonNullable<Question['override']>} override @param {Values} values @returns {Field[]} */
+const overrideFields = ({ name, label, typed }, values) => [
+  { name, label, type: 'checkbox' },
+  ...(typed && values[name] ? [{ name: 'confirm', label: `Type ${typed}`, only: typed }] : []),
+];
 
 /** The fields to show, and their values. A default can bring up further fields, so it takes some rounds.
  * @param {NonNullable<Question['fields']>} fields @param {Values} entered */

@@ -3,7 +3,7 @@ import { h } from './draw.js';
 import { duration, stateOf } from './history.js';
 import { card } from './layout.js';
 import { age } from './parts.js';
-import { badge } from './status.js';
+import { ACTION_COLOURS, badge } from './status.js';
 import { CALM_MS, watch, watched } from './watch.js';
 
 const SHOWN = 8;
@@ -23,8 +23,8 @@ export function events(now_ms) {
         subject: it.name,
         text: `${it.reason}${it.state === 'down' && it.duration_ms !== null ? ` (${duration(it.duration_ms)})` : ''}`,
       })),
-      ...entries.map(({ at_ms, who, command, failure }) => ({
-        time_ms: at_ms, state: badge(failure ? ['failed', 'bad'] : ['done', 'busy']), subject: who, text: command.replace('cairn ', ''),
+      ...entries.map(({ at_ms, who, command, state }) => ({
+        time_ms: at_ms, state: badge([state, ACTION_COLOURS[state]]), subject: who, text: command.replace('cairn ', ''),
       })),
     ].sort((a, b) => b.time_ms - a.time_ms).slice(0, SHOWN);
     if (!all.length) return h('p', { class: 'dim' }, 'Nothing has happened yet.');

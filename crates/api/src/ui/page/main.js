@@ -8,11 +8,9 @@ import { SCREENS } from './screens.js';
 import { badge, health } from './status.js';
 import { taskPanel } from './tasks.js';
 import { reveal, tree } from './tree.js';
-import { share } from './watch.js';
+import { SLOW_MS, share } from './watch.js';
 
 const INTERVAL_MS = 2000;
-/** Answers that take much work of the cluster are asked for less often, and after each change. */
-const SLOW_INTERVAL_MS = 30_000;
 /** What to do if the server does not answer. Every machine serves the page to those who have signed in. */
 const SILENT = location.protocol === 'https:'
   ? 'This machine does not answer: open the page of another one'
@@ -45,7 +43,7 @@ function needs() {
   const query = new URLSearchParams(location.search);
   const [all, slow] = [screen.needs, screen.slow ?? []].map((names) => (typeof names === 'function' ? names(query) : names));
   const now = performance.now();
-  const isDue = (/** @type {string} */ name) => !(now - asked[name] < SLOW_INTERVAL_MS);
+  const isDue = (/** @type {string} */ name) => !(now - asked[name] < SLOW_MS);
   return { all: ['me', ...all, ...slow], due: [...new Set([...all, ...inTree(), ...(data.me?.sees.includes('/') ? ['status'] : [])]), ...['me', ...slow].filter(isDue)] };
 }
 

@@ -2,7 +2,7 @@
 /** What somebody who has signed in can do for themselves: another password, and signing out. */
 import { change } from './api.js';
 import { open } from './dialog.js';
-import { button } from './parts.js';
+import { button, words } from './parts.js';
 
 /** Buttons for the header. @param {{ name: string, has_password: boolean } | undefined} me */
 export const own = (me) => (me?.has_password ? [`${me.name} `, button('Change password', setPassword), button('Sign out', signOut)] : []);
@@ -25,6 +25,10 @@ function setPassword() {
 }
 
 async function signOut() {
-  await change('POST', 'logout');
-  location.replace('/login');
+  try {
+    await change('POST', 'logout');
+    location.replace('/login');
+  } catch (error) {
+    open({ title: 'The sign-in has not ended on the server', verb: 'Close', text: () => words(/** @type {Error} */ (error).message) });
+  }
 }

@@ -11,6 +11,12 @@ export function bytes(size) {
   return `${Number((size / 1024 ** unit).toPrecision(unit ? 3 : 4))} ${UNITS[unit]}`;
 }
 
+/** A size as commands take it, without rounding, such as `1536MiB`. @param {number} size */
+export function exactSize(size) {
+  const unit = UNITS.findLastIndex((_, power) => size % 1024 ** power === 0);
+  return size ? `${size / 1024 ** unit}${UNITS[unit]}` : '0';
+}
+
 /** The time since a moment, such as `5 min`. @param {number} since_ms @param {number} now_ms */
 export function age(since_ms, now_ms) {
   const seconds = Math.max(0, Math.round((now_ms - since_ms) / 1000));

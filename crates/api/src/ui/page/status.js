@@ -78,3 +78,6 @@ export function health({ health: { status, checks } }) {
   const text = count === 0 ? 'All is well' : `${count} ${count === 1 ? 'thing needs' : 'things need'} attention`;
   return [text, { HEALTH_OK: 'good', HEALTH_WARN: 'warning' }[status] ?? 'bad'];
 }
+
+/** The classes of the colours of an action's states. @type {Record<string, string>} */
+export const ACTION_COLOURS = { running: 'busy', done: 'good', failed: 'bad', stopped: 'off' };

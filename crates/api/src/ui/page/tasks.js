@@ -3,14 +3,11 @@ import { open } from './dialog.js';
 import { h } from './draw.js';
 import { facts, gauge, moment, remark } from './layout.js';
 import { age, button, may, table, words } from './parts.js';
-import { outcome, stop } from './screens/activity.js';
-import { badge } from './status.js';
+import { OPERATIONS, outcome, stop, stopAction } from './screens/activity.js';
+import { ACTION_COLOURS, badge } from './status.js';
 import { LIVE_MS, repaint, watch, watched } from './watch.js';
 
-const PATH = 'operations?last=50';
 const IDLE_MS = 5000;
-/** @type {Record<string, string>} */
-const COLOURS = { running: 'busy', done: 'good', failed: 'bad', stopped: 'off' };
 let isOpen = false;
 
 /**
@@ -23,7 +20,7 @@ const title = ({ command }) => command.replace(/^cairn /, '');
  * Its state, with a bar while that is known.
  * @param {Operation} operation
  */
-const progress = ({ state, percent }) => (percent === null ? badge([state, COLOURS[state]]) : gauge('Progress', percent / 100));
+const progress = ({ state, percent }) => (percent === null ? badge([state, ACTION_COLOURS[state]]) : gauge('Progress', percent / 100));
 
 /**
  * Shows all about an operation, and follows it.
@@ -36,7 +33,7 @@ function inspect(first) {
     verb: 'Close',
     text: () => {
       /** @type {Operation[]} */
-      const all = watch(PATH, LIVE_MS) ?? [];
+      const all = watch(OPERATIONS, LIVE_MS) ?? [];
       // At its end it gets another key.
       it = all.find(({ key }) => key === it.key) ?? all.find(({ user, command }) => !it.ended_ms && user === it.user && command === it.command) ?? it;
       const steps = it.tasks.map((task) => h('div', null, `${task.node}: ${task.work}: `, outcome(task)));
@@ -54,9 +51,9 @@ function inspect(first) {
  */
 export function taskPanel(me) {
   /** @type {Operation[]} */
-  const all = watch(PATH, IDLE_MS) ?? [];
+  const all = watch(OPERATIONS, IDLE_MS) ?? [];
   const running = all.filter(({ state }) => state === 'running').length;
-  if (running) watch(PATH, LIVE_MS);
+  if (running) watch(OPERATIONS, LIVE_MS);
   const toggle = (/** @type {{ target: HTMLDetailsElement }} */ { target }) => {
     isOpen = target.open;
     repaint();
@@ -64,10 +61,10 @@ export function taskPanel(me) {
   const row = (/** @type {Operation} */ it) => {
     const task = may(me, '/tasks') && it.tasks.find(({ state }) => ['waiting', 'running'].includes(state));
     return [moment(it.began_ms), it.user, remark(title(it)), progress(it), age(it.began_ms, it.ended_ms ?? Date.now()),
-      h('span', { class: 'remark' }, words((it.detail || it.output).split('\n')[0])), [task && stop(task), button('Details', () => inspect(it), `of ${title(it)}`)]];
+      h('span', { class: 'remark' }, words((it.detail || it.output).split('\n')[0])), [task && stop(task), stopAction(it, me), button('Details', () => inspect(it), `of ${title(it)}`)]];
   };
   return h('details', { ontoggle: toggle },
     h('summary', null, h('strong', null, running ? `Tasks: ${running} running` : 'Tasks'),
-      all.length > 0 && !isOpen && [badge([all[0].percent === null ? all[0].state : `${all[0].percent} %`, COLOURS[all[0].state]]), `${all[0].user}: ${title(all[0])}`]),
-    isOpen && watched(PATH, LIVE_MS, () => table('Recent tasks', ['Started', 'User', 'Action', 'State', '>Duration', 'Output', ''], all.map(row), 'Nothing was done yet.')));
+      all.length > 0 && !isOpen && [badge([all[0].percent === null ? all[0].state : `${all[0].percent} %`, ACTION_COLOURS[all[0].state]]), `${all[0].user}: ${title(all[0])}`]),
+    isOpen && watched(OPERATIONS, LIVE_MS, () => table('Recent tasks', ['Started', 'User', 'Action', 'State', '>Duration', 'Output', ''], all.map(row), 'Nothing was done yet.')));
 }

@@ -8,10 +8,10 @@ type Content = View | string | number | null | undefined | false | Content[];
 
 /** What every screen gets. */
 interface Cluster { me: Me; vms: Vm[]; nodes: Machine[]; status: { time: number } }
-interface Me { sees: string[]; changes: string[]; may_open_shells: boolean }
+interface Me { name: string; sees: string[]; changes: string[]; may_open_shells: boolean }
 
 interface Machine {
-  name: string; state: string | null; address: string | null; cluster_address: string | null; version: string | null;
+  name: string; state: string | null; local: boolean; address: string | null; cluster_address: string | null; version: string | null;
   mon: string | null; mgr: string | null; osds: number[]; osds_up: number;
   uptime_s?: number | null; kernel?: string; processors?: number; load?: number; memory_bytes?: number; memory_available_bytes?: number;
 }
@@ -19,7 +19,7 @@ interface Interface {
   node: string; name: string; kind: string; state: string; mac: string | null; mtu: number; speed_mbit: number | null;
   master: string | null; ports: string[]; addresses: string[]; gateways: string[]; managed: boolean;
 }
-interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[]; parent?: object | null }
+interface StoredImage { pool: string; name: string; id?: string; size: number; used_by: string[]; parent?: object | null; failure?: string }
 
 interface Vm {
   name: string; state: string; condition: string; node: string | null; since_ms: number; reason: string;
@@ -63,10 +63,10 @@ interface Backups { targets: Target[]; backups: Backup[] }
 
 interface StateChange { kind: string; name: string; time_ms: number; state: string; node: string | null; reason: string; duration_ms: number | null }
 interface Availability { availability: { last: string; percent: number | null; down_ms: number; outages: number }[]; events: StateChange[] }
-interface AuditEntry { id: number; at_ms: number; who: string; command: string; failure: string | null }
+interface AuditEntry { id: number; at_ms: number; who: string; command: string; state: string; failure: string | null }
 interface Operation {
   key: string; user: string; command: string; state: string; began_ms: number; ended_ms: number | null; percent: number | null;
-  detail: string; output: string; tasks: { task: number; node: string; work: string; state: string }[];
+  detail: string; output: string; run: string | null; tasks: { task: number; node: string; work: string; state: string }[];
 }
 interface HealthCheck { severity: string; summary: string; detail: string[]; next_step: string }
 interface Metrics { step_s: number; end_ms: number; series: Record<string, { mean: (number | null)[]; max: (number | null)[] }> }

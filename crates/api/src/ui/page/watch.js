@@ -4,7 +4,7 @@ import { h } from './draw.js';
 import { words } from './parts.js';
 
 /** Ages at which an answer is fetched again. A change by this page makes all of them old. */
-export const [LIVE_MS, CALM_MS, RARE_MS] = [1500, 10_000, 60_000];
+export const [LIVE_MS, CALM_MS, SLOW_MS, RARE_MS] = [1500, 10_000, 30_000, 60_000];
 
 /** @type {Map<string, { value?: any, failure?: string, asked: number, used: number, isBusy?: boolean }>} */
 const answers = new Map();
@@ -49,6 +49,12 @@ export function watch(path, age_ms = CALM_MS) {
  * @param {number} asked when it was asked for
  */
 export const share = (path, value, asked) => answers.set(path, { value, asked, used: asked });
+
+/**
+ * Drops an answer, for a question that must not show an old one.
+ * @param {string} path
+ */
+export const forget = (path) => answers.delete(path);
 
 /**
  * A view of an answer, or the reason why there is none.

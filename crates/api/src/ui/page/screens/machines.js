@@ -1,5 +1,6 @@
 // @ts-check
 /** Machines, OSDs and disks. */
+import { confirm } from '../action.js';
 import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
@@ -33,10 +34,16 @@ export function work({ me, tasks }, only) {
     unfinished.map((/** @type {any} */ task) => [task.task, task.node, task.work, outcome(task), may(me, '/tasks') ? stop(task) : '']), '');
 }
 
+/** Whether an agent looks after the disks of a machine. @param {Machine} machine */
+const hasDisks = ({ state, local }) => state !== null && !local;
+
 /** The OSDs and disks of all machines, or of one. @param {any} data @param {Machine} [only] */
 export function diskTables({ me, nodes, disks, osds, balancer }, only) {
   const [hasNodes, hasOsds] = [may(me, '/nodes'), may(me, '/osds')];
+  const manual = (only ? [only] : nodes).filter((/** @type {Machine} */ node) => node.osds.length > 0 && !hasDisks(node));
   return [
+    hasOsds && manual.length > 0 && h('p', { class: 'dim' }, words(`No node agent manages the OSDs of ${manual.map((/** @type {Machine} */ { name }) => name).join(', ')}, `
+      + 'as in a cluster of `cairn up`, where they are files. In its directory, `cairn osd create` adds one.')),
     table('OSDs', ['OSD', 'State', 'Device', '>Size', 'Used', '>PGs', '>Commit latency', ''],
       osds.osds.filter((/** @type {any} */ osd) => !only || only.osds.includes(osd.id)).map((/** @type {any} */ osd) => [
         `osd.${osd.id}`, badge([osd.state, osd.state === 'up' ? 'good' : 'bad']), osd.machine && `${osd.device ?? ''} on ${osd.machine}`,
@@ -104,22 +111,36 @@ function blink({ node, path, model, serial }) {
 
 /** Replaces a disk in two steps: the old one is emptied, then the new one is filled. @param {number} osd @param {any[]} nodes @param {any[]} disks */
 function replace(osd, nodes, disks) {
-  const node = nodes.find(({ osds, state: now }) => osds.includes(osd) && now !== null);
-  if (!node) return '';
+  const node = nodes.find((machine) => machine.osds.includes(osd) && hasDisks(machine));
+  if (!node) return button('Replace', () => replaceByHand(osd), `the disk of osd.${osd}`);
   const free = disks.filter((disk) => disk.node === node.name && disk.state === 'empty');
   const serial = (/** @type {string} */ path) => free.find((disk) => disk.path === path)?.serial;
   const old = disks.find((disk) => disk.node === node.name && disk.content === `osd.${osd}`);
-  return button('Replace', () => open({
+  const where = old ? `It is ${old.path}${old.serial ? `, with serial number ${old.serial}` : ''}. ` : '';
+  return button('Replace', () => confirm({
     title: `Replace the disk of osd.${osd} in ${node.name}`,
     verb: 'Begin',
-    text: ({ device }) => [old && h('p', null, `It is ${old.path}${old.serial ? `, with serial number ${old.serial}` : ''}.`), h('p', null, device
-      ? 'Its data moves away, and then to the new disk. When the work has ended, the old one may be taken out.'
-      : 'Its data moves to other disks. When the work has ended, the disk may be taken out. Put the new one in then, and replace it once more.')],
+    note: `${where}If it still works, its data moves to other disks first; you are asked if none can take it. `
+      + 'When the work has ended, the disk may be taken out. If the new one is not in the machine yet, put it in then, and replace the disk once more.',
     fields: [{ name: 'device', label: 'New disk', options: [['', 'not in the machine yet'], ...free.map(({ path, size_bytes }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}`]))] }],
-    command: ({ device }) => `cairn osd replace ${osd}${device && ` --device ${quote(device)}`}${serial(device) ? ` --serial ${quote(serial(device))}` : ''}`,
-    act: ({ device }) => change('POST', at`osds/${String(osd)}/replace`, device ? { device, serial: serial(device) } : {}),
-    done: () => `The disk of osd.${osd} is being replaced`,
+    override: { name: 'allow_degraded', label: 'Erase it, and go on with a replica less', typed: `osd.${osd}` },
+    call: ({ device, allow_degraded }) => ['osd replace', { osd: `${osd}` }, { device, serial: serial(device), allow_degraded }],
+    waits: false,
+    done: `The disk of osd.${osd} is being replaced`,
   }), `the disk of osd.${osd}`);
+}
+
+/** Shows the commands for an OSD of `cairn up`. @param {number} osd */
+function replaceByHand(osd) {
+  const steps = [`cairn dev stop osd.${osd}`, `cairn osd destroy ${osd} --yes`, `rm .cairn/osd.${osd}/store`, `cairn osd create --id ${osd}`];
+  open({
+    title: `Replace the disk of osd.${osd}`,
+    verb: 'Close',
+    text: () => [
+      h('p', null, words('No node agent manages this OSD. In a cluster of `cairn up`, run these commands where you ran that. Its pools lack a replica until the new one is filled.')),
+      h('ol', null, steps.map((step) => h('li', null, h('code', null, step)))),
+    ],
+  });
 }
 
 /** Creates an OSD. A disk that has data is erased, after its serial number or path was typed. @param {any} disk */

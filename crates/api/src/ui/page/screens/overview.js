@@ -39,7 +39,7 @@ function totals({ usage: { used_bytes, total_bytes }, osd, mon }, machines, vms)
   const having = (/** @type {string} */ colour) => vms.filter((vm) => !vm.template && vmStatus(vm)[1] === colour).length;
   const up = machines.filter((machine) => machineStatus(machine)[0] !== 'down');
   // The machines of `cairn up` share one computer.
-  const computers = [...new Map(up.map((machine) => [machine.address, machine])).values()];
+  const computers = [...new Map(up.map((machine) => [machine.local ? '' : machine.address, machine])).values()];
   const memory = computers.reduce((sum, machine) => sum + (machine.memory_bytes ?? 0), 0);
   const used = computers.reduce((rest, machine) => rest - (machine.memory_available_bytes ?? 0), memory);
   const share = (/** @type {string} */ title, /** @type {number} */ part, /** @type {number} */ all) => tile(title,

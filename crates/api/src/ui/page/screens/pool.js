@@ -2,40 +2,41 @@
 import { commandLine, confirm, edited, plainOptions, send } from '../action.js';
 import { open } from '../dialog.js';
 import { h } from '../draw.js';
+import { exactSize } from '../parts.js';
 
 /**
- * Changes the settings of a pool.
+ * Changes the settings of a pool, all by one request.
  * @param {{ name: string, size: number, min_size: number, pg_num: number, quota_bytes: number, autoscale: boolean, application: string }} pool
  */
 export function editPool({ name, size, min_size, pg_num, quota_bytes, autoscale, application }) {
-  const fields = [
+  /** @type {(values: Values) => Field[]} */
+  const fields = (values) => [
     { name: 'size', label: 'Replicas', type: 'number', min: 1, value: size },
-    { name: 'min_size', label: 'Minimum replicas for I/O', type: 'number', min: 1, value: min_size },
+    { name: 'min_size', label: 'Minimum replicas for I/O', type: 'number', min: 1,
+      ...(Number(values.size ?? size) === size ? { value: min_size } : { optional: true, placeholder: 'follows the replicas' }) },
     { name: 'autoscale', label: 'Add placement groups automatically', type: 'checkbox', value: autoscale },
     { name: 'pg_num', label: 'Placement groups', type: 'number', min: pg_num, value: pg_num, hint: 'Their number can only rise.' },
-    { name: 'quota_bytes', label: 'Quota', value: quota_bytes % 2 ** 30 || !quota_bytes ? quota_bytes : `${quota_bytes / 2 ** 30}GiB`, hint: 'Such as 500GiB, or 0 for none.' },
+    { name: 'quota_bytes', label: 'Quota', value: exactSize(quota_bytes), hint: 'Such as 500GiB, or 0 for none.' },
     { name: 'application', label: 'Application', optional: !application, value: application },
     { name: 'name', label: 'Name', value: name },
   ];
-  /** @type {(values: Values) => import('../action.js').Call[]} */
-  const calls = (values) => {
-    const changed = edited(fields, values);
-    // Another size may also change the minimum.
-    const all = 'size' in changed ? { size: changed.size, min_size: Math.min(values.min_size, values.size), ...changed } : changed;
-    return Object.entries(all).map(([key, value]) => ['pool set', { name, key, value }]);
+  /** @type {(values: Values) => import('../action.js').Call | undefined} */
+  const call = (values) => {
+    const [key, value, ...more] = Object.entries(edited(fields(values), values)).flat();
+    return key && ['pool set', { name, key, value, more }, { yes: values.yes }];
   };
   open({
     title: `Edit pool ${name}`,
     verb: 'Save',
     fields,
-    text: (values) => Math.min(values.size, values.min_size) < 2 && h('p', { class: 'bad' }, 'With one replica, the failure of one disk loses data.'),
-    command: (values) => calls(values).map(commandLine).join(' && '),
+    override: { name: 'yes', label: 'Accept the risk', typed: name },
+    text: (values) => Math.min(values.size || size, values.min_size || 2) < 2 && h('p', { class: 'bad' }, 'With one replica, the failure of one disk loses data.'),
+    command: (values) => commandLine(call(values) ?? ['pool show', { name }]),
     act: async (values) => {
-      const warnings = [];
-      for (const call of calls(values)) warnings.push(...(await send(call)).warnings ?? []);
-      return { warnings };
+      const changes = call(values);
+      return changes && send(changes);
     },
-    done: () => 'Saved',
+    done: (_, answer) => (answer ? 'Saved' : 'Nothing was changed'),
   });
 }
 

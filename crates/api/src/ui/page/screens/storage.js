@@ -1,19 +1,21 @@
 // @ts-check
 /** Pools and the images in them. */
+import { commandLine, retype, send } from '../action.js';
 import { at, change, upload } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
-import { linkTo } from '../layout.js';
+import { count, linkTo } from '../layout.js';
 import { bytes, button, may, state, table } from '../parts.js';
 import { imageKind } from '../vm/fields.js';
+import { LIVE_MS, SLOW_MS, forget, watched } from '../watch.js';
+import { imagesOf, resize, sizeField, sizeOf } from './image.js';
 import { downloadImage, editPool } from './pool.js';
 
-const GIB = 2 ** 30;
 /** Copies of a new pool, if there are OSDs for them. */
 const COPIES = 3;
 
 /** @param {any} data */
-export function storage({ me, status, pools, images, df }) {
+export function storage({ me, status, pools, df }) {
   const writable = new Map(df.pools.map((/** @type {any} */ pool) => [pool.name, pool.writable_bytes]));
   const changes = (/** @type {string} */ pool) => may(me, `/pools/${pool}`);
   const own = pools.filter((/** @type {any} */ { name }) => changes(name));
@@ -26,9 +28,9 @@ export function storage({ me, status, pools, images, df }) {
     table('Pools', ['Name', '>Replicas', '>Min. replicas', '>PGs', '>Objects', '>Stored', '>Raw used', '>Available', 'Application', ''],
       pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }, /** @type {number} */ index) => [name, size, min_size, pg_num, stats?.objects,
         bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application,
-        changes(name) ? [may(me, '/pools') && button('Edit', () => editPool(pools[index]), name), button('Remove', () => removePool(name, images), name)] : '']),
+        changes(name) ? [may(me, '/pools') && button('Edit', () => editPool(pools[index]), name), button('Remove', () => removePool(name), name)] : '']),
       'There are none.'),
-    table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
+    watched('images', SLOW_MS, (images) => table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
         if (image.failure) return [`${image.pool}/*`, null, null, null, state(image.failure, false), null, ''];
         const name = `${image.pool}/${image.name}`;
@@ -40,38 +42,55 @@ export function storage({ me, status, pools, images, df }) {
           // The disks of a VM are changed on its page.
           changes(image.pool) && !vms.length ? [button('Resize', () => resize(image), name), button('Remove', () => removeImage(image), name)] : ''];
       }),
-      'There are none.'),
+      'There are none.')),
   ];
 }
 
 /** @param {any} status */
 function createPool({ usage, osd }) {
-  const size = Math.max(1, Math.min(COPIES, osd.up));
+  /** @type {(values: Values) => import('../action.js').Call} */
+  const call = ({ name, size }) => ['pool create', { name }, { size: Number(size) !== COPIES && size }];
   open({
     title: 'Create a pool',
     verb: 'Create',
-    fields: [{ name: 'name', label: 'Name' }],
-    text: () => [
-      h('p', null, `It keeps ${size} ${size === 1 ? 'copy' : 'copies'} of everything, each on another machine. There is room for about ${bytes(usage.avail_bytes / size)}.`),
-      size < COPIES && h('p', { class: 'warning' }, `Fewer than ${COPIES} OSDs are up.`),
+    fields: ({ name, size }) => [
+      { name: 'name', label: 'Name' },
+      // OSDs that are down return, and the pool would keep too few copies for good.
+      { name: 'size', label: 'Replicas', type: 'number', min: 1, value: Math.max(1, Math.min(COPIES, osd.total ?? COPIES)) },
+      Number(size) === 1 && osd.total > 1 && retype(name || 'NAME'),
     ],
-    command: ({ name }) => `cairn pool create ${quote(name || 'NAME')}${size < COPIES ? ` --size ${size}` : ''}`,
-    act: ({ name }) => change('POST', 'pools', size < COPIES ? { name, size } : { name }),
+    text: ({ size }) => size > 0 && [
+      h('p', null, `It keeps ${size} ${Number(size) === 1 ? 'copy' : 'copies'} of everything, each on another machine. There is room for about ${bytes(usage.avail_bytes / size)}.`),
+      size < COPIES && h('p', { class: 'warning' }, size < 2 ? 'The failure of one disk loses data.' : 'Its I/O waits while one of the two is down.'),
+    ],
+    command: (values) => commandLine(call(values)),
+    act: (values) => send(call(values)),
     done: ({ name }) => `Pool ${name} is created`,
   });
 }
 
-/** @param {string} name @param {any[]} images */
-function removePool(name, images) {
-  const inside = images.filter(({ pool, failure }) => pool === name && !failure).length;
+/** What is lost with a pool, and who uses it. @param {StoredImage[]} images */
+function contents(images) {
+  const failure = images.find((image) => image.failure)?.failure;
+  if (failure) return h('p', { class: 'bad' }, `Its images cannot be listed: ${failure}`);
+  const users = [...new Set(images.flatMap((image) => image.used_by ?? []))];
+  return h('p', null, `It has ${count(images.length, 'image')}`, users.length > 0 && `, used by ${users.join(', ')}`, '.');
+}
+
+/** @param {string} name */
+function removePool(name) {
+  /** @type {(values: Values) => import('../action.js').Call} */
+  const call = ({ confirm, force }) => ['pool rm', { name }, { confirm: confirm || 'NAME', force }];
+  forget(imagesOf(name));
   open({
     title: `Remove pool ${name}`,
     verb: 'Remove',
     isDangerous: true,
-    text: () => h('p', null, `All its data is lost${inside ? `, with ${inside} ${inside === 1 ? 'image' : 'images'}` : ''}. Nothing brings it back.`),
-    fields: [{ name: 'confirm', label: `Type ${name}`, only: name }],
-    command: ({ confirm }) => `cairn pool rm ${quote(name)} --confirm ${quote(confirm || 'NAME')}`,
-    act: ({ confirm }) => change('DELETE', `${at`pools/${name}`}?${new URLSearchParams({ confirm })}`),
+    text: () => [h('p', null, 'All its data is lost. Nothing brings it back.'), watched(imagesOf(name), LIVE_MS, contents)],
+    fields: [retype(name)],
+    override: { name: 'force', label: 'Remove it all the same' },
+    command: (values) => commandLine(call(values)),
+    act: (values) => send(call(values)),
     done: () => `Pool ${name} is removed`,
   });
 }
@@ -79,17 +98,19 @@ function removePool(name, images) {
 /** @param {any[]} pools @param {any} status */
 function createImage(pools, { usage }) {
   const copies = (/** @type {string} */ name) => pools.find((pool) => pool.name === name)?.size ?? 1;
+  /** @type {(values: Values) => import('../action.js').Call} */
+  const call = ({ pool, name, size }) => ['image create', { name: `${pool}/${name || 'NAME'}` }, { size: sizeOf(size) }];
   open({
     title: 'Create an image',
     verb: 'Create',
     fields: [
       { name: 'name', label: 'Name' },
-      { name: 'size', label: 'Size in GiB', type: 'number', min: 1, value: 20 },
+      sizeField(20),
       { name: 'pool', label: 'Pool', value: pools[0].name, options: pools.map(({ name }) => [name, name]) },
     ],
     text: ({ pool }) => h('p', null, `An empty disk. It takes space as it is written to; ${pool} has room for about ${bytes(usage.avail_bytes / copies(pool))}.`),
-    command: ({ pool, name, size }) => `cairn image create ${quote(`${pool}/${name || 'NAME'}`)} --size ${size}GiB`,
-    act: ({ pool, name, size }) => change('POST', at`pools/${pool}/images`, { name, size: size * GIB }),
+    command: (values) => commandLine(call(values)),
+    act: (values) => send(call(values)),
     done: ({ pool, name }) => `Image ${pool}/${name} is created`,
   });
 }
@@ -110,22 +131,6 @@ function uploadFile(pools) {
     command: ({ file, pool, ...values }) => `cairn image import ${quote(file.name ?? 'FILE')} ${quote(`${pool}/${named({ file, ...values })}`)}${values.raw ? ' --raw' : ''}`,
     act: ({ file, pool, ...values }, progress) => upload(pool, named({ file, ...values }), file, values.raw, progress),
     done: ({ pool, ...values }) => `Image ${pool}/${named(values)} is complete`,
-  });
-}
-
-/** @param {any} image */
-function resize({ pool, name, size }) {
-  const isLess = (/** @type {any} */ values) => values.size * GIB < size;
-  open({
-    title: `Resize ${pool}/${name}`,
-    verb: 'Resize',
-    fields: [{ name: 'size', label: 'Size in GiB', type: 'number', min: 1, value: Math.ceil(size / GIB) }],
-    text: (values) => h('p', { class: isLess(values) ? 'bad' : null }, isLess(values)
-      ? 'What is behind the new end is lost. Shrink the file system in it first.'
-      : `It has ${bytes(size)} now. The file system in it has to be enlarged afterwards.`),
-    command: (values) => `cairn image resize ${quote(`${pool}/${name}`)} --size ${values.size}GiB${isLess(values) ? ' --allow-shrink' : ''}`,
-    act: (values) => change('PATCH', at`images/${pool}/${name}`, { size: values.size * GIB, allow_shrink: isLess(values) }),
-    done: (values) => `Image ${pool}/${name} has ${values.size} GiB`,
   });
 }
 

@@ -1,5 +1,6 @@
 // @ts-check
 /** Who may use the page and the API: users, groups and tokens. */
+import { commandLine, plainOptions, send } from '../action.js';
 import { at, change } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
@@ -13,7 +14,8 @@ const ROLES = [
   ['operator', 'operator: also changes everything except users'],
   ['admin', 'admin: may do everything'],
 ];
-const DAY_S = 86_400;
+/** Most roles or groups of a user. */
+const ROWS_MAX = 8;
 
 /** @typedef {{ path: string, role: string }} Role */
 
@@ -22,13 +24,35 @@ const word = ({ path, role }) => (path === '/' ? role : `${role}@${path}`);
 /** @param {Role[]} roles */
 const words = (roles) => roles.map(word).join(', ') || '–';
 
-/** Fields for one role. @param {Role} [role] @returns {import('../dialog.js').Field[]} */
-const roleFields = ({ role, path } = { role: 'viewer', path: '/' }) => [
-  { name: 'role', label: 'Role', value: role, options: ROLES },
-  { name: 'path', label: 'Only for', value: path === '/' ? '' : path, optional: true, hint: 'such as /pools/vms or /vms/web-1; otherwise for everything' },
-];
-/** @param {import('../dialog.js').Values} values @returns {Role} */
-const entered = ({ role, path }) => ({ role, path: path || '/' });
+/** The numbers of the rows of a list in a dialog: those that it had or that are filled, and an empty one.
+ * @param {string} kind the name of its fields @param {number} had @param {Values} values */
+function rows(kind, had, values) {
+  const all = Array.from({ length: ROWS_MAX }, (_, row) => row);
+  return all.slice(0, Math.max(had, all.findLastIndex((row) => values[`${kind}${row}`]) + 1) + 1);
+}
+
+/** Fields for roles. `none` is the choice for no role at all, if that is allowed. @param {Role[]} roles @param {Values} values @param {string} [none] @returns {Field[]} */
+const roleFields = (roles, values, none) => rows('role', roles.length, values).flatMap((row) => {
+  const { role = '', path = '/' } = roles[row] ?? {};
+  /** @type {[string, string][]} */
+  const options = row || none ? [['', row ? 'none' : none ?? ''], ...ROLES] : ROLES;
+  const place = { name: `path${row}`, label: row ? `Role ${row + 1} only for` : 'Only for', value: path === '/' ? '' : path, optional: true,
+    hint: 'such as /pools/vms or /vms/web-1; otherwise for everything' };
+  return [{ name: `role${row}`, label: row ? `Role ${row + 1}` : 'Role', value: role, options }, ...(values[`role${row}`] ?? role ? [place] : [])];
+});
+
+/** The roles that were entered, as the commands read them. @param {Values} values */
+const entered = (values) => rows('role', 0, values).filter((row) => values[`role${row}`])
+  .map((row) => word({ role: values[`role${row}`], path: values[`path${row}`]?.trim() || '/' }));
+
+/** The groups that were chosen. @param {Values} values @returns {string[]} */
+const chosenGroups = (values) => [...new Set(rows('group', 0, values).flatMap((row) => values[`group${row}`] || []))];
+
+/** The role with which a dialog begins. */
+const FIRST = [{ role: 'viewer', path: '/' }];
+
+/** The command of a dialog, and its request. @param {(values: Values) => import('../action.js').Call} call */
+const does = (call) => ({ command: (/** @type {Values} */ values) => commandLine(call(values)), act: (/** @type {Values} */ values) => send(call(values)) });
 
 /** Shows a secret until somebody closes the dialog. @param {string} title @param {string} secret @param {string} text */
 const show = (title, secret, text) => ({ title, verb: 'Close', text: () => [h('p', null, h('code', null, secret)), h('p', null, text, ' It is not shown again.')] });
@@ -67,19 +91,15 @@ function expiry(expires_ms, now_ms) {
   return expires_ms <= now_ms ? 'expired' : `in ${age(now_ms, expires_ms)}`;
 }
 
-/** A choice of one group, if there are some. @param {any[]} groups @param {string} [value] @returns {import('../dialog.js').Field[]} */
-const groupField = (groups, value = '') => (groups.length === 0 ? [] : [
-  { name: 'group', label: 'Group', value, optional: true, options: [['', 'none'], ...groups.map(({ name }) => /** @type {[string, string]} */ ([name, name]))] },
-]);
-
 /** The fields of a user. A new member of a group has no role of their own at first.
- * @param {any[]} groups @param {{ roles: Role[], groups: string[] }} [user] */
+ * @param {{ name: string }[]} groups @param {{ roles: Role[], groups: string[] }} [user] */
 const userFields = (groups, user) => (/** @type {Values} */ values) => {
-  const [role, path] = roleFields(user?.roles[0]);
-  const hasNone = user ? !user.roles.length : Boolean(values.group);
   /** @type {[string, string][]} */
-  const options = [['', 'none: only the roles of the group'], ...ROLES];
-  return [!user && { name: 'name', label: 'Name' }, ...groupField(groups, user?.groups[0]), { ...role, options, value: hasNone ? '' : role.value }, values.role !== '' && path];
+  const options = [['', 'none'], ...plainOptions(groups.map(({ name }) => name))];
+  const memberships = rows('group', user?.groups.length ?? 0, values).filter((row) => row < groups.length)
+    .map((row) => ({ name: `group${row}`, label: row ? `Group ${row + 1}` : 'Group', value: user?.groups[row] ?? '', options }));
+  const roles = user?.roles ?? (chosenGroups(values).length ? [] : FIRST);
+  return [!user && { name: 'name', label: 'Name' }, ...memberships, ...roleFields(roles, values, 'none: only the roles of the group')];
 };
 
 /** @param {any[]} groups */
@@ -89,8 +109,7 @@ function createUser(groups) {
     verb: 'Create',
     fields: userFields(groups),
     text: () => h('p', null, 'They get a random password, which you see next.'),
-    command: ({ name, group, ...values }) => `cairn user create ${quote(name || 'NAME')}${values.role && ` --role ${quote(word(entered(values)))}`}${group ? ` --group ${quote(group)}` : ''}`,
-    act: ({ name, group, ...values }) => change('POST', 'users', { name, roles: values.role ? [entered(values)] : [], groups: group ? [group] : [] }),
+    ...does((values) => ['user create', { name: values.name }, { role: entered(values), group: chosenGroups(values) }]),
     shows: showPassword,
     done: ({ name }) => `${name} can sign in`,
   });
@@ -102,9 +121,11 @@ function setUser({ name, roles, groups }, all) {
     title: `Change the role of ${name}`,
     verb: 'Change',
     fields: userFields(all, { roles, groups }),
-    text: () => h('p', null, roles.length + groups.length > 1 ? `It replaces ${[words(roles), ...groups].join(', ')}. ` : '', 'It counts within two seconds, also for who has signed in.'),
-    command: ({ group, ...values }) => `cairn user set ${quote(name)} ${values.role ? `--role ${quote(word(entered(values)))}` : '--no-roles'}${group ? ` --group ${quote(group)}` : ' --no-groups'}`,
-    act: ({ group, ...values }) => change('PATCH', at`users/${name}`, { roles: values.role ? [entered(values)] : [], groups: group ? [group] : [] }),
+    text: () => h('p', null, 'It counts within two seconds, also for who has signed in.'),
+    ...does((values) => {
+      const [role, group] = [entered(values), chosenGroups(values)];
+      return ['user set', { name }, { role, no_roles: !role.length, group, no_groups: !group.length }];
+    }),
     done: () => `${name} has another role`,
   });
 }
@@ -128,11 +149,10 @@ function setGroup(group) {
   open({
     title: group ? `Change the role of ${group.name}` : 'Create a group',
     verb: group ? 'Change' : 'Create',
-    fields: [...(group ? [] : [{ name: 'name', label: 'Name' }]), ...roleFields(group?.roles[0])],
-    text: () => h('p', null, group?.roles.length > 1 ? `It replaces ${words(group.roles)}. ` : '', 'All users of the group have the role.'),
-    command: (values) => `cairn group set ${quote(named(values) || 'NAME')} --role ${quote(word(entered(values)))}`,
-    act: (values) => change('PUT', at`groups/${named(values)}`, { roles: [entered(values)] }),
-    done: (values) => `Group ${named(values)} is set`,
+    fields: (values) => [!group && { name: 'name', label: 'Name' }, ...roleFields(group?.roles ?? FIRST, values, group && 'none')],
+    text: () => h('p', null, 'All users of the group have its roles.'),
+    ...does((values) => [group ? 'group set' : 'group create', { name: named(values) }, { role: entered(values), no_roles: Boolean(group) && !entered(values).length }]),
+    done: (values) => `Group ${named(values)} is ${group ? 'changed' : 'created'}`,
   });
 }
 
@@ -140,11 +160,10 @@ function createToken() {
   open({
     title: 'Create a token',
     verb: 'Create',
-    fields: [{ name: 'name', label: 'Name' }, ...roleFields(),
+    fields: (values) => [{ name: 'name', label: 'Name' }, ...roleFields(FIRST, values),
       { name: 'days', label: 'Days until it expires', type: 'number', min: 1, value: 90, optional: true, hint: 'it never does if you give none' }],
     text: () => h('p', null, 'A program sends it instead of a password. You see it next.'),
-    command: ({ name, days, ...values }) => `cairn token create ${quote(name || 'NAME')} --role ${quote(word(entered(values)))}${days ? ` --expires ${days}d` : ''}`,
-    act: ({ name, days, ...values }) => change('POST', 'tokens', { name, roles: [entered(values)], ...(days && { expires_s: days * DAY_S }) }),
+    ...does((values) => ['token create', { name: values.name }, { role: entered(values), expires: values.days && `${values.days}d` }]),
     shows: ({ name, token }) => show(`Token ${name}`, token, 'A program sends it as “Authorization: Bearer TOKEN”.'),
     done: ({ name }) => `Token ${name} is created`,
   });
