@@ -68,6 +68,20 @@ fn everything_is_killed_at_once_under_load_and_what_was_answered_is_there() {
 }
 
 #[test]
+fn health_tells_when_no_osd_is_left_to_report_the_others() {
+    let cluster = Cluster::up("1GiB");
+    cluster.ok(&["osd", "set", "nodown"]);
+    for osd in ["osd.0", "osd.1", "osd.2"] {
+        cluster.ok(&["dev", "kill", osd]);
+    }
+    let begun = Instant::now();
+    let status = cluster
+        .wait_for("health names them", SOON, |status| status["health"]["checks"]["OSD_SILENT"]["count"] == 3);
+    report_time("until health tells that all OSDs are killed", begun.elapsed());
+    assert_eq!(status["osd"]["up"], 3, "the flag stands in for OSDs that end at the same moment");
+}
+
+#[test]
 fn without_min_size_writes_wait_until_an_osd_is_back() {
     let cluster = cluster();
     let mut served = Served::start(&cluster, "vms/disk");

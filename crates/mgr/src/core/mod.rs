@@ -36,11 +36,13 @@ use std::time::Duration;
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between digests. The output of `status` is at most this much older than the reports.
 pub const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
-/// Time after which a report is stale. OSDs report every 2 s.
-pub const REPORT_LIFETIME: Duration = Duration::from_secs(10);
+/// Time after which a report is stale: three are missing, since OSDs report every 2 s. Health tells with the next digest.
+pub const REPORT_LIFETIME: Duration = Duration::from_secs(7);
 /// Interval at which the monitors are asked for an overview. Prometheus reads the metrics every 15 s or less
 /// often.
 pub const OVERVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Time after which an overview no longer shows the cluster. It outlasts an election.
+pub const OVERVIEW_LIFETIME: Duration = Duration::from_secs(15);
 
 /// An input of the mgr.
 #[derive(Clone, PartialEq, Debug)]
@@ -149,6 +151,8 @@ pub struct Mgr {
     mgr_map: MgrMap,
     osd_map: Option<OsdMap>,
     overview: Option<Arc<Overview>>,
+    /// When the monitors last answered, or made this mgr the active one.
+    answered_at: Steady,
     osds: BTreeMap<OsdId, OsdSeen>,
     groups: Groups,
     balancer: Balancer,
@@ -167,6 +171,7 @@ impl Mgr {
             mgr_map: MgrMap::default(),
             osd_map: None,
             overview: None,
+            answered_at: Steady(0),
             osds: BTreeMap::new(),
             groups: Groups::default(),
             balancer: Balancer::default(),
@@ -223,6 +228,11 @@ impl Mgr {
     /// The newest answers of the monitors.
     pub fn overview(&self) -> Option<&Arc<Overview>> {
         self.overview.as_ref()
+    }
+
+    /// Whether the monitors have not answered for [`OVERVIEW_LIFETIME`], as without a quorum.
+    pub fn has_lost_monitors(&self, now: Now) -> bool {
+        now.steady > self.answered_at + OVERVIEW_LIFETIME
     }
 
     /// The OSDs that have reported.
@@ -388,6 +398,9 @@ impl Core for Mgr {
                 Ok(())
             }
             Event::MgrMap(map) => {
+                if !self.is_active() {
+                    self.answered_at = now.steady;
+                }
                 self.take_mgr_map(map);
                 Ok(())
             }
@@ -406,6 +419,7 @@ impl Core for Mgr {
             Event::Overview(overview) => {
                 // It may come late, when this mgr is no longer active.
                 self.overview = Some(overview).filter(|_| self.is_active());
+                self.answered_at = now.steady;
                 Ok(())
             }
         };

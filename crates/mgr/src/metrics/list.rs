@@ -58,7 +58,7 @@ macro_rules! metrics {
 // Those that Ceph has, too, keep its names and labels, so that its dashboards and alerts need only another prefix.
 metrics! {
     MGR_STATUS = Gauge "mgr_status" ["cairn_daemon"] "1 on the active mgr";
-    HEALTH_STATUS = Gauge "health_status" [] "0 HEALTH_OK, 1 HEALTH_WARN, 2 HEALTH_ERR";
+    HEALTH_STATUS = Gauge "health_status" [] "0 HEALTH_OK, 1 HEALTH_WARN, 2 HEALTH_ERR or no answer from the monitors";
     HEALTH_DETAIL = Gauge "health_detail" ["name" "severity"] "1 for each failed health check";
 
     MON_QUORUM_STATUS = Gauge "mon_quorum_status" ["cairn_daemon"] "1 for a monitor in the quorum";

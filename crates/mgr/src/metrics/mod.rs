@@ -17,6 +17,7 @@ mod storage;
 
 use crate::core::Mgr;
 use cairn_core::Now;
+use cairn_types::HealthStatus;
 use page::Page;
 
 /// Returns all metrics as text. A standby has only its own status: the rest would be outdated, and counted
@@ -26,7 +27,10 @@ pub fn render(mgr: &Mgr, now: Now) -> String {
     page.add(&list::MGR_STATUS, [&format!("mgr.{}", mgr.name())], mgr.is_active());
     if let Some(map) = mgr.osd_map().filter(|_| mgr.is_active()) {
         storage::add(&mut page, mgr, map, now);
-        if let Some(overview) = mgr.overview() {
+        if mgr.has_lost_monitors(now) {
+            // Their last answer may have been HEALTH_OK, and nobody else is left to raise the alert.
+            page.add(&list::HEALTH_STATUS, [], HealthStatus::Error as u64);
+        } else if let Some(overview) = mgr.overview() {
             cluster::add(&mut page, overview);
         }
     }

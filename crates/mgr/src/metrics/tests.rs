@@ -5,6 +5,7 @@ mod promtool;
 use super::*;
 use crate::core::Event;
 use crate::core::tests::{active, group, mgr_map, osd_map, overview, report, tell};
+use cairn_core::Steady;
 use cairn_types::{
     AuthEntity, AuthKey, Epoch, Health, HealthCheck, HealthCode, KeyHash, OsdFlag, PgState, Rights, Severity,
     Timestamp,
@@ -35,6 +36,25 @@ fn page() -> String {
     health.add(HealthCode::OsdDown, check);
     tell(&mut mgr, 0, Event::Overview(Arc::new(overview(health))));
     render(&mgr, Now::default())
+}
+
+#[test]
+fn health_is_an_error_while_the_monitors_do_not_answer() {
+    let mut mgr = active();
+    let at =
+        |mgr: &Mgr, seconds: u64| render(mgr, Now { steady: Steady(seconds * 1_000_000), ..Now::default() });
+    let answer = || Event::Overview(Arc::new(overview(Health::default())));
+    assert!(!at(&mgr, 15).contains("\ncairn_health_status"), "nothing is known yet");
+    assert!(at(&mgr, 16).contains("\ncairn_health_status 2.0"));
+    tell(&mut mgr, 20_000, answer());
+    assert!(at(&mgr, 35).contains("\ncairn_health_status 0.0"));
+    let later = at(&mgr, 36);
+    assert!(
+        later.contains("\ncairn_health_status 2.0") && !later.contains("\ncairn_mon_quorum_status"),
+        "{later}"
+    );
+    tell(&mut mgr, 40_000, answer());
+    assert!(at(&mgr, 40).contains("\ncairn_health_status 0.0"));
 }
 
 #[test]

@@ -70,9 +70,12 @@ pub const FLAP_HOLD_MS: u64 = 60_000;
 /// Longest time an OSD is kept down for flapping.
 pub const FLAP_HOLD_MAX_MS: u64 = 480_000;
 
-/// Age at which mgr statistics are no longer shown. It equals three reporting intervals of the mgr, five
-/// seconds each.
-pub const DIGEST_LIFETIME_MS: u64 = 15_000;
+/// Age at which mgr statistics are no longer shown. The mgr sends them every second.
+pub const DIGEST_LIFETIME_MS: u64 = 8_000;
+
+/// Age of a stale PG's last report from which on health names its primary. A PG is also stale for a moment when one
+/// of its OSDs restarts, until its next report.
+pub const SILENT_AFTER_MS: u64 = 6_000;
 
 /// Intended number of placement groups per OSD: enough for an even distribution, and few enough for memory
 /// and peering. Same as in Ceph.

@@ -137,6 +137,33 @@ fn without_a_mgr_or_its_statistics_groups_are_unknown() {
 }
 
 #[test]
+fn old_reports_of_clean_groups_are_not_ok() {
+    let (mut cluster, mut digest, state) = (healthy(), digest(), CLEAN | PgState::STALE);
+    digest.pg_states = [(CLEAN, 30), (state, 2)].into();
+    let problem = |seed, for_ms| {
+        let (pg, acting) = (PgId { pool: PoolId(1), seed }, vec![OsdId(1), OsdId(0)]);
+        PgProblem { pg, state, acting, for_ms, blocked_by: Vec::new() }
+    };
+    digest.problems = vec![problem(0, 2_000), problem(1, 2_000)];
+    assert_eq!(codes(&read(&cluster, Some(&digest))), [], "a replica has restarted since the last report");
+
+    digest.problems = vec![problem(0, 7_001), problem(1, 7_001)];
+    let health = read(&cluster, Some(&digest));
+    assert_eq!((health.status, codes(&health)), (HealthStatus::Warning, vec![HealthCode::OsdSilent]));
+    let check = &health.checks[&HealthCode::OsdSilent];
+    assert_eq!(check.summary, "1 OSD silent: the state of 2 pgs is not known");
+    assert_eq!(check.detail, ["osd.1 on host n2 has not reported its PGs for 7 s"]);
+
+    cluster.ok(down(1));
+    assert_eq!(codes(&read(&cluster, Some(&digest))), [HealthCode::OsdDown, HealthCode::OsdHostDown]);
+    cluster.ok(Request::Osd(OsdCommand::Out { osds: vec![OsdId(1)] }));
+    assert!(
+        codes(&read(&cluster, Some(&digest))).contains(&HealthCode::OsdSilent),
+        "no other OSD has taken over"
+    );
+}
+
+#[test]
 fn groups_that_do_not_serve() {
     let cluster = healthy();
     let mut digest = digest();

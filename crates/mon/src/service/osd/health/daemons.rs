@@ -9,13 +9,17 @@ use crate::service::osd::command::flapping_until;
 use crate::service::osd::crush::Topology;
 use crate::service::osd::slow::{self, SlowDisk};
 use crate::service::osd::{QuarantineState, quarantine, shared_disks};
-use cairn_types::{Health, HealthCode, OsdFlag, OsdId, OsdMap, OsdStat, Ratio, Ratios, Severity, Unheard};
-use std::collections::BTreeSet;
+use crate::service::timing::SILENT_AFTER_MS;
+use cairn_types::{
+    Health, HealthCode, OsdFlag, OsdId, OsdMap, OsdStat, PgState, Ratio, Ratios, Severity, Unheard,
+};
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn check(view: View<'_>, health: &mut Health) {
     let map = view.state.osd_map();
     let topology = Topology::of(&map.crush);
     osds_down(view, &topology, health);
+    silent(view, &topology, health);
     flapping(view, health);
     fullness(view, health);
     flags(map, health);
@@ -128,6 +132,33 @@ fn replacement(view: View<'_>, topology: &Topology, osds: &[OsdId]) -> String {
 
 fn are_destroyed(view: View<'_>, osds: &[OsdId]) -> bool {
     osds.iter().all(|osd| view.state.osd_map().osds.get(osd).is_some_and(|info| info.is_destroyed()))
+}
+
+/// OSDs are marked down on the word of others. If all fail at once, or there is only one, that takes until their
+/// beacons are missed, and until then their PGs keep the state of their last report.
+fn silent(view: View<'_>, topology: &Topology, health: &mut Health) {
+    let Some(digest) = view.digest else { return };
+    let map = view.state.osd_map();
+    let mut silent_ms: BTreeMap<OsdId, u64> = BTreeMap::new();
+    for problem in &digest.problems {
+        let Some(&primary) = problem.acting.first() else { continue };
+        let is_known_down = map.osds.get(&primary).is_some_and(|info| !info.up && info.is_in());
+        if problem.state.has(PgState::STALE) && problem.for_ms >= SILENT_AFTER_MS && !is_known_down {
+            silent_ms.entry(primary).or_insert(problem.for_ms);
+        }
+    }
+    let line = |(osd, ms): (&OsdId, &u64)| {
+        format!("{osd} on host {} has not reported its PGs for {} s", topology.host(*osd), ms / 1_000)
+    };
+    let detail: Vec<String> = silent_ms.iter().map(line).collect();
+    let stale = digest.pgs_where(|state| state.has(PgState::STALE));
+    let summary = format!(
+        "{} silent: the state of {} is not known",
+        count_of(detail.len() as u64, "OSD"),
+        count_of(stale, "pg")
+    );
+    let step = "I/O to these PGs may wait: check that the OSDs run, and that they reach the active mgr";
+    add(health, HealthCode::OsdSilent, Severity::Warning, summary, detail, step);
 }
 
 fn flapping(view: View<'_>, health: &mut Health) {
