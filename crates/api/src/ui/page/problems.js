@@ -90,6 +90,12 @@ const PROBLEMS = {
 };
 
 /**
+ * `PG_AVAILABILITY` is a warning while PGs peer, as after each change of disks. No machine is at fault then.
+ * @type {(typeof PROBLEMS)[string]}
+ */
+const PEERING = ['Some placement groups are not reported as active yet', POOLS];
+
+/**
  * The buttons that end a problem.
  * @param {string} code
  * @param {string[]} names the machines or VMs that it is about
@@ -110,7 +116,8 @@ function remedies(code, names, me) {
  * @param {Cluster} cluster
  */
 function problem(code, { severity, summary, detail, next_step }, { me, nodes, vms }) {
-  const [title, { path, text, kind, tab, of }] = PROBLEMS[code] ?? [code, MACHINE];
+  const isPeering = code === 'PG_AVAILABILITY' && severity !== 'HEALTH_ERR';
+  const [title, { path, text, kind, tab, of }] = isPeering ? PEERING : PROBLEMS[code] ?? [code, MACHINE];
   const said = new Set([summary, ...detail].join(' ').match(/[\w-]+(\.[\w-]+)*/g));
   const isNamed = (/** @type {Machine} */ { name, osds }) => [name, `mon.${name}`, `mgr.${name}`, ...osds.map((id) => `osd.${id}`)].some((it) => said.has(it));
   const named = kind === 'vm' ? vms.filter(({ name }) => said.has(name)) : nodes.filter((node) => kind && isNamed(node));
