@@ -47,9 +47,11 @@ pub fn of(
     let claim = &provider.groups_claim;
     let groups = (!claim.is_empty()).then(|| {
         // Providers leave the claim out when somebody has left their last group.
-        let groups = token.get(claim).or_else(|| info?.get(claim)).and_then(Value::as_array);
+        let groups = token.get(claim).or_else(|| info?.get(claim)).unwrap_or(&Value::Null);
+        // Some send a single group without a list around it.
+        let groups = groups.as_array().map_or(std::slice::from_ref(groups), Vec::as_slice);
         // Keycloak sends paths.
-        let names = groups.into_iter().flatten().filter_map(Value::as_str);
+        let names = groups.iter().filter_map(Value::as_str);
         names.map(|name| name.trim_start_matches('/').to_owned()).collect()
     });
     Ok(Person { email: email.to_owned(), groups })

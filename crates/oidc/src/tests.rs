@@ -49,6 +49,13 @@ async fn a_person_without_the_claim_has_no_groups() {
 }
 
 #[tokio::test]
+async fn a_single_group_needs_no_list() {
+    let server =
+        TestProvider::start(json!({"email": "anna@example.org", "email_verified": true, "groups": "/ops"}));
+    assert_eq!(sign_in(&client(&server)).await.unwrap().groups.unwrap(), ["ops"]);
+}
+
+#[tokio::test]
 async fn a_person_signs_in() {
     let server = TestProvider::start(anna());
     let client = client(&server);
