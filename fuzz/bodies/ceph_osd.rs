@@ -19,6 +19,10 @@ impl Placement for Primary {
         Epoch(u32::MAX)
     }
 
+    fn osds_changed_in(&self) -> Epoch {
+        Epoch(1)
+    }
+
     fn standing(&mut self, pg: PgId, _: Epoch) -> Standing {
         Standing::Here { hash_bits: pg.hash_bits(8) }
     }

@@ -12,6 +12,7 @@ mod ceph_groups;
 mod ceph_keys;
 mod ceph_mixed;
 mod ceph_monitors;
+mod ceph_outage;
 mod ceph_proxmox;
 mod ceph_trash;
 mod certificates;

@@ -19,7 +19,7 @@ NETLINK='netlink::tests::the_kernel_understands|bridges::'
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
 tests_of() {
   case $1 in
-    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|certificates|debian|devices|disks|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
+    root) echo "::a_loop_device|$VMS|$NETLINK|$CLUSTER(addresses|ceph_outage|certificates|debian|devices|disks|joining|machines|many_snapshots|servicing)::|disasters::(a_load|lost_|two_)" ;;
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
@@ -28,13 +28,13 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
-    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|disks::.*_guest)" ;;
+    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest)" ;;
     curl) echo "$CLUSTER(identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     time) echo 'whole_vms::(backups|imports)::a_huge' ;;
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|disks::.*_guest)" ;;
+    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest)" ;;
     rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|upgrades::features|releases::ceph_clients)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
@@ -133,8 +133,8 @@ advice() {
     case $1 in
       namespace) echo "a network namespace: allow \`unshare --map-root-user --net\`, or run ./test as root" ;;
       guests)
-        echo "a kernel for guests: unpack vmlinuz and the modules virtio*, pvpanic*, failover, net_failover, button and evdev" \
-          "of Debian's linux-image-cloud-amd64 into $kernel"
+        echo "a kernel for guests: unpack vmlinuz and the modules virtio*, pvpanic*, failover, net_failover, button, evdev," \
+          "rbd, libceph, libcrc32c, gcm, ctr, ghash-generic and gf128mul of Debian's linux-image-cloud-amd64 into $kernel"
         ;;
       promtool) echo "promtool: install the package prometheus, and set CAIRN_PROMTOOL=/usr/bin/promtool" ;;
       schemathesis) echo "schemathesis: install Python 3 with venv and pip (Debian: python3-venv)" ;;
@@ -194,7 +194,8 @@ unpack() {
 make_kernel() {
   unpack "$(apt-cache depends linux-image-cloud-amd64 | awk '/Depends: linux-image-/ { print $2; exit }')" &&
     mkdir result && cp files/boot/vmlinuz-* result/vmlinuz &&
-    find files -regextype posix-extended -regex '.*/(virtio.*|pvpanic.*|(net_)?failover|button|evdev)\.ko.*' -exec cp -t result {} +
+    find files -regextype posix-extended -regex '.*/(virtio.*|pvpanic.*|(net_)?failover|button|evdev)\.ko.*' -exec cp -t result {} + &&
+    find files -regextype posix-extended -regex '.*/(rbd|libceph|libcrc32c|gcm|ctr|ghash-generic|gf128mul)\.ko.*' -exec cp -t result {} +
 }
 
 # Installing the package would start the server.
@@ -296,7 +297,7 @@ provide() {
   ((${#packages[@]} == 0)) || apt_install "${packages[@]}" || return 1
   case $1 in
     namespace) has_namespaces || unshare --map-root-user --net true 2>/dev/null ;;
-    guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/pvpanic.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
+    guests) { [ -e "$kernel/vmlinuz" ] && compgen -G "$kernel/rbd.ko*" >/dev/null; } || fetch_from_apt "$kernel" make_kernel ;;
     promtool) [ -e "$promtool" ] || fetch_from_apt "$promtool" make_promtool ;;
     schemathesis) cmp -s tests/cluster/schemathesis.txt "$schemathesis/packages.txt" || get_schemathesis ;;
     browser) cmp -s tests/browser/package-lock.json "$browser/package-lock.json" || fetch "$browser" make_browser ;;

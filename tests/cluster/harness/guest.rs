@@ -2,6 +2,7 @@
 //! acceleration. Its only disk is the image under test.
 
 use super::cpio::Cpio;
+use super::hosts::Host;
 use super::{Cluster, tools};
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -30,6 +31,8 @@ const MODULES: [&str; 14] = [
     "pvpanic",
     "pvpanic-mmio",
 ];
+/// Those of Linux's RBD client, with the ciphers of its secure mode.
+const RBD_MODULES: [&str; 7] = ["gf128mul", "ghash-generic", "ctr", "gcm", "libcrc32c", "libceph", "rbd"];
 /// Prefix of the script's lines on the console.
 const MARK: &str = "guest: ";
 
@@ -57,17 +60,30 @@ impl Guest {
         Guest::with(cluster, &[&memory[..], &disk, &["-qmp", &qmp]].concat(), script)
     }
 
+    /// Starts a guest without a disk, which has Linux's RBD client and reaches what this machine reaches.
+    pub fn with_rbd_client(host: &Host, script: &str) -> Self {
+        let network =
+            "ip address add 10.0.2.15/24 dev eth0; ip link set eth0 up; ip route add default via 10.0.2.2";
+        let initramfs = host.path("initramfs");
+        let kernel = write_system_with(&initramfs, &RBD_MODULES, &format!("{network}\n{script}"));
+        let hardware = ["-nic", "user,model=virtio-net-pci"];
+        Guest::run(host.program("qemu-system-x86_64"), &kernel, &initramfs, &hardware)
+    }
+
     fn with(cluster: &Cluster, hardware: &[&str], script: &str) -> Self {
         let initramfs = cluster.path("initramfs");
         let kernel = write_system(&initramfs, script);
-        let mut command = Command::new("qemu-system-x86_64");
+        Guest::run(Command::new("qemu-system-x86_64"), &kernel, &initramfs, hardware)
+    }
+
+    fn run(mut command: Command, kernel: &Path, initramfs: &Path, hardware: &[&str]) -> Self {
         command
             .args(["-accel", "tcg", "-m", "256", "-nodefaults", "-no-reboot", "-display", "none"])
             .args(["-serial", "stdio", "-append", "console=ttyS0 no_timer_check panic=-1 quiet"])
             .arg("-kernel")
-            .arg(&kernel)
+            .arg(kernel)
             .arg("-initrd")
-            .arg(&initramfs)
+            .arg(initramfs)
             .args(hardware)
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
@@ -146,13 +162,17 @@ impl Drop for Guest {
 
 /// Writes the initial file system of a guest that runs a script, and returns the path of its kernel.
 pub fn write_system(initramfs: &Path, script: &str) -> PathBuf {
+    write_system_with(initramfs, &[], script)
+}
+
+fn write_system_with(initramfs: &Path, more_modules: &[&str], script: &str) -> PathBuf {
     let kernel = tools::cached("CAIRN_GUEST_KERNEL", "guest-kernel");
-    std::fs::write(initramfs, initial_files(&kernel, script)).unwrap();
+    std::fs::write(initramfs, initial_files(&kernel, &[&MODULES, more_modules].concat(), script)).unwrap();
     kernel.join("vmlinuz")
 }
 
 /// The guest's initial file system. `kernel` is the directory with the kernel and its modules.
-fn initial_files(kernel: &Path, script: &str) -> Vec<u8> {
+fn initial_files(kernel: &Path, modules: &[&str], script: &str) -> Vec<u8> {
     let mut files = Cpio::default();
     for directory in ["dev", "proc", "sys", "disk", "tmp"] {
         files.directory(directory);
@@ -160,7 +180,7 @@ fn initial_files(kernel: &Path, script: &str) -> Vec<u8> {
     let busybox = ["/bin/busybox", "/usr/bin/busybox"].map(Path::new).into_iter().find(|path| path.exists());
     let busybox = busybox.expect("this test needs busybox: ./test installs busybox-static when run as root");
     files.file("bin/busybox", &std::fs::read(busybox).unwrap());
-    for module in MODULES {
+    for module in modules {
         files.file(&format!("modules/{module}.ko"), &module_bytes(kernel, module));
     }
     // Busybox can only create ext2.
@@ -180,7 +200,7 @@ fn initial_files(kernel: &Path, script: &str) -> Vec<u8> {
         /bin/busybox --install -s /bin\n\
         export PATH=/sbin:/bin\n\
         mount -t devtmpfs dev /dev; mount -t proc proc /proc; mount -t sysfs sys /sys\n";
-    let load = MODULES.map(|module| format!("insmod /modules/{module}.ko\n")).concat();
+    let load = modules.iter().map(|module| format!("insmod /modules/{module}.ko\n")).collect::<String>();
     let say = format!("say() {{ echo \"{MARK}$*\"; }}\n");
     files.file("init", format!("{begin}{load}{say}{script}\npoweroff -f\n").as_bytes());
     files.finish()

@@ -65,6 +65,8 @@ pub enum Standing {
 pub trait Placement {
     /// Epoch of the newest one.
     fn epoch(&self) -> Epoch;
+    /// Newest epoch in which an OSD went down or came up.
+    fn osds_changed_in(&self) -> Epoch;
     /// What has become of a group since an epoch, which is not newer than that.
     fn standing(&mut self, pg: PgId, since: Epoch) -> Standing;
 }
@@ -244,7 +246,11 @@ impl Connection {
         self.ready.extend(self.queues.keys());
         // An idle watcher would miss notifications until its next ping.
         let has_moved = |pg: &PgId| !matches!(maps.standing(*pg, before), Standing::Here { .. });
-        if self.watched.extract_if(.., has_moved).count() > 0 {
+        let has_lost_watch = self.watched.extract_if(.., has_moved).count() > 0;
+        // The client may wait for an OSD that has died together with the client's monitor. Linux asks another monitor
+        // only after 30 s, and has no setting for that. The epoch of a client is known from its first request on.
+        let may_wait = Epoch(0) < self.client_epoch && self.client_epoch < maps.osds_changed_in();
+        if has_lost_watch || may_wait {
             self.share_maps();
         }
     }

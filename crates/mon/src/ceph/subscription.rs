@@ -5,9 +5,14 @@ use cairn_ceph::maps::{self, History};
 use cairn_ceph::{Message, monitor};
 use cairn_types::Epoch;
 
-/// Connections are encrypted, as cairn's own are. Without `ms_mode` Linux would speak msgr1.
-const SETTINGS: [(&str, &str); 2] =
-    [("ms_client_mode", "secure crc"), ("rbd_default_map_options", "ms_mode=prefer-secure")];
+const SETTINGS: [(&str, &str); 4] = [
+    // Connections are encrypted, as cairn's own are. Without `ms_mode` Linux would speak msgr1.
+    ("ms_client_mode", "secure crc"),
+    ("rbd_default_map_options", "ms_mode=prefer-secure"),
+    // Seconds. By default librados waits 30 s for a silent monitor, which is also a guest's timeout for its disk.
+    ("mon_client_ping_interval", "1"),
+    ("mon_client_ping_timeout", "3"),
+];
 /// librbd reads the settings of pools again when the value of this one changes.
 pub const POOL_SETTINGS_CHANGED: &str = "rbd_config_pool_override_update_timestamp";
 /// Most epochs that are turned into increments at once. After more, clients get the whole map.

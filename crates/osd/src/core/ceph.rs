@@ -87,6 +87,10 @@ impl Placement for KnownPlacement<'_> {
         self.view.map_or(Epoch(0), |view| view.epoch)
     }
 
+    fn osds_changed_in(&self) -> Epoch {
+        self.view.map_or(Epoch(0), |view| view.osds_changed_in)
+    }
+
     fn standing(&mut self, pg: PgId, since: Epoch) -> Standing {
         let Some(view) = self.view else { return Standing::Unknown };
         let group = self.groups.get(&pg);

@@ -33,6 +33,8 @@ impl PoolView {
 #[derive(Clone)]
 pub(super) struct View {
     pub epoch: Epoch,
+    /// Newest epoch in which an OSD went down or came up.
+    pub osds_changed_in: Epoch,
     placer: Arc<Placer>,
     osds: Arc<Osds>,
     states: Arc<BTreeMap<OsdId, OsdState>>,
@@ -158,6 +160,12 @@ impl View {
     pub fn of(map: &OsdMap) -> Result<View, MapsError> {
         Ok(View {
             epoch: map.epoch,
+            osds_changed_in: map
+                .osds
+                .values()
+                .map(|info| info.up_from.max(info.down_at))
+                .max()
+                .unwrap_or_default(),
             placer: placer(map.epoch, &map.crush)?,
             osds: Arc::new(Osds::from(map)),
             states: Arc::new(map.osds.iter().map(|(&osd, info)| (osd, state(info))).collect()),
@@ -189,6 +197,10 @@ impl View {
         if !osds.is_empty() || !up_thru.is_empty() {
             let states = Arc::make_mut(&mut self.states);
             for (osd, new) in osds {
+                let incarnation = |state: &OsdState| state.up.then_some(state.up_from);
+                if states.get(osd).and_then(incarnation) != new.and_then(|(_, state)| incarnation(&state)) {
+                    self.osds_changed_in = self.epoch;
+                }
                 set(states, &[(*osd, new.map(|(_, state)| state))]);
             }
             for (osd, epoch) in up_thru {

@@ -93,6 +93,10 @@ impl Client {
         }
     }
 
+    pub fn epoch(&self) -> Epoch {
+        self.map.epoch
+    }
+
     pub fn in_flight(&self) -> usize {
         self.calls.len()
     }

@@ -100,3 +100,21 @@ fn only_the_links_of_its_own_clones_lead_a_hypervisor_beyond_its_pools() {
         }
     }
 }
+
+/// With no request to send, the model asks no monitor, like a client whose monitor is dead.
+#[test]
+fn an_idle_connection_tells_of_a_dead_osd_but_not_of_other_epochs() {
+    let (world, client) = &mut started();
+    assert_eq!(client.ask(world, "a", READ, Op::read()).code, 0);
+    let (known, connected) = (client.epoch(), world.primary(&world.object("a")).unwrap());
+    world.change(|map| map.flags = map.flags.with(OsdFlag::NoOut, true));
+    client.run(world, 500);
+    assert_eq!(client.epoch(), known, "each snapshot is an epoch, and would go from each OSD to each client");
+
+    let dead = OsdId((connected.0 + 1) % 3);
+    world.kill(dead, 4);
+    world.mark_down(dead);
+    let down_at = world.map().epoch;
+    client.run(world, 500);
+    assert!(client.epoch() >= down_at, "{:?} is before {down_at:?}", client.epoch());
+}
