@@ -10,9 +10,7 @@ use cairn_mon_api::timing::{SESSION_BEACON_MS, SESSION_SILENT_MS};
 use cairn_mon_api::{ClusterCommand, DaemonNews, Need, PoolCommand, Query, Reading, Reply, Request};
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
-use cairn_types::{
-    EntityAddr, Epoch, Fenced, Level, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId, SocketAddrs,
-};
+use cairn_types::{Epoch, Fenced, Level, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
@@ -45,14 +43,13 @@ pub struct Client {
 struct Shared {
     handle: Handle,
     mon: MonClient,
-    monitors: Vec<SocketAddrs>,
     session: u64,
     last_number: AtomicU64,
 }
 
 impl Shared {
-    fn new(handle: Handle, mon: MonClient, monitors: Vec<SocketAddrs>, session: u64) -> Shared {
-        Shared { handle, mon, monitors, session, last_number: AtomicU64::new(0) }
+    fn new(handle: Handle, mon: MonClient, session: u64) -> Shared {
+        Shared { handle, mon, session, last_number: AtomicU64::new(0) }
     }
 }
 
@@ -102,8 +99,7 @@ impl Client {
                 }
             }
         });
-        let monitors = options.monitors.addrs().to_vec();
-        let client = Client { shared: Arc::new(Shared::new(handle, mon, monitors, session)) };
+        let client = Client { shared: Arc::new(Shared::new(handle, mon, session)) };
         client.refresh().await?;
         tokio::spawn(send_beacons(Arc::downgrade(&client.shared)));
         Ok(client)
@@ -112,7 +108,7 @@ impl Client {
     /// Creates a client with another source of maps, for tests.
     #[cfg(test)]
     pub(crate) fn over(handle: Handle, mon: MonClient, session: u64) -> Client {
-        Client { shared: Arc::new(Shared::new(handle, mon, Vec::new(), session)) }
+        Client { shared: Arc::new(Shared::new(handle, mon, session)) }
     }
 
     /// Returns a pool by name.
@@ -210,11 +206,6 @@ impl Client {
     /// Connection to the monitors.
     pub fn mon(&self) -> &MonClient {
         &self.shared.mon
-    }
-
-    /// The monitors' addresses with which the client was created.
-    pub(crate) fn monitors(&self) -> &[SocketAddrs] {
-        &self.shared.monitors
     }
 
     /// Session number of this client, unique within the cluster.
@@ -501,11 +492,6 @@ impl ObjectIo for Pool {
 
     fn client_id(&self) -> u64 {
         self.client.session()
-    }
-
-    #[allow(deprecated)]
-    fn addr(&self) -> EntityAddr {
-        self.client.addr()
     }
 
     fn pool_id(&self) -> PoolId {

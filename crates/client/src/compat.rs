@@ -1,47 +1,13 @@
-//! Adapters for programs that were written for release 8da68bb. New programs need none of them.
-//!
-//! Deprecated methods of [`ObjectIo`](crate::ObjectIo) are in that trait, and the former interface of the state
-//! machine is [`core::Core`](crate::core::Core).
+//! What imports read and exports write.
 
-use crate::Client;
 use crate::image::{Chunk, Destination, Piece, Pipe, Source};
-use cairn_types::EntityAddr;
 use std::io::{self, Cursor, SeekFrom};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::pin::Pin;
-use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::{
     AsyncRead, AsyncSeekExt, AsyncWriteExt, BufReader, Chain, DuplexStream, Empty, Stdin, Stdout, Take,
 };
 use tokio::net::{TcpStream, UnixStream};
-
-/// Default duration of a blocklist entry in 8da68bb: one hour.
-#[deprecated(note = "use `FENCE_DURATION`, which is 12 hours")]
-pub const BLOCKLIST_DURATION: Duration = Duration::from_secs(3600);
-
-impl Client {
-    /// Returns this machine's address on the route to the monitors, with port 0 and the session number as nonce.
-    /// Without a route, the IP address is unspecified.
-    #[deprecated(note = "use `Client::session`: addresses do not identify clients")]
-    pub fn addr(&self) -> EntityAddr {
-        let mut monitors = self.monitors().iter().flat_map(|addrs| addrs.all());
-        addr_of(monitors.find_map(|monitor| own_ip(monitor).ok()), self.session())
-    }
-}
-
-pub(crate) fn addr_of(ip: Option<IpAddr>, session: u64) -> EntityAddr {
-    EntityAddr { socket: (ip.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0).into(), nonce: session }
-}
-
-/// Asks the kernel for the source address of packets to `peer`. Nothing is sent.
-fn own_ip(peer: SocketAddr) -> io::Result<IpAddr> {
-    let any: IpAddr =
-        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
-    let socket = UdpSocket::bind((any, 0))?;
-    socket.connect(peer)?;
-    Ok(socket.local_addr()?.ip())
-}
 
 /// What [`import`](crate::image::import) reads: a [`Source`], or one of tokio's common readers. Wrap other readers
 /// in a [`Pipe`].

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use cairn_mon_api::timing::LOCK_FENCE_MS;
 use cairn_mon_client::CallError;
-use cairn_types::{EntityAddr, Epoch, ObjectId, PoolId, SessionId, SnapId};
+use cairn_types::{Epoch, ObjectId, PoolId, SessionId, SnapId};
 use cairn_wire::op::{NotifyReply, Op, OpFlags, OpKind, OpOutput, OpResult, SnapContext};
 use cairn_wire::{ErrorCode, Payload};
 use std::fmt;
@@ -184,32 +184,6 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
     /// Returns whether the cluster speaks the Ceph protocol.
     fn has_rbd_clients(&self) -> bool {
         false
-    }
-
-    /// This client, as [`ObjectIo::blocklist`] takes it. The nonce is its session number.
-    #[deprecated(note = "use `client_id`: addresses do not identify clients")]
-    fn addr(&self) -> EntityAddr {
-        crate::compat::addr_of(None, self.client_id())
-    }
-
-    /// Fences the client whose session number is the nonce of `addr`. Nonce 0, which meant all clients at an IP
-    /// address, is refused.
-    #[deprecated(note = "use `fence`")]
-    fn blocklist(
-        &self,
-        addr: EntityAddr,
-        duration: Duration,
-    ) -> impl Future<Output = Result<Epoch, OpError>> + Send {
-        async move {
-            if addr.nonce == 0 {
-                let why = format!(
-                    "cannot fence {addr}: it names no session; use `cairn osd blocklist add host:NAME`"
-                );
-                return Err(CallError::Refused { code: ErrorCode::INVAL, why }.into());
-            }
-            let ip = Some(addr.socket.ip()).filter(|ip| !ip.is_unspecified());
-            self.fence(SessionId(addr.nonce), ip, duration).await
-        }
     }
 }
 

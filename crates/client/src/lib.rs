@@ -28,8 +28,6 @@ pub mod objects;
 mod probe;
 
 pub use client::{Client, ClientOptions, Pool};
-#[allow(deprecated)]
-pub use compat::BLOCKLIST_DURATION;
 pub use error::ClientError;
 pub use io::{
     Ack, At, FENCE_DURATION, InvalidOp, Listing, Notice, Notified, ObjectIo, OpAnswer, OpError, Watch,

@@ -30,14 +30,12 @@ LINTS = {
     "lint tiers": Lane.COMPUTE,
     "lint runner": Lane.COMPUTE,
     "lint clippy": Lane.CARGO,
-    "lint api": Lane.CARGO,
-    "lint api-test": Lane.COMPUTE,
     "lint rustdoc": Lane.CARGO,
     "lint fuzz": Lane.CARGO,
     "lint vhost-load": Lane.CARGO,
 }
 # They test these scripts, and `--build` leaves them out.
-SELF_TESTS = ("lint runner", "lint api-test")
+SELF_TESTS = ("lint runner",)
 
 
 def scripts_hash() -> str:

@@ -1,10 +1,5 @@
 //! All limits and timeouts of the client.
 
-#[allow(deprecated)]
-pub use super::compat::{
-    BUSY_DELAY_MAX_MS, BUSY_DELAY_MIN_MS, RECONNECT_DELAY_MAX_MS, RECONNECT_DELAY_MIN_MS,
-    WATCH_PING_INTERVAL_MS,
-};
 use std::time::Duration;
 
 /// Maximum number of requests in flight, over all pools. Further callers wait in order. Same as Ceph's

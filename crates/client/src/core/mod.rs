@@ -16,11 +16,9 @@
 //! | watches and notifications | `watches` |
 //! | checks of requests and replies | `check` |
 //! | limits and timeouts | `limits` |
-//! | the interface of release 8da68bb | `compat` |
 
 mod backoff;
 mod check;
-mod compat;
 mod effect;
 pub mod limits;
 mod local;
@@ -32,8 +30,6 @@ mod tests;
 mod watches;
 
 pub use check::{check, cost_bytes};
-#[allow(deprecated)]
-pub use compat::{Core, Now};
 pub use effect::{ConnId, Effect, Event, NoticeId, Submit};
 pub use target::MapError;
 
