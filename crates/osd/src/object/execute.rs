@@ -115,6 +115,12 @@ pub fn execute(
     if lacks_data {
         return Executed::ReadsNeeded(run.work.into_reads_needed());
     }
+    if restored.is_some()
+        && code == ErrorCode::OK
+        && let Err(Stop::Fail(failure)) = class::begin_rollback(&mut run.work, stamp.user_version)
+    {
+        code = failure;
+    }
     run.finish(request, results, code)
 }
 

@@ -186,8 +186,11 @@ fn lock(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
         return fail(ErrorCode::BUSY);
     }
     let id = call.locker(cookie);
+    let is_of_image = LOCK_XATTR.strip_prefix(PREFIX) == Some(name);
+    // A request that fails changes nothing. librbd takes EEXIST for success anyway.
+    let ends_rollback = is_of_image && call.end_rollback();
     match lock.lockers.remove(&id) {
-        Some(_) if !may_renew && !must_renew => return fail(ErrorCode::EXIST),
+        Some(_) if !may_renew && !must_renew && !ends_rollback => return fail(ErrorCode::EXIST),
         None if must_renew => return fail(ErrorCode::NOENT),
         _ => {}
     }
@@ -201,8 +204,9 @@ fn lock(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     let (addr, description) = (encode_addr(&call.sender.addr), description.to_owned());
     lock.lockers.insert(id, Locker { expiration, addr, description });
     (lock.kind, lock.tag) = (kind, tag.to_owned());
-    if LOCK_XATTR.strip_prefix(PREFIX) == Some(name) {
+    if is_of_image {
         call.note_rbd_client()?;
+        call.find_invalid_maps()?;
         call.begin_deep_copies()?;
         call.take_map_over()?;
     }

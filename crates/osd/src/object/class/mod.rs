@@ -8,7 +8,7 @@ mod lock;
 mod lost;
 mod rbd;
 
-pub use rbd::restored_map;
+pub use rbd::{begin_rollback, restored_map};
 
 use super::Sender;
 use super::work::{Stop, Work, fail};

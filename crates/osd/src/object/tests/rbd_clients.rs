@@ -58,8 +58,16 @@ fn a_snapshot_in_the_trash_frees_its_name() {
 fn mirrors_and_half_rollbacks_cannot_be_written() {
     let mut cluster = cluster();
     let header = image(&mut cluster);
-    for (key, bit) in [(MIRROR, 1 << 10), (ROLLBACK, 1 << 62)] {
-        cluster.ok(&header, OpKind::OmapSet { entries: vec![(key.into(), number(1))].into() });
+    let mirror = |next: &str| {
+        args(|out| _ = out.section(1, 1, |out| _ = out.string("a").string("b").string(next).u64(0).u8(0)))
+    };
+    for (key, value, bit, pool) in [
+        (MIRROR, mirror("c"), 1 << 62, i64::MAX),
+        (MIRROR, mirror(""), 1 << 10, -1),
+        (ROLLBACK, number(1), 1 << 62, i64::MAX),
+    ] {
+        cluster.ok(&header, OpKind::OmapSet { entries: vec![(key.into(), value)].into() });
+        assert_eq!(cluster.answer(&header, "rbd.get_data_pool", ""), number(pool as u64));
         let mut incompatible = |read_only| {
             cluster
                 .answer(&header, "rbd.get_features", args(|out| _ = out.u64(HEAD).u8(read_only)))

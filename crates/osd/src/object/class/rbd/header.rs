@@ -5,7 +5,7 @@ use super::{Answer, Bytes, Call, ErrorCode, Stop, answer, fail, nothing};
 use cairn_types::{SnapId, Timestamp};
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::OBJECT_LEN_MAX;
-use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
+use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED, UNPROTECTED};
 
 /// Feature bits, from Ceph's `include/rbd/features.h`.
 pub mod feature {
@@ -53,6 +53,8 @@ const DOM: ErrorCode = ErrorCode(-33);
 /// Key that makes native clients copy from the parent as RBD does, also without deep-flatten.
 const DEEP_COPIES: &str = "cairn.deep";
 const NO_POOL: i64 = -1;
+/// A number that no pool has. librbd opens an image with this data pool, and fails each read with ENODEV.
+const MISSING_POOL: i64 = i64::MAX;
 
 pub fn u64_of(from: &mut Reader<'_>) -> Result<u64, Malformed> {
     from.u64()
@@ -102,23 +104,53 @@ impl Call<'_, '_> {
         Ok(())
     }
 
-    /// Incompatible features that keep RBD clients from writing in states that only native clients know.
-    fn obstacles(&mut self) -> Result<u64, Stop> {
+    /// Returns whether the current content has a part of a rollback, of a diff, or of a transfer to a mirror.
+    fn is_mixed(&mut self) -> Result<bool, Stop> {
         self.work.omap_want(&[MIRROR, ROLLBACK, IMPORT, UNFINISHED].map(str::as_bytes))?;
         // A note of level 1 lacks the last field, and does not close the image.
         let is_closing = |from: &mut Reader<'_>| {
             let _diff = (from.bytes()?, from.bytes()?, from.u64()?);
             Ok(!from.is_empty())
         };
-        let is_imported = self.get(IMPORT, is_closing)? == Some(true);
+        let is_in_transfer = |from: &mut Reader<'_>| {
+            let (_, mut from) = from.section(1)?;
+            let (_source, head, next) = (from.bytes()?, from.bytes()?, from.bytes()?);
+            Ok(head.is_empty() || !next.is_empty())
+        };
+        Ok(self.work.omap_get(ROLLBACK.as_bytes())?.is_some()
+            || self.get(IMPORT, is_closing)? == Some(true)
+            || self.get(MIRROR, is_in_transfer)? == Some(true))
+    }
+
+    /// How the current content is kept from an RBD client that only reads, if it is mixed. An incompatible feature would
+    /// do, but then `rbd ls -l` would fail for the whole pool.
+    fn concealment(&mut self) -> Result<Option<Concealment>, Stop> {
+        if !self.sender.is_ceph || !self.is_mixed()? {
+            return Ok(None);
+        }
+        let is_parent = self.snaps()?.iter().any(|snap| snap.children > 0 || snap.protection != UNPROTECTED);
+        Ok(Some(if is_parent { Concealment::Empty } else { Concealment::Unreadable }))
+    }
+
+    /// Incompatible features that keep RBD clients from writing in states that only native clients know.
+    fn obstacles(&mut self) -> Result<u64, Stop> {
+        let is_mixed = self.is_mixed()?;
         // librbd's rollback keeps the overlap, and its copies from the parent enter all snapshots.
         let is_uneven = self.shallow_overlaps()?.windows(2).any(|pair| pair[0] != pair[1]);
         let mut has = |key: &str| self.work.omap_get(key.as_bytes()).map(|value| value.is_some());
-        if has(ROLLBACK)? || is_imported || is_uneven || has(UNFINISHED)? {
+        if is_mixed || is_uneven || has(UNFINISHED)? {
             return Ok(feature::INCOMPLETE);
         }
         Ok(if has(MIRROR)? { feature::NON_PRIMARY } else { 0 })
     }
+}
+
+#[derive(PartialEq)]
+enum Concealment {
+    /// Its data pool seems to be missing. That also goes for its snapshots.
+    Unreadable,
+    /// Its size is 0. The guests of its clones must be able to read its snapshots.
+    Empty,
 }
 
 pub fn create(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
@@ -175,6 +207,7 @@ pub fn get_size(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {
     }
     let order = call.need("order", |from| from.u8())?;
     let size = match SnapId(snap) {
+        SnapId::HEAD if call.concealment()? == Some(Concealment::Empty) => 0,
         SnapId::HEAD => call.need("size", u64_of)?,
         snap => call.need_snap(snap)?.size,
     };
@@ -271,7 +304,10 @@ pub fn get_object_prefix(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
 }
 
 pub fn get_data_pool(call: &mut Call<'_, '_>, _: &Bytes) -> Answer {
-    let pool = call.get("data_pool_id", |from| from.i64())?.unwrap_or(NO_POOL);
+    let pool = match call.concealment()? {
+        Some(Concealment::Unreadable) => MISSING_POOL,
+        _ => call.get("data_pool_id", |from| from.i64())?.unwrap_or(NO_POOL),
+    };
     answer(|out| {
         out.i64(pool);
     })

@@ -13,7 +13,7 @@ mod object_map;
 mod snapshots;
 mod trash;
 
-pub use object_map::restored_map;
+pub use object_map::{begin_rollback, restored_map};
 
 use super::{Answer, Call, Method, answer, large, nothing, reads, stored, writes};
 use crate::object::work::{FBIG, Stop, fail};

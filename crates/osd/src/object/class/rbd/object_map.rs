@@ -2,7 +2,7 @@
 
 use super::{Answer, Bytes, Call, ErrorCode, Stop, fail, nothing, segment};
 use crate::object::ObjectState;
-use crate::object::work::FBIG;
+use crate::object::work::{FBIG, Work};
 use cairn_wire::Payload;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::{OBJECT_LEN_MAX, OpKind, OpRequest};
@@ -13,6 +13,10 @@ use cairn_wire::rbd::object_map::{
 
 /// Maps up to this length are read whole, in one request.
 const WHOLE_LEN_MAX: u64 = 128 << 10;
+/// Attribute that changes with each rollback by librbd, which leaves no trace in the header. Native readers check it.
+const RESTORED: &str = "cairn.restored";
+/// Attribute from the start of such a rollback until the map is locked again, which is its last step.
+const RESTORING: &str = "cairn.restoring";
 
 /// Returns whether the map may be that of a clone, with marks by native clients. These also mark objects that do not
 /// exist, and librbd 16 does not flatten a marked object unless it is [`PENDING`].
@@ -40,6 +44,15 @@ impl Call<'_, '_> {
     /// Number of objects without those that a native client has left behind the end of the image.
     fn visible_objects(&self) -> u64 {
         self.work.state.xattr(OBJECTS).and_then(|value| Reader::new(value).u64().ok()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns whether librbd was rolling the image back. Its map is being locked.
+    pub fn end_rollback(&mut self) -> bool {
+        let was_restoring = self.work.state.xattr(RESTORING).is_some();
+        if was_restoring {
+            self.work.remove_xattr(RESTORING);
+        }
+        was_restoring
     }
 
     /// Ends what native clients rely on, when an RBD client locks a map. Other objects lack these attributes.
@@ -109,6 +122,12 @@ pub fn restored_map(request: &OpRequest, payload: &Payload, state: &ObjectState)
     let mut map = is_rollback.then(|| ObjectMap::decode(&mut Reader::new(data.data())))?.ok()?;
     mark_existing(&mut map, if is_unsure(state) { PENDING } else { EXISTS });
     Some(Payload::of(0, map.encode(true)))
+}
+
+/// Notes the start of librbd's rollback on the map that it has restored. `version` is that of the object.
+pub fn begin_rollback(work: &mut Work<'_>, version: u64) -> Result<(), Stop> {
+    work.set_xattr(RESTORED, Bytes::copy_from_slice(&version.to_le_bytes()))?;
+    work.set_xattr(RESTORING, Bytes::from_static(&[1]))
 }
 
 pub fn save(call: &mut Call<'_, '_>, input: &Bytes) -> Answer {

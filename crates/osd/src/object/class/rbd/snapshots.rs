@@ -15,6 +15,8 @@ use cairn_wire::rbd::{
 const NAMED_AT_ONCE_MAX: usize = 1_000;
 /// Highest number of a snapshot. The numbers above it have special meanings.
 const SNAP_MAX: SnapId = SnapId(u64::MAX - 2);
+/// Key in the header of an image that has ever had a snapshot with an invalid map. librbd's rollback may have copied it.
+const INVALID_MAPS: &str = "cairn.invalid_maps";
 
 impl Call<'_, '_> {
     /// Stored snapshot; ENOENT if it does not exist.
@@ -23,7 +25,18 @@ impl Call<'_, '_> {
     }
 
     pub fn set_snap(&mut self, snap: &Snapshot) -> Result<(), Stop> {
+        if snap.flags != 0 {
+            self.set(INVALID_MAPS, |out| _ = out.u8(1))?;
+        }
         self.set(&snapshot_key(snap.id), |out| snap.encode(out))
+    }
+
+    /// Sets [`INVALID_MAPS`] for snapshots that were flagged before OSDs knew it, when an RBD client locks a header.
+    pub fn find_invalid_maps(&mut self) -> Result<(), Stop> {
+        if self.sender.is_ceph && self.snaps()?.iter().any(|snap| snap.flags != 0) {
+            self.set(INVALID_MAPS, |out| _ = out.u8(1))?;
+        }
+        Ok(())
     }
 
     /// Keys and values of all snapshots, oldest first. An image may have more than one answer can hold.
