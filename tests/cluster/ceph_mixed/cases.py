@@ -296,6 +296,10 @@ def snapshots_of_one_moment(name):
         snap(f"{name}@s vms/{name}-2@s")
         first.write(A, OBJECT)
     has(f"{name}@s", B)
+    create_by_librbd(f"{name}-3", features=rbd.RBD_FEATURE_LAYERING)
+    with librbd(f"{name}-3"):
+        refused(f"image snap create vms/{name}@t vms/{name}-3@t", "would not show one moment")
+    snap(f"{name}@t vms/{name}-3@t")
 
 
 @case

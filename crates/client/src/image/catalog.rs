@@ -259,7 +259,7 @@ async fn remove_if<I: ObjectIo>(
                 check_listed(io, name, &id).await?;
             }
             check_ungrouped(io, name, &id).await?;
-            check_snapshots(io, name, &header)?;
+            temporary_snapshots(io, name, &id, &header).await?;
             if let Some(user) = watchers(io, &header_object(&id)).await?.first() {
                 return Err(ImageError::InUse { name: name.into(), client: user.client, addr: user.addr });
             }
@@ -314,9 +314,12 @@ pub(super) async fn remove_opened<I: ObjectIo>(
         image.inner.held().await.map(drop)?;
         // Only the owner of the lock creates snapshots, so this is the last word.
         let header = header_of(io, name, id).await?;
-        check_snapshots(io, name, &header)?;
+        let temporary = temporary_snapshots(io, name, id, &header).await?;
         if which.spares(&header) {
             return Err(exists(io, name));
+        }
+        for snap in temporary {
+            image.remove_snapshot(&snap).await?;
         }
         let parent = parent_of(io, name, id).await?;
         if which != Which::Unfinished {
@@ -361,11 +364,22 @@ pub(super) async fn leave_parent(io: &impl ObjectIo, name: &str, id: &str, paren
     }
 }
 
-fn check_snapshots(io: &impl ObjectIo, name: &str, header: &Header) -> Result<(), ImageError> {
-    match header.links.snaps.ids.len() {
-        0 => Ok(()),
-        count => Err(ImageError::HasSnapshots { image: full_name(io, name), count }),
+/// Returns the snapshots of copies, which go with their image. Fails if it has others.
+async fn temporary_snapshots(
+    io: &impl ObjectIo,
+    name: &str,
+    id: &str,
+    header: &Header,
+) -> Result<Vec<String>, ImageError> {
+    if header.links.snaps.ids.is_empty() {
+        return Ok(Vec::new());
     }
+    let all = super::snapshots::all(io, name, id).await?.into_iter().map(|snap| snap.name);
+    let (temporary, others): (Vec<String>, Vec<String>) = all.partition(|snap| super::is_temporary(snap));
+    if !others.is_empty() {
+        return Err(ImageError::HasSnapshots { image: full_name(io, name), count: others.len() });
+    }
+    Ok(temporary)
 }
 
 /// Parent of an image, which may be unfinished.

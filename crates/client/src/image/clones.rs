@@ -115,7 +115,7 @@ fn open_parent<'a, I: ObjectIo>(
     })
 }
 
-/// Creates a clone of a snapshot. It shares the snapshot's data until it is written.
+/// Creates a clone of a snapshot. It shares the snapshot's data until it is written, and gets the image's metadata.
 ///
 /// # Errors
 /// If the snapshot does not exist or has too many clones, if the name is taken, or if an operation fails.
@@ -165,13 +165,16 @@ async fn clone_after<I: ObjectIo, T>(
         return Err(unfinished(from, image));
     }
     let snap = snapshots::find(from, image, &id, snap).await?;
-    let parent = header_object(&id);
+    let (parent, metadata) = (header_object(&id), super::metadata(from, &id).await?);
     let spec =
         ParentSpec { pool: from.pool_id(), namespace: from.namespace().into(), image: id, snap: snap.id };
     let (id, header) = begin_header(to, name, CreateOptions { size: snap.size, order }).await?;
     let child = Child { pool: to.pool_id(), image: id.clone(), namespace: to.namespace().into() };
     let linked = async {
         let prepared = prepare.await?;
+        if !metadata.is_empty() {
+            super::set_metadata(to, &id, &metadata).await?;
+        }
         let attach = call("rbd", "child_attach", |out| child.encode(out.u64(snap.id.0)));
         match run(from, &parent, vec![attach]).await {
             Err(error) if error.is_not_found() => {

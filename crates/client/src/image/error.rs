@@ -184,6 +184,19 @@ pub enum ImageError {
     #[error("image '{image}' was {how} while it was read; start again, or read a snapshot")]
     Replaced { image: String, how: &'static str },
     #[error(
+        "image '{image}' was written while it was copied, and {why}; copy a snapshot, or stop the writer"
+    )]
+    Written { image: String, why: String },
+    #[error(
+        "image '{image}' is being written by session {client} at {}, and {why}; copy a snapshot, or stop that client",
+        .addr.socket.ip()
+    )]
+    HasWriter { image: String, client: u64, addr: EntityAddr, why: &'static str },
+    #[error(
+        "a rollback of image '{image}' by an RBD client is in progress or was interrupted; wait for it, or repeat it"
+    )]
+    InRbdRollback { image: String },
+    #[error(
         "mirror '{image}' has only a part of a transfer; read one of its snapshots, or wait for the rest"
     )]
     InTransfer { image: String },

@@ -90,7 +90,8 @@ pub async fn locker(io: &impl ObjectIo, id: &str) -> Result<Option<u64>, ImageEr
     Ok(well_formed(call::read_lock_info(&lock, 0), id, "lock", &header)?.map(|owner| owner.client))
 }
 
-struct Announcement;
+/// Handler of a watch that only shows that its client is alive.
+pub(super) struct Announcement;
 
 impl WatchHandler for Announcement {
     fn notified(&self, _: Notice, _: Ack) {}

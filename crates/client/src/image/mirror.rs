@@ -443,6 +443,9 @@ impl<I: ObjectIo> Image<I> {
             }
             mirror.done = 0;
         }
+        // Before the snapshot, with which this copy can be promoted.
+        let metadata = super::metadata(io, &id_of(io, name).await?).await?;
+        super::set_metadata(&inner.io, &inner.id, &metadata).await?;
         let mut sent = 0;
         if common != snap {
             inner.set_mirror(&mirror).await?;

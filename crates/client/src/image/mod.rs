@@ -9,6 +9,7 @@
 //! | who uses an image | `in_use` |
 //! | states in which an image cannot be used | `obstacles` |
 //! | readers whose image is removed or replaced | `readers` |
+//! | rollbacks by librbd | `rbd_rollback` |
 //! | snapshots | `snapshots` |
 //! | clones and their parents | `clones` |
 //! | the exclusive lock | `lock` |
@@ -23,6 +24,8 @@
 //! | mapping from bytes to objects | `layout` |
 //! | parts that no copy has any more | `lost` |
 //! | import, export and copies of whole images | `transfer` |
+//! | the one moment that a copy shows | `moment`, with `temporary` and `unwritten` |
+//! | what `rbd image-meta` sets | `metadata` |
 //! | differences between snapshots, and the space that they take | `diff` |
 //! | whether an image without snapshots has changed | `revision` |
 //! | streams in the formats of RBD | `stream` |
@@ -45,7 +48,9 @@ mod in_use;
 mod layout;
 mod lock;
 mod lost;
+mod metadata;
 mod mirror;
+mod moment;
 mod names;
 mod notice;
 mod object_map;
@@ -53,14 +58,17 @@ mod obstacles;
 mod pairing;
 mod places;
 mod rbd_peers;
+mod rbd_rollback;
 mod readers;
 mod revision;
 mod snapshots;
 mod stream;
 mod tasks;
+mod temporary;
 mod together;
 mod transfer;
 mod trash;
+mod unwritten;
 mod writes;
 
 pub use cairn_wire::rbd::{PROTECTED, Parent, ParentSpec, Snapshot};
@@ -74,10 +82,12 @@ pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
 pub use lost::{LostPart, lost_parts, lost_snapshots};
+pub use metadata::{Metadata, metadata, set_metadata};
 pub use mirror::{
     Delivery, Mirror, Shipment, Standing, demote, forget_demotion, give_global_id, mirror_of, promote,
     remove_copied, send, send_from, set_line, standing,
 };
+pub use moment::Moment;
 pub use names::{
     FEATURE_DATA_POOL, FEATURE_DEEP_FLATTEN, FEATURE_EXCLUSIVE_LOCK, FEATURE_FAST_DIFF, FEATURE_LAYERING,
     FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, ORDER_DEFAULT,
@@ -89,8 +99,9 @@ pub use snapshots::{
 };
 pub use stream::{
     DiffHeader, DiffPart, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
-    export_image, fill_from_diff, import_diff, merge_diffs, read_diff,
+    export_image, export_moment, fill_from_diff, image_stream_len, import_diff, merge_diffs, read_diff,
 };
+pub use temporary::{is_temporary, remove_abandoned_snapshots};
 pub use together::create_snapshots;
 pub use transfer::{CHUNK_LEN, Chunk, Destination, Pipe, Progress, Source, copy, export, import};
 pub use trash::{

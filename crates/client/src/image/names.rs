@@ -7,6 +7,8 @@ pub use cairn_wire::rbd::{IMPORT, MIRROR, ROLLBACK, SHARED, UNFINISHED};
 
 /// Object with the list of the pool's images: omap `name_NAME` → id, `id_ID` → name.
 pub const DIRECTORY: &str = "rbd_directory";
+/// Start of the omap keys in the directory for temporary snapshots; an extension by cairn. See `temporary`.
+pub const COPY_PREFIX: &str = "cairn.copy.";
 /// Object with the images in the pool's trash: omap `id_ID` → former name and times.
 pub const TRASH: &str = "rbd_trash";
 /// Object with the settings of the pool: omap `metadata_KEY`.
@@ -21,6 +23,12 @@ pub const CHILDREN: &str = "rbd_children";
 pub const DATA_POOL: &str = "data_pool_id";
 /// Omap key in the header of an image that RBD clients made without deep-flatten; an extension by cairn.
 pub const DEEP_COPIES: &str = "cairn.deep";
+/// Omap key in the header of an image that has ever had a snapshot with an invalid map. The OSD sets it.
+pub const INVALID_MAPS: &str = "cairn.invalid_maps";
+/// Attribute of the object map that the OSD changes with each rollback by librbd.
+pub const RESTORED: &str = "cairn.restored";
+/// Attribute of the object map until such a rollback has ended.
+pub const RESTORING: &str = "cairn.restoring";
 /// Name of the exclusive lock. It is stored in the attribute `lock.rbd_lock` of the header.
 pub const LOCK: &str = "rbd_lock";
 /// Tag of locks that clients acquire automatically.

@@ -3,19 +3,25 @@
 //! Whoever destroys content changes the header first. A reader checks the header after it has read an object, and
 //! before it returns the data. This needs no watch, no clock and no right to write. An object in a version that has
 //! passed the check needs no other.
+//!
+//! librbd changes the object map first, or the directory. So the check also reads these if RBD clients use the image.
 
 use super::call::{Header, entries, run, well_formed};
 use super::lock::watchers;
-use super::names::{GENERATION, ROLLBACK, header_object};
-use super::{Image, ImageError, Inner, OpenMode, Purpose, header_of, snapshots, unfinished};
+use super::names::{GENERATION, ROLLBACK, SHARED, header_object};
+use super::rbd_rollback::{self, RbdRollback};
+use super::unwritten::Versions;
+use super::{Image, ImageError, Inner, OpenMode, Purpose, header_of, name_by_id, snapshots, unfinished};
 use crate::io::ObjectIo;
 use bytes::Bytes;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::op::{Op, OpKind};
 use cairn_wire::rbd::snapshot_key;
+use futures_util::future::try_join;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Most objects whose version a reader remembers: 256 GiB with objects of 4 MiB.
@@ -44,6 +50,9 @@ impl Generation {
 #[derive(Debug, Default)]
 pub struct Verified {
     generation: Option<Generation>,
+    rbd_rollback: Option<RbdRollback>,
+    /// Set if the reader must also fail after a write.
+    expected: OnceLock<Arc<Versions>>,
     /// Number of checks that were requested.
     wanted: AtomicU64,
     /// How many of these are done. Locked during a check, so that all who wait share the next one.
@@ -96,9 +105,13 @@ impl<I: ObjectIo> Image<I> {
         {
             return Err(ImageError::InTransfer { image: snapshots::full_name(io, name) });
         }
+        let rbd_rollback = if header.links.is_shared { rbd_rollback::last(io, &id).await? } else { None };
+        if rbd_rollback.as_ref().is_some_and(|last| last.is_unfinished) {
+            return Err(ImageError::InRbdRollback { image: snapshots::full_name(io, name) });
+        }
         let generation = header.links.generation;
         let image = Self::open_header(io, name, id, header, OpenMode::ReadOnly, Purpose::Use).await?;
-        image.inner.verified.get_or_init(|| Verified { generation, ..Verified::default() });
+        image.inner.verified.get_or_init(|| Verified { generation, rbd_rollback, ..Verified::default() });
         Ok(image)
     }
 
@@ -123,6 +136,15 @@ impl<I: ObjectIo> Inner<I> {
         OpKind::OmapSet { entries: vec![(GENERATION.into(), value.finish())].into() }.into()
     }
 
+    /// Lets this reader fail if an object gets another version.
+    pub fn expect_versions(&self, versions: Arc<Versions>) {
+        self.verified.get_or_init(Verified::default).expected.get_or_init(|| versions);
+    }
+
+    pub fn expected_versions(&self) -> Option<&Arc<Versions>> {
+        self.verified.get()?.expected.get()
+    }
+
     /// As [`Inner::verify`], for one object in the version that was read; `None` if it does not exist.
     pub async fn verify_object(&self, object: u64, version: Option<u64>) -> Result<(), ImageError> {
         let Some(verified) = self.verified.get() else { return Ok(()) };
@@ -132,7 +154,7 @@ impl<I: ObjectIo> Inner<I> {
             Box::pin(self.verify()).await?;
             verified.versions.lock().extend(read.map(|read| (slot, read)));
         }
-        Ok(())
+        self.check_version(object, version)
     }
 
     /// Fails unless all that was read before this call belongs to the content that was opened.
@@ -142,7 +164,7 @@ impl<I: ObjectIo> Inner<I> {
         let mut done = verified.done.lock().await;
         if *done < number {
             let wanted = verified.wanted.load(Ordering::Acquire);
-            if let Some(change) = self.change_since(verified.generation).await? {
+            if let Some(change) = self.change_since(verified).await? {
                 *self.obstacle.write() = Some(change);
             }
             *done = wanted;
@@ -150,10 +172,10 @@ impl<I: ObjectIo> Inner<I> {
         self.usable()
     }
 
-    async fn change_since(&self, opened: Option<Generation>) -> Result<Option<ImageError>, ImageError> {
+    async fn change_since(&self, opened: &Verified) -> Result<Option<ImageError>, ImageError> {
         let keys: Vec<Bytes> = match self.snap {
             Some(snap) => vec![snapshot_key(snap).into()],
-            None => [GENERATION, ROLLBACK, "size"].map(Bytes::from).to_vec(),
+            None => [GENERATION, ROLLBACK, SHARED, "size"].map(Bytes::from).to_vec(),
         };
         let get = OpKind::OmapGetValsByKeys { keys: keys.into() };
         let found = match run(&self.io, &self.header, vec![get.into()]).await {
@@ -172,8 +194,16 @@ impl<I: ObjectIo> Inner<I> {
             None => "removed",
             Some(_) if value(ROLLBACK).is_some() => "rolled back",
             Some(size) if size < self.size.load(Ordering::Acquire) => "shrunk",
-            Some(_) if generation != opened => "shrunk, rolled back or overwritten",
-            Some(_) => return Ok(None),
+            Some(_) if generation != opened.generation => "shrunk, rolled back or overwritten",
+            Some(_) if value(SHARED).is_none() => return Ok(None),
+            Some(_) => {
+                match try_join(name_by_id(&self.io, &self.id), rbd_rollback::last(&self.io, &self.id)).await?
+                {
+                    (None, _) => "removed",
+                    (_, last @ Some(_)) if last != opened.rbd_rollback => "rolled back",
+                    _ => return Ok(None),
+                }
+            }
         };
         Ok(Some(ImageError::Replaced { image, how }))
     }

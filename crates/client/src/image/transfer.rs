@@ -188,6 +188,10 @@ pub async fn export<I: ObjectIo>(
         while let Some(pieces) = reads.try_next().await? {
             for piece in pieces {
                 let len = piece.len();
+                if offset + len == size {
+                    // The receiver of a pipe takes a stream of the right length for the whole disk.
+                    inner.check_unwritten().await?;
+                }
                 destination.write_piece(piece).await.map_err(|error| failed(offset, error))?;
                 offset += len;
             }
@@ -197,7 +201,7 @@ pub async fn export<I: ObjectIo>(
     destination.end_pieces().await.map_err(|error| failed(offset, error))
 }
 
-/// Copies the data of an image to another one, which must be new.
+/// Copies the data and the metadata of an image to another one, which must be new.
 ///
 /// # Errors
 /// If an image cannot be read or written, or the new one is smaller.
@@ -206,6 +210,7 @@ pub async fn copy<I: ObjectIo>(
     to: &Image<I>,
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
+    to.copy_metadata_from(from).await?;
     let (chunks, queue) = mpsc::channel(READS_AT_A_TIME);
     let read = async move { export(from, &mut Sender { chunks, offset: 0 }, &|_| {}).await };
     let mut queue = Receiver(queue);

@@ -4,6 +4,7 @@
 //! `CAIRN_IMAGE_SEED=n` runs one seed of the random test, `CAIRN_IMAGE_SEEDS=n` that many, and
 //! `CAIRN_IMAGE_STEPS=n` makes each longer.
 
+mod copies;
 mod dependants;
 mod filling;
 mod flatten;

@@ -65,7 +65,7 @@ pub async fn export(io: &MemPool, name: &str, from: Option<&str>, at: Option<&st
     diff
 }
 
-async fn import_image(io: &MemPool, name: &str, stream: &[u8]) -> Result<(), StreamError> {
+pub async fn import_image(io: &MemPool, name: &str, stream: &[u8]) -> Result<(), StreamError> {
     let reader = ImageReader::begin(stream).await?;
     let image = begin(io, name, CreateOptions { size: reader.size(), order: reader.order }).await?;
     let filled = match reader.fill(&image, &quiet).await {

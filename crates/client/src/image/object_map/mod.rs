@@ -17,9 +17,9 @@ pub use stored::{any_changed, create_map};
 
 use super::call::{call, run, run_even_full, well_formed};
 use super::catalog::delete;
-use super::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
+use super::names::{FEATURE_OBJECT_MAP, RESTORING, map_object, snap_map_object};
 use super::writes::Write;
-use super::{ImageError, Inner, snapshots};
+use super::{ImageError, Inner, LockPolicy, snapshots};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
 use cairn_types::SnapId;
@@ -243,6 +243,10 @@ impl<I: ObjectIo> Inner<I> {
         // Late requests of an RBD client then fail, too.
         let unlock = || Op { kind: OpKind::RemoveXattr { name: LOCK_XATTR.into() }, fail_ok: true };
         ops.extend(self.is_shared().then(unlock));
+        // Whoever keeps the lock uses or replaces what an interrupted rollback by librbd has left.
+        if self.is_shared() && self.lock.policy() != LockPolicy::HandOver {
+            ops.push(Op { kind: OpKind::RemoveXattr { name: RESTORING.into() }, fail_ok: true });
+        }
         let stored = match run_even_full(&self.io, &object, ops).await {
             Ok(_) => self.valid_map(None).await?,
             Err(error) if error.is_not_found() => None,

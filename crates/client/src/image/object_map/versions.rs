@@ -2,8 +2,8 @@
 
 use super::stored::{Stored, any_changed, read_map};
 use crate::image::call::{entries, run, value_of, well_formed};
-use crate::image::names::{FEATURE_OBJECT_MAP, map_object, snap_map_object};
-use crate::image::{ImageError, Inner, OBJECTS_AT_A_TIME};
+use crate::image::names::{FEATURE_OBJECT_MAP, INVALID_MAPS, map_object, snap_map_object};
+use crate::image::{ImageError, Inner, OBJECTS_AT_A_TIME, rbd_rollback};
 use crate::io::ObjectIo;
 use cairn_types::SnapId;
 use cairn_wire::op::OpKind;
@@ -13,9 +13,13 @@ use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 impl<I: ObjectIo> Inner<I> {
     /// Returns false if an RBD client has disabled the maps, or has flagged that of a version as invalid.
+    ///
+    /// librbd's rollback copies the map of a snapshot without its flag, and later snapshots inherit that copy. So no map
+    /// counts once the image has had both such a rollback and a snapshot with an invalid map.
     async fn is_map_valid(&self, snap: Option<SnapId>) -> Result<bool, ImageError> {
         let key = snap.map_or_else(|| "flags".to_owned(), snapshot_key);
-        let get = OpKind::OmapGetValsByKeys { keys: vec!["features".into(), key.clone().into()].into() };
+        let keys = vec![INVALID_MAPS.into(), "features".into(), key.clone().into()];
+        let get = OpKind::OmapGetValsByKeys { keys: keys.into() };
         let answer = run(&self.io, &self.header, vec![get.into()]).await?;
         let is_valid = entries(&answer, 0).and_then(|found| {
             let features = value_of(found, "features").map_or(Ok(0), |mut from| from.u64())?;
@@ -27,6 +31,11 @@ impl<I: ObjectIo> Inner<I> {
             };
             Ok(features & FEATURE_OBJECT_MAP != 0 && flags == 0)
         });
+        if entries(&answer, 0).is_ok_and(|found| value_of(found, INVALID_MAPS).is_some())
+            && rbd_rollback::last(&self.io, &self.id).await?.is_some()
+        {
+            return Ok(false);
+        }
         well_formed(is_valid, &self.name, "flags", &self.header)
     }
 

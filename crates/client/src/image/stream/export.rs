@@ -4,7 +4,9 @@ use super::super::names::FEATURES_DEFAULT;
 use super::super::transfer::READS_AT_A_TIME;
 use super::origin::{self, Origins};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, StreamError, Version, tag};
-use crate::image::{Change, Comparison, ImageError, Piece, Progress, is_zero, snapshots};
+use crate::image::{
+    Change, Comparison, ImageError, Moment, Piece, Progress, is_temporary, is_zero, metadata, snapshots,
+};
 use crate::io::ObjectIo;
 use cairn_wire::ceph::Writer;
 use cairn_wire::rbd::{PROTECTED, Snapshot};
@@ -139,6 +141,7 @@ async fn write_ranges<I: ObjectIo, W: AsyncWrite + Unpin + Send>(
         }
         progress.done(offset);
     }
+    to.inner.check_unwritten().await?;
     out.end().await.map(|()| bytes)
 }
 
@@ -153,9 +156,28 @@ pub async fn export_image<I: ObjectIo>(
     out: impl AsyncWrite + Unpin + Send,
     progress: &impl Progress,
 ) -> Result<(), StreamError> {
-    let info = super::super::info(io, name).await?;
-    let snaps: Vec<Snapshot> =
-        snapshots::all(io, name, &info.id).await?.into_iter().filter(Snapshot::is_users).collect();
+    let moment = Moment::open(io, name, None).await?;
+    let exported = export_moment(&moment, out, progress).await;
+    let closed = moment.close().await;
+    exported?;
+    Ok(closed?)
+}
+
+/// As [`export_image`], for the current content of an image that the caller has opened.
+///
+/// # Errors
+/// As there.
+pub async fn export_moment<I: ObjectIo>(
+    moment: &Moment<I>,
+    out: impl AsyncWrite + Unpin + Send,
+    progress: &impl Progress,
+) -> Result<(), StreamError> {
+    let (io, info) = (&moment.image().inner.io, moment.image().info());
+    let name = info.name.as_str();
+    let mut snaps = snapshots::all(io, name, &info.id).await?;
+    snaps.retain(|snap| {
+        snap.is_users() && !is_temporary(&snap.name) && moment.taken().is_none_or(|taken| snap.id < taken)
+    });
     let mut header = Writer::default();
     header.put(IMAGE_BANNER);
     for (tag, value) in [
@@ -166,6 +188,9 @@ pub async fn export_image<I: ObjectIo>(
     ] {
         header.u8(tag).u64(8).u64(value);
     }
+    for (key, value) in metadata(io, &info.id).await? {
+        header.u8(tag::IMAGE_METADATA).u64((8 + key.len() + value.len()) as u64).string(&key).bytes(&value);
+    }
     header.u8(tag::IMAGE_END).put(DIFFS_BANNER).u64(snaps.len() as u64 + 1);
     let mut out = DiffWriter::new(out, Version::Two);
     out.put(&header.finish()).await?;
@@ -173,7 +198,10 @@ pub async fn export_image<I: ObjectIo>(
     for index in 0..=snaps.len() {
         let at = snaps.get(index);
         let [start, end] = [from, at].map(|snap| snap.map(|snap| snap.name.as_str()));
-        let comparison = Comparison::open(io, name, start, end).await?;
+        let comparison = match end {
+            Some(_) => Comparison::open(io, name, start, end).await?,
+            None => moment.compare(start).await?,
+        };
         let opened = comparison.from.as_ref().map(|(snap, _)| snap.id);
         if comparison.to.inner.id != info.id || opened != from.map(|snap| snap.id) {
             return Err(

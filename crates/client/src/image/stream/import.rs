@@ -8,10 +8,12 @@ use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK,
 use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
 use super::read::{DiffReader, Stream};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, origin, tag};
-use crate::image::{Comparison, Image, ImageError, Inner, Progress, header_of, snapshots};
+use crate::image::{
+    Comparison, Image, ImageError, Inner, Metadata, Progress, header_of, set_metadata, snapshots,
+};
 use crate::io::ObjectIo;
 use bytes::Bytes;
-use cairn_wire::op::OpKind;
+use cairn_wire::op::{OMAP_KEY_LEN_MAX, OMAP_VALUE_LEN_MAX, OpKind};
 use cairn_wire::rbd::Snapshot;
 use futures_util::stream::{FuturesUnordered, TryStreamExt};
 use std::ops::Range;
@@ -19,6 +21,8 @@ use tokio::io::AsyncRead;
 
 /// Shortest run of zeros that is not written, bytes. Shorter ones would cost more requests than space.
 const HOLE_MIN: usize = 64 << 10;
+/// Most bytes for the properties of an image, which are kept in memory.
+const PROPERTIES_LEN_MAX: u64 = 16 << 20;
 
 /// Applies a diff to an image, and creates the snapshot with which it ends. Nobody else may use the image. If this
 /// is interrupted, the image cannot be used until it is repeated, or undone by a rollback.
@@ -221,13 +225,34 @@ fn filled(data: &[u8]) -> Vec<Range<usize>> {
 pub struct ImageReader<R> {
     /// Base-2 logarithm of the size of its objects in bytes.
     pub order: u8,
+    metadata: Metadata,
     diff: DiffReader<R>,
     /// Number of diffs after this one.
     more: u64,
+    /// Most bytes that may follow the image.
+    rest_max: Option<u64>,
+}
+
+/// Returns the length of the image with its snapshots with which a source begins. Other bytes may follow it.
+///
+/// # Errors
+/// If it is incomplete or damaged.
+pub async fn image_stream_len(source: impl AsyncRead + Unpin + Send) -> Result<u64, StreamError> {
+    let ImageReader { mut diff, mut more, .. } = ImageReader::begin(source).await?;
+    loop {
+        while let Some(range) = diff.next().await? {
+            diff.skip(if range.has_data { range.len } else { 0 }).await?;
+        }
+        if more == 0 {
+            return Ok(diff.stream.position());
+        }
+        more -= 1;
+        diff = DiffReader::begin(diff.into_stream(), Version::Two).await?;
+    }
 }
 
 impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
-    /// Reads the properties of the image. The names of its features and its metadata are skipped.
+    /// Reads the properties of the image. Its features and its striping are skipped.
     ///
     /// # Errors
     /// If the source is not such an image, or cannot be read.
@@ -235,7 +260,7 @@ impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
         let mut stream = Stream::new(source);
         let wanted = "an image of `cairn image export --export-format 2` or `rbd export --export-format 2`";
         stream.banner(IMAGE_BANNER, wanted).await?;
-        let mut order = ORDER_DEFAULT;
+        let (mut order, mut metadata) = (ORDER_DEFAULT, Metadata::new());
         loop {
             match stream.u8().await? {
                 tag::IMAGE_END => break,
@@ -245,6 +270,17 @@ impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
                         let found = u8::try_from(stream.u64().await?).ok();
                         let found = found.filter(|order| (ORDER_MIN..=ORDER_MAX).contains(order));
                         order = found.unwrap_or(order);
+                    }
+                    (tag::IMAGE_METADATA, _) => {
+                        let key = stream.bytes("a key of the metadata", OMAP_KEY_LEN_MAX).await?;
+                        let value = stream.bytes("a value of the metadata", OMAP_VALUE_LEN_MAX).await?;
+                        let Ok(key) = String::from_utf8(key) else {
+                            return Err(stream.malformed("a key of the metadata is not UTF-8"));
+                        };
+                        if stream.position() > PROPERTIES_LEN_MAX {
+                            return Err(stream.malformed("the metadata have more than 16 MiB"));
+                        }
+                        metadata.insert(key, value);
                     }
                     (_, len) => stream.skip(len).await?,
                 },
@@ -259,7 +295,12 @@ impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
             )));
         }
         let diff = DiffReader::begin(stream, Version::Two).await?;
-        Ok(ImageReader { order, diff, more: count - 1 })
+        Ok(ImageReader { order, metadata, diff, more: count - 1, rest_max: None })
+    }
+
+    /// Lets [`ImageReader::fill`] fail if more than `len` bytes follow the image.
+    pub fn limit_rest(&mut self, len: u64) {
+        self.rest_max = Some(len);
     }
 
     /// Size of the image at its oldest snapshot, bytes.
@@ -277,7 +318,8 @@ impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
         image: &Image<I>,
         progress: &impl Progress,
     ) -> Result<(), StreamError> {
-        let ImageReader { mut diff, mut more, .. } = self;
+        let ImageReader { metadata, mut diff, mut more, rest_max, .. } = self;
+        set_metadata(&image.inner.io, &image.inner.id, &metadata).await?;
         let mut last: Option<String> = None;
         loop {
             let DiffHeader { from, to, is_protected, size } = diff.header.clone();
@@ -292,11 +334,17 @@ impl<R: AsyncRead + Unpin + Send> ImageReader<R> {
                 image.keep_snapshot(snap, is_protected).await?;
             }
             if more == 0 {
-                return Ok(());
+                break;
             }
             last = to;
             more -= 1;
             diff = DiffReader::begin(diff.into_stream(), Version::Two).await?;
+        }
+        let (Some(rest_max), at) = (rest_max, diff.stream.position()) else { return Ok(()) };
+        match diff.stream.skip(rest_max.saturating_add(1)).await {
+            Ok(()) => Err(StreamError::Trailing { at }),
+            Err(StreamError::Cut { .. }) => Ok(()),
+            Err(error) => Err(error),
         }
     }
 }

@@ -17,9 +17,9 @@ mod note;
 mod origin;
 mod read;
 
-pub use export::{export_diff, export_diff_as, export_image};
+pub use export::{export_diff, export_diff_as, export_image, export_moment};
 pub(super) use import::write;
-pub use import::{ImageReader, fill_from_diff, import_diff};
+pub use import::{ImageReader, fill_from_diff, image_stream_len, import_diff};
 pub use merge::merge_diffs;
 pub(super) use note::ImportNote;
 pub use read::{DiffPart, check_diff, read_diff};
@@ -65,6 +65,7 @@ mod tag {
     pub const IMAGE_FEATURES: u8 = b'T';
     pub const IMAGE_STRIPE_UNIT: u8 = b'U';
     pub const IMAGE_STRIPE_COUNT: u8 = b'C';
+    pub const IMAGE_METADATA: u8 = b'M';
     pub const IMAGE_END: u8 = b'E';
 }
 
@@ -121,6 +122,10 @@ pub enum StreamError {
     Kind { wanted: &'static str },
     #[error("the stream is incomplete: it ends before byte {at}")]
     Cut { at: u64 },
+    #[error(
+        "the image ends at byte {at}, and more follows; if all of it is a raw disk, import it with --raw"
+    )]
+    Trailing { at: u64 },
     #[error("the stream is damaged at byte {at}: {why}")]
     Malformed { at: u64, why: String },
     #[error("image '{image}' has no snapshot '{snap}', from which the diff starts")]

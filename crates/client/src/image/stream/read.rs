@@ -58,16 +58,25 @@ impl<R: AsyncRead + Unpin + Send> Stream<R> {
         Ok(u64::from_le_bytes(bytes))
     }
 
+    /// Number of bytes that were read.
+    pub fn position(&self) -> u64 {
+        self.at
+    }
+
+    /// Reads a byte string of at most `max` bytes.
+    pub async fn bytes(&mut self, what: &str, max: usize) -> Result<Vec<u8>, StreamError> {
+        let len = self.u32().await? as usize;
+        if len > max {
+            return Err(self.malformed(format!("{what} has {len} bytes: must be at most {max}")));
+        }
+        let mut bytes = vec![0; len];
+        self.fill(&mut bytes).await?;
+        Ok(bytes)
+    }
+
     /// Reads the name of a snapshot.
     async fn name(&mut self) -> Result<String, StreamError> {
-        let len = self.u32().await? as usize;
-        if len > NAME_LEN_MAX {
-            return Err(self.malformed(format!(
-                "the name of a snapshot has {len} bytes: must be at most {NAME_LEN_MAX}"
-            )));
-        }
-        let mut name = vec![0; len];
-        self.fill(&mut name).await?;
+        let name = self.bytes("the name of a snapshot", NAME_LEN_MAX).await?;
         String::from_utf8(name).map_err(|_| self.malformed("the name of a snapshot is not UTF-8"))
     }
 
