@@ -128,8 +128,8 @@ fn disks_come_from_files_pipes_and_other_formats() {
     };
     let (done, said) = shell(
         "truncate -s 100M disk; echo it >>disk; xz -0k disk
-         cairn image import <(xzcat disk.xz) vms/substituted --size 200MiB
-         xzcat disk.xz | cairn image import /dev/stdin vms/piped --size 200MiB
+         cairn image import <(xzcat disk.xz) vms/substituted --size $(stat -c %s disk)
+         xzcat disk.xz | cairn image import /dev/stdin vms/piped --size $(stat -c %s disk)
          cairn image import - vms/redirected <disk
          cat disk.xz | cairn image import - vms/unpacked
          for name in substituted piped redirected unpacked; do cairn image export vms/$name - | cmp -n $(stat -c %s disk) - disk; done",

@@ -145,6 +145,32 @@ fn an_upload_is_converted_like_an_import_and_a_download_resumes() {
 }
 
 #[test]
+fn a_download_is_of_one_moment_and_is_in_the_audit_log() {
+    use crate::copies::{LEN, create_disk, snapshots, write_both_ends};
+    let cluster = Cluster::small("1GiB");
+    let page = Page::open(&cluster);
+    create_disk(&cluster);
+    let path = "/api/v1/images/vms/a/data";
+    let part = || get(&page.port, path, &format!("{}Range: bytes=7-8\r\n", page.cookie));
+    assert_eq!(part().2, "\x01\x01");
+    let served = crate::harness::served::Served::start(&cluster, "vms/a");
+    write_both_ends(&served, 1);
+    assert_eq!(part().0, 409, "parts of a disk in use would be of different moments");
+
+    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", page.port)).unwrap();
+    let Page { port, cookie, .. } = &page;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: 127.0.0.1:{port}\r\nConnection: close\r\n{cookie}\r\n")
+        .unwrap();
+    let mut answer = vec![0; 1 << 20];
+    stream.read_exact(&mut answer).unwrap();
+    write_both_ends(&served, 2);
+    stream.read_to_end(&mut answer).unwrap();
+    assert!(answer.ends_with(&vec![1; LEN]));
+    assert_eq!(snapshots(&cluster, "vms/a"), 0);
+    assert!(page.text("/api/v1/activity").contains("\"cairn image export vms/a FILE\""));
+}
+
+#[test]
 fn the_page_shows_what_the_commands_print_to_who_has_the_link() {
     let cluster = Cluster::small("1GiB");
     let page = Page::open(&cluster);

@@ -21,6 +21,7 @@ mod folder;
 pub mod fuzzing;
 mod layer;
 mod manifest;
+mod metadata;
 mod names;
 mod target;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use cipher::Key;
 pub use folder::{Backup, Contents, Folder, Reader};
 pub use layer::Layer;
 pub use manifest::{Definition, FORMAT, Manifest, SavedImage, Surroundings};
+pub use metadata::SavedMetadata;
 pub use names::{BackupId, State};
 pub use target::Target;
 pub use writer::Writer;

@@ -1,6 +1,6 @@
 //! The description of a backup. Every later release must read it: only add fields, each with a default.
 
-use crate::State;
+use crate::{SavedMetadata, State};
 use anyhow::ensure;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
@@ -50,6 +50,9 @@ pub struct SavedImage {
     pub order: u8,
     /// Its content.
     pub state: State,
+    /// What `rbd image-meta` has set. Releases before level 4 did not record it.
+    #[serde(default, skip_serializing_if = "SavedMetadata::is_empty")]
+    pub metadata: SavedMetadata,
 }
 
 /// What a backup consists of.

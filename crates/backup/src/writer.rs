@@ -118,6 +118,10 @@ impl Writer {
             id = BackupId::at(id.time().plus_ms(1_000));
         }
         let bytes = cipher::encrypt(&serde_json::to_vec(manifest)?, self.folder.key.as_ref())?;
+        ensure!(
+            bytes.len() as u64 <= Manifest::LEN_MAX,
+            "the VM's settings and the metadata of its images have more than 1 MiB; remove some with `rbd image-meta`"
+        );
         let name = format!("{id}-{}{MANIFEST_EXTENSION}", checksum(digest(&SHA256, &bytes)));
         file::write(&self.folder.path, &name, &bytes)?;
         // The backup exists, whatever becomes of this file.

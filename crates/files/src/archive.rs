@@ -1,5 +1,6 @@
 //! Archives: tar, which includes OVA, and zip. Only their regular files are read, never links or devices.
 
+use crate::container::{FOLLOWS, PADDING_MAX};
 use crate::data::start_of;
 use crate::format::{Format, VM_IMPORT, ends_with};
 use crate::sparse::Sparse;
@@ -24,6 +25,15 @@ pub struct Members(BTreeMap<PathBuf, File>);
 
 impl Members {
     pub fn of_tar(reader: &mut dyn Read, spool: &mut Spool) -> anyhow::Result<Members> {
+        Members::of_tar_with_rest(reader, spool, u64::MAX)
+    }
+
+    /// As [`Members::of_tar`], for what may be a raw disk that begins with an archive.
+    pub fn of_unpadded_tar(reader: &mut dyn Read, spool: &mut Spool) -> anyhow::Result<Members> {
+        Members::of_tar_with_rest(reader, spool, PADDING_MAX)
+    }
+
+    fn of_tar_with_rest(reader: &mut dyn Read, spool: &mut Spool, rest_max: u64) -> anyhow::Result<Members> {
         let allowed = Cell::new(HEADERS_LEN_MAX);
         let mut archive = tar::Archive::new(Limited(reader, &allowed));
         let mut members = Members::default();
@@ -46,7 +56,8 @@ impl Members {
             }
         }
         // The checksum of a compressed archive comes after its end.
-        io::copy(&mut archive.into_inner(), &mut io::sink())?;
+        let rest = io::copy(&mut archive.into_inner().take(rest_max.saturating_add(1)), &mut io::sink())?;
+        ensure!(rest <= rest_max, "it begins as a tar archive, but {FOLLOWS}");
         Ok(members)
     }
 

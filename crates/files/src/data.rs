@@ -57,6 +57,13 @@ impl Data {
         }
     }
 
+    /// Whether it is a block device, or a file that an export has written.
+    pub fn is_known_raw(&self) -> io::Result<bool> {
+        let Data::File(file, range) = self else { return Ok(false) };
+        Ok(file.metadata()?.file_type().is_block_device()
+            || crate::mark::is_raw(file, range.end - range.start))
+    }
+
     /// Returns the first bytes without consuming them.
     pub fn peek(&mut self) -> io::Result<Vec<u8>> {
         self.peek_up_to(START_LEN as u64)
@@ -118,6 +125,31 @@ pub fn metered(
 ) -> Reader {
     meter.send_replace((step, 0, len.unwrap_or(0)));
     Box::new(Metered(reader, meter.clone()))
+}
+
+/// Lets a stream fail if it ends before `len` bytes. Nothing else shows that a raw disk was cut.
+pub fn at_least(reader: Reader, len: u64) -> Reader {
+    Box::new(Expected { reader, len, read: 0 })
+}
+
+struct Expected {
+    reader: Reader,
+    len: u64,
+    read: u64,
+}
+
+impl Read for Expected {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let len = self.reader.read(buffer)?;
+        self.read += len as u64;
+        if len == 0 && !buffer.is_empty() && self.read < self.len {
+            return Err(io::Error::other(format!(
+                "the stream ends after {} of {} bytes; if it is complete, give no size, and resize the image afterwards",
+                self.read, self.len
+            )));
+        }
+        Ok(len)
+    }
 }
 
 struct Metered<R>(R, Meter);

@@ -10,7 +10,7 @@ use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, BufReader, Read};
 
 /// Memory for the window of one decompressor, in bytes. `xz -9` needs 65 MiB and `zstd --long` 128 MiB.
-const WINDOW_LEN_MAX: u32 = 256 << 20;
+pub const WINDOW_LEN_MAX: u32 = 256 << 20;
 const BUFFER_LEN: usize = 128 << 10;
 
 pub type Reader = Box<dyn Read + Send>;

@@ -1,4 +1,4 @@
-//! Recognises a file by its first bytes.
+//! Recognises a file by its first bytes and its name.
 
 use crate::vm::Syntax;
 use cairn_client::image::IMAGE_BANNER;
@@ -108,6 +108,32 @@ impl Format {
         } else {
             Format::Raw
         }
+    }
+
+    /// Whether it is refused although it has a disk. Such a file may have any length, and end with zeros.
+    pub fn is_foreign_disk(self) -> bool {
+        matches!(self, Format::Refused(what, advice) if advice == CONVERT || what.contains("VMA"))
+    }
+
+    /// Whether a name says that the file is a raw disk, although it begins as this format. What a failed download leaves
+    /// under that name is short, or has no whole sectors.
+    pub fn is_named_raw(self, name: &str, len: Option<u64>) -> bool {
+        let len_min = if matches!(self, Format::Refused(..)) { 1 << 20 } else { 1 };
+        ends_with(name, &["raw"]) && len.is_none_or(|len| len >= len_min && len.is_multiple_of(512))
+    }
+}
+
+/// Whether a name says that the file is not a raw disk.
+pub fn names_container(name: &str) -> bool {
+    ends_with(name, &NOT_RAW) || ends_with(name, &["vmdk", "vhd", "lzo", "txz"])
+}
+
+/// The name of the content of a compressed file; empty if it is unknown.
+pub fn content_name(name: &str) -> String {
+    match name.rsplit_once('.') {
+        Some((stem, _)) if ends_with(name, &["tgz", "txz"]) => format!("{stem}.tar"),
+        Some((stem, _)) if ends_with(name, &["gz", "xz", "zst", "lzo"]) => stem.to_owned(),
+        _ => String::new(),
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::data::{Data, Meter};
 use crate::rootfs::Role;
 use crate::spool::Spool;
-use crate::unpack::{Found, Place, Unpacker};
+use crate::unpack::{Findings, Found, Place, Treatment, Unpacker};
 use std::sync::Arc;
 
 pub use crate::vm::fuzzing::{vm_archive, vm_definition};
@@ -24,11 +24,12 @@ pub fn disk_file(bytes: &[u8]) {
         meter: Meter::default(),
         image: String::new(),
         size: None,
-        raw: false,
+        treatment: Treatment::Detect,
         must_save: true,
     };
     let data = Data::Stream(Box::new(std::io::Cursor::new(bytes.to_vec())), None);
-    if let Ok(Found::Raw(disk)) = unpacker.unpack(data, Place::Alone(String::new()), &mut false) {
+    if let Ok(Found::Raw(disk)) = unpacker.unpack(data, Place::Alone(String::new()), &mut Findings::default())
+    {
         assert!(disk.len().is_some_and(|len| len <= ALLOWED));
     }
     assert!(!crate::text::decode(bytes).is_ok_and(|text| text.contains(['\r', '\0'])));

@@ -1,13 +1,14 @@
 //! The import of a file as an image.
 
 use crate::channel::{Chunks, read_image};
+use crate::container::PADDING_MAX;
 use crate::data::{Data, Meter, metered, part_of};
 use crate::file::SparseFile;
 use crate::foreign::{ForeignDisk, path_of};
 use crate::format::{Format, START_LEN};
 use crate::rootfs::Role;
 use crate::spool::Spool;
-use crate::unpack::{Found, Place, Unpacker};
+use crate::unpack::{Findings, Found, Place, Treatment, Unpacker};
 use crate::{Origin, Told};
 use anyhow::{Context, bail, ensure};
 use cairn_client::Pool;
@@ -27,7 +28,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 pub struct Import {
     options: CreateOptions,
     content: Content,
-    has_definition: bool,
+    findings: Findings,
 }
 
 enum Content {
@@ -38,23 +39,29 @@ enum Content {
 }
 
 impl Import {
-    /// Finds the disk in a file, and checks it. `name` is that of the image, for advice. `raw` takes the bytes
-    /// as they are.
+    /// Finds the disk in a file, and checks it. `name` is that of the image, for advice. A raw stream of unknown
+    /// length must have `size` bytes.
     pub async fn open(
         origin: &Origin,
         name: &str,
         size: Option<u64>,
-        raw: bool,
+        treatment: Treatment,
         told: Told<'_>,
     ) -> anyhow::Result<Import> {
         let (wanted, meter) = (Arc::new(()), Meter::new(("reading", 0, 0)));
         let data = open(origin, size.is_some(), &meter, told).await?;
-        let unpacker =
-            Unpacker { spool: Spool::new(&wanted), meter, image: name.into(), size, raw, must_save: false };
+        let unpacker = Unpacker {
+            spool: Spool::new(&wanted),
+            meter,
+            image: name.into(),
+            size,
+            treatment,
+            must_save: false,
+        };
         let found = Import::find(unpacker, data, Place::of(origin), told).await;
         let found = found.with_context(|| format!("cannot import {origin}"))?;
         let len = found.options.size;
-        if let Some(size) = size.filter(|size| len > *size) {
+        if let Some(size) = size.map(whole_sectors).filter(|size| len > *size) {
             bail!(
                 "{origin} has {len} bytes, more than the {size} of the image; without a size, it gets that of the file"
             );
@@ -62,18 +69,19 @@ impl Import {
         Ok(found.sized(size))
     }
 
-    /// Whether an uploaded file is a raw disk. Any other needs [`Import::of_upload`].
-    pub async fn is_raw(upload: &Image<Pool>, name: &str) -> Result<bool, ImageError> {
-        Ok(Format::of(&read_image(upload, 0, START_LEN).await?, name) == Format::Raw)
+    /// Whether an uploaded file of this name is plainly a raw disk. Any other needs [`Import::of_upload`].
+    pub async fn is_raw(upload: &Image<Pool>, file: &str) -> Result<bool, ImageError> {
+        let format = Format::of(&read_image(upload, 0, START_LEN).await?, file);
+        Ok(format == Format::Raw || format.is_named_raw(file, Some(upload.size())))
     }
 
     /// Like [`Import::open`], for a file that was uploaded into an image. That is not needed afterwards.
-    pub async fn of_upload(upload: &Image<Pool>, name: &str, told: Told<'_>) -> anyhow::Result<Import> {
+    pub async fn of_upload(upload: &Image<Pool>, file: &str, told: Told<'_>) -> anyhow::Result<Import> {
         let (wanted, meter, len) = (Arc::new(()), Meter::default(), Some(upload.size()));
         let data = Data::Stream(metered(Chunks::of_image(upload.clone()), "unpacking", len, &meter), len);
-        let spool = Spool::new(&wanted);
-        let unpacker = Unpacker { spool, meter, image: name.into(), size: None, raw: false, must_save: true };
-        let found = Import::find(unpacker, data, Place::Alone(name.into()), told).await;
+        let (spool, image, treatment) = (Spool::new(&wanted), upload.info().name, Treatment::Detect);
+        let unpacker = Unpacker { spool, meter, image, size: None, treatment, must_save: true };
+        let found = Import::find(unpacker, data, Place::Alone(file.into()), told).await;
         Ok(found.context("cannot import the file")?.sized(None))
     }
 
@@ -118,7 +126,7 @@ impl Import {
         Ok(Import {
             options: CreateOptions::of_size(len),
             content: Content::File(SparseFile::new(file, 0, len)),
-            has_definition: false,
+            findings: Findings::default(),
         })
     }
 
@@ -128,12 +136,12 @@ impl Import {
         place: Place,
         told: Told<'_>,
     ) -> anyhow::Result<Import> {
-        let (size, meter) = (unpacker.size, unpacker.meter.clone());
+        let (size, meter, treatment) = (unpacker.size, unpacker.meter.clone(), unpacker.treatment);
         let unpack = move || {
-            let mut has_definition = false;
-            Ok((unpacker.unpack(data, place, &mut has_definition)?, has_definition))
+            let mut findings = Findings::default();
+            Ok((unpacker.unpack(data, place, &mut findings)?, findings))
         };
-        let (found, has_definition) = on_thread(unpack, &meter, told).await?;
+        let (found, findings) = on_thread(unpack, &meter, told).await?;
         let (len, content) = match found {
             Found::Raw(Data::File(file, part)) => {
                 (part.end - part.start, Content::File(SparseFile::new(file, part.start, part.end)))
@@ -148,19 +156,22 @@ impl Import {
             }
             Found::WithSnaps(reader) => {
                 ensure!(size.is_none(), "it is an image with its own size; give none");
-                let reader = ImageReader::begin(Chunks::of_reader(reader)?).await?;
+                let mut reader = ImageReader::begin(Chunks::of_reader(reader)?).await?;
+                if treatment == Treatment::Detect {
+                    reader.limit_rest(PADDING_MAX);
+                }
                 let options = CreateOptions { size: reader.size(), order: reader.order };
-                return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)), has_definition });
+                return Ok(Import { options, content: Content::WithSnaps(Box::new(reader)), findings });
             }
         };
-        Ok(Import { options: CreateOptions::of_size(len), content, has_definition })
+        Ok(Import { options: CreateOptions::of_size(len), content, findings })
     }
 
     /// Replaces the length of the disk by the size of the image.
     pub(crate) fn sized(mut self, size: Option<u64>) -> Import {
         let len = self.options.size;
         if !matches!(self.content, Content::WithSnaps(_)) {
-            self.options.size = size.or(len.max(1).checked_next_multiple_of(SECTOR_LEN)).unwrap_or(len);
+            self.options.size = whole_sectors(size.unwrap_or(len.max(1)));
         }
         self
     }
@@ -172,7 +183,12 @@ impl Import {
 
     /// Whether the archive of the disk also describes a VM.
     pub fn has_definition(&self) -> bool {
-        self.has_definition
+        self.findings.has_definition
+    }
+
+    /// Whether it is taken for a raw disk, although it begins as an archive, as compressed data or as another format.
+    pub fn looks_packed(&self) -> bool {
+        self.findings.looks_packed
     }
 
     pub(crate) fn needs_conversion(&self) -> bool {
@@ -209,6 +225,10 @@ impl Import {
             Content::WithSnaps(reader) => Ok(reader.fill(image, &done).await?),
         }
     }
+}
+
+fn whole_sectors(len: u64) -> u64 {
+    len.checked_next_multiple_of(SECTOR_LEN).unwrap_or(len)
 }
 
 pub async fn open(origin: &Origin, has_size: bool, meter: &Meter, told: Told<'_>) -> anyhow::Result<Data> {

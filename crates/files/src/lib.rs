@@ -4,6 +4,7 @@
 
 mod archive;
 mod channel;
+mod container;
 pub mod cpio;
 mod data;
 mod decompress;
@@ -15,6 +16,7 @@ pub mod fuzzing;
 mod import;
 pub mod kernel;
 mod lzop;
+mod mark;
 pub mod new_file;
 mod origin;
 mod output;
@@ -32,6 +34,7 @@ pub use foreign::nbd_unix_uri;
 pub use import::Import;
 pub use origin::{Origin, is_standard};
 pub use output::Output;
+pub use unpack::Treatment;
 
 /// Receives progress: a step such as `importing`, the bytes done, and the bytes in all (0 if unknown).
 pub type Told<'a> = &'a (dyn Fn(&'static str, u64, u64) + Send + Sync);
@@ -45,7 +48,7 @@ fn futures_are_send(
     told: Told<'_>,
 ) {
     let _: &dyn Send = &async {
-        Import::open(origin, "", None, false, told).await?.copy_to(image, told).await?;
+        Import::open(origin, "", None, Treatment::Detect, told).await?.copy_to(image, told).await?;
         vm::Source::open(origin).await?.prepare(told).await?.copy_to(&[("", image)], told).await?;
         output.fill(image, told).await
     };

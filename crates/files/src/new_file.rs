@@ -5,6 +5,7 @@ use anyhow::{Context, bail};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 /// A file that is written next to its final name. It is removed when dropped, unless it was
@@ -28,6 +29,15 @@ pub enum Existing {
 impl NewFile {
     /// Creates a temporary file next to `path`.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
+        Self::with_mode(path, 0o666)
+    }
+
+    /// As [`NewFile::create`], for a file that only its owner may read.
+    pub fn create_private(path: &Path) -> anyhow::Result<Self> {
+        Self::with_mode(path, 0o600)
+    }
+
+    fn with_mode(path: &Path, mode: u32) -> anyhow::Result<Self> {
         let Some(name) = path.file_name() else { bail!("{} is not a file name", path.display()) };
         if path.is_dir() {
             bail!("{} is a directory; name a file", path.display());
@@ -35,7 +45,8 @@ impl NewFile {
         let mut partial = name.to_owned();
         partial.push(format!(".partial-{}", std::process::id()));
         let partial = path.with_file_name(partial);
-        let file = File::create(&partial).with_context(|| format!("cannot create {}", path.display()))?;
+        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(&partial);
+        let file = file.with_context(|| format!("cannot create {}", path.display()))?;
         Ok(NewFile { file, path: path.to_owned(), partial })
     }
 

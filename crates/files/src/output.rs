@@ -2,7 +2,7 @@
 
 use crate::file::ZeroedFile;
 use crate::new_file::{Existing, NewFile};
-use crate::{Told, is_standard};
+use crate::{Told, is_standard, mark};
 use anyhow::{Context, bail};
 use cairn_client::Pool;
 use cairn_client::image::{self, Image, Pipe};
@@ -45,7 +45,7 @@ impl Output {
                 claim(path, force).with_context(|| format!("cannot write to {}", path.display()))
             }
             Ok(_) => Ok(Output::InPlace(File::options().write(true).open(path).with_context(cannot)?)),
-            Err(_) => Ok(Output::New(NewFile::create(path)?)),
+            Err(_) => Ok(Output::New(NewFile::create_private(path)?)),
         }
     }
 
@@ -68,10 +68,12 @@ impl Output {
                 bail!("the device has {len} bytes, fewer than the {size} of the image; nothing was written")
             }
             Output::InPlace(_) | Output::Device(..) => {
+                mark::set_raw(&file, size);
                 image::export(image, &mut Pipe::new(tokio::fs::File::from_std(file)), &done).await?;
             }
             Output::New(_) => {
                 file.set_len(size).context("cannot set the file's size")?;
+                mark::set_raw(&file, size);
                 image::export(image, &mut ZeroedFile::new(file), &done).await?;
             }
         }

@@ -1,10 +1,11 @@
 //! Removes compression and archives, layer by layer, until a disk is left. All of this blocks.
 
 use crate::archive::Members;
-use crate::data::{Data, Meter};
+use crate::container;
+use crate::data::{Data, Meter, at_least};
 use crate::decompress::{self, Reader};
 use crate::foreign::{DiskFiles, check_header};
-use crate::format::Format;
+use crate::format::{Format, START_LEN, content_name, names_container};
 use crate::spool::Spool;
 use crate::vmdk::Descriptor;
 use crate::{Origin, is_standard};
@@ -17,6 +18,33 @@ use std::sync::Arc;
 
 /// Most layers of compression and archives around a disk.
 const LAYERS_MAX: usize = 4;
+
+/// What an import takes a file for.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Treatment {
+    /// A container of a disk if it is one from its start to its end, and otherwise a raw disk.
+    Detect,
+    /// A raw disk.
+    Raw,
+    /// What its first bytes say.
+    Unpack,
+}
+
+impl Treatment {
+    /// The treatment with and without the option `--raw`.
+    pub fn raw_if(raw: bool) -> Treatment {
+        if raw { Treatment::Raw } else { Treatment::Detect }
+    }
+}
+
+/// What the user may want to know about a file.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Findings {
+    /// An archive also describes a VM.
+    pub has_definition: bool,
+    /// It is taken for a raw disk, although it begins as something else.
+    pub looks_packed: bool,
+}
 
 /// What is left after unpacking.
 pub enum Found {
@@ -86,31 +114,50 @@ pub struct Unpacker {
     pub image: String,
     /// Size of the image, if the user gave one.
     pub size: Option<u64>,
-    /// Takes the bytes as they are.
-    pub raw: bool,
+    pub treatment: Treatment,
     /// The source must be read completely before the image is written.
     pub must_save: bool,
 }
 
 impl Unpacker {
-    /// Sets `has_definition` if an archive also describes a VM.
     pub fn unpack(
         mut self,
         mut data: Data,
         mut place: Place,
-        has_definition: &mut bool,
+        findings: &mut Findings,
     ) -> anyhow::Result<Found> {
+        let mut name = place.name().to_owned();
         for depth in 0..=LAYERS_MAX {
             if let Place::Archive(members, _) = &place {
-                *has_definition |= ["ovf", "vmx"].iter().any(|kind| members.with_extension(kind).is_some());
+                findings.has_definition |=
+                    ["ovf", "vmx"].iter().any(|kind| members.with_extension(kind).is_some());
             }
             let (spool, meter) = (&mut self.spool, &self.meter);
+            let is_stream = depth == 0 && data.len().is_none();
             let mut start = data.peek()?;
             // A Proxmox configuration begins with its notes, which can be long.
             if start.iter().take(4).any(|byte| *byte == b'#') {
                 start = data.peek_up_to(64 << 10)?;
             }
-            let format = if self.raw { Format::Raw } else { Format::of(&start, place.name()) };
+            let mut format = match self.treatment {
+                Treatment::Raw => Format::Raw,
+                Treatment::Detect | Treatment::Unpack => Format::of(&start, place.name()),
+            };
+            let is_guess = self.treatment == Treatment::Detect && !names_container(&name);
+            if self.treatment == Treatment::Detect && format != Format::Raw {
+                let len = data.len().or((start.len() < START_LEN).then_some(start.len() as u64));
+                let mut is_disk = data.is_known_raw()? || format.is_named_raw(&name, len);
+                if !is_disk && is_guess {
+                    (data, is_disk) = container::is_disk(format, data, spool, meter)?;
+                }
+                if is_disk {
+                    (format, findings.looks_packed) = (Format::Raw, true);
+                }
+            }
+            // A file has its length, and compressed data have their own end.
+            if let Some(size) = self.size.filter(|_| is_stream && format == Format::Raw) {
+                data = Data::Stream(at_least(data.into_reader(meter)?, size), None);
+            }
             let lacks_size = format == Format::Raw && data.len().or(self.size).is_none();
             if lacks_size || (self.must_save && matches!(format, Format::Raw | Format::WithSnaps)) {
                 data = Data::whole(data.into_file(spool, meter)?)?;
@@ -121,6 +168,10 @@ impl Unpacker {
             };
             let file = ShellWord(if matches!(place, Place::Directory(_)) { place.name() } else { "FILE" });
             let image = ShellWord(&self.image);
+            let compressed = |data: Data| {
+                let reader = data.into_reader(meter)?;
+                anyhow::Ok(if is_guess { container::refuse_padding(reader) } else { reader })
+            };
             (data, place) = match format {
                 Format::Raw => return Ok(Found::Raw(data)),
                 Format::WithSnaps => return Ok(Found::WithSnaps(data.into_reader(meter)?)),
@@ -145,16 +196,26 @@ impl Unpacker {
                     return refuse(&format!("compressed with {by}"), &advice);
                 }
                 _ if depth == LAYERS_MAX => break,
-                Format::Gzip => content(decompress::gzip(data.into_reader(meter)?)),
-                Format::Xz => content(decompress::xz(data.into_reader(meter)?)),
-                Format::Zstd => content(decompress::zstd(data.into_reader(meter)?)),
-                Format::Lzop => content(decompress::lzop(data.into_reader(meter)?)),
+                Format::Gzip => content(decompress::gzip(compressed(data)?)),
+                Format::Xz => content(decompress::xz(compressed(data)?)),
+                Format::Zstd => content(decompress::zstd(compressed(data)?)),
+                Format::Lzop => content(decompress::lzop(compressed(data)?)),
+                Format::Tar if is_guess => {
+                    disk(Members::of_unpadded_tar(&mut data.into_reader(meter)?, spool)?)?
+                }
                 Format::Tar => disk(Members::of_tar(&mut data.into_reader(meter)?, spool)?)?,
                 Format::Zip => {
                     let file = data.into_file(spool, meter)?;
+                    if is_guess {
+                        container::check_zip(&file)?;
+                    }
                     meter.send_replace(("unpacking", 0, 0));
                     disk(Members::of_zip(file, spool)?)?
                 }
+            };
+            name = match place.name() {
+                "" => content_name(&name),
+                member => member.to_owned(),
             };
         }
         bail!("it has more than {LAYERS_MAX} layers of compression and archives; unpack it first")

@@ -148,14 +148,18 @@ pub fn du(context: &Context, args: &Du) -> anyhow::Result<()> {
 pub fn export(context: &Context, args: &ExportDiff) -> anyhow::Result<()> {
     let ExportDiff { name, file, from_snap, force } = args;
     let progress = bar("exporting", "bytes");
-    let exported = block_on(unless_asked_to(async {
-        let output = Output::open(file, *force)?;
-        let comparison = compare(context, name, from_snap.as_ref()).await?;
-        progress.set_length(comparison.size());
-        let done = |done| progress.set_position(done);
-        output.stream(async |file| Ok(image::export_diff(&comparison, file, &done).await?)).await?;
-        Ok(comparison.size())
-    }));
+    let exported = block_on(async {
+        let open = async { Ok((Output::open(file, *force)?, pool(context, &name.image.pool).await?)) };
+        let (output, pool) = unless_asked_to(open).await?;
+        let exported = name.export_with(&pool, async |moment| {
+            let comparison = moment.compare(from_snap.as_deref()).await?;
+            progress.set_length(comparison.size());
+            let done = |done| progress.set_position(done);
+            output.stream(async |file| Ok(image::export_diff(&comparison, file, &done).await?)).await?;
+            Ok(comparison.size())
+        });
+        exported.await
+    });
     progress.finish_and_clear();
     let size = exported?;
     if is_standard(file) {

@@ -15,8 +15,9 @@ use std::path::PathBuf;
 
 /// Export an image or a snapshot to a file, a device or the standard output
 ///
-/// A file is raw, with holes, and gets its name only when it is complete. With --export-format 2 it has the snapshots of
-/// the image, too. `cairn image import` and `rbd import --export-format 2` read it.
+/// The result has the disk as it was at the start, also if a VM writes to it. A file is raw, with holes, and gets its name
+/// only when it is complete. With --export-format 2 it has the snapshots and the metadata of the image, too. `cairn image
+/// import` and `rbd import --export-format 2` read it.
 #[derive(clap::Args)]
 pub struct Export {
     /// The image, such as vms/disk1, or a snapshot, such as vms/disk1@monday
@@ -37,27 +38,26 @@ pub fn export(context: &Context, args: &Export) -> anyhow::Result<()> {
     if args.export_format == 2 && name.snap.is_some() {
         bail!("format 2 has all snapshots of an image; name only the image, such as {}", name.image);
     }
-    let size = block_on(unless_asked_to(async {
-        let output = Output::open(&args.file, args.force)?;
-        let image = name.open(&pool(context, &name.image.pool).await?).await?;
+    let size = block_on(async {
+        let open =
+            async { Ok((Output::open(&args.file, args.force)?, pool(context, &name.image.pool).await?)) };
+        let (output, pool) = unless_asked_to(open).await?;
         let progress = bar("exporting", "bytes");
-        progress.set_length(image.size());
-        let copied = match args.export_format {
-            1 => output.fill(&image, &|_, done, _| progress.set_position(done)).await,
-            _ => {
-                let pool = pool(context, &name.image.pool).await?;
-                let done = |done| progress.set_position(done);
-                let export =
-                    async |file| Ok(image::export_image(&pool, &name.image.image, file, &done).await?);
-                output.stream(export).await
+        let done = |done| progress.set_position(done);
+        let exported = name.export_with(&pool, async |moment| {
+            let size = moment.image().size();
+            progress.set_length(size);
+            if args.export_format == 1 {
+                output.fill(moment.image(), &|_, bytes, _| done(bytes)).await?;
+            } else {
+                output.stream(async |file| Ok(image::export_moment(moment, file, &done).await?)).await?;
             }
-        };
+            Ok(size)
+        });
+        let exported = exported.await;
         progress.finish_and_clear();
-        let closed = image.close().await;
-        copied?;
-        closed?;
-        Ok(image.size())
-    }))?;
+        exported
+    })?;
     if is_standard(&args.file) {
         return Ok(());
     }

@@ -31,6 +31,14 @@ impl Served {
         })
     }
 
+    /// As [`Served::start`], for reading only.
+    #[track_caller]
+    pub fn read_only(cluster: &Cluster, image: &str) -> Self {
+        Served::spawn(cluster.path("reader.sock"), "uri", |arguments| {
+            cluster.command(&[&["nbd", "serve", image, "--read-only"], arguments].concat())
+        })
+    }
+
     /// Serves an image by vhost-user-blk, with the serial number `seven`.
     #[track_caller]
     pub fn by_vhost(cluster: &Cluster, image: &str) -> Self {

@@ -3,7 +3,7 @@
 use super::image::{SizedImage, sized};
 use super::prelude::*;
 use super::target::shared;
-use super::transfer::fill;
+use super::transfer::{check_free, fill};
 use crate::name::{ImageAt, ImageName, SnapName};
 use crate::text::bytes;
 use cairn_client::image::{self, CreateOptions};
@@ -90,6 +90,8 @@ impl Action for Flatten {
 }
 
 /// Copy an image or a snapshot to a new image
+///
+/// The copy has the disk as it was at the start, also if a VM writes to it.
 #[derive(clap::Args)]
 pub struct CopyImage {
     /// The image, such as vms/disk1, or a snapshot, such as vms/disk1@monday
@@ -112,17 +114,19 @@ impl Action for CopyImage {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let CopyImage { from, name } = self;
         admin.require(POOLS, Some(&from.image.pool))?;
-        let source = from.open(&admin.pool(&from.image.pool).await?).await?;
+        let pool = admin.pool(&from.image.pool).await?;
+        check_free(&admin.pool(&name.pool).await?, &name.image).await?;
         let progress = progress::bar("copying", "bytes");
+        let moment = admin.interruptible(from.moment(&pool)).await?;
+        let source = moment.image();
         progress.set_length(source.size());
-        let options = CreateOptions::of_size(source.size());
+        let options = CreateOptions { size: source.size(), order: source.info().order };
         let size = fill(admin, name, options, async |to| {
-            Ok(image::copy(&source, to, &|done| progress.set_position(done)).await?)
+            Ok(image::copy(source, to, &|done| progress.set_position(done)).await?)
         })
         .await;
-        let closed = source.close().await;
+        from.note_leftover(admin.interruptible(moment.close()).await);
         let size = size?;
-        closed?;
         done(format!("Copied {from} to image {name} ({}).", bytes(size)), sized(name, size))
     }
 }

@@ -8,7 +8,7 @@ use crate::progress::Progress;
 pub(crate) use crate::vm::copies::discard;
 use cairn_client::image::{self, CreateOptions, DiffHeader, Image, LockPolicy, OpenMode, check_diff};
 use cairn_client::{ObjectIo, Pool};
-use cairn_files::{Origin, is_standard};
+use cairn_files::{Origin, Treatment, is_standard};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -31,8 +31,8 @@ impl Changes {
 ///
 /// Raw disks are copied without zeros and holes. Compressed files and archives are unpacked. Other formats (qcow2, VMDK,
 /// VDI, VHDX, VPC) are converted by qemu-img, which must be installed. Files of `rbd export --export-format 2` have
-/// snapshots, which the image gets, too. The image cannot be opened before it is complete. A failed or interrupted import
-/// removes it.
+/// snapshots, which the image gets, too. Block devices, files named *.raw and disks that only begin with one of these
+/// formats are raw. The image cannot be opened before it is complete. A failed or interrupted import removes it.
 #[derive(clap::Args)]
 pub struct Import {
     /// File, device, pipe or URL; - is the standard input
@@ -40,12 +40,15 @@ pub struct Import {
     /// Pool and name of the new image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
-    /// Size of the image [default: size of the disk, rounded up to 512 bytes]
-    #[arg(long, value_parser = text::parse_disk_size)]
+    /// Size of the image; a raw pipe must have exactly this size [default: size of the disk, rounded up to 512 bytes]
+    #[arg(long, value_parser = text::parse_size)]
     size: Option<u64>,
     /// Copy the bytes as they are, whatever their format
     #[arg(long)]
     raw: bool,
+    /// Unpack or convert it as its first bytes say, also from a block device, and whatever follows its end
+    #[arg(long, conflicts_with = "raw")]
+    unpack: bool,
 }
 
 impl Action for Import {
@@ -59,12 +62,14 @@ impl Action for Import {
     }
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let Import { file, name, size, raw } = self;
+        let Import { file, name, size, raw, unpack } = self;
+        let treatment = if *unpack { Treatment::Unpack } else { Treatment::raw_if(*raw) };
         let (origin, progress) = (Origin::of(file), progress::bar("importing", "bytes"));
         let (shown, told) = (name.to_string(), steps(&progress));
         check_free(&admin.pool(&name.pool).await?, &name.image).await?;
         let import =
-            admin.interruptible(cairn_files::Import::open(&origin, &shown, *size, *raw, &told)).await?;
+            admin.interruptible(cairn_files::Import::open(&origin, &shown, *size, treatment, &told)).await?;
+        note_if_packed(&import, &origin);
         let size =
             fill(admin, name, import.options(), async |image| import.copy_to(image, &told).await).await?;
         done(format!("Imported {origin} as image {name} ({}).", text::bytes(size)), sized(name, size))
@@ -106,9 +111,16 @@ impl Action for Download {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         admin.require(SETTINGS, None)?;
-        Import { file: self.url.clone().into(), name: self.name.clone(), size: None, raw: self.raw }
-            .run(admin)
-            .await
+        let (file, name) = (self.url.clone().into(), self.name.clone());
+        Import { file, name, size: None, raw: self.raw, unpack: false }.run(admin).await
+    }
+}
+
+pub(super) fn note_if_packed(import: &cairn_files::Import, origin: &Origin) {
+    if import.looks_packed() {
+        progress::note(&format!(
+            "{origin} is copied as a raw disk, although it begins as another format; `cairn image import --unpack` converts that"
+        ));
     }
 }
 

@@ -330,7 +330,8 @@ impl Remove {
         let name = &target.name;
         admin.require(POOLS, Some(&name.pool))?;
         let keep = image::trash_keeps(&target.pool).await?;
-        let parts = or_gone(image::snapshots(&target.pool, &name.image).await)?;
+        let mut parts = or_gone(image::snapshots(&target.pool, &name.image).await)?;
+        parts.retain(|part| !image::is_temporary(&part.name));
         let count =
             parts.iter().filter(|part| !own.iter().any(|it| it.has(&target.reference(), part))).count();
         if count > 0 && keep.is_none() {

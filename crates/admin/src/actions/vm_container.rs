@@ -77,7 +77,16 @@ async fn import(admin: &Admin, pool: &Pool, root: &Path) -> anyhow::Result<Strin
         let content = match suffix {
             INITRD => kernel.initramfs()?,
             MODULES => kernel.modules()?,
-            _ => Import::open(&Origin::Path(kernel.file.clone()), &name, None, true, &told).await?,
+            _ => {
+                Import::open(
+                    &Origin::Path(kernel.file.clone()),
+                    &name,
+                    None,
+                    cairn_files::Treatment::Raw,
+                    &told,
+                )
+                .await?
+            }
         };
         let image = image::begin(pool, &name, content.options()).await?;
         if let Err(error) = admin.interruptible(content.copy_to(&image, &told)).await {

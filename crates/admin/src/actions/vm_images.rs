@@ -10,7 +10,7 @@ use crate::vm::owner::set_owner;
 use crate::vm::unclaimed;
 use cairn_client::image::{self, CreateOptions, Image, ImageError, OpenMode};
 use cairn_client::{ObjectIo, Pool};
-use cairn_files::{Import, Origin};
+use cairn_files::{Import, Origin, Treatment};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::{DiskKind, ImageId};
 
@@ -131,7 +131,11 @@ impl<'a> Images<'a> {
         self.check_free(suffix).await?;
         let progress = progress::bar("importing", "bytes");
         let (name, told) = (format!("{}/{}", self.pool.pool_name(), self.name(suffix)), steps(&progress));
-        let import = self.admin.interruptible(Import::open(origin, &name, size, raw, &told)).await?;
+        let import = self
+            .admin
+            .interruptible(Import::open(origin, &name, size, Treatment::raw_if(raw), &told))
+            .await?;
+        super::transfer::note_if_packed(&import, origin);
         if import.has_definition() {
             progress::note(&format!(
                 "only the disk of {origin} is used: `cairn vm import` also takes its firmware (BIOS or UEFI) and hardware"

@@ -7,7 +7,9 @@ use crate::dependants::schedules;
 use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::{progress, sentence};
 use anyhow::{Context as _, ensure};
-use cairn_backup::{BackupId, Chains, Contents, FORMAT, Manifest, SavedImage, State, Surroundings, Writer};
+use cairn_backup::{
+    BackupId, Chains, Contents, FORMAT, Manifest, SavedImage, SavedMetadata, State, Surroundings, Writer,
+};
 use cairn_client::ObjectIo;
 use cairn_client::image::{self, Comparison, export_diff_as};
 use cairn_mon_api::hardware::ImageId;
@@ -154,7 +156,8 @@ impl<A: AdminIo> Subject<'_, A> {
             }
             let (pool, order) =
                 (found.pool.pool_name().to_owned(), image::info(&found.pool, &found.name).await?.order);
-            images.push(SavedImage { image: reference.clone(), pool, size, order, state });
+            let metadata = SavedMetadata(image::metadata(&found.pool, &found.id).await?);
+            images.push(SavedImage { image: reference.clone(), pool, size, order, state, metadata });
             sources.push(found);
         }
         let map = self.client.refresh().await?;

@@ -7,7 +7,7 @@ use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::{progress, text};
 use anyhow::{Context as _, ensure};
 use cairn_backup::{Manifest, Reader, SavedImage};
-use cairn_client::image::{CreateOptions, Image, fill_from_diff};
+use cairn_client::image::{CreateOptions, Image, fill_from_diff, set_metadata};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::vm_schedules::{Plan, VmJob, VmScheduleCommand};
@@ -204,6 +204,7 @@ impl Restoring<'_> {
             let name = name_for(&saved.image.name, &manifest.vm.name, first_disk, self.name);
             let (reference, image) =
                 images.begin(&pool, &name, CreateOptions { size: saved.size, order: saved.order }).await?;
+            set_metadata(&pool, &image.info().id, &saved.metadata.0).await?;
             admin.interruptible(fill(reader, saved, &image)).await?;
             restored.insert(&saved.image, reference);
         }

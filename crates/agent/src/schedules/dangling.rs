@@ -1,4 +1,4 @@
-//! Tells the monitors of images that VMs lack, and of clones without a parent.
+//! Tells the monitors of images that VMs lack, and of clones without a parent. Removes the snapshots of killed copies.
 
 use super::identity::{follow, stores_ids};
 use cairn_admin::session::OPERATION_TIMEOUT;
@@ -8,14 +8,18 @@ use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::{Dangling, ImageCheck, Request, VmCommand};
 use cairn_types::{HealthCode, PoolId};
 use cairn_wire::ErrorCode;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// Time between two rounds. While health reports something, each round checks whether it was repaired.
 const ROUND: Duration = Duration::from_secs(10);
 /// Rounds between two checks of the VMs' images: one read for each.
 const VMS_ROUNDS: u64 = 6;
+/// Rounds between two searches for the snapshots of killed copies: one read for each namespace.
+const SWEEP_ROUNDS: u64 = 6;
 /// Rounds between two searches for orphans, which read all headers. The removal of a pool starts one, too.
 const SEARCH_ROUNDS: u64 = 360;
 
@@ -23,6 +27,8 @@ struct Checker {
     client: Client,
     /// What was last found in each pool that has been searched.
     found: BTreeMap<PoolId, Dangling>,
+    /// The last search of each pool for abandoned snapshots. One that waits delays nothing else.
+    sweeps: BTreeMap<PoolId, JoinSet<()>>,
 }
 
 /// Checks from time to time, while this mgr is the active one.
@@ -37,7 +43,11 @@ pub async fn check(options: ClientOptions, is_active: watch::Receiver<bool>) {
         let checked = async {
             let mut checker = match known {
                 Some(checker) => checker,
-                None => Checker { client: Client::connect(&options).await?, found: BTreeMap::new() },
+                None => Checker {
+                    client: Client::connect(&options).await?,
+                    found: BTreeMap::new(),
+                    sweeps: BTreeMap::new(),
+                },
             };
             checker.round(round).await.map(|()| checker)
         };
@@ -51,10 +61,19 @@ pub async fn check(options: ClientOptions, is_active: watch::Receiver<bool>) {
 impl Checker {
     async fn round(&mut self, round: u64) -> anyhow::Result<()> {
         let (mon, map) = (self.client.mon(), self.client.refresh().await?);
+        let pools: BTreeSet<PoolId> = map.pools.keys().copied().collect();
+        self.sweeps.retain(|pool, sweep| pools.contains(pool) && sweep.try_join_next().is_none());
+        if round.is_multiple_of(SWEEP_ROUNDS) {
+            for id in &pools {
+                if let Entry::Vacant(sweep) = self.sweeps.entry(*id) {
+                    let pool = self.client.pool_with_id(*id).await?.with_timeout(OPERATION_TIMEOUT);
+                    sweep.insert(JoinSet::new()).spawn(remove_abandoned_snapshots(pool));
+                }
+            }
+        }
         if !stores_ids(&self.client) {
             return Ok(());
         }
-        let pools: BTreeSet<PoolId> = map.pools.keys().copied().collect();
         if round.is_multiple_of(SEARCH_ROUNDS) || self.found.keys().any(|pool| !pools.contains(pool)) {
             self.found.clear();
         }
@@ -89,6 +108,20 @@ impl Checker {
             self.found.insert(id, found);
         }
         Ok(())
+    }
+}
+
+async fn remove_abandoned_snapshots(pool: Pool) {
+    let failed = |error: ImageError| {
+        tracing::info!(pool = %pool.id(), "cannot remove the snapshots of killed copies: {error}");
+    };
+    match image::namespaces(&pool).await {
+        Ok(namespaces) => {
+            for io in namespaces {
+                image::remove_abandoned_snapshots(&io).await.unwrap_or_else(failed);
+            }
+        }
+        Err(error) => failed(error.into()),
     }
 }
 

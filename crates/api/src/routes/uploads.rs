@@ -146,6 +146,8 @@ struct Treatment {
     /// Keep the bytes as they are, whatever their format.
     #[serde(default)]
     raw: bool,
+    /// Name of the file, whose extension counts as in `cairn image import`. By default that of the image.
+    file: Option<String>,
 }
 
 /// Finish an upload: from now on its image can be used
@@ -157,7 +159,7 @@ async fn finish(
     caller: Identity,
     Path(One { pool, name }): Path<One>,
     Query(Which { upload }): Query<Which>,
-    Query(Treatment { raw }): Query<Treatment>,
+    Query(Treatment { raw, file }): Query<Treatment>,
 ) -> Result<StatusCode, Problem> {
     let (pool, uploads) = (cluster.pool(&pool).await?, cluster.uploads.clone());
     // The answer to an earlier request may have been lost.
@@ -169,7 +171,8 @@ async fn finish(
     }
     let finished = async move {
         let image = uploads.image(&pool, &name, &upload).await.map_err(busy)?;
-        let is_raw = raw || Import::is_raw(&image, &name).await?;
+        let file = file.unwrap_or_else(|| name.clone());
+        let is_raw = raw || Import::is_raw(&image, &file).await?;
         // It is no outcome if the client has to wait for its turn.
         let conversion = (!is_raw).then(|| uploads.conversions.begin(&pool, &name, &upload)).transpose()?;
         let (who, id, size) = (caller.name, upload.clone(), image.size());
@@ -177,7 +180,7 @@ async fn finish(
         report.finishing(raw);
         let outcome = if let Some(conversion) = conversion {
             uploads.close(&upload).await;
-            conversion.run(&pool, &report).await
+            conversion.run(&pool, &file, &report).await
         } else {
             let finished = image.finish().await;
             uploads.close(&upload).await;

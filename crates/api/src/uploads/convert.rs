@@ -57,10 +57,10 @@ impl Conversions {
 
 impl Conversion {
     /// Converts an upload whose image is closed. A file that is refused stays, to be finished raw or abandoned.
-    pub async fn run(self, pool: &Pool, report: &Report) -> Result<(), Problem> {
+    pub async fn run(self, pool: &Pool, file: &str, report: &Report) -> Result<(), Problem> {
         let [_, name, id] = &self.key;
         let upload = image::resume(pool, name, id).await?;
-        let import = report.unless_stopped(Import::of_upload(&upload, name, &|_, _, _| {})).await;
+        let import = report.unless_stopped(Import::of_upload(&upload, file, &|_, _, _| {})).await;
         upload.close().await?;
         let import = import.map_err(refused)?;
         image::abandon(pool, name, id).await?;

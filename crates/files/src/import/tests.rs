@@ -77,7 +77,7 @@ async fn disk(origin: &Origin, size: Option<u64>, raw: bool) -> anyhow::Result<V
         }
         Ok(bytes)
     }
-    let import = Import::open(origin, "vms/a", size, raw, &|_, _, _| {}).await?;
+    let import = Import::open(origin, "vms/a", size, Treatment::raw_if(raw), &|_, _, _| {}).await?;
     let zeros = vec![0; import.options().size as usize];
     match import.content {
         Content::File(file) => fill(zeros, file).await,
@@ -138,6 +138,63 @@ async fn other_disk_formats_are_converted() {
         .await;
     for name in ["a b.vmdk", "bom", "wide", "esxi"] {
         files.gives_the_disk(name).await;
+    }
+}
+
+#[tokio::test]
+async fn a_disk_that_begins_with_a_container_stays_what_it_is() {
+    let files = Files::after(
+        r"for f in qcow2 vmdk vdi vpc; do to $f $f; done; to vhdx vhdx block_size=1M; to vmdk stream subformat=streamOptimized
+          for z in gzip xz zstd; do $z <d.img >$z; done; pzstd -q d.img -o parallel
+          zip -q - d.img >zip; zip -q -fz 64.zip d.img; mv 64.zip zip64; tar -cf tar d.img; printf BZh9 >bzip2; echo '<html>' >page
+          cp $DATA/disk.image rbd
+          for f in qcow2 vmdk vdi vpc vhdx stream gzip xz zstd parallel zip zip64 tar rbd bzip2 page; do
+            truncate -s %1M $f; cp $f $f.full; truncate -s +1M $f; yes | head -c 1M >>$f.full
+          done; gzip <tar >packed"
+            .replace("$DATA", concat!(env!("CARGO_MANIFEST_DIR"), "/../osd/tests/images/data"))
+            .as_str(),
+    );
+    let parsed = "qcow2 vmdk vdi vpc vhdx stream gzip xz zstd parallel zip zip64 tar rbd".split(' ');
+    let names = parsed.flat_map(|name| [name.to_owned(), format!("{name}.full")]);
+    for name in names.chain(["bzip2", "page"].map(String::from)) {
+        let bytes = files.bytes(&name);
+        for origin in [files.path(&name), serve("200 OK", bytes.clone())] {
+            assert!(disk(&origin, None, false).await.expect(&name) == bytes, "{name} from {origin}");
+        }
+    }
+    assert!(disk(&files.path("packed"), None, false).await.unwrap() == files.bytes("tar"));
+}
+
+#[tokio::test]
+async fn a_name_or_a_mark_decides_where_the_content_cannot() {
+    let files = Files::after(
+        "to qcow2 exact.raw; cp exact.raw marked; gzip -k exact.raw; cp exact.raw padded.qcow2; cp exact.raw odd
+         truncate -s 4M padded.qcow2; truncate -s 4160K odd; tar -b 128 -cf blocks.tar d.img; echo '<html>' >page.raw
+         head -c 33M /dev/urandom >big.img; tar -cf late.t big.img; zip -q0 - big.img >late.z; gzip -1 <big.img >late.g
+         truncate -s 40M late.*",
+    );
+    let (marked, exact) = (files.0.path().join("marked"), files.bytes("exact.raw"));
+    crate::mark::set_raw(&std::fs::File::open(marked).unwrap(), exact.len() as u64);
+    for name in ["exact.raw", "exact.raw.gz", "marked"] {
+        assert!(disk(&files.path(name), None, false).await.expect(name) == exact, "{name}");
+    }
+    for name in ["padded.qcow2", "blocks.tar"] {
+        files.gives_the_disk(name).await;
+    }
+    files.refuse(&[("odd late.t late.z late.g", "more follows its end"), ("page.raw", "an HTML page")]).await;
+}
+
+#[tokio::test]
+async fn a_raw_stream_must_have_the_size_that_was_given() {
+    let files = Files::after("gzip -k d.img");
+    let (bytes, size) = (files.bytes("d.img"), Some(1152 << 10));
+    for raw in [false, true] {
+        let error = disk(&serve("200 OK", bytes[..bytes.len() - 1].to_vec()), size, raw).await.unwrap_err();
+        assert!(format!("{error:#}").contains("ends after 1179647 of 1179648 bytes"), "{error:#}");
+    }
+    // These show that they are complete.
+    for origin in [files.path("d.img"), serve("200 OK", files.bytes("d.img.gz"))] {
+        assert!(disk(&origin, Some(2 << 20), false).await.unwrap().starts_with(&bytes));
     }
 }
 

@@ -10,7 +10,7 @@ use crate::format::ends_with;
 use crate::import::on_thread;
 use crate::rootfs::Role;
 use crate::spool::Spool;
-use crate::unpack::{Place, Unpacker};
+use crate::unpack::{Place, Treatment, Unpacker};
 use crate::{Import, Origin, Told};
 use anyhow::{Context, ensure};
 use cairn_client::Pool;
@@ -77,7 +77,7 @@ impl Contents {
             meter,
             image: "IMAGE".into(),
             size: None,
-            raw,
+            treatment: if raw { Treatment::Raw } else { Treatment::Unpack },
             must_save: false,
         };
         let import =

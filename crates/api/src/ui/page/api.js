@@ -53,7 +53,7 @@ export async function upload(pool, name, file, raw, progress) {
       if (piece.some((byte) => byte !== 0)) await persist(() => ask(`${data}?${query}&offset=${offset}`, { method: 'PUT', body: piece }));
     }
     if (!progress('Finishing…')) throw new Error('The upload was cancelled');
-    await persist(() => ask(`${at`images/${pool}/${name}`}/finish?${query}&raw=${raw}`, { method: 'POST' }), CONVERSION_MS);
+    await persist(() => ask(`${at`images/${pool}/${name}/finish?file=${file.name}`}&${query}&raw=${raw}`, { method: 'POST' }), CONVERSION_MS);
   } catch (error) {
     // If this fails as well, the rest is listed as unfinished, and the next upload replaces it.
     await ask(`${data}?${query}`, { method: 'DELETE' }).catch(() => null);

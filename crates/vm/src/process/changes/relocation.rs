@@ -61,9 +61,15 @@ impl Live {
             let copy = tokio::spawn(async move { copied.copy().await });
             self.relocation =
                 Some(Relocation { to: to.clone(), drive, target, mirror, copy, reported_percent: 0 });
-        } else if let Some(Relocation { target, .. }) =
+        } else if let Some(Relocation { target, mirror, .. }) =
             self.relocation.take_if(|it| it.to.is_same(to) && it.copy.is_finished())
         {
+            if let Err(error) = target.copy_metadata_from(&drive.image()).await {
+                mirror.abandon("its metadata cannot be copied");
+                drop(drive.device.end_mirror().await);
+                close(&target).await;
+                return Err(failure_of(&target)(error).into());
+            }
             if let Err(error) = self.switch(&drive, &disk.image, to).await {
                 close(&target).await;
                 return Err(error);
