@@ -1,7 +1,7 @@
 //! Three machines go from one build to the next under a guest and a load that verify what they read.
 //!
 //! `./test` takes a copy of this program with another build id for the old one. `./test --long upgrade` takes the real
-//! previous release, and `upgrade-0.1.1` the one before.
+//! previous release, and `upgrade-0.1.1` that release.
 
 mod features;
 

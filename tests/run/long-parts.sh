@@ -37,7 +37,7 @@ part operators 1 "2,000 random operator actions by command and API, on a fresh s
 part package 1 "the Debian package, with lintian's checks of the man pages"
 part debian 1 "the package in an emulated Debian: udev, an OOM kill, needrestart, a firewall, VLANs, NFS, swapped disks"
 part upgrade 3 "three machines go from the previous release to this build and back, under a guest and fio"
-part upgrade-0.1.1 3 "the same from release 0.1.1, across two levels"
+part upgrade-0.1.1 3 "the same from release 0.1.1, across three levels"
 part features 1 "a cluster of the previous release with VMs, backups and librbd is upgraded, encrypted and coded under load"
 part processes 8 "real clusters: thousands of snapshots, twenty failovers and twenty live migrations"
 
@@ -57,7 +57,7 @@ build_release() (
   mv target/release/cairn "$program"
 )
 
-declare -A old_release=([features]=7ccfd938 [folding]=7ccfd938 [upgrade]=7ccfd938 [upgrade-0.1.1]=80fdb4b4)
+declare -A old_release=([features]=a6562508 [folding]=a6562508 [upgrade]=a6562508 [upgrade-0.1.1]=80fdb4b4)
 
 # The same crates for all parts: other ones would change the features of dependencies, and so build them again.
 simulations=(-p sim -p cairn-osd -p cairn-mon --test all)

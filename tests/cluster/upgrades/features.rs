@@ -40,7 +40,7 @@ fn an_upgraded_cluster_is_encrypted_and_coded_under_load_and_restores_its_backup
     let hosts = programs.old_cluster();
     let (all @ [n1, n2, n3], _neighbour) = (hosts.all(), hosts.connect_guests()) else { unreachable!() };
     // With a second disk, each OSD can be drained.
-    all.iter().for_each(|host| drop(run(host, "osd create --size 1GiB --dir DIR")));
+    all.iter().for_each(|host| drop(run(host, "osd create --size 1GiB --no-encryption --dir DIR")));
     create_calm(all);
     let content: Vec<u8> = (0..6_u64 << 20).flat_map(u64::to_le_bytes).collect();
     std::fs::write(n1.path("content"), &content).unwrap();
