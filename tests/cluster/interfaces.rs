@@ -14,9 +14,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// Oldest first.
-const RELEASES: [&str; 3] = ["8da68bb", "80fdb4b4", "7ccfd938"];
+const RELEASES: [&str; 4] = ["8da68bb", "80fdb4b4", "7ccfd938", "a6562508"];
+const NEWEST: &str = RELEASES[RELEASES.len() - 1];
 /// The release whose clusters give all commands something to show.
-const CLUSTERS: &str = RELEASES[RELEASES.len() - 1];
+const CLUSTERS: &str = "7ccfd938";
 /// The lists that the program shows by itself.
 const OF_PROGRAM: [&str; 3] = ["commands", "flags", "health"];
 /// The lists that need running clusters.
@@ -292,31 +293,35 @@ struct Offers(BTreeMap<&'static str, BTreeSet<String>>);
 
 #[test]
 fn no_command_flag_or_health_code_of_a_release_is_gone() {
-    Offers::of_program(Path::new(env!("CARGO_BIN_EXE_cairn"))).assert_has(CLUSTERS, &OF_PROGRAM);
+    Offers::of_program(Path::new(env!("CARGO_BIN_EXE_cairn"))).assert_has(NEWEST, &OF_PROGRAM);
 }
 
 #[test]
 fn nothing_that_a_release_offered_is_gone() {
-    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, compare);
+    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, |clusters| {
+        compare(clusters, NEWEST)
+    });
 }
 
 #[test]
 fn nothing_of_80fdb4b4_is_gone_at_level_1() {
-    isolated("interfaces::nothing_of_80fdb4b4_is_gone_at_level_1", "80fdb4b4", 60, compare);
+    isolated("interfaces::nothing_of_80fdb4b4_is_gone_at_level_1", "80fdb4b4", 60, |clusters| {
+        compare(clusters, "80fdb4b4")
+    });
 }
 
-fn compare(mut clusters: Released) {
+fn compare(mut clusters: Released, last: &str) {
     let mut offers = Offers::default();
     // They give the fields of each output their name.
-    lines(&recorded(CLUSTERS, "commands")).for_each(|command| offers.add("commands", command));
+    lines(&recorded(NEWEST, "commands")).for_each(|command| offers.add("commands", command));
     offers.add_clusters(&mut clusters);
     let until = Instant::now() + SOON;
     let may_come = |line: &String| line.contains("/json.txt") || line.contains("/metrics.txt");
-    while offers.missing(clusters.release, &OF_CLUSTERS).iter().any(may_come) && Instant::now() < until {
+    while offers.missing(last, &OF_CLUSTERS).iter().any(may_come) && Instant::now() < until {
         std::thread::sleep(Duration::from_secs(1));
         offers.reports(&clusters);
     }
-    offers.assert_has(clusters.release, &OF_CLUSTERS);
+    offers.assert_has(last, &OF_CLUSTERS);
 }
 
 #[test]

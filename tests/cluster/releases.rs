@@ -1,6 +1,7 @@
 //! Today's program opens the clusters that a release has left, and gives the answers that the release gave.
 
 mod level_2;
+mod level_3;
 
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{soon, tools};
@@ -27,9 +28,14 @@ fn clusters_of_7ccfd938_have_all_that_was_stored() {
     isolated("releases::clusters_of_7ccfd938_have_all_that_was_stored", "7ccfd938", 60, open);
 }
 
+#[test]
+fn clusters_of_a6562508_have_all_that_was_stored() {
+    isolated("releases::clusters_of_a6562508_have_all_that_was_stored", "a6562508", 60, open);
+}
+
 fn open(mut clusters: Released) {
     check_stores_and_start(&mut clusters);
-    answers_are_the_same(&clusters, |_| true);
+    answers_are_the_same(&clusters, |command| !is_sealed(command));
     everything_works(&clusters);
 }
 
@@ -41,6 +47,11 @@ fn clusters_of_80fdb4b4_reach_the_newest_level() {
 #[test]
 fn clusters_of_7ccfd938_reach_the_newest_level() {
     isolated("releases::clusters_of_7ccfd938_reach_the_newest_level", "7ccfd938", 60, upgrade);
+}
+
+#[test]
+fn clusters_of_a6562508_reach_the_newest_level() {
+    isolated("releases::clusters_of_a6562508_reach_the_newest_level", "a6562508", 60, upgrade);
 }
 
 fn upgrade(mut clusters: Released) {
@@ -57,7 +68,7 @@ fn upgrade(mut clusters: Released) {
         assert_eq!(clusters.json(&format!("versions {conf}"))["level"], Level::NEWEST.0);
     }
     // The audit log has the upgrade now.
-    answers_are_the_same(&clusters, |command| !command.starts_with("user log"));
+    answers_are_the_same(&clusters, |command| !is_sealed(command) && !command.starts_with("user log"));
     everything_works(&clusters);
 }
 
@@ -72,6 +83,27 @@ fn ceph_clients_read_the_clusters_of_7ccfd938() {
 }
 
 #[test]
+fn ceph_clients_read_the_clusters_of_a6562508() {
+    isolated("releases::ceph_clients_read_the_clusters_of_a6562508", "a6562508", YEAR_S, |mut clusters| {
+        clusters.start(&MACHINES);
+        level_3::rbd_answers_are_the_same(&clusters);
+        clusters.ok("upgrade finish");
+        level_2::ceph_keys_work(&clusters);
+        level_3::rbd_answers_are_the_same(&clusters);
+    });
+}
+
+#[test]
+fn the_sealed_cluster_of_a6562508_unlocks_and_reaches_the_newest_level() {
+    isolated(
+        "releases::the_sealed_cluster_of_a6562508_unlocks_and_reaches_the_newest_level",
+        "a6562508",
+        60,
+        level_3::open_sealed,
+    );
+}
+
+#[test]
 fn clusters_of_80fdb4b4_catch_up_after_two_years() {
     isolated("releases::clusters_of_80fdb4b4_catch_up_after_two_years", "80fdb4b4", 2 * YEAR_S, catch_up);
 }
@@ -79,6 +111,11 @@ fn clusters_of_80fdb4b4_catch_up_after_two_years() {
 #[test]
 fn clusters_of_7ccfd938_catch_up_after_two_years() {
     isolated("releases::clusters_of_7ccfd938_catch_up_after_two_years", "7ccfd938", 2 * YEAR_S, catch_up);
+}
+
+#[test]
+fn clusters_of_a6562508_catch_up_after_two_years() {
+    isolated("releases::clusters_of_a6562508_catch_up_after_two_years", "a6562508", 2 * YEAR_S, catch_up);
 }
 
 /// Certificates last three years. Machines that were off for longer do not renew them.
@@ -100,7 +137,7 @@ fn catch_up(mut clusters: Released) {
     let has_expired = |command: &str| {
         command.contains("/binned") || command.contains("@scheduled-") || command.contains("--conf far")
     };
-    data_is_the_same(&clusters, |command| !has_expired(command));
+    data_is_the_same(&clusters, |command| !is_sealed(command) && !has_expired(command));
     users_sign_in(&clusters, 401);
 }
 
@@ -119,6 +156,16 @@ fn a_cluster_of_up_of_7ccfd938_opens_after_twenty_years() {
     isolated(
         "releases::a_cluster_of_up_of_7ccfd938_opens_after_twenty_years",
         "7ccfd938",
+        20 * YEAR_S,
+        renew,
+    );
+}
+
+#[test]
+fn a_cluster_of_up_of_a6562508_opens_after_twenty_years() {
+    isolated(
+        "releases::a_cluster_of_up_of_a6562508_opens_after_twenty_years",
+        "a6562508",
         20 * YEAR_S,
         renew,
     );
@@ -145,11 +192,17 @@ fn up_names_the_last_step_for_a_cluster_of_80fdb4b4() {
     });
 }
 
+/// Whether a recorded command is for the cluster that only `level_3::open_sealed` starts.
+fn is_sealed(command: &str) -> bool {
+    command.contains(level_3::SEALED_CONF)
+}
+
 /// The level at which the release has left its clusters.
 pub fn level(clusters: &Released) -> Level {
     match clusters.release {
         "80fdb4b4" => Level::FIRST,
         "7ccfd938" => Level(2),
+        "a6562508" => Level(3),
         other => panic!("unknown release {other}"),
     }
 }
@@ -165,12 +218,17 @@ fn everything_works(clusters: &Released) {
     for pool in POOLS {
         clusters.ok(&format!("image trash restore {pool}/binned"));
     }
-    data_is_the_same(clusters, |_| true);
+    data_is_the_same(clusters, |command| !is_sealed(command));
     acknowledged_writes_are_there(clusters);
     users_sign_in(clusters, 200);
     mirrors_continue(clusters);
     if level(clusters) >= Level(2) {
         level_2::all_of_it_works(clusters);
+    }
+    if level(clusters) >= Level(3) {
+        for pool in POOLS {
+            level_3::shards_take_writes(clusters, &format!("{pool}-coded"), CONFS[0]);
+        }
     }
     new_writes_work(clusters);
     scrubs_find_nothing(clusters);
@@ -319,7 +377,8 @@ fn new_writes_work(clusters: &Released) {
         clusters.ok(&format!("object put {object} content"));
         assert_eq!(clusters.ok(&format!("object get {object} -")), b"today");
     }
-    data_is_the_same(clusters, |command| command.contains("/disk@") || command.contains("/grandchild"));
+    let shares_data = |command: &str| command.contains("/disk@") || command.contains("/grandchild");
+    data_is_the_same(clusters, |command| shares_data(command) && !is_sealed(command));
 }
 
 fn scrubs_find_nothing(clusters: &Released) {

@@ -29,6 +29,8 @@ cd "$work"
 
 near=(--conf n1/cairn.toml)
 far=(--conf far/cairn.toml)
+# For the OSDs of the first cluster.
+osd_options=()
 export CAIRN_CONF=n1/cairn.toml
 cairn() { "$program" "$@"; }
 json() { cairn "$@" --format json; }
@@ -37,7 +39,7 @@ json() { cairn "$@" --format json; }
 soon() {
   local until=$((SECONDS + 120))
   until "$@" >/dev/null 2>&1; do
-    ((SECONDS < until)) || { echo "timed out: $*" >&2 && exit 1; }
+    ((SECONDS < until)) || { "$@" || echo "timed out: $*" >&2; exit 1; }
     sleep 0.2
   done
 }
@@ -172,7 +174,7 @@ create_clusters() {
   for n in 2 3; do
     cairn node join "$(json node invite --dir n1 | jq -r .join)" --name "n$n" --address "127.0.0.$n" --dir "n$n" --detach
   done
-  for n in 1 2 3; do soon cairn osd create --node "n$n" --size 256MiB; done
+  for n in 1 2 3; do soon cairn osd create --node "n$n" --size 256MiB "${osd_options[@]}"; done
   soon holds "$clean and (.mon.quorum | length) == 3" status
   start_far
   cairn peer add far "$(json peer invite --pool vms --name near --dir far | jq -r .join)"

@@ -10,7 +10,8 @@ source "$(dirname "$0")/../clusters.sh"
 # The functions that take a pool give their VMs and clients names that begin with its name.
 
 add_hardware() {
-  local p=$1 vm=$1-windows suffix
+  local p=$1 vm=$1-windows suffix ip=192.0.2.10
+  [ "$p" = old ] || ip=192.0.2.11
   sectors "$p cd" 128 >data
   cairn vm create "$vm" --no-start --pool "$p" --os windows --disk 1MiB --memory 128MiB --cpu x86-64-v4 --iso data \
     --disk-transport nbd --physical-block 512B --vhost-net off --watchdog off --on-panic stay \
@@ -28,7 +29,7 @@ add_hardware() {
   tar --create --file template.tar --directory root sbin
   echo "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAI$(printf 'A%.0s' {1..43}) $p" >data
   cairn vm create "$p-unnamed" --no-start --pool "$p" --template template.tar --disk 16MiB --cpu x86-64-v3 \
-    --net bridge=br0 --ssh-key data --ip 192.0.2.10/24 --gateway 192.0.2.1 --dns 192.0.2.1
+    --net bridge=br0 --ssh-key data --ip "$ip/24" --gateway 192.0.2.1 --dns 192.0.2.1
   cairn vm rename "$p-unnamed" "$p-container"
 }
 
@@ -139,6 +140,7 @@ record_level_2() {
   mv data answers
 }
 
+# fill_clusters [FUNCTION]: the function gets each of the two pools, and adds what a later level stores.
 fill_clusters() {
   create_clusters
   # Otherwise PGs would move between the record and the test.
@@ -149,6 +151,7 @@ fill_clusters() {
   soon cairn osd crush class nvme 0 1 2
   for n in 1 2 3; do soon cairn osd crush rack "r$n" "n$n"; done
   populate_level_2 old
+  "${1:-true}" old
   configure
   cairn user provider set https://127.0.0.1:9 --client-id cairn --trust-email true --scopes groups
   cairn config set mon_osd_down_out_interval_ms 30min
@@ -157,6 +160,7 @@ fill_clusters() {
   checkpoint
 
   populate_level_2 new
+  "${1:-true}" new
   cairn schedule add new/flat --every 24h --keep 7d,6mo
   soon holds 'all(.newest_ms != null)' schedule ls
   cairn up --detach --dir far --nodes

@@ -15,6 +15,8 @@ use std::time::UNIX_EPOCH;
 const INSIDE: &str = "CAIRN_TEST_ISOLATED";
 /// Directories of the machines of the first cluster.
 pub const MACHINES: [&str; 3] = ["n1", "n2", "n3"];
+/// Those of the cluster with protected keys, which releases have from level 3 on.
+pub const SEALED: [&str; 3] = ["s1", "s2", "s3"];
 /// Directory of the second cluster, which `cairn up` has made.
 pub const FAR: &str = "far";
 /// Directory of its local node, which it has from level 2 on.
@@ -117,7 +119,8 @@ impl Released {
             let _ = child.wait();
         }
         // A pid file counts only while it is locked: the archive has those of other processes.
-        let dirs = MACHINES.into_iter().chain([FAR, FAR_NODE]).map(|dir| self.path(dir).join("run"));
+        let dirs =
+            MACHINES.into_iter().chain(SEALED).chain([FAR, FAR_NODE]).map(|dir| self.path(dir).join("run"));
         let files = dirs.flat_map(std::fs::read_dir).flatten().flatten();
         let pids = files.filter_map(|file| Pid::from_raw(cairn_conf::running(&file.path()).ok()??.pid));
         pids.filter(|pid| kill_process(*pid, Signal::KILL).is_ok()).count()

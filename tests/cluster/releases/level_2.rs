@@ -1,10 +1,10 @@
-//! Uses what level 2 stores for the first time. `tests/releases/7ccfd938/make-clusters` has made it.
+//! Uses what level 2 stores for the first time. `tests/releases/level-2.sh` has made it.
 
 use super::{BLOCK_LEN, POOLS, checksum, checksums};
 use crate::harness::released::{Released, document};
 use crate::harness::{soon, tools};
 use serde_json::Value;
-use std::process::Command;
+use std::process::{Command, Output};
 
 pub fn all_of_it_works(clusters: &Released) {
     settings_apply(clusters);
@@ -109,16 +109,20 @@ fn the_split_finishes(clusters: &Released) {
     assert!(export(clusters, "busy/disk") == before);
 }
 
+/// Runs `rbd` with a key that the release gave out.
+pub fn rbd(clusters: &Released, id: &str, line: &str) -> Output {
+    let mut rbd = Command::new("rbd");
+    rbd.args(["--conf", "ceph.conf", "--id", id, "--keyring", &format!("ceph.client.{id}.keyring")]);
+    // Its timeouts are deadlines on the kernel's wall clock, which the library does not move.
+    rbd.env_remove("LD_PRELOAD").current_dir(clusters.path(id));
+    tools::output(rbd.args(line.split(' '))).unwrap()
+}
+
 /// `rbd` reads with the keys that the release gave out, and only in the pools that they were for.
 pub fn ceph_keys_work(clusters: &Released) {
     for pool in POOLS {
-        let export = |image: &str| {
-            let (mut rbd, id) = (Command::new("rbd"), format!("{pool}-ceph"));
-            rbd.args(["--conf", "ceph.conf", "--id", &id, "--keyring", &format!("ceph.client.{id}.keyring")]);
-            // Its timeouts are deadlines on the kernel's wall clock, which the library does not move.
-            rbd.env_remove("LD_PRELOAD").current_dir(clusters.path(&id));
-            tools::output(rbd.args(["export", "--no-progress", image, "-"])).unwrap()
-        };
+        let export =
+            |image: &str| rbd(clusters, &format!("{pool}-ceph"), &format!("export --no-progress {image} -"));
         for image in ["by-rbd", "tenant/clone", "disk@two"].map(|name| format!("{pool}/{name}")) {
             let output = export(&image);
             assert!(output.status.success(), "{image}: {}", String::from_utf8_lossy(&output.stderr));
