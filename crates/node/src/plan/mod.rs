@@ -170,9 +170,17 @@ impl Seen {
 
     /// Checks whether every placement group has all its copies where they belong.
     fn is_clean(&self) -> bool {
-        let wanted = PgState::ACTIVE | PgState::CLEAN;
+        self.are_all_pgs(|state| state.has(PgState::ACTIVE | PgState::CLEAN))
+    }
+
+    /// Lost PGs stay so until `cairn pg give-up`, which needs the new disks first.
+    fn is_clean_or_lost(&self) -> bool {
+        self.are_all_pgs(|state| state.has(PgState::ACTIVE | PgState::CLEAN) || state.has(PgState::LOST))
+    }
+
+    fn are_all_pgs(&self, test: impl Fn(PgState) -> bool) -> bool {
         self.digest.is_some()
-            && self.status.pg.states.keys().all(|state| state.has(wanted) && !state.has(PgState::STALE))
+            && self.status.pg.states.keys().all(|state| test(*state) && !state.has(PgState::STALE))
     }
 
     /// Returns what a job waits for before it gives up the data of OSDs that are down. Others may lack it.

@@ -298,7 +298,9 @@ impl Plan for ReplaceOsd {
         match info.uuid {
             Some(_) if info.uuid == old => self.retire_checked(seen, &node),
             // The others of a dead disk would keep the cluster from becoming clean.
-            Some(_) if seen.is_up(osd) && (seen.is_clean() || self.all.last() != Some(&osd)) => Step::Done,
+            Some(_) if seen.is_up(osd) && (seen.is_clean_or_lost() || self.all.last() != Some(&osd)) => {
+                Step::Done
+            }
             Some(_) if !seen.is_up(osd) => Step::Wait(format!(
                 "waiting until {osd} is up on its new disk; `cairn osd replace {}` would give that one up, too",
                 osd.0

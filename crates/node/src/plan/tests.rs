@@ -373,6 +373,18 @@ fn a_working_osd_is_not_given_up_unasked_if_its_data_has_no_other_place() {
 }
 
 #[test]
+fn a_new_disk_is_not_waited_for_by_pgs_that_are_lost() {
+    for (state, waits) in [(PgState::INCOMPLETE | PgState::LOST, false), (PgState::INCOMPLETE, true)] {
+        let mut seen = cluster(3);
+        edit(&mut seen.osd_map.osds, OsdId(1), |info| (info.up, info.uuid) = (false, None));
+        seen.status.pg.states.insert(state, 1);
+        let steps = run(&mut seen, &replace(true), false);
+        assert!(steps.contains(&"n2: create osd.1 on a new file".to_owned()), "{steps:?}");
+        assert_eq!(steps.last().unwrap().starts_with("filling osd.1"), waits, "{steps:?}");
+    }
+}
+
+#[test]
 fn the_osd_of_a_local_node_is_replaced_by_hand() {
     let mut seen = cluster(4);
     let node = seen.nodes.nodes.get_mut(&seen.reports[1].name).expect("n2");
