@@ -46,7 +46,8 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         }
         // Who has the link may do what the certificate of this command may.
         let owner = Identity::admin(session.name.to_string());
-        let site = behind(door, owner, cairn_api::router(&session.mon, options(context)?, None));
+        let conf = super::session::conf(context)?.path;
+        let site = behind(door, owner, cairn_api::router(&session.mon, options(context)?, None, conf));
         tokio::select! {
             () = serve(listener, Security::None, TowerToHyperService::new(site)) => {}
             () = stop => {}

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { after, test } from 'node:test';
-import { answer, cairn, change, close, json, row, visit } from './kit.mjs';
+import { SOON_MS, answer, cairn, change, close, json, row, visit } from './kit.mjs';
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -160,11 +160,24 @@ test('uploads and downloads show how far they are and how they end, and can be s
   }
 }, { expected: /status of (4|502)/ }));
 
-test('the machines of one computer count once, and say how their OSDs are replaced', () => visit('/machines', async (page) => {
-  await page.getByText('No node agent manages the OSDs of n1, n2, n3').waitFor();
+test('OSDs are added and replaced, though they are files', () => visit('/machine?name=n3&tab=disks', async (page) => {
+  const store = () => json('osd', 'ls').osds[2].uuid;
+  const before = store();
   await press(page, 'Replace the disk of osd.2');
-  await page.getByRole('dialog').getByText('cairn osd create --id 2').waitFor();
+  await refused(page, {}, 'osd.2 still works, and its data has no other place');
+  await page.keyboard.press('Escape');
+  await change(page, 'Create an OSD', { Size: '1GiB' });
+  await row(page, 'osd.3').waitFor();
+  assert.equal(store(), before);
 
+  await change(page, 'Replace the disk of osd.2');
+  await page.getByRole('contentinfo').locator('summary').click();
+  await page.getByRole('row', { name: /osd replace 2 .* done/ }).waitFor({ timeout: 3 * SOON_MS });
+  assert.notEqual(store(), before);
+  assert.deepEqual(json('node', 'show', 'n3').osds, [2, 3]);
+}, { expected: /409/ }));
+
+test('the machines of one computer count once, and the header of a laptop has one row', () => visit('/', async (page) => {
   await page.route('**/api/v1/me', async (route) => route.fulfill({ json: { ...await (await route.fetch()).json(), name: 'olga', has_password: true } }));
   await page.route('**/api/v1/status', async (route) => {
     const check = { severity: 'HEALTH_WARN', summary: 'something', detail: [], next_step: 'wait' };

@@ -39,7 +39,8 @@ pub struct Caller {
 enum Asker {
     /// The owner of this configuration. Monitors and OSDs check the rights of its certificate.
     Local(PathBuf),
-    Remote(Caller),
+    /// With the server's configuration, if actions may create and replace OSDs of `cairn up` there.
+    Remote(Caller, Option<PathBuf>),
 }
 
 /// Waits for what an action has begun, and returns its result for people.
@@ -71,7 +72,15 @@ impl Admin {
     pub fn remote(mon: MonClient, options: ClientOptions, caller: Caller) -> Admin {
         let (name, user) = (options.identity.name().clone(), Some(caller.name.clone()));
         let session = Session { mon, name, updates: mpsc::channel(1).1, user };
-        Admin::new(session, options, Asker::Remote(caller))
+        Admin::new(session, options, Asker::Remote(caller, None))
+    }
+
+    /// Tells where the server of a remote caller has its configuration.
+    pub fn served_from(mut self, conf: Option<PathBuf>) -> Admin {
+        if let Asker::Remote(_, own) = &mut self.asker {
+            *own = conf;
+        }
+        self
     }
 
     fn new(session: Session, options: ClientOptions, asker: Asker) -> Admin {
@@ -175,7 +184,7 @@ impl Admin {
     pub(crate) fn caller(&self) -> Option<&Caller> {
         match &self.asker {
             Asker::Local(_) => None,
-            Asker::Remote(caller) => Some(caller),
+            Asker::Remote(caller, _) => Some(caller),
         }
     }
 
@@ -202,8 +211,14 @@ impl Admin {
             Asker::Local(conf) => {
                 Ok(Layout::new(conf.parent().context("a configuration lies in a directory")?))
             }
-            Asker::Remote(_) => Err(Refused::Invalid("name the machine with --node".to_owned()).into()),
+            Asker::Remote(..) => Err(Refused::Invalid("name the machine with --node".to_owned()).into()),
         }
+    }
+
+    /// The directory of the cluster, if it is one of `cairn up` on this machine. No agent manages its OSDs.
+    pub(crate) fn layout_of_up(&self) -> Option<Layout> {
+        let (Asker::Local(conf) | Asker::Remote(_, Some(conf))) = &self.asker else { return None };
+        conf.parent().map(Layout::new).filter(crate::local::nodes::is_of_up)
     }
 
     pub(crate) fn mon(&self) -> &MonClient {

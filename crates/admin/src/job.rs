@@ -1,11 +1,13 @@
 //! Carries out jobs of many steps (`cairn_node::plan`), and shows how far they are.
 
 mod lease;
+mod up;
 
 use super::progress::spinner;
 use super::session::Session;
 use super::task;
 use anyhow::{Context as _, bail};
+use cairn_conf::Layout;
 use cairn_mon_api::{Request, TaskCommand, TaskId, TaskState, Work};
 use cairn_node::plan::{Action, Job, Peek, STALLED_MAX, Seen, Step};
 use cairn_types::{EntityKind, HostName, OsdId};
@@ -38,7 +40,7 @@ pub async fn carry_out_telling(
         tokio::signal::ctrl_c().await.context("cannot listen for Ctrl-C")?;
         bail!("interrupted; what is done stays so, and `{command}` goes on")
     };
-    until(interrupt, session, plan, command, told).await
+    until(interrupt, session, plan, command, told, None).await
 }
 
 /// Carries out a job in the background. `told` gets the current step.
@@ -48,7 +50,18 @@ pub async fn steps(
     command: &str,
     told: &watch::Sender<String>,
 ) -> anyhow::Result<()> {
-    until(std::future::pending(), session, plan, command, told).await
+    until(std::future::pending(), session, plan, command, told, None).await
+}
+
+/// Carries out a job for the OSDs of a cluster of `cairn up`. This process does the work of the agents, in its directory.
+pub(crate) async fn carry_out_in(
+    admin: &crate::Admin,
+    layout: &Layout,
+    plan: &mut (dyn Peek + Send),
+) -> anyhow::Result<()> {
+    let (interrupt, told) =
+        (admin.interruptible(std::future::pending::<anyhow::Result<()>>()), watch::Sender::default());
+    until(interrupt, &admin.session, plan, &admin.command(), &told, Some(layout)).await
 }
 
 /// Carries out a job until it ends or is interrupted, and leaves no daemon stopped.
@@ -58,13 +71,17 @@ async fn until(
     plan: &mut (dyn Peek + Send),
     command: &str,
     told: &watch::Sender<String>,
+    own: Option<&Layout>,
 ) -> anyhow::Result<()> {
     let (mut job, lease) = (Job::default(), Lease::new(session, command));
     let outcome = tokio::select! {
-        outcome = drive(session, plan, &mut job, &lease, told) => outcome,
+        outcome = drive(session, plan, &mut job, &lease, told, own) => outcome,
         outcome = interrupt => outcome,
         never = lease.keep() => match never {},
     };
+    if let Some(layout) = own {
+        up::start_stopped(layout, &job);
+    }
     lease.end(&job).await;
     outcome
 }
@@ -75,6 +92,7 @@ async fn drive(
     job: &mut Job,
     lease: &Lease<'_>,
     told: &watch::Sender<String>,
+    own: Option<&Layout>,
 ) -> anyhow::Result<()> {
     let tell = |step: &str| {
         told.send_if_modified(|last| {
@@ -130,11 +148,15 @@ async fn drive(
                 None => {
                     progress.finish_and_clear();
                     tell(&work.to_string());
-                    let id = match open_task(session, &work).await? {
-                        Some(id) => id,
-                        None => lease.order(&node, work.clone()).await?,
-                    };
-                    wait(session, id, &node, &work).await?;
+                    if let Some(layout) = own {
+                        up::work(session, layout, &node, &work).await?;
+                    } else {
+                        let id = match open_task(session, &work).await? {
+                            Some(id) => id,
+                            None => lease.order(&node, work.clone()).await?,
+                        };
+                        wait(session, id, &node, &work).await?;
+                    }
                     last = Some((work, Instant::now()));
                     progress = spinner();
                 }

@@ -16,6 +16,7 @@ use cairn_types::Timestamp;
 use serde_json::Value;
 use std::fmt::Display;
 use std::future::Future;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore, oneshot};
@@ -51,6 +52,8 @@ pub struct Cluster {
     pub uploads: Uploads,
     /// Permits for the pieces of uploads that are in memory.
     pub pieces: Arc<Semaphore>,
+    /// The server's configuration.
+    conf: PathBuf,
     client: Arc<OnceCell<Client>>,
     work: Arc<Semaphore>,
     actions: [Arc<Semaphore>; 3],
@@ -59,13 +62,19 @@ pub struct Cluster {
 
 impl Cluster {
     /// Uses a session that exists.
-    pub fn new(mon: &MonClient, options: ClientOptions, accounts: Option<Arc<Accounts>>) -> Cluster {
+    pub fn new(
+        mon: &MonClient,
+        options: ClientOptions,
+        accounts: Option<Arc<Accounts>>,
+        conf: PathBuf,
+    ) -> Cluster {
         Cluster {
             mon: mon.with_timeout(READ_TIMEOUT),
             accounts,
             options: Arc::new(options),
             uploads: Uploads::default(),
             pieces: Arc::new(Semaphore::new(PIECES_MAX)),
+            conf,
             client: Arc::default(),
             work: Arc::new(Semaphore::new(WORK_MAX)),
             actions: std::array::from_fn(|_| Arc::new(Semaphore::new(ACTIONS_MAX))),
@@ -76,7 +85,8 @@ impl Cluster {
     /// Carries out an action, without waiting for what it begins. `fields` is its request.
     pub async fn act<A: Action>(&self, caller: &Identity, fields: Value) -> Result<A::Output, Problem> {
         let call = Call::<A>::from_json(&fields)?;
-        self.on_thread(caller, &Entry::of::<A>(), false, async move |admin| {
+        // These routes answer with a task, which the OSDs of `cairn up` do not get.
+        self.on_thread(caller, &Entry::of::<A>(), false, None, async move |admin| {
             Ok(admin.carry_out(&call).await?.output)
         })
         .await
@@ -92,8 +102,11 @@ impl Cluster {
         waits: bool,
     ) -> Result<Value, Problem> {
         let call = (action.parse)(fields)?;
-        let (mut output, warnings) =
-            self.on_thread(caller, action, waits, async move |admin| call.carry_out(admin).await).await?;
+        let (mut output, warnings) = self
+            .on_thread(caller, action, waits, Some(self.conf.clone()), async move |admin| {
+                call.carry_out(admin).await
+            })
+            .await?;
         if let Some(fields) = output.as_object_mut().filter(|_| !warnings.is_empty()) {
             fields.entry("warnings").or_insert(warnings.into());
         }
@@ -106,6 +119,7 @@ impl Cluster {
         caller: &Identity,
         action: &Entry,
         waits: bool,
+        conf: Option<PathBuf>,
         work: impl AsyncFnOnce(&Admin) -> anyhow::Result<T> + Send + 'static,
     ) -> Result<(T, Vec<String>), Problem> {
         let busy =
@@ -115,7 +129,8 @@ impl Cluster {
         let place = place.map_err(|_| busy(format!("{ACTIONS_MAX} other actions are in progress")))?;
         let is_user = self.accounts.is_some() && !caller.is_program;
         let caller = Caller { name: caller.name.clone(), grants: caller.grants.clone(), is_user, waits };
-        let admin = Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.options).clone(), caller);
+        let admin = Admin::remote(self.mon.with_timeout(CHANGE_TIMEOUT), (*self.options).clone(), caller)
+            .served_from(conf);
         let (sender, ended) = oneshot::channel();
         let unfinished = self.unfinished.clone();
         let run = async move || {

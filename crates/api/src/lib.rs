@@ -45,12 +45,17 @@ use std::sync::Arc;
 const BODY_BYTES_MAX: usize = 64 << 10;
 
 /// The API at `/api`, for a cluster. `options` has the certificate with which images are changed. People can sign in if
-/// there are accounts.
-pub fn router(mon: &MonClient, options: ClientOptions, accounts: Option<Arc<Accounts>>) -> axum::Router {
+/// there are accounts. `conf` is the file with that certificate's configuration, beside which `cairn up` has its OSDs.
+pub fn router(
+    mon: &MonClient,
+    options: ClientOptions,
+    accounts: Option<Arc<Accounts>>,
+    conf: std::path::PathBuf,
+) -> axum::Router {
     let (routes, _) = routes::all();
     routes
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(same_origin::check))
         .layer(from_fn(problem::describe))
-        .with_state(Cluster::new(mon, options, accounts))
+        .with_state(Cluster::new(mon, options, accounts, conf))
 }

@@ -60,7 +60,7 @@ fn what_a_guest_writes_is_only_on_the_disk_that_is_not_encrypted() {
     cluster.wait_until_clean(SOON);
     cluster.refused(&words("encryption protect"), "cairn node init");
     assert!(cluster.ok(&words("encryption status")).contains("needs a cluster of `cairn node init`"));
-    cluster.refused(&words("osd replace 2"), "`cairn dev stop osd.2`, `cairn osd destroy 2 --yes`");
+    cluster.refused(&words("osd replace 2"), "its data has no other place");
     cluster.ok(&["down"]);
     for text in [MARKER, "a-secret-name", "rbd_data"] {
         let found = [0, 1, 2].map(|osd| contains(cluster.path(&format!(".cairn/osd.{osd}/store")), text));

@@ -9,6 +9,7 @@ use crate::local::DEFAULT_DIR;
 use crate::local::osd::{NewOsd, create};
 use crate::local::shared_disk;
 use crate::{Refused, job, task};
+use cairn_conf::Layout;
 use cairn_mon_api::{NewDisk, Output, SharedDisk, Work};
 use cairn_node::plan::ReplaceOsd;
 use cairn_types::{HostName, OsdId};
@@ -120,6 +121,9 @@ impl Action for Create {
             done(text, CreatedOsd { osd: Some(osd.0), task: None })
         };
         let Some(node) = &self.node else {
+            // The API names no file of its server.
+            let layout =
+                admin.layout_of_up().filter(|_| self.device.is_none()).map_or_else(|| admin.layout(), Ok)?;
             let (device, serial, host) =
                 (self.device.as_ref().map(PathBuf::from), self.serial.clone(), self.host.clone());
             let new = NewOsd {
@@ -134,8 +138,8 @@ impl Action for Create {
                 former: None,
             };
             return made(match &shared {
-                Some(disk) => shared_disk::create(&admin.session, &admin.layout()?, disk, new).await?,
-                None => create(&admin.session, &admin.layout()?, &new).await?,
+                Some(disk) => shared_disk::create(&admin.session, &layout, disk, new).await?,
+                None => create(&admin.session, &layout, &new).await?,
             })
             .await;
         };
@@ -244,6 +248,15 @@ impl Action for Replace {
         let staying = Vec::from_iter(staying);
         let plans = ReplaceOsd::together(&osds, disk.as_ref());
         let plans = Vec::from_iter(plans.into_iter().map(|plan| plan.allow_degraded(self.allow_degraded)));
+        if let Some(layout) = admin.layout_of_up() {
+            if self.device.is_some() || osds.len() > 1 {
+                return Err(invalid(
+                    "the OSDs of `cairn up` are files: name one OSD, and the --size of its new file",
+                ));
+            }
+            let plan = ReplaceOsd::new(osd, disk).allow_degraded(self.allow_degraded).without_agents();
+            return replace_file(admin, layout, plan, Replaced { osd: osd.0, filled, task: None }).await;
+        }
         if admin.is_local() {
             for mut plan in plans {
                 job::carry_out(&admin.session, &mut plan, &admin.command()).await?;
@@ -290,6 +303,35 @@ impl Action for Replace {
         };
         done(text, Replaced { osd: osd.0, filled, task: None })
     }
+}
+
+/// Replaces an OSD of a cluster of `cairn up`.
+async fn replace_file(
+    admin: &Admin,
+    layout: Layout,
+    mut plan: ReplaceOsd,
+    replaced: Replaced,
+) -> anyhow::Result<Done<Replaced>> {
+    if let Some(why) = plan.obstacle(&job::look(&admin.session, Vec::new(), false).await?) {
+        bail!(why);
+    }
+    let osd = OsdId(replaced.osd);
+    let text = if replaced.filled {
+        format!("{osd} has a new file, and all its data.")
+    } else {
+        format!(
+            "The file of {osd} is removed. `{} --size 10GiB` gives it a new one.",
+            ReplaceOsd::command(&[osd])
+        )
+    };
+    if admin.waits() {
+        job::carry_out_in(admin, &layout, &mut plan).await?;
+        return done(text, replaced);
+    }
+    admin.wait_later(move |admin| {
+        Box::pin(async move { job::carry_out_in(admin, &layout, &mut plan).await.map(|()| text) })
+    });
+    done(format!("{osd} is being replaced."), Replaced { filled: false, ..replaced })
 }
 
 /// Take over the OSD on a disk of another machine, or of this one before it was reinstalled

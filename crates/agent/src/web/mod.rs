@@ -59,7 +59,7 @@ pub fn start(mgr: &DaemonConf, own: &MgrConf) -> anyhow::Result<()> {
 async fn run(conf: &Path, dir: &Path, name: &str, listen: SocketAddr) -> anyhow::Result<()> {
     let (conf, session) = Session::until_started(conf).await;
     let accounts = Arc::new(Accounts::new(&conf.fsid).map_err(anyhow::Error::msg)?);
-    let site = cairn_api::router(&session.mon, options_of(&conf)?, Some(accounts.clone()))
+    let site = cairn_api::router(&session.mon, options_of(&conf)?, Some(accounts.clone()), conf.path.clone())
         .fallback(ui::answer)
         .layer(from_fn_with_state(accounts.clone(), identify));
     let site = TowerToHyperService::new(ui::secured(site));

@@ -26,7 +26,12 @@ async fn api() -> Router {
     let endpoint = Endpoint::bind(Config::new(identity.clone(), None)).await.unwrap();
     let nobody: Vec<SocketAddr> = vec!["127.0.0.1:1".parse().unwrap()];
     let options = ClientOptions { identity, monitors: nobody.clone().into() };
-    crate::router(&MonClient::start(Arc::new(endpoint), nobody, mpsc::channel(1).0), options, None)
+    crate::router(
+        &MonClient::start(Arc::new(endpoint), nobody, mpsc::channel(1).0),
+        options,
+        None,
+        Default::default(),
+    )
 }
 
 /// Routes that need no right: everybody who is known may use them.

@@ -22,6 +22,8 @@ pub struct ReplaceOsd {
     disk: Option<NewDisk>,
     /// Whether a working OSD is given up although its data has no other place.
     allows_degraded: bool,
+    /// Whether the driver does the work itself, as in a cluster of `cairn up`.
+    has_no_agents: bool,
     /// Time of each machine's report before the job, or before it last waited.
     last_reports: BTreeMap<HostName, Timestamp>,
     has_marked_out: bool,
@@ -38,6 +40,7 @@ impl ReplaceOsd {
             all: vec![osd],
             disk,
             allows_degraded: false,
+            has_no_agents: false,
             last_reports: BTreeMap::new(),
             has_marked_out: false,
             old: None,
@@ -50,10 +53,22 @@ impl ReplaceOsd {
         ReplaceOsd { allows_degraded, ..self }
     }
 
+    /// For a driver that does the work of the machines itself, and has the CA key.
+    pub fn without_agents(self) -> Self {
+        ReplaceOsd { has_no_agents: true, ..self }
+    }
+
+    /// The machine that does the work.
+    fn machine(&self, seen: &Seen) -> Result<HostName, String> {
+        let host = seen.hosts().get(&self.osd).and_then(|host| host.parse().ok());
+        host.filter(|_| self.has_no_agents && seen.osd_map.osds.contains_key(&self.osd))
+            .map_or_else(|| machine(seen, self.osd), Ok)
+    }
+
     /// The reason against the job that the maps show before it begins, if there is one.
     pub fn obstacle(&self, seen: &Seen) -> Option<String> {
         let osd = self.osd;
-        let node = match machine(seen, osd) {
+        let node = match self.machine(seen) {
             Ok(node) => node,
             Err(why) => return Some(why),
         };
@@ -220,7 +235,7 @@ impl ReplaceOsd {
         match &step {
             // That may take hours.
             Step::Wait(_) if is_up => self.last_reports.clear(),
-            Step::Change(_) | Step::Work(..) if self.disk.is_some() => {
+            Step::Change(_) | Step::Work(..) if self.disk.is_some() && !self.has_no_agents => {
                 if let Err(step) = self.check_agents(seen, node) {
                     return step;
                 }
@@ -279,7 +294,7 @@ impl Plan for ReplaceOsd {
 
     fn next(&mut self, seen: &Seen) -> Step {
         let osd = self.osd;
-        let node = match machine(seen, osd) {
+        let node = match self.machine(seen) {
             Ok(node) => node,
             Err(why) => return Step::Blocked(why),
         };

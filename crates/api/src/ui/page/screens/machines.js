@@ -10,6 +10,8 @@ import { badge, isMachine, machineStatus, usage } from '../status.js';
 import { outcome, stop } from './activity.js';
 import { rebootAll } from './host.js';
 
+const GIB = 2 ** 30;
+
 /** @param {any} data */
 export function machines(data) {
   const { me, nodes, vms } = data;
@@ -40,22 +42,21 @@ const hasDisks = ({ state, local }) => state !== null && !local;
 /** The OSDs and disks of all machines, or of one. @param {any} data @param {Machine} [only] */
 export function diskTables({ me, nodes, disks, osds, balancer }, only) {
   const [hasNodes, hasOsds] = [may(me, '/nodes'), may(me, '/osds')];
-  const manual = (only ? [only] : nodes).filter((/** @type {Machine} */ node) => node.osds.length > 0 && !hasDisks(node));
+  const isOfUp = nodes.length > 0 && !nodes.some(hasDisks);
   return [
-    hasOsds && manual.length > 0 && h('p', { class: 'dim' }, words(`No node agent manages the OSDs of ${manual.map((/** @type {Machine} */ { name }) => name).join(', ')}, `
-      + 'as in a cluster of `cairn up`, where they are files. In its directory, `cairn osd create` adds one.')),
     table('OSDs', ['OSD', 'State', 'Device', '>Size', 'Used', '>PGs', '>Commit latency', ''],
       osds.osds.filter((/** @type {any} */ osd) => !only || only.osds.includes(osd.id)).map((/** @type {any} */ osd) => [
         `osd.${osd.id}`, badge([osd.state, osd.state === 'up' ? 'good' : 'bad']), osd.machine && `${osd.device ?? ''} on ${osd.machine}`,
         bytes(osd.total_bytes), osd.total_bytes ? gauge('Used', osd.used_bytes / osd.total_bytes) : null, osd.pgs,
-        osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`, hasOsds ? replace(osd.id, nodes, disks) : '']),
+        osd.commit_latency_us === undefined ? null : `${(osd.commit_latency_us / 1000).toFixed(1)} ms`, hasOsds ? (isOfUp ? replaceFile(osd) : replace(osd.id, nodes, disks)) : '']),
       'There are none. Create one on an empty disk below.',
-      'state' in balancer && h('span', { class: 'dim' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`))),
+      ['state' in balancer && h('span', { class: 'dim' }, words(`Balancer: ${balancer.state}; ${balancer.reason}.`)),
+        hasOsds && isOfUp && button('Create an OSD', () => createFile(only?.name))]),
     table('Disks', ['Disk', '>Size', 'Model', 'Serial', 'Content', 'Health', ''],
       disks.filter((/** @type {any} */ disk) => !only || disk.node === only.name).map((/** @type {any} */ disk) => [
         `${disk.node} ${disk.path}`, bytes(disk.size_bytes), disk.model, disk.serial,
         disk.state === 'empty' ? 'empty' : `${disk.state}: ${disk.content}`, diskHealth(disk.smart), [hasOsds && disk.state !== 'in use' && create(disk), hasNodes && blink(disk)]]),
-      'No disks are reported.'),
+      isOfUp ? 'A cluster of `cairn up` has none: its OSDs are files.' : 'No disks are reported.'),
   ];
 }
 
@@ -109,10 +110,13 @@ function blink({ node, path, model, serial }) {
   }), `${path} in ${node}`);
 }
 
+/** The option that erases a working OSD whose data has no other place. @param {number} osd */
+const degraded = (osd) => ({ name: 'allow_degraded', label: 'Erase it, and go on with a replica less', typed: `osd.${osd}` });
+
 /** Replaces a disk in two steps: the old one is emptied, then the new one is filled. @param {number} osd @param {any[]} nodes @param {any[]} disks */
 function replace(osd, nodes, disks) {
   const node = nodes.find((machine) => machine.osds.includes(osd) && hasDisks(machine));
-  if (!node) return button('Replace', () => replaceByHand(osd), `the disk of osd.${osd}`);
+  if (!node) return '';
   const free = disks.filter((disk) => disk.node === node.name && disk.state === 'empty');
   const serial = (/** @type {string} */ path) => free.find((disk) => disk.path === path)?.serial;
   const old = disks.find((disk) => disk.node === node.name && disk.content === `osd.${osd}`);
@@ -123,25 +127,34 @@ function replace(osd, nodes, disks) {
     note: `${where}If it still works, its data moves to other disks first; you are asked if none can take it. `
       + 'When the work has ended, the disk may be taken out. If the new one is not in the machine yet, put it in then, and replace the disk once more.',
     fields: [{ name: 'device', label: 'New disk', options: [['', 'not in the machine yet'], ...free.map(({ path, size_bytes }) => /** @type {[string, string]} */ ([path, `${path}, ${bytes(size_bytes)}`]))] }],
-    override: { name: 'allow_degraded', label: 'Erase it, and go on with a replica less', typed: `osd.${osd}` },
+    override: degraded(osd),
     call: ({ device, allow_degraded }) => ['osd replace', { osd: `${osd}` }, { device, serial: serial(device), allow_degraded }],
     waits: false,
     done: `The disk of osd.${osd} is being replaced`,
   }), `the disk of osd.${osd}`);
 }
 
-/** Shows the commands for an OSD of `cairn up`. @param {number} osd */
-function replaceByHand(osd) {
-  const steps = [`cairn dev stop osd.${osd}`, `cairn osd destroy ${osd} --yes`, `rm .cairn/osd.${osd}/store`, `cairn osd create --id ${osd}`];
-  open({
-    title: `Replace the disk of osd.${osd}`,
-    verb: 'Close',
-    text: () => [
-      h('p', null, words('No node agent manages this OSD. In a cluster of `cairn up`, run these commands where you ran that. Its pools lack a replica until the new one is filled.')),
-      h('ol', null, steps.map((step) => h('li', null, h('code', null, step)))),
-    ],
-  });
-}
+/** Gives an OSD of `cairn up` a new file. @param {{ id: number, total_bytes?: number }} osd */
+const replaceFile = ({ id, total_bytes }) => button('Replace', () => confirm({
+  title: `Replace the file of osd.${id}`,
+  verb: 'Begin',
+  note: 'If it still works, its data moves to other OSDs first; you are asked if none can take it. The task panel shows the progress.',
+  fields: [{ name: 'size', label: 'Size of the new file', value: `${Math.ceil((total_bytes || 10 * GIB) / GIB)}GiB`, optional: true, hint: 'Without a size, the old file is only removed.' }],
+  override: degraded(id),
+  call: ({ size, allow_degraded }) => ['osd replace', { osd: `${id}` }, { size, allow_degraded }],
+  waits: false,
+  done: `The file of osd.${id} is being replaced`,
+}), `the disk of osd.${id}`);
+
+/** Adds an OSD to a cluster of `cairn up`. @param {string} [host] */
+const createFile = (host) => confirm({
+  title: 'Create an OSD',
+  verb: 'Create',
+  note: 'Its disk is a file in the directory of the cluster, which grows as it is filled.',
+  fields: [{ name: 'size', label: 'Size', value: '10GiB' }, { name: 'host', label: 'Machine', value: host, optional: true, hint: 'a new one if you give none' }],
+  call: (values) => ['osd create', {}, values],
+  done: 'The OSD is created',
+});
 
 /** Creates an OSD. A disk that has data is erased, after its serial number or path was typed. @param {any} disk */
 function create({ node, path, size_bytes, model, serial, state: now, content }) {
