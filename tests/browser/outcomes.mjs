@@ -33,7 +33,7 @@ for (const number of [1, 2, 3, 4, 5, 6]) create(`other-${number}`);
 
 test('a bulk action takes the filtered VMs, and tells what it has skipped', () => visit('/vms', async (page) => {
   const dialog = page.getByRole('dialog');
-  const ticks = () => dialog.getByLabel(/^app-/).evaluateAll((boxes) => boxes.map((box) => /** @type {HTMLInputElement} */ (box).checked));
+  const ticks = () => dialog.getByRole('checkbox', { name: /^app-/ }).evaluateAll((boxes) => boxes.map((box) => /** @type {HTMLInputElement} */ (box).checked));
   await page.getByLabel('Filter Virtual machines').fill('app');
   await row(page, 'other-1').waitFor({ state: 'detached' });
   await press(page, 'Bulk action');
@@ -87,7 +87,8 @@ test('a start, a shutdown and a migration that fail are shown as failed', () => 
   }
 }, REFUSALS));
 
-test('a change that applies at once is not called pending', () => visit('/vm?name=app-1&tab=hardware', async (page) => {
+test('a change that applies at once is not called pending', () => visit('/vms', async (page) => {
+  await page.goto('/vm?name=app-1&tab=hardware');
   await change(page, 'Edit the system', { 'Memory in GiB': '0.125' });
   await says(page, 'Saved. Pending until the next start: memory');
   await change(page, 'Resize vms/app-1', { 'New size in GiB': '0.125' });
@@ -100,7 +101,8 @@ test('a change that applies at once is not called pending', () => visit('/vm?nam
   await refuses(page, 'or add “Accept an address that another VM has”');
 }, REFUSALS));
 
-test('the tabs of a VM show its start order, name their own fields, and take two snapshots in a row', () => visit('/vm?name=db&tab=ha', async (page) => {
+test('the tabs of a VM show its start order, name their own fields, and take two snapshots in a row', () => visit('/vms', async (page) => {
+  await page.goto('/vm?name=db&tab=ha');
   await page.locator('dl', { hasText: 'Start order7Start delay45 s' }).waitFor();
   await page.getByRole('link', { name: 'Summary' }).click();
   await press(page, 'Tags and notes');

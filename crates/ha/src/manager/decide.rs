@@ -13,7 +13,7 @@ use crate::{
     Rule, State, Step, Vm, VmName, canary_on,
 };
 use cairn_core::{Now, Steady};
-use cairn_types::{HostName, Level};
+use cairn_types::{HostName, Level, Timestamp};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,18 +46,24 @@ impl Draft {
     }
 }
 
-/// What has a timeout or a pause of its own: one phase of one incarnation, and one attempt to migrate it.
+/// What has a timeout or a pause of its own: one phase of one incarnation, and one attempt to migrate it or shut it down.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Stage {
     incarnation: Incarnation,
     phase: Phase,
     migration: Option<Incarnation>,
+    asked: Option<(Timestamp, u32)>,
 }
 
 impl Stage {
     fn of(placement: &Placement) -> Stage {
         let migration = placement.migration.as_ref().map(|migration| migration.incarnation);
-        Stage { incarnation: placement.incarnation, phase: placement.phase, migration }
+        Stage {
+            incarnation: placement.incarnation,
+            phase: placement.phase,
+            migration,
+            asked: placement.asked,
+        }
     }
 }
 
@@ -145,14 +151,14 @@ impl Manager {
         since.is_some_and(|since| now >= since + SHUTDOWN_MOVE_MAX)
     }
 
-    /// Notes since when VMs with failures, or that move, are as they are.
+    /// Notes since when VMs with failures, or that move or are asked to shut down, are as they are.
     fn remember(&mut self, now: Steady) {
         let mut before = std::mem::take(&mut self.unsettled);
         for (name, vm) in &self.state.vms {
             let placement = &vm.placement;
             let is_calm =
                 placement.restarts == 0 && placement.failed.is_empty() && placement.failed_moves == 0;
-            if is_calm && placement.migration.is_none() {
+            if is_calm && placement.migration.is_none() && placement.asked.is_none() {
                 continue;
             }
             let present = Stage::of(placement);
@@ -161,7 +167,7 @@ impl Manager {
         }
     }
 
-    /// For how long a VM with failures, or that moves, has been as it is. A stage that the draft has made begins now.
+    /// For how long such a VM has been as it is. A stage that the draft has made begins now.
     pub(super) fn lasted(&self, name: &VmName, placement: &Placement, now: Steady) -> Duration {
         let known = self.unsettled.get(name).filter(|(stage, _)| *stage == Stage::of(placement));
         known.map_or(Duration::ZERO, |(_, since)| now.since(*since))
@@ -213,8 +219,10 @@ impl Manager {
             _ => {}
         }
         let runs = !is_silent && matches!(node.guest(incarnation), Some(Guest::Running | Guest::Frozen));
-        if runs && self.spares(&draft.state.vms[name]) {
-            draft.add(Step::KeepsRunning((name.clone(), incarnation)));
+        if let Some((at, timeout_s)) = placement.asked.filter(|_| runs && self.spares(&self.state.vms[name]))
+            && self.lasted(name, placement, draft.now.steady) >= Duration::from_secs(timeout_s.into())
+        {
+            draft.add(Step::KeepsRunning((name.clone(), incarnation, at)));
         }
         self.follow_move(draft, name);
         if placement.phase == Phase::Started && self.lasted(name, placement, draft.now.steady) >= STABLE_AFTER

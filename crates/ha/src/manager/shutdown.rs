@@ -36,7 +36,7 @@ impl Manager {
     /// Whether a guest that is asked to shut down keeps its power if it does not. Its machine cannot wait for ever.
     pub(super) fn spares(&self, vm: &Vm) -> bool {
         let node = vm.placement.occupies().and_then(|node| self.nodes.get(node));
-        vm.placement.asked_until.is_some() && !node.is_some_and(|node| self.shuts_down(node))
+        vm.placement.asked.is_some() && !node.is_some_and(|node| self.shuts_down(node))
     }
 
     pub(super) fn order_to_shut_down(&self, vm: &Vm) -> Order {

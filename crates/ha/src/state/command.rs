@@ -204,8 +204,7 @@ impl State {
                 vm.placement.timeout_s = Some(check_timeout(*timeout_s)?);
             }
             Command::AskToShutDown((vm, timeout_s)) => {
-                let until = now.plus_ms(u64::from(check_timeout(*timeout_s)?) * 1_000);
-                self.vm_mut(vm)?.ask_to_shut_down(until, now);
+                self.vm_mut(vm)?.ask_to_shut_down(check_timeout(*timeout_s)?, now);
             }
             Command::ShutDownAll(timeout_s) => {
                 let shutdown = Shutdown { version: self.version + 1, timeout_s: check_timeout(*timeout_s)? };
@@ -306,7 +305,7 @@ impl Vm {
         }
     }
 
-    fn ask_to_shut_down(&mut self, until: Timestamp, now: Timestamp) {
+    fn ask_to_shut_down(&mut self, timeout_s: u32, now: Timestamp) {
         // A power cut that is under way is not taken back.
         if self.requested == Requested::Killed && self.placement.phase == Phase::Stopping {
             return;
@@ -314,7 +313,7 @@ impl Vm {
         self.stop(false, now);
         let placement = &mut self.placement;
         if placement.phase == Phase::Stopping {
-            (placement.timeout_s, placement.asked_until) = (None, Some(until));
+            (placement.timeout_s, placement.asked) = (None, Some((now, timeout_s)));
             placement.spared = Some(placement.incarnation);
         }
     }
@@ -322,7 +321,7 @@ impl Vm {
     fn stop(&mut self, at_once: bool, now: Timestamp) {
         self.requested = if at_once { Requested::Killed } else { Requested::ShutDown };
         let placement = &mut self.placement;
-        (placement.home, placement.asked_until) = (None, None);
+        (placement.home, placement.asked) = (None, None);
         let phase = if placement.is_gone { Phase::Stopped } else { Phase::Stopping };
         if placement.phase != phase {
             placement.enter(phase, Reason::Asked, now);

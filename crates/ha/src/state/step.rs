@@ -140,9 +140,9 @@ pub enum Step {
     /// The machines have restarted since the [shutdown](super::Shutdown) with this version.
     #[serde(with = "VariantSince::<2>")]
     PoweredOn(u64),
-    /// A guest that was [asked to shut down](super::Command::AskToShutDown) has not done so in time, and keeps running.
+    /// A guest that was [asked to shut down](super::Command::AskToShutDown) at this time has not done so, and keeps running.
     #[serde(with = "VariantSince::<4>")]
-    KeepsRunning((VmName, Incarnation)),
+    KeepsRunning((VmName, Incarnation, Timestamp)),
 }
 
 impl State {
@@ -172,7 +172,7 @@ impl State {
             Step::Place { vm, after, on } => return self.place(vm, *after, on, now).is_some(),
             Step::Lost { vm, incarnation }
             | Step::Cause((vm, incarnation, _))
-            | Step::KeepsRunning((vm, incarnation))
+            | Step::KeepsRunning((vm, incarnation, _))
             | Step::Abandon { vm, incarnation }
             | Step::Wait { vm, incarnation, .. }
             | Step::Started { vm, incarnation }
@@ -251,9 +251,9 @@ impl State {
                 (placement.restarts, placement.failed_moves) = (0, 0);
                 placement.failed.clear();
             }
-            Step::KeepsRunning(_) => {
+            Step::KeepsRunning((.., asked_at)) => {
                 // Its owner may have given it more time, or a deadline, since the leader decided.
-                if placement.asked_until.is_none_or(|until| now < until) {
+                if placement.asked.is_none_or(|(at, _)| at != *asked_at) {
                     return false;
                 }
                 placement.enter(Phase::Started, Reason::Asked, now);

@@ -345,9 +345,9 @@ pub struct Placement {
     /// What is wrong with the guest now. It is not stored: the leader adds it to its answers.
     #[serde(default, with = "Since::<2>")]
     pub status: Status,
-    /// Time at which the guest, which is asked to shut down, is left running instead of being killed.
+    /// When the guest was asked to shut down, and the seconds after which it is left running instead of being killed.
     #[serde(default, with = "Since::<4>")]
-    pub asked_until: Option<Timestamp>,
+    pub asked: Option<(Timestamp, u32)>,
     /// The last incarnation that was asked so. Its process has no deadline until it is given a new one.
     #[serde(default, with = "Since::<4>")]
     pub spared: Option<Incarnation>,
@@ -373,7 +373,7 @@ impl Placement {
             timeout_s: None,
             error: None,
             status: Status::default(),
-            asked_until: None,
+            asked: None,
             spared: None,
         }
     }
@@ -439,7 +439,7 @@ impl Placement {
     /// Changes the phase. A move in progress ends with it.
     pub(crate) fn enter(&mut self, phase: Phase, why: Reason, now: Timestamp) {
         (self.phase, self.why, self.since, self.waits_for) = (phase, why, now, None);
-        (self.migration, self.timeout_s, self.asked_until) = (None, None, None);
+        (self.migration, self.timeout_s, self.asked) = (None, None, None);
     }
 
     /// Begins a new timeline.
