@@ -85,8 +85,11 @@ impl Action for Add {
         let nfs = self.nfs.clone().map(|source| NfsExport { source, version: self.nfs_version.clone() });
         let nfs = nfs.or(known.as_ref().filter(|_| self.path.is_none()).and_then(|it| it.nfs.clone()));
         let source = |nfs: &Option<NfsExport>| nfs.as_ref().map(|export| export.source.clone());
+        // A directory that was moved still has the target's marker, and its backups.
+        let is_moved = |id| Target::open(path.as_ref()).and_then(|it| it.marked(id, key.clone())).is_ok();
         if let Some(known) = known.as_ref().filter(|_| !self.replace)
-            && (Path::new(&known.path) != Path::new(&path) || source(&known.nfs) != source(&nfs))
+            && ((Path::new(&known.path) != Path::new(&path) && !is_moved(known.id))
+                || source(&known.nfs) != source(&nfs))
         {
             bail!(
                 "there is a backup target '{name}' already, at {}: use another name, or move it with --replace",
