@@ -117,7 +117,7 @@ impl Move {
                 images.keep_if(begun.await).await.map(|()| to)?
             }
         };
-        let has_moved = self.follow(admin, slot, &source, &to).await.with_context(|| {
+        let has_moved = self.follow(admin, slot, &source, &to, admin.waits()).await.with_context(|| {
             let disk = format!("disk{slot}");
             format!(
                 "{disk} has not moved yet (repeat this, or run `cairn vm disk move {name} {disk} --cancel`)"
@@ -140,6 +140,17 @@ impl Move {
         Ok(text)
     }
 
+    fn follow_later(&self, admin: &Admin, slot: u8, source: crate::name::ImageName, to: ImageId) {
+        let request = Move { name: self.name.clone(), disk: None, pool: None, all: false, cancel: false };
+        admin.wait_later(move |admin| {
+            Box::pin(async move {
+                let has_moved =
+                    request.follow(admin, slot, &Target::find(admin, &source).await?, &to, true).await?;
+                Ok(if has_moved { format!("disk{slot} has moved.") } else { String::new() })
+            })
+        });
+    }
+
     /// Returns false if the VM's process goes on without this action.
     async fn follow(
         &self,
@@ -147,6 +158,7 @@ impl Move {
         slot: u8,
         source: &Target<'_>,
         to: &ImageId,
+        waits: bool,
     ) -> anyhow::Result<bool> {
         let (name, progress) = (&self.name, progress::bar("moving", "bytes"));
         let size = image::info(&source.pool, &source.name.image).await?.size;
@@ -174,7 +186,8 @@ impl Move {
                 })
                 .await;
                 copied.and(copy.close().await.map_err(Into::into))?;
-            } else if !admin.waits() {
+            } else if !waits {
+                self.follow_later(admin, slot, source.name.clone(), to.clone());
                 return Ok(false);
             } else if let Some(running) = &whole.running {
                 if !running.hardware.images().any(|image| image.is_same(&source.reference())) {

@@ -3,6 +3,7 @@ import { confirm, edited, plainOptions } from '../action.js';
 import { h } from '../draw.js';
 import { bytes, button, may, table } from '../parts.js';
 import { GIB, MIB, freeImages, isIso, ownPools, poolField, size, sizeField } from './fields.js';
+import { tellFailure } from './outcome.js';
 
 /** @type {Record<string, string>} */
 const BUSES = { virtio: 'VirtIO', sata: 'SATA', scsi: 'VirtIO SCSI' };
@@ -74,6 +75,7 @@ function buttons(name, disk, me) {
         call: (options) => ['vm disk move', which, options],
         waits: false,
         done: 'The disk is being moved',
+        follow: () => tellFailure('vm disk move', name, `has not moved ${id}`),
       }),
     ],
     offer('Detach', {
