@@ -160,7 +160,8 @@ test('uploads and downloads show how far they are and how they end, and can be s
   }
 }, { expected: /status of (4|502)/ }));
 
-test('OSDs are added and replaced, though they are files', () => visit('/machine?name=n3&tab=disks', async (page) => {
+test('OSDs are added and replaced, though they are files', () => visit('/', async (page) => {
+  await page.goto('/machine?name=n3&tab=disks');
   const store = () => json('osd', 'ls').osds[2].uuid;
   const before = store();
   await press(page, 'Replace the disk of osd.2');
