@@ -39,6 +39,7 @@ impl Data {
         if !kind.is_file() && !kind.is_block_device() {
             return Ok(Data::Stream(metered(file, "reading", None, meter), None));
         }
+        crate::writers::exclude(&file).map_err(io::Error::other)?;
         // Another process may have read a part of the standard input.
         let start = file.stream_position()?;
         let end = file.seek(SeekFrom::End(0))?.max(start);

@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
+use std::time::SystemTime;
 use tokio::task::spawn_blocking;
 
 /// Alignment of chunks.
@@ -23,12 +24,25 @@ pub struct SparseFile {
     next: u64,
     /// There is no hole between `next` and this offset.
     data_end: u64,
+    /// Time of its last change before the copy.
+    modified: Option<SystemTime>,
+}
+
+fn modified_at(file: &File) -> Option<SystemTime> {
+    file.metadata().ok().filter(|it| it.is_file())?.modified().ok()
 }
 
 impl SparseFile {
     /// Reads the range `[start, end)`.
     pub fn new(file: File, start: u64, end: u64) -> Self {
-        SparseFile { file: Arc::new(file), start, end, next: start, data_end: start }
+        SparseFile {
+            modified: modified_at(&file),
+            file: Arc::new(file),
+            start,
+            end,
+            next: start,
+            data_end: start,
+        }
     }
 
     /// Skips a hole. Returns whether any data is left.
@@ -53,6 +67,9 @@ impl SparseFile {
 
     fn read(&mut self) -> io::Result<Option<Chunk>> {
         if !self.skip_hole()? {
+            if modified_at(&self.file) != self.modified {
+                return Err(io::Error::other("another program wrote to the file while it was read"));
+            }
             return Ok(None);
         }
         // Read up to the end of a block, so that the next chunk is aligned. A hole reads as zeros.
@@ -72,8 +89,8 @@ impl SparseFile {
 
 impl Source for SparseFile {
     async fn next(&mut self) -> io::Result<Option<Chunk>> {
-        let SparseFile { start, end, next, data_end, .. } = *self;
-        let mut reader = SparseFile { file: self.file.clone(), start, end, next, data_end };
+        let SparseFile { start, end, next, data_end, modified, .. } = *self;
+        let mut reader = SparseFile { file: self.file.clone(), start, end, next, data_end, modified };
         let (reader, read) = spawn_blocking(move || {
             let read = reader.read();
             (reader, read)
@@ -118,6 +135,17 @@ mod tests {
 
     fn chunks(mut source: SparseFile) -> Vec<(u64, usize)> {
         std::iter::from_fn(|| source.read().unwrap()).map(|chunk| (chunk.offset, chunk.data.len())).collect()
+    }
+
+    #[test]
+    fn a_file_that_changes_while_it_is_read_is_no_disk() {
+        let file = tempfile::tempfile().unwrap();
+        file.write_all_at(&[1; 4096], 0).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        let mut source = SparseFile::new(file.try_clone().unwrap(), 0, 4096);
+        source.read().unwrap().unwrap();
+        file.write_all_at(&[2], 0).unwrap();
+        assert!(source.read().is_err_and(|error| error.to_string().contains("another program wrote")));
     }
 
     #[test]

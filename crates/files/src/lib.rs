@@ -29,6 +29,7 @@ pub mod text;
 mod unpack;
 pub mod vm;
 mod vmdk;
+mod writers;
 
 pub use foreign::nbd_unix_uri;
 pub use import::Import;

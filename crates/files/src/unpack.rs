@@ -86,6 +86,15 @@ impl Place {
         }
     }
 
+    /// As [`Place::open_beside`], for a file that is copied.
+    pub fn open_disk(&self, name: &str) -> anyhow::Result<File> {
+        let file = self.open_beside(name)?;
+        if let Place::Directory(_) = self {
+            crate::writers::exclude(&file)?;
+        }
+        Ok(file)
+    }
+
     pub fn open_beside(&self, name: &str) -> anyhow::Result<File> {
         match self {
             Place::Alone(_) => bail!("it is missing; put all files of the disk into one zip or tar archive"),
@@ -182,7 +191,7 @@ impl Unpacker {
                 }
                 Format::Descriptor => {
                     let descriptor = Descriptor::read(&data.into_file(spool, meter)?)?;
-                    return descriptor.open(|name| place.open_beside(name), spool).map(Found::Foreign);
+                    return descriptor.open(|name| place.open_disk(name), spool).map(Found::Foreign);
                 }
                 Format::Refused(what, advice) => return refuse(what, advice),
                 Format::Diff => {

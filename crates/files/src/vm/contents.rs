@@ -81,7 +81,7 @@ impl Contents {
             must_save: false,
         };
         let import =
-            Import::find(unpacker, Data::whole(place.open_beside(name)?)?, place.beside(name), told).await?;
+            Import::find(unpacker, Data::whole(place.open_disk(name)?)?, place.beside(name), told).await?;
         let len = import.options().size;
         ensure!(len > 0, "it is empty; copy it again");
         if disk.kind.is_state() {
