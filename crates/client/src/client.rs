@@ -402,6 +402,11 @@ impl ObjectIo for Pool {
         Ok(Pool { name, namespace: namespace.into(), ..self.clone() })
     }
 
+    fn process(&self) -> String {
+        let host = cairn_net::host_name().map(|host| format!(" on {host}")).unwrap_or_default();
+        format!("{}, process {}{host}", cairn_net::own_build().role, std::process::id())
+    }
+
     fn has_rbd_clients(&self) -> bool {
         self.client.map().is_some_and(|map| map.ceph_since.is_some())
     }

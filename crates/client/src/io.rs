@@ -185,6 +185,11 @@ pub trait ObjectIo: Clone + Send + Sync + 'static {
     fn has_rbd_clients(&self) -> bool {
         false
     }
+
+    /// This process in words by which an operator finds it, for other clients of its images.
+    fn process(&self) -> String {
+        String::new()
+    }
 }
 
 /// Result of an executed request.

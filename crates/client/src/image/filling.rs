@@ -114,6 +114,7 @@ impl<I: ObjectIo> Image<I> {
             return Err(ImageError::SnapExists { image: inner.full_name(), snap: name.into() });
         }
         let id = inner.next_snap().await?;
+        run(&inner.io, &inner.header, vec![super::stream::origin::note(id, "")]).await?;
         inner.marks.begin_snapshot();
         if !inner.writes.switch(with(&inner.writes.snaps(), id)).await {
             return Err(ImageError::WriteLost { image: inner.full_name() });

@@ -8,6 +8,7 @@ use super::call::{self, Owner};
 use super::error::ImageError;
 use super::names::LOCK_COOKIE_PREFIX;
 use super::notice::{Notice, decode_response};
+use super::users::{self, UserKind};
 use crate::io::{FENCE_DURATION, ObjectIo, OpError};
 use cairn_types::{Epoch, SessionId};
 use cairn_wire::ErrorCode;
@@ -26,6 +27,8 @@ const NO_ANSWER: Duration = Duration::ZERO;
 const RETRY_MIN: Duration = Duration::from_millis(20);
 /// Maximum delay between two attempts.
 const RETRY_MAX: Duration = Duration::from_millis(500);
+/// Time for which an RBD client may have the lock before it counts as a user: `rbd snap create` takes it, too.
+const RBD_PATIENCE: Duration = Duration::from_secs(3);
 /// The owner's reply if it keeps the lock: `EROFS`, as in librbd.
 const REFUSED: i32 = ErrorCode::ROFS.0;
 
@@ -37,6 +40,8 @@ pub enum LockPolicy {
     #[default]
     HandOver,
     /// Keeps the lock until the image is closed. For disks of virtual machines, which have only one writer.
+    /// Never asks a living RBD client for the lock: that one would hand it over, fail its guest's writes, and later
+    /// write on, whatever became of its disk.
     Keep,
 }
 
@@ -70,6 +75,8 @@ enum State {
 pub struct ImageLock {
     state: RwLock<State>,
     policy: LockPolicy,
+    /// Whether a living RBD client is asked for the lock.
+    asks_rbd: AtomicBool,
     /// Whether the lock is held, readable without waiting for `state`. Two clients that both wait for the
     /// lock must still answer each other's requests.
     holding: AtomicBool,
@@ -99,6 +106,7 @@ impl ImageLock {
         ImageLock {
             state: RwLock::new(State::Free),
             policy,
+            asks_rbd: AtomicBool::new(policy == LockPolicy::HandOver),
             holding: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             lost: Mutex::new(None),
@@ -114,6 +122,10 @@ impl ImageLock {
     /// Reaction when another client requests the lock.
     pub fn policy(&self) -> LockPolicy {
         self.policy
+    }
+
+    pub fn allow_takeover(&self) {
+        self.asks_rbd.store(true, Ordering::Release);
     }
 
     /// Acquires the lock if this image does not hold it yet, and waits for `prepared` before anything else is
@@ -144,7 +156,8 @@ impl ImageLock {
                 }
                 let cookie = format!("{LOCK_COOKIE_PREFIX}{}", subject.watch);
                 *state = State::Asked { cookie: cookie.clone() };
-                let acquired = acquire(&subject, &cookie, &self.waits_for).await;
+                let asks_rbd = self.asks_rbd.load(Ordering::Acquire);
+                let acquired = acquire(&subject, &cookie, asks_rbd, &self.waits_for).await;
                 self.waits_for.send_replace(None);
                 acquired?;
                 prepared().await?;
@@ -217,9 +230,10 @@ impl ImageLock {
 async fn acquire<I: ObjectIo>(
     subject: &Subject<'_, I>,
     cookie: &str,
+    asks_rbd: bool,
     waits_for: &watch::Sender<Option<LockOwner>>,
 ) -> Result<(), ImageError> {
-    let mut wait = RETRY_MIN;
+    let (mut wait, mut with_rbd) = (RETRY_MIN, Duration::ZERO);
     let epoch = loop {
         // Locking creates the object if it does not exist. `Stat` prevents that for the header of a removed
         // image.
@@ -238,11 +252,28 @@ async fn acquire<I: ObjectIo>(
                 return Err(ImageError::Locked { image, cookie: owner.cookie, client: owner.client });
             }
             let known = LockOwner { session: SessionId(owner.client), addr: owner.addr.socket.ip() };
-            waits_for.send_if_modified(|waits_for| waits_for.replace(known.clone()) != Some(known));
-            if is_alive(subject, &owner).await? {
+            let report = |owner: Option<LockOwner>| {
+                waits_for.send_if_modified(|told| std::mem::replace(told, owner.clone()) != owner);
+            };
+            if with_rbd.is_zero() {
+                report(Some(known));
+            }
+            if !is_alive(subject, &owner).await? {
+                evict(subject, &owner).await?;
+            } else if asks_rbd || !subject.io.has_rbd_clients() {
                 ask_for(subject, &owner).await?;
             } else {
-                evict(subject, &owner).await?;
+                match users::kind_of(&users::ask(subject.io, subject.header).await?, owner.client) {
+                    UserKind::Native { .. } => ask_for(subject, &owner).await?,
+                    UserKind::Foreign if with_rbd >= RBD_PATIENCE => return Err(in_use(subject, &owner)),
+                    UserKind::Foreign => {
+                        // It answers, so it will not be fenced.
+                        report(None);
+                        with_rbd += wait;
+                    }
+                    // It may be an RBD client that would get the request later.
+                    UserKind::Silent | UserKind::Reader => {}
+                }
             }
         }
         subject.io.sleep(wait).await;
@@ -289,9 +320,13 @@ async fn ask_for<I: ObjectIo>(subject: &Subject<'_, I>, owner: &Owner) -> Result
         .iter()
         .any(|answer| answer.client == owner.client && decode_response(&answer.reply) == Some(REFUSED));
     if refused {
-        return Err(ImageError::InUse { name: subject.name.into(), client: owner.client, addr: owner.addr });
+        return Err(in_use(subject, owner));
     }
     Ok(())
+}
+
+fn in_use<I>(subject: &Subject<'_, I>, owner: &Owner) -> ImageError {
+    ImageError::InUse { name: subject.name.into(), client: owner.client, addr: owner.addr }
 }
 
 /// Fences a dead owner and then breaks its lock. OSDs will reject any writes that it still has in flight.

@@ -6,7 +6,7 @@
 //! | its objects and those of its parent | `data` |
 //! | creation, listing, renaming and removal of images | `catalog` |
 //! | images that are being filled | `filling` |
-//! | who uses an image | `in_use` |
+//! | who uses an image | `in_use`, `users` |
 //! | states in which an image cannot be used | `obstacles` |
 //! | readers whose image is removed or replaced | `readers` |
 //! | rollbacks by librbd | `rbd_rollback` |
@@ -69,6 +69,7 @@ mod together;
 mod transfer;
 mod trash;
 mod unwritten;
+mod users;
 mod writes;
 
 pub use cairn_wire::rbd::{PROTECTED, Parent, ParentSpec, Snapshot};
@@ -99,7 +100,8 @@ pub use snapshots::{
 };
 pub use stream::{
     DiffHeader, DiffPart, IMAGE_BANNER, ImageReader, StreamError, check_diff, export_diff, export_diff_as,
-    export_image, export_moment, fill_from_diff, image_stream_len, import_diff, merge_diffs, read_diff,
+    export_image, export_moment, fill_from_diff, force_diff, image_stream_len, import_diff, merge_diffs,
+    read_diff,
 };
 pub use temporary::{is_temporary, remove_abandoned_snapshots};
 pub use together::create_snapshots;
@@ -108,6 +110,7 @@ pub use trash::{
     InTrash, Removed, find_in_trash, move_to_trash, move_to_trash_by_id, remove_or_keep, set_trash_keeps,
     trash, trash_keeps,
 };
+pub use users::{UserKind, users};
 
 use crate::io::{Ack, Notice, ObjectIo, OpError, Watch, WatchHandler};
 use bytes::Bytes;
@@ -517,6 +520,12 @@ impl<I: ObjectIo> Image<I> {
         self.inner.held_for_use().await.map(drop)
     }
 
+    /// Lets this image ask a living RBD client for the lock, which [`LockPolicy::Keep`] otherwise never does. The
+    /// writes of that client fail until this image releases the lock, and then go on.
+    pub fn allow_takeover(&self) {
+        self.inner.lock.allow_takeover();
+    }
+
     /// Releases the lock after the writes in progress. The next write acquires it again.
     ///
     /// # Errors
@@ -644,6 +653,21 @@ impl<I: ObjectIo> Image<I> {
             }
         }
         Ok(joined)
+    }
+
+    /// Returns whether any part of the image is stored, here or in its parent.
+    ///
+    /// # Errors
+    /// As for [`Image::read`].
+    pub async fn has_data(&self) -> Result<bool, ImageError> {
+        let comparison = Comparison::open(&self.inner.io, &self.inner.name, None, None).await?;
+        let mut changes = std::pin::pin!(comparison.changes());
+        while let Some(change) = changes.try_next().await? {
+            if change.has_data {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Changes the size. The image becomes smaller only if `shrink` is set; the data beyond the new end is
@@ -897,6 +921,9 @@ impl<I: ObjectIo> WatchHandler for HeaderWatcher<I> {
             notice::Notice::Ask(task, id) if rbd_peers::is_from_librbd(&task, id) => {
                 self.spawn(|image| async move { image.serve_librbd(task, id, ack).await });
             }
+            notice::Notice::Who => self.spawn(|image| async move {
+                ack.reply(users::reply(image.lock.policy(), &image.io.process()));
+            }),
             notice::Notice::Unsupported => self.spawn(|image| async move {
                 if image.lock.is_held() {
                     ack.reply(notice::encode_response(ErrorCode::OPNOTSUPP.0));

@@ -8,6 +8,9 @@ use cairn_wire::ErrorCode;
 use cairn_wire::ceph::{Malformed, Reader, Writer};
 use cairn_wire::rbd::{TRASH_NAMESPACE, USER_NAMESPACE, is_trash_name};
 
+/// The number of [`Notice::Who`], far from those of RBD.
+const WHO: u32 = u32::from_le_bytes(*b"who?");
+
 /// A notification between the clients of an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
@@ -25,6 +28,8 @@ pub enum Notice {
     Progress(AskId, Part),
     /// The owner has ended a request.
     Complete(AskId, ErrorCode),
+    /// The sender asks all clients who they are; an extension by cairn. Others acknowledge it as an unknown request.
+    Who,
     /// A request to the owner that only librbd carries out.
     Unsupported,
     /// Any notification that this version does not use.
@@ -93,6 +98,7 @@ impl Notice {
             Notice::ReleasedLock => _ = out.u32(1).u64(client).u64(0),
             Notice::RequestLock => _ = out.u32(2).u64(client).u64(0).u8(0),
             Notice::HeaderUpdate | Notice::Unsupported | Notice::Other => _ = out.u32(3),
+            Notice::Who => _ = out.u32(WHO),
             Notice::Progress(id, part) => {
                 request(out.u32(4), id);
                 out.u64(part.done).u64(part.total);
@@ -151,6 +157,7 @@ impl Notice {
             9 => Notice::Ask(Task::RemoveSnap { name: name(&mut from)? }, id(&mut from)?),
             18 => Notice::Ask(Task::Quiesce, id(&mut from)?),
             19 => Notice::Ask(Task::Unquiesce, id(&mut from)?),
+            WHO => Notice::Who,
             _ => Notice::Unsupported,
         })
     }
@@ -218,6 +225,7 @@ mod tests {
             Notice::ReleasedLock,
             Notice::RequestLock,
             Notice::HeaderUpdate,
+            Notice::Who,
             Notice::Ask(Task::Flatten, [7, 1, 2]),
             Notice::Ask(Task::Grow { size: 1 << 40 }, [7, 1, 3]),
             Notice::Ask(Task::Quiesce, [7, 0, 5]),

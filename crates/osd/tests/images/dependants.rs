@@ -1,7 +1,7 @@
 //! Who depends on an image, and the removal of images that cannot be used.
 
 use crate::images::pool::{MemPool, Pools};
-use crate::images::streams::{export, import, now};
+use crate::images::streams::{export, force, now};
 use crate::images::{ALONE, BLOCK, SHARED, SMALL, block, run, until_death};
 use cairn_client::ObjectIo;
 use cairn_client::image::*;
@@ -106,7 +106,7 @@ fn an_image_that_cannot_be_used_can_be_renamed_trashed_and_removed() {
                 }
                 "an import" => {
                     let diff = export(&golden, "debian", None, None).await;
-                    import(&io, "web", &diff[..diff.len() - 1]).await.unwrap_err();
+                    force(&io, "web", &diff[..diff.len() - 1]).await.unwrap_err();
                     assert_eq!(interrupted(&io, "web").await.unwrap(), Some(Interrupted::Import));
                 }
                 "is a copy" => _ = demote(&io, "web", Timestamp(1_000), 1).await.unwrap(),

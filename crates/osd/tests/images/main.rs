@@ -17,6 +17,7 @@ mod pool;
 mod readers;
 mod streams;
 mod trash;
+mod users;
 
 use crate::store;
 use bytes::Bytes;

@@ -35,7 +35,7 @@ async fn replace(io: &MemPool, how: &str) {
         _ => {
             create(io, "other", SMALL).await.unwrap();
             fill(io, "other", 3, "c").await;
-            streams::import(io, "disk", &streams::export(io, "other", None, None).await).await.unwrap();
+            streams::force(io, "disk", &streams::export(io, "other", None, None).await).await.unwrap();
         }
     }
 }

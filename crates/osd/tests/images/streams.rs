@@ -56,6 +56,13 @@ pub async fn import(io: &MemPool, name: &str, diff: &[u8]) -> Result<DiffHeader,
     imported
 }
 
+pub async fn force(io: &MemPool, name: &str, diff: &[u8]) -> Result<DiffHeader, StreamError> {
+    let image = Image::open(io, name, ALONE).await.unwrap();
+    let imported = force_diff(&image, diff, &quiet).await;
+    image.close().await.unwrap();
+    imported
+}
+
 pub async fn export(io: &MemPool, name: &str, from: Option<&str>, at: Option<&str>) -> Vec<u8> {
     let mut diff = Vec::new();
     let comparison = Comparison::open(io, name, from, at).await.unwrap();
@@ -96,7 +103,9 @@ fn diffs_of_the_real_rbd_make_the_same_image() {
         let other = Image::open(&io, "other", SHARED).await.unwrap();
         other.write(0, vec![9; 50_000].into()).await.unwrap();
         other.close().await.unwrap();
-        import(&io, "other", ONE).await.unwrap();
+        assert!(matches!(import(&io, "other", ONE).await, Err(StreamError::WouldReplace { .. })));
+        assert!(now(&io, "other").await == [9; 50_000]);
+        force(&io, "other", ONE).await.unwrap();
         assert!(now(&io, "other").await == one, "nothing is left of what the image had");
         import(&io, "other", ONE_THREE).await.unwrap();
         assert!(now(&io, "other").await == three);
@@ -554,5 +563,33 @@ fn a_diff_from_a_namesake_of_the_start_snapshot_is_refused() {
         assert!(now(&io, "copy").await.iter().all(|byte| *byte == 2));
         let error = merge_diffs(&merged[..], &diff[..], Vec::new()).await.unwrap_err().to_string();
         assert!(error.contains("another snapshot named 'b'"), "{error}");
+    });
+}
+
+#[test]
+fn a_name_alone_does_not_make_a_snapshot_the_start_of_a_diff() {
+    run(async {
+        let io = Pools::new(1).client();
+        for (name, byte) in [("a", 1), ("b", 2)] {
+            create(&io, name, crate::images::SMALL).await.unwrap();
+            fill(&io, name, byte, "one").await;
+        }
+        fill(&io, "a", 3, "two").await;
+        let (to_snapshot, to_now) =
+            (export(&io, "a", Some("one"), Some("two")).await, export(&io, "a", Some("one"), None).await);
+        for diff in [&to_snapshot[..], &to_now, ONE_TWO] {
+            assert!(matches!(import(&io, "b", diff).await, Err(StreamError::UnknownStart { .. })));
+            assert!(now(&io, "b").await.iter().all(|byte| *byte == 2));
+        }
+        // The chain goes on without force.
+        force(&io, "b", &to_snapshot).await.unwrap();
+        fill(&io, "a", 4, "three").await;
+        import(&io, "b", &export(&io, "a", Some("two"), None).await).await.unwrap();
+
+        // So does one that began with a whole image of `rbd`.
+        import_image(&io, "whole", IMAGE).await.unwrap();
+        rollback(&io, "whole", "three", |_, _| {}).await.unwrap();
+        import(&io, "whole", THREE_NOW).await.unwrap();
+        assert!(now(&io, "whole").await == states()[3]);
     });
 }

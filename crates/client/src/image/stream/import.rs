@@ -4,7 +4,7 @@ use super::super::call::run_even_full;
 use super::super::catalog;
 use super::super::filling::SNAPS_MAX;
 use super::super::layout::data_ranges;
-use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK, origin_key};
+use super::super::names::{IMPORT, ORDER_DEFAULT, ORDER_MAX, ORDER_MIN, ROLLBACK};
 use super::super::transfer::{CHUNK_LEN, WRITES_AT_A_TIME};
 use super::read::{DiffReader, Stream};
 use super::{DIFFS_BANNER, DiffHeader, IMAGE_BANNER, ImportNote, StreamError, Version, origin, tag};
@@ -28,12 +28,34 @@ const PROPERTIES_LEN_MAX: u64 = 16 << 20;
 /// is interrupted, the image cannot be used until it is repeated, or undone by a rollback.
 ///
 /// # Errors
-/// [`StreamError::NoStart`], [`StreamError::OtherStart`],
-/// [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
+/// [`StreamError::NoStart`], [`StreamError::OtherStart`], [`StreamError::UnknownStart`],
+/// [`StreamError::WouldReplace`], [`StreamError::ChangedSinceStart`] or [`StreamError::EndExists`] if the diff
 /// does not fit the image; [`StreamError::InPart`] if the image has been changed.
 pub async fn import_diff<I: ObjectIo>(
     image: &Image<I>,
     source: impl AsyncRead + Unpin + Send,
+    progress: &impl Progress,
+) -> Result<DiffHeader, StreamError> {
+    import(image, source, false, progress).await
+}
+
+/// As [`import_diff`], but trusts the name of the snapshot from which the diff starts. A diff that starts from none
+/// replaces the image's data.
+///
+/// # Errors
+/// As there, without [`StreamError::UnknownStart`] and [`StreamError::WouldReplace`].
+pub async fn force_diff<I: ObjectIo>(
+    image: &Image<I>,
+    source: impl AsyncRead + Unpin + Send,
+    progress: &impl Progress,
+) -> Result<DiffHeader, StreamError> {
+    import(image, source, true, progress).await
+}
+
+async fn import<I: ObjectIo>(
+    image: &Image<I>,
+    source: impl AsyncRead + Unpin + Send,
+    force: bool,
     progress: &impl Progress,
 ) -> Result<DiffHeader, StreamError> {
     let inner = &*image.inner;
@@ -51,11 +73,8 @@ pub async fn import_diff<I: ObjectIo>(
     if let Some(snap) = header.from.clone().filter(|from| !exists(from)) {
         return Err(StreamError::NoStart { image: inner.full_name(), snap });
     }
-    let start = snaps.iter().find(|snap| snap.name == note.from);
-    if let Some(start) = start
-        && diff.origins.excludes_start(&origin::imported(inner, start).await?)
-    {
-        return Err(StreamError::OtherStart { image: inner.full_name(), snap: note.from });
+    if let Some(start) = snaps.iter().find(|snap| snap.name == note.from) {
+        origin::check_start(inner, start, &diff.origins, force).await?;
     }
     if let Some(snap) = &header.to {
         snapshots::check_name(snap)?;
@@ -65,6 +84,16 @@ pub async fn import_diff<I: ObjectIo>(
                 end(inner, &note).await?;
             }
             return Err(StreamError::EndExists { image: inner.full_name(), snap: snap.clone() });
+        }
+    }
+    if header.from.is_none() && !force {
+        // What an interrupted import of all data has left is of no use.
+        let has_data = match &earlier {
+            Some(earlier) => !earlier.from.is_empty(),
+            None => image.has_data().await?,
+        };
+        if has_data {
+            return Err(StreamError::WouldReplace { image: inner.full_name() });
         }
     }
     begin(inner, &note, earlier).await?;
@@ -143,12 +172,9 @@ async fn end<I: ObjectIo>(inner: &Inner<I>, diff: &ImportNote) -> Result<(), Ima
     // A diff with all data also replaces half a rollback.
     let forget = OpKind::OmapRemove { keys: vec![IMPORT.into(), ROLLBACK.into()].into() };
     let mut ops = vec![forget.into()];
-    if !diff.origin.is_empty() && !diff.to.is_empty() {
+    if !diff.to.is_empty() {
         let snap = snapshots::find(&inner.io, &inner.name, &inner.id, &diff.to).await?;
-        ops.push(
-            OpKind::OmapSet { entries: vec![(origin_key(snap.id), diff.origin.clone().into())].into() }
-                .into(),
-        );
+        ops.push(origin::note(snap.id, &diff.origin));
     }
     run_even_full(&inner.io, &inner.header, ops).await?;
     *inner.obstacle.write() = None;

@@ -14,12 +14,12 @@ mod export;
 mod import;
 mod merge;
 mod note;
-mod origin;
+pub(super) mod origin;
 mod read;
 
 pub use export::{export_diff, export_diff_as, export_image, export_moment};
 pub(super) use import::write;
-pub use import::{ImageReader, fill_from_diff, image_stream_len, import_diff};
+pub use import::{ImageReader, fill_from_diff, force_diff, image_stream_len, import_diff};
 pub use merge::merge_diffs;
 pub(super) use note::ImportNote;
 pub use read::{DiffPart, check_diff, read_diff};
@@ -97,10 +97,13 @@ impl DiffHeader {
         if let Some(from) = &self.from {
             put(tag::FROM, &|out| _ = out.string(from));
         }
-        if let Some(to) = &self.to {
-            if let Some(name) = origins.to_name() {
-                put(tag::TO, &|out| _ = out.string(&name));
+        if let Some(name) = origins.to_name() {
+            put(tag::TO, &|out| _ = out.string(&name));
+            if self.to.is_none() {
+                put(tag::TO, &|out| _ = out.string(""));
             }
+        }
+        if let Some(to) = &self.to {
             put(tag::TO, &|out| _ = out.string(to));
             if version == Version::Two {
                 put(tag::PROTECTION, &|out| _ = out.u8(self.is_protected.into()));
@@ -148,4 +151,14 @@ pub enum StreamError {
          import a diff with all data, or one from a snapshot that both images have"
     )]
     OtherStart { image: String, snap: String },
+    #[error(
+        "nothing but its name shows that '{image}@{snap}' is the snapshot from which the diff starts; if both have the \
+         same data, add --force"
+    )]
+    UnknownStart { image: String, snap: String },
+    #[error(
+        "the diff starts from an empty image, and would replace the data of image '{image}'; import it into a new \
+         image, or add --force"
+    )]
+    WouldReplace { image: String },
 }

@@ -1,14 +1,17 @@
 //! The origin of a snapshot identifies it across images and clusters, whatever its name.
 //!
 //! A diff of RBD has no record for that, and cannot have unknown ones. But of two names for its end, the last one
-//! counts. So the origins travel as a first name, which no snapshot can have.
+//! counts. So the origins travel as a first name, which no snapshot can have. If the diff ends with no snapshot, the
+//! last name is empty.
 
 use super::super::call::{entries, run, well_formed};
 use super::super::names::origin_key;
-use crate::image::{ImageError, Inner};
+use super::StreamError;
+use crate::image::{ImageError, Inner, header_of};
 use crate::io::ObjectIo;
 use cairn_mon_api::schedules::snapshot_line;
-use cairn_wire::op::OpKind;
+use cairn_types::SnapId;
+use cairn_wire::op::{Op, OpKind};
 use cairn_wire::rbd::Snapshot;
 
 const PREFIX: &str = "cairn/";
@@ -39,20 +42,53 @@ impl Origins {
     }
 }
 
-/// Origin of a snapshot that came with a diff; empty for others.
-pub async fn imported<I: ObjectIo>(image: &Inner<I>, snap: &Snapshot) -> Result<String, ImageError> {
+/// Operation on the header that notes that a snapshot came with a stream. The origin is empty if that names none.
+pub fn note(snap: SnapId, origin: &str) -> Op {
+    OpKind::OmapSet { entries: vec![(origin_key(snap), origin.to_owned().into())].into() }.into()
+}
+
+/// What [`note`] has stored.
+async fn imported<I: ObjectIo>(image: &Inner<I>, snap: &Snapshot) -> Result<Option<String>, ImageError> {
     let get = OpKind::OmapGetValsByKeys { keys: vec![origin_key(snap.id)].into() };
     let answer = run(&image.io, &image.header, vec![get.into()]).await?;
     let found = well_formed(entries(&answer, 0), &image.name, "header", &image.header)?.first();
-    Ok(found.map(|(_, origin)| String::from_utf8_lossy(origin).into_owned()).unwrap_or_default())
+    Ok(found.map(|(_, origin)| String::from_utf8_lossy(origin).into_owned()))
 }
 
 /// Origin of a snapshot, for a diff.
 pub async fn of<I: ObjectIo>(image: &Inner<I>, snap: Option<&Snapshot>) -> Result<String, ImageError> {
-    // A name with a line is unique, and means the same snapshot in an image and its mirrors.
-    let Some(snap) = snap.filter(|snap| snapshot_line(&snap.name).is_none()) else {
-        return Ok(String::new());
+    let Some(snap) = snap else { return Ok(String::new()) };
+    if let Some(origin) = imported(image, snap).await?.filter(|origin| !origin.is_empty()) {
+        return Ok(origin);
+    }
+    if snapshot_line(&snap.name).is_none() {
+        return Ok(format!("{}.{:x}.{:x}", image.id, snap.id.0, snap.created.0));
+    }
+    // A name with a line means the same snapshot in an image and its mirrors. Only the disks of one VM share it, and
+    // they differ in their global ids.
+    let global_id = header_of(&image.io, &image.name, &image.id).await?.links.global_id;
+    Ok(global_id.map(|id| format!("{id:x}")).unwrap_or_default())
+}
+
+/// Fails unless `start` is the snapshot from which a diff was made. With `force`, only if it is known to be another.
+pub async fn check_start<I: ObjectIo>(
+    image: &Inner<I>,
+    start: &Snapshot,
+    diff: &Origins,
+    force: bool,
+) -> Result<(), StreamError> {
+    let (imported, own) = (imported(image, start).await?, of(image, Some(start)).await?);
+    let (image, snap) = (image.full_name(), start.name.clone());
+    if diff.excludes_start(imported.as_deref().unwrap_or_default()) {
+        return Err(StreamError::OtherStart { image, snap });
+    }
+    let is_confirmed = if snapshot_line(&snap).is_some() {
+        !diff.excludes_start(&own)
+    } else if diff.from.is_empty() {
+        // The streams of `rbd` have only names. Such a diff can at least be held to a chain of them.
+        imported.is_some_and(|origin| origin.is_empty())
+    } else {
+        diff.from == own
     };
-    let imported = Some(imported(image, snap).await?).filter(|origin| !origin.is_empty());
-    Ok(imported.unwrap_or_else(|| format!("{}.{:x}.{:x}", image.id, snap.id.0, snap.created.0)))
+    if is_confirmed || force { Ok(()) } else { Err(StreamError::UnknownStart { image, snap }) }
 }

@@ -134,6 +134,7 @@ impl<R: AsyncRead + Unpin + Send> DiffReader<R> {
                     let target = if tag == tag::FROM { &mut diff.header.from } else { &mut diff.header.to };
                     if let Some(origins) = target.replace(name).as_deref().and_then(Origins::from_name) {
                         diff.origins = origins;
+                        target.take_if(|name| name.is_empty());
                     }
                     len
                 }
