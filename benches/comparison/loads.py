@@ -50,6 +50,9 @@ def client(system, cluster, image, load, seconds):
     duration = f"{seconds * 1000:.0f}ms"
     if system in ("library", "other", "plain", "coded"):
         sizes = ["--block-size", f"{block_bytes // 1024}KiB", "--depth", depth, "--duration", duration]
+        # The other build may be older than this option.
+        if "--force" in cluster.run("bench", "image", "--help"):
+            sizes.append("--force")
         yield cluster.command("bench", "image", f"p/{image}", "--workload", pattern, *sizes, "--format", "json")
     elif system == "vhost":
         with cluster.serving("vhost", image) as socket:

@@ -4,6 +4,7 @@ use super::image::ImageAt;
 use super::pool_client::patient_pool;
 use super::{Context, text};
 use anyhow::bail;
+use cairn_admin::dependants::{Guard, Operation};
 use cairn_client::image::{self, CreateOptions, Image, ImageError, LockOwner, LockPolicy, OpenMode};
 use cairn_client::{Client, Pool};
 use futures_util::future::BoxFuture;
@@ -29,6 +30,15 @@ pub struct Source {
     /// Reject writes, and do not acquire the lock
     #[arg(long)]
     read_only: bool,
+    /// Serve it even if a stopped VM or an RBD client has it; the writes of that client fail
+    #[arg(long, conflicts_with = "read_only")]
+    force: bool,
+}
+
+impl Source {
+    fn guard<'a>(&'a self, pool: &'a Pool) -> Guard<'a, Pool> {
+        Guard::new(pool, &self.name.image.image, Operation::Serve, "serve").with_force(self.force)
+    }
 }
 
 /// Opens and locks the image, calls `serve`, and closes the image. `serve` must return after the future that it gets.
@@ -53,10 +63,14 @@ pub async fn run(
                 Err(error) => return Err(error.into()),
             }
         }
-        let image = match is_read_only {
-            true => name.open(&pool).await?,
-            false => Image::open(&pool, &image_name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?,
-        };
+        if is_read_only {
+            return Ok((name.open(&pool).await?, pool));
+        }
+        args.guard(&pool).check().await?;
+        let image = Image::open(&pool, &image_name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
+        if args.force {
+            image.allow_takeover();
+        }
         anyhow::Ok((image, pool))
     };
     let (image, pool) = tokio::select! {
@@ -68,7 +82,7 @@ pub async fn run(
     let locked = match is_read_only {
         true => Ok(true),
         false => tokio::select! {
-            locked = lock(&image, name) => locked.map(|()| true),
+            locked = lock(&image, name) => args.guard(&pool).explain(locked).await.map(|()| true),
             () = &mut stop => Ok(false),
         },
     };
@@ -79,7 +93,7 @@ pub async fn run(
             () = follow_monitors(context, pool.client()) => Ok(()),
         },
         Ok(false) => Ok(()),
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
     };
     // Close the image in any case: a watch that is left behind delays others until it expires.
     let timeout = if is_locked { CLOSE_TIMEOUT } else { ABANDON_TIMEOUT };

@@ -1,6 +1,8 @@
 //! Who gets in over the Ceph protocol, and in which modes.
 
 use crate::harness::ceph::{self, CephClient};
+use crate::harness::nbd::{Command, Nbd};
+use crate::harness::served::Served;
 use crate::harness::soon;
 use std::fs::{read, read_to_string, write};
 use std::io::Write as _;
@@ -78,4 +80,32 @@ fn no_command_changes_a_disk_under_a_librbd_that_writes_it() {
     assert!(qemu.wait().unwrap().success());
     client.ok(&format!("qemu-io -f raw -c 'read -P 7 4M 4k' '{}'", client.uri("vms/a")));
     cluster.ok(&["image", "snap", "rollback", "vms/a@s"]);
+}
+
+#[test]
+fn rbd_reads_a_diff_that_ends_with_no_snapshot_and_a_gateway_takes_over_only_by_force() {
+    let cluster = ceph::cluster();
+    let client = CephClient::hypervisor(&cluster, "hv");
+    for name in ["a", "b"] {
+        client.ok(&format!("rbd create vms/{name} --size 1"));
+        client.ok(&format!("rbd snap create vms/{name}@s"));
+    }
+    let write = |served: &Served| {
+        let mut nbd = Nbd::connect(&served.socket).unwrap();
+        nbd.send(1, Command::Write { offset: 0, data: &[7; 4096] }).unwrap();
+        assert_eq!(nbd.reply().unwrap(), (1, 0));
+    };
+    let guest = Served::by_librbd(&cluster, &client, "vms/a");
+    write(&guest);
+    // The next server has the same path.
+    std::fs::remove_file(&guest.socket).unwrap();
+    cluster.refused(&["nbd", "serve", "vms/a", "--socket", "s"], "of client.hv at 127.0.0.1 (an RBD client");
+    let mut gateway = Served::with(&cluster, "vms/a", "--force");
+    write(&gateway);
+    assert!(gateway.stop().success());
+
+    cluster.ok(&["image", "export-diff", "vms/a", "diff", "--from-snap", "s"]);
+    client.ok("rbd import-diff diff vms/b");
+    client.ok(&format!("qemu-io -f raw -c 'read -P 7 0 4k' '{}'", client.uri("vms/b")));
+    assert_eq!(client.json("rbd snap ls vms/b").as_array().unwrap().len(), 1);
 }

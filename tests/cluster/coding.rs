@@ -65,7 +65,7 @@ fn a_pool_is_folded_rebuilt_and_unfolded_under_load() {
     ok("image snap create p/base@first");
     ok("image snap protect p/base@first");
     ok("image clone p/base@first p/clone");
-    ok("bench image p/base --workload randwrite --ops 50");
+    ok("bench image p/base --workload randwrite --ops 50 --force");
     ok("image export p/base base");
     ok("image create p/load --size 1MiB");
     let difference = || cluster.json(&words("image diff p/base --from-snap first"));

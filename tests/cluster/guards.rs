@@ -166,3 +166,31 @@ fn a_hypervisor_manages_images_but_not_the_trash() {
          user log = client.hv",
     );
 }
+
+#[test]
+fn data_is_overwritten_only_by_force_and_with_an_audit_entry() {
+    let cluster = with_image();
+    std::fs::write(cluster.path("other"), vec![7; 2 << 20]).unwrap();
+    play(
+        &cluster,
+        "image import other vms/b
+         image snap create vms/a@monday vms/b@monday
+         image export-diff vms/a@monday all.diff
+         image snap rename vms/b@monday sunday
+         image import-diff all.diff vms/b ! would replace the data
+         image snap rename vms/b@sunday monday
+         bench image vms/a --workload write --ops 1 ! has data
+         bench image vms/a --workload write --ops 1 --force
+         user log = bench image vms/a --workload write --force
+         image export-diff vms/a now.diff --from-snap monday
+         image snap create vms/a@tuesday
+         image export-diff vms/a@tuesday tuesday.diff --from-snap monday
+         image import-diff now.diff vms/b ! nothing but its name
+         image import-diff tuesday.diff vms/b ! nothing but its name
+         object rm vms rbd_id.b ! a part of image vms/b
+         object put vms rbd_data.gone.0 disk --force
+         user log = object put vms rbd_data.gone.0 --force",
+    );
+    assert!(cluster.run(&words("image export vms/b -")).stdout == vec![7; 2 << 20]);
+    play(&cluster, "image import-diff tuesday.diff vms/b --force");
+}

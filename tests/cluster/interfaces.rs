@@ -170,7 +170,8 @@ const COMMANDS: &str = "
     image export-diff new/spare@two one.diff
     image export-diff new/spare@three two.diff --from-snap two
     image merge-diff one.diff two.diff both.diff
-    image import-diff both.diff new/clone
+    image create new/empty --size 1MiB
+    image import-diff both.diff new/empty
     image cp new/spare new/copy
     image rename new/copy new/renamed
     image demote new/renamed

@@ -109,7 +109,7 @@ const COMMANDS: &str = "
     image export-diff vms/data@one one.diff
     image snap create vms/data@two
     image export-diff vms/data@two two.diff --from-snap one
-    image import-diff one.diff vms/clone
+    image import-diff one.diff vms/clone --force
     image merge-diff one.diff two.diff both.diff
     image snap rm vms/disk@friday
     schedule add vms/disk --every 24h

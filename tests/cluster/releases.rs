@@ -365,7 +365,8 @@ fn new_writes_work(clusters: &Released) {
     for image in ["busy/disk", "old/disk", "vms/new-clone"] {
         let before = clusters.ok(&format!("image export {image} -"));
         clusters.ok(&format!("image snap create {image}@today"));
-        clusters.ok(&format!("bench image {image} --workload write --depth 1 --ops 2 --duration 10m"));
+        clusters
+            .ok(&format!("bench image {image} --workload write --depth 1 --ops 2 --duration 10m --force"));
         let after = clusters.ok(&format!("image export {image} -"));
         let written = 2 * BLOCK_LEN;
         assert!(after[..written] != before[..written] && after[written..] == before[written..], "{image}");

@@ -26,8 +26,8 @@ pub fn fill(cluster: &Cluster, program: &Path) {
         "image snap create p/base@first",
         "image snap protect p/base@first",
         "image clone p/base@first p/clone",
-        "bench image p/base --workload randwrite --ops 500",
-        "bench image p/clone --workload randwrite --ops 100",
+        "bench image p/base --workload randwrite --ops 500 --force",
+        "bench image p/clone --workload randwrite --ops 100 --force",
         "image export p/base base",
         "image export p/clone clone",
     ] {

@@ -320,7 +320,7 @@ fn vms_go_on_after_the_whole_network_or_all_power_was_lost() {
     }
     host.refused(
         &["vm", "create", "copy", "--from", "vms/web"],
-        "cannot copy image vms/web while a VM uses it",
+        "cannot copy image vms/web: it is in use by VM web",
     );
     host.ok(&[&["rule", "add", "nodes", "web"][..], &BLANK, &["--on", &host.name, "--strict"]].concat());
     BLANK.iter().for_each(|vm| _ = host.ok(&["vm", "start", vm]));

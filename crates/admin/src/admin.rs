@@ -135,6 +135,20 @@ impl Admin {
         self.audit(audit, if failure.is_some() { "" } else { &text }, failure.as_ref()).await;
     }
 
+    /// Does work that is no action, and writes its audit entry. `words` are those after `cairn`.
+    pub async fn audited<T>(
+        &self,
+        words: &str,
+        arguments: &str,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        self.set_command(format!("cairn {words} {arguments}"));
+        let audit = Audit::begin(self.mon(), self.who(), words, self.command());
+        let outcome = audit.follow(work).await;
+        self.audit(audit, "", outcome.as_ref().err()).await;
+        outcome
+    }
+
     fn who(&self) -> String {
         self.caller().map_or_else(|| self.session.name.to_string(), |caller| caller.name.clone())
     }

@@ -8,17 +8,19 @@ use crate::cmd::image::ImageName;
 use crate::cmd::pool_client::pool;
 use crate::cmd::session::block_on;
 use anyhow::bail;
+use cairn_admin::dependants::{Guard, Operation};
 use cairn_client::Pool;
 use cairn_client::bench::Work;
 use cairn_client::bench::image::{self as workers, Load, Measured, Progress};
 use cairn_client::image::{Image, LockPolicy, OpenMode};
+use cairn_types::ShellWord;
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// Measure reads or writes of an image
 ///
-/// Writing destroys the data in the image.
+/// Writing destroys the data in the image, so it takes an empty one, or --force.
 #[derive(clap::Args)]
 pub struct Args {
     /// Pool and name of the image, such as vms/disk1
@@ -29,6 +31,9 @@ pub struct Args {
     workload: Kind,
     #[command(flatten)]
     load: super::Load,
+    /// Write even if the image has data, or is the disk of a stopped VM
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
@@ -61,18 +66,17 @@ impl Kind {
 pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     let (name, load) = (&args.name, &args.load);
     let measured = block_on(async {
-        let pool = pool(context, &name.pool).await?;
-        let mode = match args.workload.is_write() {
-            true => OpenMode::ReadWrite(LockPolicy::Keep),
-            false => OpenMode::ReadOnly,
-        };
-        let image = Image::open(&pool, &name.image, mode).await?;
-        // If the run is stopped, the lock is released as at a normal end.
-        let measured = unless_asked_to(measure(args, &image)).await;
-        let closed = image.close().await;
-        let measured = measured?;
-        closed?;
-        Ok(measured)
+        if !args.workload.is_write() {
+            return open_and_measure(context, args).await;
+        }
+        let (workload, force) =
+            (format!("{:?}", args.workload).to_lowercase(), if args.force { " --force" } else { "" });
+        let arguments = format!("{} --workload {workload}{force}", ShellWord(&name.to_string()));
+        context
+            .admin(None)
+            .await?
+            .audited("bench image", &arguments, Box::pin(open_and_measure(context, args)))
+            .await
     })?;
     let (ops, latency, seconds) = (measured.ops(), measured.latency(), measured.elapsed.as_secs_f64());
     let row = report::Row {
@@ -99,6 +103,22 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
     report::show(context.format, &document, &row)
 }
 
+async fn open_and_measure(context: &Context, args: &Args) -> anyhow::Result<Measured> {
+    let (name, pool) = (&args.name.image, pool(context, &args.name.pool).await?);
+    let mut mode = OpenMode::ReadOnly;
+    if args.workload.is_write() {
+        Guard::new(&pool, name, Operation::Overwrite, "overwrite").with_force(args.force).check().await?;
+        mode = OpenMode::ReadWrite(LockPolicy::Keep);
+    }
+    let image = Image::open(&pool, name, mode).await?;
+    // If the run is stopped, the lock is released as at a normal end.
+    let measured = unless_asked_to(measure(args, &image)).await;
+    let closed = image.close().await;
+    let measured = measured?;
+    closed?;
+    Ok(measured)
+}
+
 async fn measure(args: &Args, image: &Image<Pool>) -> anyhow::Result<Measured> {
     let options = &args.load;
     let block_len = options.block_size;
@@ -108,6 +128,9 @@ async fn measure(args: &Args, image: &Image<Pool>) -> anyhow::Result<Measured> {
             args.name,
             image.size()
         );
+    }
+    if args.workload.is_write() && !args.force && image.has_data().await? {
+        bail!("image {} has data, which writing destroys; use a new image, or add --force", args.name);
     }
     let load = Load {
         work: args.workload.work(),

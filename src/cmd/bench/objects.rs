@@ -33,11 +33,18 @@ pub struct Args {
     #[arg(long, value_name = "SIZE", value_parser = text::parse_size, default_value = "4MiB")]
     object_size: u64,
     /// Prefix of the objects' names
-    #[arg(long, value_name = "TEXT", default_value = "cairn-bench.")]
+    #[arg(long, value_name = "TEXT", value_parser = parse_prefix, default_value = "cairn-bench.")]
     prefix: String,
     /// Keep the objects, for `bench read`
     #[arg(long)]
     keep: bool,
+}
+
+fn parse_prefix(text: &str) -> Result<String, &'static str> {
+    if cairn_admin::dependants::is_reserved(text) {
+        return Err("the objects of images and VMs have such names");
+    }
+    Ok(text.to_owned())
 }
 
 impl Args {

@@ -7,7 +7,9 @@ use super::session::block_on;
 use super::{Context, Format, is_standard, print, print_json, print_line, table};
 use crate::cmd::text::bytes;
 use anyhow::Context as _;
-use cairn_client::objects;
+use cairn_admin::dependants::{check_object, is_reserved};
+use cairn_client::{Pool, objects};
+use cairn_types::ShellWord;
 use serde_json::json;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -18,7 +20,7 @@ use std::process::ExitCode;
 #[derive(clap::Subcommand)]
 pub enum Command {
     /// Store a file or the standard input as an object, replacing an existing one
-    Put(Move),
+    Put(Forced<Move>),
     /// Copy an object to a file or the standard output
     Get(Move),
     /// Show size and modification time of an object
@@ -26,7 +28,7 @@ pub enum Command {
     /// List the objects of a pool
     Ls(Ls),
     /// Remove an object
-    Rm(Named),
+    Rm(Forced<Named>),
 }
 
 /// An object.
@@ -48,6 +50,16 @@ pub struct Move {
     file: PathBuf,
 }
 
+/// The arguments of a change.
+#[derive(clap::Args)]
+pub struct Forced<T: clap::Args> {
+    #[command(flatten)]
+    what: T,
+    /// Change it even if it is a part of an image
+    #[arg(long)]
+    force: bool,
+}
+
 /// A pool.
 #[derive(clap::Args)]
 pub struct Ls {
@@ -58,16 +70,37 @@ pub struct Ls {
 /// Runs a subcommand of `cairn object`.
 pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
     match command {
-        Command::Put(args) => put(context, &args)?,
+        Command::Put(args) => put(context, &args.what, args.force)?,
         Command::Get(args) => get(context, &args)?,
         Command::Stat(args) => stat(context, &args)?,
         Command::Ls(args) => ls(context, &args)?,
-        Command::Rm(args) => rm(context, &args)?,
+        Command::Rm(args) => rm(context, &args.what, args.force)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn put(context: &Context, args: &Move) -> anyhow::Result<()> {
+/// Changes an object. A part of an image takes `force`, and gets an audit entry.
+fn change(
+    context: &Context,
+    words: &str,
+    Named { pool: pool_name, name }: &Named,
+    force: bool,
+    work: impl AsyncFnOnce(&Pool) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    block_on(async {
+        let pool = pool(context, pool_name).await?;
+        if !force {
+            check_object(&pool, name).await?;
+        }
+        if !is_reserved(name) {
+            return work(&pool).await;
+        }
+        let arguments = format!("{} {} --force", ShellWord(pool_name), ShellWord(name));
+        context.admin(None).await?.audited(words, &arguments, work(&pool)).await
+    })
+}
+
+fn put(context: &Context, args: &Move, force: bool) -> anyhow::Result<()> {
     let (Named { pool: pool_name, name }, file) = (&args.object, &args.file);
     let mut data = Vec::new();
     // Reading one byte more than the largest object shows whether the data fits.
@@ -82,7 +115,9 @@ fn put(context: &Context, args: &Move) -> anyhow::Result<()> {
         }
     };
     let len = data.len();
-    block_on(async { Ok(objects::put(&pool(context, pool_name).await?, name, data.into()).await?) })?;
+    change(context, "object put", &args.object, force, async |pool| {
+        Ok(objects::put(pool, name, data.into()).await?)
+    })?;
     let line = format!("Stored object '{name}' ({}).", bytes(len as u64));
     print_line(context.format, &line, &json!({"pool": pool_name, "name": name, "size": len}))
 }
@@ -147,8 +182,8 @@ fn ls(context: &Context, args: &Ls) -> anyhow::Result<()> {
     }
 }
 
-fn rm(context: &Context, args: &Named) -> anyhow::Result<()> {
-    block_on(async { Ok(objects::rm(&pool(context, &args.pool).await?, &args.name).await?) })?;
+fn rm(context: &Context, args: &Named, force: bool) -> anyhow::Result<()> {
+    change(context, "object rm", args, force, async |pool| Ok(objects::rm(pool, &args.name).await?))?;
     let line = format!("Removed object '{}'.", args.name);
     print_line(context.format, &line, &json!({"pool": args.pool, "removed": args.name}))
 }

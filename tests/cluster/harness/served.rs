@@ -1,5 +1,6 @@
 //! An image served by a gateway, which runs next to a hypervisor and is no daemon of the cluster.
 
+use super::ceph::CephClient;
 use super::hosts::Host;
 use super::{Cluster, SOON};
 use rustix::process::{Pid, Signal, kill_process};
@@ -39,6 +40,21 @@ impl Served {
         })
     }
 
+    /// As [`Served::start`], with an option such as `--force`.
+    #[track_caller]
+    pub fn with(cluster: &Cluster, image: &str, option: &str) -> Self {
+        let socket = cluster.path(&format!("{}.sock", image.replace('/', ".")));
+        Served::spawn(socket, "uri", |arguments| {
+            cluster.command(&[&["nbd", "serve", image, option], arguments].concat())
+        })
+    }
+
+    /// Serves an image by `qemu-nbd` and librbd.
+    pub fn by_librbd(cluster: &Cluster, client: &CephClient, image: &str) -> Self {
+        let socket = cluster.path(&format!("{}.sock", image.replace('/', ".")));
+        Served::by_qemu(client.command("qemu-nbd"), socket, &client.uri(image))
+    }
+
     /// Serves an image by vhost-user-blk, with the serial number `seven`.
     #[track_caller]
     pub fn by_vhost(cluster: &Cluster, image: &str) -> Self {
@@ -56,6 +72,15 @@ impl Served {
         })
     }
 
+    /// The same for the disk of a stopped VM.
+    #[track_caller]
+    pub fn forced_on(host: &Host, image: &str) -> Self {
+        let socket = host.path(&format!("{}.sock", image.replace('/', ".")));
+        Served::spawn(socket, "uri", |arguments| {
+            host.command(&[&["nbd", "serve", image, "--force"], arguments].concat())
+        })
+    }
+
     /// The same by vhost-user-blk.
     #[track_caller]
     pub fn by_vhost_on(host: &Host, image: &str) -> Self {
@@ -66,10 +91,13 @@ impl Served {
 
     /// The same by `qemu-nbd` and librbd, for a client whose files are in the directory of its name.
     pub fn by_librbd_on(host: &Host, image: &str, client: &str) -> Self {
-        let socket = host.path("librbd.sock");
-        let mut command = host.program("qemu-nbd");
+        let uri = format!("rbd:{image}:id={client}:conf={client}/ceph.conf");
+        Served::by_qemu(host.program("qemu-nbd"), host.path("librbd.sock"), &uri)
+    }
+
+    fn by_qemu(mut command: Command, socket: PathBuf, uri: &str) -> Self {
         command.args(["--persistent", "--format=raw", "--cache=none", "--socket"]).arg(&socket);
-        let child = command.arg(format!("rbd:{image}:id={client}:conf={client}/ceph.conf")).spawn().unwrap();
+        let child = command.arg(uri).spawn().unwrap();
         super::soon("qemu-nbd listens", || socket.exists());
         Served { child, socket }
     }

@@ -61,7 +61,7 @@ fn create_web(host: &Host) {
 
 /// Writes blocks of 4 KiB of noise, with this distance in bytes.
 fn scatter(host: &Host, image: &str, seed: u64, count: u64, distance: u64) {
-    let (mut served, mut rng) = (Served::on(host, image), Rng::new(seed));
+    let (mut served, mut rng) = (Served::forced_on(host, image), Rng::new(seed));
     let mut nbd = Nbd::connect(&served.socket).unwrap();
     for index in 0..count {
         let data: Vec<u8> = (0..512).flat_map(|_| rng.next().to_le_bytes()).collect();

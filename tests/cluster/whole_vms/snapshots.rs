@@ -31,7 +31,7 @@ fn a_vm_is_rolled_back_and_cloned_as_a_whole() {
     assert_ne!(content(host, "copy", ""), before.0);
 
     // A rollback that ends after the first disk.
-    let mut holder = Served::on(host, "vms/web.data");
+    let mut holder = Served::forced_on(host, "vms/web.data");
     refused(host, "vm snap rollback web one", "cannot start until");
     for line in ["vm start web", "vm snap create web two", "vm snap rm web one"] {
         refused(host, line, "cairn vm snap rollback web one");

@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::{Target, shared};
-use crate::dependants::{Dependant, readers, refuse, spare_writer};
+use crate::dependants::{Operation, refuse};
 use crate::name::ImageName;
 use crate::text::{Size, bytes};
 use cairn_client::image::{self, CreateOptions};
@@ -123,13 +123,8 @@ impl Action for Resize {
         let (name, target) = (&self.name, Target::find(admin, &self.name).await?);
         let current = image::info(&target.pool, &name.image).await?.size;
         let size = self.new_size(current)?;
-        if size < current && !self.force {
-            let mut dependants: Vec<Dependant> = target.vms().into_iter().map(Dependant::Vm).collect();
-            dependants.extend(readers(&target.pool, &name.image).await?);
-            refuse(&format!("shrink image {name}"), &dependants)?;
-        }
         if size < current {
-            spare_writer(&format!("shrink image {name}"), &target.pool, &name.image).await?;
+            target.guard(Operation::Overwrite, "shrink").with_force(self.force).check().await?;
         }
         shared(&target.pool, &name.image, async |image| {
             target.explain(image.resize(size, size < current).await).await
@@ -229,10 +224,7 @@ impl Action for Rename {
         if !target.has_ids && !force {
             refuse(&format!("rename image {name} before `cairn upgrade finish`"), &target.referrers())?;
         }
-        // With the id, references are right even if this is killed before they have the new name.
-        target.tell_name(Some(&name.image)).await?;
-        target.explain(image::rename(&target.pool, &name.image, &to.image).await).await?;
-        target.tell_name(Some(&to.image)).await?;
+        target.rename(&to.image).await?;
         done(format!("Renamed image {name} to {to}."), named(to))
     }
 }

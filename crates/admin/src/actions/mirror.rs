@@ -3,7 +3,7 @@
 use super::prelude::*;
 use super::snap::Snap;
 use super::target::Target;
-use crate::dependants::{if_allowed, schedules};
+use crate::dependants::{Operation, if_allowed, schedules};
 use crate::name::ImageName;
 use crate::vm::Found;
 use crate::vm::demotions::Demotion;
@@ -101,6 +101,7 @@ impl Action for Demote {
             // An earlier call got this far.
             Standing { mirror: Some(Mirror { source, head, .. }), .. } if source.is_empty() => head,
             Standing { line, .. } => {
+                target.guard(Operation::Freeze, "demote").check().await?;
                 let demoted = image::demote(
                     &target.pool,
                     &name.image,

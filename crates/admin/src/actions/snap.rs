@@ -2,7 +2,7 @@
 
 use super::prelude::*;
 use super::target::Target;
-use crate::dependants::{Dependant, readers, refuse, spare_writer};
+use crate::dependants::{Dependant, Operation, refuse};
 use crate::name::{ImageAt, SnapName};
 use crate::vm::needed::spare_vm_snapshots;
 use cairn_client::image::{self, Image, ImageError, LockPolicy, OpenMode, PROTECTED, Snapshot};
@@ -229,16 +229,7 @@ impl Action for Rollback {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let SnapName { image, snap: name } = &self.name;
         let target = Target::find(admin, image).await?;
-        if !self.force {
-            // A stopped VM is what a rollback is for.
-            if let Some(vm) = target.running_vm().await {
-                bail!(
-                    "cannot roll back image {image}: it is in use by VM {vm}; stop it first with `cairn vm shutdown {vm}`"
-                );
-            }
-            refuse(&format!("roll back image {image}"), &readers(&target.pool, &image.image).await?)?;
-        }
-        spare_writer(&format!("roll back image {image}"), &target.pool, &image.image).await?;
+        target.guard(Operation::Revise, "roll back").with_force(self.force).check().await?;
         let progress = progress::bar("rolling back", "objects");
         admin.interruptible(image::rollback(&target.pool, &image.image, name, progress.counter())).await?;
         done(format!("Image {image} is rolled back to snapshot {name}."), snap(&self.name))

@@ -1,7 +1,7 @@
 //! The image that an action changes, with the references to it.
 
 use super::prelude::*;
-use crate::dependants::{Dependant, References, or_gone, refuse};
+use crate::dependants::{Dependant, Guard, Operation, References, or_gone, refuse};
 use crate::name::ImageName;
 pub use crate::vm::copies::check_plain_pool;
 use crate::vm::needed::spare_vm_snapshots;
@@ -52,24 +52,14 @@ impl<'a> Target<'a> {
         self.references.of_image(&self.pool, &self.name.image, &self.id)
     }
 
-    /// The first of its VMs that runs.
-    pub async fn running_vm(&self) -> Option<VmName> {
-        for name in self.vms() {
-            if self.admin.mon().vm(&name).await.is_ok_and(|found| found.vm.placement.occupies().is_some()) {
-                return Some(name);
-            }
-        }
-        None
+    /// The guard for an operation on it. `verb` is such as "shrink".
+    pub fn guard(&self, operation: Operation, verb: &'static str) -> Guard<'_, Pool> {
+        Guard::new(&self.pool, &self.name.image, operation, verb)
     }
 
-    /// Names the VM, where the image library knows only a session.
+    /// Names the user, where the image library knows only a session.
     pub async fn explain<T>(&self, outcome: Result<T, ImageError>) -> anyhow::Result<T> {
-        if let Err(ImageError::InUse { .. }) = &outcome
-            && let Some(vm) = self.running_vm().await
-        {
-            bail!("image {} is in use by VM {vm}; stop it first with `cairn vm shutdown {vm}`", self.name);
-        }
-        Ok(outcome?)
+        self.guard(Operation::Attach, "change").explain(outcome).await
     }
 
     /// Fails if its removal would break something other than the VM `except`.
@@ -111,6 +101,13 @@ impl<'a> Target<'a> {
         }
         self.tell_name(None).await?;
         Ok(until)
+    }
+
+    pub async fn rename(&self, to: &str) -> anyhow::Result<()> {
+        // With the id, references are right even if this is killed before they have the new name.
+        self.tell_name(Some(&self.name.image)).await?;
+        self.explain(image::rename(&self.pool, &self.name.image, to).await).await?;
+        self.tell_name(Some(&to.to_owned())).await
     }
 
     /// Tells the monitors its name, or that it has none. Its references get its id, so a namesake is never taken for it.

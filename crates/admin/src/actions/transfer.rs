@@ -2,7 +2,7 @@
 
 use super::image::{SizedImage, sized};
 use super::prelude::*;
-use crate::dependants::spare_writer;
+use crate::dependants::{Guard, Operation};
 use crate::name::ImageName;
 use crate::progress::Progress;
 pub(crate) use crate::vm::copies::discard;
@@ -164,7 +164,7 @@ pub(super) async fn fill(
 ///
 /// The image must have the snapshot from which the diff starts, and not be changed since. It gets the snapshot with
 /// which the diff ends. An interrupted import can be repeated.
-/// A diff that starts from no snapshot replaces all data of the image.
+/// A diff that starts from no snapshot needs an empty image.
 #[derive(clap::Args)]
 pub struct ImportDiff {
     /// File or pipe; - is the standard input
@@ -172,6 +172,9 @@ pub struct ImportDiff {
     /// Pool and name of the image, such as vms/disk1
     #[arg(value_name = "POOL/NAME")]
     name: ImageName,
+    /// Replace the image's data, trust the name of the starting snapshot, and change the disk of a stopped VM
+    #[arg(long)]
+    force: bool,
 }
 
 /// Opens a file, or the standard input for `-`.
@@ -208,10 +211,14 @@ impl Action for ImportDiff {
         let (name, progress) = (&self.name, progress::bar("importing", "bytes"));
         let input = admin.interruptible(open_diff(&self.file, &progress)).await?;
         let pool = admin.pool(&name.pool).await?;
-        spare_writer(&format!("change image {name}"), &pool, &name.image).await?;
+        Guard::new(&pool, &name.image, Operation::Overwrite, "change").with_force(self.force).check().await?;
         let image = Image::open(&pool, &name.image, OpenMode::ReadWrite(LockPolicy::Keep)).await?;
-        let imported =
-            admin.interruptible(image::import_diff(&image, input, &|done| progress.set_position(done))).await;
+        let told = |done| progress.set_position(done);
+        let imported = if self.force {
+            admin.interruptible(image::force_diff(&image, input, &told)).await
+        } else {
+            admin.interruptible(image::import_diff(&image, input, &told)).await
+        };
         let closed = image.close().await;
         let header = imported?;
         closed?;

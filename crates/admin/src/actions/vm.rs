@@ -4,7 +4,7 @@ use super::prelude::*;
 use super::target::Target;
 pub use super::vm_wait::PLAN_TIMEOUT;
 use super::vm_wait::{confirm_machine, destination, until_it_has_moved, until_it_runs, until_it_stops};
-use crate::dependants::{clients, or_gone};
+use crate::dependants::{clients, or_gone, spare_rbd_clients};
 use crate::name::ImageName;
 pub use crate::session::IMAGE_TIMEOUT;
 use crate::vm::owner::{is_named_after, owner, unused_of};
@@ -68,6 +68,7 @@ async fn unusable_images(
 
 pub(super) async fn start(admin: &Admin, name: &VmName) -> anyhow::Result<Done<Placed>> {
     let before = admin.mon().vm(name).await?.vm.placement;
+    spare_rbd_clients(admin, name).await?;
     ask(admin, Command::Start { vm: name.clone() }).await?;
     follow(admin, name, async move |admin, name| started(admin, name, &before).await).await
 }

@@ -6,7 +6,7 @@ use super::vm_change::{ChangedVm, POLL_INTERVAL, edit, notify, outcome, spare_he
 use super::vm_disk::{DiskName, check_settled, check_written, name_of};
 use super::vm_images::Images;
 use super::vm_move_others::move_others;
-use crate::dependants::clients;
+use crate::dependants::{Guard, Operation, clients};
 use crate::progress::Progress;
 use crate::vm::Subject;
 use crate::vm::owner::{NOBODY, is_named_after, owner};
@@ -95,6 +95,9 @@ impl Move {
         check_written(name, slot, disk)?;
         let source = Target::find(admin, &name_of(admin, &disk.image).await?).await?;
         admin.require(POOLS, Some(&source.name.pool))?;
+        if admin.mon().vm(name).await?.vm.placement.occupies().is_none() {
+            source.guard(Operation::Freeze, "move").of_vm(name).check().await?;
+        }
         let mut images = Images::new(admin, pool, name).await?;
         let to = match disk.moves_to.clone().filter(|to| to.pool == images.pool.id()) {
             Some(to) => to,
@@ -181,8 +184,9 @@ impl Move {
                     OpenMode::ReadWrite(LockPolicy::Keep),
                 )
                 .await?;
+                let guard = source.guard(Operation::Freeze, "move");
                 let copied = shared(&source.pool, &source.name.image, async |original| {
-                    admin.interruptible(self.copy(admin, original, &copy, to, &progress)).await
+                    admin.interruptible(self.copy(admin, (original, &guard), &copy, to, &progress)).await
                 })
                 .await;
                 copied.and(copy.close().await.map_err(Into::into))?;
@@ -207,7 +211,7 @@ impl Move {
     async fn copy(
         &self,
         admin: &Admin,
-        original: &Image<Pool>,
+        (original, guard): (&Image<Pool>, &Guard<'_, Pool>),
         copy: &Image<Pool>,
         to: &ImageId,
         progress: &Progress,
@@ -218,11 +222,11 @@ impl Move {
         let disk =
             whole.hardware.disks.iter().find(|disk| disk.moves_to.as_ref().is_some_and(|it| it.is_same(to)));
         let Some(disk) = disk.filter(|_| whole.vm.placement.occupies().is_none()) else { return Ok(()) };
-        original.acquire_lock().await?;
+        guard.lock(original).await?;
         copy.resize(original.size(), true).await?;
         copy.discard(0, copy.size()).await?;
         image::copy(original, copy, &|done| progress.counter()(done, original.size())).await?;
-        original.acquire_lock().await?;
+        guard.lock(original).await?;
         if original.size() == copy.size() {
             let moved = MovedDisk {
                 vm: self.name.clone(),

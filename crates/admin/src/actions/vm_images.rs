@@ -5,6 +5,7 @@ use super::target::shared;
 use super::transfer::{check_free, discard, steps};
 use super::vm_create::Source;
 use super::vm_settings::existing;
+use crate::dependants::{Guard, Operation};
 use crate::name::{ImageAt, ImageName};
 use crate::vm::owner::set_owner;
 use crate::vm::unclaimed;
@@ -151,8 +152,9 @@ impl<'a> Images<'a> {
         let import = match archive {
             Source::File(origin) => admin.interruptible(Import::of_template(origin, size, &told)).await?,
             Source::Image(ImageAt { image, snap: None }) => {
-                let image =
-                    Image::open(&admin.pool(&image.pool).await?, &image.image, OpenMode::ReadOnly).await?;
+                let pool = admin.pool(&image.pool).await?;
+                Guard::new(&pool, &image.image, Operation::Freeze, "copy").check().await?;
+                let image = Image::open(&pool, &image.image, OpenMode::ReadOnly).await?;
                 admin.interruptible(Import::of_stored_template(&image, size, &told)).await?
             }
             Source::Image(snapshot) => {
@@ -181,14 +183,14 @@ impl<'a> Images<'a> {
             return Ok(self.reference(&clone));
         }
         // Several copies may be made at once: they pass the lock on. A VM keeps it.
-        let in_use = || format!("cannot copy image {from} while a VM uses it; shut the VM down first");
+        let guard = Guard::new(&pool, &from.image.image, Operation::Freeze, "copy");
         let copy = async |source: &Image<Pool>| {
-            source.acquire_lock().await.with_context(in_use)?;
+            guard.lock(source).await?;
             let options = CreateOptions::of_size(size_for(source)?);
             let reference =
                 self.fill("", options, async |image| Ok(image::copy(source, image, &|_| {}).await?)).await?;
             // A VM may have started with it meanwhile.
-            source.acquire_lock().await.with_context(in_use)?;
+            guard.lock(source).await?;
             Ok(reference)
         };
         shared(&pool, &from.image.image, copy).await

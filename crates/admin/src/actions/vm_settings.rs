@@ -8,7 +8,7 @@ use super::vm_defaults::{new_hardware, renew};
 use super::vm_disk::{DiskName, attach, check_settled, home_pool, writable};
 use super::vm_guest::{GuestOptions, UserData};
 use super::vm_tpm;
-use crate::dependants::leads_to;
+use crate::dependants::{Operation, leads_to};
 use crate::document::vms::{LeaveHow, RestartWhen};
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
@@ -267,6 +267,10 @@ pub(super) async fn existing(
         if !is_repeated && (writes || kind == DiskKind::Disk) {
             bail!("image {name} is in use by VM {other}; take it out there first, or use a clone");
         }
+    }
+    if !target.vms().contains(vm) {
+        let operation = if kind == DiskKind::Disk { Operation::Attach } else { Operation::Freeze };
+        target.guard(operation, "attach").check().await?;
     }
     if owner(&target.pool, &target.id).await?.is_none() && !target.vms().contains(vm) {
         set_owner(&target.pool, &target.id, NOBODY).await?;

@@ -10,6 +10,7 @@ use super::rollback::hardware_of;
 use super::snapshots::{Kind, Snapshot, has_twin, part, remove_part, with_uuid};
 use super::subject::name_of;
 use super::{Found, Subject, identity, promotions, vm_named};
+use crate::dependants::{Guard, Operation};
 use crate::error::missing;
 use crate::io::{AdminIo, ClientIo, PoolIo};
 use crate::{progress, text};
@@ -70,6 +71,10 @@ pub async fn demote<A: AdminIo>(vm: Subject<'_, A>) -> anyhow::Result<Snapshot<A
         vm.admin.require("/pools", Some(disk.pool.pool_name()))?;
         if !is_repeated {
             disk.check_promoted().await?;
+            Guard::new(&disk.pool, &disk.name, Operation::Freeze, "demote")
+                .of_vm(&vm.name)
+                .check_before_lock()
+                .await?;
         }
         disks.push(disk);
     }

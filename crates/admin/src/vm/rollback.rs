@@ -5,7 +5,7 @@ use super::identity::{self, claims};
 use super::owner::owner;
 use super::snapshots::Snapshot;
 use super::{Found, Subject, first_boot};
-use crate::dependants::{References, leads_to, spare_writer};
+use crate::dependants::{Guard, Operation, References, leads_to};
 use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::progress;
 use anyhow::{Context as _, bail};
@@ -65,7 +65,10 @@ impl<A: AdminIo> Subject<'_, A> {
                 if let Some(other) = users.iter().find(|vm| **vm != self.name) {
                     bail!("cannot roll back image {found}: VM {other} has it now; take it out there first");
                 }
-                spare_writer(&format!("roll back image {found}"), &found.pool, &found.name).await?;
+                Guard::new(&found.pool, &found.name, Operation::Freeze, "roll back")
+                    .of_vm(&self.name)
+                    .check_before_lock()
+                    .await?;
             }
         }
         Ok(())
@@ -123,7 +126,11 @@ impl<A: AdminIo> Subject<'_, A> {
         let rolled_back = self.admin.interruptible(async {
             for part in &parts {
                 let progress = progress::bar(&format!("rolling back {part}"), "objects");
-                image::rollback(&part.pool, &part.name, snap, progress.counter()).await?;
+                let outcome = image::rollback(&part.pool, &part.name, snap, progress.counter()).await;
+                Guard::new(&part.pool, &part.name, Operation::Revise, "roll back")
+                    .of_vm(name)
+                    .explain(outcome)
+                    .await?;
             }
             let patch = held.again().await?.patch(hardware, snapshot.record.vm.spec.clone());
             anyhow::Ok(self.admin.change(Request::Vm(patch)).await.map(drop)?)

@@ -47,12 +47,12 @@ for snap in one two three; do same vms/disk@$snap vms/whole@$snap; done
 same vms/disk vms/whole
 
 # Back: what cairn has written.
-cairn bench image vms/disk --workload randwrite --ops 200 >/dev/null
+cairn bench image vms/disk --workload randwrite --ops 200 --force >/dev/null
 cairn image snap create vms/disk@four
 cairn image export-diff vms/disk@four --from-snap three - | rbd import-diff - vms/disk
 same vms/disk@four vms/disk@four
 cairn image clone vms/disk@one vms/back
-cairn bench image vms/back --workload randwrite --ops 50 >/dev/null
+cairn bench image vms/back --workload randwrite --ops 50 --force >/dev/null
 cairn image snap create vms/back@a
 cairn image resize vms/back --size 12MiB --allow-shrink
 cairn image export --export-format 2 vms/back back.image

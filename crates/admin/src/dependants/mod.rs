@@ -1,25 +1,29 @@
 //! What needs an image or a pool. Actions ask here before they remove or change one.
 
+mod guard;
+mod objects;
+
+pub(crate) use guard::spare_rbd_clients;
+pub use guard::{Guard, Operation};
+pub use objects::{check_object, is_reserved};
+
 use crate::io::{ClientIo, MonIo, PoolIo};
 use crate::session::{IMAGE_TIMEOUT, unexpected};
 use anyhow::bail;
-use cairn_client::image::{self, ImageError, InTrash, PROTECTED, Snapshot};
+use cairn_client::image::{self, ImageError, InTrash, Opener, PROTECTED, Snapshot};
 use cairn_client::{ObjectIo, Pool};
 use cairn_ha::VmName;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::schedules::{ImagePath, Schedule};
 use cairn_mon_api::{Query, Reading, ScheduleMap};
 use cairn_mon_client::CallError;
+use cairn_types::SessionId;
 use cairn_wire::ErrorCode;
 use cairn_wire::rbd::Trashed;
 use std::fmt;
-use std::net::IpAddr;
-use std::time::Duration;
 
 /// Most dependants that a refusal names.
 pub(crate) const NAMED_MAX: usize = 8;
-/// Time in which a scheduled snapshot ends, and the watch of a crashed gateway.
-const WRITER_PATIENCE: Duration = Duration::from_secs(6);
 
 /// Something that breaks, or is lost, with an image.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -30,10 +34,10 @@ pub enum Dependant {
     Clone(String),
     /// A protected snapshot, by its full name.
     Protected(String),
-    /// A client that has the image open without its lock.
-    Reader(u64, IpAddr),
-    /// The client that has the lock.
-    Writer(u64, IpAddr),
+    /// A client that has the image open without its lock, in words.
+    Reader(String),
+    /// A client that writes the image, in words.
+    Writer(String),
     /// A schedule without a mirror.
     Schedule,
     /// A mirror in this pool of another cluster.
@@ -50,8 +54,8 @@ impl fmt::Display for Dependant {
             Dependant::Vm(vm) => write!(f, "VM {vm}"),
             Dependant::Clone(clone) => write!(f, "clone {clone}"),
             Dependant::Protected(snap) => write!(f, "protected snapshot {snap}"),
-            Dependant::Reader(session, ip) => write!(f, "session {session} at {ip} (reader)"),
-            Dependant::Writer(session, ip) => write!(f, "session {session} at {ip}"),
+            Dependant::Reader(client) => write!(f, "{client} (reader)"),
+            Dependant::Writer(client) => f.write_str(client),
             Dependant::Data(image) => write!(f, "the data of image {image}"),
             Dependant::Schedule => f.write_str("a schedule"),
             Dependant::Mirror(to) => write!(f, "the mirror in {to}"),
@@ -79,6 +83,12 @@ impl Dependant {
 /// Fails if there are dependants. `what` is such as "remove image vms/a".
 pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()> {
     let Some(first) = dependants.first() else { return Ok(()) };
+    // This cluster cannot know the schedules of another one.
+    let or = if matches!(first, Dependant::Source(_)) { "and" } else { "or" };
+    bail!("cannot {what}: it is in use by {}; {}, {or} add --force", listed(dependants), first.remedy())
+}
+
+fn listed(dependants: &[Dependant]) -> String {
     let mut names: Vec<String> = Vec::new();
     for name in dependants.iter().map(ToString::to_string) {
         if !names.contains(&name) {
@@ -89,9 +99,7 @@ pub(crate) fn refuse(what: &str, dependants: &[Dependant]) -> anyhow::Result<()>
         let more = names.split_off(NAMED_MAX).len();
         names.push(format!("and {more} more"));
     }
-    // This cluster cannot know the schedules of another one.
-    let or = if matches!(first, Dependant::Source(_)) { "and" } else { "or" };
-    bail!("cannot {what}: it is in use by {}; {}, {or} add --force", names.join(", "), first.remedy())
+    names.join(", ")
 }
 
 /// Reads the schedules; `query` says whether with the peers' secrets.
@@ -131,7 +139,15 @@ impl References {
             Some(other) => return Err(CallError::unexpected(&other)),
             None => ScheduleMap::default(),
         };
-        Ok(References { vms: if_allowed(mon.vm_images().await)?.unwrap_or_default(), schedules })
+        Ok(References { schedules, ..References::of_vms(mon).await? })
+    }
+
+    /// Asks only for the VMs.
+    async fn of_vms(mon: &impl MonIo) -> Result<References, CallError> {
+        Ok(References {
+            vms: if_allowed(mon.vm_images().await)?.unwrap_or_default(),
+            ..References::default()
+        })
     }
 
     /// The VMs that have an image.
@@ -242,17 +258,25 @@ pub(crate) async fn source(pool: &Pool, name: &str) -> Result<Option<Dependant>,
     Ok(source.filter(|source| !source.is_empty()).map(Dependant::Source))
 }
 
+/// Names a client by its key and its address, and by the session that `cairn osd blocklist add` takes.
+fn in_words(pool: &impl PoolIo, opener: &Opener) -> String {
+    let (session, map) = (SessionId(opener.client), pool.client().map());
+    let key = map.as_ref().and_then(|map| map.auth.keys().find(|name| session.belongs_to(name)));
+    let key = key.map(|name| format!(" of {name}")).unwrap_or_default();
+    format!("session {}{key} at {}", opener.client, opener.addr.socket.ip())
+}
+
 /// The clients that have an image open.
-pub async fn clients(pool: &impl ObjectIo, name: &str) -> Result<Vec<Dependant>, ImageError> {
-    let client = |opener: image::Opener| match opener.is_writer {
-        true => Dependant::Writer(opener.client, opener.addr.socket.ip()),
-        false => Dependant::Reader(opener.client, opener.addr.socket.ip()),
+pub async fn clients(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
+    let client = |opener: Opener| {
+        let words = in_words(pool, &opener);
+        if opener.is_writer { Dependant::Writer(words) } else { Dependant::Reader(words) }
     };
     Ok(or_gone(image::openers(pool, name).await)?.into_iter().map(client).collect())
 }
 
 /// The readers of an image. The lock keeps everybody from what a writer uses, with `--force` too.
-pub(crate) async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
+async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, ImageError> {
     Ok(clients(pool, name)
         .await?
         .into_iter()
@@ -260,23 +284,13 @@ pub(crate) async fn readers(pool: &Pool, name: &str) -> Result<Vec<Dependant>, I
         .collect())
 }
 
-/// Fails if a client keeps writing an image. cairn's VMs and gateways would refuse to give up their lock, but Ceph's
-/// clients hand it over and later write on, whatever became of their disk.
-pub(crate) async fn spare_writer(what: &str, pool: &impl PoolIo, name: &str) -> anyhow::Result<()> {
-    if pool.client().refresh().await?.ceph_since.is_none() {
-        return Ok(());
-    }
-    let mut waited = Duration::ZERO;
-    while let Some(writer) =
-        clients(pool, name).await?.into_iter().find(|one| matches!(one, Dependant::Writer(..)))
-    {
-        if waited > WRITER_PATIENCE {
-            bail!(
-                "cannot {what}: it is in use by {writer}; stop that client first, or wait 30 s if it has crashed"
-            );
+/// Fails if a client has an image of a pool open for writing.
+pub(crate) async fn check_unused(pool: &Pool) -> anyhow::Result<()> {
+    match image::check_unused(pool).await {
+        Err(ImageError::InUse { name, client, addr }) => {
+            let who = in_words(pool, &Opener { client, addr, is_writer: true });
+            bail!("image '{name}' is in use by {who}; stop that client first")
         }
-        pool.client().sleep(WRITER_PATIENCE / 30).await;
-        waited += WRITER_PATIENCE / 30;
+        checked => Ok(checked?),
     }
-    Ok(())
 }
