@@ -2,9 +2,11 @@
 
 use super::*;
 use crate::harness::vm::terminal;
-use crate::harness::{SOON, guest::write_system};
+use crate::harness::{SOON, guest::write_system, soon};
 use crate::vm_host::one_machine;
 use cairn_files::vm::kit;
+use std::io::Write as _;
+use std::process::Stdio;
 
 const UUID: &str = "00112233-4455-6677-8899-aabbccddeeff";
 const MAC: &str = "bc:24:11:00:00:01";
@@ -74,8 +76,48 @@ fn a_configuration_adopts_its_disk_unless_that_is_in_use() {
         host,
         "cairn vm import 100.conf && cairn image export vms/web.uefi - | cmp - /usr/share/OVMF/OVMF_VARS_4M.ms.fd",
     );
-    assert_eq!(images(host), ["vm-100-disk-0", "vm-100-disk-1", "web.uefi"]);
-    refused(host, "vm import 100.conf --name second --unique", "in use by VM web");
+    // Proxmox finds nothing to delete but its EFI variables, which were copied.
+    assert_eq!(images(host), ["vm-100-disk-0", "web", "web.uefi"]);
+    refused(host, "vm import 100.conf --name second --unique", "cannot find scsi1");
+    refused(host, "vm import 100.conf --name second --unique --adopt scsi1=vms/web", "in use by VM web");
+
+    // The way back, with a name that is taken.
+    sh(
+        host,
+        "cairn vm rm web && cairn image rename vms/web vms/vm-100-disk-1 && cairn image rm vms/web.uefi",
+    );
+    sh(host, "cairn image create vms/web --size 1MiB");
+    let way_back = json(host, "vm import 100.conf")["way_back"].clone();
+    assert_eq!(
+        way_back,
+        serde_json::json!(["cairn vm rm web", "cairn image rename vms/web.2 vms/vm-100-disk-1"])
+    );
+    way_back.as_array().unwrap().iter().for_each(|line| _ = sh(host, line.as_str().unwrap()));
+    assert_eq!(images(host), ["vm-100-disk-0", "vm-100-disk-1", "web", "web.uefi"]);
+}
+
+#[test]
+fn a_disk_file_that_qemu_writes_is_not_copied() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    sh(
+        host,
+        "truncate -s 1M vm-100-disk-0.raw && printf 'name: web\\nscsi0: local:vm-100-disk-0\\n' >100.conf",
+    );
+    let mut qemu = host.program("qemu-io");
+    let mut qemu = qemu.args(["-f", "raw", "vm-100-disk-0.raw"]).stdin(Stdio::piped()).spawn().unwrap();
+    writeln!(qemu.stdin.as_ref().unwrap(), "write -P 7 0 4k").unwrap();
+    soon("QEMU has written", || std::fs::read(host.path("vm-100-disk-0.raw")).unwrap()[0] == 7);
+    for line in [
+        "vm import 100.conf",
+        "image import vm-100-disk-0.raw vms/a",
+        "vm create b --from vm-100-disk-0.raw --no-start",
+    ] {
+        refused(host, line, "another program writes to it");
+    }
+    assert_eq!(images(host), [""; 0]);
+    assert!(qemu.wait().unwrap().success());
+    sh(host, "cairn vm import 100.conf && cairn image export vms/web - | cmp - vm-100-disk-0.raw");
 }
 
 #[test]

@@ -105,3 +105,28 @@ fn mirroring_resumes_after_a_killed_removal_of_the_promoted_vm() {
         sh(west, "cairn vm mirror ls || true").contains("web")
     });
 }
+
+#[test]
+fn a_killed_import_leaves_no_vm_with_a_disk_of_proxmox_and_can_be_repeated() {
+    let hosts = one_machine();
+    let host = &hosts.all()[0];
+    sh(host, "printf 'name: web\\nscsi0: pve:vm-100-disk-0\\nscsi1: pve:vm-100-disk-1\\n' >100.conf");
+    for index in 0..2 {
+        sh(
+            host,
+            &format!(
+                "head -c 1M /dev/urandom >{index} && cairn image import {index} vms/vm-100-disk-{index} --raw"
+            ),
+        );
+    }
+    let killer = Killer::new(host);
+    // The monitors are told before and after each rename.
+    for (passing, left) in [(1, ["vm-100-disk-1", "web"]), (2, ["web", "web.disk1"])] {
+        killer.kill_at(("Admin::change", passing), "vm import 100.conf");
+        assert_eq!(images(host), left);
+        assert_eq!(json(host, "vm ls"), serde_json::json!([]));
+    }
+    sh(host, "cairn vm import 100.conf");
+    sh(host, "cairn image export vms/web - | cmp - 0 && cairn image export vms/web.disk1 - | cmp - 1");
+    refused(host, "image rm vms/web.disk1", "in use by VM web");
+}

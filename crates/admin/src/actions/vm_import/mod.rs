@@ -1,5 +1,6 @@
 //! Imports the VM of another hypervisor. `cairn_files::vm` reads its files. Nothing changes before the plan is complete.
 
+mod adoption;
 mod translate;
 
 use super::prelude::*;
@@ -8,11 +9,12 @@ use super::transfer::steps;
 use super::vm_container::find_kernel;
 use super::vm_defaults::{new_hardware, warn_of_old_certificates};
 use super::vm_snap::conclude;
-use crate::dependants::{clients, source};
+use crate::dependants::{Operation, clients, source};
 use crate::name::ImageName;
 use crate::vm::copies::NewImages;
 use crate::vm::owner::set_owner;
 use crate::vm::{Found, identity, vm_named};
+use adoption::Adoption;
 use anyhow::ensure;
 use cairn_client::Pool;
 use cairn_client::image::{self, OpenMode};
@@ -21,19 +23,28 @@ use cairn_files::vm::{self as foreign, Definition, DiskKind as Kind, DiskSource,
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::VmCommand;
 use cairn_mon_api::hardware::{Bus, Disk, DiskKind, Firmware, ImageId, TPM_STATE_LEN, UEFI_VARIABLES_LEN};
+use cairn_mon_client::CallError;
 use std::path::PathBuf;
 use translate::{BridgeChoice, Translation};
 
 outputs! {
-    /// An imported VM. `plan` says where its disks and cards come from, and `differences` what it does not keep.
-    ImportedVm { name: String, uuid: String, dry_run: bool, plan: Vec<String>, differences: Vec<String> }
+    /// An imported VM. `plan` says where its disks and cards come from, and `differences` what it does not keep. The
+    /// commands in `way_back` return its adopted images to the former hypervisor.
+    ImportedVm {
+        name: String,
+        uuid: String,
+        dry_run: bool,
+        plan: Vec<String>,
+        differences: Vec<String>,
+        way_back: Vec<String>,
+    }
 }
 
 /// Import a VM or container of Proxmox, libvirt, VMware or VirtualBox
 ///
 /// Reads a Proxmox configuration, a vzdump archive, libvirt XML, a .vmx, an OVA or an OVF. Disks in the archive or
-/// beside the file are copied. Disks that are images of this cluster already are adopted without a copy. The VM keeps
-/// its firmware, UUID and MAC addresses, and the command lists what it does not keep.
+/// beside the file are copied. Disks that are images of this cluster already are adopted without a copy, and renamed.
+/// The VM keeps its firmware, UUID and MAC addresses, and the command lists what it does not keep.
 #[derive(clap::Args)]
 pub struct Import {
     /// The file or URL, or - for standard input
@@ -80,7 +91,7 @@ fn parse_adoption(text: &str) -> Result<(String, ImageName), String> {
 enum Content {
     /// From the archive, or from a file beside the definition.
     Carried,
-    Adopted(Found),
+    Adopted(Adoption),
     /// Nowhere; it has this size.
     Blank(u64),
 }
@@ -99,17 +110,36 @@ fn volume_of(disk: &foreign::Disk) -> Option<(&str, &str)> {
     if let DiskSource::Volume { storage, name } = &disk.source { Some((storage, name)) } else { None }
 }
 
+fn image_name(vm: &VmName, slot: u8) -> String {
+    if slot == 0 { vm.to_string() } else { format!("{vm}.disk{slot}") }
+}
+
 impl Drive {
     fn adopted(&self) -> Option<&Found> {
-        if let Content::Adopted(found) = &self.content { Some(found) } else { None }
+        if let Content::Adopted(adoption) = &self.content { Some(&adoption.found) } else { None }
+    }
+
+    /// CDs may be shared, and the state of firmware and TPM is copied.
+    fn renamed(&self) -> Option<&Adoption> {
+        match &self.content {
+            Content::Adopted(adoption) if self.kind == Kind::Disk => Some(adoption),
+            _ => None,
+        }
     }
 
     fn describe(&self) -> String {
         let state = if self.kind == Kind::TpmState { "TPM" } else { "EFI variables" };
         let how = match &self.content {
             Content::Carried => "copied".to_owned(),
-            Content::Adopted(found) if self.slot.is_none() => format!("copied from image {found}"),
-            Content::Adopted(found) => format!("image {found}, adopted without a copy"),
+            Content::Adopted(it) if self.slot.is_none() => format!("copied from image {}", it.found),
+            Content::Adopted(it) if self.kind == Kind::Disk => {
+                format!(
+                    "image {}, adopted without a copy as {}",
+                    it.full_name(&it.former),
+                    it.full_name(&it.new)
+                )
+            }
+            Content::Adopted(it) => format!("image {}, adopted without a copy", it.found),
             Content::Blank(_) => "new and empty".to_owned(),
         };
         let volume = self.volume.as_ref().map(|volume| format!(" ({volume})")).unwrap_or_default();
@@ -126,6 +156,7 @@ impl Import {
     async fn content(
         &self,
         admin: &Admin,
+        vm: &VmName,
         disk: &foreign::Disk,
         is_archive: bool,
     ) -> anyhow::Result<Option<Content>> {
@@ -135,7 +166,7 @@ impl Import {
                 "copy its file beside the definition, name its image with --adopt {key}=POOL/IMAGE, or use --skip {key}"
             )
         };
-        let name = match (chosen, &disk.source) {
+        let former = match (chosen, &disk.source) {
             (Some((_, name)), _) => name.clone(),
             _ if disk.is_carried() => return Ok(Some(Content::Carried)),
             _ if disk.kind == Kind::Cdrom => return Ok(None),
@@ -155,9 +186,10 @@ impl Import {
             }
             _ => bail!("{key} is not in the directory of the definition: {}", advice()),
         };
-        check_plain_pool(&name.pool)?;
-        let target =
-            Target::find(admin, &name).await.with_context(|| format!("cannot find {key} ({})", advice()))?;
+        check_plain_pool(&former.pool)?;
+        let lost = || format!("cannot find {key} ({})", advice());
+        let name = adoption::current_name(admin, vm, &former).await.with_context(lost)?;
+        let target = Target::find(admin, &name).await.with_context(lost)?;
         let size = image::info(&target.pool, &name.image).await?.size;
         let fits = chosen.is_some() || disk.kind.is_state() || disk.size.is_none_or(|stated| stated == size);
         ensure!(
@@ -169,27 +201,27 @@ impl Import {
             if let Some(vm) = target.vms().first() {
                 bail!("image {name} is in use by VM {vm}");
             }
-            if let Some(user) =
-                clients(&target.pool, &name.image).await?.pop().or(source(&target.pool, &name.image).await?)
-            {
-                let why = format!(
-                    "image {name} is in use by {user}: shut the VM down on its former hypervisor first"
-                );
+            if let Some(source) = source(&target.pool, &name.image).await? {
+                let why = format!("image {name} is in use by {source}: promote it first");
                 ensure!(self.dry_run, why);
                 progress::note(&why);
             }
+            let advice = "shut the VM down on its former hypervisor first";
+            if !self.dry_run {
+                target.guard(Operation::Attach, "adopt").check().await.context(advice)?;
+            } else if let Some(user) = clients(&target.pool, &name.image).await?.first() {
+                progress::note(&format!("image {name} is in use by {user}: {advice}"));
+            }
         }
-        Ok(Some(Content::Adopted(Found {
-            pool: target.pool.clone(),
-            name: name.image,
-            id: target.id.clone(),
-        })))
+        let found = Found { pool: target.pool.clone(), name: name.image.clone(), id: target.id.clone() };
+        Ok(Some(Content::Adopted(Adoption { found, former: former.image, new: name.image })))
     }
 
     /// Gives the hardware its drives, as yet with `placeholder` for each image.
     async fn plan_drives(
         &self,
         admin: &Admin,
+        vm: &VmName,
         from: &Definition,
         to: &mut Translation,
         placeholder: &ImageId,
@@ -216,7 +248,7 @@ impl Import {
                 to.differences.push(format!("{key}, as asked"));
                 continue;
             }
-            let Some(content) = self.content(admin, disk, is_archive).await? else {
+            let Some(mut content) = self.content(admin, vm, disk, is_archive).await? else {
                 to.differences.extend((disk.source != DiskSource::Empty).then(|| format!("the CD in {key}")));
                 has_empty_drive = true;
                 continue;
@@ -230,6 +262,9 @@ impl Import {
                 place.map(|(kind, bus)| to.hardware.add_disk(Disk::new(placeholder.clone(), kind), bus));
             let slot =
                 slot.transpose().with_context(|| format!("no room for {key}; --skip leaves a drive out"))?;
+            if let (Content::Adopted(adoption), Kind::Disk, Some(slot)) = (&mut content, disk.kind, slot) {
+                adoption.choose_name(&image_name(vm, slot)).await?;
+            }
             let drive = Drive {
                 key: key.clone(),
                 kind: disk.kind,
@@ -309,9 +344,9 @@ impl Import {
         let (told, mut copies) = (steps(&progress), Vec::new());
         let contents = admin.interruptible(source.prepare(&told)).await?;
         for (drive, slot) in drives.iter().filter_map(|it| Some((it, it.slot?))) {
-            let wanted = if slot == 0 { name.to_string() } else { format!("{name}.disk{slot}") };
+            let wanted = image_name(name, slot);
             hardware.disk_mut(slot).context("a drive has no slot")?.image = match &drive.content {
-                Content::Adopted(found) => found.reference(),
+                Content::Adopted(adoption) => adoption.reference(),
                 Content::Blank(size) => {
                     images.store(pool, &wanted, text::whole_sectors(*size), Vec::new()).await?
                 }
@@ -385,32 +420,41 @@ impl Action for Import {
         let planned = async {
             let mut to = Translation::new(&source.definition, new_hardware(admin).await?, &self.bridge)?;
             let placeholder = ImageId { pool: pool.id(), name: name.to_string(), id: None };
-            let drives = self.plan_drives(admin, &source.definition, &mut to, &placeholder).await?;
+            let drives = self.plan_drives(admin, name, &source.definition, &mut to, &placeholder).await?;
             self.check_identity(admin, name, &mut to).await?;
             super::vm_change::check(&to.hardware, admin.mon().osd_map().await?.levels.cluster)?;
             anyhow::Ok((to, drives))
         };
         let (mut to, drives) = planned.await.with_context(|| format!("cannot import {origin}"))?;
         let uuid = to.hardware.uuid;
+        let adopted: Vec<&Adoption> = drives.iter().filter_map(Drive::renamed).collect();
         if !self.dry_run {
             let mut images = NewImages::new(admin);
             let filled =
                 Box::pin(self.fill(admin, (name, &pool), source, &drives, &mut to, &mut images)).await;
             images.keep_if(filled).await?;
+            images.keep_if(adoption::begin(admin, name, &adopted).await).await?;
             let create = VmCommand::Create {
                 vm: name.clone(),
                 hardware: Box::new(to.hardware.clone()),
                 spec: Spec::default(),
             };
-            images.hand_over(name, uuid, create).await?;
-            for drive in drives.iter().filter(|it| it.kind == Kind::Disk) {
-                let Some(found) = drive.adopted() else { continue };
-                set_owner(&found.pool, &found.id, uuid).await?;
-                if drive.volume.is_some() {
-                    progress::note(&format!(
-                        "Proxmox deletes image {found} with its VM, unless you rename the image first"
-                    ));
+            if let Err(error) = images.hand_over(name, uuid, create).await {
+                if let Some(CallError::Refused { .. }) = error.downcast_ref() {
+                    adoption::undo(admin, name, &adopted).await;
+                } else {
+                    for it in &adopted {
+                        progress::note(&format!(
+                            "if the VM is missing, repeat the import, or run `{}`",
+                            it.way_back()
+                        ));
+                    }
                 }
+                return Err(error);
+            }
+            for it in &adopted {
+                set_owner(&it.found.pool, &it.found.id, uuid).await?;
+                it.end(name).await?;
             }
         }
         let Translation { hardware, differences } = to;
@@ -435,6 +479,12 @@ impl Action for Import {
         text.extend(
             (!differences.is_empty()).then(|| format!("Left out or changed:\n{}", list(&differences))),
         );
+        let mut way_back: Vec<String> = adopted.iter().map(|it| it.way_back()).collect();
+        if !way_back.is_empty() {
+            way_back.insert(0, format!("cairn vm rm {name}"));
+            text +=
+                &format!("To go back to its former hypervisor, shut it down and run:\n{}", list(&way_back));
+        }
         let text = if self.dry_run {
             text + "Nothing was changed."
         } else {
@@ -450,6 +500,7 @@ impl Action for Import {
                 dry_run: self.dry_run,
                 plan,
                 differences,
+                way_back,
             },
         )
     }
