@@ -10,6 +10,7 @@ mod ceph_commands;
 mod ceph_copies;
 mod ceph_failures;
 mod ceph_groups;
+mod ceph_guards;
 mod ceph_keys;
 mod ceph_mixed;
 mod ceph_monitors;
