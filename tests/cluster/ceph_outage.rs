@@ -63,9 +63,12 @@ fn linux_writes_on_without_its_monitor() {
     let keyring = std::fs::read_to_string(first.path(KEYRING)).unwrap();
     let key = keyring.split_whitespace().last().unwrap();
     let last = DEVICES - 1;
-    // Times are in hundredths of a second. The loops end after a round over all objects that began after the failure.
+    // Times are in hundredths of a second, by a clock that needs no calibration: on a busy machine that fails.
+    // The loops end after a round over all objects that began after the failure.
     let script = format!(
-        r#"now() {{ read -r up _ </proc/uptime; now=${{up%.*}}${{up#*.}}; }}
+        r#"echo acpi_pm >/sys/devices/system/clocksource/clocksource0/current_clocksource || say failed to set the clock
+say booted
+now() {{ read -r up _ </proc/uptime; now=${{up%.*}}${{up#*.}}; }}
 round() {{
   for object in $(seq 0 15); do
     now; begun=$now
@@ -77,6 +80,7 @@ round() {{
 for n in $(seq 0 {last}); do
   echo "{monitor} name=hv,secret={key},ms_mode=prefer-secure,noshare vms disk-$n -" >/sys/bus/rbd/add_single_major || say failed to map
   round $n 0
+  say mapped
 done
 : >/tmp/times
 for n in $(seq 0 {last}); do
@@ -90,6 +94,10 @@ say longest $(sort -n /tmp/times | tail -n 1)"#,
         port = monitor.rsplit_once(':').unwrap().1,
     );
     let mut guest = Guest::with_rbd_client(first, &script);
+    guest.says("booted");
+    for _ in 0..DEVICES {
+        guest.says("mapped");
+    }
     guest.says("ready");
     second.cut_power();
     let longest = Duration::from_millis(guest.says("longest").parse::<u64>().unwrap() * 10);
