@@ -55,7 +55,7 @@ fn no_reader_mixes_two_moments() {
     assert!(output.status.success() && output.stdout == ones, "{}", String::from_utf8_lossy(&output.stderr));
     assert_eq!(snapshots(&cluster, "vms/a"), 1);
 
-    let served = Served::read_only(&cluster, "vms/a");
+    let mut served = Served::read_only(&cluster, "vms/a");
     let mut nbd = Nbd::connect(&served.socket).unwrap();
     let output = export_during(&cluster, "image export vms/a -", || {
         client.ok("rbd snap rollback --no-progress vms/a@ones");
@@ -63,7 +63,8 @@ fn no_reader_mixes_two_moments() {
     assert!(output.status.success() && output.stdout == vec![2; LEN]);
     nbd.send(0, Command::Read { offset: 0, len: 4096 }).unwrap();
     assert_ne!(nbd.reply().unwrap().1, 0, "a reader from before the rollback fails");
-    drop(served);
+    drop(nbd);
+    served.stop();
 
     // As librbd leaves the image if it is killed in a rollback.
     run_python(&client, "pool.set_xattr(header.replace('header', 'object_map'), 'cairn.restoring', b'1')");

@@ -118,10 +118,13 @@ fn a_disk_in_use_can_be_exported_from_a_full_pool() {
     let served = Served::start(&cluster, "vms/a");
     write_both_ends(&served, 1);
     cluster.ok(&words("pool set vms quota_bytes 16MiB"));
-    soon("the pool is full", || !cluster.run(&words("object put vms thing /etc/passwd")).status.success());
+    std::fs::write(cluster.path("thing"), "it").unwrap();
+    let has_room = || cluster.run(&words("object put vms thing thing")).status.success();
+    soon("the pool is full", || !has_room());
     assert!(cluster.run(&words("image export vms/a -")).stdout == vec![1; LEN]);
     let output = export_during(&cluster, "image export vms/a -", || {
         cluster.ok(&words("pool set vms quota_bytes 1GiB"));
+        soon("the pool has room", has_room);
         write_both_ends(&served, 2);
     });
     let said = String::from_utf8_lossy(&output.stderr);
