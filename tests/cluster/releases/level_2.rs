@@ -58,7 +58,8 @@ fn backups_restore(clusters: &Released) {
 fn backups_continue(clusters: &Released) {
     // The monitors have the path at which the release made the directory.
     let moved =
-        tools::output(clusters.command("backup target add nas --path").arg(clusters.path("nas"))).unwrap();
+        tools::output(clusters.command("backup target add nas --replace --path").arg(clusters.path("nas")))
+            .unwrap();
     assert!(moved.status.success(), "{moved:?}");
     for pool in POOLS {
         assert_eq!(clusters.json(&format!("backup create {pool}-shop"))["read"], BLOCK_LEN);

@@ -51,7 +51,7 @@ fn encrypted_backups_restore_and_continue(clusters: &Released) {
         assert_eq!(checksum(clusters, &ok(&format!("image export vms/restored-{number} -"))), backup["disk"]);
     }
     // The monitors have the key, and the path at which the release made the directory.
-    ok(&format!("backup target add vault --path {}", clusters.path("vault").display()));
+    ok(&format!("backup target add vault --replace --path {}", clusters.path("vault").display()));
     assert_eq!(clusters.json(&format!("backup create mail {SEALED_CONF}"))["read"], 0);
     ok("backup restore mail --as again");
     assert!(ok("image export vms/again -") == ok("image export vms/mail -"));
