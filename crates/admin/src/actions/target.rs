@@ -71,6 +71,8 @@ impl<'a> Target<'a> {
         if or_gone(image::snapshots(&self.pool, &self.name.image).await)?.is_empty() {
             return Ok(());
         }
+        // Otherwise the advice would be to remove the snapshots of an image that is in use.
+        self.guard(Operation::Freeze, "remove").check().await?;
         let leaving = match except {
             Some(vm) => Some(self.admin.mon().vm(vm).await?.hardware.uuid),
             None => None,

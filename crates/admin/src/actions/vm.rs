@@ -335,14 +335,14 @@ impl Remove {
         parts.retain(|part| !image::is_temporary(&part.name));
         let count =
             parts.iter().filter(|part| !own.iter().any(|it| it.has(&target.reference(), part))).count();
-        if count > 0 && keep.is_none() {
-            return Err(ImageError::HasSnapshots { image: name.to_string(), count }.into());
-        }
         if !self.force {
             target.check_removal(Some(&self.name)).await?;
             if let Some(client) = clients(&target.pool, &name.image).await?.first() {
                 bail!("cannot remove image {name}: it is in use by {client}; stop that client first");
             }
+        }
+        if count > 0 && keep.is_none() {
+            return Err(ImageError::HasSnapshots { image: name.to_string(), count }.into());
         }
         Ok(keep)
     }
