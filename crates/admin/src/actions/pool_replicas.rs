@@ -76,9 +76,11 @@ impl Replicas {
             }
             warning = Some(format!("{lack}, and is degraded until you add machines"));
         }
-        let stat = admin.mon().digest().await?.and_then(|digest| digest.pools.get(&id).copied());
-        let is_empty = stat.is_none_or(|stat| stat.objects == 0);
-        let existing = (min_size > pool.size && !is_empty).then_some(pool.size);
+        let mut existing = None;
+        if min_size > pool.size {
+            let stat = admin.mon().digest().await?.and_then(|digest| digest.pools.get(&id).copied());
+            existing = stat.is_none_or(|stat| stat.objects > 0).then_some(pool.size);
+        }
         Ok(Some(Replicas { pool: id, min_size, existing, warning }))
     }
 
