@@ -33,7 +33,6 @@ export function image({ me, status }, query) {
       isResizable && button('Resize', () => resize(stored)), button('Rename', () => rename(pool, full)),
       stored?.parent && button('Flatten', () => flatten(full)), download(at`images/${pool}/${name}`)]),
     stored && h('section', { key: 'facts', class: 'card' }, facts({ Size: bytes(stored.size), 'Used by': stored.used_by.join(', ') || 'nothing' })),
-    isMine && h('p', { class: 'dim' }, 'Download a snapshot while a VM uses the image: the file shows one moment then.'),
     watched(path, SLOW_MS, (snapshots) => table('Snapshots', ['Name', '>Age', '>Size', '>Clones', ''],
       snapshots.map((/** @type {any} */ snapshot) => [snapshot.snapshot, age(snapshot.created_ms, status.time), bytes(snapshot.size), snapshot.clones,
         isMine ? [may(me, '/vms') && button('Create a VM', () => createVm(me, `${full}@${snapshot.snapshot}`), `from ${snapshot.snapshot}`),
