@@ -366,6 +366,7 @@ impl Replica {
             answered_below: 0,
             len_change: 0,
             dirty: None,
+            note: cairn_pg::EntryNote::None,
         };
         let cloned = Version { version: follows.version + 1, ..version };
         let clone = clone.map(|snap| ObjectKey::new(ObjectId { snap, ..ObjectId::clone(&object()) }));

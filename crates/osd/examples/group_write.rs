@@ -95,6 +95,7 @@ fn main() {
             result: bytes::Bytes::from_static(&[0; 24]),
             answered_below: n,
             dirty: None,
+            note: cairn_pg::EntryNote::None,
         };
         kept.push_back(version);
         let trim_to = if kept.len() > LOG_ENTRIES { kept.pop_front() } else { None };

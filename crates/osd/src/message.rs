@@ -467,6 +467,7 @@ impl GroupMessage {
             | Body::PullFailed { object, .. }
             | Body::ScrubObject { object, .. }
             | Body::Suspect(object)
+            | Body::Reinstate((object, _))
             | Body::MarkMissing { object, .. } => can_have(pgid, [&**object]),
             Body::ObjectScrubbed { copy: CopyState::Read { damaged, len, .. }, .. } => {
                 if !are_ranges(damaged, *len) {
@@ -590,6 +591,7 @@ fn sample_group_message() -> GroupMessage {
         result: bytes::Bytes::from_static(b"ok"),
         answered_below: 4,
         dirty: None,
+        note: cairn_pg::EntryNote::None,
     };
     let payload = cairn_pg::Blob { meta: bytes::Bytes::from_static(b"change"), data: Payload::none() };
     let body = Body::RepOp {

@@ -44,6 +44,7 @@ fn entry(version: u64, object: ObjectKey) -> LogEntry {
         result,
         answered_below: 0,
         dirty: None,
+        note: cairn_pg::EntryNote::None,
     }
 }
 

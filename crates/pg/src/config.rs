@@ -218,4 +218,8 @@ pub enum Canary {
     GiveUpAtReadError,
     /// A primary orders a change of a part of a block without knowing that it can read the block.
     MergeUnchecked,
+    /// An unfound object is deleted in place of its revert.
+    RevertDeletes,
+    /// A revert marks only the last of the missed changes as lost.
+    RevertLastChangeOnly,
 }

@@ -11,6 +11,7 @@ use crate::missing::{MissingItem, MissingSet};
 use crate::patch::Patch;
 use crate::piece::{Piece, Progress};
 use crate::requests::{RequestMemory, RequestsChange};
+use crate::revert::Reversion;
 use crate::stats::PgStats;
 use crate::version::Version;
 use bytes::Bytes;
@@ -69,7 +70,8 @@ pub enum StoreChange {
         /// Version to record.
         version: Version,
     },
-    /// Replace an object by a clone that preserves it as it was before its latest changes.
+    /// Replace an object by a clone that preserves it as it was before its latest changes. The other way
+    /// round, a missing clone gets the outdated head.
     Restore {
         /// Object to replace.
         object: ObjectKey,
@@ -314,6 +316,8 @@ pub enum Effect {
         /// Object to read.
         object: ObjectKey,
     },
+    /// Make the change that reverts an unfound object, and answer [`crate::Event::Reverted`].
+    Revert(Box<Reversion>),
     /// A step of a scrub has ended. [`crate::Event::Scrub`] begins the next one.
     Scrubbed(Scrubbed),
     /// This OSD's copy of an object is damaged. It is replaced by recovery.

@@ -3,10 +3,12 @@
 use crate::blob::Blob;
 use crate::effect::IndexChange;
 use crate::interval::PgMap;
+use crate::log::EntryNote;
 use crate::message::Message;
 use crate::patch::DirtyRange;
 use crate::piece::Piece;
 use crate::recount::SizePage;
+use crate::revert::Reverted;
 use crate::scrub::CopyState;
 use crate::version::{Position, Version};
 use bytes::Bytes;
@@ -72,6 +74,8 @@ pub struct ObjectChange {
     pub stored_version: Version,
     /// Bytes that change; `None` if recovery has to replace the whole object.
     pub dirty: Option<DirtyRange>,
+    /// Further facts about the change.
+    pub note: EntryNote,
 }
 
 /// Outcome of executing an operation.
@@ -130,6 +134,8 @@ pub(crate) enum Timer {
     ReplicaRead,
     /// Peering has waited too long for another OSD.
     Peering,
+    /// A revert has taken too long.
+    Revert,
 }
 
 /// Purpose of moving objects.
@@ -231,6 +237,23 @@ pub enum Event {
         /// Objects to delete. The reply is [`crate::Reply::Busy`] if one of them might still be found.
         objects: BTreeSet<ObjectKey>,
         /// Answer when every copy has deleted them.
+        result: Bytes,
+    },
+    /// An operator gives up the missed changes of an unfound object. It needs [`crate::REVERT_LEVEL`].
+    RevertUnfound {
+        /// Request of the operator. Its object and kind are ignored.
+        op: ClientOp,
+        /// Object to revert. The reply is [`crate::Reply::Busy`] if it might still be found, or while an older clone is
+        /// missing.
+        object: ObjectKey,
+    },
+    /// Answer to [`crate::Effect::Revert`].
+    Reverted {
+        /// Request of the operator.
+        op: OpId,
+        /// What becomes of the object.
+        reverted: Reverted,
+        /// Answer to the operator.
         result: Bytes,
     },
     /// Ask these OSDs, which are up, whether they have a copy.

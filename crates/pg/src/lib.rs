@@ -15,6 +15,7 @@ mod info;
 mod interval;
 mod log;
 mod message;
+mod missed;
 mod missing;
 mod ops;
 mod order;
@@ -30,6 +31,7 @@ mod removal;
 mod replica_reads;
 mod replicate;
 mod requests;
+mod revert;
 mod scrub;
 mod sessions;
 mod settled;
@@ -39,6 +41,7 @@ mod state;
 mod stats;
 mod steps;
 mod unfound;
+mod unreadable;
 mod version;
 
 pub use blob::Blob;
@@ -55,8 +58,9 @@ pub use event::{
 };
 pub use info::{History, PgInfo, Tally};
 pub use interval::{CurrentInterval, Interval, OsdState, PastIntervals, PgMap};
-pub use log::{EntryKind, LogEntry, LogSegment, PgLog};
+pub use log::{EntryKind, EntryNote, LogEntry, LogSegment, PgLog};
 pub use message::{Activation, Body, LeaseBound, Message};
+pub use missed::{Missed, Origin, REVERT_LEVEL};
 pub use missing::{MissingItem, MissingSet};
 pub use patch::{DirtyRange, Patch};
 pub use piece::{Piece, Progress};
@@ -66,6 +70,7 @@ pub use replica_reads::Confirmation;
 pub use requests::{
     KeptRequest, RESULT_BYTES_MAX, RequestLimits, RequestMemory, RequestsChange, SentRequests,
 };
+pub use revert::{Reversion, Reverted};
 pub use scrub::{CopyState, LOST_MAX};
 pub use settled::Settled;
 pub use split::Split;
@@ -185,6 +190,8 @@ enum Then {
     Recovered(ObjectKey),
     /// All changes before a delta are durable: check its bases.
     CheckBases(ReadToken),
+    /// All changes before the next step of the revert with this id are durable.
+    Revert(u64),
 }
 
 /// Transaction in preparation.
@@ -221,6 +228,8 @@ impl Core for Pg {
             Event::ReplicaRead(op) => self.on_replica_read(op),
             Event::Cancel { op, object } => self.on_cancel(op, &object),
             Event::DeleteUnfound { op, objects, result } => self.delete_unfound(&op, objects, result),
+            Event::RevertUnfound { op, object } => self.begin_revert(op, object),
+            Event::Reverted { op, reverted, result } => self.on_reverted(op, reverted, result),
             Event::FindCopies(osds) => self.find_copies(osds),
             Event::SalvageUnfound => self.salvage(),
             Event::Suspect(object) => {
@@ -455,6 +464,7 @@ impl Pg {
             Then::PullNext(object) => self.pull_next(&object),
             Then::Recovered(object) => self.recovered_here(&object),
             Then::CheckBases(token) => self.check_bases(token),
+            Then::Revert(id) => self.continue_revert(id),
         }
     }
 
@@ -539,6 +549,10 @@ impl Pg {
             Timer::Monitor => self.ask_monitors_again(),
             Timer::Peering => self.on_peering_deadline(),
             Timer::Slots => self.on_slot_timer(),
+            Timer::Revert => {
+                self.abort_revert();
+                self.work();
+            }
         }
     }
 
@@ -653,6 +667,7 @@ impl Pg {
                 Body::Confirmed(confirmation) => self.on_confirmed(confirmation),
                 Body::ScrubObject { object, round } => self.scrub_copy(from, object, round),
                 Body::MarkMissing { object, need } => self.on_mark_missing(from, object, need),
+                Body::Reinstate((object, version)) => self.on_reinstate(from, object, version),
                 Body::Recounted((head, tally)) => self.on_recounted(head, tally),
                 Body::RemoveCopy => self.on_remove_copy(),
                 _ => {}
@@ -689,7 +704,7 @@ impl Pg {
             flags,
             missing: self.missing.len(),
             degraded: self.degraded_copies(),
-            unfound: self.recovery.unfound.len(),
+            unfound: self.unfound_count(),
         });
         if now != self.told {
             self.told = now;
@@ -706,7 +721,7 @@ impl Pg {
         let backfill = serving_state && self.peering.has_backfill_targets();
         let active = serving_state && self.has_min_size();
         let undersized = serving_state && map.acting.len() < map.size;
-        let unfound = !self.recovery.unfound.is_empty();
+        let unfound = self.unfound_count() > 0;
         let remapped = map.acting != map.up;
         let recovery = self.slots.state(SlotKind::Recovery);
         let is_backfilling = self.backfill.is_moving();
@@ -749,7 +764,7 @@ impl Pg {
             last_update: self.log.head(),
             missing_on_primary: self.missing.len(),
             degraded_copies: self.degraded_copies() + self.missing.len(),
-            unfound: self.recovery.unfound.len(),
+            unfound: self.unfound_count(),
             backfill_targets: self.peering.backfill_targets(),
             blocked_by: self.awaited(),
             ops_waiting: self.ops.waiting(),

@@ -35,6 +35,18 @@ pub enum EntryKind {
     Redone(Version),
 }
 
+/// What a revert has to know about an entry besides its dirty range.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub enum EntryNote {
+    /// Nothing.
+    #[default]
+    None,
+    /// It created the object, which this snapshot and older ones do not have.
+    Created(u64),
+    /// It moved data between replicas and shards, and changed nothing that clients see.
+    Recoded,
+}
+
 /// Log entry: one change of one object.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LogEntry {
@@ -58,9 +70,20 @@ pub struct LogEntry {
     /// Bytes that changed; `None` if recovery has to replace the whole object.
     #[serde(default, with = "Since::<2>")]
     pub dirty: Option<DirtyRange>,
+    /// Further facts about the change.
+    #[serde(default, with = "Since::<4>")]
+    pub note: EntryNote,
 }
 
 impl LogEntry {
+    /// Bytes that changed, and all by which the object grew.
+    #[inline]
+    pub(crate) fn dirty_with_growth(&self) -> Option<DirtyRange> {
+        let (dirty, growth) = (self.dirty?, self.len_change.max(0) as u64);
+        let end = u64::from(dirty.end);
+        Some(dirty.with(end.saturating_sub(growth), end))
+    }
+
     /// Approximate size in a message and in the store, as an upper bound: 72 bytes for numbers, plus all
     /// parts of variable length.
     pub(crate) fn weight_bytes(&self) -> usize {
@@ -87,6 +110,7 @@ impl LogEntry {
             result: Bytes::new(),
             answered_below: 0,
             dirty: None,
+            note: EntryNote::None,
         }
     }
 
@@ -627,6 +651,7 @@ mod tests {
             result,
             answered_below,
             dirty: None,
+            note: EntryNote::None,
         }
     }
 

@@ -164,6 +164,10 @@ pub enum Body {
     /// From a replica to the primary: a client's read has found the object damaged.
     #[serde(with = "VariantSince::<2>")]
     Suspect(ObjectKey),
+    /// From the primary to a copy: it has this version, and no copy can read more of it. The answer is
+    /// [`Body::PushReply`].
+    #[serde(with = "VariantSince::<4>")]
+    Reinstate((ObjectKey, Version)),
 }
 
 impl Body {
@@ -181,6 +185,7 @@ impl Body {
             | Body::DeltaRefused(_)
             | Body::ScrubObject { .. }
             | Body::ObjectScrubbed { .. }
+            | Body::Reinstate(_)
             | Body::MarkMissing { .. } => Lane::Recovery,
             Body::LeaseRequest { .. } | Body::LeaseGrant { .. } => Lane::Control,
             _ => Lane::Client,

@@ -1,6 +1,7 @@
 //! Objects that a copy should have according to its log, but lacks.
 
 use crate::log::LogEntry;
+use crate::missed::Missed;
 use crate::version::Version;
 use cairn_types::{Level, ObjectKey, Since};
 use cairn_wire::RequestId;
@@ -21,12 +22,15 @@ pub struct MissingItem {
     /// The requests that were taken out of `undone`, in its order. Their clients may still resend them.
     #[serde(default, with = "Since::<3>")]
     pub abandoned_requests: Vec<Option<RequestId>>,
+    /// Summary of missed changes that the log may no longer have.
+    #[serde(default, with = "Since::<4>")]
+    pub missed: Option<Box<Missed>>,
 }
 
 impl MissingItem {
     /// Creates an item without rolled-back changes.
     pub fn new(need: Version, have: Version) -> MissingItem {
-        MissingItem { need, have, undone: Vec::new(), abandoned_requests: Vec::new() }
+        MissingItem { need, have, undone: Vec::new(), abandoned_requests: Vec::new(), missed: None }
     }
 
     /// Returns whether the rolled-back changes, if any, lead from `need` to `have`.

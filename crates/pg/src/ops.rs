@@ -245,7 +245,7 @@ impl Pg {
         self.ops.adopt_plain_reads();
         let Ops { objects, executing, .. } = std::mem::take(&mut self.ops);
         let waiting = objects.into_values().flat_map(|queue| queue.waiting).map(|op| op.id);
-        let under_way = self.replication.take_ops();
+        let under_way = self.replication.take_ops().chain(self.recovery.revert.take().map(|it| it.op()));
         for op in waiting.chain(executing.values().map(|op| op.id)).chain(under_way) {
             self.out.push(Effect::Reply { op, reply: reply.clone() });
         }
@@ -522,6 +522,9 @@ impl Pg {
     ) -> Option<Again> {
         if self.missing.contains(object) {
             return Some(Again::Recovered);
+        }
+        if self.is_unreadable_everywhere(object) {
+            return None;
         }
         // The other copies may lack the last change, or may be receiving the object from here.
         let is_quiet = self.ops.objects.get(head).is_none_or(|queue| queue.in_flight == 0);

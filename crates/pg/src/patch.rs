@@ -12,7 +12,8 @@ use crate::version::Version;
 use cairn_types::{ObjectKey, SnapId};
 use serde::{Deserialize, Serialize};
 
-/// Bytes outside which a change leaves its object's data as it was. It includes all by which the size changes.
+/// Bytes outside which a change leaves its object's data as it was. It includes all by which the size changes, except
+/// for the hole before a write that ends the object.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct DirtyRange {
     /// First byte.
@@ -22,6 +23,9 @@ pub struct DirtyRange {
 }
 
 impl DirtyRange {
+    /// All bytes of an object.
+    pub const ALL: DirtyRange = DirtyRange { begin: 0, end: u32::MAX };
+
     /// Smallest range that also has the bytes `begin..end`.
     #[must_use]
     pub fn with(self, begin: u64, end: u64) -> DirtyRange {
@@ -48,17 +52,25 @@ pub(crate) fn outdated_head(missing: &MissingSet, object: &ObjectKey) -> Version
     missing.get(&object.head()).map_or(Version::ZERO, |item| item.have)
 }
 
-fn union(mut ranges: Vec<DirtyRange>) -> Vec<(u64, u64)> {
+/// Sorts ranges, and joins those that are at most `gap` bytes apart.
+pub(crate) fn merged(mut ranges: Vec<DirtyRange>, gap: u32) -> Vec<DirtyRange> {
     ranges.retain(|range| range.begin < range.end);
     ranges.sort_unstable_by_key(|range| range.begin);
     ranges.dedup_by(|next, last| {
-        let joins = next.begin <= last.end;
+        let joins = next.begin <= last.end.saturating_add(gap);
         if joins {
             last.end = last.end.max(next.end);
         }
         joins
     });
-    ranges.into_iter().map(|range| (range.begin.into(), (range.end - range.begin).into())).collect()
+    ranges
+}
+
+fn union(ranges: Vec<DirtyRange>) -> Vec<(u64, u64)> {
+    merged(ranges, 0)
+        .into_iter()
+        .map(|range| (range.begin.into(), (range.end - range.begin).into()))
+        .collect()
 }
 
 impl Pg {
@@ -68,13 +80,7 @@ impl Pg {
             return None;
         }
         let head = object.head();
-        let mut at = need;
-        if object.snap != SnapId::HEAD {
-            // A new clone is the head as it was before the next entry.
-            let next = self.log.get(Version { version: need.version.checked_add(1)?, ..need })?;
-            self.clone_made_with(next).filter(|clone| *clone == object)?;
-            at = next.prior_version;
-        }
+        let mut at = if object.snap == SnapId::HEAD { need } else { self.cloned_version(object, need)? };
         let mut dirty = Vec::new();
         while at != have {
             let entry = self.log.get(at)?;
@@ -84,14 +90,20 @@ impl Pg {
             if !is_step || self.clone_made_with(entry).is_some_and(is_kept) {
                 return None;
             }
-            dirty.push(entry.dirty?);
+            dirty.push(entry.dirty_with_growth()?);
             at = if self.config.canary(Bug::PatchLastChangeOnly) { have } else { entry.prior_version };
         }
         Some(Patch { have, dirty: union(dirty) })
     }
 
+    /// Version of the head that a clone preserves, given the entry that made the clone.
+    pub(crate) fn cloned_version(&self, clone: &ObjectKey, made: Version) -> Option<Version> {
+        let next = self.log.get(Version { version: made.version.checked_add(1)?, ..made })?;
+        (self.clone_made_with(next) == Some(clone)).then_some(next.prior_version)
+    }
+
     /// Clone that preserves the object of an entry, if the same request made one.
-    fn clone_made_with(&self, entry: &LogEntry) -> Option<&ObjectKey> {
+    pub(crate) fn clone_made_with(&self, entry: &LogEntry) -> Option<&ObjectKey> {
         let before = self.log.get(self.log.before(entry.version))?;
         // A fold changes a clone with a request of its own.
         let is_new_clone = before.kind == EntryKind::Modify

@@ -68,21 +68,26 @@ impl Pg {
 
     /// Stores a piece. After the last one the object is no longer missing.
     pub(crate) fn put(&mut self, object: ObjectKey, version: Version, piece: Piece, mut draft: Draft) {
+        if piece.next.is_none() {
+            self.recovery.deltas.received(&object, self.now);
+            if self.missing.remove(&object).is_some() {
+                draft.missing.push((object.clone(), None::<MissingItem>));
+            }
+        }
+        self.add_piece(object, version, piece, &mut draft);
+        self.persist(draft);
+    }
+
+    /// Adds a piece to a transaction.
+    pub(crate) fn add_piece(&mut self, object: ObjectKey, version: Version, piece: Piece, draft: &mut Draft) {
         if piece.is_first() {
-            self.discard_pieces(&object, &mut draft);
+            self.discard_pieces(&object, draft);
         }
         match &piece.next {
             Some(next) => drop(self.partial.insert(object.clone(), Some((version, next.clone())))),
-            None => {
-                self.partial.remove(&object);
-                self.recovery.deltas.received(&object, self.now);
-                if self.missing.remove(&object).is_some() {
-                    draft.missing.push((object.clone(), None::<MissingItem>));
-                }
-            }
+            None => drop(self.partial.remove(&object)),
         }
         draft.objects.push(StoreChange::Put { object, version, piece });
-        self.persist(draft);
     }
 
     /// Discards the stored pieces of an object, if there are any.

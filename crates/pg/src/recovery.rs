@@ -13,6 +13,8 @@ use crate::missing::{MissingItem, MissingSet};
 use crate::patch::{Patch, outdated_head};
 use crate::peering::{Peer, unsettled};
 use crate::piece::{Piece, Progress};
+use crate::revert::Revert;
+use crate::unreadable::Unreadable;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg, State, StoreChange, Then};
 use cairn_types::{ObjectKey, OsdId};
@@ -38,6 +40,8 @@ pub(crate) struct Recovery {
     /// they may be what frees the space, or what lets the group serve.
     pub lacks_space: bool,
     pub deltas: Deltas,
+    pub revert: Option<Box<Revert>>,
+    pub unreadable: Unreadable,
     reads: BTreeMap<ReadToken, Purpose>,
     next_read: u64,
 }
@@ -51,7 +55,7 @@ pub(crate) enum Moving {
     Redoing { from: OsdId, version: Version },
     /// Rolled-back changes were applied again and are not durable everywhere.
     Redone,
-    /// A scrub compares the copies.
+    /// A scrub compares the copies, or the object is being reverted.
     Held,
     /// The last piece has arrived and is not durable yet.
     Storing,
@@ -122,6 +126,8 @@ impl Recovery {
             tried: BTreeMap::new(),
             lacks_space: false,
             deltas: Deltas::default(),
+            revert: None,
+            unreadable: Unreadable::default(),
             reads: BTreeMap::new(),
             next_read: 0,
         }
@@ -331,6 +337,7 @@ impl Pg {
                 None if self.begin_redo(object) => {}
                 None => {
                     self.recovery.unfound.insert(object.clone());
+                    self.suspect_read_errors(object, need);
                     self.refuse_unfound(object);
                     // An operation may wait for this version of its object.
                     self.ops.mark_ready(object);
@@ -437,9 +444,8 @@ impl Pg {
     }
 
     pub(crate) fn read_for_pull(&mut self, to: OsdId, object: ObjectKey, need: Version, wanted: Wanted) {
-        // The result of rolled-back changes is usable for this purpose.
-        let is_undone = |item: &MissingItem| !item.undone.is_empty() && item.have == need;
-        let is_useless = |item: &MissingItem| !is_undone(item) && !item.may_be_damaged(need);
+        // A redo asks for the result of rolled-back changes, and a revert for an outdated version.
+        let is_useless = |item: &MissingItem| item.have != need && !item.may_be_damaged(need);
         if self.missing.get(&object).is_some_and(is_useless) {
             self.send(to, Body::PullFailed { object, need });
             return;
@@ -527,6 +533,9 @@ impl Pg {
             }
             // The object cannot be read here, so it is missing here, too, and is pulled from another copy.
             _ => {
+                if self.backfill.blocks(&object) {
+                    self.recovery.unreadable.unsent.insert(object.clone());
+                }
                 self.backfill_lost(&object);
                 self.ops.mark_ready(&object);
                 self.lost_here(object, version, Draft::default());
@@ -558,6 +567,9 @@ impl Pg {
 
     /// Handles a piece of a pulled object.
     pub(crate) fn on_pulled(&mut self, from: OsdId, object: ObjectKey, version: Version, piece: Piece) {
+        if self.next_of_base(from, &object, version) == Some(&piece.from) && piece.bases.is_empty() {
+            return self.on_piece_of_base(version, piece);
+        }
         if !self.is_pulling(from, &object, version, &piece) {
             return self.redo_pulled(from, &object, version);
         }
@@ -586,6 +598,7 @@ impl Pg {
         self.recovery.moving.remove(object);
         self.recovery.tried.remove(object);
         self.recovery.lost.remove(object);
+        self.recovery.unreadable.unsent.remove(object);
         self.scrub.recovered(object);
         self.ops.mark_ready(object);
         self.start_recovery(object);
@@ -602,6 +615,9 @@ impl Pg {
         if self.on_marked_missing(from, object, need) {
             return;
         }
+        if self.next_of_base(from, object, need).is_some() {
+            return self.on_base_failed();
+        }
         let asked = matches!(self.recovery.moving.get(object),
             Some(Moving::Pulling { from: source, need: asked, .. }) if *source == from && *asked == need);
         if asked {
@@ -610,7 +626,9 @@ impl Pg {
             if let Some(peer) =
                 self.peering.peers.get_mut(&from).filter(|peer| peer.last_backfill.covers(object))
             {
-                peer.missing.insert(object.clone(), MissingItem::new(need, Version::ZERO));
+                let missed = peer.missing.get(object).and_then(|item| item.missed.clone());
+                peer.missing
+                    .insert(object.clone(), MissingItem { missed, ..MissingItem::new(need, Version::ZERO) });
             }
             self.start_recovery(object);
         } else {

@@ -4,8 +4,9 @@
 use crate::blob::Blob;
 use crate::config::Canary as Bug;
 use crate::event::{ClientOp, ObjectChange, OpId};
-use crate::log::{EntryKind, LogEntry};
+use crate::log::{EntryKind, EntryNote, LogEntry};
 use crate::message::Body;
+use crate::missed::REVERT_LEVEL;
 use crate::missing::{MissingItem, MissingSet};
 use crate::removal::only_deleted;
 use crate::state::State;
@@ -136,8 +137,10 @@ impl Pg {
                 result: if is_last { result.clone() } else { Bytes::new() },
                 answered_below,
                 dirty: change.dirty.filter(|_| self.level >= crate::delta::LEVEL),
+                note: if self.level >= REVERT_LEVEL { change.note } else { EntryNote::None },
             });
         }
+        entries.iter_mut().for_each(|entry| self.fit_to_level(entry));
         if entries.is_empty() {
             entries.push(LogEntry {
                 version: version(),
@@ -149,6 +152,7 @@ impl Pg {
                 result: result.clone(),
                 answered_below,
                 dirty: None,
+                note: EntryNote::None,
             });
         }
         let first = entries.first().map(|entry| entry.version).unwrap_or_default();
@@ -176,6 +180,7 @@ impl Pg {
         self.await_copies(id, object, first..=last, waiting, result);
         let mut draft = Draft::default();
         draft.then.push(Then::Committed(last));
+        self.summarize_before_trim(trim_to);
         self.append(entries, payload, trim_to, draft);
     }
 
@@ -288,6 +293,7 @@ impl Pg {
     /// Appends entries whose result is in the store already, or follows by recovery or backfill.
     fn append_redo(&mut self, entries: Vec<LogEntry>, within: bool, trim_to: Version, mut draft: Draft) {
         let Some(last) = entries.last() else { return };
+        self.summarize_before_trim(trim_to);
         if within {
             let (object, version) = (last.object.clone(), last.version);
             let item = missing_after_redo(last, &self.missing);
@@ -348,6 +354,7 @@ impl Pg {
         while let Some(to) = self.log.trim_point(self.config.log_max_entries, self.config.log_bytes_max)
             && to <= self.info.committed_to
         {
+            self.summarize_before_trim(to);
             let mut draft = Draft::default();
             self.trim_log(to, &mut draft);
             self.persist(draft);
@@ -384,12 +391,15 @@ impl Pg {
     pub(crate) fn on_rep_op(
         &mut self,
         from: OsdId,
-        entries: Vec<LogEntry>,
+        mut entries: Vec<LogEntry>,
         payload: Option<Blob>,
         trim_to: Version,
         committed_to: Version,
     ) {
         if let Some(draft) = self.begin_replica(from, &entries, committed_to) {
+            // The entry of a plain write was made here.
+            entries.iter_mut().for_each(|entry| self.fit_to_level(entry));
+            self.summarize_before_trim(trim_to);
             self.append(entries, payload, trim_to, draft);
         }
     }

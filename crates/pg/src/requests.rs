@@ -366,6 +366,7 @@ mod tests {
             result: Bytes::from(vec![0; tid as usize]),
             answered_below,
             dirty: None,
+            note: crate::EntryNote::None,
         });
         PgLog::from_parts(Version::ZERO, entries)
     }

@@ -14,7 +14,8 @@
 //!
 //! An object of which clients have found before that every copy is damaged is unfound. Its copies are compared in
 //! the same way when no OSD is left that could have another one ([`crate::Event::SalvageUnfound`]). Only that gives
-//! up parts of an undersized group, or after read errors of a device, which first get time to pass.
+//! up parts of an undersized group, or after read errors of a device, which first get time to pass. They give up nothing
+//! if the object can be [reinstated](crate::unreadable).
 
 use crate::config::Canary as Bug;
 use crate::effect::{Effect, Scrubbed};
@@ -22,6 +23,7 @@ use crate::event::ReadToken;
 use crate::message::Body;
 use crate::missing::MissingItem;
 use crate::recovery::{Moving, Purpose};
+use crate::revert::FIRST_ROUND;
 use crate::version::{Position, Version};
 use crate::{Draft, Pg, State, StoreChange};
 use cairn_core::Steady;
@@ -70,7 +72,7 @@ impl CopyState {
     /// Digest of a damaged copy whose device has failed a read. Earlier releases ignore it, so it needs no level.
     pub const READ_ERROR: u32 = u32::MAX;
 
-    fn has_read_error(&self) -> bool {
+    pub(crate) fn has_read_error(&self) -> bool {
         !self.is_intact() && matches!(self, CopyState::Read { digest: CopyState::READ_ERROR, .. })
     }
 
@@ -156,6 +158,8 @@ enum Stage {
     Draining,
     /// The copies read the object again.
     Held,
+    /// The copies read an object that none of them could send, only to find read errors that they share.
+    Check,
     /// Damaged copies record that they miss the object in this version.
     Marking(Version),
 }
@@ -330,29 +334,76 @@ impl Pg {
         let round = self.scrub.round;
         let peers = self.peering.peers.iter().filter(|(_, peer)| peer.last_backfill.covers(&object));
         let mut waiting: BTreeSet<OsdId> = peers.map(|(osd, _)| *osd).collect();
-        for osd in &waiting {
-            self.send(*osd, Body::ScrubObject { object: object.clone(), round });
+        for osd in waiting.iter().copied().chain([self.whoami]) {
+            self.ask_to_read(osd, object.clone(), round);
         }
         waiting.insert(self.whoami);
-        let token =
-            self.recovery.token(Purpose::ScrubObject { to: self.whoami, object: object.clone(), round });
-        self.out.push(Effect::ScrubObject { token, object: object.clone() });
         self.scrub.comparison = Some(Comparison { object, stage, waiting, found: BTreeMap::new() });
+    }
+
+    /// Lets a copy, which may be this one, read an object completely.
+    pub(crate) fn ask_to_read(&mut self, osd: OsdId, object: ObjectKey, round: u64) {
+        if osd == self.whoami {
+            self.read_copy(osd, object, round);
+        } else {
+            self.send(osd, Body::ScrubObject { object, round });
+        }
+    }
+
+    fn read_copy(&mut self, to: OsdId, object: ObjectKey, round: u64) {
+        let token = self.recovery.token(Purpose::ScrubObject { to, object: object.clone(), round });
+        self.out.push(Effect::ScrubObject { token, object });
+    }
+
+    /// Ends a comparison that has all answers, if it reinstates its object or was only to check that. Returns whether it
+    /// did.
+    fn ends_with_check(&mut self) -> bool {
+        let Some(Comparison { object, stage, found, .. }) = &self.scrub.comparison else { return false };
+        let reinstates = *stage != Stage::Open && self.may_reinstate(object, found);
+        let (object, is_check) = (object.clone(), *stage == Stage::Check);
+        self.recovery.unreadable.to_check.remove(&object);
+        if reinstates {
+            self.end_comparison(BTreeSet::new(), true);
+            self.reinstate(object);
+        } else if is_check {
+            self.scrub.comparison = None;
+            self.recovery.moving.remove(&object);
+            self.ops.mark_ready(&object);
+        }
+        reinstates || is_check
+    }
+
+    /// Begins the next comparison for [`crate::unreadable`], unless another one is in progress.
+    fn check_next(&mut self) {
+        while self.scrub.comparison.is_none()
+            && let Some(object) = self.recovery.unreadable.to_check.first().cloned()
+        {
+            if self.is_unfound(&object) && !self.is_moving(&object) {
+                self.recovery.moving.insert(object.clone(), Moving::Held);
+                self.read_copies(object, Stage::Check);
+            } else {
+                self.recovery.unreadable.to_check.remove(&object);
+            }
+        }
     }
 
     /// Handles a copy's answer.
     pub(crate) fn on_object_scrubbed(&mut self, from: OsdId, round: u64, copy: CopyState) {
+        if round >= FIRST_ROUND {
+            return self.on_source_read(from, round, copy);
+        }
         let Some(comparison) = self.scrub.comparison.as_mut().filter(|_| round == self.scrub.round) else {
             return;
         };
-        let is_reading = matches!(comparison.stage, Stage::Open | Stage::Held);
+        let is_reading = matches!(comparison.stage, Stage::Open | Stage::Held | Stage::Check);
         if !is_reading || !comparison.waiting.remove(&from) {
             return;
         }
         comparison.found.insert(from, copy);
-        if !comparison.waiting.is_empty() {
+        if !comparison.waiting.is_empty() || self.ends_with_check() {
             return;
         }
+        let Some(comparison) = &self.scrub.comparison else { return };
         let mut copies = comparison.found.values();
         let first = copies.next();
         let is_same = first.is_some_and(CopyState::is_intact) && copies.all(|copy| Some(copy) == first);
@@ -391,7 +442,10 @@ impl Pg {
     /// Handles the state of this OSD's copy.
     pub(crate) fn on_copy_read(&mut self, token: ReadToken, copy: CopyState) {
         if let Some(Purpose::ScrubObject { to, object, round }) = self.recovery.finish_read(token) {
-            self.scrub.intact = copy.version().filter(|_| copy.is_intact()).map(|version| (object, version));
+            if round < FIRST_ROUND {
+                self.scrub.intact =
+                    copy.version().filter(|_| copy.is_intact()).map(|version| (object, version));
+            }
             if to == self.whoami {
                 self.on_object_scrubbed(to, round, copy);
             } else {
@@ -403,6 +457,7 @@ impl Pg {
 
     /// Continues a comparison that waits for writes, or begins one of an unfound or suspect object.
     pub(crate) fn continue_scrub(&mut self) {
+        self.check_next();
         self.salvage_next();
         while self.scrub.comparison.is_none()
             && let Some(object) = self.scrub.suspects.pop_first()
@@ -581,9 +636,9 @@ impl Pg {
     }
 
     pub(crate) fn scrub_copy(&mut self, from: OsdId, object: ObjectKey, round: u64) {
-        if self.state == State::ReplicaActive {
-            let token = self.recovery.token(Purpose::ScrubObject { to: from, object: object.clone(), round });
-            self.out.push(Effect::ScrubObject { token, object });
+        // A revert also asks strays.
+        if matches!(self.state, State::ReplicaActive | State::Stray) {
+            self.read_copy(from, object, round);
         }
     }
 }

@@ -185,6 +185,7 @@ impl Pg {
             Body::Push { object, .. }
             | Body::Pull { object, .. }
             | Body::MarkMissing { object, .. }
+            | Body::Reinstate((object, _))
             | Body::Suspect(object) => is_foreign(object),
             Body::Activated { missing, .. } | Body::Missing { missing, .. } => misses(missing),
             Body::BackfillProgress { remove, missing, .. } => {

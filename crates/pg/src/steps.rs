@@ -12,6 +12,8 @@ use cairn_types::ObjectKey;
 const ENTRY_BYTES: usize = 158;
 /// Cost of an entry in the missing set without names, which stand in both key and value.
 const MISSING_BYTES: usize = 160;
+/// Cost of a summary of missed changes without its ranges.
+const SUMMARY_BYTES: usize = 64;
 /// Cost of the key of an entry that is removed from the missing set.
 const MISSING_KEY_BYTES: usize = 80;
 /// Cost of removing an object, without names. An object that does not exist is created first, so the names
@@ -31,7 +33,8 @@ pub(crate) fn found_bytes(object: &ObjectKey) -> usize {
 /// Cost of adding an object to the missing set.
 pub(crate) fn missing_bytes(object: &ObjectKey, item: &MissingItem) -> usize {
     let undone = item.undone.iter().map(entry_bytes);
-    MISSING_BYTES + 2 * object.names_len() + undone.sum::<usize>()
+    let summary = item.missed.as_ref().map_or(0, |missed| SUMMARY_BYTES + size_of_val(&missed.dirty[..]));
+    MISSING_BYTES + 2 * object.names_len() + undone.sum::<usize>() + summary
 }
 
 fn entry_bytes(entry: &LogEntry) -> usize {

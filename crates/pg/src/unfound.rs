@@ -1,14 +1,15 @@
 //! Unfound objects, which no known copy has, and their deletion by an operator.
 //!
-//! Such an object is deleted by an ordinary log entry, which is durable on every copy before the operator
+//! The operator may [revert](crate::revert) one instead. An object is deleted by an ordinary log entry, which is durable on every copy before the operator
 //! gets an answer. A copy that returns later with the object removes it when it takes over the log, or when
 //! it is backfilled.
 
 use crate::effect::{Effect, Reply};
 use crate::event::ClientOp;
-use crate::log::{EntryKind, LogEntry};
+use crate::log::{EntryKind, EntryNote, LogEntry};
 use crate::message::Body;
 use crate::missing::MissingItem;
+use crate::patch::DirtyRange;
 use crate::state::State;
 use crate::version::Version;
 use crate::{Pg, PgLog};
@@ -33,12 +34,22 @@ impl Pg {
     pub fn unfound(&self, after: Option<&ObjectKey>) -> impl Iterator<Item = (&ObjectKey, Version)> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let unfound = self.recovery.unfound.range((begin, Bound::Unbounded));
+        let unfound = unfound.filter(|object| !self.recovery.unreadable.to_check.contains(*object));
         unfound.filter_map(|object| Some((object, self.missing.get(object)?.need)))
     }
 
     /// Number of unfound objects.
     pub fn unfound_count(&self) -> usize {
-        self.recovery.unfound.len()
+        let (unfound, to_check) = (&self.recovery.unfound, &self.recovery.unreadable.to_check);
+        unfound.len() - to_check.iter().filter(|object| unfound.contains(*object)).count()
+    }
+
+    /// Whether all members miss some object. It may not have been searched yet.
+    pub fn depends_on_others(&self) -> bool {
+        self.missing.iter().any(|(object, _)| {
+            let mut peers = self.peering.peers.values();
+            peers.all(|peer| peer.missing.contains(object) || !peer.last_backfill.covers(object))
+        })
     }
 
     /// OSDs that may have unfound objects. `had_copy` has all OSDs that had a copy of the group, with the
@@ -103,25 +114,34 @@ impl Pg {
         })
     }
 
-    /// Deletes unfound objects, except those with abandoned changes.
-    pub(crate) fn delete_unfound(&mut self, op: &ClientOp, objects: BTreeSet<ObjectKey>, result: Bytes) {
+    /// Answers an operator's request that does not belong here, or is a resend. Returns whether it did.
+    pub(crate) fn answers_at_once(&mut self, op: &ClientOp) -> bool {
         if let Some(reply) = self.turn_away(op) {
             self.out.push(Effect::Reply { op: op.id, reply });
-            return;
+            return true;
         }
-        if let Some(entry) = self.log.find_request(&op.request) {
-            let (version, result) = (entry.version, entry.result.clone());
-            if !self.replication.attach(version, op.id) {
-                self.reply_done(op.id, result);
-            }
+        let Some(entry) = self.log.find_request(&op.request) else { return false };
+        let (version, result) = (entry.version, entry.result.clone());
+        if !self.replication.attach(version, op.id) {
+            self.reply_done(op.id, result);
+        }
+        true
+    }
+
+    /// The object may have been found since the operator chose it.
+    pub(crate) fn may_give_up(&self, object: &ObjectKey) -> bool {
+        self.is_serving() && self.is_unfound(object) && !self.is_moving(object)
+    }
+
+    /// Deletes unfound objects, except those with abandoned changes.
+    pub(crate) fn delete_unfound(&mut self, op: &ClientOp, objects: BTreeSet<ObjectKey>, result: Bytes) {
+        if self.answers_at_once(op) {
             return;
         }
         if objects.is_empty() {
             return self.reply_done(op.id, result);
         }
-        // One of them may have been found since the operator chose them.
-        let is_lost = |object: &ObjectKey| self.is_unfound(object) && !self.is_moving(object);
-        if !self.is_serving() || !objects.iter().all(is_lost) {
+        if !objects.iter().all(|object| self.may_give_up(object)) {
             self.out.push(Effect::Reply { op: op.id, reply: Reply::Busy });
             return;
         }
@@ -140,12 +160,19 @@ impl Pg {
                 answered_below: op.answered_below,
                 object: object.clone(),
                 dirty: None,
+                note: EntryNote::None,
             };
             self.recovery.unfound.remove(&object);
             let entries = match self.with_abandoned_changes(&object) {
                 // The operator's request gets an entry that changes nothing: the others keep their clients'.
                 Some(item) => {
-                    let own = is_last.then_some(LogEntry { kind: EntryKind::Modify, len_change: 0, ..entry });
+                    let dirty = Some(DirtyRange::default()).filter(|_| self.level >= crate::delta::LEVEL);
+                    let own = is_last.then_some(LogEntry {
+                        kind: EntryKind::Modify,
+                        len_change: 0,
+                        dirty,
+                        ..entry
+                    });
                     own.into_iter().chain(self.with_open_requests(item)).collect()
                 }
                 None => vec![entry],
@@ -160,7 +187,7 @@ impl Pg {
 
 impl PgLog {
     /// Lower bounds of the objects' sizes in bytes; exact if the log has the object's creation.
-    fn least_lens(&self, objects: &BTreeSet<ObjectKey>) -> BTreeMap<ObjectKey, i64> {
+    pub(crate) fn least_lens(&self, objects: &BTreeSet<ObjectKey>) -> BTreeMap<ObjectKey, i64> {
         let mut lens: BTreeMap<ObjectKey, i64> = BTreeMap::new();
         for entry in self.iter().filter(|entry| objects.contains(&entry.object)) {
             let len = lens.entry(entry.object.clone()).or_default();

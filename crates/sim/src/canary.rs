@@ -142,7 +142,7 @@ impl Canary {
     /// Canaries that random runs of a whole cluster need not find: they need rare moments, or a disk that
     /// lies. The first two are found by scenarios (`tests/scenarios.rs`), the others by the tests of the group,
     /// the store, the lock and the shards.
-    pub const TOO_RARE: [(&'static str, Canary); 27] = [
+    pub const TOO_RARE: [(&'static str, Canary); 29] = [
         ("take-oldest-log", Canary::Pg(Group::TakeOldestLog)),
         ("keep-forgotten-link", Canary::Pg(Group::KeepForgottenLink)),
         ("ignore-committed-to", Canary::Pg(Group::IgnoreCommittedTo)),
@@ -156,6 +156,8 @@ impl Canary {
         ("patch-last-change-only", Canary::Pg(Group::PatchLastChangeOnly)),
         ("replica-reads-before-fence", Canary::Pg(Group::ReplicaReadsBeforeFence)),
         ("merge-unchecked", Canary::Pg(Group::MergeUnchecked)),
+        ("revert-deletes", Canary::Pg(Group::RevertDeletes)),
+        ("revert-last-change-only", Canary::Pg(Group::RevertLastChangeOnly)),
         ("store-acknowledges-early", Canary::Store(Store::EarlyAcknowledgement)),
         ("trust-last-record", Canary::Store(Store::TrustLastRecord)),
         ("take-lock-with-old-map", Canary::TakeLockWithOldMap),

@@ -237,6 +237,24 @@ pub enum OpKind {
     /// only operation of a request to the head.
     #[serde(with = "UnitSince::<2>")]
     ListSnaps,
+    /// Takes an object without a known copy back to the newest version that is left, and marks what has changed since
+    /// as lost. Returns the object's lost bytes as [`OpOutput::Number`], or [`OpOutput::GivenUp`] if it was deleted
+    /// because nothing of use is left. ENOENT if it is not missing, and CANCELED as for [`OpKind::GiveUpUnfound`]. Older
+    /// clones must come first. Must be the only operation of its request.
+    #[serde(with = "VariantSince::<4>")]
+    RevertUnfound(Box<Revert>),
+}
+
+/// Arguments of [`OpKind::RevertUnfound`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Revert {
+    /// The unfound object.
+    pub object: ObjectId,
+    /// Bytes that count as lost if the group does not know what has changed. Without it, the request then fails with
+    /// RANGE.
+    pub len: Option<u64>,
+    /// Whether to go on although an OSD that may have a copy is down.
+    pub is_forced: bool,
 }
 
 impl OpKind {
@@ -426,7 +444,8 @@ pub struct Unfound {
     pub objects: List<UnfoundObject>,
     /// Position after which the next request continues; `None` at the end.
     pub next: Option<Box<ObjectId>>,
-    /// OSDs that held a copy of the group when one of these objects was last changed, or later.
+    /// OSDs that held a copy of the group when one of these objects was last changed, or later. They are also named
+    /// before the search, if all members miss an object.
     pub witnesses: List<UnfoundWitness>,
 }
 

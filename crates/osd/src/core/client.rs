@@ -73,8 +73,9 @@ impl Client {
     #[inline(always)]
     fn may(&self, request: &OpRequest, kind: Kind) -> bool {
         let Some(rights) = &self.rights else { return false };
-        let is_for_operators =
-            |op: &cairn_wire::op::Op| matches!(op.kind, OpKind::GiveUpUnfound { .. } | OpKind::Scrub { .. });
+        let is_for_operators = |op: &cairn_wire::op::Op| {
+            matches!(op.kind, OpKind::GiveUpUnfound { .. } | OpKind::RevertUnfound(_) | OpKind::Scrub { .. })
+        };
         if request.ops.iter().any(is_for_operators) {
             return rights.is_operator();
         }
@@ -575,7 +576,12 @@ fn is_of_group(request: &OpRequest) -> bool {
     let kind = request.ops.first().map(|op| &op.kind);
     let is_answered_here = matches!(
         kind,
-        Some(OpKind::ListUnfound { .. } | OpKind::GiveUpUnfound { .. } | OpKind::Scrub { .. })
+        Some(
+            OpKind::ListUnfound { .. }
+                | OpKind::GiveUpUnfound { .. }
+                | OpKind::RevertUnfound(_)
+                | OpKind::Scrub { .. }
+        )
     );
     is_listing(request) || is_answered_here
 }

@@ -13,8 +13,8 @@ use crate::object::{
 };
 use bytes::Bytes;
 use cairn_pg::{
-    Blob, Canary, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind, Outcome,
-    PgTransaction, Position, ReadToken, StoreChange, Version,
+    Blob, Canary, EntryNote, Event as PgEvent, ListRange, ObjectChange, ObjectKey, OpId, OpKind as Kind,
+    Outcome, PgTransaction, Position, ReadToken, StoreChange, Version,
 };
 use cairn_types::{ObjectId, PgId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput, OpRequest, OpResult};
@@ -45,6 +45,8 @@ pub(super) enum Asked {
     Objects { pgid: PgId, token: ReadToken },
     /// State of an object for a scrub.
     Scrub { pgid: PgId, token: ReadToken },
+    /// State of the base of a revert.
+    Revert(Box<cairn_pg::Reversion>),
     /// Clones for the turn with this number.
     Clones { turn: u64 },
     /// Sizes of objects, after a split.
@@ -107,6 +109,15 @@ impl Osd {
     pub(super) fn ask(&mut self, pgid: PgId, query: Query, asked: Asked) {
         let token = self.store_waits.ask(asked);
         self.out.push(Effect::Query { token, pgid, query });
+    }
+
+    /// Values for the next change of a group.
+    pub(super) fn stamp(&self, group: &Group) -> Stamp {
+        Stamp {
+            now: self.now.wall,
+            user_version: group.pg.log().head().version + 1,
+            record_bytes_max: self.config.record_bytes_max,
+        }
     }
 
     /// Executes an operation that the group has released.
@@ -184,11 +195,7 @@ impl Osd {
         {
             return self.executed(id, Outcome::Lacks(clone));
         }
-        let stamp = Stamp {
-            now: self.now.wall,
-            user_version: group.pg.log().head().version + 1,
-            record_bytes_max: self.config.record_bytes_max,
-        };
+        let stamp = self.stamp(group);
         let request = op.request.request;
         match execute(&op.request, &op.payload, &op.sender, &op.view, &stamp) {
             Executed::ReadsNeeded(needed) => self.need(id, needed),
@@ -241,6 +248,10 @@ impl Osd {
                     len_after: (!deletes).then(|| after.size()),
                     stored_version: before.map_or(Version::ZERO, ObjectState::stored_version),
                     dirty: before.and_then(|before| footprint.dirty(before.size(), after.size())),
+                    note: match after.info().snap_seq {
+                        seq @ 1.. if !before.is_some_and(ObjectState::exists) => EntryNote::Created(seq),
+                        _ => EntryNote::None,
+                    },
                 };
                 if let Some(op) = self.ops.get_mut(&id) {
                     op.answer = Some(Answer { remembered, data: Payload::none() });
@@ -258,6 +269,7 @@ impl Osd {
                         len_after,
                         stored_version: Version::ZERO,
                         dirty: None,
+                        note: EntryNote::None,
                     });
                 }
                 changes.push(change_of);
@@ -397,6 +409,7 @@ impl Osd {
             (Some(Asked::Objects { pgid, token }), QueryAnswer::Listed(objects)) => {
                 self.tell(pgid, PgEvent::Listed { token, objects });
             }
+            (Some(Asked::Revert(reversion)), answer) => self.base_read(&reversion, answer),
             (Some(Asked::Task(caller)), answer) => self.task_queried(caller, answer),
             (Some(Asked::Shelf(job)), answer) => self.shelf_queried(job, answer),
             (Some(Asked::Sizes { pgid }), answer) => self.objects_counted(pgid, answer),

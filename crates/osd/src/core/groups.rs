@@ -63,7 +63,11 @@ impl Osd {
         }
         let Some(group) = self.groups.get_mut(&pgid) else {
             // The group was removed meanwhile.
-            if let PgEvent::Op(op) | PgEvent::ReplicaRead(op) | PgEvent::DeleteUnfound { op, .. } = event {
+            if let PgEvent::Op(op)
+            | PgEvent::ReplicaRead(op)
+            | PgEvent::DeleteUnfound { op, .. }
+            | PgEvent::RevertUnfound { op, .. } = event
+            {
                 self.group_replied(op.id, Reply::NotPrimary(self.maps.epoch()));
             }
             return;
@@ -139,6 +143,7 @@ impl Osd {
             PgEffect::ScrubObject { token, object } => {
                 self.ask(pgid, Query::Scrub { object }, Asked::Scrub { pgid, token });
             }
+            PgEffect::Revert(reversion) => self.read_base(pgid, reversion),
             PgEffect::Scrubbed(scrubbed) => self.scrubbed(pgid, scrubbed),
             PgEffect::Damaged(_) => self.damaged_objects += 1,
             PgEffect::Reserve { reservation, priority } => self.reserver.ask(reservation, pgid, priority),

@@ -309,6 +309,7 @@ impl Osd {
             len_after: None,
             stored_version: state.stored_version(),
             dirty: None,
+            note: cairn_pg::EntryNote::None,
         };
         let result = Remembered::default().encode();
         self.executed(id, Outcome::Change { changes: smallvec![change], payload: removal(), result });

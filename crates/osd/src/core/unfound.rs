@@ -2,16 +2,19 @@
 //! [`cairn_pg`] does the group's part. This module finds the OSDs that had a copy before, from the stored
 //! maps.
 
-use super::client::Remembered;
+use super::client::{Remembered, no_output};
+use super::effect::Query;
+use super::event::QueryAnswer;
+use super::execute::Asked;
 use super::group::Group;
 use super::view::Moved;
 use super::{ConnId, Effect, Osd};
-use crate::object::Sender;
-use cairn_pg::{Event as PgEvent, ObjectKey, State, Witness};
+use crate::object::{Circumstances, ObjectState, ReadNeeded, ReadResult, Sender, revert};
+use cairn_pg::{Event as PgEvent, ObjectKey, REVERT_LEVEL, Reversion, Reverted, State, Witness};
 use cairn_types::{Epoch, OsdId, PgId};
 use cairn_wire::op::{
-    OMAP_ENTRIES_MAX, OpKind, OpOutput, OpReply, OpRequest, OpResult, Unfound, UnfoundObject, UnfoundWitness,
-    WitnessState,
+    OMAP_ENTRIES_MAX, OpKind, OpOutput, OpReply, OpRequest, OpResult, Revert, Unfound, UnfoundObject,
+    UnfoundWitness, WitnessState,
 };
 use cairn_wire::{ErrorCode, List, Payload};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,12 +29,24 @@ const WITNESSES_MAX: usize = 256;
 fn gives_up(request: &OpRequest) -> Option<bool> {
     match request.ops.first().map(|op| &op.kind) {
         Some(OpKind::GiveUpUnfound { is_forced }) => Some(*is_forced),
+        Some(OpKind::RevertUnfound(revert)) => Some(revert.is_forced),
+        _ => None,
+    }
+}
+
+fn revert_of(request: &OpRequest) -> Option<&Revert> {
+    match request.ops.first().map(|op| &op.kind) {
+        Some(OpKind::RevertUnfound(revert)) => Some(revert),
         _ => None,
     }
 }
 
 fn ok(output: OpOutput) -> List<OpResult> {
     vec![OpResult { code: ErrorCode::OK, output }].into()
+}
+
+fn result_of(output: OpOutput) -> bytes::Bytes {
+    Remembered { results: ok(output), ..Remembered::default() }.encode()
 }
 
 impl Osd {
@@ -119,13 +134,72 @@ impl Osd {
             self.tell(pgid, PgEvent::FindCopies(silent.map(|(osd, _)| *osd).collect()));
             return self.refuse(conn, &request, ErrorCode::CANCELED, self.maps.epoch());
         }
+        if let Some(object) = revert_of(&request).map(|revert| ObjectKey::new(revert.object.clone())) {
+            let epoch = self.maps.epoch();
+            if self.maps.current().is_none_or(|map| map.levels.cluster < REVERT_LEVEL) {
+                return self.refuse(conn, &request, ErrorCode::OPNOTSUPP, epoch);
+            }
+            if !is_known && !group.pg.missing().contains(&object) {
+                return self.refuse(conn, &request, ErrorCode::NOENT, epoch);
+            }
+            // Such an object has lost nothing, and is never deleted.
+            let is_whole = group.pg.abandoned_changes(&object).is_some();
+            let op = self.register(Some(conn), request, Payload::none(), sender.clone());
+            let event = if is_whole {
+                PgEvent::DeleteUnfound {
+                    op,
+                    objects: [object].into(),
+                    result: result_of(OpOutput::Number(0)),
+                }
+            } else {
+                PgEvent::RevertUnfound { op, object }
+            };
+            return self.tell(pgid, event);
+        }
         let left = (group.pg.unfound_count() - objects.len()) as u64;
         let deleted =
             objects.iter().filter(|object| group.pg.abandoned_changes(object).is_none()).count() as u64;
-        let results = ok(OpOutput::GivenUp { deleted, left });
-        let result = Remembered { results, ..Remembered::default() }.encode();
+        let result = result_of(OpOutput::GivenUp { deleted, left });
         let op = self.register(Some(conn), request, Payload::none(), sender.clone());
         self.tell(pgid, PgEvent::DeleteUnfound { op, objects, result });
+    }
+
+    /// Reads the state of what is left of an object.
+    pub(super) fn read_base(&mut self, pgid: PgId, reversion: Box<Reversion>) {
+        let Some(object) = reversion.base.clone() else {
+            return self.finish_revert(&reversion, Ok(ObjectState::absent()));
+        };
+        let query = Query::Reads { object, needed: smallvec::smallvec![ReadNeeded::Attrs] };
+        self.ask(pgid, query, Asked::Revert(reversion));
+    }
+
+    pub(super) fn base_read(&mut self, reversion: &Reversion, answer: QueryAnswer) {
+        let result = if let QueryAnswer::Reads(mut results) = answer { results.pop() } else { None };
+        let base = if let Some(ReadResult::Attrs(state)) = result { Ok(state) } else { Err(ErrorCode::IO) };
+        self.finish_revert(reversion, base);
+    }
+
+    fn finish_revert(&mut self, reversion: &Reversion, base: Result<ObjectState, ErrorCode>) {
+        // After a new interval, the operator has an answer already.
+        let Some(op) = self.ops.get(&reversion.op) else { return };
+        let pool = self.maps.current().and_then(|map| map.pools.get(&op.pgid.pool));
+        let (Some(group), Some(pool)) = (self.groups.get(&op.pgid), pool) else { return };
+        let (pg, len) = (op.pgid, revert_of(&op.request).and_then(|revert| revert.len));
+        let around = Circumstances { pg, stamp: self.stamp(group), len, removed: &pool.removed_snaps };
+        let (reverted, result) = match base.and_then(|state| revert(reversion, state, &around)) {
+            Ok(Some((change, lost_bytes))) => {
+                (Reverted::Kept(change), result_of(OpOutput::Number(lost_bytes)))
+            }
+            Ok(None) => {
+                let left = group.pg.unfound_count().saturating_sub(1) as u64;
+                (Reverted::Deleted, result_of(OpOutput::GivenUp { deleted: 1, left }))
+            }
+            Err(code) => {
+                let results = vec![no_output(code)].into();
+                (Reverted::Refused, Remembered { code, user_version: 0, results }.encode())
+            }
+        };
+        self.tell(pg, PgEvent::Reverted { op: reversion.op, reverted, result });
     }
 
     /// Lets groups recover what is left of damaged objects, if no other OSD may have a copy.
@@ -142,7 +216,7 @@ impl Osd {
     /// OSDs that may have the group's unfound objects.
     fn witnesses(&mut self, pgid: PgId) -> Vec<(OsdId, Witness)> {
         let Some(group) = self.groups.get(&pgid) else { return Vec::new() };
-        if group.pg.unfound_count() == 0 {
+        if group.pg.unfound_count() == 0 && !group.pg.depends_on_others() {
             return Vec::new();
         }
         // Computed once in an interval, since there may be thousands of epochs.

@@ -298,12 +298,14 @@ fn allowed(checked: Result<(), ErrorCode>) -> Result<(), Malformed> {
 
 /// Stored name of an attribute. It is either a client's, or one of the OSD's own except the version, which
 /// each copy sets.
-fn stored_name<'a>(from: &mut Reader<'a>) -> Result<&'a str, Malformed> {
+fn stored_name<'a>(from: &mut Reader<'a>, object: &ObjectId) -> Result<&'a str, Malformed> {
     let len = from.u16()?;
     let name = std::str::from_utf8(from.take(len.into())?).map_err(|_| Malformed)?;
     match name.strip_prefix(CLIENT_XATTR_PREFIX) {
         Some(name) => allowed(bounds::xattr_name(name))?,
         None if [INFO_XATTR, WATCHERS_XATTR, LOST_XATTR].contains(&name) => {}
+        // A revert makes a clone without its head.
+        None if name == SNAPS_XATTR && object.snap != SnapId::HEAD => {}
         None => return Err(Malformed),
     }
     Ok(name)
@@ -406,7 +408,7 @@ impl<'a> Steps<'a> {
                 let mut xattrs = Vec::with_capacity(2);
                 // Consecutive attributes are set together.
                 loop {
-                    let name = stored_name(from)?.to_owned();
+                    let name = stored_name(from, self.object)?.to_owned();
                     xattrs.push((name, bounded(from, all, XATTR_LEN_MAX)?));
                     if from.rest().first() != Some(&step::SET_XATTR) {
                         break;
@@ -415,7 +417,7 @@ impl<'a> Steps<'a> {
                 }
                 Edit::SetXattrs(xattrs)
             }
-            step::REMOVE_XATTR => Edit::RemoveXattr(stored_name(from)?.to_owned()),
+            step::REMOVE_XATTR => Edit::RemoveXattr(stored_name(from, self.object)?.to_owned()),
             step::OMAP_SET => {
                 let entry = |from: &mut Reader<'_>| {
                     let (key, value) = (from.bytes()?, from.bytes()?);

@@ -590,7 +590,7 @@ fn condition(holds: bool) -> Result<(), Stop> {
 }
 
 /// Joins neighbouring extents across the smallest gaps until there are at most `max`. The gaps read as zeros.
-fn coarsen(extents: &mut Vec<(u64, u64)>, max: usize) {
+pub(super) fn coarsen(extents: &mut Vec<(u64, u64)>, max: usize) {
     let mut gap = 4096;
     while extents.len() > max {
         extents.dedup_by(|next, last| {

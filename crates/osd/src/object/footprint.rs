@@ -56,7 +56,10 @@ impl Footprint {
 
     /// Bytes in which the object differs afterwards, given its sizes; `None` if a patch cannot make up for the change.
     pub fn dirty(&self, before: u64, after: u64) -> Option<DirtyRange> {
-        (!self.replaces).then(|| self.touched.with(before.min(after), before.max(after)))
+        // The hole before such a write is not lost with it.
+        let ends_object = before < after && u64::from(self.touched.end) == after;
+        let resized = if ends_object { 0..0 } else { before.min(after)..before.max(after) };
+        (!self.replaces).then(|| self.touched.with(resized.start, resized.end))
     }
 
     /// Offsets of the blocks whose old content a store must read to apply a change to an object of this size.

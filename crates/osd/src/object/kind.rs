@@ -109,6 +109,7 @@ fn needs(op: &OpKind) -> Result<(bool, bool), ErrorCode> {
         | OpKind::OmapRemoveRange { .. }
         | OpKind::OmapClear
         | OpKind::GiveUpUnfound { .. }
+        | OpKind::RevertUnfound(_)
         | OpKind::Rollback { .. }
         | OpKind::Watch { .. } => (true, true),
         OpKind::Call { class, method, .. } => {
@@ -145,6 +146,7 @@ fn check(op: &OpKind, ops: usize) -> Result<(), ErrorCode> {
         OpKind::ListObjects { .. }
         | OpKind::ListUnfound { .. }
         | OpKind::GiveUpUnfound { .. }
+        | OpKind::RevertUnfound(_)
         | OpKind::Scrub { .. }
         | OpKind::Rollback { .. }
         | OpKind::ListSnaps

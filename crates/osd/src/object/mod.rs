@@ -17,6 +17,7 @@ mod execute;
 mod footprint;
 mod kind;
 mod pack;
+mod revert;
 mod snap_set;
 mod state;
 #[cfg(test)]
@@ -33,6 +34,7 @@ pub use execute::execute;
 pub(crate) use footprint::{Footprint, merged_by_write};
 pub use kind::kind_of;
 pub use pack::{Changed, PIECE_DATA_LEN, PieceLimit, Shared, pack, partial_object, remove, restore, unpack};
+pub(crate) use revert::{Circumstances, revert};
 pub(crate) use snap_set::{SnapListing, list_snaps};
 pub(crate) use state::version_array;
 pub use state::{

@@ -223,6 +223,8 @@ pub fn remove(pg: PgId, object: ObjectKey, out: &mut Vec<Op>) {
 /// Replaces an object by a clone that preserves it.
 pub fn restore(pg: PgId, object: &ObjectKey, clone: &ObjectKey, version: Version, out: &mut Vec<Op>) {
     remove(pg, object.clone(), out);
+    // A store rejects the renaming of what does not exist, and stops.
+    out.push(Op::edit(pg, clone.clone(), Edit::Touch));
     out.push(Op::edit(pg, clone.clone(), Edit::Rename { target_pg: pg, target: object.clone() }));
     let version = (VERSION_XATTR.to_owned(), encode_version(version));
     let edits = [Edit::RemoveXattr(SNAPS_XATTR.to_owned()), Edit::SetXattrs(vec![version])];

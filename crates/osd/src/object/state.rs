@@ -424,6 +424,14 @@ impl ObjectState {
         have_room(count, self.xattrs_len + snaps_len + self.coded_reserve())
     }
 
+    /// Whether the snapshots of a clone fit beside the attributes of clients.
+    pub(crate) fn has_room_for_snaps(&self) -> bool {
+        let others_len = self.xattrs_len + self.coded_reserve();
+        self.snaps
+            .as_ref()
+            .is_none_or(|snaps| others_len + encode_snaps(snaps).len() <= CLIENT_XATTRS_LEN_MAX)
+    }
+
     /// Whether its data may go to shards. Its attributes must have room for the list of coded sectors.
     pub(crate) fn is_foldable(&self) -> bool {
         let snaps_len = self.snaps.as_ref().map_or(0, |snaps| encode_snaps(snaps).len());

@@ -1,7 +1,7 @@
 //! The stored values of a plain write, as [`super::form`] would encode them. See [`mod@cairn_wire::flat`].
 
 use super::form::{LEVELS_FROM, VERSION};
-use cairn_pg::{EntryKind, History, LogEntry, PgInfo, Position, Tally};
+use cairn_pg::{EntryKind, EntryNote, History, LogEntry, PgInfo, Position, Tally};
 use cairn_wire::flat::{Flat, put_bytes};
 
 const LEVEL_2: u8 = LEVELS_FROM + 2;
@@ -66,6 +66,7 @@ pub(super) fn put_entry(entry: &LogEntry, out: &mut &mut [u8]) -> Option<()> {
         result,
         answered_below,
         dirty: Some(dirty),
+        note: EntryNote::None,
     } = entry
     else {
         return None;

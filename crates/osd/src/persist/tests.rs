@@ -200,6 +200,7 @@ fn entry(version: Version, n: u32, salt: u32) -> LogEntry {
         result: vec![b'r'; (salt % 40) as usize].into(),
         answered_below: u64::from(salt),
         dirty: None,
+        note: cairn_pg::EntryNote::None,
     }
 }
 

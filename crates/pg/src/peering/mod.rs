@@ -16,6 +16,7 @@ use crate::info::PgInfo;
 use crate::interval::PgMap;
 use crate::log::{LogSegment, Merge, ObjectFate, PgLog, TRIM_STEP, object_fates};
 use crate::message::{Body, LeaseBound};
+use crate::missed::{Missed, REVERT_LEVEL};
 use crate::missing::{MissingItem, MissingSet};
 use crate::requests::SentRequests;
 use crate::state::State;
@@ -389,8 +390,17 @@ impl Pg {
         }
         let undone_bytes: usize = self.missing.iter().map(|(_, item)| item.undone_bytes()).sum();
         let mut room = self.config.undone_bytes_max.saturating_sub(undone_bytes);
+        let mut summary_room = self.config.step_bytes / 2;
         for (object, mut fate) in fates {
             if let ObjectFate::Missing(item) = &mut fate {
+                if let Some(before) = self.missing.get(&object).filter(|_| self.level >= REVERT_LEVEL) {
+                    let missed = before.missed.clone().or_else(|| Missed::of_undone(before).map(Box::new));
+                    // The transaction has no room for many long ones.
+                    let fits = |bytes| summary_room.checked_sub(bytes);
+                    if let Some(left) = missed.as_ref().and_then(|it| fits(size_of_val(&it.dirty[..]))) {
+                        (item.missed, summary_room) = (missed, left);
+                    }
+                }
                 match room.checked_sub(item.undone_bytes()) {
                     Some(left) if keeps_undone => room = left,
                     Some(left) => {
@@ -412,7 +422,14 @@ impl Pg {
                     None
                 }
                 ObjectFate::Remove => {
-                    draft.objects.push(StoreChange::Remove(object.clone()));
+                    if let Some((heir, item)) = self.heir_of(&object, &merge) {
+                        let (clone, version) = (object.clone(), item.have);
+                        draft.objects.push(StoreChange::Restore { object: heir.clone(), clone, version });
+                        self.missing.insert(heir.clone(), item.clone());
+                        draft.missing.push((heir, Some(item)));
+                    } else {
+                        draft.objects.push(StoreChange::Remove(object.clone()));
+                    }
                     None
                 }
             };

@@ -263,6 +263,9 @@ impl Store {
                 if let Some(object) = replaced(change) {
                     self.rotten.remove(object);
                 }
+                if let StoreChange::Restore { clone, .. } = change {
+                    self.rotten.remove(clone);
+                }
             }
             self.durable.apply(&txn);
         }
@@ -280,7 +283,10 @@ impl Store {
     /// Returns whether an execution cannot read the object. While a replacement is pending, executions wait
     /// for it instead.
     pub fn is_rotten(&self, object: &ObjectKey) -> bool {
-        let replaces = |change: &StoreChange| replaced(change) == Some(object);
+        let replaces = |change: &StoreChange| {
+            replaced(change) == Some(object)
+                || matches!(change, StoreChange::Restore { clone, .. } if clone == object)
+        };
         self.rotten.contains_key(object) && !self.pending.iter().any(|txn| txn.objects.iter().any(replaces))
     }
 

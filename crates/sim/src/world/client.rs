@@ -64,6 +64,9 @@ pub(super) enum Asked {
     Lock,
     /// An operation of the client that has a model.
     Verified(super::verifier::Deed),
+    /// An operation whose answer a test checks.
+    #[cfg(test)]
+    Scripted,
 }
 
 /// A client's process.
@@ -577,6 +580,8 @@ impl World {
         }
         match (asked, result) {
             (Asked::Verified(deed), result) => self.verifier_answer(deed, result),
+            #[cfg(test)]
+            (Asked::Scripted, result) => self.verifier.scripted_answer = Some(result),
             (Asked::Ballast | Asked::Lock, Ok(_) | Err(OpError::Code { code: ErrorCode::NOENT, .. })) => {}
             (Asked::Image(op), result) => self.image_answer(n, op, result),
             (Asked::Write(writes), Ok(_)) => {

@@ -232,13 +232,25 @@ impl Disk {
     /// Damages the first data block with this content.
     #[cfg(test)]
     pub fn rot_block(&self, content: &[u8]) {
+        self.medium.rot(self.offset_of_block(content), 0);
+    }
+
+    /// Lets reads of the first data block with this content fail until the device heals.
+    #[cfg(test)]
+    pub fn fail_reads_of_block(&self, content: &[u8]) {
+        let offset = self.offset_of_block(content);
+        self.medium.inject(FaultRule::every(OpKind::Read, Fault::Error(5)).within(offset..offset + 4_096));
+    }
+
+    #[cfg(test)]
+    fn offset_of_block(&self, content: &[u8]) -> u64 {
         let (image, mut page) = (self.medium.image(), [0; 4_096]);
         let layout = StoreSuperblock::read(&*self.medium.blocking()).unwrap();
         let found = (0..layout.data_blocks).map(|block| layout.data_offset + block * 4_096).find(|offset| {
             image.read(*offset, &mut page);
             page == content
         });
-        self.medium.rot(found.expect("the block is in its place"), 0);
+        found.expect("the block is in its place")
     }
 
     /// The findings of the offline check. Most important is space that is allocated and not used.

@@ -161,7 +161,7 @@ impl World {
         self.cores().flat_map(|(_, core)| core.groups()).filter_map(|group| group.stats())
     }
 
-    fn group_states(&self) -> String {
+    pub(super) fn group_states(&self) -> String {
         let mut text = format!("newest map {}", self.checks.newest_epoch());
         for (osd, core) in self.cores() {
             text += &format!("; {osd} at {}", core.map().map_or(Epoch(0), |map| map.epoch));
@@ -175,7 +175,7 @@ impl World {
         text
     }
 
-    fn last_judgement(&mut self) {
+    pub(super) fn last_judgement(&mut self) {
         if let Err(why) = self.checks.check() {
             return self.fail(Kind::Safety, why);
         }
@@ -194,7 +194,7 @@ impl World {
                 {
                     return self.fail(Kind::Safety, format!("{pgid} on {osd}: {why}"));
                 }
-                if let Some(left) = copy.keys().find(|name| is_of_image(name)) {
+                if let Some(left) = copy.keys().find(|name| is_of_image(name) && !self.verifier.is_scripted) {
                     let why = format!("{left} is left in {pgid} on {osd}, although its image was removed");
                     return self.fail(Kind::Safety, why);
                 }

@@ -161,6 +161,9 @@ impl World {
             // Logs of different lengths, which are trimmed within seconds.
             (config.pg.log_min_entries, config.pg.log_max_entries) = (8 << (osd.0 % 3), 64 << (osd.0 % 3));
         }
+        if self.verifier.has_short_logs {
+            (config.pg.log_min_entries, config.pg.log_max_entries) = (8, 24);
+        }
         if self.shape.scrubs {
             // A week in little more than a minute.
             (config.scrub_after_ms, config.scrub_within_ms) = (10_000, 60_000);

@@ -43,6 +43,11 @@ pub(super) struct Verifier {
     rounds: u8,
     /// Whether a test gives the operations.
     pub is_scripted: bool,
+    /// The answer to the last [`Asked::Scripted`].
+    #[cfg(test)]
+    pub scripted_answer: Option<Result<OpAnswer, OpError>>,
+    /// Whether a test wants OSDs that start from now on to trim their logs early.
+    pub has_short_logs: bool,
 }
 
 impl Verifier {

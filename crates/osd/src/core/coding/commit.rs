@@ -7,7 +7,7 @@ use crate::core::{Config, Osd};
 use crate::object::{Footprint, ObjectState, ReadNeeded, View, check, conversion};
 use cairn_coding::task::{Commit, Conversion, Error, Reply};
 use cairn_coding::{BlockSet, Canary};
-use cairn_pg::{Blob, ObjectChange, OpId, Outcome, Pg};
+use cairn_pg::{Blob, EntryNote, ObjectChange, OpId, Outcome, Pg};
 use cairn_types::{PgId, SnapId};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::OpKind;
@@ -124,8 +124,9 @@ impl Osd {
         let footprint = Footprint::of(&payload);
         let (len, dirty) = (Some(after.size), footprint.dirty(after.size, after.size));
         op.after = crate::core::execute::state_to_cache(&footprint, after);
+        let note = EntryNote::Recoded;
         let changes =
-            smallvec![ObjectChange { object, len_before: len, len_after: len, stored_version, dirty }];
+            smallvec![ObjectChange { object, len_before: len, len_after: len, stored_version, dirty, note }];
         self.executed(id, Outcome::Change { changes, payload, result: Remembered::default().encode() });
     }
 }

@@ -108,7 +108,6 @@ impl WriteHeader {
     /// The entry for the log, with the caller's copies of the object's name and of the result.
     #[inline(always)]
     pub(super) fn entry(&self, object: ObjectKey, result: Bytes, data: &Segment) -> LogEntry {
-        let written = DirtyRange::default().with(self.offset, self.offset + data.data().len() as u64);
         LogEntry {
             version: self.order.version,
             prior_version: self.order.prior_version,
@@ -118,7 +117,8 @@ impl WriteHeader {
             request: Some(self.request),
             result,
             answered_below: self.answered_below,
-            dirty: Some(written.with(self.size_before, self.size_after(data))),
+            dirty: Some(DirtyRange::default().with(self.offset, self.offset + data.data().len() as u64)),
+            note: cairn_pg::EntryNote::None,
         }
     }
 

@@ -108,7 +108,8 @@ impl Osd {
         has_room.then_some(())?;
 
         // Nothing declines from here on.
-        let (entry, data) = (header.entry(op.object.clone(), result, data), data.clone());
+        let (mut entry, data) = (header.entry(op.object.clone(), result, data), data.clone());
+        group.pg.fit_to_level(&mut entry);
         let token = group.pg.log_plain_write(ordered.id, &entry);
         for osd in group.pg.replicas() {
             let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
@@ -158,7 +159,8 @@ impl Osd {
         let object = known.filter(|object| header.names(object)).cloned().unwrap_or_else(|| header.object());
         group.pg.accepts_plain_write(self.now, from, order, &object).then_some(())?;
         let result = group.results.copy(&header.result);
-        let entry = header.entry(object, result, data);
+        let mut entry = header.entry(object, result, data);
+        group.pg.fit_to_level(&mut entry);
         let token = group.pg.log_replicated_write(from, order, &entry);
         Some((entry, token))
     }

@@ -209,6 +209,7 @@ fn a_patch_makes_an_outdated_head_equal() {
                 };
                 let Some(change) = outcome.change else { continue };
                 let dirty = Footprint::of(&change).dirty(before, from.state(&id).size()).unwrap();
+                let dirty = dirty.with(before, from.state(&id).size());
                 clean = subtract(&clean, &[(dirty.begin.into(), (dirty.end - dirty.begin).into())]);
             }
             let (patch, mut next) =

@@ -218,6 +218,7 @@ impl LoneGroup {
             len_after: (!removes).then_some(len_before.unwrap_or_default()),
             stored_version: stored.map_or(Version::ZERO, |object| object.version()),
             dirty: None,
+            note: cairn_pg::EntryNote::None,
         };
         // Format of `docs/format/objects.md`: version, whether the object is removed, and one step.
         let meta: &'static [u8] = if removes { &[1, 1, 12] } else { &[1, 0, 1] };
@@ -304,6 +305,7 @@ impl LoneGroup {
             | Effect::Contradiction { .. }
             | Effect::Scrubbed(_)
             | Effect::Damaged(_)
+            | Effect::Revert(_)
             | Effect::Stats(_) => {}
         }
     }

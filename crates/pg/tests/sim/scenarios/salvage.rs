@@ -161,6 +161,8 @@ fn end_read_errors(world: &mut World) {
 }
 
 fn make_unfound(world: &mut World) {
+    // A newer one would reinstate the object, unless a backfill needed it.
+    world.level = cairn_types::Level(3);
     done(world, 0, Action::Append(7));
     fail_reads(world);
     world.request(0, 0, Action::Read);

@@ -14,6 +14,7 @@ const RAISED_AT: u64 = 1_000 * MS;
 
 impl World {
     pub fn drive(&mut self, osd: OsdId, event: Event) {
+        let level = self.level;
         let now = self.now;
         let node = self.node(osd);
         let clock = node.clock(now);
@@ -30,7 +31,7 @@ impl World {
             return;
         }
         let Some(pg) = node.pg.as_mut() else { return };
-        pg.set_level(if now < RAISED_AT { Level::FIRST } else { Level::NEWEST });
+        pg.set_level(if now < RAISED_AT { Level::FIRST } else { level });
         let mut effects = Vec::new();
         pg.handle(clock, event, &mut effects);
         let (checked, wakes_at) = (pg.check(), pg.next_wakeup());
@@ -165,6 +166,7 @@ impl World {
             }
             Effect::Scrubbed(Scrubbed::All) => self.scrubs += 1,
             Effect::Damaged(_) => {}
+            Effect::Revert(_) => unreachable!("only the simulator of whole clusters reverts"),
             Effect::List { token, range } => {
                 let delay = self.rng.between(50, 2 * MS);
                 self.after(delay, Ev::List { osd, life, token, range });
@@ -288,13 +290,15 @@ impl World {
                     len_after: len_before,
                     stored_version: Version::ZERO,
                     dirty: None,
+                    note: EntryNote::None,
                 });
             }
             let object = op.object.clone();
             // The first bytes stand for attributes, which every piece has.
             let dirty =
                 len_before.filter(|_| tag == b'A').map(|len| DirtyRange::default().with(len, len + 8));
-            changes.push(ObjectChange { object, len_before, len_after, stored_version, dirty });
+            let note = EntryNote::None;
+            changes.push(ObjectChange { object, len_before, len_after, stored_version, dirty, note });
             let payload = [&[tag][..], &value.to_be_bytes(), &snap.to_be_bytes()].concat();
             Outcome::Change { changes, payload: Bytes::from(payload).into(), result }
         };

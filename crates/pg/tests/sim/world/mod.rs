@@ -143,6 +143,8 @@ pub struct World {
     wiped_at: Epoch,
     /// Whether rolled-back changes are sometimes all that is left of an object.
     pub spoils: bool,
+    /// Level to which the cluster is raised.
+    pub level: cairn_types::Level,
     is_spoiling: bool,
     /// Number of completed scrubs.
     pub scrubs: u64,
@@ -248,6 +250,7 @@ impl World {
             clean_at: Epoch(0),
             wiped_at: Epoch(0),
             spoils: false,
+            level: cairn_types::Level::NEWEST,
             is_spoiling: false,
             scrubs: 0,
             is_repairable: false,

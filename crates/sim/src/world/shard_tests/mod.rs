@@ -1,9 +1,10 @@
-//! Erasure coding in states that random faults rarely reach.
+//! Erasure coding and lost data, in states that random faults rarely reach.
 
 mod garbage;
 mod power;
 mod read_errors;
 mod script;
+mod unfound;
 
 use super::client::named;
 use crate::plan::{Deed, Proc};

@@ -7,6 +7,7 @@ use crate::canary::Canary;
 use crate::plan::{Deed, Proc};
 use crate::shape::Shape;
 use cairn_types::{OsdId, SnapId};
+use cairn_wire::ErrorCode;
 use cairn_wire::op::OpKind;
 
 fn empty_caches(world: &mut World, osds: &[OsdId]) -> Outcome {
@@ -91,21 +92,34 @@ fn has_unfound(world: &mut World) -> bool {
     world.pg_on(world.replicas()[0]).unfound_count() > 0
 }
 
-/// Leaves a read waiting for an object that no replica can read.
-fn fail_all_replicas(world: &mut World) -> Outcome {
-    replicate(world)?.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
-    let waited = world.read(0, 0, 192 << 10).unwrap_err();
-    assert!(waited.starts_with("in a minute"), "{waited}");
-    world.until("it is unfound", has_unfound)
-}
-
 #[test]
-fn replicas_keep_what_none_of_them_can_read() {
+fn a_block_that_no_replica_can_read_fails_alone_and_returns() {
     holds(shape_of(3), &[], |world| {
-        fail_all_replicas(world)?;
+        let data = world.random(192);
+        world.write_as(false, 0, 0, data.clone())?;
+        world.wait(3)?;
+        empty_caches(world, &world.replicas())?;
+        let fail_block = |world: &World, at: usize| {
+            world.osds.values().for_each(|node| node.disk.fail_reads_of_block(&data[at..][..4_096]));
+        };
+        fail_block(world, 8_192);
+        // Longer than replicas wait for an error to pass, if they have to give it up.
+        for minutes in [0, 11] {
+            world.wait(60 * minutes)?;
+            let since = world.now();
+            assert!(world.read(0, 8_192, 4_096).unwrap_err().contains(&format!("{:?}", ErrorCode::IO)));
+            world.read(0, 0, 8_192)?;
+            world.write(0, 64 << 10, 4)?;
+            assert!(world.now().since(since).as_millis() < 500 && !has_unfound(world));
+        }
         world.osds.values_mut().for_each(|node| node.disk.heal());
-        world.until_answered()?;
-        world.until_at_rest()?;
+        world.verify()?;
+
+        // A write ends the error too.
+        empty_caches(world, &world.replicas())?;
+        fail_block(world, 16_384);
+        world.read(0, 16_384, 4_096).expect_err("no replica can read it");
+        world.write(0, 16_384, 4)?;
         world.verify()
     });
 }
@@ -115,9 +129,12 @@ fn merges_only_intact_blocks(shape: Shape, begin: impl Fn(&mut World) -> Outcome
     let run = |canary| {
         let world = &mut start(1, shape.clone(), canary)?;
         begin(world)?;
+        // The change may fail.
+        world.osds.values_mut().for_each(|node| node.hurt = true);
         world.wait(20)?;
         world.osds.values_mut().for_each(|node| node.disk.heal());
         world.until_answered()?;
+        world.osds.values_mut().for_each(|node| node.hurt = false);
         world.wait(30)?;
         world.until_at_rest()?;
         world.verify()
@@ -127,7 +144,7 @@ fn merges_only_intact_blocks(shape: Shape, begin: impl Fn(&mut World) -> Outcome
 }
 
 #[test]
-fn a_change_of_a_part_of_a_block_waits_for_read_errors_to_pass() {
+fn a_change_of_a_part_of_an_unreadable_block_loses_nothing() {
     for (op, len) in [
         (OpKind::Write { offset: 4_608, len: 512 }, 512),
         (OpKind::Write { offset: 4_096, len: 8_704 }, 8_704),
@@ -164,9 +181,14 @@ fn an_unfolding_waits_for_the_replicated_part_of_a_block() {
 }
 
 #[test]
-fn replicas_give_up_after_ten_minutes_of_errors() {
-    holds(shape_of(3), &[], |world| {
-        fail_all_replicas(world)?;
+fn replicas_give_up_after_ten_minutes_of_errors_if_a_backfill_needs_the_object() {
+    holds(shape_of(4), &[], |world| {
+        let replicas = replicate(world)?;
+        replicas.iter().for_each(|osd| world.osds[osd].disk.fail_data_reads());
+        world.deed(&Deed::Out(replicas[2]));
+        world.until("it is unfound", has_unfound)?;
+        let waited = world.read(0, 0, 192 << 10).unwrap_err();
+        assert!(waited.starts_with("in a minute"), "{waited}");
         world.wait(8 * 60)?;
         world.wait(2 * 60).expect_err("the read fails");
         world.until_at_rest()?;

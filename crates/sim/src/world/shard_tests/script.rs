@@ -65,7 +65,11 @@ pub fn holds(shape: Shape, bugs: &[cairn_coding::Canary], script: impl Fn(&mut W
 
 impl World {
     pub(super) fn advance_by(&mut self, ms: u64) -> Outcome {
-        let end = self.now().0 + 1_000 * ms;
+        self.advance_by_us(1_000 * ms)
+    }
+
+    pub(super) fn advance_by_us(&mut self, us: u64) -> Outcome {
+        let end = self.now().0 + us;
         while self.now().0 < end && self.failure.is_none() {
             let event = self.line.next().expect("timers go on");
             self.take(event);
