@@ -3,8 +3,8 @@
 use crate::actions::{
     auth, backup, backup_restore, backup_target, balancer, bridge, ceph, clone, cluster, config, crash,
     crush, encryption, image, loss, mirror, mon, node, notify, osd, osd_disk, peer, pg, pool, rule, schedule,
-    snap, transfer, trash, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror, vm_schedule,
-    vm_settings, vm_snap,
+    snap, transfer, trash, unfound, upgrade, user, vm, vm_clone, vm_container, vm_create, vm_mirror,
+    vm_schedule, vm_settings, vm_snap,
 };
 use crate::actions::{
     backup_job, network, node_check, power, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest, vm_import,
@@ -105,7 +105,8 @@ pub static ALL: &[Entry] = entries! {
     osd_disk: Create, Replace, Adopt;
     loss: GiveUp, AcceptHoles;
     peer: Invite, Add, Remove;
-    pg: Scrub, ScrubOsd, MarkLost;
+    pg: Scrub, ScrubOsd;
+    unfound: MarkLost;
     pool: Create, Set, Remove;
     power: Reboot, PowerOff;
     rule: Nodes, Together, Apart, Remove, Lease;

@@ -1,18 +1,22 @@
-//! The placement groups and images whose last replica is on some OSDs.
+//! The placement groups and images whose last current replica is on some OSDs.
 
 use crate::Admin;
 use crate::error::invalid;
 use crate::placed::Places;
 use cairn_client::{ObjectIo, image};
 use cairn_types::{Digest, Epoch, OsdId, OsdMap, PgId, PgState, PoolId};
+use cairn_wire::op::WitnessState;
+use futures_util::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// Longest wait for statistics that know of the last failure.
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(15);
 /// Longest wait for an object, whose PG may be down too, and for the names of all images.
-const OBJECT_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const OBJECT_TIMEOUT: Duration = Duration::from_secs(3);
 const IMAGES_TIMEOUT: Duration = Duration::from_secs(20);
+/// Most PGs that are asked at once.
+const PGS_AT_A_TIME: usize = 64;
 /// Most names in one sentence.
 const NAMED_MAX: usize = 40;
 
@@ -35,11 +39,15 @@ async fn check_in(admin: &Admin, map: OsdMap, osds: &[OsdId], is_forced: bool) -
     };
     let mut pgs = only_on(&map, digest.as_ref(), osds)?;
     pgs.extend(cairn_balance::shards::lost_with(&map, osds));
+    let is_only_outdated = pgs.is_empty();
+    pgs.extend(current_only_on(admin, &map, digest.as_ref(), osds).await?);
     if pgs.is_empty() {
         return Ok(String::new());
     }
     let what = describe(admin, &map, &pgs).await;
-    let last = if pgs.iter().any(|pg| map.shards.contains_key(pg)) {
+    let last = if is_only_outdated {
+        "the last current replica of objects"
+    } else if pgs.iter().any(|pg| map.shards.contains_key(pg)) {
         "the last replica or a needed shard"
     } else {
         "the last replica"
@@ -80,13 +88,62 @@ fn may_return(map: &OsdMap, osd: OsdId) -> bool {
     map.osds.get(&osd).is_some_and(|info| !info.up && !info.is_destroyed() && info.lost_at < info.up_from)
 }
 
-fn only_on(map: &OsdMap, digest: Option<&Digest>, osds: &[OsdId]) -> anyhow::Result<BTreeSet<PgId>> {
-    // Where the PGs were before the failures.
+/// The map as it was before the failures.
+fn before_failures(map: &OsdMap) -> OsdMap {
     let mut whole = map.clone();
     for (&osd, &(mut info)) in map.osds.iter().filter(|(osd, _)| may_return(map, **osd)) {
         (info.up, info.weight) = (true, info.weight_before_auto_out.unwrap_or(info.weight));
         whole.osds.insert(osd, info);
     }
+    whole
+}
+
+/// PGs that have peered, but whose members all miss an object that one of these OSDs may have.
+async fn current_only_on(
+    admin: &Admin,
+    map: &OsdMap,
+    digest: Option<&Digest>,
+    osds: &[OsdId],
+) -> anyhow::Result<Vec<PgId>> {
+    let whole = before_failures(map);
+    let (now, before, mut degraded) = (Places::new(map, digest)?, Places::new(&whole, None)?, Vec::new());
+    for (id, pool) in &map.pools {
+        for (now, before) in now.of_pool(*id, pool).into_iter().zip(before.of_pool(*id, pool)) {
+            let state = now.state.unwrap_or_default();
+            if state.has_any(PgState::ACTIVE | PgState::PEERED)
+                && state.has(PgState::DEGRADED)
+                && !now.acting.is_empty()
+            {
+                degraded.push((now.pg, state, before.acting));
+            }
+        }
+    }
+    if degraded.is_empty() {
+        return Ok(Vec::new());
+    }
+    let client = admin.client().await?;
+    let check = |(pg, state, before): (PgId, PgState, Vec<OsdId>)| async move {
+        let pool = client.pool_with_id(pg.pool).await.ok()?.with_timeout(OBJECT_TIMEOUT);
+        let was_member = |osd: &OsdId| before.contains(osd);
+        let Ok(unfound) = pool.unfound(pg.seed, None, 1).await else {
+            let recovery = PgState::RECOVERY_WAIT | PgState::RECOVERING | PgState::RECOVERY_TOOFULL;
+            let misses = state.has_any(recovery | PgState::RECOVERY_UNFOUND | PgState::BACKFILL_UNFOUND);
+            return (misses && osds.iter().any(was_member)).then_some(pg);
+        };
+        // A PG does not name an OSD that is marked lost.
+        let may_have_it = |osd: &OsdId| match unfound.witnesses.iter().find(|witness| witness.osd == *osd) {
+            Some(witness) => witness.state != WitnessState::Asked,
+            None => !unfound.witnesses.is_empty() && was_member(osd),
+        };
+        osds.iter().filter(|osd| may_return(map, **osd)).any(may_have_it).then_some(pg)
+    };
+    let found: Vec<_> =
+        stream::iter(degraded).map(check).buffer_unordered(PGS_AT_A_TIME).boxed().collect().await;
+    Ok(found.into_iter().flatten().collect())
+}
+
+fn only_on(map: &OsdMap, digest: Option<&Digest>, osds: &[OsdId]) -> anyhow::Result<BTreeSet<PgId>> {
+    let whole = before_failures(map);
     let (now, before, mut found) = (Places::new(map, digest)?, Places::new(&whole, None)?, BTreeSet::new());
     for (id, pool) in &map.pools {
         for (now, before) in now.of_pool(*id, pool).into_iter().zip(before.of_pool(*id, pool)) {
@@ -176,10 +233,4 @@ pub async fn name_lost_images(admin: &Admin, check: &mut cairn_types::HealthChec
             .for_each(|line| line.insert_str(0, &format!("{name}: ")));
     }
     Ok(())
-}
-
-/// Whether an image may have holes that no operator has accepted.
-pub(crate) fn has_holes(map: &OsdMap, pool: PoolId, id: &str) -> bool {
-    let mut losses = map.pools.iter().filter_map(|(of, entry)| Some((*of, entry.loss.as_ref()?)));
-    losses.any(|(of, loss)| loss.images.as_ref().map_or(of == pool, |images| images.contains_key(id)))
 }

@@ -11,7 +11,7 @@ use cairn_mon_api::{ClusterCommand, DaemonNews, Need, PoolCommand, Query, Readin
 use cairn_mon_client::{CallError, MonClient, Monitors, Update, Wants};
 use cairn_net::{Config, Endpoint, Identity};
 use cairn_types::{Epoch, Fenced, Level, ObjectId, OsdMap, PgId, PoolId, SessionId, SnapId};
-use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, ScrubStatus, Unfound};
+use cairn_wire::op::{OMAP_ENTRIES_MAX, Op, OpFlags, OpKind, OpOutput, Revert, ScrubStatus, Unfound};
 use cairn_wire::{ErrorCode, Payload};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -330,6 +330,16 @@ impl Pool {
     pub async fn give_up_unfound(&self, seed: u32, is_forced: bool) -> Result<(u64, u64), OpError> {
         match self.ask_group(seed, OpKind::GiveUpUnfound { is_forced }).await? {
             Some(OpOutput::GivenUp { deleted, left }) => Ok((deleted, left)),
+            _ => Err(OpError::BadAnswer { object: String::new() }),
+        }
+    }
+
+    /// Takes an unfound object back to its newest version that is left. Returns how many of its bytes are lost, or `None`
+    /// if it was deleted. [`OpKind::RevertUnfound`] has the errors.
+    pub async fn revert_unfound(&self, seed: u32, revert: Revert) -> Result<Option<u64>, OpError> {
+        match self.ask_group(seed, OpKind::RevertUnfound(Box::new(revert))).await? {
+            Some(OpOutput::Number(lost_bytes)) => Ok(Some(lost_bytes)),
+            Some(OpOutput::GivenUp { .. }) => Ok(None),
             _ => Err(OpError::BadAnswer { object: String::new() }),
         }
     }

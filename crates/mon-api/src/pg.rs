@@ -64,6 +64,10 @@ pub enum LossCommand {
     },
     /// Removes the record.
     Forget(cairn_types::PoolId),
+    /// Records that unfound objects of a group are about to be given up, and adds their images: names by ids, or
+    /// `None` if they are unknown.
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Unfound((PgId, Option<BTreeMap<String, String>>)),
 }
 
 /// New places for placement groups.

@@ -19,7 +19,7 @@ pub enum Command {
     Show(show::Args),
     Scrub(Call<pg::Scrub>),
     LsUnfound(unfound::Ls),
-    MarkUnfoundLost(Call<pg::MarkLost>),
+    MarkUnfoundLost(Call<cairn_admin::actions::unfound::MarkLost>),
     GiveUp(Call<cairn_admin::actions::loss::GiveUp>),
 }
 

@@ -7,7 +7,7 @@ use crate::harness::{Cluster, SOON};
 
 const IMAGES: usize = 12;
 
-fn wait_for_check(cluster: &Cluster, code: &str, is_there: bool) -> String {
+pub(super) fn wait_for_check(cluster: &Cluster, code: &str, is_there: bool) -> String {
     cluster.wait_for(code, SOON, |status| status["health"]["checks"][code].is_object() == is_there)["health"]
         ["checks"][code]
         .to_string()

@@ -6,6 +6,7 @@ mod health;
 mod loss;
 mod sectors;
 mod system;
+mod unfound;
 
 /// Content of an image in which no block is like another, or zero.
 fn content(mib: u64) -> Vec<u8> {

@@ -2,9 +2,10 @@
 
 use super::pg::parse_pg;
 use super::prelude::*;
+use crate::holes::holes_since;
 use crate::last_replicas::{describe, images, names};
 use crate::placed::Places;
-use cairn_client::image;
+use cairn_client::{ObjectIo, image};
 use cairn_mon_api::{LossCommand, PgCommand};
 use cairn_types::{Loss, OsdMap, PgId, PgState, PoolId};
 use std::collections::BTreeSet;
@@ -19,7 +20,7 @@ outputs! {
     AcceptedHoles { images: Vec<String> }
 }
 
-async fn change(admin: &Admin, command: LossCommand) -> anyhow::Result<()> {
+pub(super) async fn change(admin: &Admin, command: LossCommand) -> anyhow::Result<()> {
     admin.change(Request::Pg(PgCommand::Loss(command))).await?;
     Ok(())
 }
@@ -113,7 +114,7 @@ async fn list_images(admin: &Admin, map: &OsdMap, pool: PoolId, loss: &Loss) -> 
 
 /// Acknowledge that images have lost data, after a restore or a check
 ///
-/// Health no longer reports them, and schedules prune their backups again.
+/// Health no longer reports them, and schedules prune their backups and snapshots again.
 #[derive(clap::Args)]
 pub struct AcceptHoles {
     /// Images as `cairn health` names them, such as vms/web
@@ -122,6 +123,30 @@ pub struct AcceptHoles {
     /// All images of all pools
     #[arg(long, conflicts_with = "images")]
     all: bool,
+}
+
+impl AcceptHoles {
+    /// The next backup must be full even if the map has forgotten the loss by then.
+    async fn note_in_images(&self, admin: &Admin, map: &OsdMap) -> anyhow::Result<()> {
+        for (id, pool) in &map.pools {
+            let pool_io = admin.client().await?.pool_with_id(*id).await?.with_timeout(OBJECT_TIMEOUT);
+            for io in image::namespaces(&pool_io).await? {
+                for (_, image) in image::images_with(&io, &|_, _| true).await? {
+                    let mut listed = map
+                        .pools
+                        .values()
+                        .filter_map(|pool| pool.loss.as_ref()?.images.as_ref()?.get(&image));
+                    let is_meant = self.all || listed.any(|name| self.images.contains(name));
+                    if let Some(time) = holes_since(map, io.pool_id(), &image).filter(|_| is_meant) {
+                        image::accept_loss(&io, &image, time)
+                            .await
+                            .with_context(|| format!("pool '{}'", pool.name))?;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
 impl Action for AcceptHoles {
@@ -156,6 +181,9 @@ impl Action for AcceptHoles {
         } else {
             "The holes are acknowledged."
         };
+        if !commands.is_empty() {
+            self.note_in_images(admin, &map).await.context("cannot note the loss in its images")?;
+        }
         for command in commands {
             change(admin, command).await?;
         }

@@ -39,6 +39,7 @@ pub mod snap;
 mod target;
 pub mod transfer;
 pub mod trash;
+pub mod unfound;
 pub mod upgrade;
 pub mod user;
 pub mod vm;

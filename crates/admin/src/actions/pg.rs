@@ -1,4 +1,4 @@
-//! Scrubs placement groups, and gives up their unfound objects.
+//! Scrubs placement groups.
 
 use super::osd::parse_osd;
 use super::prelude::*;
@@ -8,18 +8,13 @@ use anyhow::anyhow;
 use cairn_client::image;
 use cairn_client::{Client, OpError, Pool};
 use cairn_types::{OsdId, PgId, Timestamp};
-use cairn_wire::ErrorCode;
-use cairn_wire::op::{ScrubStatus, Unfound, WitnessState};
+use cairn_wire::op::{ScrubStatus, Unfound};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest wait for the scrub of one group.
 const SCRUB_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 /// Objects of a group in which lost parts are looked for.
 const LOST_OBJECTS_MAX: usize = 64;
-/// Longest wait until the remaining OSDs have answered the group's queries and it has searched for the
-/// objects there.
-const ANSWERS_TIMEOUT: Duration = Duration::from_secs(10);
-const ANSWERS_INTERVAL: Duration = Duration::from_millis(250);
 /// Longest wait for an answer from the group, which may be peering.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -43,8 +38,6 @@ outputs! {
     Damaged { osd: Option<i32>, namespace: String, name: String }
     /// A part of an image that no replica has.
     Lost { pool: String, image: String, snapshot_id: Option<u64>, snapshots: Vec<String>, offset: u64, length: u64 }
-    /// Unfound objects that were deleted, and those that are still being recovered.
-    GivenUp { pg: String, deleted: u64, searched: u64 }
 }
 
 /// Parses the id of a placement group.
@@ -228,96 +221,4 @@ pub fn still_searched(unfound: &Unfound) -> String {
         0 => String::new(),
         n => format!(" {n} objects are still being recovered."),
     }
-}
-
-/// Delete all unfound objects of a placement group
-///
-/// Waiting operations then continue as if the objects never existed. The command fails while an OSD that may
-/// have an object is down: start that OSD, or declare its disk lost with `cairn osd lost`.
-#[derive(clap::Args)]
-pub struct MarkLost {
-    /// Id of the placement group, such as 1.1f
-    #[arg(value_parser = parse_pg)]
-    pg: PgId,
-    /// Confirm that the objects are lost permanently
-    #[arg(long)]
-    yes: bool,
-    /// Delete them even if OSDs that may have them are down
-    #[arg(long)]
-    force: bool,
-}
-
-impl Action for MarkLost {
-    const COMMAND: &str = "pg mark-unfound-lost";
-    const RIGHT: &str = OSDS;
-    type Output = GivenUp;
-
-    fn check(&self) -> anyhow::Result<()> {
-        let pg = self.pg;
-        if !self.yes {
-            return Err(invalid(format!(
-                "this deletes the unfound objects of {pg} for good; confirm with --yes"
-            )));
-        }
-        Ok(())
-    }
-
-    async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let pg = self.pg;
-        let (pool, since) = (pool_of(admin.client().await?, pg).await?, Instant::now());
-        let mut deleted = 0;
-        let unfound = loop {
-            match pool.give_up_unfound(pg.seed, self.force).await {
-                Ok((now_deleted, left)) => {
-                    deleted += now_deleted;
-                    if left > 0 {
-                        continue;
-                    }
-                }
-                Err(error) if error.code() == Some(ErrorCode::CANCELED) => {}
-                Err(error) => return Err(explain(pg, error)),
-            }
-            let unfound = pool.unfound(pg.seed, None, 1).await.map_err(|error| explain(pg, error))?;
-            let down = osds_in(&unfound, WitnessState::Down);
-            if unfound.total > 0 && !down.is_empty() && !self.force {
-                return Err(refused(pg, unfound.total, &down));
-            }
-            let is_done = unfound.total == 0 && (unfound.searched == 0 || deleted > 0);
-            if is_done || since.elapsed() >= ANSWERS_TIMEOUT {
-                break unfound;
-            }
-            sleep(ANSWERS_INTERVAL).await;
-        };
-        if unfound.total > 0 {
-            let silent = names(&osds_in(&unfound, WitnessState::Silent));
-            bail!(
-                "{} objects of {pg} are still unfound: {silent} may have them and has not answered; retry, or delete them \
-                 anyway with --force",
-                unfound.total
-            );
-        }
-        let text = format!(
-            "Deleted {} of {pg}.{}",
-            text::counted(deleted, "unfound object"),
-            still_searched(&unfound)
-        );
-        done(text, GivenUp { pg: pg.to_string(), deleted, searched: unfound.searched })
-    }
-}
-
-fn osds_in(unfound: &Unfound, state: WitnessState) -> Vec<OsdId> {
-    unfound.witnesses.iter().filter(|witness| witness.state == state).map(|witness| witness.osd).collect()
-}
-
-fn names(osds: &[OsdId]) -> String {
-    osds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
-fn refused(pg: PgId, total: u64, down: &[OsdId]) -> anyhow::Error {
-    let (names, verb) = (names(down), if down.len() == 1 { "is" } else { "are" });
-    let id = down.first().map_or(0, |osd| osd.0);
-    anyhow!(
-        "{names} {verb} down and may have some of the {total} unfound objects of {pg}; start it; if its disk is lost, use \
-         `cairn osd lost {id} --yes`; or delete the objects anyway with --force"
-    )
 }

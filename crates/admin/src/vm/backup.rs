@@ -4,6 +4,7 @@ use super::canary::Canary;
 use super::snapshots::{Kind, Snapshot, unique_name};
 use super::{Found, Subject};
 use crate::dependants::schedules;
+use crate::holes::{holes_since, last_loss};
 use crate::io::{AdminIo, ClientIo, MonIo, PoolIo};
 use crate::{progress, sentence};
 use anyhow::{Context as _, ensure};
@@ -15,7 +16,7 @@ use cairn_client::image::{self, Comparison, export_diff_as};
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::vm_schedules::Plan;
 use cairn_mon_api::{Query, Reading};
-use cairn_types::Timestamp;
+use cairn_types::{OsdMap, Timestamp};
 
 /// How a backup is made.
 pub struct Options<'a> {
@@ -44,17 +45,20 @@ fn state_of<P: PoolIo>(snapshot: &Snapshot<P>, image: &ImageId) -> Option<State>
     Some(State::of(format!("{}/{}/{id}/{number}", snapshot.record.name, image.pool.0).as_bytes()))
 }
 
-/// Returns the newest snapshot that both an image and the target have.
+/// Returns the newest snapshot that both an image and the target have, unless the image has lost data since.
 async fn base_of<'a, P: PoolIo>(
     image: &Found<P>,
     earlier: &'a [Snapshot<P>],
     chains: &Chains,
+    map: &OsdMap,
 ) -> anyhow::Result<Option<(&'a str, State)>> {
     let (parts, reference) = (image::snapshots(&image.pool, &image.name).await?, image.reference());
+    let lost_at = last_loss(map, image).await?;
     Ok(parts.iter().rev().find_map(|part| {
         let base = earlier
             .iter()
-            .find(|it| it.record.name == part.name && it.part_of(&reference) == Some(part.id))?;
+            .find(|it| it.record.name == part.name && it.part_of(&reference) == Some(part.id))
+            .filter(|base| Some(base.record.created) > lost_at)?;
         let state = state_of(base, &reference).filter(|state| chains.is_sound(*state))?;
         Some((base.record.name.as_str(), state))
     }))
@@ -127,11 +131,13 @@ impl<A: AdminIo> Subject<'_, A> {
         let (record, contents) = (&snapshot.record, writer.contents()?);
         let (chains, mut is_full) = (&contents.chains, true);
         let (mut images, mut read, mut stored) = (Vec::new(), 0, 0);
-        let mut sources = Vec::new();
+        let (map, mut sources) = (self.client.refresh().await?, Vec::new());
         for reference in std::collections::BTreeSet::from_iter(record.vm.hardware.images()) {
             let found = Found::get(self.client, reference).await?;
             let (at, state, base) = match state_of(snapshot, reference) {
-                Some(state) => (Some(record.name.as_str()), state, base_of(&found, earlier, chains).await?),
+                Some(state) => {
+                    (Some(record.name.as_str()), state, base_of(&found, earlier, chains, &map).await?)
+                }
                 None => (None, found.state().await?, None),
             };
             is_full &= base.is_none();
@@ -161,7 +167,7 @@ impl<A: AdminIo> Subject<'_, A> {
             sources.push(found);
         }
         let map = self.client.refresh().await?;
-        sources.retain(|found| crate::last_replicas::has_holes(&map, found.pool.pool_id(), &found.id));
+        sources.retain(|found| holes_since(&map, found.pool.pool_id(), &found.id).is_some());
         let mut note = options.note.to_owned();
         if !sources.is_empty() {
             note = format!("LOST DATA in {}. {note}", crate::last_replicas::names(sources.iter()))

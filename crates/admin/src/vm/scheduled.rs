@@ -40,6 +40,12 @@ pub async fn run(
         None => format!("cairn vm snap create {}", job.vm),
     });
     let vm = Subject::read(admin, &job.vm).await?;
+    let mut keeps_all = false;
+    for image in vm.whole.hardware.images() {
+        keeps_all |=
+            crate::forbids_pruning(vm.client, image.pool, image.id.as_deref().unwrap_or_default()).await?;
+    }
+    let surplus: Surplus<'_> = if keeps_all { &|_| Vec::new() } else { surplus };
     match &job.backup {
         // The other cluster has the VM, and its own schedules.
         _ if vm.hold() == Some(&Hold::Mirror) => Ok(Ok(())),

@@ -75,6 +75,9 @@ async fn snapshot(connections: &Connections, run: &Run, done: &mut Option<Done>)
 }
 
 async fn thin(pool: &Pool, image: &Image<Pool>, run: &Run, line: Option<u32>) -> anyhow::Result<()> {
+    if cairn_admin::forbids_pruning(pool.client(), pool.id(), &image.info().id).await? {
+        return Ok(());
+    }
     let snaps = image::snapshots(pool, &run.image.image).await?;
     let names: Vec<String> = snaps.into_iter().map(|snap| snap.name).collect();
     // The image was promoted after this one. The other side may have nothing newer in common.

@@ -72,12 +72,15 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
         note_interval: NOTE_INTERVAL,
     };
     let cluster = from.client().map().ok_or(cairn_client::OpError::Closed)?.fsid.to_string();
+    let may_prune =
+        !cairn_admin::forbids_pruning(from.client(), from.id(), &image::id_of(&from, name).await?).await?;
     let image::Delivery { bytes, name } = &match image::send_from(&cluster, &shipment, &to, &|_| {}).await {
         Ok(delivery) => delivery,
         Err(ImageError::NoSnap { .. }) => return Ok(false),
         Err(error) => {
             // Expired snapshots may be what fills the other cluster.
             if matches!(error.code(), ErrorCode::NOSPC | ErrorCode::DQUOT)
+                && may_prune
                 && let Ok(Some(mirror)) = image::mirror_of(&cluster, &from, name, &to).await
                 && let Err(error) = thin(&to, &mirror, &snaps, &send.keep, cairn_clock::now().wall).await
             {
@@ -89,7 +92,9 @@ async fn transfer(connections: &Connections, send: &Transfer) -> anyhow::Result<
     if *bytes > 0 {
         tracing::info!(image = %send.image, to = %send.to, bytes, "changes were sent");
     }
-    thin(&to, name, &snaps, &send.keep, send.snap).await?;
+    if may_prune {
+        thin(&to, name, &snaps, &send.keep, send.snap).await?;
+    }
     Ok(true)
 }
 

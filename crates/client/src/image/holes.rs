@@ -1,16 +1,16 @@
 //! Images and placement groups that have lost all replicas.
 
-use super::call::{call, run};
+use super::call::{call, run, run_even_full};
 use super::catalog::directory;
 use super::layout::Layout;
-use super::names::{DIRECTORY, data_object, header_object, id_object};
+use super::names::{ACCEPTED_LOSS, DIRECTORY, data_object, header_object, id_object};
 use super::places::place;
 use super::{ImageError, header_of, id_of, info};
 use crate::io::ObjectIo;
 use cairn_crush::placement::object_hash;
-use cairn_types::PoolId;
+use cairn_types::{PoolId, Timestamp};
 use cairn_wire::ErrorCode;
-use cairn_wire::op::OpKind;
+use cairn_wire::op::{OpKind, OpOutput};
 use futures_util::{StreamExt, stream};
 
 const HEADERS_AT_A_TIME: usize = 32;
@@ -58,6 +58,33 @@ async fn has_object(
         (io, id) = (place(&io, parent.spec.pool, &parent.spec.namespace)?, parent.spec.image);
     }
     Ok(true)
+}
+
+/// Notes in the header of an image, if it still has one, when it has lost data.
+///
+/// # Errors
+/// If the header cannot be written.
+pub async fn accept_loss(io: &impl ObjectIo, id: &str, time: Timestamp) -> Result<(), ImageError> {
+    let entries = vec![(ACCEPTED_LOSS.into(), time.0.to_le_bytes().to_vec().into())].into();
+    match run_even_full(io, &header_object(id), vec![OpKind::Stat.into(), OpKind::OmapSet { entries }.into()])
+        .await
+    {
+        Err(error) if !error.is_not_found() => Err(error.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the time that [`accept_loss`] has noted.
+///
+/// # Errors
+/// If the header cannot be read.
+pub async fn accepted_loss(io: &impl ObjectIo, id: &str) -> Result<Option<Timestamp>, ImageError> {
+    let get = OpKind::OmapGetValsByKeys { keys: vec![ACCEPTED_LOSS.into()].into() };
+    let answer = run(io, &header_object(id), vec![get.into()]).await?;
+    let Some(OpOutput::Entries { entries, .. }) = answer.results.first().map(|result| &result.output) else {
+        return Ok(None);
+    };
+    Ok(entries.first().and_then(|(_, value)| Some(Timestamp(u64::from_le_bytes(*value.first_chunk()?)))))
 }
 
 /// Restores the lost names of a namespace's images. Each name is stored twice: in the directory, and as an object.

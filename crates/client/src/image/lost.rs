@@ -4,13 +4,14 @@ use super::call::{call, output, well_formed};
 use super::clones::{ImageRef, ref_of};
 use super::data::Nested;
 use super::layout::Layout;
-use super::names::data_object;
+use super::names::{HEADER_PREFIX, ORDER_DEFAULT, data_object};
 use super::{Image, ImageError, Piece, header_of, snapshots};
 use crate::io::{At, ObjectIo};
 use cairn_types::{ObjectId, PoolId, SnapId, subtract};
 use cairn_wire::ceph::Reader;
 use cairn_wire::op::{Op, OpFlags, OpKind, OpOutput};
 use cairn_wire::{ErrorCode, Payload};
+use std::collections::BTreeMap;
 
 /// Size of the parts in which data is lost, bytes: that of a block of the store.
 const BLOCK_LEN: u64 = 4096;
@@ -89,6 +90,43 @@ pub async fn lost_snapshots(io: &impl ObjectIo, object: &ObjectId) -> Result<Vec
     }
     names.reverse();
     Ok(names)
+}
+
+/// Whether an object is the header of an image.
+pub fn is_header(object: &ObjectId) -> bool {
+    object.name.starts_with(HEADER_PREFIX)
+}
+
+/// Whether an object is the header of an image, or has its data.
+pub fn is_part_of_image(object: &ObjectId) -> bool {
+    is_header(object) || image_and_index(object).is_some()
+}
+
+/// The sizes of the data objects of images. Each header is read once.
+#[derive(Debug, Default)]
+pub struct ObjectLens(BTreeMap<(String, String), Option<u64>>);
+
+impl ObjectLens {
+    /// Bytes of an image that an object stands for, which are 0 unless it is a data object. `None` if the header cannot
+    /// be read now.
+    pub async fn of(&mut self, io: &impl ObjectIo, object: &ObjectId) -> Option<u64> {
+        let Some((id, _)) = image_and_index(object) else { return Some(0) };
+        let key = (object.namespace.clone(), id.to_owned());
+        if let Some(known) = self.0.get(&key) {
+            return *known;
+        }
+        let order = async {
+            let (home, id) = home_of(&io.in_namespace(&object.namespace)?, id)?;
+            Ok::<_, ImageError>(header_of(&home, id, id).await?.order)
+        };
+        let order = match order.await {
+            Ok(order) => Some(order),
+            Err(ImageError::Op(error)) if !error.is_not_found() => None,
+            // No client reads an image without a valid header.
+            Err(_) => Some(ORDER_DEFAULT),
+        };
+        *self.0.entry(key).or_insert(order.map(|order| Layout { order }.object_len()))
+    }
 }
 
 /// Id of the image to which a data object belongs, and its index there.

@@ -78,11 +78,11 @@ pub use clones::{ImageRef, children, clone, clone_locked, clones_elsewhere, name
 pub use diff::{Change, Comparison, Usage, usage};
 pub use error::ImageError;
 pub use filling::{abandon, resume};
-pub use holes::{images_with, restore_names};
+pub use holes::{accept_loss, accepted_loss, images_with, restore_names};
 pub use in_use::{Opener, check_unused, locker, openers};
 pub use layout::{data_ranges, is_zero};
 pub use lock::{LockOwner, LockPolicy};
-pub use lost::{LostPart, lost_parts, lost_snapshots};
+pub use lost::{LostPart, ObjectLens, is_header, is_part_of_image, lost_parts, lost_snapshots};
 pub use metadata::{Metadata, metadata, set_metadata};
 pub use mirror::{
     Delivery, Mirror, Shipment, Standing, demote, forget_demotion, give_global_id, mirror_of, promote,

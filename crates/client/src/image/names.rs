@@ -42,6 +42,9 @@ pub const LEFT_SNAP_PREFIX: &str = "cairn.snap.";
 /// Omap key in a header that changes before content is replaced; an extension by cairn. See `readers`.
 pub const GENERATION: &str = "cairn.generation";
 
+/// Omap key in a header with the time of the last loss that an operator has accepted; an extension by cairn.
+pub const ACCEPTED_LOSS: &str = "cairn.lost_at";
+
 /// Omap key in the header of a mirror with the identity of its source; an extension by cairn. See `pairing`.
 pub const SOURCE: &str = "cairn.source";
 /// Omap key in the header of an image with copies in other clusters; an extension by cairn. Its value (`u32`) is

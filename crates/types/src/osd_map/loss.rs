@@ -11,7 +11,8 @@ use std::collections::BTreeMap;
 pub struct Loss {
     /// When the last of them was given up.
     pub time: Timestamp,
-    /// By seed: the epoch in which the PG was given up, and its [`PgId::hash_bits`] then.
+    /// By seed: the epoch in which the PG was given up, and its [`PgId::hash_bits`] then. The epoch is 0 if only
+    /// unfound objects were.
     pub pgs: BTreeMap<u32, (Epoch, u8)>,
     /// Names of the images by their ids. Without the list, any image of the pool may have holes.
     pub images: Option<BTreeMap<String, String>>,

@@ -3,10 +3,15 @@
 use super::{Draft, Refusal};
 use crate::service::health::{View, add, add_counted, count_of};
 use cairn_mon_api::{LossCommand, Reply};
-use cairn_types::{Health, HealthCode, Loss, PgState, Severity};
+use cairn_types::{Epoch, Health, HealthCode, Loss, PgState, Severity};
+use std::collections::BTreeMap;
 
 /// Longest id and name of an image together, in bytes.
 const NAMES_LEN_MAX: usize = 1 << 10;
+
+fn fits(images: &BTreeMap<String, String>) -> bool {
+    images.len() <= Loss::IMAGES_MAX && images.iter().all(|(id, name)| id.len() + name.len() <= NAMES_LEN_MAX)
+}
 
 pub(super) fn run(draft: &mut Draft<'_>, command: &LossCommand) -> Result<Reply, Refusal> {
     let (epoch, now) = (draft.epoch(), draft.now);
@@ -25,10 +30,18 @@ pub(super) fn run(draft: &mut Draft<'_>, command: &LossCommand) -> Result<Reply,
                 (loss.time, loss.images, pool.last_change) = (now, None, epoch);
             }
         }
+        &LossCommand::Unfound((pg, ref images)) => {
+            let pool =
+                pools.get_mut(&pg.pool).filter(|pool| pg.seed < pool.pg_num).ok_or(Refusal::NoPg { pg })?;
+            let before = pool.loss.as_ref().map_or(Some(BTreeMap::new()), |loss| loss.images.clone());
+            let all = before.zip(images.clone()).map(|(before, new)| before.into_iter().chain(new).collect());
+            let loss = pool.loss.get_or_insert_default();
+            // No interval ends before epoch 0, so the PG still may not serve without its lost disks.
+            loss.pgs.entry(pg.seed).or_insert((Epoch(0), pg.hash_bits(pool.pg_num)));
+            (loss.time, loss.images, pool.last_change) = (now, all.filter(fits), epoch);
+        }
         LossCommand::SetImages { pool, time, images } => {
-            if images.len() > Loss::IMAGES_MAX
-                || images.iter().any(|(id, name)| id.len() + name.len() > NAMES_LEN_MAX)
-            {
+            if !fits(images) {
                 return Err(Refusal::TooMany { what: "images with holes", limit: Loss::IMAGES_MAX });
             }
             let Some(pool) = pools.get_mut(pool) else { return Ok(Reply::Done) };
@@ -79,8 +92,8 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
             }
         }
     }
-    let summary = format!("The data of {} was given up", count_of(pgs, "pg"));
+    let summary = format!("Data of {} was given up", count_of(pgs, "pg"));
     let step = "restore the images from backups, or check them in their guests; then `cairn image accept-holes IMAGE`, or \
-                --all. Until then their backups are marked, and older ones are kept";
+                --all. Until then their backups are marked, and schedules keep older backups and snapshots";
     add(health, HealthCode::ImageHoles, Severity::Warning, summary, detail, step);
 }

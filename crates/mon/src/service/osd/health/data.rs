@@ -228,7 +228,7 @@ fn objects(digest: &Digest, health: &mut Health) {
         let summary = format!("{unfound}/{} objects unfound", sum(|pool| pool.objects));
         let step = "bring back the OSDs that were up when they were written; only if they are gone for good, \
                     say so with `cairn osd lost ID --yes`; `cairn pg ls-unfound PG` lists the objects and who may have them, \
-                    `cairn pg mark-unfound-lost PG --yes` deletes them";
+                    `cairn pg mark-unfound-lost PG --yes` gives up their lost writes";
         let has_some = PgState::RECOVERY_UNFOUND | PgState::BACKFILL_UNFOUND;
         let detail = lines(digest, |state| state.has_any(has_some));
         add_counted(health, HealthCode::ObjectUnfound, Severity::Error, summary, unfound, detail, step);
