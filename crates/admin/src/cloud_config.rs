@@ -60,7 +60,7 @@ mod tests {
             "---\nbase: &base {a: 1}\nmore:\n  <<: *base\n...\n",
             "packages: [\nvim,\ngit\n]\n",
             "a:\n  b: \"one\ntwo\"\n",
-            "runcmd:\n- [wget, http://example.org/?a=b]\n",
+            "runcmd:\n- [wget, http://example.org/a]\n",
             "content: !!binary |\n  AAAA\nbig: 123456789012345678901234567890123456789012\n",
             "content: |\n  \tindented\n",
             "a: {b:, c:}\n",
