@@ -87,13 +87,13 @@ fn after_a_loss_the_next_backup_is_full_and_no_schedule_prunes() {
         cluster.ok(&words(line));
     }
     lose_current_replica(&cluster, || {
-        let mut served = Served::start(&cluster, "two/web");
+        let mut served = Served::with(&cluster, "two/web", "--force");
         io(&served, &["write -P 7 6M 4k"]);
         served.stop();
     });
     cluster.ok(&["pg", "mark-unfound-lost", &pg, "--yes"]);
     wait_for_check(&cluster, "IMAGE_HOLES", true);
-    let mut served = Served::start(&cluster, "two/web");
+    let mut served = Served::with(&cluster, "two/web", "--force");
     io(&served, &["write -P 8 6M 4k"]);
     served.stop();
     let scheduled = || cluster.ok(&words("image snap ls two/web")).matches("scheduled-").count();
