@@ -113,7 +113,8 @@ impl Pg {
         });
         let ways = std::iter::once(None).chain(usable.map(Some));
         ways.filter_map(|summary| self.follow_back(object, need, is_stored, summary))
-            .min_by_key(Missed::dirty_bytes)
+            // A stored version also has attributes and an omap, which no dirty range shows.
+            .min_by_key(|missed| (missed.dirty_bytes(), missed.origin == Origin::Nothing))
     }
 
     fn follow_back(
