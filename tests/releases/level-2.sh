@@ -140,7 +140,7 @@ record_level_2() {
   mv data answers
 }
 
-# fill_clusters [FUNCTION]: the function gets each of the two pools, and adds what a later level stores.
+# fill_clusters COMMAND: the command gets each of the two pools, and adds what a later level stores.
 fill_clusters() {
   create_clusters
   # Otherwise PGs would move between the record and the test.
@@ -151,7 +151,7 @@ fill_clusters() {
   soon cairn osd crush class nvme 0 1 2
   for n in 1 2 3; do soon cairn osd crush rack "r$n" "n$n"; done
   populate_level_2 old
-  "${1:-true}" old
+  "$1" old
   configure
   cairn user provider set https://127.0.0.1:9 --client-id cairn --trust-email true --scopes groups
   cairn config set mon_osd_down_out_interval_ms 30min
@@ -160,7 +160,7 @@ fill_clusters() {
   checkpoint
 
   populate_level_2 new
-  "${1:-true}" new
+  "$1" new
   cairn schedule add new/flat --every 24h --keep 7d,6mo
   soon holds 'all(.newest_ms != null)' schedule ls
   cairn up --detach --dir far --nodes
