@@ -28,13 +28,13 @@ tests_of() {
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
-    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest)" ;;
+    e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
     curl) echo "$CLUSTER(ceph_guards::|identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
     time) echo 'whole_vms::(backups|imports)::a_huge' ;;
     gdb) echo 'whole_vms::killed::' ;;
     nftables) echo "$VMS|$NETLINK" ;;
-    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest)" ;;
+    guests) echo "converge::tests::qemu_|$VMS|$CLUSTER(guests::|certificates::a_guest|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
     rbd) echo "$CLUSTER(ceph[a-z_]*::|thrasher::|upgrades::features|releases::ceph_clients)" ;;
     promtool) echo 'metrics::tests::promtool::' ;;
     schemathesis) echo "${CLUSTER}description::" ;;
