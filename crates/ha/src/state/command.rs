@@ -306,7 +306,7 @@ impl Vm {
     }
 
     fn ask_to_shut_down(&mut self, timeout_s: u32, now: Timestamp) {
-        // A power cut that is under way is not taken back.
+        // A power cut that is under way is not cancelled.
         if self.requested == Requested::Killed && self.placement.phase == Phase::Stopping {
             return;
         }
