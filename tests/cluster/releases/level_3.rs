@@ -66,7 +66,7 @@ pub fn shards_take_writes(clusters: &Released, pool: &str, conf: &str) {
     };
     soon("the shards are counted", || coding()["coded_bytes"].as_u64() >= Some(512 << 10));
     let before = ok(&format!("image export {pool}/disk -"));
-    ok(&format!("bench image {pool}/disk --workload write --depth 1 --ops 1 --duration 10m"));
+    ok(&format!("bench image {pool}/disk --workload write --depth 1 --ops 1 --duration 10m --force"));
     let after = ok(&format!("image export {pool}/disk -"));
     assert!(after[..4096] != before[..4096] && after[4096..] == before[4096..]);
     for image in ["disk@one", "clone"] {
