@@ -111,7 +111,7 @@ async fn import<I: ObjectIo>(
         }
         Ok(end(inner, &note).await?)
     };
-    let Err(why) = changed.await else { return Ok(header) };
+    let Err(why) = changed.await else { return diff.check_end().await.map(|()| header) };
     inner.meet(ImageError::ImportedInPart { image: inner.full_name() })?;
     Err(StreamError::InPart { image: inner.full_name(), why: Box::new(why) })
 }

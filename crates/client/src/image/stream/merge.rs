@@ -66,6 +66,8 @@ pub async fn merge_diffs(
             (_, None) => break,
         }
     }
+    first.diff.check_end().await?;
+    second.diff.check_end().await?;
     out.end().await?;
     out.flush().await?;
     Ok(header)

@@ -129,6 +129,8 @@ pub enum StreamError {
         "the image ends at byte {at}, and more follows; if all of it is a raw disk, import it with --raw"
     )]
     Trailing { at: u64 },
+    #[error("the diff ends at byte {at}, and what follows was not read: give one diff at a time")]
+    AfterDiff { at: u64 },
     #[error("the stream is damaged at byte {at}: {why}")]
     Malformed { at: u64, why: String },
     #[error("image '{image}' has no snapshot '{snap}', from which the diff starts")]

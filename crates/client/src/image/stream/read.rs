@@ -237,6 +237,15 @@ impl<R: AsyncRead + Unpin + Send> DiffReader<R> {
         self.stream.skip(len).await
     }
 
+    /// Fails if the stream goes on after the end of the diff, as after `cat *.diff`.
+    pub async fn check_end(&mut self) -> Result<(), StreamError> {
+        match self.stream.u8().await {
+            Err(StreamError::Cut { .. }) => Ok(()),
+            Err(error) => Err(error),
+            Ok(_) => Err(StreamError::AfterDiff { at: self.stream.at - 1 }),
+        }
+    }
+
     /// Returns to the stream after the end of the diff.
     pub fn into_stream(self) -> Stream<R> {
         self.stream
@@ -258,6 +267,7 @@ pub async fn check_diff<R: AsyncRead + AsyncSeek + Unpin + Send>(
         diff.stream.inner.seek(io::SeekFrom::Current(len as i64)).await.map_err(StreamError::Read)?;
         diff.stream.at += len;
     }
+    diff.check_end().await?;
     let header = diff.header;
     file.seek(io::SeekFrom::Start(start)).await.map_err(StreamError::Read)?;
     Ok(header)
