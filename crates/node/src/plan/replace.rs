@@ -120,7 +120,9 @@ impl ReplaceOsd {
         match &self.disk.clone() {
             None => Ok(info.uuid),
             // No report has files. Only an OSD that was destroyed before can have its new one already.
-            Some(NewDisk::File { .. }) if info.uuid.is_some() && info.lost_at.0 > 0 => {
+            Some(NewDisk::File { .. })
+                if info.uuid.is_some() && info.lost_at.0 > 0 && !is_marked_lost(info) =>
+            {
                 Err(Step::Blocked(format!(
                     "{osd} was given up before, and may have its new file already: `cairn status` shows whether copies \
                      are missing. To replace that file, run `cairn osd replace {}` first, and then this command again",
@@ -275,6 +277,10 @@ impl ReplaceOsd {
             };
         }
         let destroy = || Step::Change(vec![Request::Osd(OsdCommand::Destroy { osd, confirmed: true })]);
+        // The operator has given its data up already, and PGs below min_size need the new disk to go on.
+        if seen.osd_map.osds.get(&osd).is_some_and(is_marked_lost) {
+            return destroy();
+        }
         seen.missing_data(&osd.to_string()).unwrap_or_else(destroy)
     }
 }
@@ -353,4 +359,9 @@ pub(super) fn machine(seen: &Seen, osd: OsdId) -> Result<HostName, String> {
             id = osd.0
         )
     })
+}
+
+/// Whether `cairn osd lost` has named the OSD since it last ran. A new disk has not run yet, or has since.
+fn is_marked_lost(info: &OsdInfo) -> bool {
+    !info.up && info.up_from.0 > 0 && info.lost_at >= info.up_from
 }

@@ -385,6 +385,19 @@ fn a_new_disk_is_not_waited_for_by_pgs_that_are_lost() {
 }
 
 #[test]
+fn an_osd_that_is_marked_lost_is_replaced_although_pgs_lack_it() {
+    for is_lost in [false, true] {
+        let mut seen = cluster(3);
+        edit(&mut seen.osd_map.osds, OsdId(1), |info| {
+            (info.up, info.lost_at) = (false, if is_lost { info.up_from.next() } else { Epoch(0) });
+        });
+        seen.digest.as_mut().unwrap().pg_states = [(PgState::PEERED, 1)].into();
+        let steps = run(&mut seen, &replace(true), false);
+        assert_eq!(steps.contains(&"n2: create osd.1 on a new file".to_owned()), is_lost, "{steps:?}");
+    }
+}
+
+#[test]
 fn the_osd_of_a_local_node_is_replaced_by_hand() {
     let mut seen = cluster(4);
     let node = seen.nodes.nodes.get_mut(&seen.reports[1].name).expect("n2");
