@@ -192,5 +192,14 @@ fn data_is_overwritten_only_by_force_and_with_an_audit_entry() {
          user log = object put vms rbd_data.gone.0 --force",
     );
     assert!(cluster.run(&words("image export vms/b -")).stdout == vec![7; 2 << 20]);
-    play(&cluster, "image import-diff tuesday.diff vms/b --force");
+    let two = ["tuesday.diff", "now.diff"].map(|name| std::fs::read(cluster.path(name)).unwrap());
+    std::fs::write(cluster.path("two.diff"), two.concat()).unwrap();
+    play(
+        &cluster,
+        "image import-diff two.diff vms/b --force ! one diff at a time
+         image merge-diff all.diff two.diff merged.diff ! one diff at a time
+         image import-diff tuesday.diff vms/b --force",
+    );
+    let _gateway = crate::harness::served::Served::start(&cluster, "vms/b");
+    play(&cluster, "image rm vms/b --force ! in use by");
 }

@@ -174,7 +174,13 @@ pub(super) async fn remove(
     if !force {
         target.check_removal(None).await?;
     }
-    let (name, until) = (&target.name, target.remove(keep).await?);
+    let removed = target.remove(keep).await;
+    if let Err(error) = &removed
+        && matches!(error.downcast_ref(), Some(image::ImageError::HasSnapshots { .. }))
+    {
+        target.check_writers().await?;
+    }
+    let (name, until) = (&target.name, removed?);
     let mut text = match until.and(keep) {
         Some(keep) => format!(
             "Image {name} is in the trash for {}; `cairn image trash restore {}` brings it back.",

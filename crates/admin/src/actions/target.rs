@@ -71,8 +71,7 @@ impl<'a> Target<'a> {
         if or_gone(image::snapshots(&self.pool, &self.name.image).await)?.is_empty() {
             return Ok(());
         }
-        // Otherwise the advice would be to remove the snapshots of an image that is in use.
-        self.guard(Operation::Freeze, "remove").check().await?;
+        self.check_writers().await?;
         let leaving = match except {
             Some(vm) => Some(self.admin.mon().vm(vm).await?.hardware.uuid),
             None => None,
@@ -81,6 +80,11 @@ impl<'a> Target<'a> {
             Some(it.record.vm.hardware.uuid) != leaving && it.part_of(&self.reference()).is_some()
         };
         spare_vm_snapshots(self.admin, &[], is_hit, |_| what.clone()).await
+    }
+
+    /// Comes before any advice to remove its snapshots, which would be in vain while it is written.
+    pub async fn check_writers(&self) -> anyhow::Result<()> {
+        self.guard(Operation::Freeze, "remove").check().await
     }
 
     /// Moves it to the trash for a time, or deletes it. Returns the time until which it is kept.
