@@ -23,11 +23,11 @@ pub fn exclude(file: &File) -> anyhow::Result<()> {
         return Err(written(&process));
     }
     // These also show programs of other users, containers and machines.
-    if is_locked(file, libc::F_WRLCK, QEMU_WRITES, 1) {
-        return Err(written("QEMU has its \"write\" lock"));
-    }
     if is_locked(file, libc::F_RDLCK, 0, 0) {
         return Err(written("it is locked"));
+    }
+    if is_locked(file, libc::F_WRLCK, QEMU_WRITES, 1) {
+        return Err(written("QEMU has its \"write\" lock"));
     }
     // swtpm replaces its state file with each change, and locks the directory.
     if path.extension().is_some_and(|end| end == "permall")
