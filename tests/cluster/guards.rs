@@ -200,6 +200,6 @@ fn data_is_overwritten_only_by_force_and_with_an_audit_entry() {
          image merge-diff all.diff two.diff merged.diff ! one diff at a time
          image import-diff tuesday.diff vms/b --force",
     );
-    let _gateway = crate::harness::served::Served::start(&cluster, "vms/b");
+    let _gateway = Served::start(&cluster, "vms/b");
     play(&cluster, "image rm vms/b --force ! in use by");
 }

@@ -423,10 +423,10 @@ fn statistics_count_while_they_are_fresh_and_from_the_active_mgr() {
     assert!(unknown(&mut solo), "y is not active");
     solo.hand(Event::News(DaemonNews::Digest { mgr: "x".to_owned(), digest }));
     assert!(!unknown(&mut solo));
-    solo.wait(14_950);
+    solo.wait(7_950);
     assert!(!unknown(&mut solo));
     solo.wait(50);
-    assert!(unknown(&mut solo), "it is 15 s old");
+    assert!(unknown(&mut solo), "it is 8 s old");
 }
 
 #[test]

@@ -80,6 +80,7 @@ pub struct ObjectChange {
 
 /// Outcome of executing an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a box would cost each write an allocation")]
 pub enum Outcome {
     /// Nothing changed, and the answer need not be remembered.
     Answer(Bytes),

@@ -38,7 +38,7 @@ pub enum EntryKind {
 /// What a revert has to know about an entry besides its dirty range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub enum EntryNote {
-    /// Nothing.
+    /// The range says it all.
     #[default]
     None,
     /// It created the object, which this snapshot and older ones do not have.

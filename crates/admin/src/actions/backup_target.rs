@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn no_request_of_the_api_names_a_path() {
         let actions: Vec<_> = ALL.iter().filter(|action| action.command.starts_with("backup ")).collect();
-        assert_eq!(actions.len(), 8);
+        assert_eq!(actions.len(), 9);
         for action in actions {
             let mut valid = if action.command.contains(" job ") { json!({}) } else { json!({"name": "web"}) };
             if action.command == "backup rm" {

@@ -53,7 +53,7 @@ fn an_old_client_gets_what_it_can_read_until_it_is_shut_out() {
 
         let refused = connect(&cluster, "osd.0", None).await.err().expect("a refusal").to_string();
         assert!(
-            refused.contains("osd.0 runs cairn 0.1.0 with level 1, but this cluster needs level 3"),
+            refused.contains("osd.0 runs cairn 0.1.0 with level 1, but this cluster needs level 4"),
             "{refused}"
         );
 
@@ -62,7 +62,7 @@ fn an_old_client_gets_what_it_can_read_until_it_is_shut_out() {
         old.connection.closed().await;
         let refused = connect(&cluster, "client.new", None).await.err().expect("a refusal");
         assert!(
-            refused.is_refusal() && refused.to_string().contains("needs level 3 of its clients"),
+            refused.is_refusal() && refused.to_string().contains("needs level 4 of its clients"),
             "{refused}"
         );
         // Levels never fall.

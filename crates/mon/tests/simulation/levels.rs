@@ -1,4 +1,4 @@
-//! Monitors of three releases in one cluster. They are upgraded and downgraded under faults, then the level rises.
+//! Monitors of four releases in one cluster. They are upgraded and downgraded under faults, then the level rises.
 //!
 //! An old monitor is this code, given only what a program of its level can read. The world fails if one
 //! would have to store anything newer.
@@ -84,7 +84,7 @@ fn upgrade(seed: u64, canary: Option<LevelCanary>) -> Result<(), String> {
     // Forwards and back, as often as it happens. New features are asked for all the time.
     for _ in 0..12 {
         let (id, level) =
-            (MonId(world.rng.below(3) as u32), Level([1, 2, 3, 3][world.rng.below(4) as usize]));
+            (MonId(world.rng.below(3) as u32), Level([1, 2, 3, 4][world.rng.below(4) as usize]));
         replace(&mut world, id, level);
         fault(&mut world);
         let pause = world.rng.below(1_500);
@@ -137,7 +137,7 @@ fn monitors_go_forwards_and_back_and_then_raise_the_level() {
 #[test]
 fn a_new_form_that_is_written_too_early_is_found() {
     for (canary, level) in [
-        (LevelCanary::WritesNewestForm, "level 3"),
+        (LevelCanary::WritesNewestForm, "level 4"),
         (LevelCanary::AcceptsNewFeature, "level 2"),
         (LevelCanary::RaisesBlindly, "was written"),
     ] {
@@ -171,7 +171,7 @@ fn lead_at(world: &mut World, level: Level) -> MonId {
 
 #[test]
 fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
-    let mut world = begin(1, [3, 3, 3], None);
+    let mut world = begin(1, [4, 4, 4], None);
     prepare_feature(&mut world, MonId(0), 1);
     let tag = new_feature(&mut world, MonId(1), 2);
     let says = "this needs level 2, but the cluster has level 1: `cairn upgrade finish` raises it";
@@ -193,14 +193,14 @@ fn a_new_feature_is_refused_with_the_command_that_raises_the_level() {
 
 #[test]
 fn the_level_does_not_rise_above_a_daemon_but_above_a_client() {
-    let mut world = begin(1, [3, 3, 2], None);
+    let mut world = begin(1, [4, 4, 3], None);
     let leader = lead_at(&mut world, Level::NEWEST);
     world.connect(leader, "client.hypervisor", Level::FIRST);
     world.connect(MonId(1 - leader.0), "osd.7", Level::FIRST);
     world.run_ms(1_100);
     let tag = world.call(leader, Call::Change { once: once(1, 0), request: RAISE });
     let (code, why) = refusal(&mut world, tag);
-    assert!(code == ErrorCode::BUSY && why.starts_with("level 3 is too new for mon.c, osd.7: "), "{why}");
+    assert!(code == ErrorCode::BUSY && why.starts_with("level 4 is too new for mon.c, osd.7: "), "{why}");
 
     ids().into_iter().filter(|id| *id != leader).for_each(|id| replace(&mut world, id, Level::NEWEST));
     world.run_ms(5_000);

@@ -56,7 +56,7 @@ fn an_unknown_operation_gets_an_error_and_an_old_client_is_served_until_it_is_sh
         assert!(matches!(answers.recv().await, Some(Delivery::Closed { .. })));
         let refused = connect(&cluster, &client).await.expect_err("a refusal");
         assert!(
-            refused.is_refusal() && refused.to_string().contains("needs level 3 of its clients"),
+            refused.is_refusal() && refused.to_string().contains("needs level 4 of its clients"),
             "{refused}"
         );
     });
