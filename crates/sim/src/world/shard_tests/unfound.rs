@@ -86,7 +86,7 @@ impl Story {
             Payload::none()
         };
         let ids = self.model.keys().rev().skip(1).copied().collect();
-        let snaps = object.name.starts_with("rbd_data.").then(|| SnapContext {
+        let snaps = object.name.starts_with("rbd_data.").then_some(SnapContext {
             seq: self.world.verifier.seq,
             ids,
             since: 0,
