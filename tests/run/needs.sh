@@ -23,11 +23,11 @@ tests_of() {
     namespace) echo "$CLUSTER(interfaces::|releases::.*cluster|shutdown::at_level)" ;;
     ceph) echo '_oracle::.*(crushtool|osdmaptool|items_are|reports_are|fresh_random)|cairn::crush_cli .*(crushtool|osdmaptool)' ;;
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
-    nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|bad_input::a_full|documents::the_client)" ;;
+    nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|transfer::every|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
       echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
-    archives) echo "cairn-files import::|${CLUSTER}ui::an_upload" ;;
+    archives) echo "cairn-files import::|${CLUSTER}(ui::an_upload|transfer::disks)" ;;
     e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
     curl) echo "$CLUSTER(ceph_guards::|identities::|interfaces::|operators::|releases::clusters|shutdown::at_level|users::)" ;;
     script) echo 'disasters::monitors_that_come_back' ;;
