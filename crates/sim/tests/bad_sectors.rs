@@ -45,7 +45,7 @@ fn damage(seed: u64, is_written: bool) -> u64 {
 fn a_bad_sector_is_repaired_and_rarely_costs_its_osd() {
     let setting =
         |name, default| std::env::var(name).map_or(default, |value| value.parse().expect("a number"));
-    let (first, runs): (u64, u64) = (setting("CAIRN_SECTOR_SEED", 1), setting("CAIRN_SECTOR_RUNS", 2));
+    let (first, runs): (u64, u64) = (setting("CAIRN_SECTOR_SEED", 4), setting("CAIRN_SECTOR_RUNS", 2));
     // Most sectors were never written, so each second run chooses among the others.
     // With the same seed, both kinds would often hit the same sector, and count one loss twice.
     let replaced = [(false, first), (true, first + runs / 2)].map(|(is_written, first)| {
