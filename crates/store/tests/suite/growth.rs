@@ -130,7 +130,7 @@ fn a_store_takes_the_rest_of_a_device_that_has_grown() {
 fn a_store_of_a_later_level_is_refused() {
     let mut image = image(&options(), MIB);
     let mut superblock = Superblock::read(&*Sim::on(image.clone()).device.blocking()).unwrap();
-    superblock.features.incompat = 0b11100;
+    superblock.features.incompat = 0b111100;
     image.write(0, &superblock.encode());
-    assert!(matches!(open(image), Err(StoreError::IncompatFeatures(bits)) if bits.mask() == 0b10000));
+    assert!(matches!(open(image), Err(StoreError::IncompatFeatures(bits)) if bits.mask() == 0b100000));
 }
