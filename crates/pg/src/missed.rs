@@ -106,7 +106,10 @@ impl Pg {
         is_stored: &dyn Fn(Version) -> bool,
     ) -> Option<Missed> {
         let sets = self.peering.peers.values().map(|peer| &peer.missing).chain([&self.missing]);
-        let summaries = sets.filter_map(|missing| missing.get(object)?.missed.as_deref());
+        // The way back from a clone leads through versions of its head.
+        let head = object.head();
+        let items = sets.flat_map(|missing| [missing.get(object), missing.get(&head)]).flatten();
+        let summaries = items.filter_map(|item| item.missed.as_deref());
         let usable = summaries.filter(|summary| match summary.origin {
             Origin::Stored(version) => is_stored(version),
             Origin::Clone(_) | Origin::Nothing => true,

@@ -94,6 +94,8 @@ pub(crate) fn revert(
         lost.iter().for_each(|(offset, len)| coded.clear(*offset..offset + len));
         coded.clear(size.next_multiple_of(SECTOR)..u64::MAX);
     }
+    // The shards of an outdated version may be gone.
+    state.coded.take_if(|coded| coded.blocks().is_empty());
     state.info.user_version = around.stamp.user_version.max(state.info.user_version.saturating_add(1));
     state.info.mtime = around.stamp.now;
     change.set_xattr("", INFO_XATTR, &state.info.encode_with(state.coded()));

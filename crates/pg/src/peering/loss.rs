@@ -25,7 +25,10 @@ impl Pg {
     }
 
     pub(super) fn loss(&self, map: &PgMap, infos: &BTreeMap<OsdId, &PgInfo>) -> Loss {
-        let started = self.info.history.last_epoch_started;
+        // A copy that took part in an activation has the log of all before it, even if that never ended.
+        let activated =
+            infos.values().filter(|info| !info.is_incomplete()).map(|info| info.last_epoch_started);
+        let started = activated.fold(self.info.history.last_epoch_started, Epoch::max);
         // Below level 3 the map cannot say that a group is given up.
         let is_checked = self.level >= Level(3) && !self.config.canary(Canary::ServeWithoutLostData);
         match lost_through(&self.past, started, map, infos)

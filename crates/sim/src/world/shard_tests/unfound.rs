@@ -323,7 +323,13 @@ fn tell(story: &mut Story, disks_return: bool, tally: &mut Tally) -> Outcome {
     story.world.until("recovery is paused", |world| world.is_idle())?;
     story.world.start(Proc::Osd(survivor));
     story.world.until("the survivor has the log", |world| {
-        primary(world).and_then(Pg::stats).is_some_and(|stats| stats.acting.contains(&survivor))
+        // Without the log it cannot know what it has missed, and the whole PG is lost.
+        let started = |pg: &Pg| pg.info().last_epoch_started;
+        let core = world.osds[&survivor].core.as_ref();
+        let own = core.and_then(|core| core.groups().next()).map(started);
+        primary(world).is_some_and(|pg| {
+            pg.stats().is_some_and(|stats| stats.acting.contains(&survivor)) && own == Some(started(pg))
+        })
     })?;
     if has_short_log {
         story.rotate_log()?;
