@@ -3,11 +3,14 @@
 use super::change::{HEADER_LEN, step};
 use super::state::{INFO_XATTR, Info};
 use cairn_pg::{Blob, DirtyRange};
-use cairn_store::limits::{BLOCK_BYTES, SHARED_BLOCK_BYTES};
+use cairn_store::limits::{BLOCK_BYTES, SHARD_BLOCKS, SHARED_BLOCK_BYTES};
 use cairn_store::{block_copy_bytes, shard_copy_bytes};
 use cairn_wire::ceph::{Malformed, Reader};
 use cairn_wire::op::OBJECT_LEN_MAX;
 use smallvec::SmallVec;
+
+/// Most index bytes for the runs into which a range splits those of a shard.
+const SPLIT_RUN_BYTES: u64 = 128;
 
 /// Upper bounds of what a change makes a store copy, and the kind of its steps. The same on every replica.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -28,6 +31,8 @@ pub(crate) struct Footprint {
     touched: DirtyRange,
     /// Whether it removes an attribute, replaces the object or shares blocks, which a patch cannot do.
     replaces: bool,
+    /// A bit for each shard of the index whose copy is paid for.
+    copied_shards: u64,
 }
 
 /// A step that changes data.
@@ -49,7 +54,7 @@ impl Footprint {
         let (mut footprint, mut may_share) = (Footprint::default(), true);
         while footprint.step(&mut from, &mut may_share, &mut |_| {}).is_ok() {}
         if !may_share {
-            (footprint.block_copy_bytes, footprint.shard_copy_bytes) = (0, 0);
+            (footprint.block_copy_bytes, footprint.shard_copy_bytes, footprint.copied_shards) = (0, 0, 0);
         }
         footprint
     }
@@ -156,7 +161,16 @@ impl Footprint {
     fn range(&mut self, offset: u64, len: Option<u64>, is_zeroed: bool) {
         self.changes_data = true;
         self.touched = self.touched.with(offset, offset.saturating_add(len.unwrap_or(u64::MAX)));
-        self.shard_copy_bytes += shard_copy_bytes(offset, len);
+        let shard = |at: u64| 1 << (at.min(OBJECT_LEN_MAX) / (SHARD_BLOCKS as u64 * BLOCK_BYTES));
+        let edges = [Some(offset), len.map(|len| offset.saturating_add(len))].into_iter().flatten();
+        let cut = edges.filter(|at| shard_copy_bytes(*at, None) > 0).map(shard).fold(0, |all, one| all | one);
+        // Once it is copied, a shard only gets more runs, unless the object shares blocks anew.
+        self.shard_copy_bytes += if cut != 0 && cut & !self.copied_shards == 0 && !self.replaces {
+            SPLIT_RUN_BYTES
+        } else {
+            shard_copy_bytes(offset, len)
+        };
+        self.copied_shards |= cut;
         // The blocks of a write are counted with its data.
         self.block_copy_bytes += if is_zeroed { block_copy_bytes(offset, len) } else { 0 };
     }
@@ -193,6 +207,12 @@ mod tests {
         assert_eq!(copies(MIB - 512, 1024), (2, 2));
         let truncated = of(1, |change| change.truncate(MIB + 1));
         assert_eq!((truncated.shard_copy_bytes, truncated.block_copy_bytes), (SHARD_COPY_BYTES, 4096));
+    }
+
+    #[test]
+    fn many_holes_pay_once_for_the_copy_of_their_shard() {
+        let footprint = of(1, |change| (0..90).for_each(|hole| change.zero(hole * 8_192, 4_096)));
+        assert_eq!(footprint.shard_copy_bytes, SHARD_COPY_BYTES + 89 * SPLIT_RUN_BYTES);
     }
 
     #[test]
