@@ -31,10 +31,26 @@ fn text(space: &Space) -> String {
             pool.limited_by.clone(),
             pool.machine_loss.as_ref().map(heals),
             pool.disk_loss.as_ref().map(heals),
+            pool.used_bytes.map(bytes),
+            pool.saved_bytes.map(bytes),
+            pool.provisioned_bytes.map(bytes),
         ]
         .map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
     });
-    let mut out = columns(["POOL", ">STORED", ">WRITABLE", "LIMIT", "MACHINE LOST", "DISK LOST"], rows);
+    let mut out = columns(
+        [
+            "POOL",
+            ">STORED",
+            ">WRITABLE",
+            "LIMIT",
+            "MACHINE LOST",
+            "DISK LOST",
+            ">USED",
+            ">SAVED",
+            ">PROVISIONED",
+        ],
+        rows,
+    );
     out += &format!(
         "\n{} of {} in use, with all replicas.\n",
         bytes(space.used_bytes),
@@ -43,6 +59,7 @@ fn text(space: &Space) -> String {
     for pool in &space.pools {
         if let Some(coding) = &pool.coding {
             out += &format!("{}: {}.\n", pool.name, coding.summary);
+            out.extend(coding.warning.iter().map(|warning| format!("{}: {warning}.\n", pool.name)));
         }
         for loss in pool.machine_loss.iter().chain(&pool.disk_loss).filter(|loss| !loss.heals) {
             out += &format!("{}: {}.\n", pool.name, loss.reason);

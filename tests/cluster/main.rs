@@ -67,6 +67,7 @@ mod servers;
 mod servicing;
 mod shutdown;
 mod snapshots;
+mod space;
 mod splits;
 mod stopped;
 mod thrasher;

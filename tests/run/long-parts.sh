@@ -16,6 +16,7 @@ part partial 4 "simulated clusters that must serve during a partial fault of the
 part thrasher 5 "24 OSDs on six machines under kills, pauses, partial faults, growth, splits and snapshots"
 part ageing 4 "simulated clusters whose index is filled by snapshots and discards, on fresh seeds"
 part sectors 3 "1,000 bad sectors in simulated clusters, and 30 in real ones"
+part space 4 "2,000 simulated clusters with unequal, full disks whose code changes, on fresh seeds"
 part unfound 2 "2,000 simulated clusters whose operator gives up unfound objects, on fresh seeds"
 part procedures 2 "2,000 simulated runs that kill snapshots, rollbacks, clones, backups, restores and promotions of VMs"
 part guest 1 "a guest rewrites files on a pool that is 70 % full, through 200 snapshots and a replaced disk"
@@ -134,6 +135,7 @@ run_round() {
     ageing:* | coded:*) simulate "$1" ;;
     sectors:3) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_CASES=30 long -E 'test(/^disks::sectors::/)' ;;
     sectors:*) CAIRN_SECTOR_SEED=$seed CAIRN_SECTOR_RUNS=28 long -p sim bad_sectors --no-capture ;;
+    space:*) CAIRN_SPACE_FIRST=$((seed + 500 * round)) CAIRN_SPACE_SEEDS=500 long -p sim never_fills_unequal ;;
     unfound:*) CAIRN_UNFOUND_FIRST=$((seed + 1000 * round)) CAIRN_UNFOUND_SEEDS=1000 long -p sim only_lost_writes ;;
     procedures:*) CAIRN_VM_FIRST=$((seed + 1000 * round)) CAIRN_VM_SEEDS=1000 long -p cairn-admin vm::simulation ;;
     guest:*) SEED=$seed tests/run/guest ;;

@@ -2,14 +2,15 @@
 
 use crate::Refused;
 use crate::text::{bytes, counted};
-use cairn_balance::shards::{forced_moves, shortages};
-use cairn_balance::sizes::{SizedPg, of_pgs};
+use cairn_balance::forecast::{Outcome, Survey};
+use cairn_balance::shards::{codes_in_use, shortages};
+use cairn_balance::sizes::SizedPg;
+use cairn_balance::space::least_overwritable;
 use cairn_balance::{Limits, Model};
-use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
 use cairn_mon::service::osd::mixed_classes;
 use cairn_mon_api::limits::{MAX_PGS_PER_REQUEST, MAX_UPMAPS};
-use cairn_types::{Digest, OsdId, OsdMap, OsdStat, PgId, PgReport, PgState, Ratio};
+use cairn_types::{Code, Digest, OsdId, OsdMap, OsdStat, PgId, PgReport, PgState, PoolId, Ratio};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
@@ -31,25 +32,14 @@ pub struct Forecast {
     pub fullest_ratio: Option<f64>,
     /// Mixed device classes, and weaker failure domains.
     pub warnings: Vec<String>,
+    /// For a change of the code: what it gains, what it survives, and when it begins.
+    pub notes: Vec<String>,
 }
 
-struct Group {
-    pg: PgId,
-    /// The OSDs that have it now.
-    holders: Vec<OsdId>,
-    /// Where it belongs before the change. Data may still be on its way there.
-    old: Vec<OsdId>,
-    new: Vec<OsdId>,
-    /// Size of one replica.
-    bytes: u64,
-    /// Size of its data shards together.
-    coded_bytes: u64,
-}
-
-impl Group {
-    fn receivers(&self) -> impl Iterator<Item = OsdId> {
-        self.new.iter().copied().filter(|osd| !self.old.contains(osd) && !self.holders.contains(osd))
-    }
+/// Why data would not fit.
+fn too_full(map: &OsdMap, (osd, fill): (OsdId, f64)) -> String {
+    let limit = map.ratios.backfillfull.as_f64();
+    format!("{osd} would be {:.0} % full, and takes no data above {:.0} %", 100.0 * fill, 100.0 * limit)
 }
 
 impl Forecast {
@@ -57,47 +47,82 @@ impl Forecast {
     /// missing.
     pub fn checked(before: &OsdMap, after: &OsdMap, digest: &Digest) -> anyhow::Result<Forecast> {
         let (old, layout) = (Layout::of(before)?, Layout::of(after)?);
-        let pgs = of_pgs(before, &old, digest);
-        let shards = shard_moves([(before, &old), (after, &layout)], &pgs);
-        let (replicas, mut groups, mut moved) = (pgs.len(), groups(pgs, &layout), BTreeSet::new());
-        groups.extend(shards);
-        let (otherwise, then) =
-            (usage(&groups, digest, |group| &group.old), usage(&groups, digest, |group| &group.new));
-        let mut forecast = Forecast { warnings: mixed_classes(after, layout.crush()), ..Forecast::default() };
+        let survey = Survey::new(before, &old, digest);
+        let (otherwise, then) = (survey.unchanged(&old), survey.after(after, &layout));
+        let mut receivers = then.copies.iter().filter(|(part, _)| !otherwise.copies.contains_key(part));
+        if let Some((_, (osd, _))) =
+            receivers.find(|(_, (osd, _))| after.is_up(*osd) && then.fill(*osd).is_none())
+        {
+            let why = format!("it is unknown whether {osd} has room: wait for the statistics of the mgr");
+            return Err(Refused::Later(why).into());
+        }
+        if let Some(fullest) = survey.overfilled(&then, &otherwise) {
+            anyhow::bail!("{}; add OSDs or delete data first", too_full(after, fullest));
+        }
+        let mut forecast = Forecast::between(&otherwise, &then);
+        forecast.warnings = mixed_classes(after, layout.crush());
         forecast.warnings.extend(weaker_domains(after, &old, &layout));
         forecast.warnings.extend(shortages(after, &layout, &[]));
-        for group in &groups {
-            let pending =
-                group.new.iter().filter(|osd| group.old.contains(osd) && !group.holders.contains(osd));
-            forecast.pending_bytes =
-                pending.fold(forecast.pending_bytes, |sum, _| sum.saturating_add(group.bytes));
-            forecast.moved_pgs += u64::from(group.receivers().next().is_some() && moved.insert(group.pg));
-            for osd in group.receivers() {
-                forecast.moved_bytes = forecast.moved_bytes.saturating_add(group.bytes);
-                if after.is_up(osd) && !then.contains_key(&osd) {
-                    let why =
-                        format!("it is unknown whether {osd} has room: wait for the statistics of the mgr");
-                    return Err(Refused::Later(why).into());
-                }
+        forecast.balancer_bytes = balancer_bytes(&survey, &layout, &then);
+        Ok(forecast)
+    }
+
+    /// What follows if some OSDs go out. That is never refused: their disks may be dead.
+    pub fn without(map: &OsdMap, digest: &Digest, osds: &[OsdId]) -> anyhow::Result<Forecast> {
+        let layout = Layout::of(map)?;
+        let survey = Survey::new(map, &layout, digest);
+        let (otherwise, (then, _)) = (survey.unchanged(&layout), survey.without(osds)?);
+        let stops = |fullest| {
+            format!("{}, so some data cannot move; add OSDs or delete data", too_full(map, fullest))
+        };
+        let mut warnings = shortages(map, &layout, osds);
+        warnings.extend(survey.overfilled(&then, &otherwise).map(stops));
+        Ok(Forecast { warnings, ..Forecast::between(&otherwise, &then) })
+    }
+
+    /// What follows if a pool gets a code, or none. Fails if that overfills an OSD, unless it reverses a change.
+    pub fn of_coding(
+        map: &OsdMap,
+        digest: &Digest,
+        pool: PoolId,
+        code: Option<Code>,
+    ) -> anyhow::Result<Forecast> {
+        let layout = Layout::of(map)?;
+        let survey = Survey::new(map, &layout, digest);
+        let (otherwise, then) = (survey.unchanged(&layout), survey.with_code(&layout, pool, code));
+        let mut forecast = Forecast::between(&otherwise, &then);
+        if let Some(fullest) = survey.overfilled(&then, &otherwise) {
+            let why = too_full(map, fullest);
+            if !code.is_some_and(|code| codes_in_use(map, pool).contains(&code)) {
+                let (name, how) = (
+                    &map.pools[&pool].name,
+                    code.map_or("replicas".to_owned(), |code| format!("code {code}")),
+                );
+                return Err(Refused::Invalid(format!(
+                    "pool '{name}' does not fit in {how}: {why}; add disks or delete data first"
+                ))
+                .into());
+            }
+            forecast.warnings.push(why);
+        }
+        let least = least_overwritable(&survey, &then, &layout, pool);
+        forecast.warnings.extend(least.map(|(machine, limit)| limited_overwrites(&machine, limit)));
+        Ok(forecast)
+    }
+
+    fn between(otherwise: &Outcome, then: &Outcome) -> Forecast {
+        let (mut forecast, mut moved) = (Forecast::default(), BTreeSet::new());
+        for (part, (_, bytes)) in &then.copies {
+            if otherwise.copies.contains_key(part) {
+                forecast.pending_bytes = forecast.pending_bytes.saturating_add(*bytes);
+            } else {
+                forecast.moved_bytes = forecast.moved_bytes.saturating_add(*bytes);
+                forecast.moved_pgs += u64::from(moved.insert(part.0));
             }
         }
-        // A change that relieves a full cluster must pass.
-        let grows = then.iter().filter(|(osd, stat)| {
-            stat.used_bytes > otherwise[*osd].used_bytes.max(digest.osds[*osd].used_bytes)
-        });
-        let limit = after.ratios.backfillfull.as_f64();
-        if let Some((osd, ratio)) = fullest(grows).filter(|(_, ratio)| *ratio >= limit) {
-            anyhow::bail!(
-                "{osd} would be {:.0} % full, and takes no data above {:.0} %; add OSDs or delete data first",
-                100.0 * ratio,
-                100.0 * limit
-            );
-        }
-        let is_in = |osd| after.osds.get(osd).is_some_and(|info| info.is_in());
-        let fullest = fullest(then.iter().filter(|(osd, _)| is_in(*osd)));
-        (forecast.fullest_osd, forecast.fullest_ratio) = fullest.map(|(osd, ratio)| (osd.0, ratio)).unzip();
-        forecast.balancer_bytes = balancer_bytes(after, &layout, &groups[..replicas], &then);
-        Ok(forecast)
+        (forecast.fullest_osd, forecast.fullest_ratio) =
+            then.fullest_in().map(|(osd, fill)| (osd.0, fill)).unzip();
+        forecast
     }
 
     /// The forecast for people.
@@ -136,98 +161,71 @@ fn weaker_domains(map: &OsdMap, before: &Layout, after: &Layout) -> Vec<String> 
     weaker.collect()
 }
 
+/// What an operator must know before a machine or some OSDs are off.
+pub(crate) fn limited_overwrites(off: &str, limit: u64) -> String {
+    format!(
+        "while {off} is off, nothing is folded, and writes fail once about {} are overwritten",
+        bytes(limit)
+    )
+}
+
+/// A sentence for each pool that has little room for overwrites while a machine, or else some OSDs, are off.
+pub fn overwrites_without(
+    map: &OsdMap,
+    digest: &Digest,
+    name: &str,
+    osds: &[OsdId],
+) -> anyhow::Result<Vec<String>> {
+    if map.shards.is_empty() {
+        return Ok(Vec::new());
+    }
+    let layout = Layout::of(map)?;
+    let of_machine = cairn_balance::space::machines(layout.crush()).remove(name).filter(|_| osds.is_empty());
+    let off = of_machine.map_or(osds.to_vec(), |osds| osds.into_iter().map(OsdId).collect());
+    let survey = Survey::new(map, &layout, digest);
+    let now = survey.unchanged(&layout);
+    let sentence = |(id, pool): (&_, &cairn_types::Pool)| {
+        Some(format!(
+            "pool '{}': {}",
+            pool.name,
+            limited_overwrites(name, survey.overwritable(&now, *id, &off)?)
+        ))
+    };
+    Ok(map.pools.iter().filter_map(sentence).collect())
+}
+
 pub(crate) fn shared_domain(pool: &str, domain: &str) -> String {
     format!("replicas of pool '{pool}' may share a {domain}, so the loss of one {domain} can lose data")
 }
 
-/// A group for each position of shards that has to move after the change.
-fn shard_moves(maps: [(&OsdMap, &Layout); 2], pgs: &[SizedPg]) -> Vec<Group> {
-    let [earlier, all] = maps.map(|(map, layout)| {
-        Vec::from_iter(map.pools.keys().flat_map(|pool| forced_moves(map, layout, *pool)))
-    });
-    let earlier = BTreeSet::from_iter(earlier.iter().map(|step| (step.pg, step.from)));
-    let sizes = BTreeMap::from_iter(pgs.iter().map(|pg| (pg.id, pg.coded_bytes)));
-    let groups = all.iter().filter_map(|step| {
-        Some(Group {
-            pg: step.pg,
-            holders: Vec::from_iter(step.from),
-            old: if earlier.contains(&(step.pg, step.from)) {
-                vec![step.to]
-            } else {
-                Vec::from_iter(step.from)
-            },
-            new: vec![step.to],
-            bytes: (sizes.get(&step.pg)? * step.share) as u64,
-            coded_bytes: 0,
-        })
-    });
-    groups.collect()
-}
-
-fn groups(pgs: Vec<SizedPg>, after: &Layout) -> Vec<Group> {
-    let mut scratch = Scratch::new();
-    let ids = |osds: Vec<i32>| osds.into_iter().map(OsdId).collect();
-    let group = |SizedPg { id, set, holders, bytes, coded_bytes }| Group {
-        pg: id,
-        holders,
-        old: ids(set),
-        new: ids(after.set(id, &mut scratch)),
-        bytes: bytes as u64,
-        coded_bytes: coded_bytes as u64,
-    };
-    pgs.into_iter().map(group).collect()
-}
-
-/// The statistics of the OSDs once each group has reached `place`.
-fn usage(groups: &[Group], digest: &Digest, place: fn(&Group) -> &[OsdId]) -> BTreeMap<OsdId, OsdStat> {
-    let mut stats = digest.osds.clone();
-    stats.retain(|_, stat| stat.total_bytes > 0);
-    for group in groups {
-        for &osd in place(group) {
-            stats.entry(osd).and_modify(|stat| stat.used_bytes = stat.used_bytes.saturating_add(group.bytes));
-        }
-        for &osd in &group.holders {
-            stats.entry(osd).and_modify(|stat| stat.used_bytes = stat.used_bytes.saturating_sub(group.bytes));
-        }
-    }
-    stats
-}
-
-fn fullest<'a>(stats: impl Iterator<Item = (&'a OsdId, &'a OsdStat)>) -> Option<(OsdId, f64)> {
-    stats
-        .map(|(osd, stat)| (*osd, stat.used_bytes as f64 / stat.total_bytes as f64))
-        .max_by(|a, b| a.1.total_cmp(&b.1))
-}
-
 /// Runs the balancer on the cluster as it will be.
-fn balancer_bytes(
-    map: &OsdMap,
-    layout: &Layout,
-    groups: &[Group],
-    stats: &BTreeMap<OsdId, OsdStat>,
-) -> Option<u64> {
-    let coding = |group: &Group| {
-        let mut stat = cairn_types::CodingStat::default();
-        (stat.replicated_bytes, stat.coded_bytes) = (group.bytes, group.coded_bytes);
-        Some(stat)
-    };
-    let report = |group: &Group| PgReport {
-        coding: coding(group),
-        pg: group.pg,
+fn balancer_bytes(survey: &Survey<'_>, layout: &Layout, then: &Outcome) -> Option<u64> {
+    let map = &then.map;
+    let report = |(pg, set): (&SizedPg, &Vec<i32>)| PgReport {
+        pg: pg.id,
         epoch: map.epoch,
         state: PgState::ACTIVE | PgState::CLEAN,
-        up: group.new.clone(),
-        acting: group.new.clone(),
+        up: set.iter().copied().map(OsdId).collect(),
+        acting: set.iter().copied().map(OsdId).collect(),
         last_epoch_clean: map.epoch,
         last_scrub: map.modified,
         // The planner counts its moves in objects.
-        objects: group.bytes,
-        stored_bytes: group.bytes,
+        objects: pg.space.replicated_bytes,
+        stored_bytes: pg.space.replicated_bytes,
         counts: Default::default(),
         blocked_by: Vec::new(),
+        coding: None,
+        space: Some(pg.space),
     };
-    let reports: BTreeMap<PgId, PgReport> = groups.iter().map(|group| (group.pg, report(group))).collect();
-    let model = Model::new(map, layout, stats, |pg| reports.get(&pg)).ok()?;
+    let reports: BTreeMap<PgId, PgReport> =
+        survey.pgs.iter().zip(&then.sets).map(report).map(|it| (it.pg, it)).collect();
+    let stat = |&(used, total): &(f64, f64)| OsdStat {
+        used_bytes: used as u64,
+        total_bytes: total as u64,
+        ..OsdStat::default()
+    };
+    let stats = then.osds.iter().map(|(osd, bytes)| (*osd, stat(bytes))).collect();
+    let model = Model::new(map, layout, &stats, |pg| reports.get(&pg)).ok()?;
     Some(model.plan(Limits::new(Ratio(0), MAX_PGS_PER_REQUEST, MAX_UPMAPS)).objects_later)
 }
 
@@ -235,7 +233,7 @@ fn balancer_bytes(
 mod tests {
     use super::*;
     use cairn_crush::{binary, text};
-    use cairn_types::{CrushBlob, Fsid, OsdInfo, OsdUuid, PoolId, Timestamp};
+    use cairn_types::{CrushBlob, Fsid, OsdInfo, OsdUuid, Timestamp};
 
     /// Two OSDs, and three groups with one replica each on the given OSD.
     fn map(places: [i32; 3]) -> OsdMap {
@@ -288,7 +286,7 @@ mod tests {
             root r { alg straw2 item a weight 1 item b weight 1 item c weight 1 item d weight 1 }
             rule r { id 0 type replicated step take r step choose firstn 0 type osd step emit }";
         let coded = |places, out: &[i32]| {
-            let (mut map, code) = (map(places), cairn_types::Code::new(1, 2, 1, 1));
+            let (mut map, code) = (map(places), Code::new(1, 2, 1, 1));
             map.crush = CrushBlob::new(1, binary::encode(&text::compile(crush).unwrap()).unwrap());
             map.osds.extend([2, 3].map(|osd| (OsdId(osd), map.osds[&OsdId(0)])));
             out.iter()

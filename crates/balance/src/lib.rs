@@ -11,7 +11,8 @@
 //! | one round of the balancer, and its limits | `plan` |
 //! | moves of replicas, and choice of primaries | `replicas`, `primaries` |
 //! | replicas for which CRUSH finds no OSD | `short_sets` |
-//! | erasure codes that fit, and the places of their shards | [`shards`] |
+//! | erasure codes that fit, and the places of their shards | `sites`, [`shards`] |
+//! | how full each OSD will be after a change | [`forecast`] |
 //! | the number of PGs | `autoscale` |
 //! | what can still be written, and whether a loss can be healed | [`space`] |
 //!
@@ -19,6 +20,7 @@
 
 mod autoscale;
 mod capacity;
+pub mod forecast;
 mod model;
 mod plan;
 mod primaries;
@@ -26,6 +28,7 @@ mod projection;
 mod replicas;
 pub mod shards;
 mod short_sets;
+mod sites;
 pub mod sizes;
 pub mod space;
 

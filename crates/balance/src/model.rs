@@ -1,7 +1,7 @@
 //! The cluster as the planners see it.
 
 use crate::capacity::capacities;
-use crate::sizes::{in_shards, reported, scales};
+use crate::sizes::{in_shards, positions, reported, scaled, scales};
 use cairn_crush::Scratch;
 use cairn_crush::layout::Layout;
 use cairn_crush::legal::RuleCheck;
@@ -141,18 +141,29 @@ impl<'a> Model<'a> {
                 shard_bytes: 0.0,
             });
         }
-        let sizes = |report| <[u64; 2]>::from(reported(report)).map(|bytes| bytes as f64);
+        // Its lengths would make a thin PG look larger than the counted ones.
+        let uncounted = model.pgs.iter().find(|pg| pg.report.space.is_none() && pg.report.stored_bytes > 0);
+        if let Some(pg) = uncounted.filter(|_| model.pgs.iter().any(|pg| pg.report.space.is_some())) {
+            return Err(ModelError::UnreportedPg(pg.report.pg));
+        }
         let scales = scales(
             map,
             layout,
             stats,
-            model.pgs.iter().map(|pg| (pg.report.pg, &pg.report.acting[..], sizes(pg.report))),
+            model.pgs.iter().map(|pg| (pg.report.pg, &pg.report.acting[..], reported(map, pg.report))),
         );
         for pg in &mut model.pgs {
-            let [bytes, coded] = sizes(pg.report).map(|bytes| bytes * scales[&pg.report.pg.pool]);
-            pg.bytes = bytes;
+            let (id, space) = (pg.report.pg, reported(map, pg.report));
+            pg.bytes = space.replicated_bytes as f64 * scales[&id.pool];
+            let space = scaled(space, scales[&id.pool]);
             model.pools[pg.pool].shard_bytes +=
-                in_shards(map, pg.report.pg, coded).map(|(_, bytes)| bytes).sum::<f64>();
+                in_shards(map, id, &space).map(|(_, bytes)| bytes as f64).sum::<f64>();
+            // The monitors have reserved this room for shards.
+            for (set, bytes) in positions(map, id, &space) {
+                for (osd, _) in set.holders.iter().filter_map(|holder| holder.target) {
+                    model.osds[osd.0 as usize].room -= bytes as f64;
+                }
+            }
         }
         model.project();
         for (index, pg) in model.pgs.iter().enumerate() {

@@ -1,10 +1,11 @@
 //! What can still be written, and whether a loss can be healed. It needs only the OSD map and the mgr's digest.
 
-use crate::shards::{REPLICATED_SHARE, forced_moves, has_room_without};
-use crate::sizes::{SizedPg, hash_share, of_pgs};
+use crate::forecast::{Outcome, Survey};
+use crate::shards::{REPLICATED_SHARE, has_room_without};
+use crate::sizes::{hash_share, of_pool};
+use cairn_crush::CrushMap;
 use cairn_crush::layout::{Layout, LayoutError};
-use cairn_crush::{CrushMap, Scratch};
-use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PoolFlag, PoolId, ShardSet, Weight};
+use cairn_types::{Digest, OsdFlag, OsdId, OsdMap, OsdStat, PoolFlag, PoolId, ShardSet, Shortage};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,8 @@ pub struct PoolSpace {
     pub machine: Option<Loss>,
     /// The worst loss among its largest disks.
     pub disk: Option<Loss>,
+    /// See [`least_overwritable`].
+    pub overwritable: Option<(String, u64)>,
 }
 
 /// What follows if a machine or a disk is lost for good.
@@ -38,8 +41,8 @@ pub struct Loss {
 pub enum Healing {
     /// It does. The fullest OSD that receives data is this full then, from 0 to 1.
     Heals(f64),
-    /// An OSD would have to be this full, and refuses backfill before.
-    NoSpace(f64),
+    /// This OSD would have to be this full, and refuses backfill before.
+    NoSpace(f64, OsdId),
     /// Too few failure domains are left.
     NoDomain,
     /// Some PG has no other replica, or too few shards, on OSDs that are up.
@@ -56,90 +59,134 @@ pub fn machines(crush: &CrushMap) -> BTreeMap<String, Vec<i32>> {
         .collect()
 }
 
+/// Of the machines that could be off, the one with which the least of a pool can be overwritten, and how much that is.
+pub fn least_overwritable(
+    survey: &Survey<'_>,
+    outcome: &Outcome,
+    layout: &Layout,
+    pool: PoolId,
+) -> Option<(String, u64)> {
+    outcome.map.pools.get(&pool)?.coding.code.filter(|code| code.per_domain == code.parity)?;
+    let overwritable = |(name, osds): (String, Vec<i32>)| {
+        Some((name, survey.overwritable(outcome, pool, &Vec::from_iter(osds.into_iter().map(OsdId)))?))
+    };
+    machines(layout.crush()).into_iter().filter_map(overwritable).min_by_key(|(_, bytes)| *bytes)
+}
+
 /// Estimates the space of each pool that has an OSD that has reported.
 pub fn of_pools(map: &OsdMap, digest: &Digest) -> Result<BTreeMap<PoolId, PoolSpace>, LayoutError> {
     let layout = Layout::of(map)?;
-    let survey = Survey::new(map, digest, &layout);
-    let disks = map.osds.keys().map(|osd| (osd.to_string(), vec![osd.0])).collect();
-    let (mut machine, mut disk) = (survey.worst(machines(layout.crush()))?, survey.worst(disks)?);
+    let estimate = Estimate::new(map, digest, &layout);
+    let (mut machine, mut disk) =
+        (estimate.worst(machines(layout.crush()), |_| true)?, estimate.worst(disks(map), |_| true)?);
     let space = |id: &PoolId| {
-        let (writable_bytes, first_full) = survey.writable(*id)?;
-        Some((
-            *id,
-            PoolSpace { writable_bytes, first_full, machine: machine.remove(id), disk: disk.remove(id) },
-        ))
+        let converted = estimate.converted(*id);
+        let (writable_bytes, first_full) = estimate.writable(*id, converted.as_ref())?;
+        let overwritable =
+            converted.and_then(|outcome| least_overwritable(&estimate.survey, &outcome, &layout, *id));
+        let (machine, disk) = (machine.remove(id), disk.remove(id));
+        Some((*id, PoolSpace { writable_bytes, first_full, machine, disk, overwritable }))
     };
     Ok(map.pools.keys().filter_map(space).collect())
 }
 
-struct Survey<'a> {
-    map: &'a OsdMap,
-    digest: &'a Digest,
-    pgs: Vec<SizedPg>,
-    /// The share of each pool that each OSD has.
-    shares: BTreeMap<PoolId, BTreeMap<i32, f64>>,
-    /// Bytes that each OSD uses once the running moves have ended.
-    used: BTreeMap<i32, f64>,
+/// Where the loss of one disk, or a change of a pool's code that has begun, would not find the room that it needs.
+pub fn shortages(map: &OsdMap, digest: &Digest) -> Result<Vec<Shortage>, LayoutError> {
+    let layout = Layout::of(map)?;
+    let estimate = Estimate::new(map, digest, &layout);
+    let shortage = |pool, (osd, fill): (OsdId, f64), without| Shortage {
+        pool,
+        osd,
+        percent: (100.0 * fill).round() as u32,
+        without,
+    };
+    let mut found = Vec::new();
+    for (pool, Loss { name, healing }) in
+        estimate.worst(disks(map), |healing| matches!(healing, Healing::NoSpace(..)))?
+    {
+        if let Healing::NoSpace(fill, osd) = healing {
+            found.push(shortage(
+                pool,
+                (osd, fill),
+                map.osds.keys().copied().find(|osd| osd.to_string() == name),
+            ));
+        }
+    }
+    for &pool in map.pools.keys() {
+        let overfilled = estimate
+            .converted(pool)
+            .and_then(|outcome| estimate.survey.overfilled(&outcome, &estimate.moved));
+        found.extend(overfilled.map(|fullest| shortage(pool, fullest, None)));
+    }
+    Ok(found)
 }
 
-impl<'a> Survey<'a> {
+fn disks(map: &OsdMap) -> BTreeMap<String, Vec<i32>> {
+    map.osds.keys().map(|osd| (osd.to_string(), vec![osd.0])).collect()
+}
+
+struct Estimate<'a> {
+    map: &'a OsdMap,
+    digest: &'a Digest,
+    survey: Survey<'a>,
+    /// The end of the running moves.
+    moved: Outcome,
+    /// The share of each pool that each OSD has in replicas, and in the shards of its code.
+    shares: BTreeMap<PoolId, BTreeMap<OsdId, (f64, f64)>>,
+}
+
+impl<'a> Estimate<'a> {
     fn new(map: &'a OsdMap, digest: &'a Digest, layout: &Layout) -> Self {
-        let mut used: BTreeMap<_, _> =
-            digest.osds.iter().map(|(osd, stat)| (osd.0, stat.used_bytes as f64)).collect();
-        let mut shares: BTreeMap<PoolId, BTreeMap<i32, f64>> = BTreeMap::new();
-        let pgs = of_pgs(map, layout, digest);
-        for pg in &pgs {
-            let (shares, share) =
-                (shares.entry(pg.id.pool).or_default(), hash_share(pg.id, map.pools[&pg.id.pool].pg_num));
-            pg.set.iter().for_each(|osd| *shares.entry(*osd).or_default() += share);
-            if map.pg_temp.contains_key(&pg.id) {
-                pg.set.iter().for_each(|osd| *used.entry(*osd).or_default() += pg.bytes);
-                pg.holders.iter().for_each(|osd| *used.entry(osd.0).or_default() -= pg.bytes);
+        let survey = Survey::new(map, layout, digest);
+        let moved = survey.unchanged(layout);
+        let mut shares: BTreeMap<PoolId, BTreeMap<OsdId, (f64, f64)>> = BTreeMap::new();
+        for pg in &survey.pgs {
+            let pool = &map.pools[&pg.id.pool];
+            let (shares, share) = (shares.entry(pg.id.pool).or_default(), hash_share(pg.id, pool.pg_num));
+            pg.set.iter().for_each(|osd| shares.entry(OsdId(*osd)).or_default().0 += share);
+            for set in moved.map.shard_sets(pg.id).iter().filter(|set| Some(set.code) == pool.coding.code) {
+                set.osds()
+                    .for_each(|osd| shares.entry(osd).or_default().1 += share / f64::from(set.code.data));
             }
         }
-        Survey { map, digest, pgs, shares, used }
+        Estimate { map, digest, survey, moved, shares }
     }
 
-    fn stat(&self, osd: i32) -> Option<&OsdStat> {
-        self.digest.osds.get(&OsdId(osd)).filter(|stat| stat.total_bytes > 0)
+    fn stat(&self, osd: OsdId) -> Option<&OsdStat> {
+        self.digest.osds.get(&osd).filter(|stat| stat.total_bytes > 0)
     }
 
-    /// The share of a pool's bytes that each OSD has once they are folded; `None` without a code in place.
-    fn folded_shares(&self, id: PoolId) -> Option<BTreeMap<i32, f64>> {
-        let (pool, mut shares) = (self.map.pools.get(&id)?, self.shares.get(&id)?.clone());
-        shares.values_mut().for_each(|share| *share *= REPLICATED_SHARE);
-        for pg in (0..pool.pg_num).map(|seed| cairn_types::PgId { pool: id, seed }) {
-            let set = self.map.shard_sets(pg).iter().find(|set| Some(set.code) == pool.coding.code)?;
-            for osd in set.holders.iter().filter_map(|holder| holder.osds().last()) {
-                *shares.entry(osd.0).or_default() += hash_share(pg, pool.pg_num) / f64::from(set.code.data);
-            }
-        }
-        Some(shares)
+    /// The end of a pool's conversion; `None` if it has neither a code nor shards.
+    fn converted(&self, pool: PoolId) -> Option<Outcome> {
+        self.moved.map.shards.keys().find(|pg| pg.pool == pool)?;
+        let mut outcome = self.moved.clone();
+        self.survey.convert(&mut outcome, pool);
+        Some(outcome)
     }
 
-    fn writable(&self, id: PoolId) -> Option<(u64, Option<OsdId>)> {
-        let (replicas, folded) = (self.shares.get(&id)?, self.folded_shares(id));
-        let to_fold =
-            self.digest.coding.get(&id).map_or(0.0, |stat| {
-                stat.replicated_bytes as f64 - stat.coded_bytes as f64 * REPLICATED_SHARE
-            });
-        let until_full = |(&osd, share): (&i32, &f64)| {
-            let stat = self.stat(osd)?;
+    fn writable(&self, id: PoolId, converted: Option<&Outcome>) -> Option<(u64, Option<OsdId>)> {
+        let (shares, ratios) = (self.shares.get(&id)?, self.map.ratios);
+        let folds = shares.values().any(|(_, in_shards)| *in_shards > 0.0);
+        let space = of_pool(self.map, self.digest, id);
+        let foldable =
+            space.coded_bytes.saturating_add(space.replicated_bytes).saturating_sub(space.unfoldable_bytes);
+        let until_full = |(&osd, &(replicated, in_shards)): (&OsdId, &(f64, f64))| {
+            let (stat, (used, total)) = (self.stat(osd)?, *converted.unwrap_or(&self.moved).osds.get(&osd)?);
             // Space that a move will free cannot be written yet.
-            let used = self.used[&osd].max(stat.used_bytes as f64)
-                + to_fold * (share - replicas.get(&osd).unwrap_or(&0.0));
-            Some((
-                ((stat.total_bytes as f64 * self.map.ratios.full.as_f64() - used) / share) as u64,
-                Some(OsdId(osd)),
-            ))
+            let used = used + (stat.used_bytes as f64 - self.moved.osds[&osd].0).max(0.0);
+            let hot = if folds { replicated * REPLICATED_SHARE } else { 0.0 };
+            let share = if folds { hot + in_shards } else { replicated };
+            let limit = if in_shards > replicated { ratios.backfillfull } else { ratios.full };
+            let room = total * limit.as_f64() - used - hot * foldable as f64;
+            (share > 0.0).then_some(((room / share) as u64, Some(osd)))
         };
-        let by_space = folded.as_ref().unwrap_or(replicas).iter().filter_map(until_full).min()?;
+        let by_space = shares.iter().filter_map(until_full).min()?;
         let pool = self.map.pools.get(&id)?;
         if self.map.flags.has(OsdFlag::Full) {
             // One full OSD stops all pools.
-            let is_full = |stat: &OsdStat| self.map.ratios.full.reached_by(stat.used_bytes, stat.total_bytes);
+            let is_full = |stat: &OsdStat| ratios.full.reached_by(stat.used_bytes, stat.total_bytes);
             let mut osds = self.map.osds.iter().filter(|(_, info)| info.is_in()).map(|(osd, _)| *osd);
-            return Some((0, osds.find(|osd| self.stat(osd.0).is_some_and(is_full)).or(by_space.1)));
+            return Some((0, osds.find(|osd| self.stat(*osd).is_some_and(is_full)).or(by_space.1)));
         }
         let by_quota = match pool.quota_bytes {
             _ if pool.flags.has(PoolFlag::Full) => 0,
@@ -150,12 +197,16 @@ impl<'a> Survey<'a> {
     }
 
     /// For each pool, the worst loss among the largest of these groups of OSDs.
-    fn worst(&self, groups: BTreeMap<String, Vec<i32>>) -> Result<BTreeMap<PoolId, Loss>, LayoutError> {
+    fn worst(
+        &self,
+        groups: BTreeMap<String, Vec<i32>>,
+        counts: fn(Healing) -> bool,
+    ) -> Result<BTreeMap<PoolId, Loss>, LayoutError> {
         let mut tried = BTreeSet::new();
         for shares in self.shares.values() {
             let size = |osds: &[i32]| {
-                let own = osds.iter().filter(|osd| shares.contains_key(osd));
-                cairn_types::saturating_sum(own.filter_map(|osd| Some(self.stat(*osd)?.total_bytes)))
+                let own = osds.iter().map(|osd| OsdId(*osd)).filter(|osd| shares.contains_key(osd));
+                cairn_types::saturating_sum(own.filter_map(|osd| Some(self.stat(osd)?.total_bytes)))
             };
             let mut by_size: Vec<_> = groups.iter().map(|(name, osds)| (Reverse(size(osds)), name)).collect();
             by_size.sort_unstable();
@@ -163,8 +214,8 @@ impl<'a> Survey<'a> {
         }
         let mut worst: BTreeMap<PoolId, Loss> = BTreeMap::new();
         for name in tried {
-            for (pool, healing) in self.lose(&groups[name])? {
-                if worst.get(&pool).is_none_or(|known| healing > known.healing) {
+            for (pool, healing) in self.lose(&Vec::from_iter(groups[name].iter().map(|osd| OsdId(*osd))))? {
+                if counts(healing) && worst.get(&pool).is_none_or(|known| healing > known.healing) {
                     worst.insert(pool, Loss { name: name.clone(), healing });
                 }
             }
@@ -172,59 +223,33 @@ impl<'a> Survey<'a> {
         Ok(worst)
     }
 
-    /// The outcome for each PG on these OSDs. CRUSH chooses the new places, since the balancer waits while PGs are
-    /// degraded.
-    fn lose(&self, lost: &[i32]) -> Result<Vec<(PoolId, Healing)>, LayoutError> {
-        let mut after = self.map.clone();
-        for osd in lost {
-            if let Some(info) = after.osds.get_mut(&OsdId(*osd)) {
-                info.weight = Weight::ZERO;
-            }
-        }
-        let layout = Layout::of(&after)?;
-        let (mut used, mut scratch) = (self.used.clone(), Scratch::new());
-        let (mut outcomes, mut receivers) = (Vec::new(), BTreeSet::new());
-        for pg in self.pgs.iter().filter(|pg| pg.set.iter().any(|osd| lost.contains(osd))) {
-            let pool = pg.id.pool;
-            if pg.set.iter().all(|osd| lost.contains(osd) || !self.map.is_up(OsdId(*osd))) {
-                outcomes.push((pool, Healing::DataLost));
-                continue;
-            }
-            let set = layout.nearest(pool, &pg.set, &layout.by_crush(pg.id, &mut scratch));
-            if after.pools.get(&pool).is_some_and(|entry| set.len() < usize::from(entry.size)) {
-                outcomes.push((pool, Healing::NoDomain));
-            }
-            for &osd in set.iter().filter(|osd| !pg.set.contains(osd)) {
-                *used.entry(osd).or_default() += pg.bytes;
-                receivers.insert((pool, osd));
-            }
-        }
-        outcomes.extend(
-            after
-                .pools
-                .keys()
-                .filter(|pool| !has_room_without(&after, &layout, **pool, &[]))
-                .map(|pool| (*pool, Healing::NoDomain)),
-        );
+    /// The outcomes for the PGs on these OSDs.
+    fn lose(&self, lost: &[OsdId]) -> Result<Vec<(PoolId, Healing)>, LayoutError> {
+        let ((outcome, layout), mut found) = (self.survey.without(lost)?, Vec::new());
+        let is_gone = |osd: OsdId| lost.contains(&osd) || !self.map.is_up(osd);
         let is_unreadable = |set: &ShardSet| {
-            set.serving(self.map).filter(|osd| !lost.contains(&osd.0)).count() < set.code.data.into()
+            set.serving(self.map).filter(|osd| !is_gone(*osd)).count() < set.code.data.into()
         };
-        let has_shards = |pool| self.digest.coding.get(&pool).is_some_and(|stat| stat.coded_bytes > 0);
-        let unreadable =
-            self.map.shards.iter().filter(|(pg, sets)| has_shards(pg.pool) && sets.iter().any(is_unreadable));
-        outcomes.extend(unreadable.map(|(pg, _)| (pg.pool, Healing::DataLost)));
-        for (&pool, stat) in self.digest.coding.iter().filter(|(pool, _)| after.pools.contains_key(pool)) {
-            for step in forced_moves(&after, &layout, pool) {
-                let (osd, share) = (step.to, step.share * hash_share(step.pg, after.pools[&pool].pg_num));
-                *used.entry(osd.0).or_default() += share * stat.coded_bytes as f64;
-                receivers.insert((pool, osd.0));
+        for (pg, set) in self.survey.pgs.iter().zip(&outcome.sets) {
+            let (pool, is_hit) = (pg.id.pool, pg.set.iter().any(|osd| lost.contains(&OsdId(*osd))));
+            if is_hit && pg.set.iter().all(|osd| is_gone(OsdId(*osd)))
+                || self.map.used_shard_sets(pg.id).any(is_unreadable)
+            {
+                found.push((pool, Healing::DataLost));
+            } else if is_hit && set.len() < usize::from(self.map.pools[&pool].size) {
+                found.push((pool, Healing::NoDomain));
             }
         }
-        outcomes.extend(receivers.into_iter().filter_map(|(pool, osd)| {
-            let fill = used[&osd] / self.stat(osd)?.total_bytes as f64;
+        let short =
+            self.map.pools.keys().filter(|pool| !has_room_without(&outcome.map, &layout, **pool, &[]));
+        found.extend(short.map(|pool| (*pool, Healing::NoDomain)));
+        let copies = outcome.copies.iter().filter(|(part, _)| !self.moved.copies.contains_key(part));
+        let receivers = BTreeSet::from_iter(copies.map(|((pg, _), (osd, _))| (pg.pool, *osd)));
+        found.extend(receivers.into_iter().filter_map(|(pool, osd)| {
+            let fill = outcome.fill(osd)?;
             let fits = fill < self.map.ratios.backfillfull.as_f64();
-            Some((pool, if fits { Healing::Heals(fill) } else { Healing::NoSpace(fill) }))
+            Some((pool, if fits { Healing::Heals(fill) } else { Healing::NoSpace(fill, osd) }))
         }));
-        Ok(outcomes)
+        Ok(found)
     }
 }

@@ -1,7 +1,8 @@
 //! The part of an object's state that says which of its sectors are in shards (`docs/format/shards.md`).
 
 use crate::blocks::{BLOCK, BlockSet};
-use cairn_types::Epoch;
+use crate::stripe::rows_of;
+use cairn_types::{Code, Epoch};
 use cairn_wire::ceph::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -23,6 +24,21 @@ impl Generation {
     }
 }
 
+/// Bits of the stored form.
+const IS_COMPRESSED: u8 = 1;
+const HAS_ALLOCATION: u8 = 2;
+
+/// The blocks that the shards of a generation store. Only its holders could tell otherwise: zeros take no space.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Allocation {
+    /// In the data shards.
+    pub data: u16,
+    /// In all shards.
+    pub all: u16,
+    /// Estimate of those in all shards that the next older version does not share.
+    pub unshared: u16,
+}
+
 /// The coded sectors of one version of an object. Its replicas have zeros there.
 ///
 /// Only a fold adds sectors. Writes, discards and unfolding remove them, and leave the shards as they are.
@@ -40,6 +56,8 @@ pub struct Coded {
     pub(crate) folded: u16,
     /// Estimate of those that the next older version does not share.
     pub(crate) unshared: u16,
+    /// `None` in a generation of level 3.
+    pub(crate) allocation: Option<Allocation>,
     /// Whether compression was tried on all chunks.
     pub(crate) is_compressed: bool,
     /// Bitmap of the chunks that are compressed.
@@ -66,6 +84,16 @@ impl Coded {
 
     pub(crate) fn packed(&self) -> BlockSet {
         BlockSet::from_bitmap(&self.packed)
+    }
+
+    /// What its shards store, or an estimate that knows neither zeros nor compression.
+    pub(crate) fn allocation(&self, code: Code) -> Allocation {
+        self.allocation.unwrap_or_else(|| {
+            let parity = rows_of(code, &self.blocks()).len() * usize::from(code.parity);
+            let all = usize::from(self.folded) + parity;
+            let unshared = all * usize::from(self.unshared) / usize::from(self.folded.max(1));
+            Allocation { data: self.folded, all: all as u16, unshared: unshared as u16 }
+        })
     }
 
     /// A bit for each coded sector of a block.
@@ -144,7 +172,7 @@ impl Coded {
     pub fn encoded_len(&self) -> usize {
         let mixed =
             self.mixed.last_key_value().map_or(0, |(last, _)| usize::from(last / 8) + 1 + self.mixed.len());
-        37 + self.packed.len() + self.bitmap.len() + mixed
+        37 + self.allocation.map_or(0, |_| 6) + self.packed.len() + self.bitmap.len() + mixed
     }
 
     /// The stored form.
@@ -158,7 +186,12 @@ impl Coded {
         out.extend(prefix);
         out.extend([self.generation.0, self.origin.0, self.whole_at].map(u64::to_le_bytes).as_flattened());
         out.extend([self.code, self.folded, self.unshared].map(u16::to_le_bytes).as_flattened());
-        out.push(self.is_compressed.into());
+        out.push(
+            u8::from(self.is_compressed) * IS_COMPRESSED + self.allocation.map_or(0, |_| HAS_ALLOCATION),
+        );
+        if let Some(Allocation { data, all, unshared }) = self.allocation {
+            out.extend([data, all, unshared].map(u16::to_le_bytes).as_flattened());
+        }
         let mixed = if self.mixed.is_empty() { Vec::new() } else { self.mixed().to_bitmap() };
         for bitmap in [&self.packed, &self.bitmap, &mixed] {
             out.extend((bitmap.len() as u16).to_le_bytes());
@@ -183,11 +216,15 @@ impl Coded {
             code: from.u16()?,
             folded: from.u16()?,
             unshared: from.u16()?,
-            is_compressed: from.u8()? != 0,
-            packed: bitmap(&mut from)?,
-            bitmap: bitmap(&mut from)?,
-            mixed: BTreeMap::new(),
+            ..Coded::default()
         };
+        let flags = from.u8()?;
+        coded.is_compressed = flags & IS_COMPRESSED != 0;
+        if flags & HAS_ALLOCATION != 0 {
+            coded.allocation =
+                Some(Allocation { data: from.u16()?, all: from.u16()?, unshared: from.u16()? });
+        }
+        (coded.packed, coded.bitmap) = (bitmap(&mut from)?, bitmap(&mut from)?);
         let mixed = bitmap(&mut from)?;
         for block in (0..8 * mixed.len()).filter(|block| mixed[block / 8] >> (block % 8) & 1 == 1) {
             match (coded.sectors(block), from.u8()?) {

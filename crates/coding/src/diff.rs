@@ -25,7 +25,12 @@ pub fn union(one: &[(u64, u64)], other: &[(u64, u64)]) -> Ranges {
 }
 
 /// Blocks of which both versions have the same sectors coded, with the same content.
-async fn same_blocks(cx: &Context, object: &ObjectKey, old: &Coded, new: &Coded) -> Result<BlockSet> {
+pub(crate) async fn same_blocks(
+    cx: &Context,
+    object: &ObjectKey,
+    old: &Coded,
+    new: &Coded,
+) -> Result<BlockSet> {
     let alike: BlockSet =
         old.blocks().iter().filter(|block| old.sectors(*block) == new.sectors(*block)).collect();
     if old.code != new.code {

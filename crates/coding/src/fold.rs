@@ -1,12 +1,14 @@
 //! Folds the versions of an object, oldest first, so that shards share what the replicas have shared.
 
 use crate::blocks::{BLOCK, BlockSet, Blocks, ZEROS, zeros};
+use crate::coded::Allocation;
+use crate::diff::same_blocks;
 use crate::reader::{Reader, overlay};
 use crate::shelf::{Answer, Layout, Put, Verb, shard_name};
 use crate::stripe::{self, Codec, block_at, place, widen};
-use crate::task::{Context, Conversion, Error, Result, Stored};
+use crate::task::{Call, Context, Conversion, Error, Result, Stored};
 use crate::{Canary, Coded, Generation};
-use cairn_types::{ObjectKey, OsdId, ShardSet};
+use cairn_types::{Code, ObjectKey, OsdId, ShardSet};
 use std::sync::Arc;
 
 /// Chunks that are compressed before the OSD's thread serves its clients again.
@@ -30,6 +32,7 @@ pub(crate) async fn put(
     mut base: Option<Generation>,
     patches: &[Patch],
 ) -> Result<()> {
+    cx.call(Call::BeginStoring(set.code.id)).await?;
     let step = cx.setting.step_blocks;
     let steps = patches.iter().map(|patch| patch.rows.len().div_ceil(step)).fold(1, usize::max);
     for at in 0..steps {
@@ -65,6 +68,23 @@ pub async fn write_shards(cx: &Context, code: u16, version: &Stored, written: Bl
     Chain { replica: written, ..Chain::new(cx, cx.set(code)?, false) }.store(version).await
 }
 
+/// What a generation stores whose base has the blocks `present`, of which `unshared` were its own.
+fn allocation(code: Code, present: BlockSet, changed: &Blocks, unshared: u16) -> Allocation {
+    let numbers: BlockSet = changed.keys().copied().collect();
+    let written: BlockSet =
+        changed.iter().filter(|(_, data)| **data != ZEROS[..]).map(|(block, _)| *block).collect();
+    let data = (present - numbers) | written;
+    let rows = stripe::rows_of(code, &data);
+    let parity = |rows: BlockSet| rows.len() * usize::from(code.parity);
+    let (all, new) =
+        (data.len() + parity(rows), written.len() + parity(rows & stripe::rows_of(code, &numbers)));
+    Allocation {
+        data: data.len() as u16,
+        all: all as u16,
+        unshared: all.min(new + usize::from(unshared)) as u16,
+    }
+}
+
 /// The folds of one object.
 pub(crate) struct Chain<'a> {
     cx: &'a Context,
@@ -72,6 +92,8 @@ pub(crate) struct Chain<'a> {
     compresses: bool,
     /// The next older version that is in this code.
     previous: Option<Arc<Coded>>,
+    /// That version before its fold, if this chain has folded it.
+    source: Option<Stored>,
     /// What the last fold has read of its replica.
     replica: Blocks,
     /// The generations that it has replaced and made.
@@ -80,12 +102,21 @@ pub(crate) struct Chain<'a> {
 
 impl<'a> Chain<'a> {
     pub fn new(cx: &'a Context, set: &'a ShardSet, compresses: bool) -> Chain<'a> {
-        Chain { cx, set, compresses, previous: None, replica: Blocks::new(), readers: Vec::new() }
+        Chain {
+            cx,
+            set,
+            compresses,
+            previous: None,
+            source: None,
+            replica: Blocks::new(),
+            readers: Vec::new(),
+        }
     }
 
     /// Passes a version that stays as it is.
     pub fn skip(&mut self, version: &Stored) {
         self.previous = version.coded.clone().filter(|coded| coded.code == self.set.code.id);
+        self.source = None;
         self.replica.clear();
     }
 
@@ -98,8 +129,16 @@ impl<'a> Chain<'a> {
         self.replica.retain(|block, _| version.shared.contains(*block));
         let new = self.store(version).await?;
         self.cx.commit(version, Conversion::Fold(new.clone())).await?;
-        self.previous = Some(Arc::new(new));
+        (self.previous, self.source) = (Some(Arc::new(new)), Some(version.clone()));
         Ok(())
+    }
+
+    /// The blocks in which a version may differ from the one that was folded last, if their old shards tell.
+    async fn difference(&mut self, version: &Stored) -> Result<Option<BlockSet>> {
+        let Some(Stored { coded: Some(old), replicated, .. }) = self.source.take() else { return Ok(None) };
+        let Some(own) = &version.coded else { return Ok(None) };
+        let same = same_blocks(self.cx, &version.object, &old, own).await?;
+        Ok(Some(((old.blocks() | own.blocks()) - same) | replicated | version.replicated))
     }
 
     /// Makes a generation that encodes all blocks of a version.
@@ -128,14 +167,23 @@ impl<'a> Chain<'a> {
             None => Layout::default(),
         };
 
-        // The blocks in which the new generation may differ from its base.
-        let mut dirty = if rewrites { live } else { version.replicated }
-            | changed
-            | (present - widen(&live, &own.packed()));
-        let whole_chunks = if self.compresses { stripe::chunks_of(&dirty) } else { own.packed() };
+        let difference = match base {
+            Some(base) if rewrites && base.is_compressed == self.compresses => {
+                self.difference(version).await?.map(|dirty| (dirty, base.packed()))
+            }
+            _ => None,
+        };
+
+        // The blocks in which the new generation may differ from its base, and the compressed chunks that it may keep.
+        let (mut dirty, kept) = match difference {
+            Some(known) => known,
+            None if rewrites => (live | changed | (present - widen(&live, &own.packed())), BlockSet::EMPTY),
+            None => (version.replicated | changed | (present - widen(&live, &own.packed())), own.packed()),
+        };
+        let whole_chunks = if self.compresses { stripe::chunks_of(&dirty) } else { own.packed() | kept };
         dirty = widen(&dirty, &whole_chunks);
         let mut blocks = self.content(version, &dirty).await?;
-        let mut packed = if rewrites { BlockSet::EMPTY } else { own.packed() - stripe::chunks_of(&dirty) };
+        let mut packed = kept - stripe::chunks_of(&dirty);
         if self.compresses {
             for part in whole_chunks.parts(COMPRESSED_AT_ONCE) {
                 packed |= stripe::compress(&mut blocks, &part);
@@ -149,7 +197,8 @@ impl<'a> Chain<'a> {
             generation,
             origin: own.generation,
             folded: live.len() as u16,
-            is_compressed: self.compresses,
+            // A version that only records its allocation stays as it is.
+            is_compressed: self.compresses || own.is_compressed && dirty.is_empty(),
             packed: packed.to_bitmap(),
             ..Coded::default()
         };
@@ -177,6 +226,10 @@ impl<'a> Chain<'a> {
         new.unshared = (blocks.len() as u16)
             .saturating_add(if is_on_previous { 0 } else { own.unshared })
             .min(new.folded);
+        if self.cx.setting.is_level_4 {
+            let before = if is_on_previous || rewrites { 0 } else { own.allocation(code).unshared };
+            new.allocation = Some(allocation(code, present, &blocks, before));
+        }
         reader.advance(generation, |(position, _)| position >= code.data.into());
         blocks.into_iter().for_each(|(block, data)| reader.learn(place(code, block), data));
         self.readers.retain(|reader| reader.generation() == own.generation);

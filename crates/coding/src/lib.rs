@@ -14,17 +14,20 @@
 //! | one version to shards, and back | `fold`, `unfold` |
 //! | move, rebuild and scrub of an object's shards | `repair` |
 //! | passes over a PG; garbage collection | [`pass`]; `garbage` |
+//! | which objects are converted; the space that they take | `policy`; `count` |
 //! | move and rebuild while the objects of a PG are unknown | `listing` |
 //!
 //! `docs/decisions/folding.md` has the invariants.
 
 mod blocks;
 mod coded;
+mod count;
 mod diff;
 mod fold;
 mod garbage;
 mod listing;
 pub mod pass;
+mod policy;
 mod reader;
 mod repair;
 pub mod shelf;
@@ -34,10 +37,12 @@ mod unfold;
 
 pub use blocks::{BLOCK, BlockSet, Blocks};
 pub use coded::{Coded, Generation, SECTOR};
+pub use count::Count;
 pub use diff::{Ranges, correct_diff, union};
 pub use fold::write_shards;
 pub use garbage::{make_room, release};
 pub use listing::fill_targets;
+pub use policy::Policy;
 pub use reader::fill;
 pub use stripe::weighted_sum;
 
@@ -69,6 +74,9 @@ pub enum Canary {
     SweepBeforeRedo,
     MoveBeforeRedo,
     FoldMakesClone,
+    ShardsFillOsds,
+    RecodingExpands,
+    PutBeforeHandover,
 }
 
 impl Canary {

@@ -7,42 +7,30 @@
 use crate::blocks::BLOCK;
 use crate::fold::Chain;
 use crate::garbage::collect;
+use crate::policy::live_blocks;
 use crate::repair::{self, Gap};
 use crate::shelf::{Answer, SHARDS_MAX, Verb, shard_name};
 use crate::task::{Call, Context, Error, Reply, Result, Stored};
-use crate::unfold::{Losses, unfold};
-use crate::{Canary, Generation};
-use cairn_types::{CodingStat, ObjectKey, OsdId, ShardSet, Timestamp};
+use crate::unfold::{Losses, reserve, unfold};
+use crate::{Canary, Count, Generation, Policy};
+use cairn_types::{CodingStat, ObjectKey, OsdId, ShardSet, SnapId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// What is to become of the objects.
-#[derive(Clone, Copy, Debug)]
-pub struct Policy {
-    /// Id of the code; `None` unfolds.
-    pub code: Option<u16>,
-    /// An object is folded if this many thousandths of it are replicated or overwritten; with `None`, none is.
-    pub permille: Option<u64>,
-    /// Objects that were last written before this time are compressed.
-    pub cold_before: Option<Timestamp>,
-    /// Start of the names of the objects to fold.
-    pub prefix: &'static str,
-}
 
 /// The result of a page.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     /// Where the next page begins; `None` at the end of the PG.
     pub next: Option<ObjectKey>,
+    /// The objects as they were found.
+    pub before: Count,
     /// The objects afterwards.
+    pub count: Count,
+    /// Only its list of images with lost data is filled.
     pub stat: CodingStat,
-    /// Their replicated and overwritten bytes, as far as they can be folded.
-    pub foldable_bytes: u64,
     /// Bytes that have left the replicas.
     pub folded_bytes: u64,
     /// Ids of the codes that they use.
     pub codes: BTreeSet<u16>,
-    /// Earliest last write among the coded objects that are not compressed.
-    pub oldest_uncompressed: Option<Timestamp>,
     /// Whether an object was left out, so that the pass has to be repeated.
     pub is_incomplete: bool,
     /// Objects that were left out because some of their blocks could not be read.
@@ -53,79 +41,18 @@ pub struct Progress {
     pub damaged: Vec<(ObjectKey, Option<OsdId>)>,
 }
 
-/// Blocks that a fold would take from the replicas, or free in the shards.
-fn stale_blocks(version: &Stored) -> u64 {
-    let dead = version
-        .coded
-        .as_ref()
-        .map_or(0, |coded| usize::from(coded.folded).saturating_sub(coded.blocks().len()));
-    dead.max(version.replicated.len()) as u64
-}
-
-fn live_blocks(version: &Stored) -> u64 {
-    version.coded.as_ref().map_or(version.replicated, |coded| version.replicated | coded.blocks()).len()
-        as u64
-}
-
-fn last_write(versions: &[Stored]) -> Timestamp {
-    versions.last().map_or(Timestamp(0), |newest| newest.mtime)
-}
-
-impl Policy {
-    fn may_fold(&self, version: &Stored) -> bool {
-        version.is_foldable && version.object.name.starts_with(self.prefix)
-    }
-
-    fn compresses(&self, versions: &[Stored]) -> bool {
-        self.cold_before.is_some_and(|time| last_write(versions) < time)
-    }
-
-    fn is_due(&self, version: &Stored, permille: Option<u64>, compresses: bool) -> bool {
-        let (stale, live) = (stale_blocks(version), live_blocks(version));
-        let folds = self.code.is_some() && self.may_fold(version);
-        let is_outdated = |coded: &crate::Coded| {
-            Some(coded.code) != self.code || live == 0 || folds && compresses && !coded.is_compressed
-        };
-        version.coded.as_deref().is_some_and(is_outdated)
-            || folds && stale > 0 && permille.is_some_and(|least| 1_000 * stale >= least * live)
-    }
-}
-
 impl Progress {
     /// Adds the next page, without its list of damage.
     pub fn append(&mut self, page: Progress) {
         self.next = page.next;
         self.stat.add(&page.stat);
-        self.foldable_bytes += page.foldable_bytes;
+        self.before.add(&page.before);
+        self.count.add(&page.count);
         self.folded_bytes += page.folded_bytes;
         self.codes.extend(page.codes);
-        self.oldest_uncompressed = self.oldest_uncompressed.into_iter().chain(page.oldest_uncompressed).min();
         self.is_incomplete |= page.is_incomplete;
         self.is_unswept |= page.is_unswept;
         self.unreadable.extend(page.unreadable);
-    }
-
-    fn count(&mut self, versions: &[Stored], policy: &Policy) {
-        let mut before = None;
-        for version in versions {
-            self.stat.replicated_bytes += (version.replicated - version.shared).len() as u64 * BLOCK;
-            if policy.may_fold(version) {
-                self.foldable_bytes +=
-                    stale_blocks(version).saturating_sub(version.shared.len() as u64) * BLOCK;
-            }
-            let Some(coded) = &version.coded else { continue };
-            self.codes.insert(coded.code);
-            self.stat.coded_bytes += BLOCK
-                * match before.replace(coded.generation) {
-                    None => coded.blocks().len() as u64,
-                    Some(same) if same == coded.generation => 0,
-                    Some(_) => coded.unshared.into(),
-                };
-            if !coded.is_compressed && policy.may_fold(version) {
-                self.oldest_uncompressed =
-                    self.oldest_uncompressed.into_iter().chain([last_write(versions)]).min();
-            }
-        }
     }
 
     fn note_lost(&mut self, object: &ObjectKey) {
@@ -187,8 +114,14 @@ pub(crate) fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
 pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change: bool) -> Result<Progress> {
     let (objects, mut progress) = page(cx, after).await?;
     for (object, mut versions) in objects {
-        let compresses = policy.compresses(&versions);
-        if may_change && versions.iter().any(|version| policy.is_due(version, policy.permille, compresses)) {
+        let (mut count, is_cold) =
+            (Count::of(&versions, &policy, &cx.setting.sets), policy.is_cold(&versions));
+        progress.before.add(&count);
+        let is_due = |version| policy.is_due(version, policy.permille, is_cold);
+        if may_change && versions.iter().any(is_due) && !policy.is_too_thin(&versions) {
+            if policy.code.is_none() {
+                reserve(cx, &object, count.space.coded_bytes).await?;
+            }
             for is_retry in [false, true] {
                 let losses = if is_retry && cx.accepts_loss(&object) { Losses::Record } else { Losses::Fail };
                 let result = convert_object(cx, &object, (&policy, losses), &mut progress).await;
@@ -204,8 +137,10 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
                 }
                 break;
             }
+            count = Count::of(&versions, &policy, &cx.setting.sets);
         }
-        progress.count(&versions, &policy);
+        progress.count.add(&count);
+        progress.codes.extend(versions.iter().filter_map(|version| Some(version.coded.as_ref()?.code)));
     }
     Ok(progress)
 }
@@ -217,11 +152,14 @@ async fn convert_object(
     progress: &mut Progress,
 ) -> Result<()> {
     let versions = versions_of(cx, object).await?;
-    let (compresses, mut outcome) = (policy.compresses(&versions), Ok(()));
+    let (is_cold, mut outcome) = (policy.is_cold(&versions), Ok(()));
+    let compresses = is_cold || policy.recodes_compressed(&versions) && !cx.has_bug(Canary::RecodingExpands);
     let mut chain =
-        policy.code.map(|code| cx.set(code)).transpose()?.map(|set| Chain::new(cx, set, compresses));
+        policy.code.map(|code| cx.set(code.id)).transpose()?.map(|set| Chain::new(cx, set, compresses));
+    let mut is_older_unfolded = false;
     for (at, version) in versions.iter().enumerate() {
-        let is_due = policy.is_due(version, Some(0), compresses);
+        let is_due = policy.is_due(version, Some(0), is_cold);
+        let older = versions[..at].last().map(|older| (older, std::mem::take(&mut is_older_unfolded)));
         let result = match &mut chain {
             Some(chain) if is_due && policy.may_fold(version) && live_blocks(version) > 0 => {
                 let result = chain.fold(version).await;
@@ -230,15 +168,20 @@ async fn convert_object(
                     continue;
                 }
                 // An object with lost ranges stays replicated, so that the old code can be retired.
-                let is_recoded = version.coded.as_ref().is_some_and(|coded| Some(coded.code) != policy.code);
+                let is_recoded =
+                    version.coded.as_ref().is_some_and(|coded| Some(coded.code) != policy.code_id());
                 match result {
                     Err(Error::Lost) if is_recoded && losses == Losses::Record => {
-                        unfold(cx, version, versions[..at].last(), losses).await
+                        unfold(cx, version, older, losses).await
                     }
                     result => result,
                 }
             }
-            _ if is_due => unfold(cx, version, versions[..at].last(), losses).await,
+            _ if is_due => {
+                let result = unfold(cx, version, older, losses).await;
+                is_older_unfolded = result.is_ok() && losses == Losses::Fail;
+                result
+            }
             _ => Ok(()),
         };
         match result {
@@ -251,12 +194,14 @@ async fn convert_object(
     outcome
 }
 
-/// Scrubs the shards of an object, and rebuilds the bad ones.
-async fn scrub_object(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progress) -> Result<()> {
-    let Some(object) = versions.first().map(|version| version.object.head()) else { return Ok(()) };
+/// Scrubs the shards of an object, and rebuilds the bad ones. Returns whether all holders have answered.
+async fn scrub_object(cx: &Context, versions: &[Stored], seed: u64, progress: &mut Progress) -> Result<bool> {
+    let Some(object) = versions.first().map(|version| version.object.head()) else { return Ok(true) };
+    let mut is_read = true;
     for set in &cx.setting.sets {
         let mut verdict = repair::scrub(cx, set, versions, seed).await?;
         verdict.damaged.extend(verdict.wrong);
+        is_read &= !verdict.is_partial;
         let gap = |position: &usize| {
             Some(Gap { shelf: (*position, set.holders[*position].osd?), has: BTreeSet::new() })
         };
@@ -270,7 +215,7 @@ async fn scrub_object(cx: &Context, versions: &[Stored], seed: u64, progress: &m
             collect(cx, &object, progress).await?;
         }
     }
-    Ok(())
+    Ok(is_read)
 }
 
 /// Repairs an object of which a read has met a bad shard.
@@ -281,11 +226,18 @@ pub async fn repair_object(cx: &Context, object: &ObjectKey, seed: u64) -> Resul
     Ok(progress)
 }
 
-/// Scrubs the next objects.
+/// Scrubs the next objects. The page ends before one of which a holder has not read its shards.
 pub async fn scrub(cx: &Context, after: ObjectKey, seed: u64) -> Result<Progress> {
-    let (objects, mut progress) = page(cx, after).await?;
-    for versions in objects.values() {
-        scrub_object(cx, versions, seed, &mut progress).await?;
+    let (objects, mut progress) = page(cx, after.clone()).await?;
+    let mut last = after;
+    for (object, versions) in objects {
+        if !scrub_object(cx, &versions, seed, &mut progress).await? {
+            return Ok(Progress { next: Some(last), is_incomplete: true, ..progress });
+        }
+        let head = versions.last().filter(|version| version.object.snap == SnapId::HEAD);
+        progress.count.objects += 1;
+        progress.count.length_bytes += head.map_or(0, |head| head.size);
+        last = object;
     }
     Ok(progress)
 }

@@ -122,6 +122,8 @@ pub(crate) struct Verdict {
     pub wrong: Option<usize>,
     /// Whether shards disagree, and too few are left to tell which is wrong.
     pub is_inconsistent: bool,
+    /// Whether a holder was not asked, or has not answered.
+    pub is_partial: bool,
 }
 
 /// Has each holder verify its checksums, and checks parity by one sum from each.
@@ -138,6 +140,7 @@ pub(crate) async fn scrub(cx: &Context, set: &ShardSet, versions: &[Stored], see
             let tickets: Vec<_> = complete
                 .filter_map(|position| Some((position, reader.ask(position, Verb::Sum(part, seed))?)))
                 .collect();
+            verdict.is_partial |= tickets.len() < set.code.width();
             let mut sums = vec![None; set.code.width()];
             for (position, ticket) in tickets {
                 match cx.answer(ticket).await {
@@ -145,7 +148,7 @@ pub(crate) async fn scrub(cx: &Context, set: &ShardSet, versions: &[Stored], see
                         sums[position] = found.blocks.unpack(&found.data).next()
                     }
                     Answer::Found(_) | Answer::Absent => drop(verdict.damaged.insert(position)),
-                    _ => {}
+                    _ => verdict.is_partial = true,
                 }
             }
             let without = |left_out: Option<usize>| -> Vec<_> {

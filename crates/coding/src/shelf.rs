@@ -78,6 +78,9 @@ pub enum Verb {
     Keep(Vec<Generation>),
     /// Lists the durable shards after it whose hashes agree with its own in this many low bits.
     List(u8),
+    /// Asks a replica for room to unfold this many bytes of its object.
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Reserve(u64),
 }
 
 /// The content of a shard, as its difference from another one.
@@ -126,7 +129,7 @@ pub enum Answer {
     Layout(Box<Layout>),
     /// To `List`: shards, each with whether it has all its blocks. Fewer than [`SHARDS_MAX`] are the last ones.
     Listed(Vec<(ObjectKey, bool)>),
-    /// To `Put` and `Keep`.
+    /// To `Put`, `Keep` and `Reserve`.
     Done,
     /// To `Keep`: more is to be removed.
     More,
@@ -153,7 +156,7 @@ impl Request {
                     && put.written.ranges().map(|(_, len)| len).eq(lens)
             }
             Verb::Keep(kept) => kept.is_sorted(),
-            Verb::Compare(_) | Verb::List(_) => true,
+            Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) => true,
         };
         let names = [&shard.namespace, &shard.key, &shard.name];
         is_valid

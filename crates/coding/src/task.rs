@@ -49,6 +49,8 @@ pub struct Stored {
     pub shared: BlockSet,
     /// Whether it has nothing that keeps an object replicated.
     pub is_foldable: bool,
+    /// Size of the image whose header it is, or 0.
+    pub image_bytes: u64,
 }
 
 /// A change of a version that no client can notice. The PG orders it like a write.
@@ -69,7 +71,7 @@ pub enum Conversion {
     Unfold {
         /// Their content in the generation.
         blocks: Blocks,
-        /// An older clone, and the blocks in which its replicas have the same bytes.
+        /// An older clone, and the blocks in which its replicas have the same bytes. `blocks` need not have them.
         like: Option<(SnapId, Box<BlockSet>)>,
         /// Further blocks, whose coded sectors become lost ranges.
         lost: Box<BlockSet>,
@@ -92,6 +94,9 @@ pub enum Call {
     },
     /// Waits until all changes that the PG has ordered are committed.
     Barrier,
+    /// Waits until shards of this code may be stored: the monitors know that its set is in use, and the replicas that a
+    /// new primary would have to look for garbage.
+    BeginStoring(u16),
     /// Takes the next generation of the interval.
     NewGeneration,
     /// Returns a generation below which no running or later procedure makes shards of an object.
@@ -136,6 +141,10 @@ struct Mail {
 pub struct Setting {
     /// Shard sets of the PG. A procedure that changes anything must be dropped when they change.
     pub sets: Vec<ShardSet>,
+    /// The acting set of the PG.
+    pub replicas: Vec<OsdId>,
+    /// Whether all OSDs know [`Verb::Reserve`], and generations that say what they store.
+    pub is_level_4: bool,
     /// Most blocks in a transaction.
     pub step_blocks: usize,
     /// Objects whose read errors have lasted so long that a move or an unfolding gives their blocks up.

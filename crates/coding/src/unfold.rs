@@ -2,8 +2,11 @@
 
 use crate::Coded;
 use crate::blocks::{BLOCK, BlockSet, Blocks};
+use crate::diff::same_blocks;
 use crate::reader::Reader;
+use crate::shelf::{Answer, Verb};
 use crate::task::{Call, Context, Conversion, Error, Result, Stored};
+use cairn_types::ObjectKey;
 
 /// What becomes of blocks that have too few intact shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,12 +35,32 @@ async fn read(cx: &Context, version: &Stored, coded: &Coded, wanted: &BlockSet) 
     Ok(blocks)
 }
 
+/// Fails unless all replicas have room for the bytes of an object.
+pub(crate) async fn reserve(cx: &Context, object: &ObjectKey, bytes: u64) -> Result<()> {
+    let Some(set) = cx.setting.sets.first().filter(|_| cx.setting.is_level_4 && bytes > 0) else {
+        return Ok(());
+    };
+    let ask = |osd: &_| cx.ask(set, (0, *osd), object, Verb::Reserve(bytes));
+    for ticket in Vec::from_iter(cx.setting.replicas.iter().map(ask)) {
+        if cx.answer(ticket).await != Answer::Done {
+            return Err(Error::NotStored);
+        }
+    }
+    Ok(())
+}
+
+/// Whole blocks that both versions have.
+fn within_both(one: &Stored, other: &Stored) -> BlockSet {
+    BlockSet::touching(&[(0, one.size.min(other.size) / BLOCK * BLOCK)])
+}
+
 /// Unfolds a version. Its blocks are shared with the next `older` one where their bytes are equal, or else snapshots
-/// would take many times the space that they took before they were folded.
+/// would take many times the space that they took before they were folded. If that one was just unfolded, the blocks
+/// that their shards share are not read again.
 pub(crate) async fn unfold(
     cx: &Context,
     version: &Stored,
-    older: Option<&Stored>,
+    older: Option<(&Stored, bool)>,
     losses: Losses,
 ) -> Result<()> {
     let Some(coded) = &version.coded else { return Ok(()) };
@@ -46,18 +69,29 @@ pub(crate) async fn unfold(
             .commit(version, Conversion::Unfold { blocks: Blocks::new(), like: None, lost: Box::default() })
             .await;
     }
+    let mut left = coded.blocks();
+    if let Some((older @ Stored { coded: Some(theirs), .. }, true)) = older {
+        let same = same_blocks(cx, &version.object, theirs, coded).await?;
+        let same = (same & within_both(older, version)) - coded.mixed();
+        for part in same.parts(cx.setting.step_blocks) {
+            let like = Some((older.object.snap, part.into()));
+            cx.commit(version, Conversion::Unfold { blocks: Blocks::new(), like, lost: Box::default() })
+                .await?;
+        }
+        left = left - same;
+    }
     // A mixed block takes up to four writes.
     let step =
         if coded.mixed.is_empty() { cx.setting.step_blocks } else { cx.setting.step_blocks.div_ceil(8) };
-    for part in coded.blocks().parts(step) {
+    for part in left.parts(step) {
         let blocks = read(cx, version, coded, &part).await?;
         let lost = part - blocks.keys().copied().collect();
         if !lost.is_empty() && losses == Losses::Fail {
             return Err(Error::Lost);
         }
         let mut like = None;
-        if let Some(older) = older {
-            let in_both = BlockSet::touching(&[(0, older.size.min(version.size) / BLOCK * BLOCK)]);
+        if let Some((older, _)) = older {
+            let in_both = within_both(older, version);
             let stored =
                 older.replicated | older.coded.as_ref().map_or(BlockSet::EMPTY, |coded| coded.blocks());
             let theirs = cx.read_replica(&older.object, &(part & in_both & stored)).await.unwrap_or_default();

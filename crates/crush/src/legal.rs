@@ -2,7 +2,7 @@
 
 use crate::placement::Osds;
 use crate::{CrushMap, Step};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 /// The way in which a set of OSDs breaks a rule.
@@ -40,6 +40,9 @@ struct Part {
     widths: Vec<usize>,
     /// By OSD, the item of each choice that leads to it. Empty if none does.
     paths: Vec<Vec<i32>>,
+    /// The bucket that it takes, and whether no other part has an OSD there.
+    root: i32,
+    is_apart: bool,
 }
 
 impl RuleCheck {
@@ -72,6 +75,15 @@ impl RuleCheck {
                 _ => {}
             }
         }
+        for at in (0..parts.len()).filter(|_| steps.iter().filter(|step| **step == Step::Emit).count() > 1) {
+            let is_shadow =
+                |shadows: &&BTreeMap<i32, i32>| shadows.values().any(|shadow| *shadow == parts[at].root);
+            let original =
+                map.shadow_buckets.iter().find(|(_, shadows)| is_shadow(shadows)).map(|(id, _)| *id);
+            let below = map.devices_below(original.unwrap_or(parts[at].root));
+            let mut others = parts.iter().enumerate().filter(|(other, _)| *other != at);
+            parts[at].is_apart = others.all(|(_, other)| below.iter().all(|osd| other.path(*osd).is_empty()));
+        }
         RuleCheck { parts }
     }
 
@@ -89,6 +101,19 @@ impl RuleCheck {
     /// The largest item around an OSD from which the rule takes only one OSD.
     pub fn domain(&self, osd: i32) -> Option<i32> {
         self.parts.iter().find_map(|part| part.path(osd).get(part.domain_depth()).copied())
+    }
+
+    /// The larger buckets around an OSD's [domain](RuleCheck::domain) whose loss the replicas survive, such as its room,
+    /// outermost first. Each comes with the most replicas that it gets.
+    pub fn enclosures(&self, osd: i32) -> Vec<(i32, usize)> {
+        let Some(part) = self.parts.iter().find(|part| !part.path(osd).is_empty()) else { return Vec::new() };
+        let enclosure = |depth: usize| {
+            let most =
+                part.widths[depth + 1..].iter().fold(1_usize, |most, width| most.saturating_mul(*width));
+            let is_survived = most < part.quota || part.is_apart && part.quota < self.quota();
+            is_survived.then_some((part.path(osd)[depth], most.min(part.quota)))
+        };
+        (0..part.domain_depth()).filter_map(enclosure).collect()
     }
 
     /// Checks a set, which may be incomplete. Its order matters only if the rule has several `take` steps.
@@ -162,7 +187,7 @@ impl Part {
             }
         }
         let widths = [1].into_iter().chain(choices.iter().map(|choice| choice.1)).collect();
-        Part { quota, widths, paths }
+        Part { quota, widths, paths, root, is_apart: false }
     }
 
     fn path(&self, osd: i32) -> &[i32] {

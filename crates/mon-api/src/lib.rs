@@ -63,7 +63,7 @@ pub use node_report::{
 pub use nodes::{Crash, CrashRecord, NodeCommand, NodeId, NodeInfo, NodeMap};
 pub use notices::{NoticeCommand, NoticeMap};
 pub use osd::{Adoption, Evidence, FailureReport, Location, OsdCommand, PathReport, Readiness, TreeNode};
-pub use pg::{LossCommand, PgCommand, ShardsDone, UpmapPlan};
+pub use pg::{LossCommand, PgCommand, ShardsDone, ShardsUsed, UpmapPlan};
 pub use pool::{NamedImage, PoolCommand, PoolSetting, ScaleStep};
 pub use request::{LeaderCommand, Once, Reply, Request};
 pub use schedules::{ScheduleCommand, ScheduleMap};

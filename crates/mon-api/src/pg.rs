@@ -46,6 +46,9 @@ pub enum PgCommand {
     /// A primary has finished work on the shards of its PG.
     #[serde(with = "cairn_types::VariantSince::<3>")]
     Shards(ShardsDone),
+    /// A primary is about to store the first shards of a set.
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    UseShards(ShardsUsed),
 }
 
 /// A change of a pool's [`cairn_types::Loss`].
@@ -90,4 +93,18 @@ pub struct ShardsDone {
     pub code: u16,
     /// The targets that were chosen up to this epoch have all shards. `None`: no object uses the code any more.
     pub filled: Option<Epoch>,
+    /// The last change of the set that the sender knew. The pool may have gone back to the code since.
+    #[serde(default, with = "cairn_types::Since::<4>")]
+    pub changed: Epoch,
+}
+
+/// A shard set that gets data.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ShardsUsed {
+    /// The OSD that sends the request.
+    pub from: OsdId,
+    /// The placement group.
+    pub pg: PgId,
+    /// Id of the code.
+    pub code: u16,
 }

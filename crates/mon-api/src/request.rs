@@ -68,7 +68,13 @@ impl Request {
                 )
             }
             Request::Pg(command) => {
-                matches!(command, PgCommand::Temp { .. } | PgCommand::UpThru { .. } | PgCommand::Shards(_))
+                matches!(
+                    command,
+                    PgCommand::Temp { .. }
+                        | PgCommand::UpThru { .. }
+                        | PgCommand::Shards(_)
+                        | PgCommand::UseShards(_)
+                )
             }
             Request::Node(NodeCommand::Keys(crate::keys::KeyCommand::Report(..))) => true,
             Request::Session | Request::Leader(_) | Request::Ceph(CephCommand::UsualPort(_)) => true,
@@ -218,9 +224,12 @@ pub enum LeaderCommand {
     /// Records the disk of which an OSD has a partition.
     #[serde(with = "VariantSince::<3>")]
     OsdDisk((OsdId, Option<String>)),
-    /// Takes the next step in the placement of shards, given how full the OSDs are.
+    /// Takes the next step in the placement of shards at level 3, given how full the OSDs are.
     #[serde(with = "cairn_types::VariantSince::<3>")]
     PlaceShards(std::collections::BTreeMap<OsdId, cairn_types::Ratio>),
+    /// The same, with the sizes that let it reserve room.
+    #[serde(with = "VariantSince::<4>")]
+    PlanShards(cairn_types::ShardLoads),
 }
 
 /// The result of an accepted request.

@@ -245,6 +245,7 @@ impl Core for Pg {
             Event::Listed { token, objects } => self.on_listed(token, objects),
             Event::Scrub { begins } => {
                 self.scrub.is_running &= !begins;
+                self.scrub.in_turn.take_if(|_| begins);
                 self.scrub_next();
                 self.work();
             }

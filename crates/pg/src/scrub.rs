@@ -113,6 +113,8 @@ pub(crate) struct Scrub {
     /// Last object of that listing, if there are more.
     more_after: Option<ObjectKey>,
     is_listing: bool,
+    /// The object that was last taken from a listing.
+    pub in_turn: Option<ObjectKey>,
     comparison: Option<Comparison>,
     /// Number of the latest comparison. Answers to earlier ones are void.
     round: u64,
@@ -282,12 +284,29 @@ impl Pg {
         while let Some(object) = self.scrub.page.pop_front() {
             // Recovery reads the others anyway.
             if self.is_everywhere(&object) {
+                self.scrub.in_turn = Some(object.clone());
                 return self.read_copies(object, Stage::Open);
             }
         }
         match self.scrub.more_after.take() {
             Some(last) => self.list_to_scrub(Position::At(last)),
             None => self.end_scrub(),
+        }
+    }
+
+    /// Whether a scrub has compared all objects before this one. Suspects are compared out of turn.
+    pub fn is_scrubbed_in_turn(&self, object: &ObjectKey) -> bool {
+        self.scrub.is_running && self.scrub.in_turn.as_ref() == Some(object)
+    }
+
+    /// Lets the next step of a scrub go on after an object up to which it has come in an earlier interval.
+    pub fn resume_scrub(&mut self, after: ObjectKey) {
+        if self.state == State::Active && !self.scrub.is_listing && self.scrub.comparison.is_none() {
+            self.scrub.is_running = true;
+            self.scrub.page.clear();
+            self.scrub.more_after = Some(after);
+            // Only a scrub in one piece can tell that nothing is inconsistent any more.
+            self.scrub.found_inconsistent = self.info.history.is_inconsistent();
         }
     }
 

@@ -194,6 +194,8 @@ pub struct Shape {
     pub data_bytes: u64,
     /// Bytes by which each OSD's data region is smaller than that of the OSD before it.
     pub uneven_bytes: u64,
+    /// The data region of each OSD instead, with a CRUSH weight that follows it; empty for none.
+    pub disk_bytes: Vec<u64>,
     /// Number of objects of [`BALLAST_BYTES`] that clients create to fill the stores, and delete when a store
     /// is full.
     pub ballast: u32,
@@ -300,6 +302,7 @@ impl Shape {
                 log_bytes: LOG_BYTES,
                 data_bytes: DATA_BYTES,
                 uneven_bytes: 0,
+                disk_bytes: Vec::new(),
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
@@ -329,6 +332,7 @@ impl Shape {
                 log_bytes: LOG_BYTES,
                 data_bytes: DATA_BYTES,
                 uneven_bytes: 0,
+                disk_bytes: Vec::new(),
                 ballast: 0,
                 index_bytes: INDEX_BYTES,
                 bulk: None,
@@ -363,6 +367,7 @@ impl Shape {
                 uneven_bytes: [0, data_bytes / 64, data_bytes / 8]
                     [Rng::fork(seed, "uneven").below(3) as usize],
                 ballast: (2 * data_bytes / BALLAST_BYTES) as u32,
+                disk_bytes: Vec::new(),
                 index_bytes: INDEX_BYTES,
                 bulk: None,
                 ageing: None,
@@ -394,6 +399,7 @@ impl Shape {
                 // Each OSD grants a share of this space to each of sixty others.
                 data_bytes: 32 << 30,
                 uneven_bytes: 0,
+                disk_bytes: Vec::new(),
                 ballast: 0,
                 index_bytes: 8 << 30,
                 bulk: Some(Bulk::draw(rng)),
@@ -434,6 +440,7 @@ impl Shape {
             log_bytes: if draw < 2 { LOG_BYTES << Rng::fork(seed, "log").below(4) } else { LOG_BYTES },
             data_bytes: DATA_BYTES,
             uneven_bytes: 0,
+            disk_bytes: Vec::new(),
             ballast: 0,
             // Snapshots preserve many objects, each with an entry in the index.
             index_bytes: if profile == Profile::Images { 4 * INDEX_BYTES } else { INDEX_BYTES },

@@ -42,6 +42,7 @@ fn cluster_with(mons: u16) -> Shape {
         log_bytes: LOG_BYTES,
         data_bytes: DATA_BYTES,
         uneven_bytes: 0,
+        disk_bytes: Vec::new(),
         ballast: 0,
         index_bytes: INDEX_BYTES,
         bulk: None,

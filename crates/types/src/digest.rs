@@ -36,7 +36,7 @@ pub struct Digest {
     /// Progress of data movement, while there is any.
     #[serde(default, with = "Since::<2>")]
     pub movement: Option<Movement>,
-    /// `stored_bytes` of each PG by seed, for pools whose PGs have all reported. The mgr limits their number.
+    /// Bytes of a replica of each PG by seed, for pools whose PGs have all reported. The mgr limits their number.
     #[serde(default, with = "Since::<2>")]
     pub pg_bytes: BTreeMap<PoolId, Vec<u64>>,
     /// The states of a pool's PGs. Each holds from its seed up to the next one. The mgr limits their number.
@@ -45,6 +45,12 @@ pub struct Digest {
     /// Statistics of the pools with erasure coding.
     #[serde(default, with = "Since::<3>")]
     pub coding: BTreeMap<PoolId, crate::CodingStat>,
+    /// Like `pg_bytes`, for the coded bytes of those pools.
+    #[serde(default, with = "Since::<4>")]
+    pub pg_coded_bytes: BTreeMap<PoolId, Vec<u64>>,
+    /// Where space would run out, by the last forecast.
+    #[serde(default, with = "Since::<4>")]
+    pub shortages: Vec<crate::Shortage>,
 }
 
 /// A placement group that is not `active+clean`.
@@ -81,12 +87,18 @@ pub struct PgCounts {
 pub struct PoolStat {
     /// Objects, not counting copies.
     pub objects: u64,
-    /// Bytes stored by clients, not counting copies.
+    /// Bytes stored by clients, not counting copies, snapshots or holes.
     pub stored_bytes: u64,
     /// Bytes used on disks by all copies.
     pub used_bytes: u64,
     /// State of the copies.
     pub counts: PgCounts,
+    /// How its data is stored.
+    #[serde(default, with = "Since::<4>")]
+    pub space: crate::SpaceStat,
+    /// PGs whose primaries have yet to count their holes. Their bytes are estimated from the others.
+    #[serde(default, with = "Since::<4>")]
+    pub uncounted_pgs: u32,
 }
 
 /// Statistics of one OSD.
@@ -116,6 +128,12 @@ pub struct OsdStat {
     /// Blocks of its index without an intact copy.
     #[serde(default, with = "Since::<3>")]
     pub lost_index_blocks: u64,
+    /// Reads that its disk has failed in the last ten minutes.
+    #[serde(default, with = "Since::<4>")]
+    pub read_errors: u64,
+    /// A pool whose writes it has put off or refused for lack of space in the last seconds.
+    #[serde(default, with = "Since::<4>")]
+    pub lacks_room_for: Option<PoolId>,
 }
 
 /// Rates over the last few seconds.

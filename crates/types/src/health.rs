@@ -200,6 +200,12 @@ codes! {
     PoolMinSize = "POOL_MIN_SIZE",
     /// OSDs that count as up have stopped reporting, so the other checks rest on old news.
     OsdSilent = "OSD_SILENT",
+    /// The other OSDs have no room to restore what one disk holds.
+    PoolCannotHeal = "POOL_CANNOT_HEAL",
+    /// A disk fails reads.
+    OsdReadErrors = "OSD_READ_ERRORS",
+    /// Writes wait for space or are refused, although no OSD counts as full.
+    WritesLackSpace = "WRITES_LACK_SPACE",
 }
 
 /// The name of a health code that this program does not have: capital letters, digits and `_`, padded with zeros.

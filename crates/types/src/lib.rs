@@ -29,6 +29,7 @@ mod session;
 mod shared_map;
 mod shell;
 mod snap_ranges;
+mod space;
 mod text;
 mod time;
 mod weight;
@@ -54,7 +55,7 @@ pub use osd_map::{
     AuthEntity, AuthKey, BlocklistEntry, Code, Coding, CodingStat, CrushBlob, Fenced, Holder, KeyHash,
     Levels, Loss, MapFault, OsdFlag, OsdFlags, OsdInfo, OsdMap, OsdMapIncremental, OsdUuid, ParseFencedError,
     ParseKeyHashError, Pool, PoolAccess, PoolFlag, PoolFlags, PoolSnaps, Pressure, Ratio, Ratios, Rights,
-    ShardSet, Subnet,
+    ShardLoads, ShardSet, Subnet,
 };
 pub use osd_set::OsdSet;
 pub use path::{PathFault, PathProbe, PathVerdict};
@@ -67,5 +68,6 @@ pub use session::{HostName, ParseHostNameError, SessionId};
 pub use shared_map::{Change, Changes, SharedMap};
 pub use shell::ShellWord;
 pub use snap_ranges::SnapRanges;
+pub use space::{Shortage, SpaceStat};
 pub use time::{ParseTimestampError, Timestamp};
 pub use weight::Weight;

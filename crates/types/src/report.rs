@@ -88,6 +88,9 @@ pub struct PgReport {
     /// Present if it has a shard set.
     #[serde(default, with = "crate::Since::<3>")]
     pub coding: Option<crate::CodingStat>,
+    /// Present once it is counted. Until then, `stored_bytes` includes holes.
+    #[serde(default, with = "crate::Since::<4>")]
+    pub space: Option<crate::SpaceStat>,
 }
 
 /// Everything that an OSD reports to the mgr.

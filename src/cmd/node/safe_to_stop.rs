@@ -1,10 +1,12 @@
 //! `cairn node safe-to-stop`, and how its answer is shown.
 
-use crate::cmd::session::block_on;
+use crate::cmd::session::{Session, block_on};
 use crate::cmd::{Context, Format, print, print_json};
 use anyhow::bail;
+use cairn_admin::forecast::overwrites_without;
 use cairn_api::document::stop::{StopAnswer, node_checks};
 use cairn_mon_api::StopCheck;
+use cairn_types::OsdId;
 use serde_json::json;
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -23,23 +25,45 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, Args { node }: &Args) -> anyhow::Result<ExitCode> {
-    let mut checks = block_on(async { Ok(node_checks(&context.session().await?.mon).await?) })?;
+    let (mut checks, warnings) = block_on(async {
+        let session = context.session().await?;
+        Ok((node_checks(&session.mon).await?, warnings(&session, node, &[]).await?))
+    })?;
     let Some(check) = checks.remove(node) else {
         bail!("there is no machine '{node}': `cairn node ls` lists them")
     };
     let others = checks.into_iter().filter(|(_, check)| check.is_down).map(|(name, _)| name).collect();
-    show(context, node, &check, others)
+    show(context, node, &check, others, &warnings)
+}
+
+/// What the stop of some OSDs, or else of the machine `what`, does although it is safe.
+pub async fn warnings(session: &Session, what: &str, osds: &[OsdId]) -> anyhow::Result<Vec<String>> {
+    let (map, digest) = (session.mon.osd_map().await?, session.mon.digest().await?.unwrap_or_default());
+    overwrites_without(&map, &digest, what, osds)
 }
 
 /// Prints whether `what` may be stopped. `down` has other machines that do not answer.
-pub fn show(context: &Context, what: &str, check: &StopCheck, down: Vec<String>) -> anyhow::Result<ExitCode> {
+pub fn show(
+    context: &Context,
+    what: &str,
+    check: &StopCheck,
+    down: Vec<String>,
+    warnings: &[String],
+) -> anyhow::Result<ExitCode> {
     match context.format {
         Format::Json => {
             let mut document = serde_json::to_value(StopAnswer::new(what, check))?;
             document["others_down"] = json!(down);
+            document["warnings"] = json!(warnings);
             print_json(&document)?;
         }
-        Format::Text => print(&text(what, check, &down))?,
+        Format::Text => {
+            let mut text = text(what, check, &down);
+            text.extend(
+                warnings.iter().filter(|_| check.is_safe()).map(|warning| format!("Warning: {warning}.\n")),
+            );
+            print(&text)?;
+        }
     }
     Ok(exit_code(check.is_safe()))
 }

@@ -2,7 +2,7 @@
 
 use super::parse_osd;
 use crate::cmd::Context;
-use crate::cmd::node::safe_to_stop::show;
+use crate::cmd::node::safe_to_stop::{show, warnings};
 use crate::cmd::session::block_on;
 use cairn_types::OsdId;
 use std::process::ExitCode;
@@ -16,7 +16,10 @@ pub struct Several {
 }
 
 pub fn run(context: &Context, Several { osds }: &Several) -> anyhow::Result<ExitCode> {
-    let check = block_on(async { Ok(context.session().await?.mon.osd_stop_check(osds.clone()).await?) })?;
     let names = osds.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    show(context, &names, &check, Vec::new())
+    let (check, warnings) = block_on(async {
+        let session = context.session().await?;
+        Ok((session.mon.osd_stop_check(osds.clone()).await?, warnings(&session, &names, osds).await?))
+    })?;
+    show(context, &names, &check, Vec::new(), &warnings)
 }

@@ -37,9 +37,27 @@ pub fn list(context: &Context) -> anyhow::Result<()> {
             figure(|stat| bytes(stat.stored_bytes)),
             figure(|stat| bytes(stat.used_bytes)),
             pool.application.clone(),
+            pool.coding.code.map_or("-".to_owned(), |code| code.to_string()),
+            bytes(digest.pools.get(id).map_or(0, |stat| stat.space.saved_bytes(pool.size.into()))),
+            figure(|stat| bytes(stat.space.provisioned_bytes)),
         ]
     });
-    print(&columns(["NAME", ">ID", ">SIZE/MIN", ">PGS", ">OBJECTS", ">STORED", ">USED", "APPLICATION"], rows))
+    print(&columns(
+        [
+            "NAME",
+            ">ID",
+            ">SIZE/MIN",
+            ">PGS",
+            ">OBJECTS",
+            ">STORED",
+            ">USED",
+            "APPLICATION",
+            "CODE",
+            ">SAVED",
+            ">PROVISIONED",
+        ],
+        rows,
+    ))
 }
 
 /// Shows one pool.
@@ -82,6 +100,8 @@ pub fn run(context: &Context, args: &Args) -> anyhow::Result<()> {
         ("objects", figure(&|stat| stat.objects.to_string())),
         ("stored", figure(&|stat| bytes(stat.stored_bytes))),
         ("used", figure(&|stat| bytes(stat.used_bytes))),
+        ("saved", figure(&|stat| bytes(stat.space.saved_bytes(pool.size.into())))),
+        ("provisioned", figure(&|stat| bytes(stat.space.provisioned_bytes))),
         ("degraded", figure(&|stat| format!("{} of {} copies", stat.counts.degraded, stat.counts.copies))),
         ("misplaced", figure(&|stat| format!("{} of {} copies", stat.counts.misplaced, stat.counts.copies))),
         ("unfound", figure(&|stat| format!("{} objects", stat.counts.unfound))),

@@ -60,11 +60,12 @@ impl Action for Out {
     type Output = Marked;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let map = admin.mon().osd_map().await?;
-        let shortages = cairn_crush::layout::Layout::of(&map)
-            .map(|layout| cairn_balance::shards::shortages(&map, &layout, &self.osds));
+        let (map, digest) = (admin.mon().osd_map().await?, admin.mon().digest().await?.unwrap_or_default());
+        let forecast = crate::forecast::Forecast::without(&map, &digest, &self.osds)?;
         let mut marked = mark(admin, &self.osds, "out", OsdCommand::Out { osds: self.osds.clone() }).await?;
-        marked.text.extend(shortages.iter().flatten().map(|shortage| format!("\nWarning: {shortage}.")));
+        if forecast.moved_bytes > 0 || !forecast.warnings.is_empty() {
+            marked.text.extend(forecast.sentences().iter().map(|sentence| format!("\n{sentence}")));
+        }
         Ok(marked)
     }
 }

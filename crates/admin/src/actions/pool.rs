@@ -161,9 +161,9 @@ impl Action for Set {
             return self.set_rule(admin).await;
         };
         if key == "coding" {
-            let (text, value) =
+            let (text, value, forecast) =
                 pool_coding::set(admin, &name, Choice::parse(&value)?, self.manner.dry_run).await?;
-            return done(text, Setting { name, key, value, forecast: None });
+            return done(text, Setting { name, key, value, forecast: Some(forecast) });
         }
         if matches!(parse(&key, &value), Ok(PoolSetting::Rule(_)))
             && (self.manner.dry_run || admin.mon().osd_map().await?.levels.cluster > Level::FIRST)

@@ -2,12 +2,13 @@
 
 use super::crush::refused;
 use super::prelude::*;
-use cairn_balance::shards::{FOLD_FROM, REPLICATED_SHARE, Sites};
+use crate::forecast::Forecast;
+use cairn_balance::shards::{FOLD_FROM, Sites};
 use cairn_crush::layout::Layout;
 use cairn_mon::service::Refusal;
-use cairn_mon::service::osd::{rules, shards};
+use cairn_mon::service::osd::shards;
 use cairn_mon_api::{PoolCommand, PoolSetting};
-use cairn_types::{Code, Digest, OsdId, OsdMap, PoolId, ShellWord};
+use cairn_types::{Code, OsdId, PoolId, ShellWord};
 
 /// The value of the setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,13 +35,13 @@ impl Choice {
     }
 }
 
-/// Returns the text for the operator, and the code that was chosen.
+/// Returns the text for the operator, the code that was chosen, and the forecast.
 pub(super) async fn set(
     admin: &Admin,
     name: &str,
     choice: Choice,
     is_dry_run: bool,
-) -> anyhow::Result<(String, String)> {
+) -> anyhow::Result<(String, String, Forecast)> {
     let (map, tree) = (admin.mon().osd_map().await?, admin.mon().osd_tree().await?);
     let (id, pool) =
         map.pool_by_name(name).ok_or_else(|| refused(Refusal::NoPool { pool: name.to_owned() }))?;
@@ -52,44 +53,95 @@ pub(super) async fn set(
     };
     let (layout, word) = (Layout::of(&map)?, ShellWord(name));
     let sites = Sites::of(&map, &layout, id, disk);
-    let code = match choice {
-        Choice::Shards(data, parity) => Some(shards::fit(&sites, name, (data, parity)).map_err(refused)?),
-        Choice::Auto => Some(sites.automatic().ok_or_else(|| {
-            invalid(format!(
-                "no code for pool '{name}' survives a machine and a disk: that takes four machines, or three with two disks \
-                 each. On three machines, `cairn pool set {word} coding 2+1` survives one failure"
-            ))
-        })?),
+    let wanted = match choice {
+        Choice::Shards(data, parity) => Some((data, parity)),
+        Choice::Auto => Some(automatic(&sites, name).map(|code| (code.data, code.parity))?),
         Choice::Off => None,
     };
-    let factor = code.map_or(pool.size.into(), overhead);
-    check_room(&map, admin.mon().digest().await?.as_ref(), (id, &sites), factor)?;
+    let code = wanted.map(|wanted| shards::choose(&map, id, &sites, wanted)).transpose().map_err(refused)?;
+    let digest = admin.mon().digest().await?.unwrap_or_default();
+    let mut forecast = Forecast::of_coding(&map, &digest, id, code)?;
 
-    let mut text = code.map_or("Data returns to replicas in the background.".to_owned(), |code| {
-        let rule = rules::describe(layout.crush(), pool.crush_rule);
-        describe(code, pool.size, rule.as_ref().map_or("failure domain", |rule| &rule.failure_domain))
-    });
+    let mut lines = vec![match code {
+        Some(code) => describe(code, pool.size, sites.gain(code), levels(&layout, id, &sites)),
+        None => "Data returns to replicas in the background.".to_owned(),
+    }];
+    if let Some((osd, fill)) = forecast.fullest_osd.zip(forecast.fullest_ratio) {
+        lines.push(format!(
+            "With today's data, the fullest OSD is then osd.{osd}, with {:.0} %.",
+            100.0 * fill
+        ));
+    }
     if code.is_some() && !pool.coding.is_eager {
         let percent = FOLD_FROM.as_f64() * 100.0;
-        text += &format!(
-            "\nFolding begins when an OSD is at least {percent:.0} % full, or with `cairn pool set {word} coding_eager on`."
-        );
+        lines.push(format!(
+            "Folding begins when an OSD is at least {percent:.0} % full, or with `cairn pool set {word} coding_eager on`."
+        ));
     }
+    if code.is_some_and(|code| code.per_domain == code.parity) && forecast.warnings.is_empty() {
+        lines.push("While a machine is off, overwritten data takes new space. `cairn df` warns when that gets short.".to_owned());
+    }
+    let down = sites.osds().find(|osd| !map.is_up(*osd)).filter(|_| code != pool.coding.code);
+    forecast.warnings.extend(
+        down.map(|osd| {
+            format!("{osd} is down, and its placement groups change only when it is back, or out")
+        }),
+    );
+    forecast.notes = lines.iter().flat_map(|line| line.lines()).map(str::to_owned).collect();
+    lines.extend(forecast.warnings.iter().map(|warning| format!("Warning: {warning}.")));
     let value = code.map_or("off".to_owned(), |code| code.to_string());
     if is_dry_run {
-        return Ok((format!("{text}\nNothing was changed."), value));
+        lines.push("Nothing was changed.".to_owned());
+    } else {
+        let setting = PoolSetting::Coding(wanted);
+        admin.change(Request::Pool(PoolCommand::Set { name: name.to_owned(), setting })).await?;
+        lines.push(format!("Set pool '{name}': coding = {value}. `cairn df` shows the progress."));
     }
-    let setting = PoolSetting::Coding(code.map(|code| (code.data, code.parity)));
-    admin.change(Request::Pool(PoolCommand::Set { name: name.to_owned(), setting })).await?;
-    Ok((format!("{text}\nSet pool '{name}': coding = {value}. `cairn df` shows the progress."), value))
+    Ok((lines.join("\n"), value, forecast))
 }
 
-fn overhead(code: Code) -> f64 {
-    code.width() as f64 / f64::from(code.data)
+fn automatic(sites: &Sites, pool: &str) -> anyhow::Result<Code> {
+    if let Some(code) = sites.automatic() {
+        return Ok(code);
+    }
+    let why = match sites.safest() {
+        Some(code) => format!(
+            "no code for pool '{pool}' that survives a machine and a disk gains space: {code} would give {}. Each disk of a \
+             placement group gets the same bytes, so the small ones fill first",
+            gain_in_words(sites.gain(code))
+        ),
+        None => format!(
+            "no code for pool '{pool}' survives a machine and a disk, and all that its rule does: that takes four machines, \
+             or three with two disks each"
+        ),
+    };
+    let narrow = sites.fit(2, 1).filter(|code| sites.gain(*code) > 0.0);
+    let hint =
+        narrow.map(|_| format!(". `cairn pool set {} coding 2+1` survives one failure", ShellWord(pool)));
+    Err(invalid(why + &hint.unwrap_or_default()))
 }
 
-fn describe(code: Code, size: u8, domain: &str) -> String {
-    let gain = 100.0 * (f64::from(size) / (overhead(code) + REPLICATED_SHARE * f64::from(size)) - 1.0);
+/// The names of a pool's failure domain, and of the largest bucket above it whose loss it survives.
+fn levels<'a>(layout: &'a Layout, pool: PoolId, sites: &Sites) -> (&'a str, Option<&'a str>) {
+    let crush = layout.crush();
+    let kind = |item: i32| crush.bucket(item).map_or(0, |bucket| i32::from(bucket.kind));
+    let name = |kind: i32| crush.type_names.get(&kind).map(String::as_str);
+    let domain = sites.osds().filter_map(|osd| layout.rule(pool)?.domain(osd.0)).map(kind).min();
+    (
+        domain.and_then(name).unwrap_or("failure domain"),
+        sites.enclosures().into_iter().map(kind).max().and_then(name),
+    )
+}
+
+fn gain_in_words(gain: f64) -> String {
+    format!(
+        "about {:.0} % {} space than with replicas",
+        100.0 * gain.abs(),
+        if gain < 0.0 { "less" } else { "more" }
+    )
+}
+
+fn describe(code: Code, size: u8, gain: f64, (domain, enclosure): (&str, Option<&str>)) -> String {
     // The replicas say which shards belong to an object.
     let disks = code.parity.min(size - 1);
     let domains = (code.parity / code.per_domain).min(disks);
@@ -101,38 +153,11 @@ fn describe(code: Code, size: u8, domain: &str) -> String {
         more => format!("{any_domains} and {} elsewhere", text::counted(more.into(), "disk")),
     };
     format!(
-        "Code {code} stores a byte in {:.2} instead of {size}: about {:.0} % {} space than with replicas.\nData survives the loss of {survived}.",
-        overhead(code),
-        gain.abs(),
-        if gain < 0.0 { "less" } else { "more" }
+        "Code {code} stores a byte in {:.2} instead of {size}: on these disks, {}.\nData survives the loss of {survived}{}.",
+        code.width() as f64 / f64::from(code.data),
+        gain_in_words(gain),
+        enclosure.map_or(String::new(), |enclosure| format!(", or else of 1 {enclosure}"))
     )
-}
-
-/// Refuses to store the coded bytes `factor` times if the pool's OSDs would then be nearly full.
-fn check_room(
-    map: &OsdMap,
-    digest: Option<&Digest>,
-    (id, sites): (PoolId, &Sites),
-    factor: f64,
-) -> anyhow::Result<()> {
-    let pool = &map.pools[&id];
-    let Some(growth) = pool.coding.code.map(|code| factor - overhead(code)).filter(|growth| *growth > 0.0)
-    else {
-        return Ok(());
-    };
-    let digest = digest.context(crate::document::osds::NO_STATISTICS)?;
-    let needed = (digest.coding.get(&id).map_or(0, |stat| stat.coded_bytes) as f64 * growth) as u64;
-    let stats = sites.osds().filter_map(|osd| digest.osds.get(&osd));
-    let free = stats
-        .map(|stat| stat.total_bytes as f64 * map.ratios.nearfull.as_f64() - stat.used_bytes as f64)
-        .sum::<f64>() as u64;
-    if needed > free {
-        let (name, [needed, free]) = (&pool.name, [needed, free].map(text::bytes));
-        return Err(invalid(format!(
-            "pool '{name}' would take {needed} more, and its OSDs have {free} until they are nearly full: add disks or delete data first"
-        )));
-    }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -141,15 +166,16 @@ mod tests {
 
     #[test]
     fn a_code_is_described_by_its_gain_and_the_losses_that_it_survives() {
-        for ((data, parity, per_domain), gain, survived) in [
-            ((4, 2, 1), "82 % more", "2 hosts."),
-            ((4, 2, 2), "82 % more", "1 host or 2 disks, but not both."),
-            ((3, 3, 2), "40 % more", "1 host and 1 disk elsewhere."),
-            ((2, 1, 1), "82 % more", "1 host."),
-            ((2, 4, 1), "5 % less", "2 hosts."),
+        for ((data, parity, per_domain), room, survived) in [
+            ((4, 2, 1), None, "2 hosts."),
+            ((4, 2, 2), None, "1 host or 2 disks, but not both."),
+            ((3, 3, 2), None, "1 host and 1 disk elsewhere."),
+            ((2, 1, 1), None, "1 host."),
+            ((2, 4, 1), None, "2 hosts."),
+            ((2, 2, 1), Some("room"), "2 hosts, or else of 1 room."),
         ] {
-            let text = describe(Code::new(1, data, parity, per_domain), 3, "host");
-            assert!(text.contains(gain) && text.ends_with(survived), "{text}");
+            let text = describe(Code::new(1, data, parity, per_domain), 3, -0.05, ("host", room));
+            assert!(text.contains("5 % less") && text.ends_with(survived), "{text}");
         }
     }
 }

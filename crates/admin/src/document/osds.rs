@@ -125,6 +125,8 @@ pub fn total(map: &OsdMap, digest: &Digest) -> OsdStat {
         slow_ops: sum.slow_ops + stat.slow_ops,
         commit_us: sum.commit_us.max(stat.commit_us),
         damaged_objects: sum.damaged_objects + stat.damaged_objects,
+        read_errors: sum.read_errors + stat.read_errors,
+        lacks_room_for: sum.lacks_room_for.or(stat.lacks_room_for),
         metadata_repairs: sum.metadata_repairs.saturating_add(stat.metadata_repairs),
         lost_index_blocks: sum.lost_index_blocks.saturating_add(stat.lost_index_blocks),
         metadata_percent: sum.metadata_percent.max(stat.metadata_percent),

@@ -1,7 +1,10 @@
 //! What can still be written, and whether a loss can be healed.
 
+use crate::forecast::limited_overwrites;
+use crate::text::bytes;
+use cairn_balance::sizes::of_pool;
 use cairn_balance::space::{self, Healing};
-use cairn_types::{Digest, OsdId, OsdMap, OsdStat, saturating_sum};
+use cairn_types::{Digest, Level, OsdId, OsdMap, OsdStat, PgId, PoolId, SpaceStat, saturating_sum};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -12,6 +15,8 @@ pub struct Space {
     pub total_bytes: u64,
     /// Bytes in use on them, with all replicas.
     pub used_bytes: u64,
+    /// Bytes that a new pool could fill with all its replicas, if they were spread evenly.
+    pub available_bytes: u64,
     /// Each pool.
     pub pools: Vec<PoolSpace>,
 }
@@ -21,8 +26,14 @@ pub struct Space {
 pub struct PoolSpace {
     /// Name of the pool.
     pub name: String,
-    /// Bytes that clients have stored, without replicas.
+    /// Bytes that clients have stored, without replicas, snapshots and holes.
     pub stored_bytes: Option<u64>,
+    /// Bytes on disks, with replicas, parity and snapshots.
+    pub used_bytes: Option<u64>,
+    /// Bytes that erasure coding and compression save against replicas.
+    pub saved_bytes: Option<u64>,
+    /// Sum of the sizes of its images.
+    pub provisioned_bytes: Option<u64>,
     /// Bytes that clients can add, if no other pool grows and no data moves.
     pub writable_bytes: Option<u64>,
     /// What ends the writes then: the first OSD that is full, such as `osd.3`, or `quota`.
@@ -42,38 +53,75 @@ pub struct PoolCoding {
     pub code: Option<String>,
     /// Bytes in shards, before compression.
     pub coded_bytes: u64,
+    /// The same after compression, without parity.
+    pub compressed_bytes: u64,
     /// Bytes in replicas.
     pub replicated_bytes: u64,
     /// Placement groups that have data to fold, unfold or count.
     pub busy_pgs: u64,
+    /// Share of its conversion that is done, from 0 to 1, while there is one.
+    pub progress: Option<f64>,
     /// All of it, in words.
     pub summary: String,
+    /// Bytes that can be overwritten while a machine is off, if that is less than it has.
+    pub overwritable_bytes: Option<u64>,
+    /// The same in words.
+    pub warning: Option<String>,
 }
 
 impl PoolCoding {
-    fn new(pool: &cairn_types::Pool, stat: &cairn_types::CodingStat, recoding: usize) -> PoolCoding {
-        let (code, busy_pgs) = (pool.coding.code.map(|code| code.to_string()), stat.busy_pgs);
+    fn new(
+        map: &OsdMap,
+        digest: &Digest,
+        id: PoolId,
+        estimate: Option<&space::PoolSpace>,
+    ) -> Option<PoolCoding> {
+        let (pool, busy_pgs, space) =
+            (&map.pools[&id], digest.coding.get(&id)?.busy_pgs, of_pool(map, digest, id));
+        let is_outdated =
+            |pg: &&PgId| map.used_shard_sets(**pg).any(|set| Some(set.code) != pool.coding.code);
+        let outdated = map.shards.keys().filter(|pg| pg.pool == id).filter(is_outdated).count();
         let has_room = !pool.coding.is_eager && pool.coding.pressure == cairn_types::Pressure::Low;
-        let state = match (&code, busy_pgs) {
-            (None, _) => format!("{busy_pgs} of {} PGs have data to unfold", pool.pg_num),
-            (Some(code), _) if recoding > 0 => {
-                format!("{recoding} of {} PGs have yet to change to code {code}", pool.pg_num)
+        let share = |part: u64, whole: u64| Some(1.0 - part.min(whole) as f64 / whole.max(1) as f64);
+        let foldable = space.replicated_bytes.saturating_sub(space.unfoldable_bytes);
+        let (all, pgs) = (space.coded_bytes.saturating_add(foldable), pool.pg_num);
+        let (state, progress) = match (pool.coding.code, busy_pgs) {
+            (None, _) => {
+                (format!("{busy_pgs} of {pgs} PGs have data to unfold"), share(space.coded_bytes, all))
             }
-            (Some(code), _) if has_room => format!("code {code} folds more when space is needed"),
-            (Some(code), 0) => format!("folding with code {code} is done"),
-            (Some(code), _) => {
-                format!("{busy_pgs} of {} PGs have data to count or to fold with code {code}", pool.pg_num)
-            }
+            (Some(code), _) if outdated > 0 => (
+                format!("{outdated} of {pgs} PGs have yet to change to code {code}"),
+                share(space.outdated_bytes, space.shard_bytes),
+            ),
+            (Some(code), _) if has_room => (format!("code {code} folds more when space is needed"), None),
+            (Some(code), 0) => (format!("folding with code {code} is done"), None),
+            (Some(code), _) => (
+                format!("{busy_pgs} of {pgs} PGs have data to count or to fold with code {code}"),
+                share(foldable, all),
+            ),
         };
-        let [coded, replicated] = [stat.coded_bytes, stat.replicated_bytes].map(crate::text::bytes);
-        let summary = format!("{coded} erasure-coded, {replicated} replicated; {state}");
-        PoolCoding {
-            code,
-            coded_bytes: stat.coded_bytes,
-            replicated_bytes: stat.replicated_bytes,
+        let SpaceStat { coded_bytes, compressed_bytes, replicated_bytes, .. } = space;
+        let compressed =
+            match pool.coding.compress_after_s.is_some() || compressed_bytes < coded_bytes / 10 * 9 {
+                true => format!(" (compressed: {})", bytes(compressed_bytes)),
+                false => String::new(),
+            };
+        let overwritable = estimate.and_then(|space| space.overwritable.as_ref());
+        Some(PoolCoding {
+            code: pool.coding.code.map(|code| code.to_string()),
+            coded_bytes,
+            compressed_bytes,
+            replicated_bytes,
             busy_pgs,
-            summary,
-        }
+            progress,
+            summary: format!(
+                "{} erasure-coded{compressed}, {} replicated; {state}",
+                bytes(coded_bytes),
+                bytes(replicated_bytes)
+            ),
+            overwritable_bytes: overwritable.map(|(_, limit)| *limit),
+            warning: overwritable.map(|(machine, limit)| limited_overwrites(machine, *limit)),
+        })
     }
 }
 
@@ -96,32 +144,44 @@ impl Space {
         let estimates = space::of_pools(map, digest)?;
         let limit = |osd: Option<OsdId>| osd.map_or("quota".to_owned(), |osd| osd.to_string());
         let pools = map.pools.iter().map(|(id, pool)| {
-            let estimate = estimates.get(id);
+            let (estimate, stat) = (estimates.get(id), digest.pools.get(id));
             PoolSpace {
                 name: pool.name.clone(),
-                coding: digest.coding.get(id).map(|stat| {
-                    PoolCoding::new(
-                        pool,
-                        stat,
-                        map.shards.iter().filter(|(pg, sets)| pg.pool == *id && sets.len() > 1).count(),
-                    )
-                }),
-                stored_bytes: digest.pools.get(id).map(|stat| stat.stored_bytes),
+                coding: PoolCoding::new(map, digest, *id, estimate),
+                stored_bytes: stat.map(|stat| stat.stored_bytes),
+                used_bytes: stat.map(|stat| stat.used_bytes),
+                saved_bytes: stat.map(|_| of_pool(map, digest, *id).saved_bytes(pool.size.into())),
+                provisioned_bytes: stat
+                    .filter(|_| map.levels.cluster >= Level(4))
+                    .map(|stat| stat.space.provisioned_bytes),
                 writable_bytes: estimate.map(|space| space.writable_bytes),
                 limited_by: estimate.map(|space| limit(space.first_full)),
                 machine_loss: estimate.and_then(|space| space.machine.as_ref()).map(Loss::new),
                 disk_loss: estimate.and_then(|space| space.disk.as_ref()).map(Loss::new),
             }
         });
-        let sum = |bytes: fn(&OsdStat) -> u64| {
-            let osds = map.osds.iter().filter(|(_, info)| info.is_in());
-            saturating_sum(osds.filter_map(|(osd, _)| digest.osds.get(osd)).map(bytes))
-        };
+        let osds =
+            map.osds.iter().filter(|(_, info)| info.is_in()).filter_map(|(osd, _)| digest.osds.get(osd));
+        let stats: Vec<&OsdStat> = osds.filter(|stat| stat.total_bytes > 0).collect();
+        let total_bytes = saturating_sum(stats.iter().map(|stat| stat.total_bytes));
+        let fullest =
+            stats.iter().map(|stat| stat.used_bytes as f64 / stat.total_bytes as f64).fold(0.0, f64::max);
         Ok(Space {
-            total_bytes: sum(|stat| stat.total_bytes),
-            used_bytes: sum(|stat| stat.used_bytes),
+            total_bytes,
+            used_bytes: saturating_sum(stats.iter().map(|stat| stat.used_bytes)),
+            available_bytes: (total_bytes as f64 * (map.ratios.full.as_f64() - fullest)) as u64,
             pools: pools.collect(),
         })
+    }
+
+    /// Leaves only the figures of the pools, for a user who may not see the cluster.
+    pub fn hide_cluster(&mut self) {
+        (self.total_bytes, self.used_bytes, self.available_bytes) = (0, 0, 0);
+        for pool in &mut self.pools {
+            (pool.machine_loss, pool.disk_loss) = (None, None);
+            pool.limited_by.take_if(|limit| limit != "quota");
+            pool.coding.iter_mut().for_each(|coding| coding.warning = None);
+        }
     }
 }
 
@@ -131,10 +191,10 @@ impl Loss {
             Healing::Heals(fill) => {
                 (true, Some(fill), format!("healing fills an OSD to {:.0} %", fill * 100.0))
             }
-            Healing::NoSpace(fill) => (
+            Healing::NoSpace(fill, osd) => (
                 false,
                 Some(fill),
-                format!("an OSD would be {:.0} % full; add disks or delete data", fill * 100.0),
+                format!("{osd} would be {:.0} % full; add disks or delete data", fill * 100.0),
             ),
             Healing::NoDomain => (
                 false,

@@ -1,23 +1,24 @@
 //! Usable space, and the balancer.
 
 use super::Routes;
-use crate::Problem;
 use crate::cluster::Cluster;
 use crate::document::balancer::Balancer;
 use crate::document::space::Space;
-use crate::rights::Need;
+use crate::rights::{Need, visible};
+use crate::{Identity, Problem};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use cairn_mon_api::rights::Right;
 use utoipa_axum::routes;
 
 pub fn add(routes: Routes) -> Routes {
-    routes.add(Need::view("/"), routes!(df)).add(Need::view("/osds"), routes!(balancer))
+    routes.add(Need::list("/pools"), routes!(df)).add(Need::view("/osds"), routes!(balancer))
 }
 
-/// Show what each pool can still take, and whether it heals after a loss
+/// Show what each pool that you may see can still take, and whether it heals after a loss
 #[utoipa::path(get, path = "/df", responses((status = 200, body = Space)))]
-async fn df(State(cluster): State<Cluster>) -> Result<Json<Space>, Problem> {
+async fn df(State(cluster): State<Cluster>, caller: Identity) -> Result<Json<Space>, Problem> {
     // The overview needs an answer also without a mgr.
     let digest = cluster.mon.digest().await?.unwrap_or_default();
     let map = cluster.mon.osd_map().await?;
@@ -25,7 +26,12 @@ async fn df(State(cluster): State<Cluster>) -> Result<Json<Space>, Problem> {
     let failed = |error| {
         Problem::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot estimate the space: {error}"))
     };
-    space.unwrap_or_else(|error| Err(error.into())).map(Json).map_err(failed)
+    let mut space = space.unwrap_or_else(|error| Err(error.into())).map_err(failed)?;
+    if !"/".parse().is_ok_and(|all| caller.may(Right::View, &all)) {
+        space.pools = visible(&caller, "/pools", space.pools, |pool| pool.name.clone());
+        space.hide_cluster();
+    }
+    Ok(Json(space))
 }
 
 /// Show what the balancer does, or why it waits

@@ -81,6 +81,7 @@ impl Cluster {
             let stored_bytes = stored >> pg.hash_bits(entry.pg_num);
             let report = PgReport {
                 coding: None,
+                space: None,
                 pg,
                 epoch: Epoch(1),
                 state: PgState::ACTIVE | PgState::CLEAN,

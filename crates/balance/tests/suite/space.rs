@@ -40,9 +40,9 @@ fn healing_needs_a_replica_a_failure_domain_and_space() {
     };
     assert!(matches!(outcome(3, 3, 0.2), (NoDomain, Heals(_))));
     // The two other disks of its machine have to take everything.
-    assert!(matches!(outcome(3, 3, 0.45), (NoDomain, NoSpace(_))));
+    assert!(matches!(outcome(3, 3, 0.45), (NoDomain, NoSpace(..))));
     assert!(matches!(outcome(4, 3, 0.45), (Heals(_), Heals(_))));
-    assert!(matches!(outcome(4, 3, 0.7), (NoSpace(_), _)));
+    assert!(matches!(outcome(4, 3, 0.7), (NoSpace(..), _)));
     assert!(matches!(outcome(4, 1, 0.1), (DataLost, DataLost)));
 }
 

@@ -1,9 +1,11 @@
 //! Placement groups as reported by their primaries, and summaries of them.
 
 use super::REPORT_LIFETIME;
+use cairn_balance::sizes::reported;
 use cairn_core::Steady;
 use cairn_types::{
-    Digest, Epoch, Level, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, saturating_sum,
+    Digest, Epoch, Level, OsdId, OsdMap, PgId, PgProblem, PgReport, PgState, PoolId, PoolStat, SpaceStat,
+    saturating_sum,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,6 +78,10 @@ impl Groups {
             {
                 (stat.coded_bytes, stat.replicated_bytes) = (before.coded_bytes, before.replicated_bytes);
             }
+            if let Some(known) = known.filter(|known| report.space.is_none() && known.report.space.is_some())
+            {
+                (report.space, report.stored_bytes) = (known.report.space, known.report.stored_bytes);
+            }
             let since = match known {
                 Some(known) if known.report.state == report.state => known.since,
                 // A PG that peers again and again has not served since the first time.
@@ -108,16 +114,29 @@ impl Groups {
         self.0.iter().filter(move |(pg, group)| group.report.up.len() < size(pg)).map(|(pg, _)| *pg)
     }
 
-    /// See [`Digest::pg_bytes`].
-    pub(super) fn sizes(&self, map: &OsdMap) -> BTreeMap<PoolId, Vec<u64>> {
-        let mut left = SIZES_MAX;
+    /// One figure of each PG, for the pools whose PGs have all reported. See [`Digest::pg_bytes`].
+    pub(super) fn sizes(&self, map: &OsdMap, figure: fn(SpaceStat) -> u64) -> BTreeMap<PoolId, Vec<u64>> {
+        let (mut left, averages) = (SIZES_MAX, self.averages());
         let pools = map.pools.iter().filter_map(|(&pool, entry)| {
             left = left.checked_sub(entry.pg_num)?;
-            let sizes = (0..entry.pg_num)
-                .map(|seed| Some(cairn_balance::sizes::reported(self.report(PgId { pool, seed })?).0));
-            Some((pool, sizes.collect::<Option<_>>()?))
+            let size = |seed| Some(figure(space(map, self.report(PgId { pool, seed })?, &averages).1));
+            Some((pool, (0..entry.pg_num).map(size).collect::<Option<_>>()?))
         });
         pools.collect()
+    }
+
+    /// The sums over the PGs of each pool that are counted and have objects.
+    fn averages(&self) -> BTreeMap<PoolId, PoolStat> {
+        let mut pools = BTreeMap::<_, PoolStat>::new();
+        for Group { report, .. } in self.0.values().filter(|group| group.report.objects > 0) {
+            if let Some(space) = report.space {
+                let sum = pools.entry(report.pg.pool).or_default();
+                sum.objects = sum.objects.saturating_add(report.objects);
+                sum.stored_bytes = sum.stored_bytes.saturating_add(report.stored_bytes);
+                sum.space.add(space);
+            }
+        }
+        pools
     }
 
     /// See [`Digest::state_runs`].
@@ -156,7 +175,7 @@ impl Groups {
         let mut pools: BTreeMap<PoolId, PoolStat> =
             map.pools.keys().map(|pool| (*pool, PoolStat::default())).collect();
         let mut clean_min: Option<Epoch> = None;
-        let mut problems = Vec::new();
+        let (mut problems, averages) = (Vec::new(), self.averages());
         for (pg, group) in &self.0 {
             let state = group.state(now, map);
             *digest.pg_states.entry(state).or_default() += 1;
@@ -167,19 +186,16 @@ impl Groups {
             let scrubbed = report.last_scrub.max(created);
             digest.unscrubbed += u64::from(digest.made.0.saturating_sub(scrubbed.0) > SCRUB_LATE_MS);
             let pool = pools.entry(pg.pool).or_default();
-            // An estimate: every OSD in the acting set stores the data of the clients.
-            let (replicated, in_shards) = match (&report.coding, map.shard_sets(*pg).last()) {
-                (Some(stat), Some(set)) => (
-                    stat.replicated_bytes,
-                    (stat.coded_bytes / u64::from(set.code.data)).saturating_mul(set.code.width() as u64),
-                ),
-                _ => (report.stored_bytes, 0),
-            };
-            let used_bytes = replicated.saturating_mul(report.acting.len() as u64).saturating_add(in_shards);
+            let (stored_bytes, space) = space(map, report, &averages);
+            let used_bytes = space.used_bytes(report.acting.len() as u64);
+            if map.levels.cluster >= Level(4) {
+                pool.space.add(space);
+                pool.uncounted_pgs += u32::from(report.space.is_none() && report.objects > 0);
+            }
             let (sum, counts) = (&mut pool.counts, report.counts);
             for (sum, more) in [
                 (&mut pool.objects, report.objects),
-                (&mut pool.stored_bytes, report.stored_bytes),
+                (&mut pool.stored_bytes, stored_bytes),
                 (&mut pool.used_bytes, used_bytes),
                 (&mut sum.copies, counts.copies),
                 (&mut sum.degraded, counts.degraded),
@@ -212,7 +228,8 @@ impl Groups {
         // A PG that is unfolded has no shard set any more.
         for (pg, group) in self.0.iter().filter(|(_, group)| group.report.coding.is_none()) {
             if let Some(stat) = digest.coding.get_mut(&pg.pool) {
-                stat.replicated_bytes = stat.replicated_bytes.saturating_add(group.report.stored_bytes);
+                stat.replicated_bytes =
+                    stat.replicated_bytes.saturating_add(reported(map, &group.report).replicated_bytes);
             }
         }
         let wanted: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num)).sum();
@@ -223,6 +240,16 @@ impl Groups {
         digest.problems = problems;
         digest.pools = pools;
     }
+}
+
+/// The stored bytes and the space of a PG. Until it is counted, its objects are taken to be like the others of its pool.
+fn space(map: &OsdMap, report: &PgReport, averages: &BTreeMap<PoolId, PoolStat>) -> (u64, SpaceStat) {
+    let Some(others) = averages.get(&report.pg.pool).filter(|_| report.space.is_none()) else {
+        return (report.stored_bytes, reported(map, report));
+    };
+    let share = |bytes: u64| (bytes / others.objects).saturating_mul(report.objects);
+    let space = SpaceStat { provisioned_bytes: 0, ..others.space.zip(others.space, |bytes, _| share(bytes)) };
+    (share(others.stored_bytes).min(report.stored_bytes), space)
 }
 
 /// Checks whether a state needs no attention: `active+clean`, with or without scrubbing or snapshot trimming.

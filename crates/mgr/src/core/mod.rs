@@ -34,6 +34,8 @@ use std::time::Duration;
 /// Interval between beacons. The monitors replace a mgr after 5 s without one (`mon_mgr_beacon_grace_ms`), so
 /// four may be lost.
 pub const BEACON_INTERVAL: Duration = Duration::from_secs(1);
+/// Least milliseconds between two forecasts of space, in all and for each PG. A forecast maps all of them.
+const FORECAST_PAUSE_MS: (u64, u64) = (4_000, 10);
 /// Interval between digests. The output of `status` is at most this much older than the reports.
 pub const DIGEST_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a report is stale: three are missing, since OSDs report every 2 s. Health tells with the next digest.
@@ -157,6 +159,9 @@ pub struct Mgr {
     groups: Groups,
     balancer: Balancer,
     progress: Progress,
+    /// The result of the last forecast, and the time of the next.
+    shortages: Vec<cairn_types::Shortage>,
+    forecast_at: Steady,
     beacon_at: Steady,
     digest_at: Steady,
     overview_at: Steady,
@@ -176,6 +181,8 @@ impl Mgr {
             groups: Groups::default(),
             balancer: Balancer::default(),
             progress: Progress::default(),
+            shortages: Vec::new(),
+            forecast_at: Steady(0),
             beacon_at: Steady(0),
             digest_at: Steady(0),
             overview_at: Steady(0),
@@ -256,7 +263,7 @@ impl Mgr {
         }
     }
 
-    /// Runs the balancer, and adds the fields of level 2 to the digest.
+    /// Runs the balancer, and adds the fields of later levels to the digest.
     fn balance(&mut self, now: Steady, digest: &mut Digest, effects: &mut Vec<Effect>) {
         let Some(map) = &self.osd_map else { return };
         // Before the round: its moves are in the reports only some seconds later.
@@ -267,8 +274,20 @@ impl Mgr {
         // An older monitor would reject the whole digest.
         if map.levels.cluster >= Level(2) {
             (digest.balancer, digest.movement) = (self.balancer.planned.state, self.progress.movement());
-            digest.pg_bytes = self.groups.sizes(map);
+            digest.pg_bytes = self.groups.sizes(map, |space| space.replicated_bytes);
             digest.state_runs = self.groups.state_runs(now, map);
+        }
+        if map.levels.cluster >= Level(4) {
+            if !digest.coding.is_empty() {
+                digest.pg_coded_bytes = self.groups.sizes(map, |space| space.coded_bytes);
+                digest.pg_coded_bytes.retain(|pool, _| digest.coding.contains_key(pool));
+            }
+            if self.forecast_at <= now {
+                self.forecast_at =
+                    now.plus_ms(FORECAST_PAUSE_MS.0.max(FORECAST_PAUSE_MS.1 * digest.pg_total()));
+                self.shortages = cairn_balance::space::shortages(map, digest).unwrap_or_default();
+            }
+            digest.shortages.clone_from(&self.shortages);
         }
     }
 

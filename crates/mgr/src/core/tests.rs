@@ -63,6 +63,7 @@ fn pg(seed: u32) -> PgId {
 pub(crate) fn group(seed: u32, epoch: u32, state: PgState) -> PgReport {
     PgReport {
         coding: None,
+        space: None,
         pg: pg(seed),
         epoch: Epoch(epoch),
         state,

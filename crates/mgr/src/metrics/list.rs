@@ -107,6 +107,8 @@ metrics! {
     POOL_REPLICATED_BYTES = Gauge "pool_replicated_bytes" ["pool_id"] "Bytes of a pool that are replicated";
     POOL_FOLDING_PGS = Gauge "pool_folding_pgs" ["pool_id"] "Placement groups with data to fold or unfold";
     POOL_BYTES_USED = Gauge "pool_bytes_used" ["pool_id"] "Bytes used by a pool with all copies";
+    POOL_SAVED_BYTES = Gauge "pool_saved_bytes" ["pool_id"] "Bytes that coding and compression save against replicas";
+    POOL_PROVISIONED_BYTES = Gauge "pool_provisioned_bytes" ["pool_id"] "Sum of the sizes of the images in a pool";
     POOL_QUOTA_BYTES = Gauge "pool_quota_bytes" ["pool_id"] "Quota of a pool in bytes; 0 for none";
     POOL_QUOTA_OBJECTS = Gauge "pool_quota_objects" ["pool_id"] "Quota of a pool in objects; 0 for none";
 

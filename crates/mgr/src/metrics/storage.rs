@@ -90,18 +90,17 @@ fn add_pools(page: &mut Page, mgr: &Mgr, map: &OsdMap, now: Now) {
         page.add(&POOL_QUOTA_OBJECTS, [id], pool.quota_objects);
     }
     for (id, stat) in &digest.pools {
-        let coding = digest.coding.get(id);
+        let (coding, space) = (digest.coding.get(id), cairn_balance::sizes::of_pool(map, &digest, *id));
+        let replicas = map.pools.get(id).map_or(0, |pool| pool.size.into());
         let id = &id.0.to_string();
         page.add(&POOL_OBJECTS, [id], stat.objects);
         page.add(&POOL_STORED, [id], stat.stored_bytes);
-        page.add(&POOL_CODED_BYTES, [id], coding.map_or(0, |coding| coding.coded_bytes));
-        page.add(
-            &POOL_REPLICATED_BYTES,
-            [id],
-            coding.map_or(stat.stored_bytes, |coding| coding.replicated_bytes),
-        );
+        page.add(&POOL_CODED_BYTES, [id], space.coded_bytes);
+        page.add(&POOL_REPLICATED_BYTES, [id], space.replicated_bytes);
         page.add(&POOL_FOLDING_PGS, [id], coding.map_or(0, |coding| coding.busy_pgs));
         page.add(&POOL_BYTES_USED, [id], stat.used_bytes);
+        page.add(&POOL_SAVED_BYTES, [id], space.saved_bytes(replicas));
+        page.add(&POOL_PROVISIONED_BYTES, [id], space.provisioned_bytes);
     }
     page.add(&NUM_OBJECT_COPIES, [], digest.sum_of_pools(|pool| pool.counts.copies));
     page.add(&NUM_OBJECTS_DEGRADED, [], digest.sum_of_pools(|pool| pool.counts.degraded));

@@ -64,9 +64,12 @@ pub fn df(facts: Facts<'_>, _: &Arguments) -> Outcome {
     for (id, pool) in facts.map().pools.iter().filter(|(id, _)| facts.sees(**id)) {
         let (stat, free) = figures.of_pool(*id);
         text += &row(&pool.name, &gib(stat.stored_bytes), &gib(free));
+        let is_compressed = stat.space.compressed_bytes < stat.space.coded_bytes;
         let stats = json!({
             "stored": stat.stored_bytes, "objects": stat.objects, "max_avail": free,
             "bytes_used": stat.used_bytes, "kb_used": stat.used_bytes >> 10,
+            "compress_under_bytes": stat.space.coded_bytes * u64::from(is_compressed),
+            "compress_bytes_used": stat.space.compressed_bytes * u64::from(is_compressed),
             "percent_used": share(stat.stored_bytes, stat.stored_bytes.saturating_add(free)),
             "quota_bytes": pool.quota_bytes, "quota_objects": pool.quota_objects,
         });

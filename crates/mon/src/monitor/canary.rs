@@ -24,6 +24,10 @@ pub enum PlacementCanary {
     UpmapNotInherited,
     /// Gives them no holders of shards.
     HoldersNotInherited,
+    /// Chooses the targets of shards without a look at their room.
+    ShardsReserveNothing,
+    /// Spreads shards only over the lowest failure domains of a rule.
+    ShardsIgnoreRooms,
 }
 
 /// A deliberate bug of the leader about calls.

@@ -1,8 +1,10 @@
 //! The table of the holders of shards.
 
 use super::support::{Cluster, boot, create, make_pool};
-use cairn_mon_api::{LeaderCommand, OsdCommand, PgCommand, PoolCommand, PoolSetting, Request, ShardsDone};
-use cairn_types::{Holder, OsdId, PgId, Ratio, ShardSet};
+use cairn_mon_api::{
+    LeaderCommand, OsdCommand, PgCommand, PoolCommand, PoolSetting, Request, ShardsDone, ShardsUsed,
+};
+use cairn_types::{Holder, OsdId, PgId, Ratio, ShardLoads, ShardSet};
 
 fn set(setting: PoolSetting) -> Request {
     Request::Pool(PoolCommand::Set { name: "vms".into(), setting })
@@ -22,6 +24,7 @@ fn filled((pg, set): &(PgId, ShardSet)) -> Request {
         pg: *pg,
         code: set.code.id,
         filled: Some(set.changed),
+        changed: set.changed,
     }))
 }
 
@@ -137,4 +140,72 @@ fn an_unfolding_stops_only_where_a_backfill_would() {
         let pressure = cluster.state.osd_map().pools.values().next().unwrap().coding.pressure;
         assert_eq!(pressure == cairn_types::Pressure::Urgent, is_stopped, "{percent}");
     }
+}
+
+/// Plans with OSDs of 1,000 bytes, of which some are in use, and positions of 10 bytes.
+fn plan_with_sizes(cluster: &mut Cluster, used: u64) {
+    let map = cluster.state.osd_map();
+    let osds = map.osds.keys().map(|osd| (*osd, (used, 1_000))).collect();
+    let loads = ShardLoads { osds, positions: map.shards.keys().map(|pg| (*pg, 10)).collect() };
+    cluster.ok(Request::Leader(LeaderCommand::PlanShards(loads)));
+}
+
+fn use_all(cluster: &mut Cluster) {
+    let shards = cluster.state.osd_map().shards.clone();
+    for (&pg, set) in shards.iter().flat_map(|(pg, sets)| sets.iter().map(move |set| (pg, set))) {
+        cluster.ok(Request::Pg(PgCommand::UseShards(ShardsUsed { from: OsdId(1), pg, code: set.code.id })));
+    }
+}
+
+fn lose(cluster: &mut Cluster, osds: &[i32]) {
+    let osds = Vec::from_iter(osds.iter().copied().map(OsdId));
+    cluster.batch(&[
+        Request::Osd(OsdCommand::Down { osds: osds.clone() }),
+        Request::Osd(OsdCommand::Out { osds }),
+    ]);
+}
+
+#[test]
+fn a_rebuild_reserves_its_bytes_and_stops_below_backfillfull() {
+    let mut cluster = coded("a b c d e f g");
+    lose(&mut cluster, &[0]);
+    plan_with_sizes(&mut cluster, 860);
+    let targets =
+        sets(&cluster).into_iter().flat_map(|(_, set)| set.holders).filter_map(|holder| holder.target);
+    let targets = Vec::from_iter(targets.map(|(osd, _)| osd));
+    let most = targets.iter().map(|osd| targets.iter().filter(|other| *other == osd).count()).max();
+    assert_eq!(most, Some(3), "a fourth position would take an OSD to 90 %");
+}
+
+#[test]
+fn a_set_without_data_is_never_lost() {
+    let mut cluster = coded("a b c d e f g h");
+    cluster.ok(set(PoolSetting::Coding(Some((3, 1)))));
+    plan_with_sizes(&mut cluster, 100);
+    lose(&mut cluster, &[1, 2]);
+    let gone = [OsdId(1), OsdId(2)];
+    assert_eq!(cairn_balance::shards::lost_with(cluster.state.osd_map(), &gone).count(), 0);
+    plan_with_sizes(&mut cluster, 100);
+    let map = cluster.state.osd_map();
+    assert!(map.shards.values().all(|sets| sets[1].is_whole(map) && !sets[1].has_target()));
+}
+
+#[test]
+fn a_change_of_the_code_goes_back_and_a_late_report_retires_nothing() {
+    let mut cluster = coded("a b c d e f");
+    let (pg, first) = sets(&cluster).remove(0);
+    let change = |cluster: &mut Cluster, code| {
+        cluster.ok(set(PoolSetting::Coding(Some(code))));
+        plan_with_sizes(cluster, 100);
+        use_all(cluster);
+    };
+    change(&mut cluster, (2, 2));
+    let late = ShardsDone { from: OsdId(1), pg, code: first.code.id, filled: None, changed: first.changed };
+    // Five OSDs could not take this code anew.
+    lose(&mut cluster, &[5]);
+    change(&mut cluster, (4, 2));
+    assert_eq!(cluster.state.osd_map().pools[&pg.pool].coding.code, Some(first.code));
+    change(&mut cluster, (2, 2));
+    cluster.ok(Request::Pg(PgCommand::Shards(late)));
+    assert_eq!(cluster.state.osd_map().shard_sets(pg).len(), 2);
 }

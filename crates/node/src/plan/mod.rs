@@ -220,6 +220,25 @@ impl Seen {
         })
     }
 
+    /// Says why the shards or the bytes of these OSDs could not move to others, and what to do.
+    fn lacks_space_without(&self, osds: &[OsdId]) -> Option<String> {
+        let map = &self.osd_map;
+        let layout = cairn_crush::layout::Layout::of(map).ok()?;
+        if let Some(shortage) = shards::shortages(map, &layout, osds).first() {
+            return Some(format!(
+                "{shortage}: add a machine first, or change the code with `cairn pool set POOL coding`"
+            ));
+        }
+        let survey = cairn_balance::forecast::Survey::new(map, &layout, self.digest.as_ref()?);
+        let (then, _) = survey.without(osds).ok()?;
+        let (osd, fill) = survey.overfilled(&then, &survey.unchanged(&layout))?;
+        Some(format!(
+            "{osd} would be {:.0} % full, and takes no data above {}: add disks or delete data first",
+            100.0 * fill,
+            map.ratios.backfillfull
+        ))
+    }
+
     /// Returns a pool whose copies have fewer places without these OSDs than with them.
     fn pool_without_room(&self, osds: &[OsdId]) -> Option<&str> {
         let map = &self.osd_map;

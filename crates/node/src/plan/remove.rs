@@ -63,6 +63,9 @@ impl RemoveNode {
     fn obstacle(&self, seen: &Seen, osds: &[OsdId]) -> Option<Step> {
         let node = &self.node;
         if osds.iter().any(|osd| seen.is_up(*osd)) {
+            if let Some(why) = seen.lacks_space_without(osds) {
+                return Some(Step::Blocked(format!("without {node}, {why}")));
+            }
             if let Some(pool) = seen.pool_without_room(osds) {
                 return Some(Step::Blocked(format!(
                     "without {node}, pool '{pool}' has too few machines for its copies: add a machine first \

@@ -116,6 +116,8 @@ pub struct Config {
     pub fold_quiet_ms: u64,
     /// Start of the names of the objects that are folded. Metadata of images stays replicated.
     pub fold_prefix: &'static str,
+    /// Whether objects are folded even if their shards take more space than their replicas.
+    pub folds_thin_objects: bool,
     /// A deliberate bug in erasure coding.
     pub coding_canary: Option<cairn_coding::Canary>,
 }
@@ -161,6 +163,7 @@ impl Default for Config {
             full_map_interval: 64,
             fold_quiet_ms: 30_000,
             fold_prefix: super::room::IMAGE_DATA_PREFIX,
+            folds_thin_objects: false,
             coding_canary: None,
         }
     }

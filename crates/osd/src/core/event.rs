@@ -42,6 +42,8 @@ pub struct Usage {
     pub device_progress: u64,
     /// What the store has found in its own metadata.
     pub damage: cairn_store::MetadataDamage,
+    /// Reads of data that the disk has failed since the start.
+    pub read_errors: u64,
 }
 
 /// Usage of an index that can grow.

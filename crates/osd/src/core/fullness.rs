@@ -105,6 +105,11 @@ impl Fullness {
         self.usage
     }
 
+    /// The used bytes that the cluster is told, with all data that was written since that reading.
+    pub fn used_at_most(&self) -> u64 {
+        self.usage.used_bytes().saturating_add(self.before_asked.plus(self.since_asked).data)
+    }
+
     /// Requests a reading, unless one is pending.
     pub fn ask(&mut self, out: &mut Vec<Effect>) {
         if self.is_asked {

@@ -2,7 +2,8 @@
 
 use super::backlog::Backlog;
 use super::client::Load;
-use super::scrub::ScrubResult;
+use super::coding::Handover;
+use super::scrub::{ScrubPlace, ScrubResult};
 use cairn_core::Core;
 use cairn_core::Steady;
 use cairn_pg::{ObjectKey, OpId, PersistToken, Pg, PgMap, PgStats, PgTransaction, StoreChange};
@@ -49,6 +50,12 @@ pub(super) struct Group {
     pub load: Load,
     /// Result of the last scrub here.
     pub scrub: ScrubResult,
+    /// How far its scrub has come, if this OSD leads it.
+    pub scrub_place: Option<ScrubPlace>,
+    /// What its primary has told last, with the interval and the number of that message.
+    pub handover: Option<((Epoch, u64), Box<Handover>)>,
+    /// Data that recovery and backfill have brought, if this copy began empty.
+    pub pushed_bytes: Option<u64>,
     /// Work that removed snapshots have left.
     pub backlog: Backlog,
     /// Last generation that was numbered here.
@@ -77,6 +84,9 @@ impl Group {
             results: Default::default(),
             load: Load::default(),
             scrub: ScrubResult::default(),
+            scrub_place: None,
+            handover: None,
+            pushed_bytes: None,
             backlog: Backlog::default(),
             had_copy: None,
             generation: Default::default(),

@@ -17,7 +17,7 @@ use cairn_pg::{
     Body, Effect as PgEffect, Event as PgEvent, Message, MonitorRequest, ObjectKey, PersistedPg, Pg, PgInfo,
     Reply, Reservation, SlotKind, SlotPriority,
 };
-use cairn_types::{Epoch, OsdFlag, OsdId, PgId};
+use cairn_types::{Epoch, OsdFlag, OsdId, PgId, Ratio};
 use cairn_wire::Lane;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -223,6 +223,9 @@ impl Osd {
                 self.tell(pgid, PgEvent::ReservationRefused(reservation));
             }
         }
+        if self.reserver.is_held(Reservation::RemoteBackfill) {
+            self.keep_room_for_clients(backfillfull);
+        }
         for kind in SlotKind::ALL {
             let (slots_max, is_off) = match kind {
                 SlotKind::Recovery => (self.config.recoveries_max, flags.has(OsdFlag::NoRecover)),
@@ -240,6 +243,28 @@ impl Osd {
             }
         }
         !self.todo.is_empty()
+    }
+
+    /// Ends the backfills to this OSD whose rest would take it to `backfillfull`.
+    fn keep_room_for_clients(&mut self, backfillfull: Ratio) {
+        let usage = self.fullness.usage();
+        let (mut used, total) = (usage.used_bytes(), usage.total_bytes().max(1));
+        // Overwrites count there too, so only a reading can tell.
+        if !backfillfull.reached_by(used, total)
+            && backfillfull.reached_by(self.fullness.used_at_most(), total)
+        {
+            self.fullness.ask(&mut self.out);
+        }
+        for pgid in self.reserver.held_up_to(Reservation::RemoteBackfill, SlotPriority::Degraded) {
+            let rest = self.groups.get(&pgid).and_then(|group| {
+                Some(group.handover.as_ref()?.1.replica_bytes()?.saturating_sub(group.pushed_bytes?))
+            });
+            used = used.saturating_add(rest.unwrap_or(0));
+            if backfillfull.reached_by(used, total) && self.reserver.refuse(Reservation::RemoteBackfill, pgid)
+            {
+                self.tell(pgid, PgEvent::ReservationRefused(Reservation::RemoteBackfill));
+            }
+        }
     }
 
     /// Releases the slots of a group that cannot store a recovered object for lack of space.
@@ -312,7 +337,9 @@ impl Osd {
             let split_bits = pool.map_or(0, |pool| pgid.split_bits(pool.first_pg_num, pool.pg_num));
             let empty = PersistedPg::new(PgInfo { split_bits, ..PgInfo::new(pgid, created, born) });
             let pg = Pg::load(Steady::default(), self.whoami(), empty, self.group_config());
-            self.groups.insert(pgid, Group::new(pg));
+            let mut group = Group::new(pg);
+            group.pushed_bytes = Some(0);
+            self.groups.insert(pgid, group);
         }
         self.share_log_room();
         self.catch_up(new.iter().copied());

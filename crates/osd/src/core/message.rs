@@ -151,12 +151,19 @@ pub enum ShelfMessage {
     Request(ShelfTag, Box<Request>),
     /// From the holder.
     Answer(ShelfTag, Answer),
+    /// Between a primary and the other members of its PG.
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Handover(Box<super::HandoverMessage>),
 }
 
 impl ShelfMessage {
     /// The lane that it takes.
     pub fn lane(&self) -> cairn_wire::Lane {
-        let (ShelfMessage::Request(tag, _) | ShelfMessage::Answer(tag, _)) = self;
-        if tag.is_urgent { cairn_wire::Lane::Client } else { cairn_wire::Lane::Recovery }
+        match self {
+            ShelfMessage::Request(tag, _) | ShelfMessage::Answer(tag, _) if !tag.is_urgent => {
+                cairn_wire::Lane::Recovery
+            }
+            _ => cairn_wire::Lane::Client,
+        }
     }
 }

@@ -77,13 +77,15 @@ pub use amount::Amount;
 pub(crate) use client::Remembered;
 pub use clones::{ClonePage, CloneSearch, CloneUse, FoundClone};
 pub(crate) use coding::keeps_shard;
-pub use coding::{CodingAnswer, CodingQuery, ShelfChange};
+pub use coding::{CodingAnswer, CodingQuery, Handover, HandoverMessage, HandoverStep, ShelfChange};
 pub use config::{Config, LOG_BYTES_MIN};
 pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
 pub use message::{Durable, Durables, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
 pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
+pub(crate) use room::IMAGE_HEADER_PREFIX;
+pub use scrub::ScrubPlace;
 pub use superblock::{Incarnations, Superblock};
 
 use crate::sorted_map::SortedMap;
@@ -210,6 +212,7 @@ pub struct Osd {
     is_counting: bool,
     /// Damaged objects found in the store since the start.
     damaged_objects: u64,
+    read_errors: report::ReadErrors,
 
     counters: OsdCounters,
     has_short_path: bool,
@@ -329,6 +332,7 @@ impl Osd {
             coding: Default::default(),
             is_counting: false,
             damaged_objects: 0,
+            read_errors: Default::default(),
             counters: OsdCounters::default(),
             has_short_path: true,
             path_counts: PathCounts::default(),

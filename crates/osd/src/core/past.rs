@@ -68,7 +68,7 @@ impl Osd {
                 let Some((_, pgid)) = joining.pop_first() else { break };
                 let map = self.placement_in(&view, pgid);
                 if let Some(group) = self.groups.get_mut(&pgid) {
-                    (group.map, group.followed_from) = (map, view.epoch);
+                    (group.map, group.followed_from, group.handover) = (map, view.epoch, None);
                     here.insert(pgid);
                 }
             }
@@ -106,16 +106,23 @@ impl Osd {
     /// Handles an epoch that may have moved a group. If it has, the group gets the map of its previous state.
     fn group_on_epoch(&mut self, pgid: PgId, view: &View, before: &Arc<BTreeMap<OsdId, OsdState>>) {
         let new = self.placement_in(view, pgid);
+        let whoami = self.whoami();
         let Some(group) = self.groups.get_mut(&pgid) else { return };
         if let (Some(old), Some(new)) = (&group.map, &new)
             && new.is_same_interval(old)
         {
             return;
         }
+        // A primary tells only the members of its interval that a handover no longer holds.
+        if !new.as_ref().is_some_and(|new| new.acting.contains(&whoami) || new.up.contains(&whoami)) {
+            group.handover = None;
+        }
         let target = |map: &PgMap| (map.primary, map.split_bits);
-        if group.map.as_ref().map(target) != new.as_ref().map(target)
-            || self.config.pg.canary(Canary::DropInEachInterval)
-        {
+        let has_moved = group.map.as_ref().map(target) != new.as_ref().map(target);
+        if has_moved {
+            group.scrub_place = None;
+        }
+        if has_moved || self.config.pg.canary(Canary::DropInEachInterval) {
             group.moved_in = view.epoch;
         }
         if let Some(old) = std::mem::replace(&mut group.map, new) {

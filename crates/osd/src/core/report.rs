@@ -1,14 +1,43 @@
 //! Reports to the mgr.
 
 use super::{Effect, Osd};
+use cairn_core::Steady;
 use cairn_pg::{StateFlags, Tally};
 use cairn_types::{Level, OsdCounters, OsdReport, OsdStat, PgCounts, PgReport, PgState};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Age of an operation from which on its PG reports whom it waits for, milliseconds.
 const BLOCKED_MS: u64 = 5_000;
+/// Time for which read errors are reported, milliseconds.
+const READ_ERRORS_SHOWN_MS: u64 = 600_000;
+
+/// The store's count of read errors at each report at which it had risen.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ReadErrors {
+    counts: VecDeque<(Steady, u64)>,
+    forgotten: u64,
+}
+
+impl ReadErrors {
+    fn recent(&mut self, now: Steady, count: u64) -> u64 {
+        if count > self.counts.back().map_or(self.forgotten, |(_, last)| *last) {
+            self.counts.push_back((now, count));
+        }
+        while let Some(&(at, old)) = self.counts.front()
+            && now.ms_since(at) >= READ_ERRORS_SHOWN_MS
+        {
+            self.forgotten = old;
+            self.counts.pop_front();
+        }
+        count.saturating_sub(self.forgotten)
+    }
+}
 
 impl Osd {
+    pub(super) fn is_level_4(&self) -> bool {
+        self.maps.current().is_some_and(|map| map.levels.cluster >= Level(4))
+    }
+
     /// Counters since this OSD started.
     pub fn counters(&self) -> &OsdCounters {
         &self.counters
@@ -30,6 +59,8 @@ impl Osd {
         let has_metadata = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(2));
         let is_level_3 = self.maps.current().is_some_and(|map| map.levels.cluster >= Level(3));
         let damage = if is_level_3 { self.fullness.usage().damage } else { Default::default() };
+        let is_level_4 = self.is_level_4();
+        let read_errors = self.read_errors.recent(self.now.steady, self.fullness.usage().read_errors);
         let stat = OsdStat {
             total_bytes: self.fullness.usage().total_bytes(),
             used_bytes: self.fullness.usage().used_bytes(),
@@ -41,6 +72,8 @@ impl Osd {
             metadata_bytes: if has_metadata { self.fullness.usage().metadata_bytes() } else { 0 },
             metadata_repairs: damage.repaired,
             lost_index_blocks: damage.lost,
+            read_errors: if is_level_4 { read_errors } else { 0 },
+            lacks_room_for: self.admission.lacks_room_for(self.now.steady).filter(|_| is_level_4),
         };
         let blocked_before = self.now.steady.0.saturating_sub(BLOCKED_MS * 1_000);
         let blocked = self.ops.values().filter(|op| op.arrived_us < blocked_before);
@@ -90,6 +123,7 @@ fn report(group: &super::group::Group, has_blocked_op: bool) -> Option<PgReport>
         objects,
         stored_bytes: bytes,
         coding: None,
+        space: None,
         counts,
         blocked_by: if stats.state.active && has_blocked_op {
             group.pg.unconfirmed_by().into()

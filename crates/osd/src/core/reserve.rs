@@ -49,6 +49,12 @@ impl Reserver {
         self.slots.get(&what).is_some_and(|slots| !slots.held.is_empty())
     }
 
+    /// The groups that hold a slot with at most this priority.
+    pub fn held_up_to(&self, what: Reservation, most: SlotPriority) -> smallvec::SmallVec<[PgId; 4]> {
+        let held = self.slots.get(&what).into_iter().flat_map(|slots| &slots.held);
+        held.filter(|(_, own)| **own <= most).map(|(pgid, _)| *pgid).collect()
+    }
+
     /// Requests a slot for a group, or changes the priority of its request. [`Reserver::grant`] grants it.
     pub fn ask(&mut self, what: Reservation, pgid: PgId, priority: SlotPriority) {
         self.asked += 1;

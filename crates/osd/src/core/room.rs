@@ -10,7 +10,7 @@ use super::{Amount, Config, Osd};
 use crate::object::{Footprint, ObjectState};
 use cairn_core::Steady;
 use cairn_pg::{Blob, Body, Canary, Event as PgEvent, ObjectKey, OpId, Piece, ReadToken};
-use cairn_types::{OsdFlag, PgId, PoolFlag, Ratio};
+use cairn_types::{OsdFlag, PgId, PoolFlag, PoolId, Ratio};
 use cairn_wire::ErrorCode;
 use cairn_wire::op::{OpFlags, OpKind};
 use std::collections::{BTreeSet, VecDeque};
@@ -19,6 +19,10 @@ use std::collections::{BTreeSet, VecDeque};
 const SHORT_ENTRY_BYTES: u64 = 512;
 /// Start of the names of images' data objects. An image has few others.
 pub(super) const IMAGE_DATA_PREFIX: &str = "rbd_data.";
+/// Start of the names of images' headers.
+pub(crate) const IMAGE_HEADER_PREFIX: &str = "rbd_header.";
+/// Time for which a write that has found no space is reported, milliseconds. Clients retry within it.
+const SHORTAGE_SHOWN_MS: u64 = 15_000;
 
 /// The space from which a change is paid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,9 +87,16 @@ pub(super) struct Admission {
     has_new_push: bool,
     /// First and last time that a change did not fit although the map did not say full.
     found_full: Option<(Steady, Steady)>,
+    /// The pool of the last such change of a client, and its time.
+    refused: Option<(PoolId, Steady)>,
 }
 
 impl Admission {
+    /// See [`cairn_types::OsdStat::lacks_room_for`].
+    pub fn lacks_room_for(&self, now: Steady) -> Option<PoolId> {
+        self.refused.filter(|(_, at)| now.ms_since(*at) < SHORTAGE_SHOWN_MS).map(|(pool, _)| pool)
+    }
+
     /// Drops the waiting objects of a group that is removed.
     pub fn forget(&mut self, pgid: PgId) {
         self.pushes.retain(|push| push.pgid != pgid);
@@ -184,7 +195,12 @@ impl Osd {
                 None
             }
             SpaceCheck::No if is_told => Some(ErrorCode::NOSPC),
-            SpaceCheck::No => Some(self.refuse_before_told()),
+            SpaceCheck::No => {
+                if op.conn.is_some() {
+                    self.admission.refused = Some((op.pgid.pool, self.now.steady));
+                }
+                Some(self.refuse_before_told())
+            }
             // The client retries. Meanwhile a new reading of the usage, or an announcement of the other OSD,
             // will tell.
             SpaceCheck::Unknown => Some(ErrorCode::BUSY),
@@ -222,6 +238,12 @@ impl Osd {
                     matches!(&push.message.body, Body::Push { object, .. } if !complete.covers(object));
                 push.pgid != incoming.pgid || !is_beyond || push.message.epoch > incoming.message.epoch
             });
+        }
+        if let Body::Push { piece, .. } = &incoming.message.body
+            && let Some(bytes) =
+                self.groups.get_mut(&incoming.pgid).and_then(|group| group.pushed_bytes.as_mut())
+        {
+            *bytes += piece.data.data.len() as u64;
         }
         if !self.is_too_large(&incoming)
             && !self.admission.pushes.iter().any(|push| is_of_same_object(push, &incoming))

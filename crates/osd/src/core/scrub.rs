@@ -4,14 +4,18 @@
 //! requested, then the one whose last scrub is the oldest. While clients are active, the time between two
 //! objects is such that all groups are done within [`Config::scrub_within_ms`](super::Config). Otherwise the
 //! OSD pauses for as long as the object took.
+//!
+//! A group's shards are scrubbed first, as a pass of its agenda. Only the end of its replicas counts as a scrub.
 
 use super::client::no_output;
 use super::{ConnId, Effect, Osd};
+use cairn_coding::pass::Progress;
 use cairn_core::Steady;
 use cairn_pg::{Event as PgEvent, ObjectKey, Scrubbed, Tally};
 use cairn_types::{Epoch, OsdFlag, OsdId, PgId};
 use cairn_wire::op::{DamagedCopy, OpKind, OpOutput, OpReply, OpRequest, OpResult, ScrubStatus};
 use cairn_wire::{ErrorCode, Payload};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Interval at which groups that are due are looked for, milliseconds.
@@ -22,6 +26,9 @@ const REQUESTED_LOOK_MS: u64 = 1_000;
 const IDLE_LOOK_MS: u64 = 5_000;
 /// Time after which a step counts as stuck, milliseconds. Another group is scrubbed then.
 const STEP_MAX_MS: u64 = 600_000;
+/// Least and longest pause that a page of shards gets for a holder that has not answered, and for its pace,
+/// microseconds.
+const SHARDS_PAUSE_US: (u64, u64) = (1_000_000, 600_000_000);
 /// Bytes that an object counts at least. A small one takes time, too.
 const OBJECT_BYTES_MIN: u64 = 64 << 10;
 /// Most damaged copies that are remembered of one scrub.
@@ -54,6 +61,15 @@ enum Step {
     Waiting { until: Steady },
 }
 
+/// How far the scrub of a group has come.
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+pub struct ScrubPlace {
+    /// Whether it has yet to end with the shards.
+    pub is_at_shards: bool,
+    /// The last object that it has finished there, or with the replicas.
+    pub after: Option<ObjectKey>,
+}
+
 /// Result of a group's current or last scrub.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScrubResult {
@@ -73,6 +89,10 @@ impl ScrubResult {
 }
 
 impl Scrubs {
+    pub fn is_requested(&self, pgid: PgId) -> bool {
+        self.requested.contains(&pgid)
+    }
+
     pub fn wake_at(&self) -> Option<Steady> {
         self.wake_at
     }
@@ -134,14 +154,50 @@ impl Osd {
         self.scrubs.requested = requested.into_iter().filter(|pgid| self.leads(*pgid)).collect();
         let look_ms = if self.scrubs.requested.is_empty() { LOOK_MS } else { REQUESTED_LOOK_MS };
         self.scrubs.wake_at = Some(self.now.steady.plus_ms(look_ms));
-        let Some(map) = self.maps.current() else { return };
+        let mut due = self.due_scrubs();
+        while let Some(pgid) = due.pop() {
+            let has_shards = self.has_shards(pgid);
+            let must_wait = has_shards && !self.scrubs.is_requested(pgid) && self.is_scrubbing_shards();
+            let Some(group) = self.groups.get_mut(&pgid) else { continue };
+            let is_first = group.scrub_place.is_none();
+            if is_first && must_wait {
+                continue;
+            }
+            if is_first {
+                group.scrub = ScrubResult::default();
+            }
+            let place = group.scrub_place.get_or_insert(ScrubPlace { is_at_shards: has_shards, after: None });
+            if place.is_at_shards && has_shards {
+                if is_first {
+                    self.scrub_shards(pgid);
+                    self.give_turns();
+                }
+                continue;
+            }
+            // The pool may have been unfolded meanwhile.
+            if std::mem::take(&mut place.is_at_shards) {
+                place.after = None;
+            }
+            let begins = place.after.is_none();
+            if let Some(after) = place.after.clone() {
+                group.pg.resume_scrub(after);
+            }
+            if self.scrubs.stuck.remove(&pgid) {
+                self.scrubs.stuck.clear();
+            }
+            return self.step_scrub(pgid, begins);
+        }
+    }
+
+    /// The groups that can be scrubbed and should be, the most urgent last.
+    fn due_scrubs(&self) -> Vec<PgId> {
+        let Some(map) = self.maps.current() else { return Vec::new() };
         let is_off = map.flags.has(OsdFlag::NoScrub) || map.flags.has(OsdFlag::NoDeepScrub);
         let wall = self.now.wall;
-        let led = self.groups.iter().filter(|(pgid, group)| {
-            let is_clean = group.stats.as_ref().is_some_and(|stats| stats.state.clean);
-            is_clean && self.interval_of(**pgid).is_some()
+        let led = self.groups.iter().filter(|(pgid, _)| {
+            self.interval_of(**pgid).is_some() && self.has_all_copies(**pgid) && !self.awaits_handover(**pgid)
         });
-        let last = led.filter_map(|(pgid, group)| {
+        let ranked = led.filter_map(|(pgid, group)| {
             let created = map.pools.get(&pgid.pool)?.created;
             let last = group.pg.info().history.last_scrub.max(created);
             // A time in the future comes from a clock that was wrong.
@@ -151,14 +207,35 @@ impl Osd {
             let rank = (is_requested, !self.scrubs.stuck.contains(pgid), age_ms);
             (is_requested || is_due).then_some((rank, *pgid))
         });
-        let Some((_, pgid)) = last.max() else { return };
-        if self.scrubs.stuck.remove(&pgid) {
-            self.scrubs.stuck.clear();
+        BTreeSet::from_iter(ranked).into_iter().map(|(_, pgid)| pgid).collect()
+    }
+
+    fn has_shards(&self, pgid: PgId) -> bool {
+        self.maps.current().is_some_and(|map| map.used_shard_sets(pgid).next().is_some())
+    }
+
+    /// Whether a group is clean, and has all its shards.
+    fn has_all_copies(&self, pgid: PgId) -> bool {
+        let stats = self.groups.get(&pgid).and_then(|group| group.stats.as_ref());
+        stats.is_some_and(|stats| stats.state.clean)
+            && self.maps.current().is_some_and(|map| map.used_shard_sets(pgid).all(|set| set.is_whole(map)))
+    }
+
+    /// Takes a page of the scrub of a group's shards. Returns the pause before the next one, microseconds.
+    pub(super) fn shards_scrubbed(&mut self, pgid: PgId, page: &Progress) -> u64 {
+        let place = self.groups.get_mut(&pgid).and_then(|group| group.scrub_place.as_mut());
+        if let Some(place) = place.filter(|place| place.is_at_shards) {
+            *place = ScrubPlace { is_at_shards: page.next.is_some(), after: page.next.clone() };
         }
-        if let Some(group) = self.groups.get_mut(&pgid) {
-            group.scrub = ScrubResult::default();
+        let is_requested = self.scrubs.is_requested(pgid);
+        let yields = |other: Scrub| is_requested && !self.scrubs.is_requested(other.pgid);
+        if page.next.is_none() && self.scrubs.current.is_none_or(yields) {
+            (self.scrubs.current, self.scrubs.wake_at) = (None, Some(self.now.steady));
         }
-        self.step_scrub(pgid, true);
+        let is_paced = self.has_active_clients() && !is_requested;
+        let bytes = page.count.length_bytes + page.count.objects.saturating_sub(1) * OBJECT_BYTES_MIN;
+        let paced_us = if is_paced { self.scrub_pace_us(pgid, bytes) } else { 0 };
+        paced_us.clamp(if page.is_incomplete { SHARDS_PAUSE_US.0 } else { 0 }, SHARDS_PAUSE_US.1)
     }
 
     fn step_scrub(&mut self, pgid: PgId, begins: bool) {
@@ -177,8 +254,15 @@ impl Osd {
                 (object, len, damaged, is_inconsistent)
             }
             Scrubbed::All => {
-                let is_requested = self.scrubs.requested.remove(&pgid);
-                self.scrub_shards(pgid, is_requested);
+                // A scrub that was running when an operator asked for another does not answer that.
+                if self
+                    .groups
+                    .get_mut(&pgid)
+                    .and_then(|group| group.scrub_place.take_if(|place| !place.is_at_shards))
+                    .is_some()
+                {
+                    self.scrubs.requested.remove(&pgid);
+                }
                 self.scrubs.current = None;
                 self.scrubs.wake_at = Some(now);
                 return;
@@ -186,13 +270,19 @@ impl Osd {
         };
         let Some(group) = self.groups.get_mut(&pgid) else { return };
         group.scrub.objects += 1;
+        if group.pg.is_scrubbed_in_turn(&object)
+            && let Some(place) = group.scrub_place.as_mut().filter(|place| !place.is_at_shards)
+        {
+            place.after = Some(object.clone());
+        }
         for osd in damaged.into_iter().map(Some).chain(is_inconsistent.then_some(None)) {
             group.scrub.note_damaged(object.clone(), osd);
         }
         let is_requested = self.scrubs.requested.contains(&pgid);
         let has_clients = self.has_active_clients();
         // The tally leaves the size of clones out, and most of their blocks are read with the head.
-        let paced_us = self.scrub_pace_us(if object.snap == cairn_types::SnapId::HEAD { len } else { 0 });
+        let paced_us =
+            self.scrub_pace_us(pgid, if object.snap == cairn_types::SnapId::HEAD { len } else { 0 });
         let Some(scrub) = self.scrubs.current.as_mut().filter(|scrub| scrub.pgid == pgid) else { return };
         let Step::Running { since } = scrub.step else { return };
         let took_us = now.0.saturating_sub(since.0);
@@ -205,14 +295,15 @@ impl Osd {
         self.scrubs.wake_at = Some(Steady(now.0 + pause_us));
     }
 
-    /// Share of the time for all groups that an object of this size has, microseconds.
-    fn scrub_pace_us(&self, len: u64) -> u64 {
+    /// Share of the time for all groups that an object of this size has, microseconds. Shards take half of it.
+    fn scrub_pace_us(&self, pgid: PgId, len: u64) -> u64 {
         let all = self.led().map(|group| {
             let Tally { objects, bytes, .. } = group.pg.info().tally.at_least_zero();
             bytes.saturating_add(objects.saturating_mul(OBJECT_BYTES_MIN))
         });
         let all = all.fold(0, u64::saturating_add).max(1);
-        let within_us = u128::from(self.config.scrub_within_ms) * 1_000;
+        let within_us =
+            u128::from(self.config.scrub_within_ms) * if self.has_shards(pgid) { 500 } else { 1_000 };
         let share_us = u128::from(len.saturating_add(OBJECT_BYTES_MIN)) * within_us / u128::from(all);
         u64::try_from(share_us.min(within_us)).unwrap_or(u64::MAX)
     }
@@ -225,9 +316,7 @@ impl Osd {
             self.refuse(conn, &request, ErrorCode::STALE, epoch);
             return None;
         }
-        let is_clean = |stats: &cairn_pg::PgStats| stats.state.clean;
-        let group = self.groups.get(&pgid);
-        if begins && !group.and_then(|group| group.stats.as_ref()).is_some_and(is_clean) {
+        if begins && !self.has_all_copies(pgid) {
             self.refuse(conn, &request, ErrorCode::BUSY, epoch);
             return None;
         }
@@ -238,7 +327,9 @@ impl Osd {
                 self.scrubs.current = None;
                 self.scrubs.wake_at = Some(self.now.steady);
             }
-            self.scrubs.requested.insert(pgid);
+            if self.scrubs.requested.insert(pgid) {
+                self.groups.get_mut(&pgid)?.scrub_place = None;
+            }
         }
         let group = self.groups.get(&pgid)?;
         let ScrubResult { objects, damaged, copies } = &group.scrub;
@@ -247,7 +338,7 @@ impl Osd {
             osd: *osd,
         };
         let status = ScrubStatus {
-            is_pending: self.scrubs.requested.contains(&pgid) || self.is_scrubbing_shards(pgid),
+            is_pending: self.scrubs.requested.contains(&pgid),
             last: group.pg.info().history.last_scrub,
             objects: *objects,
             damaged: *damaged,

@@ -44,6 +44,7 @@ impl PeerShelf {
         match &mut self.message {
             ShelfMessage::Request(_, request) => request.payload(),
             ShelfMessage::Answer(_, answer) => answer.payload(),
+            ShelfMessage::Handover(_) => None,
         }
     }
 
@@ -65,6 +66,7 @@ impl PeerShelf {
             _ if message.lane() != lane => Err(PeerMessageError::Lane { kind, lane }),
             ShelfMessage::Request(_, request) if !request.is_valid() => Err(PeerMessageError::Shelf),
             ShelfMessage::Answer(_, answer) if !answer.is_valid() => Err(PeerMessageError::Shelf),
+            ShelfMessage::Handover(message) if !message.is_valid() => Err(PeerMessageError::Shelf),
             _ => Ok(PeerMessage::Shelf { seq, message: message.into() }),
         }
     }

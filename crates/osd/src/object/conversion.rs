@@ -79,7 +79,9 @@ pub fn unfold(
             change.write(offset, Segment::new(offset, data).expect("a range is not empty"));
         }
     }
-    (all | *lost).iter().for_each(|block| coded.clear(block as u64 * BLOCK..(block as u64 + 1) * BLOCK));
+    (all | shared | *lost)
+        .iter()
+        .for_each(|block| coded.clear(block as u64 * BLOCK..(block as u64 + 1) * BLOCK));
     coded.whole_at = 0;
     Some(finish(change, state, Some(coded).filter(|coded| !coded.blocks().is_empty())))
 }

@@ -2,6 +2,7 @@
 //! waits for the store.
 
 use super::bases::{BaseSearch, has_bases, reads_of, set_digests};
+use super::damage_log::log_damage;
 use super::scrub::Scrubbing;
 use super::shelves::{self, BlockRead};
 use super::{OWN_POOL, find_clones, meta_object, sizes};
@@ -189,7 +190,7 @@ pub(super) fn unless_damaged<T>(
         Err(ReadError::NoObject { .. }) => Ok(None),
         Err(ReadError::Store(error)) => Err(error),
         Err(error) => {
-            tracing::error!(object = %what, %error, "an object cannot be read");
+            log_damage(format_args!("an object cannot be read: {what}: {error}"));
             Ok(None)
         }
     }
@@ -198,7 +199,7 @@ pub(super) fn unless_damaged<T>(
 /// Like [`unless_damaged`], for an object that is known to exist. Its absence is logged as damage.
 fn known_to_be_there<T>(object: &ObjectKey, result: Result<T, ReadError>) -> Result<Option<T>, StoreError> {
     if let Err(error @ ReadError::NoObject { .. }) = &result {
-        tracing::error!(%object, %error, "an object cannot be read");
+        log_damage(format_args!("an object cannot be read: {object}: {error}"));
     }
     unless_damaged(object, result)
 }
@@ -278,7 +279,7 @@ pub(super) fn state_of<D: Device>(
         Err(ReadError::NoObject { .. }) => None,
         Err(ReadError::Store(error)) => return Err(error),
         Err(error) => {
-            tracing::error!(%object, %error, "an object cannot be read");
+            log_damage(format_args!("an object cannot be read: {object}: {error}"));
             return Ok(None);
         }
     };
@@ -551,7 +552,7 @@ pub fn read_result(read: Result<ReadData, ReadError>) -> Result<ReadResult, Stor
         Ok(data) => Ok(ReadResult::Data(data)),
         Err(ReadError::Store(error)) => Err(error),
         Err(error) => {
-            tracing::error!(%error, "an object cannot be read");
+            log_damage(format_args!("an object cannot be read: {error}"));
             Ok(ReadResult::Unreadable)
         }
     }

@@ -17,6 +17,7 @@ mod answer;
 mod bases;
 pub mod clone_index;
 mod clones;
+mod damage_log;
 mod duplicates;
 mod export;
 mod flat;

@@ -4,6 +4,7 @@
 //! so a block that several versions share is read only for the first.
 
 use super::answer::{Reading, Step, version_of};
+use super::damage_log::log_damage;
 use crate::core::QueryAnswer;
 use crate::object::{LOST_XATTR, VERSION_XATTR};
 use bytes::Bytes;
@@ -127,7 +128,7 @@ impl Scrubbing {
             }
             Err(ReadError::Store(error)) => return Err(error),
             Err(error) => {
-                tracing::error!(%object, %error, "a scrub found damage");
+                log_damage(format_args!("a scrub found damage: {object}: {error}"));
                 done(CopyState::Unreadable)
             }
         };
@@ -222,7 +223,7 @@ impl Scrubbing {
                 Ok(_) => {}
                 Err(ReadError::Store(error)) => return Err(error),
                 Err(error) => {
-                    tracing::error!(object = %self.object, %error, "a scrub found damage");
+                    log_damage(format_args!("a scrub found damage: {}: {error}", self.object));
                     found.has_read_error |= matches!(error, ReadError::Device { .. });
                     match found.damaged.last_mut() {
                         Some((from, before)) if *from + *before == offset => *before += len,

@@ -123,6 +123,7 @@ fn serve<D: Device>(
     Ok(done(match verb {
         Verb::Read(blocks) => return BlockRead::begin(engine, pg, shard, &blocks, None),
         Verb::Sum(blocks, seed) => return BlockRead::begin(engine, pg, shard, &blocks, Some(seed)),
+        Verb::Reserve(_) => CodingAnswer::Answer(Answer::Unavailable),
         Verb::Compare(since) => {
             let (stored, unknown) = (present(engine, pg, &shard)?, lost(engine, pg, &shard)?);
             let changed = match since.map(|since| shard_name(&shard, since)) {
@@ -216,8 +217,17 @@ fn stored<D: Device>(
             .map_or(Ok(BlockSet::EMPTY), |older| shared(engine, pg, [object, &older.into()], &replicated))?,
         replicated,
         is_foldable: state.is_foldable(),
+        image_bytes: image_bytes(engine, pg, object)?,
         coded: state.coded,
     }))
+}
+
+fn image_bytes<D: Device>(engine: &mut Engine<D>, pg: PgId, object: &ObjectKey) -> Result<u64, ReadError> {
+    if !object.name.starts_with(crate::core::IMAGE_HEADER_PREFIX) {
+        return Ok(0);
+    }
+    let found = engine.omap_get(pg, object, &[bytes::Bytes::from_static(b"size")])?;
+    Ok(found.first().and_then(|(_, size)| size[..].try_into().ok()).map_or(0, u64::from_le_bytes))
 }
 
 /// Looks at the next PG on the shelves, and finds its shards if the map does not keep them here.

@@ -24,6 +24,7 @@ pub fn look<D: Device>(engine: &mut Engine<D>) -> Usage {
     let mut usage = Usage {
         device_progress: engine.device_progress(),
         damage: engine.metadata_damage(),
+        read_errors: engine.read_errors(),
         ..usage_of(&stored)
     };
     let mut vague_from = stored.index_bytes / 100 * INDEX_SETTLED_PERCENT;

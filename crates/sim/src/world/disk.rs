@@ -6,6 +6,7 @@ use crate::canary::Canary;
 use crate::plan::{DiskFault, Proc};
 use crate::rng::Rng;
 use crate::shape::Shape;
+use cairn_coding::shelf::Verb;
 use cairn_osd::core::QueryAnswer;
 use cairn_osd::core::{Event as OsdEvent, Query, QueryToken, Superblock, Usage};
 use cairn_osd::object::ReadResult;
@@ -87,7 +88,9 @@ impl Disk {
     /// Creates an empty store for an OSD.
     pub fn create(superblock: &Superblock, shape: &Shape, shuffle: u64) -> Result<Disk, String> {
         // The device is sparse in memory.
-        let data_bytes = shape.data_bytes - shape.uneven_bytes * superblock.whoami.0.unsigned_abs() as u64;
+        let number = superblock.whoami.0.unsigned_abs();
+        let own = shape.disk_bytes.get(number as usize).copied();
+        let data_bytes = own.unwrap_or_else(|| shape.data_bytes - shape.uneven_bytes * u64::from(number));
         let device = SimDevice::new(shape.log_bytes + shape.index_bytes + data_bytes, options(shuffle));
         let medium = device.handle();
         let create = CreateOptions {
@@ -523,6 +526,17 @@ impl World {
         let times = self.osds.get(&osd).map_or(1, |node| node.disk.times);
         let latency_us = self.rng_disk.between(10, 200) * times;
         self.shard_requests += u64::from(cairn_coding::shelf::Shelf::of(pgid).is_some());
+        if let Query::Coding(query) = &query {
+            match &**query {
+                cairn_osd::core::CodingQuery::Scan { .. } => self.verifier.scans += 1,
+                cairn_osd::core::CodingQuery::Shelf(request) => match &request.verb {
+                    Verb::Read(blocks) => self.verifier.shard_blocks_read += blocks.len(),
+                    Verb::Sum(..) => self.verifier.shard_sums += 1,
+                    _ => {}
+                },
+                _ => {}
+            }
+        }
         let answering = Box::new(Answering::new(pgid, query));
         self.line.after_us(latency_us, Ev::StoreQuery { osd, life, token, answering });
     }

@@ -70,7 +70,12 @@ impl World {
         for effect in effects {
             let news = match effect {
                 Effect::Beacon => DaemonNews::MgrBeacon { name: NAME.to_owned(), addr },
-                Effect::Digest(digest) => DaemonNews::Digest { mgr: NAME.to_owned(), digest },
+                Effect::Digest(digest) => {
+                    if self.verifier.is_scripted {
+                        self.verifier.digest.clone_from(&digest);
+                    }
+                    DaemonNews::Digest { mgr: NAME.to_owned(), digest }
+                }
                 Effect::AskOverview | Effect::AskOsdMap | Effect::Rejected(_) | Effect::Plan(_) => continue,
                 Effect::Request(request) => {
                     self.calm_plans += u32::from(self.calm);

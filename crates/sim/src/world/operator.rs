@@ -98,7 +98,10 @@ impl World {
             uuid: uuid(osd, incarnation),
             id: Some(osd),
             class: (self.shape.grows && is_new).then(|| ["ssd", "ssd", "hdd"][osd.0 as usize % 3].to_owned()),
-            weight: Weight(Weight::ONE.0 / 8 * if self.shape.grows { 12 - osd.0 as u32 } else { 8 }),
+            weight: match self.shape.disk_bytes.get(osd.0 as usize) {
+                Some(bytes) => Weight((bytes >> 8) as u32),
+                None => Weight(Weight::ONE.0 / 8 * if self.shape.grows { 12 - osd.0 as u32 } else { 8 }),
+            },
             location: location.map(|(kind, name)| (kind.to_owned(), name)).into(),
         }));
     }

@@ -173,8 +173,13 @@ impl World {
         }
         // Objects of all kinds are folded, and within the short pauses of clients.
         (config.fold_prefix, config.fold_quiet_ms) = ("", 1_000);
+        // Most objects of the other shapes would stay replicated.
+        config.folds_thin_objects = self.shape.disk_bytes.is_empty();
         if let Some(Canary::Coding(canary)) = canary {
             config.coding_canary = Some(canary);
+        }
+        if canary == Some(Canary::Placement(cairn_mon::monitor::PlacementCanary::ShardsReserveNothing)) {
+            config.coding_canary = Some(cairn_coding::Canary::ShardsFillOsds);
         }
         let removing = host.removing.clone();
         let mut maps = host.maps;

@@ -48,6 +48,13 @@ pub(super) struct Verifier {
     pub scripted_answer: Option<Result<OpAnswer, OpError>>,
     /// Whether a test wants OSDs that start from now on to trim their logs early.
     pub has_short_logs: bool,
+    /// The last digest of the mgr in a scripted run.
+    pub digest: cairn_types::Digest,
+    /// Pages of objects that primaries have listed, and blocks that they have read from shards.
+    pub scans: u64,
+    pub shard_blocks_read: usize,
+    /// Requests of scrubs to holders.
+    pub shard_sums: u64,
 }
 
 impl Verifier {

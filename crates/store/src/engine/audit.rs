@@ -79,6 +79,11 @@ impl<D: Device> Engine<D> {
         MetadataDamage { repaired: index.mirroring.repaired(), lost: index.region().lost_blocks() }
     }
 
+    /// Reads of data that the device has failed since the store was opened.
+    pub fn read_errors(&self) -> u64 {
+        self.state.read_errors
+    }
+
     /// Verifies a share of the metadata if this object begins the scrub of its collection.
     pub(super) fn audit_with(&mut self, pg: PgId, object: &ObjectId) {
         let (audit, place) = (&mut self.audit, object.hash.reverse_bits());

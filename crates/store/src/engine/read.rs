@@ -160,6 +160,7 @@ impl<D: Device> Engine<D> {
     /// Ends a read whose first block the device cannot read.
     pub(super) fn refuse_read(&mut self, token: u64, request: &ReadRequest, slot: Slot, source: io::Error) {
         self.state.found_damaged(slot.unit);
+        self.state.read_errors += 1;
         let (object, device_offset) = (request.object.to_string().into(), slot.unit * BLOCK_BYTES);
         let error =
             ReadError::Device { object, offset: request.offset, device_offset, source: Arc::new(source) };
@@ -436,6 +437,7 @@ impl<D: Device> Engine<D> {
     fn finish_read(&mut self, id: u64, mut active: Active) {
         let result = match active.error.take() {
             Some(error) => {
+                self.state.read_errors += u64::from(matches!(error, ReadError::Device { .. }));
                 if let ReadError::Corrupt { device_offset, .. } | ReadError::Device { device_offset, .. } =
                     &error
                 {

@@ -120,6 +120,8 @@ pub struct State {
     pub checked: checked::CheckedBlocks,
     /// Units that could not be read, until they are written again. Objects are not made to share them.
     pub damaged: BTreeSet<u64>,
+    /// Reads of data that the device has failed.
+    pub read_errors: u64,
     freed: Vec<Freed>,
     /// An empty list for the next plan.
     pub spare_mutations: Vec<crate::format::mutation::Mutation>,
@@ -198,6 +200,7 @@ impl State {
             read_cache: ReadCache::new(options.read_cache_bytes),
             checked: checked::CheckedBlocks::default(),
             damaged: BTreeSet::new(),
+            read_errors: 0,
             freed: Vec::new(),
             spare_mutations: Vec::new(),
             is_replaying: true,

@@ -1,16 +1,16 @@
 //! Erasure coding in the OSD map: the code that a pool wants, and where the shards of each PG are.
 
 use super::OsdMap;
-use crate::{Epoch, OsdId, PgId, Ratio};
+use crate::{Epoch, OsdId, PgId, Ratio, Ratios, Since};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// A Reed-Solomon code, and how its shards are spread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Code {
-    /// Number of the code in its pool. It is never used again.
+    /// Number of the code in its pool. It is used again only while a PG still has a shard set with it.
     pub id: u16,
     /// Number of data shards, k.
     pub data: u8,
@@ -87,6 +87,14 @@ impl Coding {
     }
 }
 
+impl Ratios {
+    /// The fill level up to which an OSD takes shards that it has missed, or that continue an object. Clients
+    /// keep a point, so that this never sets the flag `full`.
+    pub fn almost_full(&self) -> Ratio {
+        Ratio(self.full.0.saturating_sub(Ratio::percent(1).0))
+    }
+}
+
 /// Who has the shards of one position.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -126,12 +134,15 @@ pub struct ShardSet {
     pub changed: Epoch,
     /// By position: the data shards, then parity.
     pub holders: Vec<Holder>,
+    /// Whether no shard was stored yet. Its holders can then be exchanged at once, and their loss costs nothing.
+    #[serde(default, with = "Since::<4>")]
+    pub is_unused: bool,
 }
 
 impl ShardSet {
     /// Returns a set without data, whose holders are therefore complete.
     pub fn new(code: Code, changed: Epoch, osds: impl IntoIterator<Item = OsdId>) -> ShardSet {
-        ShardSet { code, changed, holders: osds.into_iter().map(Holder::new).collect() }
+        ShardSet { code, changed, holders: osds.into_iter().map(Holder::new).collect(), is_unused: false }
     }
 
     /// All holders and targets.
@@ -142,6 +153,11 @@ impl ShardSet {
     /// The complete holders that are up.
     pub fn serving(&self, map: &OsdMap) -> impl Iterator<Item = OsdId> {
         self.holders.iter().filter_map(Holder::complete).filter(|osd| map.is_up(*osd))
+    }
+
+    /// Whether all positions have a complete holder that is up.
+    pub fn is_whole(&self, map: &OsdMap) -> bool {
+        self.serving(map).count() == self.code.width()
     }
 
     /// Whether shards are being moved or rebuilt.
@@ -161,6 +177,16 @@ impl OsdMap {
     /// The shard sets of a PG: none without coded data, and two while its code changes.
     pub fn shard_sets(&self, pg: PgId) -> &[ShardSet] {
         self.shards.get(&pg).map_or(&[], Vec::as_slice)
+    }
+
+    /// Those of them that may have data.
+    pub fn used_shard_sets(&self, pg: PgId) -> impl DoubleEndedIterator<Item = &ShardSet> + Clone {
+        self.shard_sets(pg).iter().filter(|set| !set.is_unused)
+    }
+
+    /// The shard sets of all PGs that may have data.
+    pub fn all_used_shard_sets(&self) -> impl Iterator<Item = (PgId, &ShardSet)> {
+        self.shards.keys().flat_map(|pg| self.used_shard_sets(*pg).map(move |set| (*pg, set)))
     }
 }
 
@@ -196,4 +222,13 @@ impl CodingStat {
             self.lost.insert(id.chars().take(64).collect());
         }
     }
+}
+
+/// What the planner of shards knows about space.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct ShardLoads {
+    /// Used and total bytes of the OSDs that have reported.
+    pub osds: BTreeMap<OsdId, (u64, u64)>,
+    /// Bytes of one position of a PG. Shards of other PGs stay where they are.
+    pub positions: BTreeMap<PgId, u64>,
 }

@@ -28,7 +28,7 @@ mod subnet;
 
 pub use auth::{AuthEntity, AuthKey, KeyHash, ParseKeyHashError, PoolAccess, Rights};
 pub use blocklist::{BlocklistEntry, Fenced, ParseFencedError};
-pub use coding::{Code, Coding, CodingStat, Holder, Pressure, ShardSet};
+pub use coding::{Code, Coding, CodingStat, Holder, Pressure, ShardLoads, ShardSet};
 pub use crush::CrushBlob;
 pub use flags::{OsdFlag, OsdFlags, PoolFlag, PoolFlags};
 pub use incremental::OsdMapIncremental;

@@ -138,7 +138,8 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         | Request::Pg(
             PgCommand::Temp { from: osd, .. }
             | PgCommand::UpThru { osd, .. }
-            | PgCommand::Shards(cairn_mon_api::ShardsDone { from: osd, .. }),
+            | PgCommand::Shards(cairn_mon_api::ShardsDone { from: osd, .. })
+            | PgCommand::UseShards(cairn_mon_api::ShardsUsed { from: osd, .. }),
         ) => Required::Osd(*osd),
         Request::Osd(OsdCommand::Create { id: Some(osd), .. }) if who.kind() == EntityKind::Osd => {
             Required::Osd(*osd)

@@ -55,6 +55,7 @@ pub(super) fn apply(
         apply_one(map, &mut crush, change)?;
     }
     crush::replace(map, &crush)?;
+    super::shards::check_spread(&before, map)?;
     conclude(&before, map, pin, work)
 }
 

@@ -241,7 +241,12 @@ impl Service for OsdState {
                 Ok(Reply::Done)
             }
             LeaderCommand::ExpireBlocklist { entries } => cluster::expire(draft, entries),
-            LeaderCommand::PlaceShards(fills) => shards::place(draft, fills),
+            LeaderCommand::PlaceShards(fills) => {
+                shards::place(draft, cairn_balance::shards::Room::of_fills(fills.clone()))
+            }
+            LeaderCommand::PlanShards(loads) => {
+                shards::place(draft, cairn_balance::shards::Room::of_loads(loads))
+            }
             LeaderCommand::OsdFull { full } => cluster::set_full(draft, *full),
             LeaderCommand::PoolFull { pool, full } => pool::set_full(draft, *pool, *full),
             LeaderCommand::TrimOsdMaps { first } => {

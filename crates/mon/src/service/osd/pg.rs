@@ -39,6 +39,7 @@ impl Command<OsdState> for PgCommand {
             }
             PgCommand::Upmaps(plan) => upmap::apply_plan(draft, plan),
             PgCommand::Shards(done) => super::shards::done(draft, done),
+            PgCommand::UseShards(used) => super::shards::used(draft, used),
             PgCommand::Loss(command) => super::loss::run(draft, command),
         }
     }

@@ -289,7 +289,9 @@ fn set(draft: &mut Draft<'_>, name: &str, setting: &PoolSetting) -> Result<Reply
     if pool != before {
         super::shards::check_count(draft.map(), id, &pool)?;
         pool.last_change = epoch;
+        let map_before = (pool.size != before.size).then(|| draft.map().clone());
         draft.next.osd_map.pools.insert(id, pool);
+        map_before.map_or(Ok(()), |map| super::shards::check_spread(&map, draft.map()))?;
     }
     Ok(Reply::Done)
 }

@@ -42,7 +42,7 @@ pub(super) fn is_needed_by_pools(map: &OsdMap, digest: &Digest, osd: OsdId) -> b
         set.serving(map).any(|other| other == osd)
             && set.serving(map).count() < usize::from(set.code.data) + 2
     };
-    map.shards.values().flatten().any(needs_shard)
+    map.all_used_shard_sets().any(|(_, set)| needs_shard(set))
         || is_tight && !needed_pgs(map, digest, &BTreeMap::from([(osd, ())]), copies_min).is_empty()
 }
 
@@ -77,9 +77,9 @@ pub(in crate::service) fn needed_pgs<K: Ord + Clone>(
             let acting = || mapping.acting.iter().map(|osd| OsdId(*osd));
             let problem = problems.get(&PgId { pool: id, seed }).copied();
             let complete = || acting().filter(|osd| is_copy_complete(map, digest, problem, *osd));
-            let shards = map.shard_sets(PgId { pool: id, seed });
+            let shards = map.used_shard_sets(PgId { pool: id, seed });
             let mut touched: Vec<&K> = acting()
-                .chain(shards.iter().flat_map(|shards| shards.serving(map)))
+                .chain(shards.clone().flat_map(|shards| shards.serving(map)))
                 .filter_map(|osd| sets.get(&osd))
                 .collect();
             touched.sort_unstable();
@@ -88,7 +88,7 @@ pub(in crate::service) fn needed_pgs<K: Ord + Clone>(
                 let stays = |osd: &OsdId| sets.get(osd) != Some(set);
                 let lacks_shards =
                     |shards: &ShardSet| shards.serving(map).filter(stays).count() < shards.code.data.into();
-                if complete().filter(stays).count() < copies_min || shards.iter().any(lacks_shards) {
+                if complete().filter(stays).count() < copies_min || shards.clone().any(lacks_shards) {
                     *needed.entry((set.clone(), id)).or_default() += 1;
                 }
             }

@@ -1,9 +1,12 @@
-//! What the primary of a PG has to do about its shards. None of it is stored: a new primary looks at all objects.
+//! What the primary of a PG has to do about its shards, and to know its size. None of it is stored: a new primary gets a
+//! [handover](super::handover), or looks at all objects.
 
+use super::handover::Telling;
+use crate::core::IMAGE_HEADER_PREFIX;
 use crate::core::watch::OWN_SESSION;
-use cairn_coding::BLOCK;
 use cairn_coding::pass::Progress;
 use cairn_coding::task::Error;
+use cairn_coding::{BLOCK, Count};
 use cairn_core::Steady;
 use cairn_pg::{EntryKind, Pg, Settled, Version};
 use cairn_types::{Code, CodingStat, Epoch, ObjectKey, ShardSet, SnapId};
@@ -42,7 +45,7 @@ pub(super) struct Pass {
     pub not_before: Steady,
     /// Pages that have failed in a row.
     pub failures: u32,
-    /// For `Convert`: it has left nothing replicated so far. For `Scrub`: an operator waits.
+    /// For `Convert`: it has left nothing replicated so far.
     pub is_eager: bool,
 }
 
@@ -50,7 +53,9 @@ pub(super) struct Pass {
 #[derive(Clone, PartialEq, Debug)]
 pub(super) struct Basis {
     pub interval: Epoch,
+    pub split_bits: u8,
     pub settled: Option<Settled>,
+    /// None of them says that it is unused: a task goes on when its set gets the first data.
     pub sets: Vec<ShardSet>,
     pub code: Option<Code>,
 }
@@ -83,6 +88,9 @@ impl ReadErrors {
 #[derive(Clone, Debug)]
 pub(super) struct Agenda {
     pub basis: Basis,
+    /// Whether it has yet to take over from the last one.
+    pub is_new: bool,
+    pub telling: Telling,
     /// The task, its work and its start.
     pub task: Option<(u64, Work, Steady)>,
     pub passes: BTreeMap<Work, Pass>,
@@ -90,16 +98,19 @@ pub(super) struct Agenda {
     pub ended: BTreeMap<Work, Steady>,
     /// The last log entry that is accounted for.
     seen: Version,
+    /// The same, when no deletion was waiting for its `Release`.
+    pub released_to: Version,
     /// Bytes that clients have changed since the last `Convert` began, and when they last did.
     pub written: (u64, Steady),
     pub deleted: BTreeSet<ObjectKey>,
     pub suspects: BTreeSet<ObjectKey>,
     /// Whether a shelf may have garbage that `deleted` does not name.
     pub is_unswept: bool,
-    /// The sum of the last `Convert`.
-    pub counted: Progress,
-    /// Whether there was one. The first only counts, since one that folds may take hours.
-    pub is_counted: bool,
+    /// The sum of the last `Convert`. The first only counts, since one that folds may take hours.
+    pub counted: Option<Count>,
+    /// Bytes that clients have changed since that began, and whether the size of an image may be among them.
+    pub uncounted_bytes: u64,
+    pub has_new_header: bool,
     /// Whether that has folded all that it found.
     pub is_tidy: bool,
     pub lost: CodingStat,
@@ -116,18 +127,23 @@ pub(super) struct Agenda {
 
 impl Agenda {
     pub fn new(basis: Basis, pg: &Pg, now: Steady) -> Agenda {
+        let first = [(!basis.sets.is_empty()).then_some(Work::Reconcile), Some(Work::Convert)];
         Agenda {
             basis,
+            is_new: true,
+            telling: Telling::default(),
             task: None,
-            passes: [Work::Reconcile, Work::Convert].map(|work| (work, Pass::default())).into(),
+            passes: first.into_iter().flatten().map(|work| (work, Pass::default())).collect(),
             ended: BTreeMap::new(),
             seen: pg.log().head(),
+            released_to: pg.log().head(),
             written: (0, now),
             deleted: BTreeSet::new(),
             suspects: BTreeSet::new(),
             is_unswept: false,
-            counted: Progress::default(),
-            is_counted: false,
+            counted: None,
+            uncounted_bytes: 0,
+            has_new_header: false,
             is_tidy: false,
             lost: CodingStat::default(),
             read_errors: ReadErrors::default(),
@@ -141,6 +157,7 @@ impl Agenda {
     /// Goes on after a change of the basis. The caller has aborted the task.
     pub fn rebase(&mut self, basis: Basis, pg: &Pg, now: Steady) {
         self.is_unswept |= self.task.take().is_some();
+        self.is_unswept &= !basis.sets.is_empty();
         // A repair of a replica changes no version, so the passes keep their places.
         if basis.interval == self.basis.interval
             && (&basis.sets, basis.code) == (&self.basis.sets, self.basis.code)
@@ -149,13 +166,23 @@ impl Agenda {
             return;
         }
         let old = std::mem::replace(self, Agenda::new(basis, pg, now));
-        // After a split, the place of a pass may be in another PG.
-        self.passes.extend(
-            old.passes
-                .get(&Work::Scrub)
-                .map(|pass| (Work::Scrub, Pass { is_eager: pass.is_eager, ..Pass::default() })),
-        );
-        (self.counted, self.is_counted, self.lost) = (old.counted, old.is_counted, old.lost);
+        (self.counted, self.uncounted_bytes, self.lost) = (old.counted, old.uncounted_bytes, old.lost);
+    }
+
+    /// Lets the next [`Agenda::follow`] begin at an earlier entry.
+    pub fn follow_from(&mut self, version: Version) {
+        self.seen = self.seen.min(version);
+        self.released_to = self.seen;
+    }
+
+    /// Whether no deleted version waits for the removal of its shards.
+    pub fn is_released(&self) -> bool {
+        self.deleted.is_empty() && !self.passes.contains_key(&Work::Release)
+    }
+
+    /// Whether all garbage belongs to deletions since `released_to`, or to a task that runs.
+    pub fn is_swept(&self) -> bool {
+        !self.is_unswept && !self.passes.contains_key(&Work::Reconcile) && self.lost.lost.is_empty()
     }
 
     /// Reads what clients have done from the log, so that their writes need not tell anybody.
@@ -163,16 +190,21 @@ impl Agenda {
         let (log, before) = (pg.log(), self.written.0);
         let missed = log.tail().version.saturating_sub(self.seen.version);
         self.written.0 = before.saturating_add(missed.saturating_mul(BLOCK));
-        self.is_unswept |= missed > 0;
+        self.is_unswept |= missed > 0 && !self.basis.sets.is_empty();
         let seen = self.seen;
         for entry in log.iter().rev().take_while(|entry| entry.version > seen) {
             let is_own = entry.request.is_some_and(|request| request.client & OWN_SESSION == OWN_SESSION);
             let bytes = match (entry.kind, entry.dirty) {
                 (EntryKind::Error, _) => continue,
                 (EntryKind::Modify, _) if is_own || entry.object.snap != SnapId::HEAD => continue,
-                (EntryKind::Modify, Some(dirty)) => {
+                (EntryKind::Modify, Some(dirty)) if dirty.begin < dirty.end => {
                     dirty.end.min(cairn_wire::op::OBJECT_LEN_MAX as u32).saturating_sub(dirty.begin).into()
                 }
+                _ if entry.object.name.starts_with(IMAGE_HEADER_PREFIX) => {
+                    self.has_new_header = true;
+                    BLOCK
+                }
+                (EntryKind::Modify, Some(_)) => BLOCK,
                 _ => {
                     self.release(entry.object.head());
                     BLOCK
@@ -182,8 +214,12 @@ impl Agenda {
         }
         if self.written.0 > before {
             self.written.1 = now;
+            self.uncounted_bytes = self.uncounted_bytes.saturating_add(self.written.0 - before);
         }
         self.seen = log.head();
+        if self.is_released() {
+            self.released_to = self.seen;
+        }
         for (work, objects) in [(Work::Release, &self.deleted), (Work::Repair, &self.suspects)] {
             if !objects.is_empty() {
                 self.passes.entry(work).or_default();
@@ -192,13 +228,14 @@ impl Agenda {
     }
 
     pub fn begin_convert(&mut self, is_eager: bool) {
-        self.written.0 = 0;
+        (self.written.0, self.has_new_header) = (0, false);
         self.passes.insert(Work::Convert, Pass { is_eager, ..Pass::default() });
     }
 
     /// Notes an object that may have shards which no version names.
     pub fn release(&mut self, object: ObjectKey) {
         match self.deleted.len() < NAMES_MAX {
+            _ if self.basis.sets.is_empty() => {}
             true => _ = self.deleted.insert(object),
             false => self.is_unswept = true,
         }
@@ -218,7 +255,7 @@ impl Agenda {
 
     /// Begins or ends [`Work::MakeRoom`], with a rest between its passes.
     pub fn plan_room(&mut self, now: Steady, rest_ms: u64) {
-        if self.basis.settled.is_none()
+        if self.basis.settled.is_none() && !self.basis.sets.is_empty()
             || self.passes.get(&Work::Reconcile).is_some_and(|pass| pass.failures > 0)
         {
             let rested = self.ended.get(&Work::MakeRoom).map_or(now, |at| at.plus_ms(rest_ms));
@@ -239,7 +276,8 @@ impl Agenda {
                         self.room_from <= now
                             || self.passes.get(&Work::Rebuild).is_none_or(|pass| pass.failures > 0)
                     }
-                    work => (**work == Work::Rebuild) == self.basis.settled.is_none(),
+                    Work::Rebuild => self.basis.settled.is_none(),
+                    _ => self.basis.settled.is_some() && !self.is_new,
                 }
         })
     }
@@ -252,7 +290,19 @@ impl Agenda {
 
     /// Estimate of the bytes that a pass could fold.
     pub fn backlog(&self) -> u64 {
-        self.counted.foldable_bytes.saturating_add(self.written.0)
+        self.counted.map_or(0, |count| count.foldable_bytes).saturating_add(self.written.0)
+    }
+
+    /// The space that the PG takes now, given the sum of the sizes of its objects.
+    pub fn estimate(&self, length_bytes: u64) -> Option<Count> {
+        let mut count = self.counted?.estimate(length_bytes, self.uncounted_bytes);
+        if let Some(Pass { sum, .. }) = self.passes.get(&Work::Convert) {
+            // A conversion shows its progress.
+            let less = sum.before.space.zip(sum.count.space, u64::saturating_sub);
+            let more = sum.count.space.zip(sum.before.space, u64::saturating_sub);
+            count.space = count.space.zip(less, u64::saturating_sub).zip(more, u64::saturating_add);
+        }
+        Some(count)
     }
 
     pub fn has_target(&self) -> bool {
@@ -270,7 +320,7 @@ impl Agenda {
         let Ok(page) = result else {
             (pass.not_before, pass.failures) =
                 (now.plus_ms(RETRY_MS << pass.failures.min(7)), pass.failures + 1);
-            self.is_unswept = true;
+            self.is_unswept |= !self.basis.sets.is_empty();
             return;
         };
         self.is_unswept |= page.is_unswept;
@@ -299,13 +349,14 @@ impl Agenda {
                 let unused: Vec<_> =
                     self.outdated().map(|set| set.code.id).filter(|code| !sum.codes.contains(code)).collect();
                 self.news.0.extend(unused.into_iter().map(|code| (code, None)));
-                if !std::mem::replace(&mut self.is_counted, true) && sum.foldable_bytes > 0 {
+                let is_foldable = sum.count.foldable_bytes > 0;
+                if self.counted.replace(sum.count).is_none() && is_foldable && !self.basis.sets.is_empty() {
                     self.passes.insert(work, Pass::default());
                 }
                 // The lost blocks may have been overwritten or deleted.
                 self.is_unswept |= !self.lost.lost.is_empty();
-                (self.is_tidy, self.counted) =
-                    ((is_eager || sum.foldable_bytes == 0) && !sum.is_incomplete, sum);
+                self.is_tidy = (is_eager || !is_foldable) && !sum.is_incomplete;
+                self.uncounted_bytes = self.written.0;
             }
             Work::Release | Work::Repair | Work::MakeRoom | Work::Scrub => {}
         }

@@ -53,6 +53,10 @@ impl Coding {
         self.ops.values().filter_map(floor).min()
     }
 
+    pub(super) fn has_bulk_write(&self, pgid: PgId) -> bool {
+        self.ops.values().any(|op| matches!(op, CodingOp::Bulk(write) if write.pgid == pgid))
+    }
+
     /// Either its generation is garbage now, or the one before.
     pub(super) fn end_bulk_write(&mut self, write: BulkWrite) {
         self.tasks.abort(write.task);
@@ -112,6 +116,7 @@ impl Osd {
             replicated: blocks,
             shared: BlockSet::EMPTY,
             is_foldable: true,
+            image_bytes: 0,
         };
         let (basis, floor) = (self.basis(pgid)?, self.new_generation(pgid)?);
         let task = self.new_task(pgid, Owner::Bulk(id), |cx| async move {

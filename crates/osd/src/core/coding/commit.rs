@@ -107,7 +107,7 @@ impl Osd {
         let Some((payload, after)) = converted.filter(|(change, _)| is_valid(change)) else {
             return self.executed_without_change(id, ErrorCode::OK, Vec::new());
         };
-        let frees = !matches!(&commit.change, Conversion::Unfold { blocks, .. } if !blocks.is_empty());
+        let frees = !matches!(&commit.change, Conversion::Unfold { blocks, like, .. } if !blocks.is_empty() || like.is_some());
         if self.checks_merged_blocks(id, &payload) {
             return;
         }

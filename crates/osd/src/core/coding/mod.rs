@@ -6,18 +6,23 @@
 //! | the calls of procedures, and their deadlines | `tasks` |
 //! | clients' reads of coded sectors | `reads` |
 //! | as a primary: what a PG has to do; whose turn it is; its reports | `agenda`; `turns`; `report` |
+//! | what the next primary must know | `handover` |
+//! | how much of this OSD's space conversions and moves may take | `room` |
 //! | the last step of a fold | `commit` |
 //! | writes of imports and restores, straight to shards | `bulk` |
 
 mod agenda;
 mod bulk;
 mod commit;
+mod handover;
 mod reads;
 mod report;
+mod room;
 mod shelves;
 mod tasks;
 mod turns;
 
+pub use handover::{Handover, HandoverMessage, HandoverStep};
 pub(super) use reads::holes_for;
 pub(super) use tasks::Caller;
 
@@ -123,7 +128,7 @@ pub(super) enum CodingOp {
     Bulk(Box<bulk::BulkWrite>),
 }
 
-/// All of it is empty in a cluster without erasure coding.
+/// In a cluster without erasure coding, it has only the agendas that count.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Coding {
     pub wake_at: Option<Steady>,
@@ -132,7 +137,7 @@ pub(super) struct Coding {
     pub allowances: BTreeMap<PoolId, i64>,
     shelves: shelves::Shelves,
     tasks: tasks::Tasks,
-    /// The PGs with shards that are led here.
+    /// The PGs that are led here.
     agendas: BTreeMap<PgId, agenda::Agenda>,
     /// Time of the next look at them, and of the last one.
     turn_at: Option<Steady>,
@@ -157,7 +162,11 @@ impl Coding {
 impl Osd {
     pub(super) fn coding_on_map(&mut self, before: Option<&OsdMap>) {
         self.shelves_on_map(before);
-        if !self.coding.agendas.is_empty() || self.maps.current().is_some_and(|map| !map.shards.is_empty()) {
+        self.resume_storing();
+        if !self.coding.agendas.is_empty()
+            || self.is_level_4()
+            || self.maps.current().is_some_and(|map| !map.shards.is_empty())
+        {
             self.coding.turn_by(self.now.steady);
         }
     }
@@ -187,6 +196,7 @@ impl Osd {
         match message {
             ShelfMessage::Request(tag, request) => self.shelf_request(from, tag, request),
             ShelfMessage::Answer(tag, answer) => self.shelf_answered(from, tag, answer),
+            ShelfMessage::Handover(message) => self.handover_message(from, *message),
         }
     }
 

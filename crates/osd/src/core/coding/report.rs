@@ -2,23 +2,23 @@
 
 use super::agenda::Work;
 use crate::core::Osd;
+use cairn_coding::Count;
 use cairn_types::{CodingStat, PgId, PgReport, PgState, ShardSet};
 
 impl Osd {
+    fn space_of(&self, pgid: PgId) -> Option<Count> {
+        self.coding
+            .agendas
+            .get(&pgid)?
+            .estimate(self.groups.get(&pgid)?.pg.info().tally.at_least_zero().bytes)
+    }
+
     /// What this OSD knows of the erasure coding of a PG that it leads; `None` if that has no shard set.
     pub fn coding_stat(&self, pgid: PgId) -> Option<CodingStat> {
         let map = self.maps.current().filter(|map| map.shards.contains_key(&pgid))?;
         let agenda = self.coding.agendas.get(&pgid);
-        let mut stat = agenda.map(|agenda| agenda.counted.stat.clone()).unwrap_or_default();
-        if let Some(pass) = agenda
-            .and_then(|agenda| agenda.passes.get(&Work::Convert))
-            .filter(|pass| pass.sum.folded_bytes > 0)
-        {
-            // The first fold of a PG shows its progress.
-            let folded = pass.sum.stat.coded_bytes.saturating_sub(stat.coded_bytes);
-            stat.coded_bytes += folded;
-            stat.replicated_bytes = stat.replicated_bytes.saturating_sub(folded);
-        }
+        let (mut stat, space) = (CodingStat::default(), self.space_of(pgid).unwrap_or_default().space);
+        (stat.replicated_bytes, stat.coded_bytes) = (space.replicated_bytes, space.coded_bytes);
         stat.lost = agenda.map(|agenda| agenda.lost.lost.clone()).unwrap_or_default();
         let is_idle = self.is_agenda_current(pgid)
             && agenda.is_some_and(|agenda| {
@@ -35,11 +35,14 @@ impl Osd {
 
     pub(in crate::core) fn with_coding(&self, mut report: PgReport) -> PgReport {
         report.coding = self.coding_stat(report.pg);
+        if let Some(count) = self.space_of(report.pg).filter(|_| self.is_level_4()) {
+            (report.stored_bytes, report.space) = (count.stored_bytes, Some(count.space));
+        }
         let Some(map) = self.maps.current() else { return report };
-        for set in map.shard_sets(report.pg) {
+        for set in map.used_shard_sets(report.pg) {
             let is_out = set.osds().any(|osd| map.osds.get(&osd).is_some_and(|info| !info.is_in()));
             let words = [
-                (set.serving(map).count() < set.code.width(), PgState::UNDERSIZED | PgState::DEGRADED),
+                (!set.is_whole(map), PgState::UNDERSIZED | PgState::DEGRADED),
                 (set.has_target(), PgState::REMAPPED | PgState::BACKFILLING),
                 (is_out, PgState::REMAPPED),
             ];

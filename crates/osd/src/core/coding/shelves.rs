@@ -2,10 +2,8 @@
 
 use super::{CodingAnswer, CodingQuery, ShelfChange, keeps_shard, set_of};
 use crate::core::execute::Asked;
-use crate::core::{Amount, Effect, Osd, Query, QueryAnswer, ShelfMessage, ShelfTag};
+use crate::core::{Effect, Osd, Query, QueryAnswer, ShelfMessage, ShelfTag};
 use cairn_coding::shelf::{Answer, Request, Shelf, Verb};
-use cairn_coding::{BLOCK, BlockSet, Canary};
-use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
 use cairn_types::{Epoch, ObjectKey, OsdId, OsdMap, PgId, ShardSet};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -37,7 +35,7 @@ impl Job {
     fn lock(&self) -> Lock {
         let Job::Request { request, .. } = self else { return Lock::All };
         match request.verb {
-            Verb::Read(_) | Verb::Sum(..) | Verb::Compare(_) => Lock::Nothing,
+            Verb::Read(_) | Verb::Sum(..) | Verb::Compare(_) | Verb::Reserve(_) => Lock::Nothing,
             Verb::Put(_) | Verb::Keep(_) => Lock::Hash(request.shard.hash),
             Verb::List(_) => Lock::All,
         }
@@ -54,7 +52,7 @@ fn blocks_of(request: &Request) -> usize {
         Verb::Read(blocks) | Verb::Sum(blocks, _) => blocks.len(),
         Verb::Put(put) => put.written.len(),
         Verb::Keep(kept) => kept.len() / 512,
-        Verb::Compare(_) | Verb::List(_) => 0,
+        Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) => 0,
     }
 }
 
@@ -118,6 +116,11 @@ impl Osd {
     }
 
     pub(super) fn shelf_request(&mut self, from: OsdId, tag: ShelfTag, request: Box<Request>) {
+        if let Verb::Reserve(bytes) = request.verb {
+            let has_room = self.has_room_for_replica(request.shelf.pool, bytes);
+            let answer = if has_room { Answer::Done } else { Answer::Unavailable };
+            return self.send_shelf_message(from, ShelfMessage::Answer(tag, answer));
+        }
         let shelves = &mut self.coding.shelves;
         let blocks = &mut shelves.blocks[budget_of(tag, &request)];
         if *blocks >= BLOCKS_MAX {
@@ -212,8 +215,8 @@ impl Osd {
             _ => return self.end_job(number, Answer::Unavailable),
         };
         let Some(change) = change else { return self.end_job(number, answer) };
-        if let ShelfChange::Put { put, replaces, shared_blocks, .. } = &change {
-            if !self.take_room_for_shard(&put.written, *shared_blocks) {
+        if let ShelfChange::Put { shard, put, replaces, shared_blocks } = &change {
+            if !self.take_room_for_shard((shelf, shard.hash), put, *replaces, *shared_blocks) {
                 return self.end_job(number, Answer::Unavailable);
             }
             self.damaged_objects += u64::from(*replaces && put.base.is_none() && put.lost.is_empty());
@@ -221,29 +224,6 @@ impl Osd {
         self.coding.shelves.writing.push_back((number, answer));
         self.store_waits.handed_in(self.now.steady.0);
         self.out.push(Effect::PersistShelf(shelf, change));
-    }
-
-    /// A fold takes space before it frees any. So it may use what recovery may, and goes on in a full cluster.
-    fn take_room_for_shard(&mut self, written: &BlockSet, shared_blocks: u64) -> bool {
-        let blocks = written.len() as u64;
-        let takes = Amount {
-            data: blocks * BLOCK,
-            index: SHARD_COPY_BYTES + SHARED_BLOCK_BYTES * (blocks + 2 * shared_blocks),
-        };
-        let share = if Canary::FoldPricedAsWrite.is(self.config.coding_canary) {
-            self.config.failsafe_full
-        } else {
-            self.config.recovery_full
-        };
-        let fits = self.fullness.fits(takes, self.peers.promised(), share);
-        match fits {
-            true => self.fullness.handed_in(takes),
-            false => self.peers.reclaim_room(),
-        }
-        if !fits || self.fullness.is_stale(self.left()) {
-            self.fullness.ask(&mut self.out);
-        }
-        fits
     }
 
     pub(in crate::core) fn shelf_persisted(&mut self) {

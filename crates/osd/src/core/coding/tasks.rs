@@ -1,5 +1,6 @@
 //! Runs procedures, and answers their calls.
 
+use super::handover::Storing;
 use super::{CodingAnswer, CodingQuery};
 use crate::core::execute::Asked;
 use crate::core::{Osd, Query, QueryAnswer, ShelfMessage, ShelfTag};
@@ -20,7 +21,7 @@ use std::task::Poll;
 /// client.
 const DEADLINES_MS: [(u64, u64); 2] = [(3_000, 30_000), (300, 5_000)];
 /// Time between two checks of the deadlines, milliseconds.
-const CHECK_MS: u64 = 100;
+pub(super) const CHECK_MS: u64 = 100;
 /// Overdue requests from which on an OSD gets no more.
 const LATE_MAX: usize = 1_024;
 
@@ -85,6 +86,7 @@ pub(super) struct Tasks {
     late: BTreeMap<(OsdId, bool), usize>,
     /// Calls that wait until a version is committed, and since when.
     barriers: Vec<(Caller, PgId, Version, Steady)>,
+    pub storing: Vec<Storing>,
 }
 
 /// Most blocks or ranges in a transaction. Each may take three blocks of its record.
@@ -93,6 +95,11 @@ pub(super) fn step_blocks(config: &crate::core::Config) -> usize {
 }
 
 impl Tasks {
+    pub fn next_number(&mut self) -> u64 {
+        self.last += 1;
+        self.last
+    }
+
     pub fn abort(&mut self, task: u64) {
         self.running.remove(&task);
     }
@@ -111,6 +118,12 @@ impl Osd {
     {
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
+            replicas: self
+                .groups
+                .get(&pgid)
+                .and_then(|group| group.map.as_ref())
+                .map_or(Vec::new(), |map| map.acting.to_vec()),
+            is_level_4: self.is_level_4(),
             step_blocks: step_blocks(&self.config),
             hopeless: if matches!(owner, Owner::Agenda) { self.hopeless(pgid) } else { Default::default() },
             canary: self.config.coding_canary,
@@ -183,6 +196,9 @@ impl Osd {
                     false => Reply::Ended(Err(Error::Unavailable)),
                 };
                 return self.reply_to(caller, reply);
+            }
+            (Call::BeginStoring(code), _) => {
+                return self.begin_storing(Storing { caller, pgid, code, since: self.now.steady });
             }
             (Call::NewGeneration, _) => return self.reply_with_generation(caller, pgid, None),
             (Call::Limit(object), _) => {
@@ -328,5 +344,6 @@ impl Osd {
         std::mem::take(&mut self.coding.tasks.barriers)
             .into_iter()
             .for_each(|barrier| self.await_barrier(barrier));
+        self.resume_storing();
     }
 }

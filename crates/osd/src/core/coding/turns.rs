@@ -4,10 +4,10 @@ use super::Coding;
 use super::agenda::{Agenda, Basis, Pass, Work};
 use super::tasks::{Outcome, Owner};
 use crate::core::Osd;
-use cairn_coding::Canary;
-use cairn_coding::pass::{self, Policy, Progress};
+use cairn_coding::pass::{self, Progress};
 use cairn_coding::shelf::start_of;
 use cairn_coding::task::Error;
+use cairn_coding::{Canary, Policy};
 use cairn_core::Steady;
 use cairn_mon_api::{PgCommand, Request, ShardsDone};
 use cairn_types::{Epoch, Holder, ObjectKey, OsdMap, PgId, PoolFlag, PoolId, Pressure, ShardSet, Timestamp};
@@ -27,6 +27,8 @@ const RELEASED_MAX: usize = 32;
 const LOOK_MS: (u64, u64) = (100, 1_000);
 /// Pause for each object of a PG before a pass that can wait, milliseconds. It keeps scans below 1 % of the time.
 const REST_PER_OBJECT_MS: u64 = 20;
+/// Pause after a page that only counts, while clients are active, in percent of its time.
+const COUNT_PAUSE_PERCENT: u64 = 2_000;
 /// Further pause between sweeps while a holder is down, since none of them finishes the work.
 const DEGRADED_REST_MS: u64 = 30_000;
 /// Time after which the monitors are told again, milliseconds.
@@ -65,12 +67,15 @@ impl Coding {
 }
 
 impl Osd {
+    fn has_agenda(&self, map: &OsdMap, pgid: PgId) -> bool {
+        self.leads(pgid) && (self.is_level_4() || map.shards.contains_key(&pgid))
+    }
+
     pub(super) fn basis(&self, pgid: PgId) -> Option<Basis> {
-        let map = self
-            .maps
-            .current()
-            .filter(|map| self.is_up() && self.leads(pgid) && map.shards.contains_key(&pgid))?;
+        let map = self.maps.current().filter(|map| self.is_up() && self.has_agenda(map, pgid))?;
         let pg = &self.groups.get(&pgid)?.pg;
+        let mut sets = map.shard_sets(pgid).to_vec();
+        sets.iter_mut().for_each(|set| set.is_unused = false);
         let has_bug = |bug: Canary| bug.is(self.config.coding_canary) && pg.is_serving();
         let is_moving = || map.shard_sets(pgid).iter().any(ShardSet::has_target);
         let ignores_redo = has_bug(Canary::SweepBeforeRedo) || has_bug(Canary::MoveBeforeRedo) && is_moving();
@@ -78,7 +83,8 @@ impl Osd {
         Some(Basis {
             interval: pg.info().history.same_interval_since,
             settled: pg.settled().or(is_hasty.then(Default::default)),
-            sets: map.shard_sets(pgid).to_vec(),
+            split_bits: pg.info().split_bits,
+            sets,
             code: map.pools.get(&pgid.pool)?.coding.code,
         })
     }
@@ -111,10 +117,14 @@ impl Osd {
         Conditions {
             wants_folding: coding.code.is_some()
                 && (coding.is_eager || is_urgent || coding.pressure > Pressure::Low),
-            may_change: (is_replicated || is_urgent)
-                && coding.code.map_or(!is_urgent, |code| {
-                    map.shard_sets(pgid).iter().any(|set| set.code == code && takes_folds(set))
-                }),
+            may_change: match coding.code {
+                Some(code) => {
+                    (is_replicated || is_urgent)
+                        && map.shard_sets(pgid).iter().any(|set| set.code == code && takes_folds(set))
+                }
+                // Below level 4, replicas cannot be asked for room.
+                None => is_replicated && map.shards.contains_key(&pgid) && (self.is_level_4() || !is_urgent),
+            },
             is_urgent,
             cold_before: coding
                 .compress_after_s
@@ -155,14 +165,10 @@ impl Osd {
         )
     }
 
-    pub(super) fn give_turns(&mut self) {
+    pub(in crate::core) fn give_turns(&mut self) {
         let (now, Some(map)) = (self.now.steady, self.maps.current().cloned()) else { return };
-        let led: Vec<PgId> = self
-            .groups
-            .keys()
-            .copied()
-            .filter(|pgid| map.shards.contains_key(pgid) && self.leads(*pgid))
-            .collect();
+        let led: Vec<PgId> =
+            self.groups.keys().copied().filter(|pgid| self.has_agenda(&map, *pgid)).collect();
         for (_, agenda) in self.coding.agendas.extract_if(.., |pgid, _| led.binary_search(pgid).is_err()) {
             agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
         }
@@ -172,7 +178,7 @@ impl Osd {
                 && map.pools.get(pool).is_some_and(|pool| pool.coding.pressure != Pressure::Urgent)
         });
         let mut ready = led.clone();
-        ready.retain(|pgid| self.update_agenda(&map, *pgid).is_some());
+        ready.retain(|pgid| self.update_agenda(&map, *pgid, led.len()).is_some());
         self.coding.allowances.retain(|pool, _| ready.iter().any(|pgid| pgid.pool == *pool));
         ready.chunk_by(|a, b| a.pool == b.pool).for_each(|pgs| self.keep_up(&map, pgs));
         self.coding.looked_at = now;
@@ -202,19 +208,22 @@ impl Osd {
                 *free -= 1;
             }
         }
+        for pgid in &ready {
+            self.hand_over(*pgid, false);
+        }
         if !led.is_empty() {
             let has_work = |agenda: &Agenda| {
-                agenda.basis.settled.is_none()
-                    || !agenda.passes.is_empty()
-                    || now.ms_since(agenda.written.1) < LOOK_MS.1
+                let is_changing =
+                    agenda.basis.settled.is_none() || now.ms_since(agenda.written.1) < LOOK_MS.1;
+                !agenda.passes.is_empty() || is_changing && !agenda.basis.sets.is_empty()
             };
             let is_busy = ready.len() < led.len() || self.coding.agendas.values().any(has_work);
             self.coding.turn_by(now.next_round_ms(if is_busy { LOOK_MS.0 } else { LOOK_MS.1 }));
         }
     }
 
-    /// Begins the passes that a PG needs by itself. Returns `None` if it can do nothing now.
-    fn update_agenda(&mut self, map: &OsdMap, pgid: PgId) -> Option<()> {
+    /// Begins the passes that one of the `led` PGs needs by itself. Returns `None` if it can do nothing now.
+    fn update_agenda(&mut self, map: &OsdMap, pgid: PgId, led: usize) -> Option<()> {
         let (now, basis, from) = (self.now.steady, self.basis(pgid)?, self.whoami());
         let Conditions { wants_folding, may_change, cold_before, .. } = self.conditions(map, pgid);
         let pg = &self.groups.get(&pgid)?.pg;
@@ -223,16 +232,22 @@ impl Osd {
             agenda.task.into_iter().for_each(|(task, ..)| self.coding.tasks.abort(task));
             agenda.rebase(basis, pg, now);
         }
+        self.take_over(pgid);
+        let (agenda, group) = (self.coding.agendas.get_mut(&pgid)?, self.groups.get(&pgid)?);
+        let pg = &group.pg;
         agenda.follow(pg, now);
         agenda.plan_rebuild(now);
+        let is_whole = map.used_shard_sets(pgid).all(|set| set.is_whole(map));
+        match group.scrub_place.as_ref().filter(|place| place.is_at_shards && is_whole) {
+            Some(place) => {
+                let sum = Progress { next: place.after.clone(), ..Progress::default() };
+                agenda.passes.entry(Work::Scrub).or_insert(Pass { sum, ..Pass::default() });
+            }
+            None => drop(agenda.passes.remove(&Work::Scrub)),
+        }
 
-        let rest_ms = pg
-            .info()
-            .tally
-            .at_least_zero()
-            .objects
-            .saturating_mul(REST_PER_OBJECT_MS)
-            .max(self.config.fold_quiet_ms / 10);
+        let scan_ms = pg.info().tally.at_least_zero().objects.saturating_mul(REST_PER_OBJECT_MS);
+        let rest_ms = scan_ms.max(self.config.fold_quiet_ms / 10);
         agenda.plan_room(now, rest_ms);
         let has_rested = |work, rest_ms| {
             !agenda.passes.contains_key(&work)
@@ -242,12 +257,19 @@ impl Osd {
         let sweeps = agenda.is_unswept
             && has_rested(Work::Reconcile, rest_ms + if are_up { 0 } else { DEGRADED_REST_MS });
         let is_quiet = now.ms_since(agenda.written.1) >= self.config.fold_quiet_ms;
-        let is_cold = agenda.counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
+        let counted = agenda.counted.unwrap_or_default();
+        let is_cold = counted.oldest_uncompressed.is_some_and(|oldest| Some(oldest) < cold_before);
         let converts = match wants_folding && may_change {
             true => is_quiet && (agenda.written.0 > 0 || !agenda.is_tidy),
             false => agenda.written.0 > 0,
-        } || may_change && (is_cold || agenda.outdated().next().is_some());
-        if converts && has_rested(Work::Convert, rest_ms) {
+        } || may_change
+            && (is_cold || counted.lacks_allocations || agenda.outdated().next().is_some());
+        // A mere count can wait while its estimate is good, so all PGs together take the time of one.
+        let can_wait = agenda.basis.sets.is_empty()
+            && !agenda.has_new_header
+            && agenda.uncounted_bytes < counted.stored_bytes / 4;
+        let pause_ms = if can_wait { scan_ms.saturating_mul(led as u64).max(rest_ms) } else { rest_ms };
+        if converts && has_rested(Work::Convert, pause_ms) {
             agenda.begin_convert(is_quiet);
         }
         if sweeps {
@@ -256,7 +278,10 @@ impl Osd {
         }
         if !agenda.news.0.is_empty() && agenda.news.1 <= now {
             agenda.news.1 = now.plus_ms(REPEAT_MS);
-            for (code, filled) in agenda.news.0.clone() {
+            let sets = agenda.basis.sets.iter();
+            let news =
+                sets.filter_map(|set| Some((set.code.id, *agenda.news.0.get(&set.code.id)?, set.changed)));
+            for (code, filled, changed) in Vec::from_iter(news) {
                 let filled = filled.map(|since| {
                     if Canary::EndMoveWithoutSince.is(self.config.coding_canary) {
                         Epoch(u32::MAX)
@@ -269,6 +294,7 @@ impl Osd {
                     pg: pgid,
                     code,
                     filled,
+                    changed: if self.is_level_4() { changed } else { Epoch(0) },
                 })));
             }
         }
@@ -288,8 +314,9 @@ impl Osd {
                 && !is_stuck
                 && agenda.basis.settled.is_some()
             {
+                let counted = agenda.counted.unwrap_or_default();
                 let (own, waiting) = (
-                    u128::from(agenda.counted.stat.coded_bytes + agenda.counted.foldable_bytes),
+                    u128::from(counted.space.coded_bytes + counted.foldable_bytes),
                     u128::from(agenda.backlog()),
                 );
                 (size, backlog, is_urgent) = (size + own, backlog + waiting, conditions.is_urgent);
@@ -329,15 +356,18 @@ impl Osd {
 
     fn begin_turn(&mut self, map: &OsdMap, pgid: PgId, work: Work) -> Option<()> {
         let Conditions { wants_folding, may_change, is_urgent, cold_before } = self.conditions(map, pgid);
-        let (bits, seed) = (pgid.hash_bits(map.pools.get(&pgid.pool)?.pg_num), self.now.wall.0);
+        let (pool, records_allocation) = (map.pools.get(&pgid.pool)?, self.is_level_4());
+        let (bits, seed) = (pgid.hash_bits(pool.pg_num), self.now.wall.0);
         let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
-        let (pass, may_change) = (agenda.passes.get_mut(&work)?, may_change && agenda.is_counted);
+        let (pass, may_change) = (agenda.passes.get_mut(&work)?, may_change && agenda.counted.is_some());
         pass.is_eager &= work != Work::Convert || wants_folding && may_change;
         let policy = Policy {
-            code: agenda.basis.code.map(|code| code.id),
+            code: agenda.basis.code,
             permille: wants_folding.then_some(if pass.is_eager { 0 } else { REPLICATED_PERMILLE / 2 }),
             cold_before,
             prefix: self.config.fold_prefix,
+            replicas: (!self.config.folds_thin_objects).then_some(pool.size),
+            records_allocation,
         };
         let after = pass.sum.next.clone().unwrap_or_else(|| start_of(pgid.pool, pgid.seed));
         let objects: Vec<_> = match work {
@@ -369,19 +399,19 @@ impl Osd {
             page.damaged.drain(..).for_each(|(object, osd)| group.scrub.note_damaged(object, osd));
             self.coding.allow(pgid.pool, page.folded_bytes / 2);
         }
+        let task = self.coding.agendas.get_mut(&pgid).and_then(|agenda| agenda.task.take());
+        let Some((_, work, since)) = task else { return };
+        let mut paced_us = 0;
+        if let (Work::Scrub, Ok(page)) = (work, &result) {
+            paced_us = self.shards_scrubbed(pgid, page);
+        }
         let (Some(agenda), Some(map)) = (self.coding.agendas.get_mut(&pgid), self.maps.current()) else {
             return;
         };
-        let Some((_, work, since)) = agenda.task.take() else { return };
-        let is_degraded = agenda.basis.sets.iter().any(|set| set.serving(map).count() < set.code.width());
+        let is_degraded = agenda.basis.sets.iter().any(|set| !set.is_whole(map));
         let percent = match work {
-            Work::Scrub if !agenda.passes.get(&work).is_some_and(|pass| pass.is_eager) => {
-                if has_clients {
-                    5_000
-                } else {
-                    100
-                }
-            }
+            Work::Scrub if !self.scrubs.is_requested(pgid) => 100,
+            Work::Convert if has_clients && agenda.basis.sets.is_empty() => COUNT_PAUSE_PERCENT,
             Work::Reconcile | Work::Rebuild if has_clients && is_degraded => {
                 u64::from(self.config.restore_pause_percent)
             }
@@ -391,28 +421,38 @@ impl Osd {
             _ => 0,
         };
         // A page that has waited for a dead peer has not loaded anything.
-        let until = Steady(now.0 + (now.0 - since.0).min(1_000_000) * percent / 100);
+        let until = Steady(now.0 + paced_us.max((now.0 - since.0).min(1_000_000) * percent / 100));
         agenda.advance(work, result, now, until);
         if work == Work::MakeRoom {
             agenda.room_from = now.plus_ms(4 * now.ms_since(since));
         }
     }
 
-    /// Scrubs the shards of a PG whose replicas were just scrubbed.
-    pub(in crate::core) fn scrub_shards(&mut self, pgid: PgId, is_requested: bool) {
+    /// Begins the scrub of a PG's shards anew. A sweep goes with it.
+    pub(in crate::core) fn scrub_shards(&mut self, pgid: PgId) {
         if let Some(agenda) = self.coding.agendas.get_mut(&pgid) {
-            agenda.passes.entry(Work::Scrub).or_default().is_eager |= is_requested;
+            if let Some((task, ..)) = agenda.task.take_if(|(_, work, _)| *work == Work::Scrub) {
+                self.coding.tasks.abort(task);
+            }
+            agenda.passes.remove(&Work::Scrub);
             agenda.is_unswept = true;
-            self.coding.turn_by(self.now.steady);
         }
+        self.coding.turn_by(self.now.steady);
     }
 
-    pub(in crate::core) fn is_scrubbing_shards(&self, pgid: PgId) -> bool {
-        self.coding
-            .agendas
-            .get(&pgid)
-            .and_then(|agenda| agenda.passes.get(&Work::Scrub))
-            .is_some_and(|pass| pass.is_eager)
+    /// Whether a PG that is led here may still learn how far its scrub had come.
+    pub(in crate::core) fn awaits_handover(&self, pgid: PgId) -> bool {
+        self.coding.agendas.get(&pgid).is_some_and(|agenda| agenda.is_new)
+    }
+
+    /// Whether the shards of some PG are being scrubbed, and that is not stuck.
+    pub(in crate::core) fn is_scrubbing_shards(&self) -> bool {
+        let is_running = |agenda: &Agenda| {
+            let pass = agenda.passes.get(&Work::Scrub);
+            agenda.basis.settled.is_some()
+                && pass.is_some_and(|pass| pass.failures == 0 && !pass.sum.is_incomplete)
+        };
+        self.coding.agendas.values().any(is_running)
     }
 
     pub(super) fn is_reconciling(&self, pgid: PgId) -> bool {

@@ -1,9 +1,11 @@
 //! Erasure coding and lost data, in states that random faults rarely reach.
 
+mod costs;
 mod garbage;
 mod power;
 mod read_errors;
 mod script;
+mod space;
 mod unfound;
 
 use super::client::named;
@@ -225,7 +227,10 @@ fn blocks_with_one_checksum_are_not_shared() {
 fn a_full_cluster_folds_and_its_writers_wait_for_that() {
     holds(Shape { data_bytes: 16 << 20, ..shape() }, &[Bug::FoldPricedAsWrite], |world| {
         world.write(0, 0, 192)?;
-        (0..OSDS.into()).try_for_each(|osd| world.add_ballast(OsdId(osd), 972))?;
+        // The others only take from this PG, which ends at backfillfull.
+        let replicas = world.replicas();
+        let permille = |osd| if replicas.contains(&osd) { 972 } else { 880 };
+        (0..OSDS.into()).map(OsdId).try_for_each(|osd| world.add_ballast(osd, permille(osd)))?;
         world.wait(10)?;
         assert!(world.write(1, 0, 4).is_err());
         world.osds.values_mut().for_each(|node| node.disk.slow_us = 20_000);

@@ -4,7 +4,7 @@ use super::super::{shards, upmap};
 use crate::service::health::{View, add, count_of};
 use cairn_balance::shards::Sites;
 
-use cairn_types::{Health, HealthCode, Holder, OsdMap, PgId, Pressure, Severity};
+use cairn_types::{Health, HealthCode, Holder, OsdMap, Severity, Shortage};
 
 fn absence(map: &OsdMap, holder: &Holder) -> Option<String> {
     Some(match (holder.osd, holder.target) {
@@ -28,17 +28,18 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
             stat.lost.iter().map(|id| format!("the image with id {id} in pool '{pool}' has lost data")),
         );
     }
-    let spare = |set: &&cairn_types::ShardSet| {
-        (set.serving(map).count() == set.code.width(), set.serving(map).count() >= set.code.data.into())
-    };
-    for (pg, set) in map.shards.iter().filter_map(|(pg, sets)| Some((pg, sets.iter().min_by_key(spare)?))) {
+    let spare =
+        |set: &&cairn_types::ShardSet| (set.is_whole(map), set.serving(map).count() >= set.code.data.into());
+    for (pg, set) in
+        map.shards.keys().filter_map(|pg| Some((pg, map.used_shard_sets(*pg).min_by_key(spare)?)))
+    {
         let absent: Vec<_> = set.holders.iter().filter_map(|holder| absence(map, holder)).collect();
         let list = if absent.len() > set.code.parity.into() { &mut unavailable } else { &mut degraded };
         list.extend((!absent.is_empty()).then(|| {
             format!("pg {pg} lacks {} of {} shards: {}", absent.len(), set.code, absent.join(", "))
         }));
     }
-    let has_down = map.shards.values().flatten().flat_map(|set| set.osds()).any(|osd| !map.is_up(osd));
+    let has_down = map.all_used_shard_sets().flat_map(|(_, set)| set.osds()).any(|osd| !map.is_up(osd));
     let step = if has_down {
         "start the OSDs that are down; reads wait for them. If their disks are gone, replace them, and restore the \
          images that are then named here from backups"
@@ -59,11 +60,12 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     let step = if has_down {
         "start the OSDs that are down, or replace their disks; until then new data stays replicated while there is room"
     } else {
-        "wait for the rebuild, which needs enough OSDs with free space, and neither norecover nor nobackfill"
+        "wait for the rebuild. It stops where OSDs would pass backfillfull (add disks or delete data), and for the flags \
+         norecover and nobackfill"
     };
     add(health, HealthCode::ShardsDegraded, Severity::Warning, summary, degraded, step);
     let stuck = stuck(view);
-    let step = "take OSDs in again, add disks or machines, or choose a code that fits: `cairn pool set POOL coding auto`";
+    let step = "take OSDs in again, add disks or machines, or go back to a code that fits: `cairn pool set POOL coding K+M --dry-run` tries one";
     add(
         health,
         HealthCode::CodingStuck,
@@ -77,19 +79,22 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
 fn stuck(view: View<'_>) -> Vec<String> {
     let (map, mut lines, mut layout) = (view.state.osd_map(), Vec::new(), None);
     for (&id, pool) in map.pools.iter().filter(|(_, pool)| pool.coding.last_id > 0) {
-        let (name, has_shards) =
-            (&pool.name, (0..pool.pg_num).any(|seed| map.shards.contains_key(&PgId { pool: id, seed })));
-        let Some(code) = pool.coding.code else {
-            lines.extend(
-                (has_shards && pool.coding.pressure == Pressure::Urgent)
-                    .then(|| format!("pool '{name}' has no room to unfold")),
-            );
-            continue;
-        };
+        let name = &pool.name;
+        let shortages = view.digest.iter().flat_map(|digest| &digest.shortages);
+        for Shortage { osd, percent, .. } in shortages.filter(|it| it.pool == id && it.without.is_none()) {
+            let work = pool
+                .coding
+                .code
+                .map_or("unfold".to_owned(), |code| format!("store all its data in code {code}"));
+            lines.push(format!("pool '{name}' has no room to {work}: {osd} would be {percent} % full"));
+        }
+        let Some(code) = pool.coding.code else { continue };
         let Ok(layout) = layout.get_or_insert_with(|| upmap::layout(map)) else { continue };
         let sites = Sites::of(map, layout, id, shards::disks(map, &view.state.services.osd.records));
         if !sites.holds(code) {
             lines.push(format!("pool '{name}' has too few OSDs for code {code}: it needs {}, at most {} in each failure domain", code.width(), code.per_domain));
+        } else if !sites.spreads(code) {
+            lines.push(format!("code {code} of pool '{name}' does not survive the loss of a room or rack, although its replicas do"));
         }
     }
     lines

@@ -311,6 +311,8 @@ fn slow_disks(view: View<'_>, topology: &Topology, health: &mut Health) {
     add(health, HealthCode::OsdSlowDisk, Severity::Warning, summary, detail, step);
 }
 
+/// Read errors from which on a disk is named. A single bad sector is repaired.
+const READ_ERRORS_MIN: u64 = 10;
 /// Damaged objects from which on a disk is named.
 const DAMAGED_MIN: u64 = 10;
 
@@ -334,6 +336,17 @@ fn damage(view: View<'_>, health: &mut Health) {
     let step = "other copies have repaired the data: look at the disk (`smartctl -a`), its cable and the memory of its \
                 machine, and replace the disk with `cairn osd replace ID`";
     add(health, HealthCode::OsdTooManyRepairs, Severity::Warning, summary, detail, step);
+
+    let failing = digest
+        .osds
+        .iter()
+        .filter(|(osd, stat)| stat.read_errors >= READ_ERRORS_MIN && view.state.osd_map().is_up(**osd));
+    let detail = Vec::from_iter(failing.map(|(osd, stat)| {
+        format!("the disk of {osd} failed {} reads in the last 10 minutes", stat.read_errors)
+    }));
+    let summary = format!("{} with a disk that fails reads", count_of(detail.len() as u64, "OSD"));
+    let step = "look at the disk (`smartctl -a`) and its cable. Then run `cairn osd scrub ID`, or `cairn osd replace ID`";
+    add(health, HealthCode::OsdReadErrors, Severity::Warning, summary, detail, step);
 
     let lost = digest
         .osds

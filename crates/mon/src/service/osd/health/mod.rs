@@ -5,6 +5,7 @@ mod daemons;
 mod data;
 mod placement;
 mod pools;
+mod space;
 
 pub use placement::mixed_classes;
 
@@ -16,5 +17,6 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
     data::check(view, health);
     pools::check(view, health);
     coding::check(view, health);
+    space::check(view, health);
     placement::check(view, health);
 }
