@@ -194,3 +194,36 @@ test('the machines of one computer count once, and the header of a laptop has on
   assert.ok(Math.abs(await top('Sign out') - await top('Overview')) < 10, 'the header has one row');
   await page.unrouteAll({ behavior: 'ignoreErrors' });
 }, { viewport: { width: 1280, height: 800 } }));
+
+test('coding shows its forecast first, and its progress and savings afterwards', () => visit('/storage', async (page) => {
+  const dialog = page.getByRole('dialog');
+  cairn('pool', 'create', 'coded', '--pg-num', '4');
+  cairn('image', 'create', 'coded/disk', '--size', '8MiB');
+  cairn('bench', 'image', 'coded/disk', '--workload', 'write', '--block-size', '1MiB', '--ops', '8', '--force');
+  await page.reload();
+  await press(page, 'Coding coded');
+  await refused(page, { Code: '4+2' }, 'cannot place code 4+2');
+  await answer(page, { Code: '2+1', 'Code the data at once': true, Compress: true });
+  await dialog.getByText('Data survives the loss of 1 host.').waitFor();
+  await dialog.getByText(/the fullest OSD is then/).waitFor();
+  assert.equal(json('pool', 'show', 'coded').coding, null);
+  await press(page, 'Apply');
+  await row(page, 'coded').getByRole('cell', { name: '2+1' }).waitFor();
+  await row(page, 'coded').getByRole('cell', { name: '12 MiB', exact: true }).nth(1).waitFor();
+  assert.ok(json('pool', 'show', 'coded').compress_after_s > 0);
+
+  await press(page, 'Coding coded');
+  await answer(page, { Code: 'off', Compress: false });
+  await press(page, 'Apply');
+  await row(page, 'coded').getByRole('cell', { name: '24 MiB', exact: true }).waitFor();
+  assert.equal(json('pool', 'show', 'coded').compress_after_s, null);
+}, { expected: /4\d\d/ }));
+
+test('a new image is told the room of its own pool', () => visit('/storage', async (page) => {
+  cairn('pool', 'create', 'limited', '--pg-num', '4');
+  cairn('pool', 'set', 'limited', 'quota_bytes', '20MiB');
+  await page.reload();
+  await press(page, 'Create an image');
+  await page.getByRole('dialog').getByLabel('Pool').selectOption('limited');
+  await page.getByRole('dialog').getByText('limited has room for about 20 MiB').waitFor();
+}));

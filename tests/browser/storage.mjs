@@ -9,7 +9,7 @@ import { CAIRN, answer, cairn, change, json, row, visit } from './kit.mjs';
 test('a pool needs only a name, and is removed only after it was typed', () => visit('/storage', async (page) => {
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'Create a pool' }).click();
-  await dialog.getByText(/^It keeps 3 copies of everything.* There is room for about .*iB\.$/).waitFor();
+  await dialog.getByText(/^It keeps 3 copies of everything.* There is room for up to .*iB\.$/).waitFor();
   await answer(page, { Name: 'vms' });
   await dialog.getByRole('alert').filter({ hasText: "'vms'" }).waitFor();
   await dialog.getByLabel('Name').fill('fast');

@@ -71,7 +71,7 @@ function poolSpace({ name, writable_bytes, machine_loss, disk_loss, coding }) {
   return writable_bytes !== null && h('details', { key: name },
     h('summary', null, h('strong', null, name), `: ${bytes(writable_bytes)} can still be written`,
       [machine_loss, disk_loss].some((loss) => loss && !loss.heals) && h('span', { class: 'dim' }, '; cannot heal after every loss')),
-    list([...(coding ? [coding.summary] : []), ...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
+    list([...(coding ? [coding.summary, coding.warning].filter(Boolean) : []), ...heals('machine', machine_loss), ...heals('disk', disk_loss)]));
 }
 
 /** Progress of recovery and balancing. @param {any} status */

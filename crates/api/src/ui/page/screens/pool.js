@@ -2,7 +2,7 @@
 import { commandLine, confirm, edited, plainOptions, send } from '../action.js';
 import { open } from '../dialog.js';
 import { h } from '../draw.js';
-import { exactSize } from '../parts.js';
+import { exactSize, words } from '../parts.js';
 
 /**
  * Changes the settings of a pool, all by one request.
@@ -37,6 +37,51 @@ export function editPool({ name, size, min_size, pg_num, quota_bytes, autoscale,
       return changes && send(changes);
     },
     done: (_, answer) => (answer ? 'Saved' : 'Nothing was changed'),
+  });
+}
+
+/** Codes to choose from, besides `auto` and the one that a pool has. */
+const CODES = ['2+1', '2+2', '3+2', '3+3', '4+2', '6+3', '8+3'];
+
+/**
+ * Turns erasure coding and compression on or off. The forecast comes first.
+ * @param {{ name: string, coding: string | null, coding_eager: boolean, compress_after_s: number | null }} pool
+ */
+export function editCoding({ name, coding, coding_eager, compress_after_s }) {
+  const code = coding ?? 'off';
+  /** @type {Field[]} */
+  const switches = [
+    { name: 'coding_eager', label: 'Code the data at once', type: 'checkbox', value: coding_eager, hint: 'Otherwise that begins when a disk is 60 % full.' },
+    { name: 'compression', label: 'Compress', type: 'checkbox', value: compress_after_s !== null, hint: 'Coded data that was not written for three days.' },
+  ];
+  /** @type {(values: Values, dry_run?: boolean) => import('../action.js').Call} */
+  const setCode = (values, dry_run) => ['pool set', { name, key: 'coding', value: values.coding }, { dry_run }];
+  /** @type {(values: Values) => import('../action.js').Call[]} */
+  const calls = (values) => {
+    const [key, value, ...more] = Object.entries(edited(switches, values)).flat();
+    /** @type {import('../action.js').Call[]} */
+    const others = key ? [['pool set', { name, key, value, more }]] : [];
+    return values.coding === code ? others : [setCode(values), ...others];
+  };
+  open({
+    title: `Erasure coding of pool ${name}`,
+    verb: 'Show the forecast',
+    fields: [{ name: 'coding', label: 'Code', value: code, options: plainOptions([...new Set(['off', 'auto', ...CODES, code])]), hint: 'Data shards + parity shards.' }, ...switches],
+    command: (values) => commandLine(setCode(values, true)),
+    act: async (values) => ({ values, forecast: (await send(setCode(values, true))).forecast }),
+    shows: ({ values, forecast }) => ({
+      title: `Forecast for pool ${name}`,
+      verb: 'Apply',
+      text: () => [
+        forecast.notes.map((/** @type {string} */ note) => h('p', null, words(note))),
+        forecast.warnings.map((/** @type {string} */ warning) => h('p', { class: 'warning' }, `Warning: ${warning}.`)),
+      ],
+      command: () => calls(values).map(commandLine).join(' && ') || commandLine(['pool show', { name }]),
+      act: async () => {
+        for (const call of calls(values)) await send(call);
+      },
+      done: () => (calls(values).length ? 'Saved. The table shows the progress' : 'Nothing was changed'),
+    }),
   });
 }
 

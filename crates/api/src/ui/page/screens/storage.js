@@ -4,31 +4,40 @@ import { commandLine, retype, send } from '../action.js';
 import { at, change, upload } from '../api.js';
 import { open, quote } from '../dialog.js';
 import { h } from '../draw.js';
-import { count, linkTo } from '../layout.js';
+import { count, gauge, linkTo } from '../layout.js';
 import { bytes, button, may, state, table } from '../parts.js';
 import { imageKind } from '../vm/fields.js';
-import { LIVE_MS, SLOW_MS, forget, watched } from '../watch.js';
+import { CALM_MS, LIVE_MS, SLOW_MS, forget, watch, watched } from '../watch.js';
 import { imagesOf, resize, sizeField, sizeOf } from './image.js';
-import { downloadImage, editPool } from './pool.js';
+import { downloadImage, editCoding, editPool } from './pool.js';
 
 /** Copies of a new pool, if there are OSDs for them. */
 const COPIES = 3;
 
+/** A pool's code, with the progress of a change. @param {string | null} code @param {any} coding */
+const codeOf = (code, coding) => h('span', { title: coding?.summary }, code ?? 'off',
+  typeof coding?.progress === 'number' && [' ', gauge('Converted', coding.progress)]);
+
 /** @param {any} data */
-export function storage({ me, status, pools, df }) {
-  const writable = new Map(df.pools.map((/** @type {any} */ pool) => [pool.name, pool.writable_bytes]));
+export function storage({ me, status, pools, df: slow }) {
+  // A conversion is followed more closely.
+  const df = (pools.some((/** @type {any} */ pool) => pool.coding || pool.stats?.space?.shard_bytes) && watch('df', CALM_MS / 2)) || slow;
+  /** @type {Map<string, any>} */
+  const space = new Map(df.pools.map((/** @type {any} */ pool) => [pool.name, pool]));
   const changes = (/** @type {string} */ pool) => may(me, `/pools/${pool}`);
   const own = pools.filter((/** @type {any} */ { name }) => changes(name));
   return [
     h('div', { class: 'heading' }, h('h1', null, 'Pools and images'), h('span', { class: 'tools' },
-      may(me, '/pools') && button('Create a pool', () => createPool(status)),
-      own.length > 0 && button('Create an image', () => createImage(own, status)),
+      may(me, '/pools') && button('Create a pool', () => createPool(status, df)),
+      own.length > 0 && button('Create an image', () => createImage(own, space)),
       own.length > 0 && button('Upload a file', () => uploadFile(own)),
       own.length > 0 && may(me, '/settings') && button('Download from a URL', () => downloadImage(own)))),
-    table('Pools', ['Name', '>Replicas', '>Min. replicas', '>PGs', '>Objects', '>Stored', '>Raw used', '>Available', 'Application', ''],
-      pools.map((/** @type {any} */ { name, size, min_size, pg_num, stats, application }, /** @type {number} */ index) => [name, size, min_size, pg_num, stats?.objects,
-        bytes(stats?.stored_bytes), bytes(stats?.used_bytes), bytes(writable.get(name)), application,
-        changes(name) ? [may(me, '/pools') && button('Edit', () => editPool(pools[index]), name), button('Remove', () => removePool(name), name)] : '']),
+    table('Pools', ['Name', '>Replicas', '>Min. replicas', 'Code', '>PGs', '>Objects', '>Provisioned', '>Stored', '>Raw used', '>Saved', '>Available', 'Application', ''],
+      pools.map((/** @type {any} */ { name, size, min_size, coding, pg_num, stats, application }, /** @type {number} */ index) => [name, size, min_size,
+        codeOf(coding, space.get(name)?.coding), pg_num, stats?.objects, bytes(stats?.space?.provisioned_bytes), bytes(stats?.stored_bytes),
+        bytes(stats?.used_bytes), bytes(space.get(name)?.saved_bytes), bytes(space.get(name)?.writable_bytes), application,
+        changes(name) ? [may(me, '/pools') && [button('Edit', () => editPool(pools[index]), name), button('Coding', () => editCoding(pools[index]), name)],
+          button('Remove', () => removePool(name), name)] : '']),
       'There are none.'),
     watched('images', SLOW_MS, (images) => table('Images', ['Name', 'Type', '>Size', '>Snapshots', 'Parent', 'Used by', ''],
       images.map((/** @type {any} */ image) => {
@@ -46,8 +55,8 @@ export function storage({ me, status, pools, df }) {
   ];
 }
 
-/** @param {any} status */
-function createPool({ usage, osd }) {
+/** @param {any} status @param {any} df */
+function createPool({ osd }, { available_bytes }) {
   /** @type {(values: Values) => import('../action.js').Call} */
   const call = ({ name, size }) => ['pool create', { name }, { size: Number(size) !== COPIES && size }];
   open({
@@ -60,7 +69,7 @@ function createPool({ usage, osd }) {
       Number(size) === 1 && osd.total > 1 && retype(name || 'NAME'),
     ],
     text: ({ size }) => size > 0 && [
-      h('p', null, `It keeps ${size} ${Number(size) === 1 ? 'copy' : 'copies'} of everything, each on another machine. There is room for about ${bytes(usage.avail_bytes / size)}.`),
+      h('p', null, `It keeps ${size} ${Number(size) === 1 ? 'copy' : 'copies'} of everything, each on another machine. There is room for up to ${bytes(available_bytes / size)}.`),
       size < COPIES && h('p', { class: 'warning' }, size < 2 ? 'The failure of one disk loses data.' : 'Its I/O waits while one of the two is down.'),
     ],
     command: (values) => commandLine(call(values)),
@@ -95,9 +104,8 @@ function removePool(name) {
   });
 }
 
-/** @param {any[]} pools @param {any} status */
-function createImage(pools, { usage }) {
-  const copies = (/** @type {string} */ name) => pools.find((pool) => pool.name === name)?.size ?? 1;
+/** @param {any[]} pools @param {Map<string, any>} space */
+function createImage(pools, space) {
   /** @type {(values: Values) => import('../action.js').Call} */
   const call = ({ pool, name, size }) => ['image create', { name: `${pool}/${name || 'NAME'}` }, { size: sizeOf(size) }];
   open({
@@ -108,7 +116,7 @@ function createImage(pools, { usage }) {
       sizeField(20),
       { name: 'pool', label: 'Pool', value: pools[0].name, options: pools.map(({ name }) => [name, name]) },
     ],
-    text: ({ pool }) => h('p', null, `An empty disk. It takes space as it is written to; ${pool} has room for about ${bytes(usage.avail_bytes / copies(pool))}.`),
+    text: ({ pool }) => h('p', null, `An empty disk. It takes space as it is written to; ${pool} has room for about ${bytes(space.get(pool)?.writable_bytes)}.`),
     command: (values) => commandLine(call(values)),
     act: (values) => send(call(values)),
     done: ({ pool, name }) => `Image ${pool}/${name} is created`,
