@@ -13,11 +13,15 @@ fn words(line: &str) -> Vec<&str> {
 
 /// One OSD for each machine, and a pool `p` that folds as soon as it has a code.
 fn cluster(osds: u32, size: &str) -> Cluster {
+    cluster_of(osds, size, 32)
+}
+
+fn cluster_of(osds: u32, size: &str, pgs: u32) -> Cluster {
     let cluster = Cluster::new();
     for line in [
         &format!("up --detach --mons 1 --osds {osds} --osd-size {size}"),
         "pool rm vms --confirm vms",
-        "pool create p --pg-num 32 --application rbd",
+        &format!("pool create p --pg-num {pgs} --application rbd"),
         "pool set p autoscale off",
         "pool set p coding_eager on",
     ] {
@@ -76,7 +80,7 @@ fn wait_for_check(cluster: &Cluster, code: &str) {
 
 #[test]
 fn a_code_that_small_disks_cannot_carry_is_refused() {
-    let cluster = cluster(3, "256MiB");
+    let cluster = cluster_of(3, "256MiB", 128);
     for host in ["n1", "n2", "n3"] {
         cluster.ok(&["osd", "create", "--size", "64MiB", "--host", host]);
     }

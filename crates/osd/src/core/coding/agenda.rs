@@ -305,6 +305,10 @@ impl Agenda {
         Some(count)
     }
 
+    pub fn fails_to_unfold(&self) -> bool {
+        self.basis.code.is_none() && self.passes.get(&Work::Convert).is_some_and(|pass| pass.failures > 0)
+    }
+
     pub fn has_target(&self) -> bool {
         self.basis.sets.iter().any(ShardSet::has_target)
     }

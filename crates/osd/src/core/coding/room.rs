@@ -62,7 +62,9 @@ impl Osd {
     /// see why work stands still, or else the bytes would make it full.
     fn may_take(&self, bytes: u64, limit: impl FnOnce(&OsdMap) -> Option<Ratio>) -> bool {
         let Some(map) = self.maps.current() else { return false };
-        let (used, total) = (self.fullness.used_at_most(), self.fullness.usage().total_bytes().max(1));
+        let usage = self.fullness.usage();
+        let queued = usage.data.used_at_most_bytes.saturating_sub(usage.data.used_bytes);
+        let (used, total) = (self.fullness.used_at_most().saturating_add(queued), usage.total_bytes().max(1));
         let stays_below_full = !map.ratios.full.reached_by(used.saturating_add(bytes), total);
         if stays_below_full && !map.ratios.backfillfull.reached_by(used, total)
             || Canary::ShardsFillOsds.is(self.config.coding_canary)

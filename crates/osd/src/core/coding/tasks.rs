@@ -22,6 +22,8 @@ use std::task::Poll;
 const DEADLINES_MS: [(u64, u64); 2] = [(3_000, 30_000), (300, 5_000)];
 /// Time between two checks of the deadlines, milliseconds.
 pub(super) const CHECK_MS: u64 = 100;
+/// Blocks in a transaction after an unfolding has failed. A replica grants only a small part of its free space at once.
+const CRAMPED_STEP_BLOCKS: usize = 4;
 /// Overdue requests from which on an OSD gets no more.
 const LATE_MAX: usize = 1_024;
 
@@ -116,6 +118,7 @@ impl Osd {
     where
         F: Future<Output = Result<Outcome, Error>> + Send + Sync + 'static,
     {
+        let is_cramped = self.coding.agendas.get(&pgid).is_some_and(|agenda| agenda.fails_to_unfold());
         let setting = Setting {
             sets: self.maps.current().map_or(Vec::new(), |map| map.shard_sets(pgid).to_vec()),
             replicas: self
@@ -124,7 +127,11 @@ impl Osd {
                 .and_then(|group| group.map.as_ref())
                 .map_or(Vec::new(), |map| map.acting.to_vec()),
             is_level_4: self.is_level_4(),
-            step_blocks: step_blocks(&self.config),
+            step_blocks: step_blocks(&self.config).min(if is_cramped {
+                CRAMPED_STEP_BLOCKS
+            } else {
+                usize::MAX
+            }),
             hopeless: if matches!(owner, Owner::Agenda) { self.hopeless(pgid) } else { Default::default() },
             canary: self.config.coding_canary,
         };

@@ -192,16 +192,23 @@ impl Story<'_> {
         automatic.and_then(|code| choose(map, pool, &sites, code).ok()).or(drawn)
     }
 
-    fn change(&mut self) -> Outcome {
-        let (before, code) = (self.code(), self.draw_code());
+    /// The fill of each OSD after a change, and whether a command would accept that.
+    fn forecast(&mut self, code: Option<Code>) -> (BTreeMap<OsdId, f64>, bool) {
         let (map, digest) = (self.world.map().clone(), self.world.verifier.digest.clone());
         let layout = Layout::of(&map).unwrap();
         let survey = Survey::new(&map, &layout, &digest);
         let outcome = survey.with_code(&layout, self.world.pgid().pool, code);
-        let is_accepted = survey.overfilled(&outcome, &survey.unchanged(&layout)).is_none();
-        let forecast =
-            Vec::from_iter(outcome.osds.keys().map(|osd| (100.0 * outcome.fill(*osd).unwrap()).round()));
-        self.note(format!("forecast {forecast:?}"));
+        let fills = BTreeMap::from_iter(outcome.osds.keys().map(|osd| (*osd, outcome.fill(*osd).unwrap())));
+        self.note(format!(
+            "forecast {:?}",
+            Vec::from_iter(fills.values().map(|fill| (100.0 * fill).round()))
+        ));
+        (fills, survey.overfilled(&outcome, &survey.unchanged(&layout)).is_none())
+    }
+
+    fn change(&mut self) -> Outcome {
+        let (before, code) = (self.code(), self.draw_code());
+        let (forecast, is_accepted) = self.forecast(code);
         self.tally.refused += u64::from(!is_accepted);
         // A refused change is made all the same, as if the forecast had been wrong.
         self.set_code(code)?;
@@ -217,18 +224,24 @@ impl Story<'_> {
             self.world.start(Proc::Osd(osd));
         } else if self.works()? {
             self.tally.ended += 1;
-            let errors =
-                self.fills().into_iter().map(|(osd, fill)| 100.0 * (fill - outcome.fill(osd).unwrap()).abs());
+            let errors = self.fills().into_iter().map(|(osd, fill)| 100.0 * (fill - forecast[&osd]).abs());
             let worst = errors.fold(0.0, f64::max);
             self.tally.worst_forecast_points = self.tally.worst_forecast_points.max(worst);
             return (worst <= 5.0).then_some(()).ok_or(format!("the forecast is {worst:.1} points off"));
-        } else if is_accepted && outcome.fullest_in().is_some_and(|(_, fill)| fill < 0.85) {
+        } else if is_accepted {
             return Err("an accepted change stands still".to_owned());
         } else {
             self.set_code(before)?;
         }
         self.tally.reversed += 1;
-        self.works()?.then_some(()).ok_or_else(|| "the change cannot be reversed".to_owned())
+        if self.works()? {
+            return Ok(());
+        }
+        // PGs that had finished get new holders, whose few objects may not fit. That is a change of its own.
+        let is_new_change = before.is_some() && !self.forecast(before).1;
+        is_new_change.then_some(()).ok_or("the change cannot be reversed")?;
+        self.set_code(code)?;
+        self.works()?.then_some(()).ok_or_else(|| "the pool is stuck between two codes".to_owned())
     }
 
     fn lose_a_disk(&mut self) -> Outcome {
@@ -371,10 +384,10 @@ fn background_work_never_fills_unequal_disks() {
 #[test]
 fn shards_that_fill_disks_expand_or_need_a_room_are_found() {
     for (bug, first, story) in [
-        (Canary::Coding(Bug::ShardsFillOsds), 1, ["has filled an OSD", "the code becomes"]),
-        (Canary::Placement(PlacementCanary::ShardsReserveNothing), 1, ["has filled an OSD", "is lost"]),
-        (Canary::Coding(Bug::RecodingExpands), 1, ["points off", "the code becomes"]),
-        (Canary::Placement(PlacementCanary::ShardsIgnoreRooms), 1, ["the loss of room", "rooms: true"]),
+        (Canary::Coding(Bug::ShardsFillOsds), 2, ["has filled an OSD", "the code becomes"]),
+        (Canary::Placement(PlacementCanary::ShardsReserveNothing), 3, ["has filled an OSD", "is lost"]),
+        (Canary::Coding(Bug::RecodingExpands), 31, ["points off", "the code becomes"]),
+        (Canary::Placement(PlacementCanary::ShardsIgnoreRooms), 13, ["the loss of room", "rooms: true"]),
     ] {
         let finds = |seed: &u64| {
             run(*seed, Some(bug), &mut Tally::default())
