@@ -75,6 +75,11 @@ impl<'a> Survey<'a> {
         Survey { map, digest, pgs: of_pgs(map, layout, digest) }
     }
 
+    /// Whether an OSD is down, and its data stays where it is.
+    pub(crate) fn is_awaited(&self, osd: OsdId) -> bool {
+        self.map.osds.get(&osd).is_some_and(|info| !info.up && info.is_in())
+    }
+
     /// The end of the moves that have begun.
     pub fn unchanged(&self, layout: &Layout) -> Outcome {
         self.moved(self.map, layout, |pg| pg.set.clone())

@@ -59,7 +59,7 @@ pub fn machines(crush: &CrushMap) -> BTreeMap<String, Vec<i32>> {
         .collect()
 }
 
-/// Of the machines that could be off, the one with which the least of a pool can be overwritten, and how much that is.
+/// Of the machines that are off, or else of all, the one with which the least of a pool can be overwritten, and how much that is.
 pub fn least_overwritable(
     survey: &Survey<'_>,
     outcome: &Outcome,
@@ -70,7 +70,12 @@ pub fn least_overwritable(
     let overwritable = |(name, osds): (String, Vec<i32>)| {
         Some((name, survey.overwritable(outcome, pool, &Vec::from_iter(osds.into_iter().map(OsdId)))?))
     };
-    machines(layout.crush()).into_iter().filter_map(overwritable).min_by_key(|(_, bytes)| *bytes)
+    let mut machines = machines(layout.crush());
+    let is_off = |osds: &[i32]| osds.iter().any(|osd| survey.is_awaited(OsdId(*osd)));
+    if machines.values().any(|osds| is_off(osds)) {
+        machines.retain(|_, osds| is_off(osds));
+    }
+    machines.into_iter().filter_map(overwritable).min_by_key(|(_, bytes)| *bytes)
 }
 
 /// Estimates the space of each pool that has an OSD that has reported.
@@ -82,8 +87,11 @@ pub fn of_pools(map: &OsdMap, digest: &Digest) -> Result<BTreeMap<PoolId, PoolSp
     let space = |id: &PoolId| {
         let converted = estimate.converted(*id);
         let (writable_bytes, first_full) = estimate.writable(*id, converted.as_ref())?;
+        // What waits for an OSD is not folded.
+        let has_down = map.osds.keys().any(|osd| estimate.survey.is_awaited(*osd));
+        let outcome = converted.as_ref().map(|converted| if has_down { &estimate.moved } else { converted });
         let overwritable =
-            converted.and_then(|outcome| least_overwritable(&estimate.survey, &outcome, &layout, *id));
+            outcome.and_then(|outcome| least_overwritable(&estimate.survey, outcome, &layout, *id));
         let (machine, disk) = (machine.remove(id), disk.remove(id));
         Some((*id, PoolSpace { writable_bytes, first_full, machine, disk, overwritable }))
     };
@@ -244,10 +252,12 @@ impl<'a> Estimate<'a> {
             self.map.pools.keys().filter(|pool| !has_room_without(&outcome.map, &layout, **pool, &[]));
         found.extend(short.map(|pool| (*pool, Healing::NoDomain)));
         let copies = outcome.copies.iter().filter(|(part, _)| !self.moved.copies.contains_key(part));
-        let receivers = BTreeSet::from_iter(copies.map(|((pg, _), (osd, _))| (pg.pool, *osd)));
-        found.extend(receivers.into_iter().filter_map(|(pool, osd)| {
+        let mut receivers = BTreeMap::new();
+        copies
+            .for_each(|((pg, _), (osd, bytes))| *receivers.entry((pg.pool, *osd)).or_default() |= *bytes > 0);
+        found.extend(receivers.into_iter().filter_map(|((pool, osd), gets_data): (_, bool)| {
             let fill = outcome.fill(osd)?;
-            let fits = fill < self.map.ratios.backfillfull.as_f64();
+            let fits = !gets_data || fill < self.map.ratios.backfillfull.as_f64();
             Some((pool, if fits { Healing::Heals(fill) } else { Healing::NoSpace(fill, osd) }))
         }));
         Ok(found)

@@ -41,7 +41,8 @@ pub(crate) async fn put(
         let ask = |Patch { shelf, rows, lost, is_in_place }: &Patch| {
             let (name, base) =
                 if *is_in_place { (shard, Some(Generation(shard.snap.0))) } else { (&name, base) };
-            let mut put = Box::new(Put { base, lost: *lost, ..Put::default() });
+            let mut put =
+                Box::new(Put { base, lost: *lost, relieves: cx.setting.relieves, ..Put::default() });
             for (row, block) in rows.iter().skip(at * step).take(step) {
                 if *block == ZEROS[..] { &mut put.zeroed } else { &mut put.written }.insert(*row);
             }

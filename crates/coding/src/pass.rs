@@ -110,6 +110,16 @@ pub(crate) fn shelves(set: &ShardSet) -> Vec<(usize, OsdId)> {
         .collect()
 }
 
+/// Finds out how full some OSDs are that a conversion leaves emptier, so that others as full give it room.
+pub async fn ask_fills(cx: &mut Context, object: &ObjectKey, osds: &[OsdId]) {
+    let Some(set) = cx.setting.sets.first() else { return };
+    for ticket in Vec::from_iter(osds.iter().map(|osd| cx.ask(set, (0, *osd), object, Verb::Fill))) {
+        if let Answer::Fill(fill) = cx.answer(ticket).await {
+            cx.setting.relieves = cx.setting.relieves.max(Some(fill));
+        }
+    }
+}
+
 /// Counts the next objects. If it `may_change` them, it first folds, recodes, compresses or unfolds those that are due.
 pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change: bool) -> Result<Progress> {
     let (objects, mut progress) = page(cx, after).await?;

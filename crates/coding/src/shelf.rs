@@ -2,7 +2,7 @@
 //! reader needs no lease, because a name has one content.
 
 use crate::{BLOCK, BlockSet, Generation};
-use cairn_types::{Epoch, ObjectId, ObjectKey, PgId, PoolId, SnapId};
+use cairn_types::{Epoch, ObjectId, ObjectKey, PgId, PoolId, Ratio, SnapId};
 use cairn_wire::Payload;
 use cairn_wire::op::OBJECT_NAME_LEN_MAX;
 use serde::{Deserialize, Serialize};
@@ -78,9 +78,12 @@ pub enum Verb {
     Keep(Vec<Generation>),
     /// Lists the durable shards after it whose hashes agree with its own in this many low bits.
     List(u8),
-    /// Asks a replica for room to unfold this many bytes of its object.
+    /// Asks a replica for room to unfold this many bytes of its object, with [`Put::relieves`].
     #[serde(with = "cairn_types::VariantSince::<4>")]
-    Reserve(u64),
+    Reserve((u64, Option<Ratio>)),
+    /// Asks how full the OSD is.
+    #[serde(with = "cairn_types::UnitSince::<4>")]
+    Fill,
 }
 
 /// The content of a shard, as its difference from another one.
@@ -94,6 +97,9 @@ pub struct Put {
     pub zeroed: BlockSet,
     /// Blocks that could not be rebuilt. Reads still try those of them that have data.
     pub lost: BlockSet,
+    /// How full the fullest OSD is that gets emptier by this work, if its sender has asked.
+    #[serde(default, with = "cairn_types::Since::<4>")]
+    pub relieves: Option<Ratio>,
     /// See [`BlockSet::pack`]. It is the payload of the frame.
     #[serde(skip)]
     pub data: Payload,
@@ -137,6 +143,9 @@ pub enum Answer {
     Absent,
     /// The OSD is down, late, busy or full, or does not have the shelf any more.
     Unavailable,
+    /// To `Fill`.
+    #[serde(with = "cairn_types::VariantSince::<4>")]
+    Fill(Ratio),
 }
 
 impl Request {
@@ -156,7 +165,7 @@ impl Request {
                     && put.written.ranges().map(|(_, len)| len).eq(lens)
             }
             Verb::Keep(kept) => kept.is_sorted(),
-            Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) => true,
+            Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) | Verb::Fill => true,
         };
         let names = [&shard.namespace, &shard.key, &shard.name];
         is_valid

@@ -5,7 +5,7 @@ use crate::blocks::{BlockSet, Blocks, zeros};
 use crate::shelf::{Answer, BLOCKS_MAX, Request, Shelf, Verb};
 use crate::{Canary, Coded, Generation};
 use cairn_pg::{Settled, Version};
-use cairn_types::{ObjectKey, OsdId, ShardSet, SnapId, Timestamp};
+use cairn_types::{ObjectKey, OsdId, Ratio, ShardSet, SnapId, Timestamp};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -143,6 +143,8 @@ pub struct Setting {
     pub sets: Vec<ShardSet>,
     /// The acting set of the PG.
     pub replicas: Vec<OsdId>,
+    /// See [`Put::relieves`](crate::shelf::Put::relieves).
+    pub relieves: Option<Ratio>,
     /// Whether all OSDs know [`Verb::Reserve`], and generations that say what they store.
     pub is_level_4: bool,
     /// Most blocks in a transaction.

@@ -40,7 +40,7 @@ pub(crate) async fn reserve(cx: &Context, object: &ObjectKey, bytes: u64) -> Res
     let Some(set) = cx.setting.sets.first().filter(|_| cx.setting.is_level_4 && bytes > 0) else {
         return Ok(());
     };
-    let ask = |osd: &_| cx.ask(set, (0, *osd), object, Verb::Reserve(bytes));
+    let ask = |osd: &_| cx.ask(set, (0, *osd), object, Verb::Reserve((bytes, cx.setting.relieves)));
     for ticket in Vec::from_iter(cx.setting.replicas.iter().map(ask)) {
         if cx.answer(ticket).await != Answer::Done {
             return Err(Error::NotStored);

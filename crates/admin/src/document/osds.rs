@@ -17,7 +17,7 @@ pub const NO_STATISTICS: &str =
 pub struct Osds {
     /// Each OSD.
     pub osds: Vec<OsdUsage>,
-    /// The sum over all OSDs that have reported.
+    /// The sum over all OSDs that are in and have reported.
     pub total: Usage,
 }
 
@@ -116,7 +116,7 @@ pub fn state(info: &OsdInfo) -> &'static str {
 
 /// The sum over all OSDs that have reported.
 pub fn total(map: &OsdMap, digest: &Digest) -> OsdStat {
-    let known = digest.osds.iter().filter(|(osd, _)| map.osds.contains_key(osd));
+    let known = digest.osds.iter().filter(|(osd, _)| map.osds.get(osd).is_some_and(|info| info.is_in()));
     known.fold(OsdStat::default(), |sum, (_, stat)| OsdStat {
         total_bytes: sum.total_bytes + stat.total_bytes,
         used_bytes: sum.used_bytes + stat.used_bytes,

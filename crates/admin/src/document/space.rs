@@ -204,7 +204,7 @@ impl Loss {
             Healing::DataLost => (
                 false,
                 None,
-                "data cannot be read: too few of its replicas or shards are on other OSDs that are up"
+                "data could not be read: too few of its replicas or shards are on other OSDs that are up"
                     .to_owned(),
             ),
         };

@@ -123,7 +123,7 @@ fn serve<D: Device>(
     Ok(done(match verb {
         Verb::Read(blocks) => return BlockRead::begin(engine, pg, shard, &blocks, None),
         Verb::Sum(blocks, seed) => return BlockRead::begin(engine, pg, shard, &blocks, Some(seed)),
-        Verb::Reserve(_) => CodingAnswer::Answer(Answer::Unavailable),
+        Verb::Reserve(_) | Verb::Fill => CodingAnswer::Answer(Answer::Unavailable),
         Verb::Compare(since) => {
             let (stored, unknown) = (present(engine, pg, &shard)?, lost(engine, pg, &shard)?);
             let changed = match since.map(|since| shard_name(&shard, since)) {

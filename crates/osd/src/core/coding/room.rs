@@ -5,15 +5,22 @@
 //! | a rebuild or a move; a conversion that leaves it fuller | `backfillfull` |
 //! | shards that it has missed; the rest of an object that was begun or is overwritten | a point below `full` |
 //! | a conversion that leaves it fuller, in a cluster that is full | the same |
-//! | a conversion that leaves it emptier; the fold of its own replica | just below `full` |
-//! | the same in a cluster that is full; a repair | what recovery may use |
+//! | a conversion that leaves it emptier in the end | the fill of the fullest OSD that the object's PG empties |
+//! | the conversion of a PG that empties it | just below `full` |
+//! | either of these in a cluster that is full; a repair | what recovery may use |
+//!
+//! So the fullest OSD is emptied first, and other PGs cannot use up the room that this takes.
 
 use super::set_of;
 use crate::core::{Amount, Osd};
-use cairn_coding::shelf::{Put, Shelf};
+use cairn_coding::shelf::{Answer, Put, Request, Shelf, Verb};
 use cairn_coding::{BLOCK, Canary};
 use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
-use cairn_types::{OsdFlag, OsdMap, PgId, PoolId, Ratio, ShardSet};
+use cairn_types::{OsdFlag, OsdId, OsdMap, PgId, PoolId, Ratio, ShardSet};
+
+/// How much fuller than the OSD that it empties a conversion may make another. Equally full ones must not wait for each
+/// other.
+const TOLERANCE: Ratio = Ratio::percent(1);
 
 impl Osd {
     /// Takes the room for a shard, given with its shelf and its hash, if it may have it.
@@ -48,14 +55,42 @@ impl Osd {
         fits && is_allowed
     }
 
-    /// Whether a replica here may get bytes back from the shards of a pool. They then count until the next reading.
-    pub(super) fn has_room_for_replica(&mut self, pool: PoolId, bytes: u64) -> bool {
-        let is_allowed = self.may_take(bytes, |map| self.limit_for_conversion(map, pool));
-        match is_allowed {
-            true => self.fullness.handed_in(Amount { data: bytes, index: 0 }),
-            false => self.fullness.ask(&mut self.out),
+    /// Answers the requests that need no store.
+    pub(super) fn answer_about_room(&mut self, request: &Request) -> Option<Answer> {
+        let (bytes, relieves) = match request.verb {
+            Verb::Reserve(wanted) => wanted,
+            Verb::Fill => {
+                let (usage, one) = (self.fullness.usage(), u128::from(Ratio::ONE.0));
+                let fill = u128::from(usage.used_bytes()) * one / u128::from(usage.total_bytes().max(1));
+                return Some(Answer::Fill(Ratio(fill.min(one) as u32)));
+            }
+            _ => return None,
+        };
+        if !self.may_take(bytes, |map| self.limit_for_conversion(map, request.shelf.pool, relieves)) {
+            self.fullness.ask(&mut self.out);
+            return Some(Answer::Unavailable);
         }
-        is_allowed
+        // The bytes count until the next reading.
+        self.fullness.handed_in(Amount { data: bytes.min(self.fullness.usage().total_bytes()), index: 0 });
+        Some(Answer::Done)
+    }
+
+    /// The OSDs that have less of a PG once that is as its pool wants it.
+    pub(super) fn relieved_by_conversion(&self, map: &OsdMap, pgid: PgId) -> Vec<OsdId> {
+        let code = map.pools.get(&pgid.pool).and_then(|pool| pool.coding.code);
+        let replicas =
+            self.groups.get(&pgid).and_then(|group| group.map.as_ref()).map_or(&[][..], |pg| &pg.acting);
+        let wanted = map.shard_sets(pgid).iter().find(|set| Some(set.code) == code);
+        let mut relieved = Vec::new();
+        for set in map.used_shard_sets(pgid).filter(|set| Some(set.code) != code) {
+            let gets_more = |osd: &OsdId| match wanted {
+                Some(new) => new.code.data < set.code.data && new.osds().any(|other| other == *osd),
+                None => replicas.contains(osd),
+            };
+            relieved.extend(set.osds().filter(|osd| !gets_more(osd)));
+        }
+        // Beside a change of the code, replicas have little to fold.
+        if map.used_shard_sets(pgid).all(|set| Some(set.code) == code) { replicas.to_vec() } else { relieved }
     }
 
     /// `limit` is asked only from `backfillfull` on. An OSD that refuses has reached its limit, so that the monitors
@@ -83,16 +118,18 @@ impl Osd {
             return Some(map.ratios.almost_full());
         }
         let pgid = PgId { pool: shelf.pool, seed: hash }.ancestor(map.pools.get(&shelf.pool)?.pg_num);
-        if self.has_replica(pgid) && map.used_shard_sets(pgid).count() == 1 {
+        if self.relieved_by_conversion(map, pgid).contains(&self.whoami()) {
             return self.limit_for_relief(map);
         }
-        let limit = self.limit_for_conversion(map, shelf.pool)?;
+        let limit = self.limit_for_conversion(map, shelf.pool, put.relieves)?;
         Some(if put.base.is_some() { limit.max(map.ratios.almost_full()) } else { limit })
     }
 
-    fn limit_for_conversion(&self, map: &OsdMap, pool: PoolId) -> Option<Ratio> {
+    fn limit_for_conversion(&self, map: &OsdMap, pool: PoolId, relieves: Option<Ratio>) -> Option<Ratio> {
         if self.gains_by_conversion(map, pool) {
-            return self.limit_for_relief(map);
+            let level = Ratio(relieves.map_or(0, |fill| fill.0.saturating_add(TOLERANCE.0)))
+                .max(map.ratios.backfillfull);
+            return self.limit_for_relief(map).map(|limit| limit.min(level));
         }
         // Only the conversion may be able to empty the OSD that has stopped all clients.
         Some(if map.flags.has(OsdFlag::Full) { map.ratios.almost_full() } else { map.ratios.backfillfull })

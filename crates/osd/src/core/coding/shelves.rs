@@ -35,7 +35,7 @@ impl Job {
     fn lock(&self) -> Lock {
         let Job::Request { request, .. } = self else { return Lock::All };
         match request.verb {
-            Verb::Read(_) | Verb::Sum(..) | Verb::Compare(_) | Verb::Reserve(_) => Lock::Nothing,
+            Verb::Read(_) | Verb::Sum(..) | Verb::Compare(_) | Verb::Reserve(_) | Verb::Fill => Lock::Nothing,
             Verb::Put(_) | Verb::Keep(_) => Lock::Hash(request.shard.hash),
             Verb::List(_) => Lock::All,
         }
@@ -52,7 +52,7 @@ fn blocks_of(request: &Request) -> usize {
         Verb::Read(blocks) | Verb::Sum(blocks, _) => blocks.len(),
         Verb::Put(put) => put.written.len(),
         Verb::Keep(kept) => kept.len() / 512,
-        Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) => 0,
+        Verb::Compare(_) | Verb::List(_) | Verb::Reserve(_) | Verb::Fill => 0,
     }
 }
 
@@ -116,9 +116,7 @@ impl Osd {
     }
 
     pub(super) fn shelf_request(&mut self, from: OsdId, tag: ShelfTag, request: Box<Request>) {
-        if let Verb::Reserve(bytes) = request.verb {
-            let has_room = self.has_room_for_replica(request.shelf.pool, bytes);
-            let answer = if has_room { Answer::Done } else { Answer::Unavailable };
+        if let Some(answer) = self.answer_about_room(&request) {
             return self.send_shelf_message(from, ShelfMessage::Answer(tag, answer));
         }
         let shelves = &mut self.coding.shelves;

@@ -126,6 +126,7 @@ impl Osd {
                 .get(&pgid)
                 .and_then(|group| group.map.as_ref())
                 .map_or(Vec::new(), |map| map.acting.to_vec()),
+            relieves: None,
             is_level_4: self.is_level_4(),
             step_blocks: step_blocks(&self.config).min(if is_cramped {
                 CRAMPED_STEP_BLOCKS

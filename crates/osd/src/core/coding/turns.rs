@@ -358,6 +358,10 @@ impl Osd {
         let Conditions { wants_folding, may_change, is_urgent, cold_before } = self.conditions(map, pgid);
         let (pool, records_allocation) = (map.pools.get(&pgid.pool)?, self.is_level_4());
         let (bits, seed) = (pgid.hash_bits(pool.pg_num), self.now.wall.0);
+        let failures = self.coding.agendas.get(&pgid)?.passes.get(&work)?.failures;
+        let is_short =
+            work == Work::Convert && may_change && self.is_level_4() && (is_urgent || failures > 0);
+        let relieved = if is_short { self.relieved_by_conversion(map, pgid) } else { Vec::new() };
         let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
         let (pass, may_change) = (agenda.passes.get_mut(&work)?, may_change && agenda.counted.is_some());
         pass.is_eager &= work != Work::Convert || wants_folding && may_change;
@@ -375,7 +379,8 @@ impl Osd {
             Work::Repair => agenda.suspects.pop_first().into_iter().collect(),
             _ => Vec::new(),
         };
-        let task = self.new_task(pgid, Owner::Agenda, |cx| async move {
+        let task = self.new_task(pgid, Owner::Agenda, |mut cx| async move {
+            pass::ask_fills(&mut cx, &after, &relieved).await;
             let page = match (work, objects.first()) {
                 (Work::Repair, Some(object)) => pass::repair_object(&cx, object, seed).await,
                 (Work::Release | Work::Repair, _) => cairn_coding::release(&cx, &objects).await,

@@ -238,7 +238,7 @@ impl Story<'_> {
             return Ok(());
         }
         // PGs that had finished get new holders, whose few objects may not fit. That is a change of its own.
-        let is_new_change = before.is_some() && !self.forecast(before).1;
+        let is_new_change = before.is_some() && self.forecast(before).0.values().any(|fill| *fill > 0.85);
         is_new_change.then_some(()).ok_or("the change cannot be reversed")?;
         self.set_code(code)?;
         self.works()?.then_some(()).ok_or_else(|| "the pool is stuck between two codes".to_owned())

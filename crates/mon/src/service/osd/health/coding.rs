@@ -4,14 +4,20 @@ use super::super::{shards, upmap};
 use crate::service::health::{View, add, count_of};
 use cairn_balance::shards::Sites;
 
-use cairn_types::{Health, HealthCode, Holder, OsdMap, Severity, Shortage};
+use cairn_types::{Health, HealthCode, Holder, OsdId, OsdMap, Severity, Shortage};
+
+/// Whether an OSD is down, and its shards wait for it.
+fn is_awaited(map: &OsdMap, osd: OsdId) -> bool {
+    map.osds.get(&osd).is_some_and(|info| !info.up && info.is_in())
+}
 
 fn absence(map: &OsdMap, holder: &Holder) -> Option<String> {
     Some(match (holder.osd, holder.target) {
         _ if holder.complete().is_some_and(|osd| map.is_up(osd)) => return None,
         (_, Some((osd, _))) => format!("one is being rebuilt on {osd}"),
         (Some(osd), _) if map.is_up(osd) => format!("{osd} has to catch up"),
-        (Some(osd), _) => format!("{osd} is down"),
+        (Some(osd), _) if is_awaited(map, osd) => format!("{osd} is down"),
+        (Some(osd), _) => format!("{osd} is out, and its shard waits for an OSD with room"),
         (None, _) => "one has no OSD".to_owned(),
     })
 }
@@ -57,15 +63,16 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         step,
     );
     let summary = format!("{} without all shards", count_of(degraded.len() as u64, "pg"));
-    let step = if has_down {
+    let step = if map.all_used_shard_sets().flat_map(|(_, set)| set.osds()).any(|osd| is_awaited(map, osd)) {
         "start the OSDs that are down, or replace their disks; until then new data stays replicated while there is room"
     } else {
-        "wait for the rebuild. It stops where OSDs would pass backfillfull (add disks or delete data), and for the flags \
-         norecover and nobackfill"
+        "wait for the rebuild. It stops for norecover and nobackfill, and where OSDs would pass backfillfull: then add \
+         disks, delete data, or try a narrower code with `cairn pool set POOL coding auto --dry-run`"
     };
     add(health, HealthCode::ShardsDegraded, Severity::Warning, summary, degraded, step);
     let stuck = stuck(view);
-    let step = "take OSDs in again, add disks or machines, or go back to a code that fits: `cairn pool set POOL coding K+M --dry-run` tries one";
+    let step = "replace destroyed OSDs, take others in again, add disks, or choose a code that fits: \
+                `cairn pool set POOL coding K+M --dry-run` tries one";
     add(
         health,
         HealthCode::CodingStuck,

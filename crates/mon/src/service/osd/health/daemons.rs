@@ -184,7 +184,12 @@ fn fullness(view: View<'_>, health: &mut Health) {
             "full",
             ratios.full,
             Ratio(u32::MAX),
-            "clients write nothing until there is room: add OSDs, or delete images or snapshots",
+            if map.all_used_shard_sets().any(|(_, set)| set.serving(map).count() <= set.code.data.into()) {
+                "clients write nothing until there is room: first start or replace the OSDs that are down, without \
+                 which data cannot be folded into shards"
+            } else {
+                "clients write nothing until there is room: add OSDs, or delete images or snapshots"
+            },
         ),
         (
             HealthCode::OsdBackfillFull,
