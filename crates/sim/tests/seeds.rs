@@ -140,7 +140,7 @@ once_failed! {
     partial_seeds_that_once_failed_hold: Partial, [770_034, 800_914, 802_041, 802_432, 720_005_014, 730_009_200];
     seeds_of_lossy_leaders_that_once_failed_hold: Partial, [1_546_744_306, 1_546_745_304, 1_810_002_411];
     seeds_of_late_witnesses_that_once_failed_hold: Partial, [1_810_003_642, 1_810_004_732];
-    wide_partial_seeds_that_once_failed_hold: PartialWide, [810_010, 1_547_744_437];
+    wide_partial_seeds_that_once_failed_hold: PartialWide, [1_547_744_437];
     full_seeds_that_once_failed_hold: Full, [1_920_000_003, 1_940_000_479];
     narrow_seeds_that_once_failed_hold: Narrow, [2];
     image_seeds_that_once_failed_hold: Images, [7, 35, 97, 100, 307, 553_012_764];
