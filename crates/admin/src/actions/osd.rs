@@ -60,7 +60,9 @@ impl Action for Out {
     type Output = Marked;
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
-        let (map, digest) = (admin.mon().osd_map().await?, admin.mon().digest().await?.unwrap_or_default());
+        let map = admin.mon().osd_map().await?;
+        // The change must not depend on statistics, nor on the right to read them.
+        let digest = admin.mon().digest().await.ok().flatten().unwrap_or_default();
         let forecast = crate::forecast::Forecast::without(&map, &digest, &self.osds)?;
         let mut marked = mark(admin, &self.osds, "out", OsdCommand::Out { osds: self.osds.clone() }).await?;
         if forecast.moved_bytes > 0 || !forecast.warnings.is_empty() {
