@@ -163,7 +163,8 @@ async fn convert_object(
 ) -> Result<()> {
     let versions = versions_of(cx, object).await?;
     let (is_cold, mut outcome) = (policy.is_cold(&versions), Ok(()));
-    let compresses = is_cold || policy.recodes_compressed(&versions) && !cx.has_bug(Canary::RecodingExpands);
+    let may_shrink = policy.compresses_all || policy.recodes_compressed(&versions);
+    let compresses = is_cold || may_shrink && !cx.has_bug(Canary::RecodingExpands);
     let mut chain =
         policy.code.map(|code| cx.set(code.id)).transpose()?.map(|set| Chain::new(cx, set, compresses));
     let mut is_older_unfolded = false;

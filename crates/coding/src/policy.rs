@@ -14,6 +14,8 @@ pub struct Policy {
     pub permille: Option<u64>,
     /// Objects that were last written before this time are compressed.
     pub cold_before: Option<Timestamp>,
+    /// Whether space is so short that all objects are compressed when they are folded.
+    pub compresses_all: bool,
     /// Start of the names of the objects to fold.
     pub prefix: &'static str,
     /// Replicas that the shards of an object must be smaller than; `None` folds it however thin it is.

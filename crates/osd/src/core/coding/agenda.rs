@@ -108,6 +108,8 @@ pub(super) struct Agenda {
     pub is_unswept: bool,
     /// The sum of the last `Convert`. The first only counts, since one that folds may take hours.
     pub counted: Option<Count>,
+    /// Whether the code has changed since, so that the next one only counts, too.
+    pub is_count_stale: bool,
     /// Bytes that clients have changed since that began, and whether the size of an image may be among them.
     pub uncounted_bytes: u64,
     pub has_new_header: bool,
@@ -142,6 +144,7 @@ impl Agenda {
             suspects: BTreeSet::new(),
             is_unswept: false,
             counted: None,
+            is_count_stale: false,
             uncounted_bytes: 0,
             has_new_header: false,
             is_tidy: false,
@@ -166,6 +169,7 @@ impl Agenda {
             return;
         }
         let old = std::mem::replace(self, Agenda::new(basis, pg, now));
+        self.is_count_stale = old.is_count_stale || old.basis.code != self.basis.code;
         (self.counted, self.uncounted_bytes, self.lost) = (old.counted, old.uncounted_bytes, old.lost);
     }
 
@@ -354,7 +358,10 @@ impl Agenda {
                     self.outdated().map(|set| set.code.id).filter(|code| !sum.codes.contains(code)).collect();
                 self.news.0.extend(unused.into_iter().map(|code| (code, None)));
                 let is_foldable = sum.count.foldable_bytes > 0;
-                if self.counted.replace(sum.count).is_none() && is_foldable && !self.basis.sets.is_empty() {
+                let has_only_counted =
+                    self.counted.replace(sum.count).is_none() | std::mem::take(&mut self.is_count_stale);
+                let has_work = is_foldable || sum.count.space.outdated_bytes > 0;
+                if has_only_counted && has_work && !self.basis.sets.is_empty() {
                     self.passes.insert(work, Pass::default());
                 }
                 // The lost blocks may have been overwritten or deleted.

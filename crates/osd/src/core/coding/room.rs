@@ -21,6 +21,8 @@ use cairn_types::{OsdFlag, OsdId, OsdMap, PgId, PoolId, Ratio, ShardSet};
 /// How much fuller than the OSD that it empties a conversion may make another. Equally full ones must not wait for each
 /// other.
 const TOLERANCE: Ratio = Ratio::percent(1);
+/// Least room below `full` that other PGs leave to those that empty this OSD.
+const HEADROOM: Ratio = Ratio(2_500);
 
 impl Osd {
     /// Takes the room for a shard, given with its shelf and its hash, if it may have it.
@@ -66,7 +68,7 @@ impl Osd {
             }
             _ => return None,
         };
-        if !self.may_take(bytes, |map| self.limit_for_conversion(map, request.shelf.pool, relieves)) {
+        if !self.may_take(bytes, |map| self.limit_for_conversion(map, request.shelf.pool, bytes, relieves)) {
             self.fullness.ask(&mut self.out);
             return Some(Answer::Unavailable);
         }
@@ -121,15 +123,25 @@ impl Osd {
         if self.relieved_by_conversion(map, pgid).contains(&self.whoami()) {
             return self.limit_for_relief(map);
         }
-        let limit = self.limit_for_conversion(map, shelf.pool, put.relieves)?;
+        let limit =
+            self.limit_for_conversion(map, shelf.pool, put.written.len() as u64 * BLOCK, put.relieves)?;
         Some(if put.base.is_some() { limit.max(map.ratios.almost_full()) } else { limit })
     }
 
-    fn limit_for_conversion(&self, map: &OsdMap, pool: PoolId, relieves: Option<Ratio>) -> Option<Ratio> {
+    fn limit_for_conversion(
+        &self,
+        map: &OsdMap,
+        pool: PoolId,
+        bytes: u64,
+        relieves: Option<Ratio>,
+    ) -> Option<Ratio> {
         if self.gains_by_conversion(map, pool) {
-            let level = Ratio(relieves.map_or(0, |fill| fill.0.saturating_add(TOLERANCE.0)))
-                .max(map.ratios.backfillfull);
-            return self.limit_for_relief(map).map(|limit| limit.min(level));
+            let level = relieves.map_or(0, |fill| fill.0.saturating_add(TOLERANCE.0));
+            let share =
+                bytes.saturating_mul(Ratio::ONE.0.into()) / self.fullness.usage().total_bytes().max(1);
+            let headroom = u32::try_from(share.saturating_mul(3)).unwrap_or(u32::MAX).max(HEADROOM.0);
+            let limit = self.limit_for_relief(map)?.0.saturating_sub(headroom).min(level);
+            return Some(Ratio(limit).max(map.ratios.backfillfull));
         }
         // Only the conversion may be able to empty the OSD that has stopped all clients.
         Some(if map.flags.has(OsdFlag::Full) { map.ratios.almost_full() } else { map.ratios.backfillfull })

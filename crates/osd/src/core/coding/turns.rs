@@ -363,7 +363,8 @@ impl Osd {
             work == Work::Convert && may_change && self.is_level_4() && (is_urgent || failures > 0);
         let relieved = if is_short { self.relieved_by_conversion(map, pgid) } else { Vec::new() };
         let agenda = self.coding.agendas.get_mut(&pgid).filter(|agenda| agenda.task.is_none())?;
-        let (pass, may_change) = (agenda.passes.get_mut(&work)?, may_change && agenda.counted.is_some());
+        let (pass, may_change) =
+            (agenda.passes.get_mut(&work)?, may_change && agenda.counted.is_some() && !agenda.is_count_stale);
         pass.is_eager &= work != Work::Convert || wants_folding && may_change;
         let policy = Policy {
             code: agenda.basis.code,
@@ -372,6 +373,7 @@ impl Osd {
             prefix: self.config.fold_prefix,
             replicas: (!self.config.folds_thin_objects).then_some(pool.size),
             records_allocation,
+            compresses_all: is_urgent && cold_before.is_some(),
         };
         let after = pass.sum.next.clone().unwrap_or_else(|| start_of(pgid.pool, pgid.seed));
         let objects: Vec<_> = match work {

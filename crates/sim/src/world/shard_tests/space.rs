@@ -210,6 +210,12 @@ impl Story<'_> {
         let (before, code) = (self.code(), self.draw_code());
         let (forecast, is_accepted) = self.forecast(code);
         self.tally.refused += u64::from(!is_accepted);
+        // Nobody can know how well data will compress. That of this story takes half of its blocks.
+        let pool = self.world.pgid().pool;
+        let space = self.world.verifier.digest.pools[&pool].space;
+        let may_shrink = self.world.map().pools[&pool].coding.compress_after_s.is_some()
+            && space.compressed_bytes + space.replicated_bytes
+                > (space.coded_bytes + space.replicated_bytes) / 2;
         // A refused change is made all the same, as if the forecast had been wrong.
         self.set_code(code)?;
 
@@ -224,7 +230,10 @@ impl Story<'_> {
             self.world.start(Proc::Osd(osd));
         } else if self.works()? {
             self.tally.ended += 1;
-            let errors = self.fills().into_iter().map(|(osd, fill)| 100.0 * (fill - forecast[&osd]).abs());
+            let error = |(osd, fill): (OsdId, f64)| {
+                100.0 * if may_shrink { fill - forecast[&osd] } else { (fill - forecast[&osd]).abs() }
+            };
+            let errors = self.fills().into_iter().map(error);
             let worst = errors.fold(0.0, f64::max);
             self.tally.worst_forecast_points = self.tally.worst_forecast_points.max(worst);
             return (worst <= 5.0).then_some(()).ok_or(format!("the forecast is {worst:.1} points off"));
