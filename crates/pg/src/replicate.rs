@@ -97,7 +97,9 @@ impl Replication {
 fn missing_after_redo(last: &LogEntry, missing: &MissingSet) -> Option<MissingItem> {
     let have = missing.get(&last.object).map_or(Version::ZERO, |item| item.have);
     let is_there = last.kind == EntryKind::Delete || last.is_redo_of(have);
-    (!is_there).then(|| MissingItem::new(last.version, have))
+    // The only copy with this result may be lost too, and the next revert then needs the summary.
+    let missed = missing.get(&last.object).and_then(|item| item.missed.clone());
+    (!is_there).then(|| MissingItem { missed, ..MissingItem::new(last.version, have) })
 }
 
 impl Pg {

@@ -412,6 +412,11 @@ fn only_lost_writes_fail_after_unfound_objects_are_given_up() {
 }
 
 #[test]
+fn a_revert_whose_result_is_lost_is_repeated_with_the_same_summary() {
+    run(61_287, None, &mut Tally::default()).unwrap();
+}
+
+#[test]
 fn a_revert_that_deletes_or_leaves_stale_data_is_found() {
     for bug in [Bug::RevertDeletes, Bug::RevertLastChangeOnly] {
         let found = (1..=50).find_map(|seed| run(seed, Some(Canary::Pg(bug)), &mut Tally::default()).err());
