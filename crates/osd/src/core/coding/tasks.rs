@@ -46,7 +46,7 @@ pub(super) enum Owner {
 }
 
 pub(super) enum Outcome {
-    Page(Progress),
+    Page(Box<Progress>),
     /// The generation of a bulk write.
     Stored(Coded),
     /// The data of an answer.
@@ -178,7 +178,7 @@ impl Osd {
             match (owner, result) {
                 (Owner::Op(id, generation), result) => self.shards_read(id, generation, result),
                 (Owner::Bulk(id), result) => self.shards_written(id, result),
-                (Owner::Agenda, Ok(Outcome::Page(progress))) => self.end_turn(pgid, Ok(progress)),
+                (Owner::Agenda, Ok(Outcome::Page(progress))) => self.end_turn(pgid, Ok(*progress)),
                 (Owner::Agenda, result) => {
                     self.end_turn(pgid, Err(result.err().unwrap_or(Error::Unavailable)))
                 }

@@ -392,7 +392,7 @@ impl Osd {
                 (Work::Convert, _) => pass::convert(&cx, after, policy, may_change).await,
                 (Work::Scrub, _) => pass::scrub(&cx, after, seed).await,
             };
-            page.map(Outcome::Page)
+            page.map(|page| Outcome::Page(page.into()))
         });
         self.coding.agendas.get_mut(&pgid)?.task = Some((task, work, self.now.steady));
         self.resume_task(task, None);
