@@ -468,6 +468,7 @@ impl GroupMessage {
             | Body::ScrubObject { object, .. }
             | Body::Suspect(object)
             | Body::Reinstate((object, _))
+            | Body::Missed((object, _))
             | Body::MarkMissing { object, .. } => can_have(pgid, [&**object]),
             Body::ObjectScrubbed { copy: CopyState::Read { damaged, len, .. }, .. } => {
                 if !are_ranges(damaged, *len) {

@@ -623,6 +623,7 @@ impl Pg {
                 Body::Confirm(wanted) => self.on_confirm(from, wanted),
                 Body::Suspect(object) => self.scrub.suspect(object),
                 Body::ObjectScrubbed { round, copy } => self.on_object_scrubbed(from, round, copy),
+                Body::Missed((object, missed)) => self.on_missed(from, object, *missed),
                 _ => {}
             }
         } else if from_primary {

@@ -5,6 +5,7 @@ use crate::delta::RefusedDelta;
 use crate::event::{SlotKind, SlotPriority};
 use crate::info::{History, PgInfo, Tally};
 use crate::log::{LogEntry, LogSegment};
+use crate::missed::Missed;
 use crate::missing::MissingItem;
 use crate::piece::{Piece, Progress};
 use crate::replica_reads::Confirmation;
@@ -168,6 +169,9 @@ pub enum Body {
     /// [`Body::PushReply`].
     #[serde(with = "VariantSince::<4>")]
     Reinstate((ObjectKey, Version)),
+    /// From a stray to the primary, before it answers the read of a revert: the summary in its missing set.
+    #[serde(with = "VariantSince::<4>")]
+    Missed((ObjectKey, Box<Missed>)),
 }
 
 impl Body {
@@ -186,6 +190,7 @@ impl Body {
             | Body::ScrubObject { .. }
             | Body::ObjectScrubbed { .. }
             | Body::Reinstate(_)
+            | Body::Missed(_)
             | Body::MarkMissing { .. } => Lane::Recovery,
             Body::LeaseRequest { .. } | Body::LeaseGrant { .. } => Lane::Control,
             _ => Lane::Client,

@@ -109,7 +109,8 @@ impl Pg {
         // The way back from a clone leads through versions of its head.
         let head = object.head();
         let items = sets.flat_map(|missing| [missing.get(object), missing.get(&head)]).flatten();
-        let summaries = items.filter_map(|item| item.missed.as_deref());
+        let of_strays = self.recovery.revert.iter().flat_map(|revert| revert.summaries(object));
+        let summaries = items.filter_map(|item| item.missed.as_deref()).chain(of_strays);
         let usable = summaries.filter(|summary| match summary.origin {
             Origin::Stored(version) => is_stored(version),
             Origin::Clone(_) | Origin::Nothing => true,

@@ -68,6 +68,8 @@ pub(crate) struct Revert {
     /// Copies that have not answered, by OSD and round, with the name that they read.
     waiting: BTreeMap<(OsdId, u64), ObjectKey>,
     sources: Vec<Source>,
+    /// What strays have missed of the object and of its head.
+    summaries: BTreeMap<(OsdId, ObjectKey), Missed>,
     /// Source that is being fetched, and the position of its next piece.
     fetching: Option<(Source, Progress)>,
     reversion: Reversion,
@@ -85,6 +87,11 @@ struct Source {
 impl Revert {
     pub fn op(&self) -> OpId {
         self.op.id
+    }
+
+    /// Summaries that strays have sent for an object or its head.
+    pub fn summaries<'a>(&'a self, object: &'a ObjectKey) -> impl Iterator<Item = &'a Missed> {
+        self.summaries.values().filter(move |_| self.reversion.object == *object)
     }
 }
 
@@ -118,9 +125,23 @@ impl Pg {
         self.recovery.moving.insert(object.clone(), Moving::Held);
         self.timers.insert(Timer::Revert, self.now.plus_ms(TIMEOUT_MS));
         let reversion = Reversion { op: op.id, object, base: None, missed: None, least_len };
-        let (id, sources) = (self.recovery.next_token().0, Vec::new());
+        let (id, sources, summaries) = (self.recovery.next_token().0, Vec::new(), BTreeMap::new());
         self.recovery.revert =
-            Some(Box::new(Revert { id, op, need, waiting, sources, fetching: None, reversion }));
+            Some(Box::new(Revert { id, op, need, waiting, sources, summaries, fetching: None, reversion }));
+    }
+
+    /// The primary lacks the missing set of a stray, and the log may not lead back to the version that it stores.
+    pub(crate) fn send_missed(&mut self, primary: OsdId, object: &ObjectKey) {
+        if let Some(missed) = self.missing.get(object).and_then(|item| item.missed.clone()) {
+            self.send(primary, Body::Missed((object.clone(), missed)));
+        }
+    }
+
+    pub(crate) fn on_missed(&mut self, from: OsdId, object: ObjectKey, missed: Missed) {
+        let Some(revert) = &mut self.recovery.revert else { return };
+        if revert.waiting.iter().any(|((osd, _), name)| *osd == from && *name == object) {
+            revert.summaries.insert((from, object), missed);
+        }
     }
 
     /// Handles what a copy stores.

@@ -656,6 +656,9 @@ impl Pg {
 
     pub(crate) fn scrub_copy(&mut self, from: OsdId, object: ObjectKey, round: u64) {
         // A revert also asks strays.
+        if self.state == State::Stray && round >= FIRST_ROUND {
+            self.send_missed(from, &object);
+        }
         if matches!(self.state, State::ReplicaActive | State::Stray) {
             self.read_copy(from, object, round);
         }

@@ -417,6 +417,11 @@ fn a_revert_whose_result_is_lost_is_repeated_with_the_same_summary() {
 }
 
 #[test]
+fn a_revert_uses_the_version_that_a_stray_has_to_roll_back() {
+    run(91_406, None, &mut Tally::default()).unwrap();
+}
+
+#[test]
 fn a_revert_that_deletes_or_leaves_stale_data_is_found() {
     for bug in [Bug::RevertDeletes, Bug::RevertLastChangeOnly] {
         let found = (1..=50).find_map(|seed| run(seed, Some(Canary::Pg(bug)), &mut Tally::default()).err());
