@@ -15,6 +15,7 @@
 //! | a running guest's way to another machine | [`migration`] |
 //! | QEMU's command line, control socket and network | [`qemu`] |
 //! | the guest agent, the guest's load, the start of a container | [`guest`] |
+//! | tables of nftables that end with the process | [`nftables`] |
 //! | the serial console | [`console`] |
 //! | the files of one run of a VM | [`run_dir`] |
 //! | the disk for cloud-init | [`cloud_init`] |
@@ -30,6 +31,7 @@ pub mod guest;
 pub mod host;
 mod lines;
 pub mod migration;
+pub mod nftables;
 pub mod process;
 mod program;
 pub mod qemu;

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 /// A program that takes longer is killed.
-const RUN_MAX: Duration = Duration::from_secs(30);
+pub const RUN_MAX: Duration = Duration::from_secs(30);
 
 /// Error from running a program.
 #[derive(Debug, thiserror::Error)]
