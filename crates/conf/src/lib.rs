@@ -42,5 +42,5 @@ pub use layout::{LOCAL_NODES, Layout};
 pub use lifetime::lifetime;
 pub use node::NodeConf;
 pub use pid_file::{Held, PidFile, running};
-pub use ports::free_ports;
+pub use ports::{DAEMON_PORTS, free_ports};
 pub use staging::Staging;

@@ -9,6 +9,8 @@ const FIRST: u16 = 10_000;
 /// Last port of the range. It is below those that Linux uses for outgoing connections (32,768 and up), which
 /// could otherwise take a daemon's port while the daemon is down.
 const LAST: u16 = 29_999;
+/// The ports on which daemons may listen.
+pub const DAEMON_PORTS: std::ops::RangeInclusive<u16> = FIRST..=LAST;
 
 /// Finds `wanted` ports that are free for TCP and UDP on all these addresses of this machine. The search starts at a port
 /// selected by `seed` and ascends. With random seeds, several clusters on one machine rarely choose the same ports.

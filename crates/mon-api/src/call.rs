@@ -162,6 +162,9 @@ pub enum Query {
     /// The policy for disk keys, and the record of this OSD.
     #[serde(with = "VariantSince::<3>")]
     KeyPolicy(OsdId),
+    /// The firewall rules of all tags.
+    #[serde(with = "UnitSince::<4>")]
+    TagRules,
 }
 
 /// The result of a query.
@@ -210,6 +213,8 @@ pub enum Reading {
     NamespaceGrants(crate::NamespaceGrants),
     #[serde(with = "VariantSince::<3>")]
     KeyPolicy((crate::keys::KeyPolicy, Option<crate::keys::OsdKey>)),
+    #[serde(with = "VariantSince::<4>")]
+    TagRules(crate::firewall::TagRules),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

@@ -14,6 +14,7 @@ pub use needs::{CPU_EXTRAS, Need};
 pub use slots::Bus;
 
 use crate::VmPatch;
+use crate::firewall::Firewall;
 use cairn_ha::{Incarnation, Spec, Startup};
 use cairn_types::{Level, PoolId, Since, UnitSince, VariantSince};
 use serde::{Deserialize, Serialize};
@@ -142,6 +143,9 @@ pub struct Hardware {
     /// Its start order and delay.
     #[serde(default, with = "Since::<3>")]
     pub startup: Startup,
+    /// What its cards on bridges may send and receive.
+    #[serde(default, with = "Since::<4>")]
+    pub firewall: Firewall,
 }
 
 /// Why a VM must not start.
@@ -254,6 +258,7 @@ impl Hardware {
             tags: BTreeSet::new(),
             notes: String::new(),
             startup: Startup::default(),
+            firewall: Firewall::default(),
         }
     }
 
@@ -273,6 +278,7 @@ impl Hardware {
         self.check_slots()?;
         self.check_labels()?;
         self.cloud_init.check()?;
+        self.firewall.check()?;
         range("start delay in seconds", self.startup.delay_s.into(), 0, START_DELAY_S_MAX.into())?;
         if self.cpu_extras.iter().any(|flag| !CPU_EXTRAS.contains(&flag.as_str())) {
             return Err(HardwareError::Mismatch("it has an unknown CPU flag"));
@@ -438,7 +444,7 @@ impl VmPatch {
             cpus, cpu, memory_mib, machine, firmware, disks, nets, kernel, has_panic_device, disk_transport,
             has_4k_blocks, has_vhost_net, has_guest_agent, has_watchdog, hold, is_container, has_hotplug,
             os, has_secure_boot, tpm, empty_drives, guest, cloud_init, unbooted_at, generation_id, cpu_extras, tags,
-            notes, startup
+            notes, startup, firewall
         } except { uuid });
         // The exceptions follow from the hardware.
         merge!(1: Spec { priority, restart, max_restart, max_relocate, leave } except {
@@ -873,6 +879,8 @@ pub enum HardwareError {
         "invalid user name: must have 1 to 32 letters, digits, '_', '-' and '.', and start with a letter or '_'"
     )]
     User,
+    #[error("invalid firewall setting: {0}")]
+    Firewall(String),
 }
 
 #[cfg(test)]

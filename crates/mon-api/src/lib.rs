@@ -14,6 +14,7 @@ pub mod ceph;
 mod cluster;
 mod config;
 mod crush;
+pub mod firewall;
 pub mod guest;
 pub mod hardware;
 pub mod history;

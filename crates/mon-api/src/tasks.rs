@@ -137,6 +137,9 @@ pub enum VmAction {
     /// Give the guest its new hardware now.
     #[serde(with = "cairn_types::UnitSince::<2>")]
     Reconfigure,
+    /// Bring its firewall up to date. Ends when the kernel has the rules.
+    #[serde(with = "cairn_types::UnitSince::<4>")]
+    UpdateFirewall,
 }
 
 /// The disk of a new OSD.
@@ -349,6 +352,7 @@ impl fmt::Display for Work {
                     VmAction::Thaw(_) => "thaw the file systems of",
                     VmAction::Resume => "resume",
                     VmAction::Reconfigure => "reconfigure",
+                    VmAction::UpdateFirewall => "update the firewall of",
                 };
                 write!(f, "{verb} VM {vm}")
             }

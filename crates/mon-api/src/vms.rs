@@ -1,6 +1,7 @@
 //! VMs: what the monitors keep of them, and requests to change it. `cairn-ha` decides where they run.
 
 use crate::Hardware;
+use crate::firewall::{Rule, TagPatch, TagRules};
 use crate::hardware::{Change, Hold, ImageId};
 use cairn_ha::{Command, Incarnation, NoPlace, Note, Spec, State, Vm, VmName};
 use cairn_types::{HostName, PoolId, SharedMap, Since, VariantSince};
@@ -23,6 +24,9 @@ pub struct VmMap {
     /// When they and the machines were up and down.
     #[serde(default, with = "Since::<2>")]
     pub history: crate::history::History,
+    /// The firewall rules of tags. No list is empty.
+    #[serde(default, with = "Since::<4>")]
+    pub tag_rules: SharedMap<String, Vec<Rule>>,
 }
 
 /// What a guest has while changes are pending. Its next start forgets this.
@@ -127,6 +131,9 @@ pub enum VmCommand {
     /// Replaces a disk by its copy.
     #[serde(with = "VariantSince::<2>")]
     Moved(Box<MovedDisk>),
+    /// Replaces the firewall rules of a tag.
+    #[serde(with = "VariantSince::<4>")]
+    TagRules(Box<TagPatch>),
 }
 
 /// A change to those fields of a VM that differ between `before` and `after`.
@@ -176,6 +183,9 @@ pub struct WholeVm {
     /// What its guest has, if that differs.
     #[serde(default, with = "Since::<2>")]
     pub running: Option<Running>,
+    /// The firewall rules of its tags.
+    #[serde(default, with = "Since::<4>")]
+    pub tag_rules: TagRules,
 }
 
 impl WholeVm {

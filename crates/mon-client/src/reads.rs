@@ -135,6 +135,11 @@ impl MonClient {
         }
     }
 
+    /// Reads the firewall rules of all tags.
+    pub async fn tag_rules(&self) -> Result<cairn_mon_api::firewall::TagRules, CallError> {
+        read!(self, Query::TagRules, Reading::TagRules)
+    }
+
     /// Reads all images that VMs name. A hypervisor gets those in its own pools, and none from monitors of the first
     /// level.
     pub async fn vm_images(&self) -> Result<Vec<(VmName, ImageId)>, CallError> {

@@ -449,6 +449,7 @@ impl Driver {
                 self.follow_changes();
                 return drop(answer.send(Ok(())));
             }
+            Action::UpdateFirewall => return drop(answer.send(Err("it has no firewall".to_owned()))),
             Action::Reset => "system_reset",
             // The move stops the guest, and lets it go on.
             _ if self.departure.is_some() => {

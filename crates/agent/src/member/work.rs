@@ -101,6 +101,7 @@ impl Machine {
                     }
                     VmAction::Resume => Action::Resume,
                     VmAction::Reconfigure => Action::Reconfigure,
+                    VmAction::UpdateFirewall => Action::UpdateFirewall,
                 };
                 let (done, acted) = oneshot::channel();
                 let asked = self.vms.send(Act { vm, action, done }).await.is_ok();

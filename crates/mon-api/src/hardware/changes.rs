@@ -120,6 +120,7 @@ impl Hardware {
             tags: _,
             notes: _,
             startup: _,
+            firewall: _,
         } = self;
         let switch = |is_on: &bool| if *is_on { "on" } else { "off" }.to_owned();
         vec![

@@ -37,6 +37,7 @@ impl Hardware {
             tags: newer.tags.clone(),
             notes: newer.notes.clone(),
             startup: newer.startup,
+            firewall: newer.firewall.clone(),
             ..self.clone()
         }
     }

@@ -54,6 +54,9 @@ pub enum Action {
     /// Read its hardware from the monitors now, and give the guest what is new.
     #[serde(with = "UnitSince::<2>")]
     Reconfigure,
+    /// Read its firewall from the monitors now, and answer when the kernel has it.
+    #[serde(with = "UnitSince::<4>")]
+    UpdateFirewall,
 }
 
 /// A message from the process of a VM.

@@ -431,6 +431,7 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
         vm: vms.vms[&web].clone(),
         hardware: cairn_mon_api::Hardware::new(1),
         running: None,
+        tag_rules: Default::default(),
     };
     let check = cairn_mon_api::StopCheck { is_down: false, risks: vec![StopRisk::Vm("no place".into())] };
     let checks = Reading::NodeStopChecks([("n1".to_owned(), check)].into());

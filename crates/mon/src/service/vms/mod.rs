@@ -7,10 +7,12 @@
 //! | fenced processes in the blocklist | `fence` |
 //! | references to images, and those that dangle | `images` |
 //! | changes of hardware, and guests that lack them | `pending` |
+//! | the firewall rules of tags | `firewall` |
 //! | health checks | `health` |
 //! | when VMs and machines were up and down | `history` |
 
 pub(super) mod fence;
+mod firewall;
 pub(super) mod health;
 pub mod history;
 pub mod images;
@@ -68,6 +70,8 @@ pub struct VmsChange {
     running: BTreeMap<VmName, Option<Running>>,
     #[serde(default, with = "Since::<2>")]
     history: Option<Box<history::HistoryChange>>,
+    #[serde(default, with = "Since::<4>")]
+    tag_rules: BTreeMap<String, Option<Vec<cairn_mon_api::firewall::Rule>>>,
 }
 
 impl ClusterState {
@@ -121,6 +125,7 @@ impl Service for VmMap {
             fenced: changes(&before.fenced, &after.fenced),
             hardware: changes(&self.hardware, &next.hardware),
             running: changes(&self.running, &next.running),
+            tag_rules: changes(&self.tag_rules, &next.tag_rules),
             dangling: (self.dangling != next.dangling).then(|| next.dangling.clone()),
         })
     }
@@ -133,6 +138,7 @@ impl Service for VmMap {
         set(&mut self.ha.fenced, &change.fenced);
         set(&mut self.hardware, &change.hardware);
         set(&mut self.running, &change.running);
+        set(&mut self.tag_rules, &change.tag_rules);
         if let Some(history) = &change.history {
             history.apply(&mut self.history);
         }
@@ -156,11 +162,16 @@ impl Service for VmMap {
                 let all = images::all(self).map(|(vm, image)| (vm.clone(), image.clone()));
                 Some(Ok(Reading::VmImages(all.collect())))
             }
+            Query::TagRules => {
+                let all = self.tag_rules.iter().map(|(tag, rules)| (tag.clone(), rules.clone()));
+                Some(Ok(Reading::TagRules(all.collect())))
+            }
             Query::Vm(name) => Some(match (self.ha.vms.get(&name), self.hardware.get(&name)) {
                 (Some(vm), Some(hardware)) => {
                     let (vm, hardware) = (vm.clone(), hardware.clone());
                     Ok(Reading::Vm(Box::new(WholeVm {
                         vm,
+                        tag_rules: firewall::rules_of(self, &hardware),
                         hardware,
                         running: self.running.get(&name).cloned(),
                     })))
@@ -208,6 +219,7 @@ impl Command<VmMap> for VmCommand {
             }
             VmCommand::Runs(report) => pending::report(draft.next, &report.0, report.1.clone())?,
             VmCommand::Moved(moved) => pending::finish_move(draft, moved)?,
+            VmCommand::TagRules(patch) => firewall::set_rules(draft.next, patch)?,
             VmCommand::Checked(check) => {
                 // The pool may have been removed since.
                 if draft.base.osd_map().pools.contains_key(&check.pool) {
