@@ -37,6 +37,8 @@ pub const CDROMS_MAX: usize = 6;
 pub const NETS_MAX: usize = 8;
 /// Forwarded ports of a network card.
 pub const FORWARDS_MAX: usize = 16;
+/// Ports of the cluster's machines that a card behind NAT may reach.
+pub const ALLOWED_PORTS_MAX: usize = 32;
 /// Length of the name of an image in bytes.
 pub const IMAGE_NAME_LEN_MAX: usize = 255;
 /// Length of the id of an image in bytes.
@@ -320,6 +322,13 @@ impl Hardware {
             }
             if net.vlan.is_some() && net.bridge().is_none() {
                 return Err(HardwareError::Mismatch("a VLAN needs a bridge"));
+            }
+            if !net.allowed_ports.is_empty() && net.bridge().is_some() {
+                return Err(HardwareError::Mismatch("only a card behind NAT has allowed ports"));
+            }
+            range("number of allowed ports", net.allowed_ports.len() as u64, 0, ALLOWED_PORTS_MAX as u64)?;
+            for allowed in &net.allowed_ports {
+                range("allowed port", allowed.port.into(), 1, u16::MAX.into())?;
             }
             match &net.link {
                 Link::Bridge(name) => check_bridge(name)?,
@@ -708,12 +717,23 @@ pub struct Net {
     /// The MTU that the guest is told, in bytes.
     #[serde(default, with = "Since::<2>")]
     pub mtu: Option<u16>,
+    /// Behind NAT: the only ports of its machine, and of the cluster's other machines, that the guest reaches.
+    #[serde(default, with = "Since::<4>")]
+    pub allowed_ports: BTreeSet<AllowedPort>,
 }
 
 impl Net {
     /// A virtio card.
     pub fn new(mac: Mac, link: Link) -> Net {
-        Net { mac, link, slot: None, model: NetModel::Virtio, vlan: None, mtu: None }
+        Net {
+            mac,
+            link,
+            slot: None,
+            model: NetModel::Virtio,
+            vlan: None,
+            mtu: None,
+            allowed_ports: BTreeSet::new(),
+        }
     }
 
     /// The bridge to which it is connected.
@@ -733,6 +753,7 @@ impl fmt::Display for Net {
             Link::User { forwards } => {
                 f.write_str("user")?;
                 forwards.iter().try_for_each(|forward| write!(f, ",forward={forward}"))?;
+                self.allowed_ports.iter().try_for_each(|allowed| write!(f, ",allow={allowed}"))?;
             }
         }
         self.vlan.iter().try_for_each(|vlan| write!(f, ",vlan={vlan}"))?;
@@ -790,7 +811,22 @@ impl fmt::Display for Forward {
     }
 }
 
-/// The protocol of a forwarded port.
+/// A port of the cluster's machines that a guest behind NAT may reach.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct AllowedPort {
+    /// The protocol.
+    pub protocol: Protocol,
+    /// Its number.
+    pub port: u16,
+}
+
+impl fmt::Display for AllowedPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.protocol, self.port)
+    }
+}
+
+/// The protocol of a forwarded or allowed port.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Protocol {

@@ -20,7 +20,7 @@ pub enum Change {
     RemoveNet(u8),
     /// Plugs a card in.
     AddNet(u8, Net),
-    /// Connects a card to another bridge or VLAN.
+    /// Connects a card to another bridge or VLAN, or allows it other ports.
     Reconnect(u8, Net),
     /// Something that only a new QEMU can have, in words.
     AtStart(String),
@@ -240,9 +240,10 @@ fn net_changes(now: &Hardware, next: &Hardware) -> Vec<Change> {
     let mut changes: Vec<Change> = removed.map(|(slot, _)| Change::RemoveNet(slot)).collect();
     for (slot, net) in next.net_slots() {
         let card = |net: &Net| (net.mac, net.model, net.mtu);
+        let is_same_kind = |old: &Net| old.link == net.link || old.bridge().and(net.bridge()).is_some();
         match now.net(slot) {
             Some(old) if old == net => {}
-            Some(old) if card(old) == card(net) && old.bridge().and(net.bridge()).is_some() => {
+            Some(old) if card(old) == card(net) && is_same_kind(old) => {
                 changes.push(Change::Reconnect(slot, net.clone()))
             }
             Some(_) => changes.extend([Change::RemoveNet(slot), Change::AddNet(slot, net.clone())]),
@@ -255,7 +256,7 @@ fn net_changes(now: &Hardware, next: &Hardware) -> Vec<Change> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::hardware::{Link, Mac};
+    use crate::hardware::{AllowedPort, Link, Mac, Protocol};
     use cairn_types::PoolId;
 
     fn disk(name: &str, kind: DiskKind) -> Disk {
@@ -313,6 +314,15 @@ mod tests {
         next.remove_disk(2);
         next.set_net(0, Some(card(1, "br1")));
         assert_eq!(follow(&mut now, &next), ["detach disk2 (data)", "processors from 1 to 4"]);
+    }
+
+    #[test]
+    fn a_card_is_not_unplugged_for_other_allowed_ports() {
+        let nets = vec![Net::new(Mac([2; 6]), Link::User { forwards: Vec::new() })];
+        let mut now = Hardware { nets, ..guest(false) };
+        let mut next = now.clone();
+        next.nets[0].allowed_ports.insert(AllowedPort { protocol: Protocol::Tcp, port: 80 });
+        assert_eq!((follow(&mut now, &next), &now), (vec![], &next));
     }
 
     #[test]
