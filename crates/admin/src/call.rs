@@ -198,7 +198,7 @@ pub(crate) fn schema(parser: &Command) -> RefOr<Schema> {
         } else if choices.is_empty() {
             value.schema_type(crate::value_type::of(arg))
         } else if choices == ["true", "false"] {
-            // Release 0.2.0 has described only the strings.
+            // Requests may also give it as a string, as on the command line.
             let forms: [Value; 4] = [true.into(), false.into(), "true".into(), "false".into()];
             value.schema_type(SchemaType::from_iter([Type::Boolean, Type::String])).enum_values(Some(forms))
         } else {

@@ -12,11 +12,9 @@
 //! | measurements by OSDs on their machines | [`Prober`] in `probe` |
 //! | state machine: which OSD gets each request, and when to resend | [`core`] |
 //! | connections, timers, callers | `driver` |
-//! | adapters for programs of older releases | [`compat`] |
 
 pub mod bench;
 mod client;
-pub mod compat;
 pub mod core;
 mod driver;
 mod error;

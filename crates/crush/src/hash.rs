@@ -64,23 +64,6 @@ pub fn hash4(mut a: u32, mut b: u32, mut c: u32, mut d: u32) -> u32 {
     hash
 }
 
-/// rjenkins1 of five words.
-#[deprecated(note = "no bucket algorithm hashes five words")]
-#[inline]
-pub fn hash5(mut a: u32, mut b: u32, mut c: u32, mut d: u32, mut e: u32) -> u32 {
-    let mut hash = SEED ^ a ^ b ^ c ^ d ^ e;
-    let (mut x, mut y) = (FILL_X, FILL_Y);
-    mix(&mut a, &mut b, &mut hash);
-    mix(&mut c, &mut d, &mut hash);
-    mix(&mut e, &mut x, &mut hash);
-    mix(&mut y, &mut a, &mut hash);
-    mix(&mut b, &mut x, &mut hash);
-    mix(&mut y, &mut c, &mut hash);
-    mix(&mut d, &mut x, &mut hash);
-    mix(&mut y, &mut e, &mut hash);
-    hash
-}
-
 /// Hash of the bytes of `parts`, as if they were one string.
 ///
 /// Lengths above 4 GiB wrap, as they do in Ceph. No object name is that long.

@@ -10,7 +10,6 @@
 mod alloc;
 #[cfg_attr(not(any(test, feature = "canary")), allow(dead_code))]
 mod canary;
-mod compat;
 pub mod device;
 pub mod dump;
 pub mod engine;
@@ -24,7 +23,6 @@ pub mod limits;
 mod pace;
 mod plain;
 mod raw;
-mod reader;
 pub mod regions;
 mod size;
 mod state;
@@ -40,11 +38,7 @@ pub use engine::{
 pub use error::{DISK_FAULT, Damage, ReadError, StoreError, SubmitError, TransactionError};
 pub use plain::{Change, PlainWrite};
 pub use raw::{RawError, RawSpeed};
-#[allow(deprecated)]
-pub use reader::Reader;
 pub use size::RecordSize;
 pub use store::Store;
-#[allow(deprecated)]
-pub use store::bounded::Rejected;
 pub use store::local::LocalStore;
 pub use txn::{Edit, Edits, JournalChange, Op, Sums, Transaction, block_copy_bytes, shard_copy_bytes};

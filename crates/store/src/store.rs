@@ -4,7 +4,6 @@
 //! The thread takes all waiting requests at once, so that they share records and flushes. When idle, it
 //! sleeps in the device's queue until an operation completes or a handle wakes it.
 
-pub(crate) mod bounded;
 pub(crate) mod local;
 
 use crate::device::file::{Access, FileDevice, FileMedium, QueueKind};
@@ -39,7 +38,7 @@ const REQUEST_BYTES_MAX: usize = QUEUE_BYTES_MAX;
 const REST_AFTER: Duration = Duration::from_millis(250);
 
 type OnCommit = Box<dyn FnOnce(Result<(), TransactionError>) + Send>;
-pub(crate) type OnRead = Box<dyn FnOnce(Result<ReadData, ReadError>) + Send>;
+type OnRead = Box<dyn FnOnce(Result<ReadData, ReadError>) + Send>;
 /// A function that the engine's thread runs. It delivers its answer itself; if it is dropped instead, the
 /// caller learns that there will be none.
 type Question = Box<dyn FnOnce(&mut Engine<FileDevice>) + Send>;
@@ -105,8 +104,6 @@ struct Queue {
     /// Whether the thread has been woken for them.
     is_woken: bool,
     closed: bool,
-    /// Unanswered requests of [`bounded`].
-    bounded: Load,
     /// Waker of the thread's device, while the thread runs. It is removed at the end, because it may keep the
     /// device open.
     waker: Option<Arc<dyn Waker>>,
@@ -425,17 +422,6 @@ impl Store {
     /// If the store had stopped before, with the cause.
     pub fn close(&self) -> Result<(), StoreError> {
         self.handle.close()
-    }
-
-    /// As [`Self::read`], but `done` also learns that the store has stopped.
-    pub(crate) fn read_or_refuse(&self, request: ReadRequest, done: OnRead) {
-        let mut queue = self.handle.shared.lock();
-        if let Err(error) = queue.check() {
-            drop(queue);
-            return done(Err(error.into()));
-        }
-        queue.requests.push_back(Request::Read(request, done));
-        wake(queue);
     }
 
     fn is_own_thread(&self) -> bool {

@@ -8,7 +8,6 @@
 mod addr;
 mod balance;
 mod build;
-mod compat;
 mod digest;
 mod entity;
 mod extents;

@@ -32,11 +32,6 @@ pub trait Message: Serialize + DeserializeOwned {
     const VERSION: u8;
     /// Oldest version whose readers can decode that encoding by skipping its last fields.
     const OLDEST_READER: u8;
-
-    /// Decodes an older version. By default, older versions are rejected.
-    fn decode_older(version: u8, _fields: &[u8]) -> Result<Self, MessageError> {
-        Err(MessageError::TooOld { kind: Self::KIND, version, oldest: Self::VERSION })
-    }
 }
 
 /// Error from decoding a message.
@@ -196,7 +191,7 @@ pub(crate) fn decode<M: Message>(bytes: &[u8]) -> Result<M, MessageError> {
         return Err(MessageError::Level { kind, level });
     }
     if version < M::VERSION {
-        return level.scope(|| M::decode_older(version, fields));
+        return Err(MessageError::TooOld { kind, version, oldest: M::VERSION });
     }
     if version > M::VERSION && oldest_reader > M::VERSION {
         return Err(MessageError::TooNew { kind, version, oldest_reader, ours: M::VERSION });
@@ -235,15 +230,6 @@ mod tests {
         const KIND: Kind = Kind(60_000);
         const VERSION: u8 = 2;
         const OLDEST_READER: u8 = 1;
-
-        fn decode_older(version: u8, fields: &[u8]) -> Result<Self, MessageError> {
-            let old: Old = codec::decode(fields).map_err(|source| MessageError::Fields {
-                kind: Self::KIND,
-                version,
-                source,
-            })?;
-            Ok(New { a: old.a, b: 500 })
-        }
     }
 
     #[test]
@@ -251,12 +237,6 @@ mod tests {
         let bytes = encode(&New { a: 1, b: 2 }).unwrap();
         assert_eq!(bytes[..], [2, 1, 3, 0, 0, 0, 1, 2, 0]);
         assert_eq!(decode::<Old>(&bytes).unwrap(), Old { a: 1 });
-    }
-
-    #[test]
-    fn a_new_reader_reads_the_older_form_it_kept() {
-        let bytes = encode(&Old { a: 1 }).unwrap();
-        assert_eq!(decode::<New>(&bytes).unwrap(), New { a: 1, b: 500 });
     }
 
     #[test]

@@ -4,10 +4,8 @@
 //! own has its own table, made by the same macro [`kinds!`](crate::kinds), with its own range of numbers
 //! (`docs/format/wire.md`).
 //!
-//! A new kind needs one line. If an encoding changes, raise its version. Also raise `oldest` if older readers
-//! cannot simply skip the new fields at the end. To keep reading the previous encoding, set `older` to a
-//! `fn(version: u8, fields: &[u8]) -> Result<T, MessageError>`. `tests/golden.rs` compares the encoding of
-//! each sample with the recorded bytes, so that no encoding changes unnoticed.
+//! A new kind needs one line. Its fields grow by levels, and its version stays. `tests/golden.rs` compares the
+//! encoding of each sample with the recorded bytes, so that no encoding changes unnoticed.
 
 use crate::console::{ConsoleData, ConsoleKind, ConsoleReply, ConsoleRequest};
 use crate::envelope::{Echo, EchoReply, ErrorCode, Goodbye, GoodbyeReason, KeepAlive, Reply, RequestId};
@@ -84,19 +82,16 @@ pub const fn in_order(kinds: &[KindEntry], first: u16, last: u16) -> bool {
 /// Defines a table of kinds, `KINDS`, and implements [`Message`] for their types.
 ///
 /// The first line is `range 16..=31;`. Each kind follows as `16 Type, version 1, oldest 1, "name", sample
-/// VALUE;`. A type that can still read an older encoding has `older PATH,` before `sample`.
+/// VALUE;`.
 #[macro_export]
 macro_rules! kinds {
     (range $first:literal ..= $last:literal;
      $($number:literal $message:ty, version $version:literal, oldest $oldest:literal, $name:literal,
-       $(older $older:path,)? sample $sample:expr;)*) => {
+       sample $sample:expr;)*) => {
         $(impl $crate::Message for $message {
             const KIND: $crate::Kind = $crate::Kind($number);
             const VERSION: u8 = $version;
             const OLDEST_READER: u8 = $oldest;
-            $(fn decode_older(version: u8, fields: &[u8]) -> Result<Self, $crate::MessageError> {
-                $older(version, fields)
-            })?
         })*
 
         /// All kinds of this crate, by number.

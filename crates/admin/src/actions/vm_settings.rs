@@ -106,7 +106,7 @@ fn parse_order(text: &str) -> Result<Order, &'static str> {
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Cpu {
     /// SSE4.2 and AES, which nearly every machine has
-    #[value(name = "x86-64-v2", alias = "common")]
+    #[value(name = "x86-64-v2")]
     V2,
     /// Also AVX2; RHEL 10 needs it
     #[value(name = "x86-64-v3")]

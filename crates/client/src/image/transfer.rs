@@ -2,7 +2,6 @@
 
 use super::layout::data_ranges;
 use super::{Image, ImageError, Piece};
-use crate::compat::{Input, Output};
 use crate::io::ObjectIo;
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
@@ -88,12 +87,12 @@ impl<R: AsyncRead + Unpin + Send> Source for Pipe<R> {
 /// If the source cannot be read, or the image cannot be written.
 pub async fn import<I: ObjectIo>(
     image: &Image<I>,
-    source: &mut impl Input,
+    source: &mut impl Source,
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
     // The next chunks are read while others are being written.
     let chunks = stream::try_unfold((source, 0), |(source, read_to)| async move {
-        match source.chunk_after(read_to).await {
+        match source.next().await {
             Ok(None) => Ok(None),
             Ok(Some(chunk)) => {
                 let end = chunk.offset + chunk.data.len() as u64;
@@ -163,7 +162,7 @@ impl<W: AsyncWrite + Unpin + Send> Destination for Pipe<W> {
 /// If the image cannot be read, or the destination cannot be written.
 pub async fn export<I: ObjectIo>(
     image: &Image<I>,
-    destination: &mut impl Output,
+    destination: &mut impl Destination,
     progress: &impl Progress,
 ) -> Result<(), ImageError> {
     let size = image.size();
@@ -192,13 +191,13 @@ pub async fn export<I: ObjectIo>(
                     // The receiver of a pipe takes a stream of the right length for the whole disk.
                     inner.check_unwritten().await?;
                 }
-                destination.write_piece(piece).await.map_err(|error| failed(offset, error))?;
+                destination.write(piece).await.map_err(|error| failed(offset, error))?;
                 offset += len;
             }
             progress.done(offset);
         }
     }
-    destination.end_pieces().await.map_err(|error| failed(offset, error))
+    destination.end().await.map_err(|error| failed(offset, error))
 }
 
 /// Copies the data and the metadata of an image to another one, which must be new.

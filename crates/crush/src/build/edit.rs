@@ -77,28 +77,6 @@ impl CrushMap {
         self.change(|map| map.set_weight(item, weight.0))
     }
 
-    /// Sets the weight of every device below an item.
-    #[deprecated(note = "call `reweight_item` for each of `devices_below`")]
-    pub fn reweight_subtree(&mut self, item: i32, weight: Weight) -> Result<(), EditError> {
-        self.weight_of(item)?;
-        if self.is_shadow(item) {
-            return Err(EditError::Shadow(item));
-        }
-        let devices: BTreeSet<i32> = self.devices_below(item).into_iter().collect();
-        self.change(|map| {
-            let holders =
-                map.originals().filter(|bucket| bucket.items.iter().any(|item| devices.contains(item)));
-            let holders: Vec<i32> = holders.map(|bucket| bucket.id).collect();
-            for &holder in &holders {
-                let Some(bucket) = map.bucket(holder) else { continue };
-                let items = bucket.items.iter().copied().zip(bucket.item_weights());
-                let wanted = |(item, own)| (item, if devices.contains(&item) { weight.0 } else { own });
-                map.refill(holder, items.map(wanted).collect(), &devices)?;
-            }
-            map.carry_up(holders)
-        })
-    }
-
     /// Sets the class of a device, or removes it with `None`.
     pub fn set_class(&mut self, device: i32, class: Option<&str>) -> Result<(), EditError> {
         if device < 0 {

@@ -90,11 +90,4 @@ impl CrushMap {
         self.rule_names.insert(number as i32, wanted.name.to_owned());
         Ok(number)
     }
-
-    /// Removes a rule. Returns whether it existed.
-    #[deprecated(note = "clear its entries in `rules` and `rule_names`")]
-    pub fn remove_rule(&mut self, rule: usize) -> bool {
-        self.rule_names.remove(&(rule as i32));
-        self.rules.get_mut(rule).and_then(Option::take).is_some()
-    }
 }

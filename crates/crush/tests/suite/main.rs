@@ -2,7 +2,6 @@
 //! takes long to link.
 
 mod binary;
-mod compat;
 mod crushtool;
 mod edit_oracle;
 mod fuzz_smoke;

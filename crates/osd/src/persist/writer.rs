@@ -63,12 +63,6 @@ impl Writer {
         (Transaction { ops: vec![superblock_op(superblock)] }, Purpose::Superblock)
     }
 
-    /// Whether the store must be upgraded before it gets these maps. An older release then refuses it by its
-    /// superblock, before it writes anything.
-    pub fn needs_upgrade(full: Option<&OsdMap>, increments: &[OsdMapIncremental]) -> bool {
-        Writer::level(full, increments) > Level::FIRST
-    }
-
     /// The highest level of the cluster in these maps.
     pub fn level(full: Option<&OsdMap>, increments: &[OsdMapIncremental]) -> Level {
         let changed = increments.iter().filter_map(|change| change.levels);

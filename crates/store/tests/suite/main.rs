@@ -4,7 +4,6 @@ mod ageing;
 mod bad_sectors;
 mod bursts;
 mod clones;
-mod compat;
 mod crash;
 mod device;
 mod encryption;
