@@ -1,21 +1,17 @@
-//! Today's program offers all that a release offered: commands, flags, JSON fields, configuration keys, HTTP
-//! routes, health codes and metrics. `tests/releases/README.md` explains the lists.
+//! Today's program offers all that the last release offered: commands, flags, JSON fields, configuration keys, HTTP
+//! routes, health codes and metrics. `tests/interface/README.md` explains the lists.
 
 use crate::harness::released::{FAR, MACHINES, Released, document, isolated, path};
 use crate::harness::{SOON, soon, tools};
-use crate::releases::{WEB, level};
+use crate::releases::WEB;
 use crate::users::ask;
-use cairn_types::Level;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-/// Oldest first.
-const RELEASES: [&str; 4] = ["8da68bb", "80fdb4b4", "7ccfd938", "a6562508"];
-const NEWEST: &str = RELEASES[RELEASES.len() - 1];
 /// The release whose clusters give all commands something to show.
 const CLUSTERS: &str = "7ccfd938";
 /// The lists that the program shows by itself.
@@ -64,10 +60,6 @@ const REPORTS: &str = "
     pool show old
     schedule ls
     notify ls
-";
-
-/// The same for what 7ccfd938 added.
-const LEVEL_2_REPORTS: &str = "
     df
     balancer status
     versions
@@ -78,8 +70,67 @@ const LEVEL_2_REPORTS: &str = "
     backup target ls
 ";
 
-/// The other commands, in an order in which each can succeed. JOIN is the string of the last invitation.
+/// The other commands, in an order in which each can succeed. JOIN is the string of the last invitation,
+/// and BACKUP the id of the last backup.
 const COMMANDS: &str = "
+    config set mon_osd_down_out_interval_ms 20min
+    config ls
+    config rm mon_osd_down_out_interval_ms
+    config ratios 85% 90% 95%
+    ceph status
+    ceph disable
+    ceph enable
+    balancer on --conf far/cairn.toml
+    balancer off
+    node bridge create n2 br-extra
+    node bridge rm n2 br-extra
+    auth recover --trust-clock --dir n1
+    vm show old-windows
+    vm show old-container
+    vm show old-shop
+    vm history old-web
+    vm create extra --no-start --disk 1MiB --memory 128MiB
+    vm disk add extra --size 1MiB
+    vm disk resize extra disk1 --size 2MiB
+    vm disk set extra disk1 --iops 500
+    vm disk move extra disk1 --pool new
+    vm disk detach extra disk1
+    vm cd insert extra old/old-windows.iso
+    vm cd eject extra
+    vm net add extra --net user
+    vm net set extra net1 --net bridge=br0
+    vm net rm extra net1
+    vm snap create extra one
+    vm snap ls extra
+    vm snap rollback extra one
+    vm snap rm extra one
+    vm clone extra twin
+    vm rename twin pattern
+    vm template pattern
+    vm schedule add old-db --every 24h
+    vm schedule run old-db
+    vm schedule rm old-db
+    vm mirror ls --conf far/cairn.toml
+    vm demote old-linked
+    vm promote old-linked --force --no-start
+    backup target add nas --path nas
+    backup create extra
+    backup ls
+    backup verify extra
+    backup restore extra --as restored
+    backup rm extra BACKUP
+    backup target add other --path probe
+    backup target rm other
+    cluster shutdown
+    cluster shutdown --cancel
+    vm shutdown extra
+    osd crush get
+    osd crush set live.txt --dry-run
+    osd crush class nvme 0 --dry-run
+    osd crush rack r4 n3 --dry-run
+    osd crush weight 0 0.001 --dry-run
+    pool set old --class nvme --dry-run
+    vhost serve new/flat --socket vhost.sock
     watch
     ui --port 7181
     mon ls
@@ -214,72 +265,6 @@ const COMMANDS: &str = "
     down --dir two
     node run --dir two
     down --dir one
-";
-
-/// The same for what 7ccfd938 added. BACKUP is the id of the last backup.
-const LEVEL_2_COMMANDS: &str = "
-    config set mon_osd_down_out_interval_ms 20min
-    config ls
-    config rm mon_osd_down_out_interval_ms
-    config ratios 85% 90% 95%
-    ceph status
-    ceph disable
-    ceph enable
-    balancer on --conf far/cairn.toml
-    balancer off
-    node bridge create n2 br-extra
-    node bridge rm n2 br-extra
-    auth recover --trust-clock --dir n1
-    vm show old-windows
-    vm show old-container
-    vm show old-shop
-    vm history old-web
-    vm create extra --no-start --disk 1MiB --memory 128MiB
-    vm disk add extra --size 1MiB
-    vm disk resize extra disk1 --size 2MiB
-    vm disk set extra disk1 --iops 500
-    vm disk move extra disk1 --pool new
-    vm disk detach extra disk1
-    vm cd insert extra old/old-windows.iso
-    vm cd eject extra
-    vm net add extra --net user
-    vm net set extra net1 --net bridge=br0
-    vm net rm extra net1
-    vm snap create extra one
-    vm snap ls extra
-    vm snap rollback extra one
-    vm snap rm extra one
-    vm clone extra twin
-    vm rename twin pattern
-    vm template pattern
-    vm schedule add old-db --every 24h
-    vm schedule run old-db
-    vm schedule rm old-db
-    vm mirror ls --conf far/cairn.toml
-    vm demote old-linked
-    vm promote old-linked --force --no-start
-    backup target add nas --path nas
-    backup create extra
-    backup ls
-    backup verify extra
-    backup restore extra --as restored
-    backup rm extra BACKUP
-    backup target add other --path probe
-    backup target rm other
-    cluster shutdown
-    cluster shutdown --cancel
-    vm shutdown extra
-    osd crush get
-    osd crush set live.txt --dry-run
-    osd crush class nvme 0 --dry-run
-    osd crush rack r4 n3 --dry-run
-    osd crush weight 0 0.001 --dry-run
-    pool set old --class nvme --dry-run
-    vhost serve new/flat --socket vhost.sock
-";
-
-/// These come last, since all others have to work at the release's own level.
-const UPGRADE: &str = "
     upgrade
     upgrade finish
     upgrade require-clients --yes
@@ -294,53 +279,42 @@ struct Offers(BTreeMap<&'static str, BTreeSet<String>>);
 
 #[test]
 fn no_command_flag_or_health_code_of_a_release_is_gone() {
-    Offers::of_program(Path::new(env!("CARGO_BIN_EXE_cairn"))).assert_has(NEWEST, &OF_PROGRAM);
+    Offers::of_program(Path::new(env!("CARGO_BIN_EXE_cairn"))).assert_has(&OF_PROGRAM);
 }
 
 #[test]
 fn nothing_that_a_release_offered_is_gone() {
-    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, |clusters| {
-        compare(clusters, NEWEST)
-    });
+    isolated("interfaces::nothing_that_a_release_offered_is_gone", CLUSTERS, 60, compare);
 }
 
-#[test]
-fn nothing_of_80fdb4b4_is_gone_at_level_1() {
-    isolated("interfaces::nothing_of_80fdb4b4_is_gone_at_level_1", "80fdb4b4", 60, |clusters| {
-        compare(clusters, "80fdb4b4")
-    });
-}
-
-fn compare(mut clusters: Released, last: &str) {
+fn compare(mut clusters: Released) {
     let mut offers = Offers::default();
     // They give the fields of each output their name.
-    lines(&recorded(NEWEST, "commands")).for_each(|command| offers.add("commands", command));
+    lines(&recorded("commands")).for_each(|command| offers.add("commands", command));
     offers.add_clusters(&mut clusters);
     let until = Instant::now() + SOON;
     let may_come = |line: &String| line.contains("/json.txt") || line.contains("/metrics.txt");
-    while offers.missing(last, &OF_CLUSTERS).iter().any(may_come) && Instant::now() < until {
+    while offers.missing(&OF_CLUSTERS).iter().any(may_come) && Instant::now() < until {
         std::thread::sleep(Duration::from_secs(1));
         offers.reports(&clusters);
     }
-    offers.assert_has(last, &OF_CLUSTERS);
+    offers.assert_has(&OF_CLUSTERS);
 }
 
 #[test]
-#[ignore = "writes the lists of the release CAIRN_RELEASE, whose program is CAIRN_PROGRAM"]
+#[ignore = "writes the lists of the release whose program is CAIRN_PROGRAM"]
 fn record() {
     isolated("interfaces::record", CLUSTERS, 60, |mut clusters| {
-        let variable = |name| std::env::var(name).unwrap_or_else(|_| panic!("{name} is not set"));
-        let folder = path(&variable("CAIRN_RELEASE"));
-        clusters.program = std::fs::canonicalize(variable("CAIRN_PROGRAM")).unwrap();
+        let program = std::env::var("CAIRN_PROGRAM").expect("CAIRN_PROGRAM names the release's program");
+        clusters.program = std::fs::canonicalize(program).unwrap();
         let mut offers = Offers::of_program(&clusters.program);
         offers.add_clusters(&mut clusters);
         // Machines report every 10 s.
         std::thread::sleep(Duration::from_secs(15));
         offers.reports(&clusters);
-        std::fs::create_dir_all(&folder).unwrap();
         for list in OF_PROGRAM.into_iter().chain(OF_CLUSTERS) {
             let text: String = offers.0[list].iter().flat_map(|line| [line, "\n"]).collect();
-            std::fs::write(folder.join(format!("{list}.txt")), text).unwrap();
+            std::fs::write(file_of(list), text).unwrap();
         }
     });
 }
@@ -358,9 +332,13 @@ fn manual(name: &str) -> String {
     std::fs::read_to_string(path("../../docs").join(name)).unwrap()
 }
 
-fn recorded(release: &str, list: &str) -> String {
-    let text = std::fs::read_to_string(path(release).join(format!("{list}.txt"))).unwrap();
-    assert!(!text.is_empty() && text.lines().is_sorted(), "{release}/{list}.txt");
+fn file_of(list: &str) -> PathBuf {
+    path("../interface").join(format!("{list}.txt"))
+}
+
+fn recorded(list: &str) -> String {
+    let text = std::fs::read_to_string(file_of(list)).unwrap();
+    assert!(!text.is_empty() && text.lines().is_sorted(), "{list}.txt");
     text
 }
 
@@ -381,15 +359,8 @@ impl Offers {
         clusters.start(&[&MACHINES[..], &[FAR]].concat());
         self.settings(clusters);
         self.routes(clusters);
-        let has_level_2 = level(clusters) >= Level(2);
-        if has_level_2 {
-            std::fs::write(clusters.path("live.txt"), clusters.ok("osd crush get")).unwrap();
-            self.run(clusters, LEVEL_2_COMMANDS);
-        }
+        std::fs::write(clusters.path("live.txt"), clusters.ok("osd crush get")).unwrap();
         self.run(clusters, COMMANDS);
-        if has_level_2 {
-            self.run(clusters, UPGRADE);
-        }
         self.reports(clusters);
     }
 
@@ -397,33 +368,29 @@ impl Offers {
         self.0.entry(list).or_default().insert(line.into());
     }
 
-    fn assert_has(&self, last: &str, lists: &[&str]) {
-        let missing = self.missing(last, lists);
-        assert!(missing.is_empty(), "this program no longer offers:\n{}", missing.join("\n"));
+    fn assert_has(&self, lists: &[&str]) {
+        let missing = self.missing(lists);
+        assert!(
+            missing.is_empty(),
+            "this program no longer offers:\n{}\nIf users gain by that, delete these lines, and give the upgrade step in \
+             CHANGELOG.md",
+            missing.join("\n")
+        );
     }
 
-    /// The recorded lines of the releases up to `last` that are not offered, each with its file.
-    fn missing(&self, last: &str, lists: &[&str]) -> Vec<String> {
-        let folders = std::fs::read_dir(path("")).unwrap().map(|entry| entry.unwrap().path());
-        let folders: Vec<_> = folders.filter(|folder| folder.is_dir()).collect();
-        assert_eq!(folders.len(), RELEASES.len(), "{folders:?}");
-        let releases = RELEASES.split_inclusive(|release| *release == last).next().unwrap();
+    /// The recorded lines that are not offered, each with its file.
+    fn missing(&self, lists: &[&str]) -> Vec<String> {
         let mut missing = Vec::new();
-        for (release, list) in
-            releases.iter().flat_map(|release| lists.iter().map(move |list| (release, list)))
-        {
-            let recorded = recorded(release, list);
+        for list in lists {
+            let recorded = recorded(list);
             let gone = recorded.lines().filter(|line| !self.has(list, line));
-            missing.extend(gone.map(|line| format!("tests/releases/{release}/{list}.txt: {line}")));
+            missing.extend(gone.map(|line| format!("tests/interface/{list}.txt: {line}")));
         }
         missing
     }
 
     fn has(&self, list: &str, line: &str) -> bool {
-        let Some(offered) = self.0.get(list) else { return false };
-        let Some((command, field)) = line.split_once(": ..") else { return offered.contains(line) };
-        let (command, field) = (format!("{command}: "), format!(".{field}"));
-        offered.iter().any(|line| line.starts_with(&command) && line.ends_with(&field))
+        self.0.get(list).is_some_and(|offered| offered.contains(line))
     }
 
     /// Adds a command with its flags and their possible values, and its subcommands.
@@ -574,9 +541,6 @@ impl Offers {
 
     fn reports(&mut self, clusters: &Released) {
         self.run(clusters, REPORTS);
-        if level(clusters) >= Level(2) {
-            self.run(clusters, LEVEL_2_REPORTS);
-        }
         let status = clusters.json("status");
         let Some(active) = status["mgr"]["active"].as_str() else { return };
         let conf =
