@@ -48,6 +48,8 @@ impl Drop for Outer {
 impl Level {
     /// The level of data and programs that state none.
     pub const FIRST: Level = Level(1);
+    /// The level of the last release. Its layouts, and those of all before it, never change.
+    pub const RELEASED: Level = Level(3);
     /// The newest level that this program has.
     pub const NEWEST: Level = Level(4);
 

@@ -13,7 +13,7 @@ use std::path::Path;
 #[track_caller]
 pub fn golden(path: &Path, text: &str) {
     let shown = path.display();
-    if !path.exists() && std::env::var("CAIRN_GOLDEN").is_ok_and(|value| value == "write") {
+    if !path.exists() && is_recording() {
         std::fs::write(path, text).unwrap_or_else(|error| panic!("cannot write {shown}: {error}"));
     }
     let recorded = std::fs::read_to_string(path)
@@ -26,4 +26,8 @@ pub fn golden(path: &Path, text: &str) {
         );
     }
     assert_eq!(recorded, text, "{shown} has more or fewer lines");
+}
+
+pub(super) fn is_recording() -> bool {
+    std::env::var("CAIRN_GOLDEN").is_ok_and(|value| value == "write")
 }

@@ -5,38 +5,72 @@
 //! and cannot tell types of the same name apart.
 
 mod filler;
+mod listing;
 mod probe;
 
-use super::golden;
+use super::golden::{golden, is_recording};
 use cairn_types::Level;
 use probe::{Shape, shape_at};
 use serde::de::DeserializeOwned;
-use std::collections::BTreeSet;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The layout of some types, and of all that they contain.
 #[derive(Debug, Default)]
 pub struct Schema {
     roots: Vec<String>,
-    definitions: BTreeSet<String>,
+    /// By Rust's name of the type.
+    definitions: BTreeMap<&'static str, String>,
     /// Rust's names of the types that are described already.
     seen: BTreeSet<&'static str>,
 }
 
 impl Schema {
-    /// Compares the layout at each level with the file `NAME.level-N.txt` in a folder.
+    /// Compares the layouts of all levels with the file `NAME.layout.txt` in a folder.
+    ///
+    /// `CAIRN_GOLDEN=write` rewrites the file, but only if all released levels stay as they are recorded.
     ///
     /// # Panics
     ///
-    /// If one differs, or is not recorded.
+    /// If a layout differs, or is not recorded.
     #[track_caller]
     pub fn compare(folder: &Path, name: &str, add: impl Fn(&mut Schema)) {
-        for level in Level::all() {
+        let path = folder.join(format!("{name}.layout.txt"));
+        let layouts = Schema::of_all_levels(add);
+        if let Ok(recorded) = std::fs::read_to_string(&path) {
+            for (level, schema) in layouts.iter().filter(|(level, _)| *level <= Level::RELEASED) {
+                let (recorded, now) = (listing::at_level(&recorded, *level), schema.items());
+                let only = |one: &BTreeSet<String>, other| {
+                    one.difference(other).cloned().collect::<Vec<_>>().join("\n")
+                };
+                assert!(
+                    recorded == now,
+                    "{}: level {level} is released, and must not change.\nrecorded:\n{}\nnow:\n{}\nMark what is new \
+                     with `Since::<{}>`",
+                    path.display(),
+                    only(&recorded, &now),
+                    only(&now, &recorded),
+                    Level::NEWEST
+                );
+            }
+            if is_recording() {
+                std::fs::remove_file(&path).expect("the listing can be replaced");
+            }
+        }
+        golden(&path, &listing::merge(&layouts));
+    }
+
+    fn of_all_levels(add: impl Fn(&mut Schema)) -> Vec<(Level, Schema)> {
+        let at = |level: Level| {
             let mut schema = Schema::default();
             level.scope(|| add(&mut schema));
-            golden(&folder.join(format!("{name}.level-{level}.txt")), &schema.to_string());
-        }
+            (level, schema)
+        };
+        Level::all().map(at).collect()
+    }
+
+    fn items(&self) -> BTreeSet<String> {
+        self.roots.iter().chain(self.definitions.values()).cloned().collect()
     }
 
     /// Adds a type that is stored or sent as a whole.
@@ -75,15 +109,9 @@ impl Schema {
                 }
             }
         };
-        let Some((name, _)) = named else { return Some(layout) };
-        self.definitions.insert(format!("{name} {layout}"));
+        let Some((name, id)) = named else { return Some(layout) };
+        self.definitions.insert(id, format!("{name} {layout}"));
         Some(name.to_owned())
-    }
-}
-
-impl fmt::Display for Schema {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.roots.iter().chain(&self.definitions).try_for_each(|text| writeln!(f, "{text}"))
     }
 }
 
@@ -108,25 +136,45 @@ mod tests {
         Unit,
         Fields {
             again: Box<Outer>,
+            #[serde(with = "Since::<3>")]
+            later: u8,
         },
         #[serde(with = "VariantSince::<2>")]
-        Added(bool),
+        Added(Late),
     }
 
+    #[derive(Deserialize)]
+    struct Late {
+        first: bool,
+        #[serde(with = "Since::<3>")]
+        second: bool,
+    }
+
+    const LISTING: &str = "\
+root: Outer
+Inner {
+    0 Unit: ()
+    1 Fields: { again: Outer }  // until 2
+    1 Fields: { again: Outer, later: u8 }  // since 3
+    2 Added: Late  // since 2
+}
+Late {  // since 2
+    first: bool
+    second: bool  // since 3
+}
+Outer {
+    pairs: list((text, option(Inner)))
+    added: u16  // since 2
+    key: [u8; 4]
+}
+";
+
     #[test]
-    fn each_level_has_its_own_fields_and_variants() {
-        let at = |level| {
-            let mut schema = Schema::default();
-            Level(level).scope(|| schema.add::<Outer>("root"));
-            schema.to_string().split_whitespace().collect::<Vec<_>>().join(" ")
-        };
-        let (inner, pairs) = ("0 Unit: () 1 Fields: { again: Outer }", "pairs: list((text, option(Inner)))");
-        assert_eq!(at(1), format!("root: Outer Inner {{ {inner} }} Outer {{ {pairs} key: [u8; 4] }}"));
-        assert_eq!(
-            at(2),
-            format!(
-                "root: Outer Inner {{ {inner} 2 Added: bool }} Outer {{ {pairs} added: u16 key: [u8; 4] }}"
-            )
-        );
+    fn a_listing_names_the_levels_of_fields_and_variants() {
+        let layouts = Schema::of_all_levels(|schema| schema.add::<Outer>("root"));
+        assert_eq!(listing::merge(&layouts), LISTING);
+        for (level, schema) in &layouts {
+            assert_eq!(listing::at_level(LISTING, *level), schema.items(), "level {level}");
+        }
     }
 }
