@@ -58,7 +58,9 @@ impl Round {
         let count = |test: fn(PgState) -> bool| states.iter().filter(|state| test(**state)).count() as u64;
         let degraded = count(|state| {
             let is_stuck = !state.has_any(PgState::ACTIVE | PgState::PEERING);
-            is_stuck || state.has_any(PgState::DEGRADED | PgState::UNDERSIZED)
+            // A PG without room heals only if the balancer makes some.
+            let can_heal = !state.has(PgState::BACKFILL_TOOFULL);
+            is_stuck || can_heal && state.has_any(PgState::DEGRADED | PgState::UNDERSIZED)
         });
         // A PG need not be degraded for this: it keeps a former OSD while CRUSH names no new one.
         if settings.moves_data {

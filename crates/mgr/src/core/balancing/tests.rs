@@ -187,3 +187,18 @@ fn an_oversized_pool_stops_the_others_only_while_it_can_heal() {
         assert_eq!(run(size, osds, state | PgState::ACTIVE), (BalancerState::Degraded(1), 0));
     }
 }
+
+#[test]
+fn a_degraded_pg_without_room_does_not_stop_it() {
+    let mut rig = Rig::new();
+    rig.map.pools.insert(PoolId(2), Pool::new("tight", 3, 1));
+    let state = PgState::ACTIVE | PgState::UNDERSIZED | PgState::DEGRADED | PgState::BACKFILL_TOOFULL;
+    let stuck = group(0, 10, state);
+    rig.others.push(PgReport {
+        pg: PgId { pool: PoolId(2), seed: 0 },
+        acting: stuck.up[..2].to_vec(),
+        ..stuck
+    });
+    let (state, requests) = rig.run(71);
+    assert_eq!((state, requests.len()), (BalancerState::Moving, 1));
+}
