@@ -96,9 +96,9 @@ pub struct PoolStat {
     /// How its data is stored.
     #[serde(default, with = "Since::<4>")]
     pub space: crate::SpaceStat,
-    /// PGs whose primaries have yet to count their holes. Their bytes are estimated from the others.
+    /// The part of `stored_bytes` that is estimated, because primaries have yet to count the holes of some PGs.
     #[serde(default, with = "Since::<4>")]
-    pub uncounted_pgs: u32,
+    pub estimated_bytes: u64,
 }
 
 /// Statistics of one OSD.

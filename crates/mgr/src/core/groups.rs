@@ -190,7 +190,9 @@ impl Groups {
             let used_bytes = space.used_bytes(report.acting.len() as u64);
             if map.levels.cluster >= Level(4) {
                 pool.space.add(space);
-                pool.uncounted_pgs += u32::from(report.space.is_none() && report.objects > 0);
+                if report.space.is_none() {
+                    pool.estimated_bytes = pool.estimated_bytes.saturating_add(stored_bytes);
+                }
             }
             let (sum, counts) = (&mut pool.counts, report.counts);
             for (sum, more) in [

@@ -323,9 +323,9 @@ fn fullness(map: &OsdMap, digest: &Digest) -> Vec<LeaderCommand> {
     for (&id, pool) in &map.pools {
         let Some(stat) = digest.pools.get(&id) else { continue };
         let used_up = |quota: u64, used: u64| quota > 0 && used >= quota;
-        // Holes count until they are found, and must not stop the writers of a thin pool.
-        let is_known = stat.uncounted_pgs == 0 || pool.flags.has(PoolFlag::Full);
-        let full = is_known && used_up(pool.quota_bytes, stat.stored_bytes)
+        // An estimate may count holes, and must not stop the writers of a thin pool. It does keep a full pool closed.
+        let doubt = if pool.flags.has(PoolFlag::Full) { 0 } else { stat.estimated_bytes };
+        let full = used_up(pool.quota_bytes, stat.stored_bytes.saturating_sub(doubt))
             || used_up(pool.quota_objects, stat.objects);
         if full != pool.flags.has(PoolFlag::Full) {
             commands.push(LeaderCommand::PoolFull { pool: id, full });
