@@ -27,17 +27,8 @@ pub enum Existing {
 }
 
 impl NewFile {
-    /// Creates a temporary file next to `path`.
+    /// Creates a temporary file next to `path`. Only its owner may read it, because it may get a guest's data.
     pub fn create(path: &Path) -> anyhow::Result<Self> {
-        Self::with_mode(path, 0o666)
-    }
-
-    /// As [`NewFile::create`], for a file that only its owner may read.
-    pub fn create_private(path: &Path) -> anyhow::Result<Self> {
-        Self::with_mode(path, 0o600)
-    }
-
-    fn with_mode(path: &Path, mode: u32) -> anyhow::Result<Self> {
         let Some(name) = path.file_name() else { bail!("{} is not a file name", path.display()) };
         if path.is_dir() {
             bail!("{} is a directory; name a file", path.display());
@@ -45,7 +36,9 @@ impl NewFile {
         let mut partial = name.to_owned();
         partial.push(format!(".partial-{}", std::process::id()));
         let partial = path.with_file_name(partial);
-        let file = File::options().write(true).create(true).truncate(true).mode(mode).open(&partial);
+        // A killed process with the same id may have left it. Whatever it is, it must not get the data.
+        let _ = fs::remove_file(&partial);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial);
         let file = file.with_context(|| format!("cannot create {}", path.display()))?;
         Ok(NewFile { file, path: path.to_owned(), partial })
     }
@@ -108,6 +101,7 @@ pub fn write(path: &Path, fill: impl FnOnce(&mut dyn io::Write) -> io::Result<()
 mod tests {
     use super::*;
     use std::io::Write;
+    use std::os::unix::fs::MetadataExt;
 
     fn names(dir: &Path) -> Vec<String> {
         let entries = fs::read_dir(dir).unwrap();
@@ -133,6 +127,7 @@ mod tests {
         assert_eq!(fs::read(&path).unwrap(), b"whole");
         write(&path, |out| out.write_all(b"other")).unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"other");
+        assert_eq!(fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
         assert_eq!(names(dir.path()), ["copy"]);
     }
 

@@ -45,7 +45,7 @@ impl Output {
                 claim(path, force).with_context(|| format!("cannot write to {}", path.display()))
             }
             Ok(_) => Ok(Output::InPlace(File::options().write(true).open(path).with_context(cannot)?)),
-            Err(_) => Ok(Output::New(NewFile::create_private(path)?)),
+            Err(_) => Ok(Output::New(NewFile::create(path)?)),
         }
     }
 
