@@ -2,6 +2,7 @@
 
 use super::image::ImageAt;
 use super::pool_client::patient_pool;
+use super::session::{self, renew_certificate};
 use super::{Context, text};
 use anyhow::bail;
 use cairn_admin::dependants::{Guard, Operation};
@@ -16,6 +17,10 @@ use tokio::sync::oneshot;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The same if the server never held the lock.
 const ABANDON_TIMEOUT: Duration = Duration::from_millis(700);
+/// Time between two looks at the certificate. A replacement of the CA waits this long.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(300);
+/// The same after a failure, such as with a read-only directory.
+const RENEWAL_RETRY: Duration = Duration::from_secs(3600);
 /// Time for which a wait for the lock is not reported, since the owner may be about to release it.
 const QUIET_WAIT: Duration = Duration::from_millis(500);
 
@@ -91,6 +96,7 @@ pub async fn run(
         Ok(true) => tokio::select! {
             served = serve_until(pool.client(), stop, async |stop| serve(&image, &pool, stop).await) => served,
             () = follow_monitors(context, pool.client()) => Ok(()),
+            () = keep_renewed(context, pool.client()) => Ok(()),
         },
         Ok(false) => Ok(()),
         Err(error) => Err(error),
@@ -115,6 +121,21 @@ async fn follow_monitors(context: &Context, client: &Client) {
     loop {
         context.follow_monitors(client.mon()).await;
         tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+}
+
+/// Never returns. A gateway may run for longer than its certificate lasts.
+async fn keep_renewed(context: &Context, client: &Client) {
+    loop {
+        let renewed = async { renew_certificate(&session::conf(context)?, client.mon()).await };
+        let pause = match renewed.await {
+            Ok(()) => RENEWAL_INTERVAL,
+            Err(error) => {
+                tracing::warn!("cannot renew this client's certificate: {error:#}");
+                RENEWAL_RETRY
+            }
+        };
+        tokio::time::sleep(pause).await;
     }
 }
 

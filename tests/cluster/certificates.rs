@@ -358,3 +358,27 @@ fn a_guest_outlives_all_original_machines_and_ten_years() {
         assert_eq!(stale.status.code(), Some(1), "{stale:?}");
     }
 }
+
+#[test]
+fn a_gateway_renews_its_certificate() {
+    let hosts = with_clocks(1);
+    let host = &hosts.all()[0];
+    host.init();
+    host.ok(&OSD);
+    host.ok(&["pool", "create", "vms", "--size", "1"]);
+    host.ok(&["image", "create", "vms/disk", "--size", "4MiB"]);
+    let (client, socket) = (host.path("hv"), host.path("nbd.sock"));
+    let out = client.to_str().unwrap();
+    host.ok(&["auth", "create", "hv", "--kind", "hypervisor", "--pool", "vms", "--out", out, "--dir", "DIR"]);
+    set_clocks(hosts.all(), 700);
+    wait_for_renewal(hosts.all(), 700);
+    let conf = format!("{out}/cairn.toml");
+    let serve = ["--conf", &conf, "nbd", "serve", "vms/disk", "--socket", socket.to_str().unwrap()];
+    let mut gateway = host.command(&serve).stdout(Stdio::null()).spawn().unwrap();
+    soon("the gateway renews", || day_of(&client.join("cert.pem")) == 700);
+    gateway.kill().unwrap();
+    gateway.wait().unwrap();
+    // Its first certificate has ended by then.
+    set_clocks(hosts.all(), 1200);
+    soon("the key still works", || host.run(&["--conf", &conf, "image", "ls", "vms"]).status.success());
+}

@@ -152,11 +152,34 @@ pub async fn wait_for_answer(conf: &ClientConf) -> anyhow::Result<Session> {
     }
 }
 
+/// Whether a configuration is laid out as `cairn auth create` does it. Other files are a machine's, or an operator's own.
+fn is_standalone(conf: &ClientConf) -> bool {
+    conf.identity.ca == conf.path.with_file_name("ca.pem")
+}
+
+/// Renews the certificate of a standalone client if it is due, or if the cluster has another CA.
+pub async fn renew_certificate(conf: &ClientConf, mon: &MonClient) -> anyhow::Result<()> {
+    if !is_standalone(conf) {
+        return Ok(());
+    }
+    let nodes = mon.nodes().await?;
+    // A cluster of `cairn up` has no agent that signs.
+    if nodes.last_id == 0 {
+        return Ok(());
+    }
+    let Some((_lock, trusted)) = conf.identity.begin_renewal()? else { return Ok(()) };
+    let extended = cairn_node::authority::extend(&conf.load_identity()?, &trusted, &nodes).await?;
+    conf.identity.trust(&extended.ca_pem, extended.cert_pem.as_deref())?;
+    if let Some(cert_pem) = &extended.cert_pem {
+        conf.identity.renew(cert_pem)?;
+    }
+    Ok(())
+}
+
 /// Writes the monitors' addresses to the configuration of a standalone client if it lacks one, so that the client
 /// outlives the machines that it was given. The directory of a machine is left to its agent.
 pub async fn remember_monitors(conf: &ClientConf, mon: &MonClient) -> anyhow::Result<()> {
-    // That is how `cairn auth create` lays it out. Other files are an operator's own.
-    if conf.identity.ca != conf.path.with_file_name("ca.pem") {
+    if !is_standalone(conf) {
         return Ok(());
     }
     let monitors: Vec<_> = mon.mon_map().await?.sockets().collect();

@@ -3,7 +3,9 @@
 use crate::document::read_text;
 use crate::{ConfError, document};
 use cairn_net::{Credentials, Identity};
+use rustix::fs::{Access, FlockOperation, flock};
 use serde::{Deserialize, Serialize};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -47,6 +49,31 @@ impl IdentityFiles {
             .map_err(|source| ConfError::Identity { path: self.cert.clone(), source })?;
         document::replace(&self.cert, cert_pem.as_bytes(), document::PUBLIC)
             .map_err(|source| ConfError::Write { path: self.cert.clone(), source })
+    }
+
+    /// Locks the files of a standalone client for a renewal, and returns the lock with the CA certificates. Returns
+    /// `None` while another process has it. Fails if a renewal could not be stored, because the cluster would count on it.
+    pub fn begin_renewal(&self) -> Result<Option<(File, String)>, ConfError> {
+        let dir = crate::client::directory(&self.cert).join(".");
+        let failed = |source| ConfError::Write { path: self.cert.clone(), source };
+        rustix::fs::access(&dir, Access::WRITE_OK).map_err(|error| failed(error.into()))?;
+        let lock = File::open(&dir).map_err(failed)?;
+        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
+            return Ok(None);
+        }
+        Ok(Some((lock, read_text(&self.ca)?)))
+    }
+
+    /// Replaces the CA certificates, if they differ. Call it with the certificate that they have signed, if that is new.
+    pub fn trust(&self, ca_pem: &str, cert_pem: Option<&str>) -> Result<(), ConfError> {
+        if read_text(&self.ca)? == ca_pem {
+            return Ok(());
+        }
+        let cert = cert_pem.map_or_else(|| read_text(&self.cert), |pem| Ok(pem.to_owned()))?;
+        Identity::from_pem(ca_pem, &cert, &read_text(&self.key)?)
+            .map_err(|source| ConfError::Identity { path: self.ca.clone(), source })?;
+        document::replace(&self.ca, ca_pem.as_bytes(), document::PUBLIC)
+            .map_err(|source| ConfError::Write { path: self.ca.clone(), source })
     }
 
     /// Replaces certificate and key.

@@ -141,9 +141,12 @@ pub(super) fn check_listed(request: &Request, map: &OsdMap) -> Result<(), String
     }
 }
 
-/// Checks that a hypervisor asks only for its own name and key. A key that was rotated is left to expire.
+/// Checks that a hypervisor, or a gateway with an operator's key, asks only for its own name and key. A key that was rotated is left to expire.
 pub(super) fn check_hypervisor(request: &Request, peer: &PeerId, map: &OsdMap) -> Result<(), String> {
-    let entity = map.auth.get(&peer.name).filter(|entity| matches!(entity.rights, Rights::Hypervisor { .. }));
+    let entity = map
+        .auth
+        .get(&peer.name)
+        .filter(|entity| matches!(entity.rights, Rights::Hypervisor { .. } | Rights::Operator));
     let is_newest = entity.and_then(|entity| entity.keys.last()).is_some_and(|key| key.hash == peer.key);
     let is_own = request.node == peer.name.id() && only_key(request, &peer.name) == Some(peer.key);
     match is_newest && is_own {
