@@ -2,7 +2,7 @@
 
 use crate::harness::ceph::{self, CephClient};
 use crate::harness::guest::Guest;
-use crate::harness::soon;
+use crate::harness::{soon, tools};
 use std::io::Write as _;
 use std::process::{Child, Stdio};
 
@@ -169,4 +169,68 @@ fn a_parent_that_a_tenant_only_reads_can_go_after_its_clones() {
     assert_eq!(operator.ok("rbd children --all vms/gold/base"), "");
     cluster.ok(&words("image snap rm --all vms/gold/base"));
     cluster.ok(&words("image rm vms/gold/base"));
+}
+
+/// Runs Python with a namespace of `vms` as `pool`, and returns whether that succeeded.
+fn in_namespace(client: &CephClient, id: &str, namespace: &str, script: &str) -> bool {
+    let start = format!(
+        "import rados, rbd
+cluster = rados.Rados(conffile='', rados_id='{id}')
+cluster.connect()
+pool = cluster.open_ioctx('vms')
+pool.set_namespace('{namespace}')"
+    );
+    let mut python = client.command("/usr/bin/python3");
+    tools::output(python.args(["-c", &format!("{start}\n{script}")])).unwrap().status.success()
+}
+
+#[test]
+fn a_tenant_destroys_no_snapshot_of_another() {
+    let cluster = ceph::cluster();
+    let operator = CephClient::operator(&cluster, "op");
+    operator.ok("rbd pool init vms");
+    let [red, blue] = ["red", "blue"].map(|name| {
+        operator.ok(&format!("rbd namespace create vms/{name}"));
+        CephClient::create(&cluster, name, &["--kind", "hypervisor", "--pool", &format!("vms/{name}")])
+    });
+    red.ok("rbd create vms/red/a --size 4");
+    let fill = |byte: u8| {
+        let script = format!("with rbd.Image(pool, 'a') as image: image.write(bytes([{byte}]) * 4096, 0)");
+        assert!(in_namespace(&red, "red", "red", &script));
+    };
+    // The monitors know the namespace of the first two, and not of the third.
+    fill(0);
+    red.ok("rbd snap create vms/red/a@s0");
+    fill(1);
+    cluster.ok(&words("image snap create vms/red/a@s1"));
+    fill(2);
+    operator.ok("rbd snap create vms/red/a@s2");
+    fill(3);
+    let listed = red.json("rbd snap ls vms/red/a");
+    let ids = [0, 1, 2].map(|n| listed[n]["id"].as_u64().unwrap());
+    let answers =
+        ids.map(|id| in_namespace(&blue, "blue", "blue", &format!("pool.remove_self_managed_snap({id})")));
+
+    // An operator who removes blue's images must not release what blue has written into their headers.
+    blue.ok("rbd create vms/blue/bait --size 4");
+    let header = format!("rbd_header.{}", blue.json("rbd info vms/blue/bait")["id"].as_str().unwrap());
+    for id in ids {
+        blue.ok(&format!("rados -p vms -N blue setomapval {header} cairn.snap.{id:016x} 1"));
+    }
+    cluster.ok(&words("image rm vms/blue/bait"));
+
+    // A deferred release of an unused id is completed, in the same round or after those of the others.
+    operator.ok("rbd snap create vms/red/a@gone");
+    fill(4);
+    let clones = || operator.json("rados df")["pools"][0]["num_object_clones"].as_u64().unwrap();
+    soon("the statistics have four clones", || clones() == 4);
+    red.ok("rbd snap rm vms/red/a@gone");
+    soon("its space is free", || clones() <= 3);
+    for byte in 0..3 {
+        let read = format!(
+            "assert rbd.Image(pool, 'a', snapshot='s{byte}').read(0, 4096) == bytes([{byte}]) * 4096"
+        );
+        assert!(in_namespace(&red, "red", "red", &read), "s{byte}");
+    }
+    assert_eq!(answers, [false, false, true]);
 }

@@ -3,6 +3,7 @@
 use crate::harness::load::{Blocks, Load};
 use crate::harness::served::Served;
 use crate::harness::{Cluster, SOON, report_time};
+use cairn_admin::session::{Session, block_on};
 use std::os::unix::fs::PermissionsExt;
 use std::time::Instant;
 
@@ -72,4 +73,20 @@ fn a_hypervisor_uses_its_pool_alone_and_nothing_after_it_is_revoked() {
     cluster.refused(&as_hv1("image ls vms"), "is revoked");
     // Its disk is free for others.
     assert!(Served::start(&cluster, "vms/disk").stop().success());
+}
+
+#[test]
+fn a_monitoring_key_reads_no_password_hash() {
+    let cluster = Cluster::small("1GiB");
+    std::fs::write(cluster.path("password"), "correct horse").unwrap();
+    let create = "vm create web --disk 1MiB --net none --no-start --user ann --password-file password";
+    cluster.ok(&Vec::from_iter(create.split(' ')));
+    cluster.ok(&["auth", "create", "watcher", "--kind", "monitoring"]);
+    let hash = |conf: &str| {
+        let conf = cairn_conf::ClientConf::load(&cluster.path(conf)).unwrap();
+        let read = async { Ok(Session::start(&conf).await?.mon.vm(&"web".parse()?).await?) };
+        block_on(read).unwrap().hardware.cloud_init.password_hash.unwrap().0
+    };
+    assert!(hash(".cairn/cairn.toml").starts_with('$'));
+    assert_eq!(hash("watcher/cairn.toml"), "*");
 }

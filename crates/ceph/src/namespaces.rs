@@ -68,6 +68,11 @@ pub fn is_tenant(rights: &Rights) -> bool {
     matches!(rights, Rights::Hypervisor { pools } if pools.keys().any(|entry| entry.0 < 0))
 }
 
+/// Whether a hypervisor may write a single namespace of this pool.
+pub fn is_tenant_of(rights: &Rights, pool: PoolId) -> bool {
+    is_tenant(rights) && rights.on_pool(summary(pool)) == Some(PoolAccess::Write)
+}
+
 /// Whether another client may write an object that a hypervisor may write, and so can hold a lock that it needs.
 pub fn shares_objects(rights: &Rights, other: &Rights) -> bool {
     let Rights::Hypervisor { pools } = rights else { return false };

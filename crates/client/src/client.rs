@@ -302,6 +302,12 @@ impl Pool {
         Ok(mon.change(Request::Pool(by_name(name))).await?)
     }
 
+    /// The namespace that owns this handle's snapshot ids, if the monitors record that.
+    fn snap_owner(&self) -> Option<String> {
+        let is_recorded = self.client.map()?.levels.cluster >= PoolCommand::SNAP_OWNERS_LEVEL;
+        is_recorded.then(|| self.namespace.to_string())
+    }
+
     fn pg_num(&self) -> Result<u32, OpError> {
         let map = self.client.map().ok_or(OpError::Closed)?;
         map.pools.get(&self.id).map(|pool| pool.pg_num).ok_or(OpError::NoPool { pool: self.id })
@@ -381,19 +387,29 @@ impl ObjectIo for Pool {
     }
 
     async fn next_snap(&self) -> Result<SnapId, OpError> {
-        match self
-            .change_snaps(PoolCommand::NextSnapIn(self.id), |name| PoolCommand::NextSnap { name })
-            .await?
-        {
+        let command = match self.snap_owner() {
+            Some(namespace) => PoolCommand::NextSnapOf((self.id, namespace)),
+            None => PoolCommand::NextSnapIn(self.id),
+        };
+        match self.change_snaps(command, |name| PoolCommand::NextSnap { name }).await? {
             Reply::Snap { snap } => Ok(snap),
             _ => Err(OpError::BadAnswer { object: String::new() }),
         }
     }
 
     async fn remove_snap(&self, snap: SnapId) -> Result<(), OpError> {
-        let by_name = |name| PoolCommand::RemoveSnap { name, snap };
-        self.change_snaps(PoolCommand::RemoveSnapIn((self.id, snap)), by_name).await?;
-        Ok(())
+        let command = match self.snap_owner() {
+            Some(namespace) => PoolCommand::RemoveSnapOf((self.id, namespace, snap)),
+            None => PoolCommand::RemoveSnapIn((self.id, snap)),
+        };
+        match self.change_snaps(command, |name| PoolCommand::RemoveSnap { name, snap }).await {
+            // A tenant has written another's id into its header. That must not keep its image from being removed.
+            Err(OpError::Monitors(error)) if error.code() == ErrorCode::PERM => {
+                tracing::warn!("{error}");
+                Ok(())
+            }
+            outcome => outcome.map(drop),
+        }
     }
 
     fn in_pool(&self, pool: PoolId) -> Result<Pool, OpError> {

@@ -2,7 +2,7 @@
 
 use crate::ceph::Key;
 use cairn_types::{
-    AuthEntity, AuthKey, EntityName, OsdMap, PoolAccess, PoolId, Rights, SharedMap, VariantSince,
+    AuthEntity, AuthKey, EntityName, Level, OsdMap, PoolAccess, PoolId, Rights, SharedMap, VariantSince,
 };
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,24 @@ pub enum AuthCommand {
     /// Creates a hypervisor, or replaces the pools of one.
     #[serde(with = "VariantSince::<3>")]
     Put(Hypervisor),
+    /// Like `Put`, if the hypervisor still has these rights.
+    #[serde(with = "VariantSince::<4>")]
+    Replace((Hypervisor, Rights)),
+}
+
+impl AuthCommand {
+    /// The level that has [`AuthCommand::Replace`].
+    const REPLACE_LEVEL: Level = Level(4);
+
+    /// Gives a hypervisor new grants, unless its rights differ by then from those in `map`.
+    pub fn set_grants(map: &OsdMap, name: EntityName, grants: Vec<PoolGrant>) -> AuthCommand {
+        let seen = map.auth.get(&name).filter(|_| map.levels.cluster >= Self::REPLACE_LEVEL);
+        let hypervisor = Hypervisor { name, grants, key: None, cephx_key: None };
+        match seen {
+            Some(seen) => AuthCommand::Replace((hypervisor, seen.rights.clone())),
+            None => AuthCommand::Put(hypervisor),
+        }
+    }
 }
 
 /// A client that uses some pools or namespaces.

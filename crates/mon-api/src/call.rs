@@ -165,6 +165,9 @@ pub enum Query {
     /// The firewall rules of all tags.
     #[serde(with = "UnitSince::<4>")]
     TagRules,
+    /// The snapshot ids whose release waits until no image uses them.
+    #[serde(with = "UnitSince::<4>")]
+    DeferredSnaps,
 }
 
 /// The result of a query.
@@ -215,6 +218,8 @@ pub enum Reading {
     KeyPolicy((crate::keys::KeyPolicy, Option<crate::keys::OsdKey>)),
     #[serde(with = "VariantSince::<4>")]
     TagRules(crate::firewall::TagRules),
+    #[serde(with = "VariantSince::<4>")]
+    DeferredSnaps(Vec<(cairn_types::PoolId, cairn_types::SnapId)>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

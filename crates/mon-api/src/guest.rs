@@ -41,6 +41,13 @@ pub struct CloudInit {
 }
 
 impl CloudInit {
+    /// Replaces the hash by one that no password has, so that a reader still sees whether there is one.
+    pub fn hide_password(&mut self) {
+        if let Some(hash) = &mut self.password_hash {
+            *hash = Secret("*".to_owned());
+        }
+    }
+
     /// Checks the limits.
     pub fn check(&self) -> Result<(), HardwareError> {
         let is_name = |name: &String| {

@@ -63,11 +63,22 @@ pub enum PoolCommand {
     /// Changes settings of the pool with this name, in their order: all of them, or none.
     #[serde(with = "VariantSince::<4>")]
     Edit((String, Vec<PoolSetting>)),
+    /// Like `NextSnapIn`, for an image of this namespace, which then owns the id.
+    #[serde(with = "VariantSince::<4>")]
+    NextSnapOf((PoolId, String)),
+    /// Like `RemoveSnapIn`, for an image of this namespace. Fails with `EPERM` if another one owns the id.
+    #[serde(with = "VariantSince::<4>")]
+    RemoveSnapOf((PoolId, String, SnapId)),
+    /// Completes the deferred releases of these ids, which no image uses.
+    #[serde(with = "VariantSince::<4>")]
+    RemoveUnusedSnaps((PoolId, Vec<SnapId>)),
 }
 
 impl PoolCommand {
     /// The level that has [`PoolCommand::Edit`].
     pub const EDIT_LEVEL: Level = Level(4);
+    /// The level from which namespaces own snapshot ids.
+    pub const SNAP_OWNERS_LEVEL: Level = Level(4);
 }
 
 /// A step of the autoscaler.

@@ -296,8 +296,7 @@ impl Action for Set {
                 );
             }
         }
-        let hypervisor = Hypervisor { name: name.clone(), grants, key: None, cephx_key: None };
-        admin.change(Request::Auth(AuthCommand::Put(hypervisor))).await?;
+        admin.change(Request::Auth(AuthCommand::set_grants(&map, name.clone(), grants))).await?;
         let (pools, read_pools) = (self.pools.pool.clone(), self.pools.read_pool.clone());
         let missing = self.pools.missing_namespaces(admin).await;
         done(

@@ -1,6 +1,7 @@
 //! Tells the monitors of images that VMs lack, and of clones without a parent. Removes the snapshots of killed copies.
 
 use super::identity::{follow, stores_ids};
+use super::snap_ids::Deferred;
 use cairn_admin::session::OPERATION_TIMEOUT;
 use cairn_client::image::{self, ImageError};
 use cairn_client::{Client, ClientOptions, OpError, Pool};
@@ -29,6 +30,7 @@ struct Checker {
     found: BTreeMap<PoolId, Dangling>,
     /// The last search of each pool for abandoned snapshots. One that waits delays nothing else.
     sweeps: BTreeMap<PoolId, JoinSet<()>>,
+    deferred: Deferred,
 }
 
 /// Checks from time to time, while this mgr is the active one.
@@ -47,6 +49,7 @@ pub async fn check(options: ClientOptions, is_active: watch::Receiver<bool>) {
                     client: Client::connect(&options).await?,
                     found: BTreeMap::new(),
                     sweeps: BTreeMap::new(),
+                    deferred: Deferred::default(),
                 },
             };
             checker.round(round).await.map(|()| checker)
@@ -71,6 +74,7 @@ impl Checker {
                 }
             }
         }
+        self.deferred.round(&self.client, round).await?;
         if !stores_ids(&self.client) {
             return Ok(());
         }

@@ -10,6 +10,7 @@ mod identity;
 mod peers;
 mod run;
 mod send;
+mod snap_ids;
 mod trash;
 mod vms;
 

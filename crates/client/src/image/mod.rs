@@ -94,7 +94,7 @@ pub use names::{
     FEATURE_OBJECT_MAP, FEATURE_OPERATIONS, ORDER_DEFAULT,
 };
 pub use obstacles::{Interrupted, interrupted};
-pub use places::{data_users, namespaces};
+pub use places::{data_users, namespaces, snap_ids_in_use};
 pub use snapshots::{
     check_name as check_snapshot_name, protect_snapshot, rename_snapshot, rollback, snapshots,
 };

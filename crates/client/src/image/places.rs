@@ -1,15 +1,16 @@
 //! Where RBD clients may put images besides a pool's default namespace: other namespaces, and data pools.
 
-use super::call::{entries, run};
+use super::call::{Links, entries, run};
 use super::catalog::directory;
 use super::clones::{ImageRef, ref_of};
 use super::names::{NAMESPACES, POOL_INFO};
 use super::{ImageError, OBJECTS_AT_A_TIME, header_of, trash};
 use crate::io::{ObjectIo, OpError};
 use bytes::Bytes;
-use cairn_types::PoolId;
+use cairn_types::{PoolId, SnapId};
 use cairn_wire::op::{OMAP_ENTRIES_MAX, OpKind, OpOutput};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use std::collections::{BTreeMap, BTreeSet};
 
 const NAME_PREFIX: &str = "name_";
 
@@ -44,6 +45,35 @@ pub async fn namespaces<I: ObjectIo>(io: &I) -> Result<Vec<I>, OpError> {
 /// If an operation fails.
 pub async fn data_users<I: ObjectIo>(io: &I) -> Result<Vec<ImageRef>, ImageError> {
     let mut found = Vec::new();
+    for other in &other_places(io).await? {
+        for (id, links) in all_links(other).await? {
+            if links.data_pool == Some(io.pool_id()) {
+                found.push(ref_of(other, &id).await?);
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the snapshot ids of this pool that any image has, in whatever namespace or pool.
+///
+/// # Errors
+/// If an operation fails.
+pub async fn snap_ids_in_use<I: ObjectIo>(io: &I) -> Result<BTreeSet<SnapId>, ImageError> {
+    let mut used = BTreeSet::new();
+    for place in namespaces(io).await?.iter().chain(&other_places(io).await?) {
+        for (_, links) in all_links(place).await? {
+            if links.data_pool.unwrap_or(place.pool_id()) == io.pool_id() {
+                used.extend(links.snaps.ids.iter().chain(&links.left));
+            }
+        }
+    }
+    Ok(used)
+}
+
+/// Returns the namespaces of other pools that may have images with their data in this one.
+async fn other_places<I: ObjectIo>(io: &I) -> Result<Vec<I>, OpError> {
+    let mut found = Vec::new();
     // librbd writes to this object before it first uses a pool for data. Otherwise no other pool has to answer.
     let stat = match run(io, POOL_INFO, vec![OpKind::Stat.into()]).await {
         Err(error) if error.is_not_found() => return Ok(found),
@@ -53,22 +83,24 @@ pub async fn data_users<I: ObjectIo>(io: &I) -> Result<Vec<ImageRef>, ImageError
         return Ok(found);
     }
     for pool in io.pool_ids().into_iter().filter(|pool| *pool != io.pool_id()) {
-        for other in &namespaces(&io.in_pool(pool)?).await? {
-            let mut images = directory(other).await?;
-            images.extend(trash(other).await?.into_iter().map(|entry| (entry.image.name, entry.id)));
-            let user = |(name, id): (String, String)| async move {
-                match header_of(other, &name, &id).await {
-                    Ok(header) if header.links.data_pool == Some(io.pool_id()) => {
-                        Ok(vec![ref_of(other, &id).await?])
-                    }
-                    Ok(_) | Err(ImageError::NotFound { .. }) => Ok(Vec::new()),
-                    Err(error) => Err(error),
-                }
-            };
-            found.extend(
-                stream::iter(images).map(user).buffered(OBJECTS_AT_A_TIME).boxed().try_concat().await?,
-            );
-        }
+        found.extend(namespaces(&io.in_pool(pool)?).await?);
     }
     Ok(found)
+}
+
+/// Reads the headers of a namespace's images, also of those in its trash, and returns them by id.
+async fn all_links<I: ObjectIo>(io: &I) -> Result<Vec<(String, Links)>, ImageError> {
+    let mut names = BTreeMap::new();
+    names.extend(directory(io).await?.into_iter().map(|(name, id)| (id, name)));
+    names.extend(trash(io).await?.into_iter().map(|entry| (entry.id, entry.image.name)));
+    // An image may have left the trash between the two.
+    names.extend(directory(io).await?.into_iter().map(|(name, id)| (id, name)));
+    let read = |(id, name): (String, String)| async move {
+        match header_of(io, &name, &id).await {
+            Ok(header) => Ok(vec![(id, header.links)]),
+            Err(ImageError::NotFound { .. }) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    };
+    stream::iter(names).map(read).buffered(OBJECTS_AT_A_TIME).boxed().try_concat().await
 }

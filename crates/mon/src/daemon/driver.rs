@@ -462,6 +462,7 @@ impl Driver {
                 let allowed = match self.monitor.state() {
                     Some(state) => {
                         access::narrow(state.osd_map(), rights, &mut call);
+                        access::name_namespace(&state.services.osd, who, rights, &mut call);
                         access::call(state.osd_map(), who, rights, &call)
                     }
                     // The core carries out no call until the monitor has a state.

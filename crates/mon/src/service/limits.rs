@@ -58,3 +58,5 @@ pub const MAX_MARK_DOWNS: usize = 16;
 pub const MAX_TRIM_PER_TRANSACTION: u32 = 256;
 /// Detail lines of one health check.
 pub const MAX_DETAIL_LINES: usize = 50;
+/// Bytes in the name of a namespace.
+pub const NAMESPACE_LEN_MAX: usize = 255;

@@ -22,4 +22,5 @@ mod sessions;
 mod shards;
 mod stop;
 mod support;
+mod tenants;
 mod watch;

@@ -15,16 +15,17 @@
 //! | any other `mon.*` | send a monitor map |
 
 use crate::service::Refusal;
+use crate::service::osd::OsdState;
 use crate::service::sessions::UNLOCK_ADVICE;
-use cairn_ceph::namespaces::{is_tenant, shares_objects, widest_access};
+use cairn_ceph::namespaces::{access, grants_of, is_tenant, shares_objects, widest_access};
 use cairn_ha::NoPlace;
 use cairn_mon_api::activity::ActivityCommand;
 use cairn_mon_api::ceph::{CephCommand, Service};
 use cairn_mon_api::keys::KeyCommand;
 use cairn_mon_api::{
     Answer, Call, ClusterCommand, DaemonNews, LeaseCommand, LockOwner, NamedImage, NodeInfo, NoticeCommand,
-    OsdCommand, PgCommand, PoolCommand, Query, Reading, Reply, Request, StopRisk, TaskCommand, VmCommand,
-    timing::LOCK_FENCE_MS,
+    OsdCommand, PgCommand, PoolCommand, PoolGrant, Query, Reading, Reply, Request, StopRisk, TaskCommand,
+    VmCommand, timing::LOCK_FENCE_MS,
 };
 use cairn_types::{
     EntityKind, EntityName, Fenced, HostName, KeyHash, Level, OsdId, OsdMap, PoolAccess, PoolId, Rights,
@@ -107,6 +108,8 @@ enum Required<'a> {
     PoolWithId(PoolId),
     /// It may write a namespace of this pool.
     Namespace(PoolId),
+    /// It may write this namespace of this pool.
+    NamespaceNamed(PoolId, &'a str),
     /// It may fence this session once that is silent.
     FenceSilent(SessionId),
     /// It may write some pool.
@@ -160,6 +163,9 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         Request::Pool(PoolCommand::NextSnapIn(pool) | PoolCommand::RemoveSnapIn((pool, _))) => {
             Required::Namespace(*pool)
         }
+        Request::Pool(
+            PoolCommand::NextSnapOf((pool, namespace)) | PoolCommand::RemoveSnapOf((pool, namespace, _)),
+        ) => Required::NamespaceNamed(*pool, namespace),
         Request::Pool(PoolCommand::NameImage(NamedImage { pool, .. })) => Required::PoolWithId(*pool),
         Request::Cluster(ClusterCommand::BlockSilent(owner)) => Required::FenceSilent(owner.session),
         Request::Ceph(CephCommand::RefreshPoolSettings) => Required::Writer,
@@ -266,10 +272,15 @@ pub(super) fn call(map: &OsdMap, who: &EntityName, rights: &Rights, call: &Call)
         },
         Required::PoolWithId(pool) if rights.on_pool(pool) == Some(PoolAccess::Write) => Ok(()),
         Required::Namespace(pool) if widest_access(rights, pool) == Some(PoolAccess::Write) => Ok(()),
-        Required::PoolWithId(pool) | Required::Namespace(pool) => match map.pools.get(&pool) {
-            Some(pool) => no_right(format!("write pool '{}'", pool.name)),
-            None => no_right(format!("write pool {pool}")),
-        },
+        Required::NamespaceNamed(pool, name) if access(rights, pool, name) == Some(PoolAccess::Write) => {
+            Ok(())
+        }
+        Required::PoolWithId(pool) | Required::Namespace(pool) | Required::NamespaceNamed(pool, _) => {
+            match map.pools.get(&pool) {
+                Some(pool) => no_right(format!("write pool '{}'", pool.name)),
+                None => no_right(format!("write pool {pool}")),
+            }
+        }
         Required::Writer | Required::WriterNamed(_) | Required::FenceSilent(_)
             if !is_writing_hypervisor(rights) =>
         {
@@ -307,11 +318,36 @@ pub(super) fn narrow(map: &OsdMap, rights: &Rights, call: &mut Call) {
     }
 }
 
+/// Adds the namespace to a request about snapshot ids, if the sender may write only one in that pool. Ceph's protocol
+/// has no field for it.
+pub(super) fn name_namespace(state: &OsdState, who: &EntityName, rights: &Rights, call: &mut Call) {
+    let Call::Change { request: Request::Pool(command), .. } = call else { return };
+    let (PoolCommand::NextSnapIn(pool) | PoolCommand::RemoveSnapIn((pool, _))) = *command else { return };
+    if state.maps.current().levels.cluster < PoolCommand::SNAP_OWNERS_LEVEL {
+        return;
+    }
+    let mut grants = grants_of(rights, state.namespace_grants.get(who));
+    grants.retain(|grant| grant.pool == pool && grant.access == PoolAccess::Write);
+    let [PoolGrant { namespace: Some(namespace), .. }] = grants.as_slice() else { return };
+    *command = match *command {
+        PoolCommand::RemoveSnapIn((_, snap)) => PoolCommand::RemoveSnapOf((pool, namespace.clone(), snap)),
+        _ => PoolCommand::NextSnapOf((pool, namespace.clone())),
+    };
+}
+
 /// Leaves out of a reading what its receiver may not see, or cannot decode at its level.
 pub(super) fn restrict(rights: &Rights, level: Level, reading: &mut Reading) {
     let older = |place: &mut Result<HostName, NoPlace>| {
         *place = place.clone().or_else(NoPlace::last_resort).map_err(|why| why.at_first_level());
     };
+    if let Reading::Vm(whole) = reading
+        && !rights.is_operator()
+    {
+        whole.hardware.cloud_init.hide_password();
+        if let Some(running) = &mut whole.running {
+            running.hardware.cloud_init.hide_password();
+        }
+    }
     match reading {
         Reading::VmImages(images) if matches!(rights, Rights::Hypervisor { .. }) => {
             images.retain(|(_, image)| rights.on_pool(image.pool).is_some());

@@ -128,6 +128,7 @@ impl Connection {
             let id = RequestId { client: client.session.0, incarnation, tid: message.tid };
             let mut call = Call::Change { once: Some(Once { id, born: view.version }), request };
             access::narrow(map, rights, &mut call);
+            access::name_namespace(&view.services.osd, &client.name, rights, &mut call);
             if let Err(denied) = access::call(map, &client.name, rights, &call) {
                 return Some(Err((ErrorCode::ACCES, denied.to_string())));
             }

@@ -6,6 +6,7 @@ mod tests;
 
 pub(super) use health::check;
 
+use super::limits::NAMESPACE_LEN_MAX;
 use super::osd::{Draft, OsdState, mark_down};
 use super::services::Command;
 use super::{Refusal, limits::MAX_ENTITIES};
@@ -17,7 +18,6 @@ use thiserror::Error;
 
 /// Pools in the rights of one entity.
 const MAX_POOLS: usize = 64;
-const NAMESPACE_LEN_MAX: usize = 255;
 /// Keys of one client that work at the same time.
 const MAX_KEYS: usize = 8;
 
@@ -44,13 +44,19 @@ enum Rejected {
     TooManyKeys { name: EntityName },
     #[error("{name} is the last one that may change the cluster: create another operator first")]
     LastOperator { name: EntityName },
+    #[error(
+        "somebody else has just changed the rights of {name}: look at `cairn auth ls`, and repeat the change"
+    )]
+    Changed { name: EntityName },
 }
 
 impl From<Rejected> for Refusal {
     fn from(rejected: Rejected) -> Refusal {
         let code = match rejected {
             Rejected::Exists { .. } => ErrorCode::EXIST,
-            Rejected::Revoked { .. } | Rejected::NotRevoked { .. } => ErrorCode::BUSY,
+            Rejected::Revoked { .. } | Rejected::NotRevoked { .. } | Rejected::Changed { .. } => {
+                ErrorCode::BUSY
+            }
             Rejected::WrongKind { .. }
             | Rejected::BadPools
             | Rejected::BadNamespace
@@ -72,6 +78,12 @@ impl Command<OsdState> for AuthCommand {
                 create(draft, name, *key, rights)?;
             }
             AuthCommand::Put(hypervisor) => put(draft, hypervisor)?,
+            AuthCommand::Replace((hypervisor, seen)) => {
+                if entity(draft.auth(), &hypervisor.name)?.rights != *seen {
+                    return Err(Rejected::Changed { name: hypervisor.name.clone() }.into());
+                }
+                put(draft, hypervisor)?;
+            }
             AuthCommand::AddKey { name, key } => add_key(draft, name, *key)?,
             AuthCommand::RevokeOldKeys { name } => {
                 let entity = entity(draft.auth(), name)?;

@@ -6,6 +6,7 @@
 //! | access to the map while a request is carried out | `draft` |
 //! | OSDs: create, boot, out, in, down, destroy | `command` |
 //! | pools; names that they had | `pool`; `former_names` |
+//! | ids of snapshots, and their owners | `snap_ids` |
 //! | `pg_temp`, `up_thru`; upmaps; `pg_num` and `pgp_num` | `pg`; `upmap`; `split` |
 //! | flags, ratios, blocklist | `cluster` |
 //! | the switch and the secrets of the Ceph protocol | `ceph` |
@@ -39,6 +40,7 @@ pub mod rules;
 pub mod shards;
 mod shared_disks;
 mod slow;
+mod snap_ids;
 mod split;
 pub mod subscription;
 mod upmap;
@@ -53,6 +55,7 @@ pub use health::mixed_classes;
 pub use history::{HistoryPart, OsdMapHistory};
 pub use pool::{DEFAULT_SIZE, min_size_after, usual_min_size};
 pub use quarantine::{Quarantine, QuarantineState};
+pub use snap_ids::{SnapRecord, SnapRecords};
 pub use watch::Watch;
 
 use super::health::View;
@@ -63,8 +66,8 @@ use crate::monitor::PlacementCanary;
 use cairn_mon_api::ceph::Key;
 use cairn_mon_api::{LeaderCommand, NamespaceGrants, PoolGrant, Query, Reading, Reply};
 use cairn_types::{
-    EntityName, Epoch, Fenced, Health, KeyHash, Level, OsdId, OsdMap, OsdMapIncremental, SharedMap, Since,
-    Timestamp, Weight,
+    EntityName, Epoch, Fenced, Health, KeyHash, Level, OsdId, OsdMap, OsdMapIncremental, PoolId, SharedMap,
+    Since, SnapId, Timestamp, Weight,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -121,6 +124,9 @@ pub struct OsdState {
     /// What Ceph's clients are told besides the maps.
     #[serde(default, with = "Since::<3>")]
     pub announced: Announced,
+    /// The owners of snapshot ids, and deferred releases.
+    #[serde(default, with = "Since::<4>")]
+    pub snap_records: SnapRecords,
 }
 
 /// The state while a transaction is built.
@@ -139,6 +145,7 @@ pub struct Working {
     pub(super) cephx_keys: SharedMap<KeyHash, Key>,
     pub(super) namespace_grants: NamespaceGrants,
     announced: Announced,
+    snap_records: SnapRecords,
     pub(super) canary: Option<PlacementCanary>,
 }
 
@@ -179,6 +186,9 @@ pub struct OsdChange {
     /// New [`OsdState::announced`]; `None` keeps it.
     #[serde(default, with = "Since::<3>")]
     pub announced: Option<Announced>,
+    /// Changed records of snapshot ids. `None` removes one.
+    #[serde(default, with = "Since::<4>")]
+    pub snap_records: BTreeMap<(PoolId, SnapId), Option<SnapRecord>>,
 }
 
 impl OsdState {
@@ -195,6 +205,7 @@ impl OsdState {
             cephx_keys: SharedMap::new(),
             namespace_grants: SharedMap::new(),
             announced: Announced::default(),
+            snap_records: SharedMap::new(),
         }
     }
 }
@@ -220,6 +231,7 @@ impl Service for OsdState {
             cephx_keys: self.cephx_keys.clone(),
             namespace_grants: self.namespace_grants.clone(),
             announced: self.announced.clone(),
+            snap_records: self.snap_records.clone(),
             trim_to: None,
             canary: None,
             counts: self.maps.counts(),
@@ -290,6 +302,7 @@ impl Service for OsdState {
             cephx_keys: changes(&self.cephx_keys, &next.cephx_keys),
             namespace_grants: changes(&self.namespace_grants, &next.namespace_grants),
             announced: (self.announced != next.announced).then_some(next.announced),
+            snap_records: changes(&self.snap_records, &next.snap_records),
             trim_to: next.trim_to,
         };
         (change != OsdChange::default()).then_some(change)
@@ -308,6 +321,7 @@ impl Service for OsdState {
         self.ticket_secret = change.ticket_secret.unwrap_or(self.ticket_secret);
         set(&mut self.cephx_keys, &change.cephx_keys);
         set(&mut self.namespace_grants, &change.namespace_grants);
+        set(&mut self.snap_records, &change.snap_records);
         if let Some(announced) = &change.announced {
             self.announced.clone_from(announced);
         }
@@ -319,6 +333,7 @@ impl Service for OsdState {
         match query {
             Query::Auth => Some(Ok(Reading::Auth(map.auth.clone()))),
             Query::NamespaceGrants => Some(Ok(Reading::NamespaceGrants(self.namespace_grants.clone()))),
+            Query::DeferredSnaps => Some(Ok(Reading::DeferredSnaps(snap_ids::deferred(&self.snap_records)))),
             Query::CephClients => {
                 let names = map.auth.keys().filter(|name| !self.cephx_keys_of(name).is_empty());
                 Some(Ok(Reading::CephClients(names.cloned().collect())))

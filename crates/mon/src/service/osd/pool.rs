@@ -3,21 +3,15 @@
 use super::clip;
 use super::crush;
 use super::limits::{MAX_PG_NUM, MAX_POOL_SIZE, MAX_POOLS, NAME_LEN_MAX};
-use super::timing::{EPOCHS_KEPT_MIN, MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
-use super::{Command, Draft, OsdState, Refusal, edit, split};
+use super::timing::{MAX_PGS_PER_OSD, TARGET_PGS_PER_OSD};
+use super::{Command, Draft, OsdState, Refusal, edit, snap_ids, split};
 use crate::service::vms::images;
 use cairn_mon_api::{CrushChange, PoolCommand, PoolSetting, Reply, ScaleStep};
-use cairn_types::{OsdFlag, OsdId, OsdMap, Pool, PoolFlag, PoolId, SnapId};
+use cairn_types::{OsdId, OsdMap, Pool, PoolFlag, PoolId};
 use cairn_wire::ErrorCode;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Largest number of snapshots in a pool. Each may add 16 bytes to the map, which every daemon and client
-/// receives when a snapshot is removed.
-const SNAPS_MAX: usize = 16_384;
-/// Epochs beyond which a full cluster makes no snapshots. Each snapshot is an epoch, and OSDs store all epochs since
-/// their groups were last clean, in the reserve of a full index.
-const FULL_EPOCHS_MAX: u32 = 2 * EPOCHS_KEPT_MIN;
 /// Number of copies in a new pool if none is given.
 pub const DEFAULT_SIZE: u8 = 3;
 /// Placement groups of a new pool if there are no OSDs to base the number on.
@@ -61,41 +55,19 @@ impl Command<OsdState> for PoolCommand {
                 draft.next.pool_name(named.pool)?;
                 images::check_named(named).map(|()| Reply::Done)
             }
-            PoolCommand::NextSnapIn(pool) => {
-                PoolCommand::NextSnap { name: draft.next.pool_name(*pool)? }.run(draft)
+            PoolCommand::NextSnap { name } => snap_ids::allocate(draft, name, None),
+            PoolCommand::NextSnapIn(pool) => snap_ids::allocate(draft, &draft.next.pool_name(*pool)?, None),
+            PoolCommand::NextSnapOf((pool, namespace)) => {
+                snap_ids::allocate(draft, &draft.next.pool_name(*pool)?, Some(namespace))
             }
+            PoolCommand::RemoveSnap { name, snap } => snap_ids::release(draft, name, *snap, None),
             PoolCommand::RemoveSnapIn((pool, snap)) => {
-                PoolCommand::RemoveSnap { name: draft.next.pool_name(*pool)?, snap: *snap }.run(draft)
+                snap_ids::release(draft, &draft.next.pool_name(*pool)?, *snap, None)
             }
-            PoolCommand::NextSnap { name } => {
-                let epoch = draft.epoch();
-                let epochs = epoch.0 - draft.base.osd_maps().first().0;
-                if epochs > FULL_EPOCHS_MAX && draft.base.osd_map().flags.has(OsdFlag::Full) {
-                    return Err(Refusal::MapsFillOsds { epochs });
-                }
-                let (_, pool) = draft.pool(name)?;
-                if pool.snap_seq.0 - pool.removed_snaps.count() >= SNAPS_MAX as u64 {
-                    return Err(Refusal::TooMany { what: "snapshots in a pool", limit: SNAPS_MAX });
-                }
-                pool.snap_seq = SnapId(pool.snap_seq.0 + 1);
-                pool.flags = pool.flags.with(PoolFlag::SelfManagedSnaps, true);
-                pool.last_change = epoch;
-                Ok(Reply::Snap { snap: pool.snap_seq })
+            PoolCommand::RemoveSnapOf((pool, namespace, snap)) => {
+                snap_ids::release(draft, &draft.next.pool_name(*pool)?, *snap, Some(namespace))
             }
-            PoolCommand::RemoveSnap { name, snap } => {
-                let epoch = draft.epoch();
-                let (_, pool) = draft.pool(name)?;
-                if *snap == SnapId(0) || *snap > pool.snap_seq {
-                    return Err(Refusal::NoSnap { pool: name.clone(), snap: *snap });
-                }
-                // A repeated request changes nothing.
-                if !pool.removed_snaps.contains(*snap) {
-                    pool.removed_snaps.insert(*snap);
-                    pool.snap_removed_at = epoch;
-                    pool.last_change = epoch;
-                }
-                Ok(Reply::Done)
-            }
+            PoolCommand::RemoveUnusedSnaps((pool, snaps)) => snap_ids::release_unused(draft, *pool, snaps),
         }
     }
 }
@@ -340,6 +312,7 @@ fn remove(draft: &mut Draft<'_>, name: &str, confirm: &str) -> Result<Reply, Ref
     }
     draft.retain_pgs(|pg| pg.pool != id);
     draft.next.osd_map.pools.remove(&id);
+    draft.next.snap_records.retain(|(pool, _), _| *pool != id);
     Ok(Reply::Done)
 }
 
