@@ -11,7 +11,7 @@ use cairn_types::{Digest, PoolId, Timestamp};
 use cairn_wire::figures::{FigurePoint, FigureSeries, FiguresReply, FiguresRequest};
 use cairn_wire::{Frame, Lane, Payload};
 use std::collections::BTreeMap;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -166,18 +166,11 @@ fn load(file: Option<&Path>, empty: fn() -> Figures) -> Figures {
 async fn save(figures: &Figures, file: Option<&Path>) {
     let Some(file) = file.map(Path::to_owned) else { return };
     let bytes = figures.to_bytes();
-    let written =
-        tokio::task::spawn_blocking(move || replace(&file, &bytes).map_err(|error| (file, error))).await;
+    let written = tokio::task::spawn_blocking(move || {
+        cairn_conf::replace_file(&file, &bytes, 0o644).map_err(|error| (file, error))
+    })
+    .await;
     if let Ok(Err((file, error))) = written {
         tracing::warn!(file = %file.display(), %error, "cannot keep the figures for the next start");
     }
-}
-
-/// Replaces a file by another one at once.
-fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file = std::fs::File::create(&new)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)
 }
