@@ -1,10 +1,10 @@
 //! Sizes and times as people type them.
 
 use crate::text::counted;
+use cairn_types::DAY_MS;
 use std::time::Duration;
 
 const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
 /// Units of time, largest first, with their abbreviations.
 const TIMES: [(&str, &[&str], u64); 8] = [
     ("year", &["y"], 365 * DAY_MS),

@@ -2,7 +2,7 @@
 //! one.
 
 use crate::timing;
-use cairn_types::{EntityKind, EntityName, Ratio, SharedMap};
+use cairn_types::{DAY_MS, EntityKind, EntityName, Ratio, SharedMap};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -54,8 +54,6 @@ pub struct OptionSpec {
     /// Description for people.
     pub about: &'static str,
 }
-
-const DAY_MS: u64 = 86_400_000;
 
 /// All options, sorted by name.
 pub const OPTIONS: &[OptionSpec] = &[

@@ -2,10 +2,9 @@
 
 use crate::NodeId;
 use cairn_ha::{Line, VmName};
-use cairn_types::{HostName, SharedMap, Timestamp};
+use cairn_types::{DAY_MS, HostName, SharedMap, Timestamp};
 use serde::{Deserialize, Serialize};
 
-const DAY_MS: u64 = 86_400_000;
 /// The periods for which availability is computed, with their lengths in milliseconds.
 pub const PERIODS: [(&str, u64); 4] =
     [("day", DAY_MS), ("week", 7 * DAY_MS), ("month", 30 * DAY_MS), ("year", 365 * DAY_MS)];

@@ -5,7 +5,7 @@ use crate::hardware::ImageId;
 pub use crate::keep::{Keep, ParseKeepError};
 use crate::notices::Secret;
 use crate::vm_schedules::{BackupJob, BackupState, BackupTarget, Plan, VmJob, VmSchedule, VmScheduleCommand};
-use cairn_types::{Fsid, PoolId, SharedMap, Since, Timestamp, VariantSince};
+use cairn_types::{DAY_MS, Fsid, PoolId, SharedMap, Since, Timestamp, VariantSince};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
@@ -30,8 +30,6 @@ pub const EVERY_MAX_MS: u64 = 7 * DAY_MS;
 pub const KEPT_MAX: u64 = 1_000;
 /// Start of the names of scheduled snapshots. The time follows, and the line of an image with copies elsewhere.
 pub const SNAPSHOT_PREFIX: &str = "scheduled-";
-
-const DAY_MS: u64 = 86_400_000;
 
 /// Returns the name of a scheduled snapshot: `scheduled-2026-12-24T05:00:00Z`.
 ///

@@ -68,5 +68,5 @@ pub use shared_map::{Change, Changes, SharedMap};
 pub use shell::ShellWord;
 pub use snap_ranges::SnapRanges;
 pub use space::{Shortage, SpaceStat};
-pub use time::{ParseTimestampError, Timestamp};
+pub use time::{DAY_MS, ParseTimestampError, Timestamp};
 pub use weight::Weight;

@@ -6,7 +6,8 @@ use std::str::FromStr;
 use std::time::Duration;
 use time::{Date, UtcDateTime};
 
-const DAY_MS: u64 = 86_400_000;
+/// Milliseconds in a day.
+pub const DAY_MS: u64 = 86_400_000;
 /// The calendar repeats after an era of 400 years.
 const ERA_MS: u64 = 146_097 * DAY_MS;
 
@@ -25,14 +26,25 @@ impl Timestamp {
     pub fn since_ms(self, earlier: Timestamp) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
+
+    /// The number of its calendar month in UTC. Months are numbered consecutively.
+    pub fn month(self) -> u64 {
+        let (year, time) = self.calendar();
+        12 * year + u64::from(u8::from(time.month()))
+    }
+
+    /// The year, and a time with the same date in an earlier era. The library ends with the year 9999, and a peer
+    /// can send any number.
+    fn calendar(self) -> (u64, UtcDateTime) {
+        let time = UtcDateTime::UNIX_EPOCH + Duration::from_millis(self.0 % ERA_MS);
+        (self.0 / ERA_MS * 400 + time.year() as u64, time)
+    }
 }
 
 impl fmt::Display for Timestamp {
     /// Writes RFC 3339 in UTC with milliseconds, such as `2026-11-21T04:08:21.807Z`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The library ends with the year 9999, and a peer can send any number.
-        let time = UtcDateTime::UNIX_EPOCH + Duration::from_millis(self.0 % ERA_MS);
-        let year = self.0 / ERA_MS * 400 + time.year() as u64;
+        let (year, time) = self.calendar();
         let (month, day) = (u8::from(time.month()), time.day());
         let (hour, minute, second, ms) = time.as_hms_milli();
         write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")

@@ -10,11 +10,11 @@ use cairn_mon_api::Query;
 use cairn_mon_api::hardware::Hold;
 use cairn_mon_api::schedules::{Destination, Keep};
 use cairn_mon_api::vm_schedules::{Plan, SERIES_LEVEL, Upkeep, VmJob, VmScheduleCommand, parse_target_name};
+use cairn_types::DAY_MS;
 
 /// The retention of backups for which none is given: `24h,7d,4w,6mo`.
 const BACKUPS_KEPT: Keep = Keep { all_ms: 24 * 3_600_000, days: 7, weeks: 4, months: 6 };
 
-const DAY_MS: u64 = 86_400_000;
 const USUAL_UPKEEP: Upkeep = Upkeep { full_every_ms: Some(90 * DAY_MS), verify_every_ms: Some(7 * DAY_MS) };
 
 outputs! {

@@ -2,12 +2,11 @@
 
 use cairn_mon_api::timing::{BEACON_INTERVAL_MS, HEARTBEAT_GRACE_MS, HEARTBEAT_INTERVAL_MS};
 use cairn_store::limits::record_bytes_max;
+use cairn_types::DAY_MS;
 
 /// Shortest log of an OSD's store. The longest change takes a quarter of it, so that the limit is the same on
 /// all copies.
 pub const LOG_BYTES_MIN: u64 = 16 << 20;
-
-const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Settings of an OSD. The daemon uses [`Config::default`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,10 +1,10 @@
 //! Decides when whole VMs get their scheduled snapshots and backups. Intervals are as for images.
 
-use super::thinning::{DAY_MS, SINCE_MONDAY_MS};
+use super::thinning::SINCE_MONDAY_MS;
 use super::{CLOCK_INTERVAL, RETRY, RUNNING_MAX, pause};
 use cairn_core::{Core, Now, Steady};
 use cairn_mon_api::vm_schedules::{LastRun, Plan, VmJob, VmSchedule};
-use cairn_types::{SharedMap, Timestamp};
+use cairn_types::{DAY_MS, SharedMap, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -447,11 +447,8 @@ fn a_reading_has_only_what_its_receiver_may_see_and_can_decode() {
 fn a_tenant_fences_only_who_writes_its_namespace_even_if_others_are_silent() {
     let mut map = map();
     for (who, namespace) in [("client.a", "a"), ("client.a2", "a"), ("client.b", "b")] {
-        let grant = PoolGrant {
-            pool: PoolId(1),
-            namespace: Some(namespace.into()),
-            access: PoolAccess::Write,
-        };
+        let grant =
+            PoolGrant { pool: PoolId(1), namespace: Some(namespace.into()), access: PoolAccess::Write };
         let key = AuthKey { hash: KEY, expires: Timestamp(9) };
         map.auth.insert(name(who), AuthEntity::new(key, cairn_ceph::namespaces::rights_of(&[grant])));
     }

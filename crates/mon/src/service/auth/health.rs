@@ -1,10 +1,9 @@
 //! Health checks for certificates, and for the machines that sign them.
 
 use crate::service::health::{View, add, count_of};
-use cairn_types::{EntityKind, EntityName, Health, HealthCode, MonInfo, Rights, Severity};
+use cairn_types::{DAY_MS, EntityKind, EntityName, Health, HealthCode, MonInfo, Rights, Severity};
 use std::collections::BTreeSet;
 
-const DAY_MS: u64 = 86_400_000;
 /// Time before the end of a client's certificate from which on health warns.
 const WARN_MS: u64 = 30 * DAY_MS;
 /// The same for the CA's own, after whose replacement all clients need new certificates.

@@ -11,10 +11,8 @@ use cairn_mon_api::vm_schedules::{
     parse_target_name,
 };
 use cairn_mon_api::{ScheduleMap, VmMap};
-use cairn_types::Timestamp;
+use cairn_types::{DAY_MS, Timestamp};
 use cairn_wire::ErrorCode;
-
-const DAY_MS: u64 = 86_400_000;
 
 pub(super) fn refusal(code: ErrorCode, why: impl Into<String>) -> Refusal {
     Refusal::OfService { code, why: why.into() }
