@@ -11,7 +11,7 @@ const PURE: [&str; 9] = ["types", "core", "crush", "balance", "wire", "mon-api",
 
 /// All crates that they may depend on, except for `[dev-dependencies]`. Adding one here is a deliberate
 /// decision.
-const ALLOWED: [&str; 15] = [
+const ALLOWED: [&str; 16] = [
     "cairn-core",
     "cairn-crush",
     "cairn-ha",
@@ -24,6 +24,7 @@ const ALLOWED: [&str; 15] = [
     "serde",
     "crc32c",
     "crc32fast",
+    "data-encoding",
     "ipnet",
     "time",
     "uuid",

@@ -4,6 +4,7 @@ use argon2::{Argon2, PasswordHasher};
 use aws_lc_rs::digest;
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::users::TokenHash;
+use data_encoding::HEXLOWER;
 
 /// Longest password in bytes.
 const PASSWORD_LEN_MAX: usize = 1024;
@@ -44,7 +45,7 @@ fn sha512_crypt(password: &str, salt: &str) -> Result<String, String> {
 
 /// Makes a key that signs web sessions.
 pub fn random_ticket_key() -> Secret {
-    Secret(cairn_net::random_bytes::<32>().iter().map(|byte| format!("{byte:02x}")).collect())
+    Secret(HEXLOWER.encode(&cairn_net::random_bytes::<32>()))
 }
 
 /// Makes a password of 80 random bits.

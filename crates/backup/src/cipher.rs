@@ -1,10 +1,10 @@
 //! Encrypted files: AES-256-GCM in the STREAM construction, as in age and Tink. Each file has a key of its own.
 
-use crate::names::{digits, hex};
 use anyhow::{Context as _, anyhow};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
 use aws_lc_rs::{hmac, rand};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::io::{self, Cursor, Read, Write};
 
 pub const MAGIC: &[u8] = b"cairn-encrypted1";
@@ -32,23 +32,19 @@ impl Key {
 
     /// Reads the text of [`Key::reveal`], in any case and with any white space.
     pub fn parse(text: &str) -> anyhow::Result<Key> {
-        let text = text.split_whitespace().collect::<String>().to_ascii_lowercase();
-        let text = hex(&text, 64).context("a backup key has 64 hexadecimal digits")?;
-        let mut key = [0; 32];
-        for (at, byte) in key.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..][..2], 16)?;
-        }
-        Ok(Key(key))
+        let digits: String = text.split_whitespace().collect();
+        let key = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok().and_then(|bytes| bytes.try_into().ok());
+        key.map(Key).context("a backup key has 64 hexadecimal digits")
     }
 
     /// The secret, in hexadecimal digits.
     pub fn reveal(&self) -> String {
-        digits(&self.0)
+        HEXLOWER.encode(&self.0)
     }
 
     /// Tells keys apart without revealing them.
     pub fn id(&self) -> String {
-        digits(&hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"id").as_ref()[..8])
+        HEXLOWER.encode(&hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.0), b"id").as_ref()[..8])
     }
 }
 

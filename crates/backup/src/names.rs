@@ -2,6 +2,7 @@
 
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use cairn_types::Timestamp;
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -91,11 +92,7 @@ pub fn hex(text: &str, len: usize) -> Option<&str> {
 
 /// A checksum as `sha256sum` prints it.
 pub fn checksum(digest: Digest) -> String {
-    digits(digest.as_ref())
-}
-
-pub fn digits(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    HEXLOWER.encode(digest.as_ref())
 }
 
 /// Splits `START-CHECKSUM` and an extension.

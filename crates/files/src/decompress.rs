@@ -5,9 +5,8 @@ use crate::format::Format;
 use crate::lzop::Lzop;
 use flate2::bufread::GzDecoder;
 use lzma_rust2::XzReader;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
-use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 use std::io::{self, BufRead, BufReader, Read};
+use zstd::stream::raw::{DParameter, Decoder, Operation};
 
 /// Memory for the window of one decompressor, in bytes. `xz -9` needs 65 MiB and `zstd --long` 128 MiB.
 pub const WINDOW_LEN_MAX: u32 = 256 << 20;
@@ -40,12 +39,12 @@ pub fn xz(input: Reader) -> Reader {
 }
 
 pub fn zstd(input: Reader) -> Reader {
-    let mut frame = FrameDecoder::new();
-    frame.set_max_window_size(WINDOW_LEN_MAX.into());
-    Box::new(Named(
-        "zstd",
-        Zstd { input: BufReader::with_capacity(BUFFER_LEN, input), frame, is_in_frame: false },
-    ))
+    let input = BufReader::with_capacity(BUFFER_LEN, input);
+    let mut decoder = Decoder::new().expect("there is memory for a decoder");
+    decoder
+        .set_parameter(DParameter::WindowLogMax(WINDOW_LEN_MAX.ilog2()))
+        .expect("zstd supports this window");
+    Box::new(Named("zstd", Zstd { input, decoder, is_in_frame: false }))
 }
 
 /// Names the format in errors.
@@ -96,53 +95,35 @@ impl Read for Gzip {
     }
 }
 
+/// The library's own reader takes zeros after a frame for damage.
 struct Zstd {
     input: BufReader<Reader>,
-    frame: FrameDecoder,
+    decoder: Decoder<'static>,
     is_in_frame: bool,
-}
-
-impl Zstd {
-    fn begin_frame(&mut self) -> io::Result<()> {
-        match self.frame.reset(&mut self.input) {
-            Ok(()) => self.is_in_frame = true,
-            Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                length, ..
-            })) => {
-                if io::copy(&mut self.input.by_ref().take(length.into()), &mut io::sink())? < length.into() {
-                    return Err(io::ErrorKind::UnexpectedEof.into());
-                }
-            }
-            Err(FrameDecoderError::WindowSizeTooBig { .. }) => return Err(io::ErrorKind::OutOfMemory.into()),
-            Err(error) => return Err(io::Error::other(error)),
-        }
-        Ok(())
-    }
 }
 
 impl Read for Zstd {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        loop {
-            let frame = &mut self.frame;
-            if !self.is_in_frame {
-                if !has_more(&mut self.input)? {
-                    return Ok(0);
+        while self.is_in_frame || has_more(&mut self.input)? {
+            let input = self.input.fill_buf()?;
+            let is_at_end = input.is_empty();
+            // The library's errors have only a text.
+            let status = self.decoder.run_on_buffers(input, buffer).map_err(|error| {
+                if error.to_string().contains("too much memory") {
+                    io::ErrorKind::OutOfMemory.into()
+                } else {
+                    error
                 }
-                self.begin_frame()?;
-            } else if frame.can_collect() > 0 {
-                return frame.read(buffer);
-            } else if !frame.is_finished() {
-                frame
-                    .decode_blocks(&mut self.input, BlockDecodingStrategy::UptoBlocks(1))
-                    .map_err(io::Error::other)?;
-            } else if frame
-                .get_checksum_from_data()
-                .is_some_and(|sum| Some(sum) != frame.get_calculated_checksum())
-            {
-                return Err(io::Error::other("wrong checksum"));
-            } else {
-                self.is_in_frame = false;
+            })?;
+            self.input.consume(status.bytes_read);
+            self.is_in_frame = status.remaining > 0;
+            if status.bytes_written > 0 {
+                return Ok(status.bytes_written);
+            }
+            if is_at_end && self.is_in_frame {
+                return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
+        Ok(0)
     }
 }

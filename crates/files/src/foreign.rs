@@ -7,6 +7,7 @@ use cairn_client::Pool;
 use cairn_client::image::Image;
 use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Export, Listener, Server};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
@@ -193,13 +194,7 @@ fn end_of_data(line: &str) -> Option<u64> {
 /// The URI of an NBD server's unix socket. All characters are escaped that have a meaning for a shell, for
 /// QEMU or in a URI.
 pub fn nbd_unix_uri(socket: &Path) -> String {
-    let mut uri = "nbd+unix:///?socket=".to_owned();
-    for byte in socket.as_os_str().as_bytes() {
-        match byte {
-            b'/' | b'-' | b'_' | b'.' | b'~' => uri.push(char::from(*byte)),
-            byte if byte.is_ascii_alphanumeric() => uri.push(char::from(*byte)),
-            byte => uri += &format!("%{byte:02X}"),
-        }
-    }
-    uri
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+    format!("nbd+unix:///?socket={}", percent_encode(socket.as_os_str().as_bytes(), ESCAPED))
 }

@@ -1,7 +1,8 @@
-//! Text files as editors save them: UTF-8 or UTF-16, with or without a byte order mark, with any line ends.
+//! Text files as editors save them: UTF-8, or UTF-16 with a byte order mark, with any line ends.
 
 use crate::{Origin, is_standard};
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
+use encoding_rs::{Encoding, UTF_8};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
@@ -57,44 +58,44 @@ fn unreadable(path: &Path) -> String {
 
 /// Decodes the bytes of a text file. Its lines then end with `\n`.
 pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
+    decode_as(UTF_8, bytes)
+}
+
+/// Like [`decode`], with U+FFFD in place of malformed bytes. Zero bytes stay.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    unix_lines(&UTF_8.decode(bytes).0)
+}
+
+/// Decodes a text. A byte order mark overrides the encoding.
+pub(crate) fn decode_as(encoding: &'static Encoding, bytes: &[u8]) -> anyhow::Result<String> {
+    let (text, used, is_malformed) = encoding.decode(bytes);
     ensure!(
-        !matches!(bytes, [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..]),
-        "it is UTF-32; save it as UTF-8"
+        !text.contains('\0'),
+        "it has zero bytes, so it is not a text, or UTF-32, or UTF-16 without a byte order mark; save it as UTF-8"
     );
-    let text = match utf16_order(bytes) {
-        Some(unit) => utf16(bytes, unit)?,
-        None => String::from_utf8(bytes.to_vec()).map_err(|error| {
-            let line = bytes[..error.utf8_error().valid_up_to()].split(|byte| *byte == b'\n').count();
-            anyhow!("line {line} is neither UTF-8 nor UTF-16; save the file as UTF-8")
-        })?,
-    };
-    ensure!(!text.contains('\0'), "it has zero bytes, so it is not a text; is it the right file?");
-    // DOS programs end a file with Ctrl-Z.
-    let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');
-    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
-}
-
-/// The part of a text file before its first zero character, or all of it.
-pub(crate) fn before_zero(bytes: &[u8]) -> &[u8] {
-    let width = if utf16_order(bytes).is_some() { 2 } else { 1 };
-    let zero = bytes.chunks(width).position(|unit| unit.iter().all(|byte| *byte == 0));
-    zero.map_or(bytes, |at| &bytes[..at * width])
-}
-
-/// How two bytes make a unit, if the text is UTF-16.
-fn utf16_order(bytes: &[u8]) -> Option<fn([u8; 2]) -> u16> {
-    match bytes {
-        // Without a mark, a first character of ASCII shows the byte order.
-        [0xff, 0xfe, ..] | [1..0x80, 0, ..] => Some(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..0x80, ..] => Some(u16::from_be_bytes),
-        _ => None,
+    let text = unix_lines(&text);
+    if is_malformed {
+        let line = 1 + text.lines().take_while(|line| !line.contains(char::REPLACEMENT_CHARACTER)).count();
+        bail!("line {line} is not valid {}; save the file as UTF-8", used.name());
     }
+    Ok(text)
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> anyhow::Result<String> {
-    let (pairs, rest) = bytes.as_chunks();
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-    text.ok().filter(|_| rest.is_empty()).context("it is invalid UTF-16; save it as UTF-8")
+/// The encoding that an XML declaration, a `.vmx` or a VMDK descriptor names. It is UTF-8 by default.
+pub(crate) fn declared_encoding(bytes: &[u8]) -> &'static Encoding {
+    let lines = bytes.split(|byte| matches!(byte, b'\n' | b'\r' | b'>'));
+    let label = lines.filter_map(|line| str::from_utf8(line).ok()).find_map(|line| {
+        let (before, value) = line.trim_start().split_once("encoding")?;
+        let is_declaration = matches!(before, "" | ".") || before.starts_with("<?xml");
+        value.split(['"', '\'']).nth(1).filter(|_| is_declaration)
+    });
+    // A declaration of UTF-16 that is readable as single bytes is wrong: `output_encoding` makes it UTF-8.
+    label.and_then(|label| Encoding::for_label(label.as_bytes())).map_or(UTF_8, Encoding::output_encoding)
+}
+
+pub(crate) fn unix_lines(text: &str) -> String {
+    // DOS programs end a file with Ctrl-Z.
+    text.trim_end_matches('\u{1a}').replace("\r\n", "\n").replace('\r', "\n")
 }
 
 #[cfg(test)]
@@ -109,11 +110,12 @@ mod tests {
 
     fn saved(text: &str) -> Vec<Vec<u8>> {
         let ends = ["\n", "\r\n", "\r"].map(|end| text.replace('\n', end));
-        let marked = ends.into_iter().flat_map(|text| [format!("\u{feff}{text}"), text]);
         let wide = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-        marked
-            .flat_map(|text| [wide(&text, u16::to_le_bytes), wide(&text, u16::to_be_bytes), text.into()])
-            .collect()
+        let forms = |text: String| {
+            let marked = format!("\u{feff}{text}");
+            [wide(&marked, u16::to_le_bytes), wide(&marked, u16::to_be_bytes), marked.into(), text.into()]
+        };
+        ends.into_iter().flat_map(forms).collect()
     }
 
     #[test]
@@ -131,8 +133,9 @@ mod tests {
         for (bytes, cause) in [
             (&b"hunter2\nhunter3\n"[..], "has 2 lines"),
             (b"\xef\xbb\xbf\r\n", "is empty"),
-            (b"\nhunter\xfc", "line 2 is neither UTF-8 nor UTF-16"),
-            (b"\xff\xfeh\0u", "invalid UTF-16"),
+            (b"\nhunter\xfc", "line 2 is not valid UTF-8"),
+            (b"\xff\xfeh\0u", "line 1 is not valid UTF-16"),
+            (b"h\0u\0", "UTF-16 without a byte order mark"),
             (b"\xff\xfe\0\0h\0\0\0", "UTF-32"),
             (b"hunter\0", "not a text"),
             (&[b'a'; 65_537], "longer than 64 KiB"),

@@ -7,6 +7,7 @@ use crate::archive::FILES_MAX;
 use crate::data::start_of;
 use crate::foreign::{DiskFiles, REFERS, check_header, path_of};
 use crate::spool::Spool;
+use crate::text::{declared_encoding, unix_lines};
 use anyhow::{Context, bail, ensure};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -31,14 +32,14 @@ impl Descriptor {
         ensure!(len <= LEN_MAX, "the VMDK descriptor is longer than {} MiB", LEN_MAX >> 20);
         let mut bytes = vec![0; len as usize];
         file.read_exact_at(&mut bytes, 0)?;
+        // A malformed byte matters only in the name of an extent, which is then not found.
+        let text = unix_lines(&declared_encoding(&bytes).decode(&bytes).0);
         // VMware pads descriptors with zeros, and QEMU leaves the end of a longer one behind the first.
-        let (bytes, rest) = bytes.split_at(crate::text::before_zero(&bytes).len());
+        let (text, rest) = text.split_once('\0').unwrap_or((&text, ""));
         ensure!(
             !names_a_file(rest),
-            "the VMDK descriptor is damaged: it names a file after a zero byte; copy or export it again"
+            "the VMDK descriptor is damaged: it names a file after a zero byte; export it again, or save it as UTF-8"
         );
-        // VMware writes them in the host's code page.
-        let text = crate::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into());
         let mut extents = Vec::new();
         for (index, line) in text.lines().map(str::trim).enumerate() {
             let key = line.split([' ', '\t', '=']).next().unwrap_or_default().to_ascii_lowercase();
@@ -89,10 +90,9 @@ impl Descriptor {
     }
 }
 
-/// Whether bytes in UTF-8 or UTF-16 have a line about an extent or a parent, even without its beginning.
-fn names_a_file(bytes: &[u8]) -> bool {
-    let text: String = bytes.iter().filter(|byte| **byte != 0).map(|byte| char::from(*byte)).collect();
-    text.split(['\r', '\n']).filter_map(|line| line.split_once('"')).any(|(before, _)| {
+/// Whether a text has a line about an extent or a parent, even without its beginning.
+fn names_a_file(text: &str) -> bool {
+    text.replace('\0', "").lines().filter_map(|line| line.split_once('"')).any(|(before, _)| {
         let word = before.split([' ', '\t', '=']).rfind(|word| !word.is_empty()).unwrap_or_default();
         ["flat", "vmfs", "sparse", "parentfilenamehint"].iter().any(|key| word.eq_ignore_ascii_case(key))
     })
@@ -128,8 +128,8 @@ mod tests {
     fn a_descriptor_ends_at_its_first_zero() {
         let encodings: [fn(&str) -> Vec<u8>; 3] = [
             |text| text.into(),
-            |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
         // In UTF-16 the name has two zero bytes in a row, of different characters.
         let name = "a\u{100}a.vmdk";
@@ -145,6 +145,14 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn an_extent_is_named_in_the_declared_encoding() {
+        let file = tempfile::tempfile().unwrap();
+        let bytes = b"# Disk DescriptorFile\nencoding=\"Shift_JIS\"\nRW 8 FLAT \"\x95\x5c.vmdk\" 0\n";
+        file.write_all_at(bytes, 0).unwrap();
+        assert_eq!(Descriptor::read(&file).unwrap().names().collect::<Vec<_>>(), ["\u{8868}.vmdk"]);
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 use crate::pki::Fingerprint;
 use aws_lc_rs::rand::SecureRandom;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
@@ -62,21 +63,14 @@ impl JoinToken {
 }
 
 pub(crate) fn hex_array<const N: usize>(text: &str) -> Option<[u8; N]> {
-    if text.len() != 2 * N || !text.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return None;
-    }
-    let mut bytes = [0; N];
-    for (byte, digits) in bytes.iter_mut().zip(text.as_bytes().as_chunks::<2>().0) {
-        *byte = u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?;
-    }
-    Some(bytes)
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?.try_into().ok()
 }
 
 impl fmt::Display for JoinToken {
     /// Writes the complete token, including the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let addresses: Vec<String> = self.addresses.iter().map(SocketAddr::to_string).collect();
-        let secret: String = self.secret.iter().map(|b| format!("{b:02x}")).collect();
+        let secret = HEXLOWER.encode(&self.secret);
         let text = format!("{PREFIX}{}/{}/{secret}", addresses.join(","), self.ca);
         write!(f, "{text}/{:08x}", crc32fast::hash(text.as_bytes()))
     }

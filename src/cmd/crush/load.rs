@@ -33,15 +33,14 @@ pub fn load_binary(path: &Path) -> anyhow::Result<CrushMap> {
 }
 
 fn compile(path: &Path, bytes: Vec<u8>) -> anyhow::Result<CrushMap> {
-    let source = match cairn_files::text::decode(&bytes) {
-        Ok(source) => source,
-        Err(why) if bytes.contains(&0) => {
-            bail!("{} is neither a binary CRUSH map nor text: {why}", path.display())
-        }
-        // Comments may have any encoding. Elsewhere, the compiler reports a byte that is not UTF-8 with its
-        // position.
-        Err(_) => cairn_files::text::decode(String::from_utf8_lossy(&bytes).as_bytes())?,
-    };
+    // Comments may have any encoding. Elsewhere, the compiler reports a byte that is not UTF-8 with its position.
+    let source = cairn_files::text::decode_lossy(&bytes);
+    if source.contains('\0') {
+        bail!(
+            "{} is neither a binary CRUSH map nor text: it has zero bytes; save a text as UTF-8",
+            path.display()
+        );
+    }
     if source.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         bail!("{} has no CRUSH map: it is empty, or has only comments", path.display());
     }

@@ -33,12 +33,6 @@ const WAITING_MAX: usize = 16;
 /// Time that somebody has to sign in at the provider of identities.
 const ATTEMPT_VALID_S: u64 = 600;
 
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).map(|digit| digit as u8)).collect();
-    let digits = digits.filter(|digits| digits.len().is_multiple_of(2))?;
-    Some(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
-}
-
 /// The users and tokens of a cluster, as far as this process knows them.
 pub struct Accounts {
     /// Cookies do not know ports. With the cluster in its name, one does not replace that of another cluster.

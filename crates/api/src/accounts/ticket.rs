@@ -4,7 +4,7 @@
 use aws_lc_rs::hmac;
 pub use cairn_mon_api::users::SIGN_IN_VALID_MS as VALID_MS;
 use cairn_types::Timestamp;
-use std::fmt::Write;
+use data_encoding::HEXLOWER;
 
 /// By how much the clock of another machine may be ahead.
 const CLOCK_AHEAD_MS: u64 = 300_000;
@@ -27,20 +27,15 @@ impl Ticket {
 
     /// Returns the signed text for a cookie.
     pub fn sign(&self, key: &str) -> String {
-        let mut text = self.text();
+        let text = self.text();
         let tag = hmac::sign(&hmac_key(key), text.as_bytes());
-        text.push(':');
-        for byte in tag.as_ref() {
-            // Writing to a `String` cannot fail.
-            let _ = write!(text, "{byte:02x}");
-        }
-        text
+        format!("{text}:{}", HEXLOWER.encode(tag.as_ref()))
     }
 
     /// Reads a ticket. `None` if it was not signed with this key, or is not valid now.
     pub fn read(text: &str, key: &str, now: Timestamp) -> Option<Ticket> {
         let (signed, tag) = text.rsplit_once(':')?;
-        hmac::verify(&hmac_key(key), signed.as_bytes(), &super::from_hex(tag)?).ok()?;
+        hmac::verify(&hmac_key(key), signed.as_bytes(), &HEXLOWER.decode(tag.as_bytes()).ok()?).ok()?;
         let mut parts = signed.split(':');
         let (user, generation, since) = (parts.next()?, parts.next()?, parts.next()?);
         let ticket = Ticket {

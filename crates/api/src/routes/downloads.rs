@@ -16,7 +16,7 @@ use cairn_client::Pool;
 use cairn_client::image::{Image, ImageError, Moment, OpenMode, Piece, snapshots};
 use cairn_types::ShellWord;
 use futures_util::stream::{StreamExt, iter, unfold};
-use std::fmt::Write;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::sync::mpsc::{Sender, channel};
@@ -208,15 +208,9 @@ fn bytes(piece: Piece) -> Vec<Bytes> {
 
 /// The name of the file, as RFC 8187 encodes it.
 fn file_name(image: &str) -> String {
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
     let is_disk = [".iso", ".img", ".raw"].iter().any(|end| image.ends_with(end));
-    let mut encoded = String::new();
-    for byte in image.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' => encoded.push(byte.into()),
-            // Writing to a `String` cannot fail.
-            _ => _ = write!(encoded, "%{byte:02X}"),
-        }
-    }
+    let encoded = utf8_percent_encode(image, ESCAPED).to_string();
     if is_disk { encoded } else { encoded + ".raw" }
 }
 

@@ -52,14 +52,13 @@ fn drain(reader: impl Read, allowed: &mut u64) -> Option<()> {
 fn members_end(format: Format, head: &[u8], allowed: &mut u64) -> Option<usize> {
     let mut rest = head;
     loop {
-        match (format, rest) {
-            // A skippable frame.
-            (Format::Zstd, [0x50..=0x5f, 0x2a, 0x4d, 0x18, more @ ..]) => {
-                let (len, more) = more.split_first_chunk()?;
-                rest = more.get(u32::from_le_bytes(*len) as usize..)?;
+        match format {
+            Format::Zstd => {
+                let mut frame = zstd::Decoder::with_buffer(&mut rest).ok()?.single_frame();
+                frame.window_log_max(WINDOW_LEN_MAX.ilog2()).ok()?;
+                drain(frame, allowed)?
             }
-            (Format::Zstd, _) => drain(ruzstd::decoding::StreamingDecoder::new(&mut rest).ok()?, allowed)?,
-            (Format::Xz, _) => {
+            Format::Xz => {
                 drain(lzma_rust2::XzReader::new_mem_limit(&mut rest, false, WINDOW_LEN_MAX >> 10), allowed)?
             }
             _ => drain(flate2::bufread::GzDecoder::new(&mut rest), allowed)?,

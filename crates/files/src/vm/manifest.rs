@@ -50,7 +50,7 @@ impl Checksum {
 }
 
 pub fn digits(sum: digest::Digest) -> String {
-    sum.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(sum.as_ref())
 }
 
 pub fn parse(bytes: &[u8]) -> anyhow::Result<Vec<Checksum>> {

@@ -2,6 +2,7 @@
 
 use super::values::numbered;
 use super::{Definition, libvirt, ovf, proxmox, vmx};
+use crate::text::{declared_encoding, decode_as};
 use anyhow::{Context, ensure};
 use std::collections::BTreeSet;
 
@@ -11,6 +12,8 @@ pub const DISKS_MAX: usize = 128;
 const NICS_MAX: usize = 32;
 pub const UNKNOWN: &str = "it is not a Proxmox configuration, a vzdump archive, libvirt XML, a .vmx, an OVF \
                            or an OVA; for a disk image, use `cairn vm create NAME --from FILE`";
+const UNREADABLE: &str =
+    "it is no readable definition of a VM (for a disk image, use `cairn vm create NAME --from FILE`)";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Syntax {
@@ -49,17 +52,10 @@ impl Syntax {
     }
 }
 
-/// Like [`crate::text::decode`], but also takes Windows-1252, which VMware Workstation writes.
+/// Decodes a text by the encoding that it declares.
 pub fn decode(bytes: &[u8]) -> anyhow::Result<String> {
-    const FROM_0X80: &str = "€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ";
     ensure!(bytes.len() as u64 <= TEXT_LEN_MAX, "it is longer than {} MiB", TEXT_LEN_MAX >> 20);
-    if bytes.contains(&0) || str::from_utf8(bytes).is_ok() {
-        return crate::text::decode(bytes);
-    }
-    let letter = |byte: &u8| {
-        byte.checked_sub(0x80).and_then(|at| FROM_0X80.chars().nth(at.into())).unwrap_or(char::from(*byte))
-    };
-    crate::text::decode(bytes.iter().map(letter).collect::<String>().as_bytes())
+    decode_as(declared_encoding(bytes), bytes)
 }
 
 /// Removes what a copy from a terminal or a web page adds: colours, control characters and no-break spaces.
@@ -75,7 +71,7 @@ fn printable(text: &str) -> String {
 
 /// Reads a definition. Its files still have the paths that it gives them.
 pub fn parse(bytes: &[u8]) -> anyhow::Result<(Syntax, Definition)> {
-    let text = printable(&decode(bytes).context(UNKNOWN)?);
+    let text = printable(&decode(bytes).context(UNREADABLE)?);
     let syntax = Syntax::of(&text.to_ascii_lowercase()).context(UNKNOWN)?;
     let mut vm = match syntax {
         Syntax::Proxmox => proxmox::parse(&text),

@@ -405,7 +405,7 @@ fn replay(state: &mut State, transaction: Bytes, seq: u64, verifies: bool) -> Re
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    data_encoding::HEXLOWER.encode(bytes)
 }
 
 #[cfg(test)]

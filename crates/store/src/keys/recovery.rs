@@ -51,8 +51,9 @@ impl RecoveryKey {
             let digits = part.iter().filter(|byte| byte.is_ascii_alphanumeric());
             let digits = Zeroizing::new(digits.map(|byte| digit(*byte)).collect::<Option<String>>());
             let Some(digits) = digits.as_ref().filter(|digits| digits.len() == DIGITS) else { continue };
-            let byte = |at: usize| u8::from_str_radix(&digits[2 * at..2 * at + 2], 16).expect("two digits");
-            let key = RecoveryKey(Zeroizing::new(std::array::from_fn(byte)));
+            let mut key = RecoveryKey(Zeroizing::default());
+            let secret = &digits.as_bytes()[..2 * key.0.len()];
+            data_encoding::HEXLOWER.decode_mut(secret, &mut *key.0).expect("digits in lower case");
             if key.digits() == *digits {
                 return Ok(key);
             }

@@ -3,6 +3,7 @@
 use super::OsdMap;
 use crate::text::serde_as_text;
 use crate::{EntityKind, EntityName, HostName, PoolId, Timestamp};
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -118,7 +119,7 @@ impl OsdMap {
 
 impl fmt::Display for KeyHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        HEXLOWER.encode_write(&self.0, f)
     }
 }
 
@@ -144,14 +145,8 @@ impl FromStr for KeyHash {
     type Err = ParseKeyHashError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        if text.len() != 64 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(ParseKeyHashError);
-        }
-        let mut hash = [0; 32];
-        for (at, byte) in hash.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).map_err(|_| ParseKeyHashError)?;
-        }
-        Ok(KeyHash(hash))
+        let bytes = HEXLOWER_PERMISSIVE.decode(text.as_bytes()).map_err(|_| ParseKeyHashError)?;
+        bytes.try_into().map(KeyHash).map_err(|_| ParseKeyHashError)
     }
 }
 

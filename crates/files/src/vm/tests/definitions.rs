@@ -99,20 +99,35 @@ fn the_uuid_is_the_one_that_the_guest_saw() {
 fn every_way_to_save_a_definition_reads_the_same_and_is_no_disk() {
     for original in WEB.into_iter().chain(["pct.conf"]).map(sample) {
         for text in ["\n", "\r\n", "\r", " \t\n\n  "].map(|end| format!("\n{original}").replace('\n', end)) {
-            let mut forms: Vec<Vec<u8>> = vec![text.chars().map(|latin| latin as u8).collect()];
-            for text in [format!("\u{feff}{text}"), text] {
-                forms.extend(
-                    [u16::to_le_bytes, u16::to_be_bytes]
-                        .map(|unit| text.encode_utf16().flat_map(unit).collect()),
-                );
-                forms.push(text.into());
-            }
+            let marked = format!("\u{feff}{text}");
+            let wide = |unit: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(unit).collect();
+            let forms: [Vec<u8>; 4] =
+                [wide(u16::to_le_bytes), wide(u16::to_be_bytes), marked.clone().into(), text.into()];
             for bytes in forms {
                 let (syntax, vm) = syntax::parse(&bytes).unwrap();
                 assert_eq!(vm, parse(&original));
                 assert_eq!(Format::of(&bytes, ""), Format::Refused(syntax.name(), VM_IMPORT));
             }
         }
+    }
+}
+
+#[test]
+fn a_definition_is_read_in_the_encoding_that_it_declares() {
+    for original in ["web.vmx", "web.ovf"].map(sample) {
+        for (label, word) in [
+            ("windows-1252", "B\u{fc}ro \u{20ac}"),
+            ("Shift_JIS", "\u{8868}\u{793a}"),
+            ("GBK", "\u{529e}\u{516c}"),
+        ] {
+            let text = original.replace("B\u{fc}ro", word);
+            let encoding = encoding_rs::Encoding::for_label(label.as_bytes()).unwrap();
+            let vm = syntax::parse(&encoding.encode(&text.replace("UTF-8", label)).0).unwrap().1;
+            assert!(vm.notes.contains(word), "{label}: {}", vm.notes);
+            assert_eq!(vm, parse(&text));
+            assert_refused(syntax::parse(&encoding.encode(&text).0), "is not valid UTF-8");
+        }
+        assert_eq!(parse(&original.replace("UTF-8", "UTF-16")), parse(&original));
     }
 }
 
