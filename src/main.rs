@@ -89,6 +89,9 @@ enum Command {
     /// Back up VMs to a directory, and restore them
     #[command(subcommand)]
     Backup(cmd::backup::Command),
+    /// Manage the firewall of VMs, and print a rule set for the machines
+    #[command(subcommand)]
+    Firewall(cmd::firewall::Command),
     /// Manage affinity rules for VM placement
     #[command(subcommand)]
     Rule(cmd::rule::Command),
@@ -169,6 +172,7 @@ fn run(Cli { context, command }: Cli) -> anyhow::Result<ExitCode> {
         Command::Pool(command) => cmd::done(cmd::pool::run(&context, command)),
         Command::Vm(command) => cmd::done(cmd::vm::run(&context, command)),
         Command::Backup(command) => cmd::done(cmd::backup::run(&context, command)),
+        Command::Firewall(command) => cmd::done(cmd::firewall::run(&context, command)),
         Command::Rule(command) => cmd::done(cmd::rule::run(&context, command)),
         Command::Crash(command) => cmd::done(cmd::crash::run(&context, command)),
         Command::Encryption(command) => cmd::done(cmd::encryption::run(&context, command)),

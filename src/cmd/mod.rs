@@ -16,6 +16,7 @@ pub mod dev;
 pub mod df;
 pub mod down;
 pub mod encryption;
+pub mod firewall;
 mod gateway;
 pub mod generate;
 pub mod ha;

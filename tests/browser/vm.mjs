@@ -58,6 +58,16 @@ test('a VM from a cloud image gets other hardware, a rule, a snapshot, a clone a
   await inspect(page, 'hardware');
   await change(page, 'Remove net1');
 
+  await tab('Firewall');
+  await change(page, 'Add a rule', { Ports: '22, 8000-8099', Network: '192.0.2.0/24', Comment: NOTE });
+  await cell('1 of this VM', NOTE);
+  const [{ ports, network }] = json('firewall', 'ls', '--vm', 'shop');
+  assert.deepEqual([ports, network], [['22', '8000-8099'], '192.0.2.0/24']);
+  await inspect(page, 'firewall');
+  await change(page, 'Remove rule 1 of this VM');
+  await change(page, 'Edit source filter', { 'Further sources': '192.0.2.7' });
+  assert.deepEqual(json('vm', 'show', 'shop').firewall, { source_filter: true, allowed_sources: ['192.0.2.7/32'], rules: [] });
+
   await tab('HA rules');
   await change(page, 'Add a rule', { n1: '5', n3: '15' });
   const [{ rule, nodes }] = json('rule', 'ls');

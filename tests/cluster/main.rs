@@ -76,6 +76,7 @@ mod ui;
 mod upgrades;
 mod users;
 mod vm_changes;
+mod vm_firewall;
 mod vm_host;
 mod vm_process;
 mod vm_status;

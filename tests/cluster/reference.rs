@@ -151,6 +151,10 @@ const COMMANDS: &str = "
     node run
     up --detach --nodes
     vm create web --disk 1MiB --no-start
+    firewall add --tag web allow in --protocol tcp --port 80
+    firewall ls
+    firewall rm --tag web allow in --protocol tcp --port 80
+    firewall host
     vm history web
     node history n1
     vm snap create web one

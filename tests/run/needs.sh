@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script tim
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(ansible|ceph_guards|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
+VMS="$CLUSTER(ansible|ceph_guards|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_firewall|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
 NETLINK='(netlink|nftables|firewall)::tests::the_kernel_|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.

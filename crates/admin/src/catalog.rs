@@ -7,8 +7,8 @@ use crate::actions::{
     vm_schedule, vm_settings, vm_snap,
 };
 use crate::actions::{
-    backup_job, network, node_check, power, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest, vm_import,
-    vm_net, vm_rename,
+    backup_job, firewall, network, node_check, power, vm_bulk, vm_cd, vm_disk, vm_disk_move, vm_guest,
+    vm_import, vm_net, vm_rename,
 };
 use crate::call::{parser, schema};
 use crate::{Action, Admin, Call, Refused};
@@ -94,6 +94,7 @@ pub static ALL: &[Entry] = entries! {
     crash: Archive;
     crush: Class, Rack, SetWeight, Set;
     encryption: Protect, Unprotect, Convert;
+    firewall: Add, Remove;
     image: Create, Resize, Remove, Rename;
     mirror: Promote, Demote;
     mon: Add, Remove;

@@ -69,6 +69,9 @@ pub enum StartError {
     /// The ports of the VM cannot be prepared.
     #[error("cannot use the table `bridge cairn` of nftables: {0}")]
     Network(io::Error),
+    /// The guest would run without its firewall.
+    #[error(transparent)]
+    Firewall(#[from] crate::firewall::FirewallError),
     /// A running guest cannot come from another machine.
     #[error(transparent)]
     Move(#[from] MoveError),

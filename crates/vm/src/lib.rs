@@ -15,6 +15,7 @@
 //! | a running guest's way to another machine | [`migration`] |
 //! | QEMU's command line, control socket and network | [`qemu`] |
 //! | the guest agent, the guest's load, the start of a container | [`guest`] |
+//! | what a guest may send and receive on a bridge | `firewall` |
 //! | tables of nftables that end with the process | [`nftables`] |
 //! | the serial console | [`console`] |
 //! | the files of one run of a VM | [`run_dir`] |
@@ -25,6 +26,7 @@ pub mod console;
 pub mod control;
 mod disks;
 mod error;
+mod firewall;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod guest;

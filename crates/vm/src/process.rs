@@ -5,6 +5,7 @@
 
 mod attend;
 mod changes;
+mod firewall;
 mod inside;
 mod moves;
 mod status;
@@ -12,6 +13,7 @@ mod status;
 use crate::control::{Action, Host, Request};
 use crate::disks::{Disks, Sizes};
 use crate::error::StartError;
+use crate::firewall::Firewall;
 use crate::migration::{News, Receiver, Sent};
 use crate::program::{ProgramError, end_with_parent};
 use crate::qemu::command::{Accelerator, PROGRAM, arguments};
@@ -80,6 +82,8 @@ enum Input {
     Panicked(bool),
     /// The fence is back, or why it is missing.
     Fence(Result<(), String>),
+    /// The firewall is up to date, or why it is not.
+    Firewall(Result<(), String>),
     /// Why the guest, or its migration, is about to end.
     Error(String),
     /// Why the guest cannot be sent.
@@ -121,6 +125,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         ports,
         inputs,
         client: None,
+        firewall: None,
         opening: None,
         disks: None,
         growing: None,
@@ -192,6 +197,7 @@ struct Driver {
     gate: Gate,
     inputs: mpsc::UnboundedSender<Input>,
     client: Option<Client>,
+    firewall: Option<Arc<Firewall>>,
     /// The task that opens the disks, or acquires their locks.
     opening: Option<AbortHandle>,
     disks: Option<Disks>,
@@ -237,6 +243,7 @@ impl Driver {
                 self.qmp = Some(qmp);
                 self.watch_ports();
                 self.allow_changes();
+                self.follow_firewall();
                 Some(Event::Started)
             }
             Input::Rejected(why) => {
@@ -298,6 +305,10 @@ impl Driver {
                 let why = fenced.err().map(|why| format!("its network fence is missing: {why}"));
                 self.observed.unfenced = why.inspect(|why| tracing::error!("{why}")).map(Note::from);
                 Some(Event::Fence { is_intact: self.observed.unfenced.is_none() })
+            }
+            Input::Firewall(updated) => {
+                self.observed.stale_firewall = updated.err().map(Note::from);
+                None
             }
             Input::Error(why) => {
                 self.report_failure(&why);
@@ -379,6 +390,8 @@ impl Driver {
 
     fn open_disks(&mut self, arriving: Option<Sizes>) {
         let Some(client) = self.client.clone() else { return };
+        let firewall = || Firewall::new(client.mon().clone(), self.start.vm.clone(), self.start.incarnation);
+        self.firewall.get_or_insert_with(|| Arc::new(firewall()));
         let (watched, rejected) = (client.clone(), self.inputs.clone());
         tokio::spawn(async move {
             let why = watched.rejected().await.to_string();
@@ -417,8 +430,9 @@ impl Driver {
         let child = command.spawn().map_err(failed)?;
         let attended = self.qemu.insert(Arc::new(Held::of_child(&child).map_err(failed)?)).clone();
         let (run, ports, inputs) = (self.run.clone(), self.ports.clone(), self.inputs.clone());
+        let firewall = self.firewall.clone().expect("it is created with the disks");
         tokio::spawn(async move {
-            let how = attend(child, &attended, &run, &ports, &inputs, is_incoming).await;
+            let how = attend(child, &attended, &run, &ports, &firewall, &inputs, is_incoming).await;
             let _ = inputs.send(Input::Ended(how));
         });
         Ok(())
@@ -449,7 +463,7 @@ impl Driver {
                 self.follow_changes();
                 return drop(answer.send(Ok(())));
             }
-            Action::UpdateFirewall => return drop(answer.send(Err("it has no firewall".to_owned()))),
+            Action::UpdateFirewall => return self.update_firewall(answer),
             Action::Reset => "system_reset",
             // The move stops the guest, and lets it go on.
             _ if self.departure.is_some() => {

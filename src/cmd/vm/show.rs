@@ -109,10 +109,17 @@ pub fn show(context: &Context, One { name }: &One) -> anyhow::Result<()> {
     rows.extend(now.disks.iter().map(|it| (it.id.as_str(), disk(it))));
     rows.extend((0..now.empty_drives).map(|_| ("CD drive", "empty".to_owned())));
     rows.extend(now.nets.iter().map(|card| (card.id.as_str(), card.spec.clone())));
+    rows.push(("source filter", switch(detail.firewall.source_filter)));
+    let rules = whole.hardware.firewall.ordered(&whole.tag_rules);
+    rows.extend(rules.iter().map(|listed| {
+        let origin = listed.tag.map(|tag| format!(" (tag {tag})")).unwrap_or_default();
+        ("firewall", format!("{}{origin}", listed.rule))
+    }));
     let setup = &now.guest;
     let lists = [
         ("addresses", &listed.addresses),
         ("static addresses", &setup.ip),
+        ("allowed sources", &detail.firewall.allowed_sources),
         ("gateway", &setup.gateway),
         ("DNS", &setup.dns),
         ("CPU flags", &now.cpu_flags),

@@ -15,6 +15,7 @@ pub mod config;
 pub mod crash;
 pub mod crush;
 pub mod encryption;
+pub mod firewall;
 pub mod image;
 pub mod loss;
 pub mod mirror;

@@ -68,13 +68,18 @@ pub(crate) async fn edit_with<T>(
             whole.hardware.images().filter(|it| !hardware.images().any(|kept| kept.is_same(it))),
         )
         .await;
+        let changed_to = hardware.clone();
         let command = match level > Level::FIRST {
             true => VmCommand::Patch(Box::new(VmPatch { vm: name.clone(), before, after: (hardware, spec) })),
             false => VmCommand::Set { vm: name.clone(), hardware: Box::new(hardware), spec },
         };
         match admin.change(Request::Vm(command)).await {
             Err(CallError::Refused { code: ErrorCode::AGAIN, .. }) => {}
-            changed => return Ok(changed.map(|_| result)?),
+            changed => {
+                changed?;
+                super::firewall::follow_edit(admin, name, &whole, &changed_to).await;
+                return Ok(result);
+            }
         }
     }
     bail!("VM {name} is being changed by other requests; retry")

@@ -17,6 +17,7 @@ use crate::vm::owner::{NOBODY, owner, set_owner};
 use cairn_client::image;
 use cairn_ha::{Spec, VmName};
 use cairn_mon_api::Hardware;
+use cairn_mon_api::firewall::Network;
 use cairn_mon_api::hardware::{
     CpuModel, Disk, DiskKind, DiskTransport, ImageId, MachineType, Net, Os, parse_tag,
 };
@@ -64,6 +65,13 @@ pub(super) struct Settings {
     /// Add a TPM 2.0; on for a new Windows VM
     #[arg(long, value_name = "SWITCH")]
     tpm: Option<Switch>,
+    /// Let it send on bridges only from its own MAC and static addresses, and not act as a DHCP server or router; on for a
+    /// new VM
+    #[arg(long, value_name = "SWITCH")]
+    source_filter: Option<Switch>,
+    /// Address or network from which it may send besides its static addresses, or none; may be repeated
+    #[arg(long, value_name = "NETWORK", value_parser = parse_source, value_delimiter = ',')]
+    allow_source: Vec<Source>,
     /// Guest operating system, which selects the defaults of a new VM
     #[arg(long)]
     os: Option<System>,
@@ -101,6 +109,13 @@ struct Order(Option<u16>);
 
 fn parse_order(text: &str) -> Result<Order, &'static str> {
     (text != "none").then(|| text.parse()).transpose().map(Order).map_err(|_| "must be 0 to 65535, or none")
+}
+
+#[derive(Clone, Copy)]
+struct Source(Option<Network>);
+
+fn parse_source(text: &str) -> Result<Source, &'static str> {
+    (text != "none").then(|| text.parse()).transpose().map(Source)
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
@@ -175,6 +190,7 @@ impl Settings {
         if self.os() == Some(Os::Windows) {
             hardware.memory_mib = WINDOWS_MEMORY_MIB;
         }
+        hardware.firewall.protect_new_vm(level);
         let mut spec = Spec::default();
         self.apply(&mut hardware, &mut spec);
         check(&hardware, level)?;
@@ -195,6 +211,8 @@ impl Settings {
             guest_agent,
             watchdog,
             hotplug,
+            source_filter,
+            ref allow_source,
             tpm: _,
             os: _,
             restart,
@@ -236,6 +254,12 @@ impl Settings {
         hardware.has_guest_agent = guest_agent.map_or(hardware.has_guest_agent, |it| it == Switch::On);
         hardware.has_watchdog = watchdog.map_or(hardware.has_watchdog, |it| it == Switch::On);
         hardware.has_hotplug = hotplug.map_or(hardware.has_hotplug, |it| it == Switch::On);
+        if let Some(switch) = source_filter {
+            hardware.firewall.source_filter = Some(switch == Switch::On);
+        }
+        if !allow_source.is_empty() {
+            hardware.firewall.sources = allow_source.iter().filter_map(|source| source.0).collect();
+        }
         hardware.os = self.os().unwrap_or(hardware.os);
         spec.restart = restart.map_or(spec.restart, Into::into);
         spec.priority = priority.unwrap_or(spec.priority);

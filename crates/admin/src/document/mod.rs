@@ -7,6 +7,7 @@ pub mod ceph;
 pub mod clients;
 pub mod crush;
 pub mod disks;
+pub mod firewall;
 pub mod guests;
 pub mod history;
 pub mod images;

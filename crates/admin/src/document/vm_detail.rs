@@ -1,5 +1,6 @@
 //! VMs with their hardware.
 
+use super::firewall::VmFirewall;
 use super::guests::{self, Guest, GuestSetup};
 use super::vms::Vm;
 use crate::name::ImageName;
@@ -62,6 +63,8 @@ pub struct VmDetail {
     pub listed: ListedVm,
     /// Text of its owner.
     pub notes: String,
+    /// Its source filter and its rules.
+    pub firewall: VmFirewall,
     /// Its last start or interruption.
     pub timeline: Vec<VmMoment>,
     /// The changes that its guest does not have yet.
@@ -229,6 +232,7 @@ impl VmDetail {
         let (running, timeline) = (whole.running.as_ref(), whole.vm.placement.describe_timeline());
         VmDetail {
             notes: whole.hardware.notes.clone(),
+            firewall: VmFirewall::new(whole),
             listed: ListedVm::new(name, &whole.vm, Some(&VmOutline::new(name, &whole.hardware, running))),
             timeline: timeline.into_iter().map(|(at, what)| VmMoment { at_ms: at.0, what }).collect(),
             pending: whole.pending().iter().map(ToString::to_string).collect(),

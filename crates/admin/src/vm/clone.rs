@@ -97,7 +97,9 @@ impl Cloning<'_> {
             hardware.guest.init.get_or_insert_default();
         }
         let is_template = vm.hold() == Some(&Hold::Template);
-        first_boot::follow_copy(saved, &mut hardware, is_template, vm.admin.mon().level().await?);
+        let level = vm.admin.mon().level().await?;
+        first_boot::follow_copy(saved, &mut hardware, is_template, level);
+        hardware.firewall.protect_new_vm(level);
         identity::check(vm.admin, self.new, &(&identity::claims(&hardware) - &generated), self.force).await?;
         let mut images = NewImages::new(vm.admin);
         let filled = async {

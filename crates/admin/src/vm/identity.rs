@@ -96,6 +96,7 @@ pub fn renew_generation(client: &impl ClientIo, hardware: &mut Hardware) {
 pub fn renew_addresses(client: &impl ClientIo, hardware: &mut Hardware) -> Vec<String> {
     let addresses = hardware.guest.init.iter_mut().flat_map(|init| init.addresses.drain(..));
     let mut lost: Vec<String> = addresses.map(|(_, address)| format!("static address {address}")).collect();
+    lost.extend(hardware.firewall.sources.drain(..).map(|network| format!("allowed source {network}")));
     for net in &mut hardware.nets {
         net.mac = Mac::from_random(client.random());
         if let Link::User { forwards } = &mut net.link {

@@ -8,6 +8,7 @@ mod ceph;
 mod crush;
 mod downloads;
 mod figures;
+mod firewall;
 mod guests;
 mod images;
 mod me;
@@ -66,6 +67,7 @@ pub fn all() -> (Router<Cluster>, OpenApi) {
     let routes = uploads::add(routes);
     let routes = downloads::add(routes);
     let routes = vms::add(routes);
+    let routes = firewall::add(routes);
     let routes = new_vm::add(routes);
     let routes = backups::add(routes);
     let routes = screen::add(routes);

@@ -88,7 +88,7 @@ fn script(name: &str) -> Option<&'static str> {
         "screens/clients" "screens/host" "screens/pool" "problems" "tasks" "terminal"
         "screens/overview" "screens/rules" "screens/screen" "screens/storage" "screens/users" "screens/vm"
         "screens/vms" "vm/bulk" "vm/create" "vm/disks" "vm/fields" "vm/hardware" "vm/list" "vm/power" "vm/schedules"
-        "vm/snapshots" "vm/summary" "vm/outcome"
+        "vm/snapshots" "vm/summary" "vm/outcome" "vm/firewall"
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::Input;
 use crate::error::StartError;
+use crate::firewall::Firewall;
 use crate::qemu::command::{INITRD, KERNEL, QMP};
 use crate::qemu::messages::relay;
 use crate::qemu::network::{Port, connect, expect};
@@ -42,6 +43,7 @@ pub(super) async fn attend(
     qemu: &Held,
     run: &RunDir,
     ports: &[Port],
+    firewall: &Firewall,
     inputs: &mpsc::UnboundedSender<Input>,
     is_incoming: bool,
 ) -> End {
@@ -56,7 +58,7 @@ pub(super) async fn attend(
         End::Failed
     };
     let up = tokio::select! {
-        up = bring_up(run, ports, is_incoming) => up,
+        up = bring_up(run, ports, firewall, is_incoming) => up,
         status = &mut end => return failed(describe(status)),
     };
     let (outcome, patience) = match up {
@@ -100,6 +102,7 @@ fn describe(end: Result<String, JoinError>) -> String {
 async fn bring_up(
     run: &RunDir,
     ports: &[Port],
+    firewall: &Firewall,
     is_incoming: bool,
 ) -> Result<(Arc<Qmp>, mpsc::Receiver<qmp::Event>), StartError> {
     let (qmp, events) = loop {
@@ -114,6 +117,7 @@ async fn bring_up(
         }
     };
     console::start(run).await.map_err(StartError::Reach)?;
+    firewall.cover(ports).await?;
     match is_incoming {
         true => {
             expect(ports).await?;

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 pub(super) struct Observed {
     /// Why the fence cannot be restored.
     pub unfenced: Option<Note>,
+    /// Why the guest does not have its newest firewall.
+    pub stale_firewall: Option<Note>,
     /// The error of a disk for which QEMU has stopped the guest. It stays during the retries.
     pub disk: Option<Halt>,
     pub has_panicked: bool,
@@ -35,7 +37,7 @@ impl Driver {
         ];
         Status {
             halt: halts.into_iter().flatten().next(),
-            network: unfenced.clone(),
+            network: unfenced.clone().or_else(|| self.observed.stale_firewall.clone()),
             is_emulated: *is_emulated,
             error: error.clone(),
         }

@@ -7,7 +7,7 @@ pub(crate) mod fence;
 pub(crate) mod growth;
 pub(crate) mod hotplug;
 pub(crate) mod messages;
-mod netlink;
+pub(crate) mod netlink;
 pub mod network;
 pub mod qmp;
 pub(crate) mod taps;

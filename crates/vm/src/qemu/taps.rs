@@ -3,6 +3,7 @@
 //! QEMU cannot give a network card another tap. But its open file outlives the device, and a new device can be created
 //! through a copy of the descriptor. The node agent then puts that into its bridge, behind the fence.
 
+use crate::firewall::Firewall;
 use cairn_conf::Held;
 use libc::{Ioctl, c_int, c_short, ifreq};
 use rustix::process::{PidfdGetfdFlags, pidfd_getfd};
@@ -54,11 +55,18 @@ impl Tap {
         unsafe { control(&self.file, libc::TUNGETVNETHDRSZ, &mut self.header_len) }
     }
 
-    /// The new device has no offloads, which suits every guest.
+    /// A bridge ignores a port without a carrier.
+    fn set_carrier(&self, is_on: bool) -> io::Result<()> {
+        // SAFETY: the request reads an int.
+        unsafe { control(&self.file, libc::TUNSETCARRIER, &mut c_int::from(is_on)) }
+    }
+
+    /// The new device has no offloads, which suits every guest. It has no carrier, since it has no firewall yet.
     fn restore(&mut self) -> io::Result<()> {
         // SAFETY: the first request takes an `ifreq`, the second an int.
         unsafe {
             control(&self.file, libc::TUNSETIFF, &mut self.device)?;
+            self.set_carrier(false)?;
             control(&self.file, libc::TUNSETVNETHDRSZ, &mut self.header_len)
         }
     }
@@ -80,18 +88,26 @@ fn taps_of(qemu: &Held) -> io::Result<Vec<Tap>> {
 }
 
 /// Keeps the taps of QEMU in existence. Drop the future when QEMU ends, or they outlive it.
-pub(crate) async fn keep(qemu: &Held) -> Infallible {
+pub(crate) async fn keep(qemu: &Held, firewall: &Firewall) -> Infallible {
     let mut taps = taps_of(qemu).unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot watch the guest's ports: a deleted one will not be restored");
         Vec::new()
     });
+    // An earlier call may have ended while a tap waited for its firewall.
+    let mut has_carrier = false;
     while !taps.is_empty() {
         tokio::time::sleep(CHECK_INTERVAL).await;
         for tap in &mut taps {
             // The agent reports a port that stays missing.
             if tap.read_header_len().is_err() && tap.restore().is_ok() {
                 tracing::warn!("restored a port of the guest, which something had deleted");
+                firewall.lose_tap();
+                has_carrier = false;
             }
+        }
+        // A failure is reported with the next update of the firewall.
+        if !has_carrier && firewall.restore().await.is_ok() {
+            has_carrier = taps.iter().all(|tap| tap.set_carrier(true).is_ok());
         }
     }
     std::future::pending().await

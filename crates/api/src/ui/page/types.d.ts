@@ -30,6 +30,11 @@ interface Vm {
 interface VmDetail extends Vm {
   priority: number; max_restart: number; max_relocate: number; timeline: { at_ms: number; what: string }[];
   notes: string; pending: string[]; pending_reason: string | null; current: Hardware; next: Hardware | null;
+  firewall: { source_filter: boolean; allowed_sources: string[]; rules: FirewallRule[] };
+}
+interface FirewallRule {
+  tag: string | null; position: number; action: string; direction: string; protocol: string | null; ports: string[]; network: string | null;
+  comment: string;
 }
 interface Hardware {
   cpus: number; cpu: string; memory: number; machine_type: string; os: string; firmware: string; secure_boot: boolean;

@@ -3,6 +3,7 @@
 use super::relocation::Relocation;
 use crate::disks::{Drives, Sizes};
 use crate::error::StartError;
+use crate::firewall::Firewall;
 use crate::process::{Driver, Input};
 use crate::program::ProgramError;
 use crate::qemu::command::Accelerator;
@@ -50,6 +51,7 @@ pub struct Live {
     pub(super) client: Client,
     pub(super) qmp: Arc<Qmp>,
     pub(super) drives: Arc<Drives>,
+    pub(super) firewall: Arc<Firewall>,
     pub(super) relocation: Option<Relocation>,
     inputs: mpsc::UnboundedSender<Input>,
     due: Instant,
@@ -62,6 +64,7 @@ impl Live {
             client: driver.client.clone()?,
             qmp: driver.qmp.clone()?,
             drives: driver.disks.as_ref()?.drives.clone(),
+            firewall: driver.firewall.clone()?,
             relocation: None,
             inputs: driver.inputs.clone(),
             due: Instant::now(),

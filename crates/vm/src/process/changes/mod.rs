@@ -61,9 +61,9 @@ impl Driver {
     }
 
     pub(super) fn watch_ports(&mut self) {
-        let Some(qemu) = self.qemu.clone() else { return };
+        let (Some(qemu), Some(firewall)) = (self.qemu.clone(), self.firewall.clone()) else { return };
         self.changes.taps = JoinSet::new();
-        self.changes.taps.spawn(async move { taps::keep(&qemu).await });
+        self.changes.taps.spawn(async move { taps::keep(&qemu, &firewall).await });
         if !self.ports.is_empty() && !std::mem::replace(&mut self.changes.watches_fence, true) {
             self.watch_fence();
         }

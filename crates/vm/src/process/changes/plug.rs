@@ -117,7 +117,9 @@ impl Live {
         )
         .await?;
         let add = async {
-            connect(Port::of(incarnation, slot, net).as_slice()).await?;
+            let port = Port::of(incarnation, slot, net);
+            self.firewall.cover(port.as_slice()).await.map_err(crate::StartError::Firewall)?;
+            connect(port.as_slice()).await?;
             Ok(self.qmp.execute("device_add", card(hardware, slot, net)).await.map(drop)?)
         };
         let added: Result<(), ChangeError> = add.await;

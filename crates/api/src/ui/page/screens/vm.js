@@ -6,6 +6,7 @@ import { choices, chosen, moment } from '../layout.js';
 import { may, table, words } from '../parts.js';
 import { badge, vmStatus } from '../status.js';
 import { terminal } from '../terminal.js';
+import { firewall } from '../vm/firewall.js';
 import { hardware } from '../vm/hardware.js';
 import { actions } from '../vm/power.js';
 import { snapshots } from '../vm/snapshots.js';
@@ -15,7 +16,10 @@ import { vmBackups } from './backups.js';
 import { vmRules } from './rules.js';
 import { screen } from './screen.js';
 
-const TABS = { summary: 'Summary', console: 'Console', serial: 'Serial port', hardware: 'Hardware', snapshots: 'Snapshots', backups: 'Backups', ha: 'HA rules', timeline: 'Timeline' };
+const TABS = {
+  summary: 'Summary', console: 'Console', serial: 'Serial port', hardware: 'Hardware', firewall: 'Firewall',
+  snapshots: 'Snapshots', backups: 'Backups', ha: 'HA rules', timeline: 'Timeline',
+};
 
 /**
  * A tab that needs more than the list of VMs has.
@@ -38,6 +42,7 @@ const timeline = (detail, { status }) => [
 /** @type {Record<string, (vm: Vm, cluster: Cluster) => Content>} */
 const VIEWS = {
   summary: detailed(summary), console: screen, hardware: detailed(hardware), snapshots, backups: vmBackups, ha: detailed(vmRules), timeline: detailed(timeline),
+  firewall: detailed(firewall),
   serial: ({ name }, { me }) => (may(me, `/vms/${name}`) ? terminal(at`vms/${name}/serial`, true) : h('p', null, 'This needs the role vm-operator.')),
 };
 
