@@ -1,7 +1,7 @@
 //! One round of the balancer, and its limits.
 
 use crate::Model;
-use cairn_types::{OsdId, PgId, Ratio};
+use cairn_types::{OsdId, PgId, PgState, Ratio};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A changed PG peers, which delays its I/O. One round changes at most one of this many.
@@ -88,7 +88,10 @@ impl Model<'_> {
             },
             changed: BTreeSet::new(),
             upmaps: self.upmaps(),
-            misplaced_bytes: self.pgs.iter().map(|pg| pg.bytes * pg.receivers().count() as f64).sum(),
+            // A PG that waits for room moves nothing, and may wait for these very moves.
+            misplaced_bytes: (self.pgs.iter().filter(|pg| !pg.report.state.has(PgState::BACKFILL_TOOFULL)))
+                .map(|pg| pg.bytes * pg.receivers().count() as f64)
+                .sum(),
             misplaced_bytes_max: all_bytes * limits.misplaced.as_f64(),
             model: self,
         };
