@@ -130,7 +130,7 @@ pub async fn convert(cx: &Context, after: ObjectKey, policy: Policy, may_change:
         let is_due = |version| policy.is_due(version, policy.permille, is_cold);
         if may_change && versions.iter().any(is_due) && !policy.is_too_thin(&versions) {
             if policy.code.is_none() {
-                reserve(cx, &object, count.space.coded_bytes).await?;
+                reserve(cx, &object, &versions, count.space).await?;
             }
             for is_retry in [false, true] {
                 let losses = if is_retry && cx.accepts_loss(&object) { Losses::Record } else { Losses::Fail };

@@ -78,12 +78,23 @@ pub enum Verb {
     Keep(Vec<Generation>),
     /// Lists the durable shards after it whose hashes agree with its own in this many low bits.
     List(u8),
-    /// Asks a replica for room to unfold this many bytes of its object, with [`Put::relieves`].
+    /// Asks a replica for room to unfold its object.
     #[serde(with = "cairn_types::VariantSince::<4>")]
-    Reserve((u64, Option<Ratio>)),
+    Reserve(Reservation),
     /// Asks how full the OSD is.
     #[serde(with = "cairn_types::UnitSince::<4>")]
     Fill,
+}
+
+/// The room that a replica needs to unfold an object.
+#[derive(Clone, Copy, PartialEq, Debug, Serialize, Deserialize)]
+pub struct Reservation {
+    /// Bytes that it gets.
+    pub bytes: u64,
+    /// Bytes of its own shard, which it drops afterwards.
+    pub freed_bytes: u64,
+    /// See [`Put::relieves`].
+    pub relieves: Option<Ratio>,
 }
 
 /// The content of a shard, as its difference from another one.

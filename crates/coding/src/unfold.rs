@@ -4,9 +4,9 @@ use crate::Coded;
 use crate::blocks::{BLOCK, BlockSet, Blocks};
 use crate::diff::same_blocks;
 use crate::reader::Reader;
-use crate::shelf::{Answer, Verb};
+use crate::shelf::{Answer, Reservation, Verb};
 use crate::task::{Call, Context, Conversion, Error, Result, Stored};
-use cairn_types::ObjectKey;
+use cairn_types::{ObjectKey, OsdId, ShardSet, SpaceStat};
 
 /// What becomes of blocks that have too few intact shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,12 +35,25 @@ async fn read(cx: &Context, version: &Stored, coded: &Coded, wanted: &BlockSet) 
     Ok(blocks)
 }
 
-/// Fails unless all replicas have room for the bytes of an object.
-pub(crate) async fn reserve(cx: &Context, object: &ObjectKey, bytes: u64) -> Result<()> {
-    let Some(set) = cx.setting.sets.first().filter(|_| cx.setting.is_level_4 && bytes > 0) else {
+/// Fails unless all replicas have room for the coded bytes of an object with these versions, which take `space`.
+pub(crate) async fn reserve(
+    cx: &Context,
+    object: &ObjectKey,
+    versions: &[Stored],
+    space: SpaceStat,
+) -> Result<()> {
+    let is_used = |set: &&ShardSet| versions.iter().flat_map(|it| &it.coded).any(|it| it.code == set.code.id);
+    let Some(set) =
+        cx.setting.sets.iter().find(is_used).filter(|_| cx.setting.is_level_4 && space.coded_bytes > 0)
+    else {
         return Ok(());
     };
-    let ask = |osd: &_| cx.ask(set, (0, *osd), object, Verb::Reserve((bytes, cx.setting.relieves)));
+    let ask = |osd: &OsdId| {
+        let shards = set.osds().filter(|holder| holder == osd).count() as u64;
+        let freed_bytes = shards * space.shard_bytes / set.holders.len() as u64;
+        let wanted = Reservation { bytes: space.coded_bytes, freed_bytes, relieves: cx.setting.relieves };
+        cx.ask(set, (0, *osd), object, Verb::Reserve(wanted))
+    };
     for ticket in Vec::from_iter(cx.setting.replicas.iter().map(ask)) {
         if cx.answer(ticket).await != Answer::Done {
             return Err(Error::NotStored);

@@ -144,6 +144,8 @@ pub(super) struct Coding {
     looked_at: Steady,
     /// When the writers of a pool began to wait for the monitors to notice a full OSD.
     full_since: BTreeMap<PoolId, Steady>,
+    /// The used bytes once the objects that were last given room are unfolded, and until when that counts.
+    unfolded_use: (u64, Steady),
     /// Generations that a read has not found, each with the newest operation at that time.
     unfound: VecDeque<(ObjectKey, Generation, OpId)>,
 }

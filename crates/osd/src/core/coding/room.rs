@@ -3,6 +3,7 @@
 //! | work | fills this OSD up to |
 //! |---|---|
 //! | a rebuild or a move; a conversion that leaves it fuller | `backfillfull` |
+//! | an object that leaves it below `backfillfull` once it is unfolded, or no fuller | just below `full` |
 //! | shards that it has missed; the rest of an object that was begun or is overwritten | a point below `full` |
 //! | a conversion that leaves it fuller, in a cluster that is full | the same |
 //! | a conversion that leaves it emptier in the end | the fill of the fullest OSD that the object's PG empties |
@@ -13,7 +14,7 @@
 
 use super::set_of;
 use crate::core::{Amount, Osd};
-use cairn_coding::shelf::{Answer, Put, Request, Shelf, Verb};
+use cairn_coding::shelf::{Answer, Put, Request, Reservation, Shelf, Verb};
 use cairn_coding::{BLOCK, Canary};
 use cairn_store::limits::{SHARD_COPY_BYTES, SHARED_BLOCK_BYTES};
 use cairn_types::{OsdFlag, OsdId, OsdMap, PgId, PoolId, Ratio, ShardSet};
@@ -23,6 +24,8 @@ use cairn_types::{OsdFlag, OsdId, OsdMap, PgId, PoolId, Ratio, ShardSet};
 const TOLERANCE: Ratio = Ratio::percent(1);
 /// Least room below `full` that other PGs leave to those that empty this OSD.
 const HEADROOM: Ratio = Ratio(2_500);
+/// Time for which room stays reserved for unfolding. A reading of the store may come before the object's blocks do.
+const RESERVED_MS: u64 = 2_000;
 
 impl Osd {
     /// Takes the room for a shard, given with its shelf and its hash, if it may have it.
@@ -43,8 +46,9 @@ impl Osd {
         } else {
             self.config.recovery_full
         };
-        let is_allowed =
-            replaces || blocks == 0 || self.may_take(takes.data, |map| self.limit_for_shard(map, place, put));
+        let is_allowed = replaces
+            || blocks == 0
+            || self.may_take(self.used_bytes(), takes.data, |map| self.limit_for_shard(map, place, put));
         let fits = self.fullness.fits(takes, self.peers.promised(), share);
         if !fits {
             self.peers.reclaim_room();
@@ -59,22 +63,47 @@ impl Osd {
 
     /// Answers the requests that need no store.
     pub(super) fn answer_about_room(&mut self, request: &Request) -> Option<Answer> {
-        let (bytes, relieves) = match request.verb {
-            Verb::Reserve(wanted) => wanted,
+        match request.verb {
+            Verb::Reserve(wanted) => Some(self.reserve(request.shelf.pool, wanted)),
             Verb::Fill => {
                 let (usage, one) = (self.fullness.usage(), u128::from(Ratio::ONE.0));
                 let fill = u128::from(usage.used_bytes()) * one / u128::from(usage.total_bytes().max(1));
-                return Some(Answer::Fill(Ratio(fill.min(one) as u32)));
+                Some(Answer::Fill(Ratio(fill.min(one) as u32)))
             }
-            _ => return None,
-        };
-        if !self.may_take(bytes, |map| self.limit_for_conversion(map, request.shelf.pool, bytes, relieves)) {
-            self.fullness.ask(&mut self.out);
-            return Some(Answer::Unavailable);
+            _ => None,
         }
-        // The bytes count until the next reading.
-        self.fullness.handed_in(Amount { data: bytes.min(self.fullness.usage().total_bytes()), index: 0 });
-        Some(Answer::Done)
+    }
+
+    fn reserve(&mut self, pool: PoolId, Reservation { bytes, freed_bytes, relieves }: Reservation) -> Answer {
+        let (promised, until) = self.coding.unfolded_use;
+        let used = self.used_bytes().max(if self.now.steady < until { promised } else { 0 });
+        let total = self.fullness.usage().total_bytes().max(1);
+        let after = used.saturating_add(bytes).saturating_sub(freed_bytes);
+        let stays_below_limit =
+            self.maps.current().is_some_and(|map| !map.ratios.backfillfull.reached_by(after, total));
+        let is_allowed = if after <= used || stays_below_limit {
+            // So an object that was interrupted halfway does not keep both its shards and its blocks.
+            self.may_take(used, bytes, |map| self.limit_for_relief(map))
+        } else {
+            // The way back begins with a shard beside these blocks. It has at most half of their size.
+            let with_shard = bytes.saturating_add(bytes / 2);
+            self.may_take(used, with_shard, |map| self.limit_for_conversion(map, pool, bytes, relieves))
+        };
+        if !is_allowed {
+            self.fullness.ask(&mut self.out);
+            return Answer::Unavailable;
+        }
+        // All of the bytes count until the next reading.
+        self.fullness.handed_in(Amount { data: bytes.min(total), index: 0 });
+        self.coding.unfolded_use = (after, self.now.steady.plus_ms(RESERVED_MS));
+        Answer::Done
+    }
+
+    /// The most that the store may use, with the writes in its queue.
+    fn used_bytes(&self) -> u64 {
+        let usage = self.fullness.usage();
+        let queued = usage.data.used_at_most_bytes.saturating_sub(usage.data.used_bytes);
+        self.fullness.used_at_most().saturating_add(queued)
     }
 
     /// The OSDs that have less of a PG once that is as its pool wants it.
@@ -97,11 +126,9 @@ impl Osd {
 
     /// `limit` is asked only from `backfillfull` on. An OSD that refuses has reached its limit, so that the monitors
     /// see why work stands still, or else the bytes would make it full.
-    fn may_take(&self, bytes: u64, limit: impl FnOnce(&OsdMap) -> Option<Ratio>) -> bool {
+    fn may_take(&self, used: u64, bytes: u64, limit: impl FnOnce(&OsdMap) -> Option<Ratio>) -> bool {
         let Some(map) = self.maps.current() else { return false };
-        let usage = self.fullness.usage();
-        let queued = usage.data.used_at_most_bytes.saturating_sub(usage.data.used_bytes);
-        let (used, total) = (self.fullness.used_at_most().saturating_add(queued), usage.total_bytes().max(1));
+        let total = self.fullness.usage().total_bytes().max(1);
         let stays_below_full = !map.ratios.full.reached_by(used.saturating_add(bytes), total);
         if stays_below_full && !map.ratios.backfillfull.reached_by(used, total)
             || Canary::ShardsFillOsds.is(self.config.coding_canary)
