@@ -6,7 +6,7 @@ use clap::{Command, CommandFactory};
 
 /// Last words of commands that change nothing.
 const READS: &str = "ls show info status health watch versions tree df du diff children disks why whatif log safe-to-stop \
-    ls-unfound history top export export-diff signers get interfaces";
+    ls-unfound history top export export-diff signers get interfaces host";
 
 /// Other commands that are no actions, with their subcommands.
 const EXCEPTIONS: [(&[&str], &str); 8] = [

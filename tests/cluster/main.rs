@@ -19,6 +19,7 @@ mod ceph_proxmox;
 mod ceph_trash;
 mod certificates;
 mod coding;
+mod confinement;
 mod containers;
 mod conversion;
 mod copies;

@@ -10,7 +10,7 @@ use std::io::Write;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// Echoes on two ports, and runs each new command from its console. `n` is its number in the network.
+/// Echoes on two ports. `n` is its number in the network.
 ///
 /// `forge` sends from addresses that are not its own. The other guest counts what arrives, since a missing reply would
 /// prove nothing.
@@ -32,6 +32,9 @@ forge() {
 forget() { ip neigh flush dev eth0; }
 echoes() { awk '/^Icmp: [0-9]/ { print $at } /^Icmp: In/ { for (i = 1; i <= NF; i++) if ($i == "InEchos") at = i }
   /^Icmp6InEchos/ { print $2 }' /proc/net/snmp /proc/net/snmp6; }
+"#;
+/// Ends the script of a guest that takes the commands of [`run`].
+pub const OBEY: &str = r#"
 while read -r id command; do
   [ "$id" = "$last" ] || answer=$(eval "$command" 2>/dev/null </dev/null)
   last=$id; say $id $answer
@@ -42,7 +45,7 @@ const TYPE_AGAIN: Duration = Duration::from_secs(10);
 const SMALL: &str = "--disk 1MiB --memory 128MiB --cpus 1";
 
 fn start_guest(host: &Host, name: &str, number: u8, options: &str) {
-    let kernel = write_system(&host.path("initramfs"), GUEST);
+    let kernel = write_system(&host.path("initramfs"), &[GUEST, OBEY].concat());
     let system = format!(
         "--kernel {} --initrd initramfs --append 'console=ttyS0 quiet no_timer_check n={number}'",
         kernel.display()
@@ -54,7 +57,7 @@ fn start_guest(host: &Host, name: &str, number: u8, options: &str) {
 
 /// Runs a command in a guest, and returns its output as one line.
 #[track_caller]
-fn run(by: &Host, vm: &str, command: &str) -> String {
+pub fn run(by: &Host, vm: &str, command: &str) -> String {
     static COMMANDS: AtomicU32 = AtomicU32::new(0);
     let (id, begun) = (format!("<{}>", COMMANDS.fetch_add(1, Ordering::Relaxed)), Instant::now());
     while begun.elapsed() < SOON {

@@ -16,7 +16,7 @@ pub fn sh(host: &Host, script: &str) -> String {
 }
 
 /// Changes the mounts that the agent and its VMs see. `ip netns exec` has given them their own.
-fn mounts(host: &Host, command: &str) {
+pub fn mounts(host: &Host, command: &str) {
     let [(agent, _)] = processes(host, "node run")[..] else { panic!("one agent") };
     sh(host, &format!("nsenter --mount --target {agent} {command}"));
 }

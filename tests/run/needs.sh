@@ -13,7 +13,7 @@ NEEDS=(root namespace ceph fio nbd qemu-utils archives e2fsprogs curl script tim
 
 CLUSTER='cairn::cluster '
 BROWSER="${CLUSTER}ui::the_page_"'(works|runs|manages)'
-VMS="$CLUSTER(ansible|ceph_guards|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_firewall|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
+VMS="$CLUSTER(ansible|ceph_guards|confinement|containers|real_guests|local_nodes|migration|operators|partial_faults|scripts|servers|shutdown|thrasher|upgrades|vm_changes|vm_firewall|vm_host|vm_process|vm_status|vms|whole_vms)::|documents::the_failover|$BROWSER"
 NETLINK='(netlink|nftables|firewall)::tests::the_kernel_|bridges::'
 
 # Prints the pattern of the lines of `cargo nextest list` whose tests have a need.
@@ -25,7 +25,7 @@ tests_of() {
     fio) echo "tools::fio_|a_bench_runs_fio|$CLUSTER(growth::|images::fio_|snapshots::a_busy|documents::the_parts|reference::|upgrades::)" ;;
     nbd) echo "cairn-gateway::nbd tools::|$CLUSTER(images::|transfer::every|bad_input::a_full|documents::the_client)" ;;
     qemu-utils)
-      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
+      echo "cairn-gateway::nbd tools::|$CLUSTER(certificates|confinement|debian|disks|documents|images|mirroring|scrub|snapshots|vms)::|whole_vms::(disaster|imports|upkeep)|transfer::(disks|every)|recovery::an_osd_that_was_away_while|schedules::(a_disk_in_use|a_schedule_follows)"
       ;;
     archives) echo "cairn-files import::|${CLUSTER}(ui::an_upload|transfer::disks)" ;;
     e2fsprogs) echo "$VMS|rootfs::tests::|$CLUSTER(guests::|images::a_real|ceph_keys::a_key_gains|ceph_outage::linux|disks::.*_guest|mirroring::a_copy)" ;;
@@ -105,7 +105,8 @@ debian=${CAIRN_GUEST_DEBIAN:-$cache/debian-12}
 server=${CAIRN_GUEST_SERVER:-$cache/debian-12-server}
 cloud=${CAIRN_GUEST_CLOUD:-$cache/debian-12-cloud}
 managed=${CAIRN_GUEST_MANAGED:-$cache/debian-12-python}
-qemu_10=$cache/debian-13-qemu
+# QEMU runs as a user of its own, who cannot enter a home directory.
+qemu_10=/var/cache/cairn-tests/debian-13-qemu
 ceph_clients=${CAIRN_CEPH_CLIENTS:-$cache/debian-13-ceph-clients}
 openstack=${CAIRN_OPENSTACK:-$cache/debian-13-openstack}
 ceph_tests=${CAIRN_CEPH_TESTS:-$cache/ceph-18.2.7-tests}

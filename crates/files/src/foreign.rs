@@ -1,17 +1,17 @@
 //! Disk images in other formats than raw, which `qemu-img` checks and converts.
 
 use crate::Told;
-use crate::qemu_img::{Ended, run};
+use crate::qemu_img::{Ended, Target, run};
 use anyhow::{Context, ensure};
 use cairn_client::Pool;
 use cairn_client::image::Image;
 use cairn_gateway::PoolDisk;
 use cairn_gateway::nbd::{Export, Listener, Server};
+use cairn_sandbox::path_of;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Seek, SeekFrom};
-use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -39,12 +39,6 @@ pub struct DiskFiles {
     pub main: File,
     /// The files that `main` names by [`path_of`].
     pub extents: Vec<File>,
-}
-
-/// A path by which a child process reaches an open file, even one without a name.
-pub fn path_of(file: &File) -> anyhow::Result<String> {
-    let process = Path::new("/proc/self").canonicalize().context("cannot read /proc/self")?;
-    Ok(format!("{}/fd/{}", process.display(), file.as_raw_fd()))
 }
 
 /// Rejects an image that takes data from other files: its author could name any file of this machine. Even
@@ -99,7 +93,7 @@ impl ForeignDisk {
         let (stop, stopped) = oneshot::channel::<()>();
         let serve = Server::new(vec![export])?.serve(listener, Box::pin(async { drop(stopped.await) }));
         let convert = async {
-            let converted = self.convert(&nbd_unix_uri(&socket), told).await;
+            let converted = self.convert(Target::Nbd(&socket), told).await;
             drop(stop);
             converted
         };
@@ -107,8 +101,12 @@ impl ForeignDisk {
     }
 
     /// Writes the disk to a target that reads as zeros.
-    pub async fn convert(&self, target: &str, told: Told<'_>) -> anyhow::Result<()> {
-        let (format, path) = (self.files.format, path_of(&self.files.main)?);
+    pub(crate) async fn convert(&self, target: Target<'_>, told: Told<'_>) -> anyhow::Result<()> {
+        let (format, path) = (self.files.format, path_of(&self.files.main));
+        let name = match target {
+            Target::Nbd(socket) => nbd_unix_uri(socket),
+            Target::File(file) => path_of(file),
+        };
         let arguments = [
             "convert",
             "-p",
@@ -122,7 +120,7 @@ impl ForeignDisk {
             "-f",
             format,
             &path,
-            target,
+            &name,
         ];
         // Such as `(12.50/100%)`.
         let mut progress = |line: &str| {
@@ -130,21 +128,22 @@ impl ForeignDisk {
                 told("importing", (self.size as f64 * percent / 100.0) as u64, self.size);
             }
         };
-        let Ended { status, why } = run(&arguments, &mut progress).await?;
+        let Ended { status, why } = run(&arguments, &self.files, Some(target), &mut progress).await?;
         ensure!(status.success(), "qemu-img could not convert the {format} image ({why})");
         Ok(())
     }
 }
 
 /// Returns the size of the disk. Without these checks, `qemu-img` converts the missing part of a file to zeros.
-async fn check(DiskFiles { format, main, extents }: &DiskFiles) -> anyhow::Result<u64> {
-    let path = path_of(main)?;
+async fn check(files: &DiskFiles) -> anyhow::Result<u64> {
+    let DiskFiles { format, main, extents } = files;
+    let path = path_of(main);
     let arguments = |command| [command, "--output=json", "-f", format, &path];
     let damaged =
         |why: &str| format!("the {format} image is truncated or damaged ({why}); copy or download it again");
 
     let mut info = String::new();
-    let Ended { status, why } = run(&arguments("info"), &mut |line| info += line).await?;
+    let Ended { status, why } = run(&arguments("info"), files, None, &mut |line| info += line).await?;
     ensure!(
         status.success() || !why.contains("\" lock"),
         "another program writes to it ({why}); stop its VM first"
@@ -159,7 +158,7 @@ async fn check(DiskFiles { format, main, extents }: &DiskFiles) -> anyhow::Resul
     let size = info["virtual-size"].as_u64().context("qemu-img info did not print virtual-size")?;
     ensure!(size <= SIZE_MAX, "the disk has {size} bytes: must be at most {} TiB", SIZE_MAX >> 40);
 
-    let Ended { status, why } = run(&arguments("check"), &mut |_| {}).await?;
+    let Ended { status, why } = run(&arguments("check"), files, None, &mut |_| {}).await?;
     let has_passed = status.code().is_some_and(|code| CHECK_PASSED.contains(&code));
     ensure!(
         has_passed || info["dirty-flag"] != true,
@@ -176,7 +175,7 @@ async fn check(DiskFiles { format, main, extents }: &DiskFiles) -> anyhow::Resul
             needed = found.with_context(|| damaged("its tables cannot be read"))?;
         }
         let mut extend = |line: &str| needed = end_of_data(line).unwrap_or(0).max(needed);
-        let Ended { status, why } = run(&arguments("map"), &mut extend).await?;
+        let Ended { status, why } = run(&arguments("map"), files, None, &mut extend).await?;
         ensure!(status.success(), damaged(&why));
         let len = (&*main).seek(SeekFrom::End(0))?;
         ensure!(len >= needed, damaged(&format!("it has {len} of at least {needed} bytes")));

@@ -41,7 +41,7 @@ pub fn template(mut bytes: &[u8]) {
     let wanted = Arc::new(());
     let mut spool = Spool::new(&wanted);
     spool.allowed = 4 << 20;
-    let _ = crate::rootfs::translate(&mut bytes, Role::Backup, 4 << 20, &mut spool, |commands| {
+    let _ = crate::rootfs::translate(&mut bytes, Role::Backup, 4 << 20, &mut spool, |commands, _| {
         for line in commands.split_inclusive(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
             assert!(VERBS.iter().any(|verb| line.starts_with(format!("{verb} \"").as_bytes())));
             assert!(line.len() < 8000 && line.iter().filter(|byte| **byte == b'"').count() % 2 == 0);

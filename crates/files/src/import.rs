@@ -4,8 +4,9 @@ use crate::channel::{Chunks, read_image};
 use crate::container::PADDING_MAX;
 use crate::data::{Data, Meter, metered, part_of};
 use crate::file::SparseFile;
-use crate::foreign::{ForeignDisk, path_of};
+use crate::foreign::ForeignDisk;
 use crate::format::{Format, START_LEN};
+use crate::qemu_img::Target;
 use crate::rootfs::Role;
 use crate::spool::Spool;
 use crate::unpack::{Findings, Found, Place, Treatment, Unpacker};
@@ -208,7 +209,7 @@ impl Import {
             }
             Content::Foreign(disk) => {
                 let file = Spool::new(&Arc::default()).create(size)?;
-                disk.convert(&path_of(&file)?, &|_, _, _| {}).await?;
+                disk.convert(Target::File(&file), &|_, _, _| {}).await?;
                 Ok(part_of(&file, 0, size)?)
             }
             Content::Stream(_) | Content::WithSnaps(_) => bail!("it must be a raw or qcow2 file"),

@@ -1,8 +1,12 @@
-//! Runs `qemu-img`.
+//! Runs `qemu-img` in a sandbox: it parses files that anybody may have written.
 
+use crate::foreign::DiskFiles;
 use anyhow::Context;
+use cairn_sandbox::{Access, Identity, Sandbox, find};
+use std::fs::File;
 use std::io;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::path::Path;
+use std::process::{Child, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe;
@@ -17,6 +21,14 @@ pub struct Ended {
     pub why: String,
 }
 
+/// Where the program may write.
+#[derive(Clone, Copy)]
+pub enum Target<'a> {
+    /// To the NBD server at this socket.
+    Nbd(&'a Path),
+    File(&'a File),
+}
+
 struct Running(Child);
 
 impl Drop for Running {
@@ -28,17 +40,27 @@ impl Drop for Running {
 }
 
 /// Runs the program to its end, or kills it if the future is dropped. `each` gets the lines of its output.
-pub async fn run(arguments: &[&str], each: &mut (dyn FnMut(&str) + Send)) -> anyhow::Result<Ended> {
+pub async fn run(
+    arguments: &[&str],
+    files: &DiskFiles,
+    target: Option<Target<'_>>,
+    each: &mut (dyn FnMut(&str) + Send),
+) -> anyhow::Result<Ended> {
     let ((output, to_output), (errors, to_errors)) = (io::pipe()?, io::pipe()?);
-    let child = Command::new("qemu-img")
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(to_output)
-        .stderr(to_errors)
-        .spawn();
-    let mut running = Running(
-        child.context("cannot run qemu-img, which converts this format; install it (Debian: qemu-utils)")?,
-    );
+    let program = find("qemu-img")
+        .context("cannot run qemu-img, which converts this format; install it (Debian: qemu-utils)")?;
+    let identity = Identity::reserve().context("cannot run qemu-img")?;
+    let mut sandbox = Sandbox::new(&identity, &program)?;
+    for file in files.extents.iter().chain([&files.main]) {
+        sandbox.allow_open_file(file, Access::Read)?;
+    }
+    match target {
+        Some(Target::Nbd(socket)) => sandbox.allow_connecting(socket),
+        Some(Target::File(file)) => sandbox.allow_open_file(file, Access::Write)?,
+        None => {}
+    }
+    sandbox.command().args(arguments).stdin(Stdio::null()).stdout(to_output).stderr(to_errors);
+    let mut running = Running(sandbox.spawn().context("cannot run qemu-img")?);
     // Lines of progress overwrite each other.
     let end = if arguments.contains(&"-p") { b'\r' } else { b'\n' };
     let mut why = None;

@@ -5,10 +5,11 @@
 
 use crate::archive::FILES_MAX;
 use crate::data::start_of;
-use crate::foreign::{DiskFiles, REFERS, check_header, path_of};
+use crate::foreign::{DiskFiles, REFERS, check_header};
 use crate::spool::Spool;
 use crate::text::{declared_encoding, unix_lines};
 use anyhow::{Context, bail, ensure};
+use cairn_sandbox::path_of;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
@@ -79,7 +80,7 @@ impl Descriptor {
         for extent @ Extent { name, sectors, offset } in &self.0 {
             let file = beside(name).and_then(|file| extent.check(&file).map(|()| file));
             let file = file.with_context(|| format!("the VMDK descriptor refers to the file {name:?}"))?;
-            let path = path_of(&file)?;
+            let path = path_of(&file);
             text += &match offset {
                 Some(offset) => format!("RW {sectors} FLAT \"{path}\" {offset}\n"),
                 None => format!("RW {sectors} SPARSE \"{path}\"\n"),

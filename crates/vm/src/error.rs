@@ -69,6 +69,14 @@ pub enum StartError {
     /// The ports of the VM cannot be prepared.
     #[error("cannot use the table `bridge cairn` of nftables: {0}")]
     Network(io::Error),
+    /// The tap of a card cannot be created.
+    #[error("cannot create the port {name}, which needs root and /dev/net/tun: {source}")]
+    Tap {
+        /// Name of the tap.
+        name: String,
+        /// The error of the system.
+        source: io::Error,
+    },
     /// The guest would run without its firewall.
     #[error(transparent)]
     Firewall(#[from] crate::firewall::FirewallError),

@@ -16,6 +16,7 @@
 //! | QEMU's command line, control socket and network | [`qemu`] |
 //! | the guest agent, the guest's load, the start of a container | [`guest`] |
 //! | what a guest may send and receive on a bridge | `firewall` |
+//! | what a guest behind NAT may reach | `nat` |
 //! | tables of nftables that end with the process | [`nftables`] |
 //! | the serial console | [`console`] |
 //! | the files of one run of a VM | [`run_dir`] |
@@ -33,6 +34,7 @@ pub mod guest;
 pub mod host;
 mod lines;
 pub mod migration;
+mod nat;
 pub mod nftables;
 pub mod process;
 mod program;

@@ -15,10 +15,11 @@ use crate::disks::{Disks, Sizes};
 use crate::error::StartError;
 use crate::firewall::Firewall;
 use crate::migration::{News, Receiver, Sent};
-use crate::program::{ProgramError, end_with_parent};
-use crate::qemu::command::{Accelerator, PROGRAM, arguments};
+use crate::nat::Nat;
+use crate::qemu::command::Accelerator;
 use crate::qemu::network::{Gate, Port, ports};
 use crate::qemu::qmp::Qmp;
+use crate::qemu::sandbox;
 use crate::register::register;
 use crate::run_dir::{RunDir, Start};
 use attend::{attend, execute};
@@ -36,7 +37,6 @@ use rustix::process::Signal;
 use serde_json::Value;
 use status::Observed;
 use std::io;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -126,6 +126,7 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
         inputs,
         client: None,
         firewall: None,
+        nat: Arc::default(),
         opening: None,
         disks: None,
         growing: None,
@@ -145,25 +146,25 @@ pub async fn run(run: RunDir, options: ClientOptions) -> io::Result<End> {
     loop {
         let mut answer = None;
         let event = tokio::select! {
-                    asked = host.next() => match asked.request {
-                        Request::Order { order, until } => {
-                            answer = Some(asked.answer);
-                            Some(Event::Order { order, until })
-                        }
-                        Request::Act(action) => {
-                            driver.act(action, asked.answer);
-                            None
-                        }
-                    },
-                    Some(input) = received.recv() => driver.take(input),
-                    _ = growth.tick() => {
-                        driver.show_growth();
+            asked = host.next() => match asked.request {
+                Request::Order { order, until } => {
+                    answer = Some(asked.answer);
+                    Some(Event::Order { order, until })
+                }
+                Request::Act(action) => {
+                    driver.act(action, asked.answer);
+                    None
+                }
+            },
+            Some(input) = received.recv() => driver.take(input),
+            _ = growth.tick() => {
+                driver.show_growth();
                 driver.watch_guest();
-        driver.follow_changes();
-                        None
-                    }
-                    () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
-                };
+                driver.follow_changes();
+                None
+            }
+            () = cairn_clock::sleep_until(driver.guard.next_wakeup()) => Some(Guard::tick()),
+        };
         host.report_status(driver.status());
         if let Some(event) = event {
             driver.handle(event, &host);
@@ -198,6 +199,7 @@ struct Driver {
     inputs: mpsc::UnboundedSender<Input>,
     client: Option<Client>,
     firewall: Option<Arc<Firewall>>,
+    nat: Arc<Nat>,
     /// The task that opens the disks, or acquires their locks.
     opening: Option<AbortHandle>,
     disks: Option<Disks>,
@@ -392,6 +394,9 @@ impl Driver {
         let Some(client) = self.client.clone() else { return };
         let firewall = || Firewall::new(client.mon().clone(), self.start.vm.clone(), self.start.incarnation);
         self.firewall.get_or_insert_with(|| Arc::new(firewall()));
+        self.nat.set_cards(&self.start.hardware.nets);
+        let (nat, mon) = (self.nat.clone(), client.mon().clone());
+        tokio::spawn(async move { nat.follow_machines(&mon).await });
         let (watched, rejected) = (client.clone(), self.inputs.clone());
         tokio::spawn(async move {
             let why = watched.rejected().await.to_string();
@@ -420,19 +425,15 @@ impl Driver {
         let accelerator = Accelerator::select();
         tracing::info!(?accelerator, "starting QEMU");
         self.observed.is_emulated = accelerator.is_fallback();
-        let mut command = Command::new(PROGRAM);
         let is_incoming = self.arrival.is_expected;
-        command.args(arguments(&self.start, accelerator, is_incoming)).current_dir(self.run.path());
-        // QEMU inherits the lock of this run as its standard input.
-        command.stdin(Stdio::inherit()).stderr(Stdio::piped());
-        end_with_parent(&mut command);
-        let failed = |source| ProgramError::from_start(PROGRAM, "qemu-system-x86", source);
-        let child = command.spawn().map_err(failed)?;
-        let attended = self.qemu.insert(Arc::new(Held::of_child(&child).map_err(failed)?)).clone();
+        let (child, identity) =
+            sandbox::spawn(&self.run, &self.start, accelerator, is_incoming, self.nat.clone())?;
+        let attended = self.qemu.insert(Arc::new(Held::of_child(&child).map_err(sandbox::failed)?)).clone();
         let (run, ports, inputs) = (self.run.clone(), self.ports.clone(), self.inputs.clone());
         let firewall = self.firewall.clone().expect("it is created with the disks");
         tokio::spawn(async move {
             let how = attend(child, &attended, &run, &ports, &firewall, &inputs, is_incoming).await;
+            drop(identity);
             let _ = inputs.send(Input::Ended(how));
         });
         Ok(())

@@ -1,10 +1,9 @@
 //! Short runs of other programs.
 
 use cairn_conf::Held;
-use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
+use rustix::process::Signal;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -64,24 +63,9 @@ pub fn describe_end(status: io::Result<ExitStatus>) -> String {
     }
 }
 
-/// Has the kernel kill the program when the thread that starts it ends.
-pub fn end_with_parent(command: &mut Command) {
-    let parent = Some(getpid());
-    let follow = move || {
-        set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The parent may have ended before the call.
-        if getppid() == parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
-    };
-    // SAFETY: the function only makes two system calls. It allocates nothing and takes no locks.
-    unsafe { command.pre_exec(follow) };
-}
-
 /// Returns the path of a program if it is installed.
 pub fn find(program: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let runs =
-        |file: &PathBuf| file.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
-    std::env::split_paths(&path).map(|folder| folder.join(program)).find(runs)
+    cairn_sandbox::find(program).ok()
 }
 
 /// Runs a program of this package with some input, without blocking this thread.

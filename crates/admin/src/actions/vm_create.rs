@@ -65,7 +65,8 @@ pub struct Create {
     /// Controller of its disk [default: virtio for Linux, otherwise sata]
     #[arg(long)]
     bus: Option<BusName>,
-    /// Network card: bridge=BRIDGE[,vlan=N], or user[,forward=tcp:PORT:GUESTPORT]…, which needs no bridge; then
+    /// Network card: bridge=BRIDGE[,vlan=N], or `user[,forward=tcp:PORT:GUESTPORT][,allow=tcp:PORT]…`, which needs no
+    /// bridge; then
     /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`; none for no network
     #[arg(long, value_name = "NET", value_parser = parse_net, default_value = "user")]
     net: Vec<CreateNet>,

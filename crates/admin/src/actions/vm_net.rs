@@ -3,8 +3,9 @@
 use super::prelude::*;
 use super::vm_change::{ChangedVm, edit, edit_with, outcome};
 use cairn_ha::VmName;
-use cairn_mon_api::hardware::{Forward, Link, Mac, Net, NetModel, Os, Protocol};
+use cairn_mon_api::hardware::{AllowedPort, Forward, Link, Mac, Net, NetModel, Os, Protocol};
 use cairn_mon_api::{Hardware, HardwareError};
+use std::collections::BTreeSet;
 
 /// One `--net` of a new VM; `None` for `none`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,6 +19,7 @@ pub(super) struct Card {
     model: Option<NetModel>,
     vlan: Option<u16>,
     mtu: Option<u16>,
+    allowed_ports: BTreeSet<AllowedPort>,
 }
 
 impl Card {
@@ -32,6 +34,7 @@ impl Card {
             model: self.model.unwrap_or(model),
             vlan: self.vlan,
             mtu: self.mtu,
+            allowed_ports: self.allowed_ports.clone(),
             ..Net::new(self.mac.unwrap_or(mac), self.link.clone())
         }
     }
@@ -48,7 +51,8 @@ fn find<'a>(vm: &VmName, hardware: &'a Hardware, slot: u8) -> anyhow::Result<&'a
 pub struct Add {
     /// Name of the VM
     name: VmName,
-    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
+    /// bridge=BRIDGE[,vlan=N] or `user[,forward=tcp:PORT:GUESTPORT][,allow=tcp:PORT]…`, then
+    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
     /// Accept a MAC address that another VM has
@@ -78,8 +82,8 @@ impl Action for Add {
 
 /// Change a network card
 ///
-/// It keeps its MAC address and its model unless they are given. A running guest keeps the card if only the bridge or the
-/// VLAN changes; otherwise it is unplugged and plugged in again.
+/// It keeps its MAC address and its model unless they are given. A running guest keeps the card if only the bridge, the
+/// VLAN or the allowed ports change; otherwise it is unplugged and plugged in again.
 #[derive(clap::Args)]
 pub struct Set {
     /// Name of the VM
@@ -87,7 +91,8 @@ pub struct Set {
     /// The card, such as net0
     #[arg(value_parser = parse_slot)]
     card: u8,
-    /// bridge=BRIDGE[,vlan=N] or user[,forward=tcp:PORT:GUESTPORT]…, then `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
+    /// bridge=BRIDGE[,vlan=N] or `user[,forward=tcp:PORT:GUESTPORT][,allow=tcp:PORT]…`, then
+    /// `[,mac=MAC][,mtu=N][,model=virtio|e1000]`
     #[arg(long, value_name = "NET", value_parser = parse_card)]
     net: Card,
     /// Accept a MAC address that another VM has
@@ -169,11 +174,17 @@ fn parse_card(text: &str) -> Result<Card, String> {
         None if first == "user" => Link::User { forwards: Vec::new() },
         None => return Err("must be bridge=BRIDGE, user or user,forward=tcp:PORT:GUESTPORT".to_owned()),
     };
-    let mut card = Card { link, mac: None, model: None, vlan: None, mtu: None };
+    let mut card =
+        Card { link, mac: None, model: None, vlan: None, mtu: None, allowed_ports: BTreeSet::new() };
     for part in parts {
         let number = |value: &str| value.parse().map_err(|_| format!("'{part}' needs a number up to 65535"));
         match (part.split_once('='), &mut card.link) {
             (Some(("forward", _)), Link::User { forwards }) => forwards.push(parse_forward(part)?),
+            (Some(("allow", port)), Link::User { .. }) => {
+                let port =
+                    parse_allowed(port).ok_or_else(|| format!("'{part}' must be like allow=tcp:3142"))?;
+                card.allowed_ports.insert(port);
+            }
             // Proxmox calls it a tag.
             (Some(("vlan" | "tag", vlan)), _) => card.vlan = Some(number(vlan)?),
             (Some(("mtu", mtu)), _) => card.mtu = Some(number(mtu)?),
@@ -184,7 +195,7 @@ fn parse_card(text: &str) -> Result<Card, String> {
             (Some(("model", "e1000")), _) => card.model = Some(NetModel::E1000),
             _ => {
                 return Err(format!(
-                    "'{part}' must be vlan=N, mac=MAC, mtu=N, model=virtio|e1000, or forward= after user"
+                    "'{part}' must be vlan=N, mac=MAC, mtu=N, model=virtio|e1000, or forward= or allow= after user"
                 ));
             }
         }
@@ -192,16 +203,28 @@ fn parse_card(text: &str) -> Result<Card, String> {
     Ok(card)
 }
 
+fn parse_protocol(text: &str) -> Option<Protocol> {
+    match text {
+        "tcp" => Some(Protocol::Tcp),
+        "udp" => Some(Protocol::Udp),
+        _ => None,
+    }
+}
+
+fn parse_allowed(text: &str) -> Option<AllowedPort> {
+    let (protocol, port) = text.split_once(':')?;
+    Some(AllowedPort { protocol: parse_protocol(protocol)?, port: port.parse().ok()? })
+}
+
 fn parse_forward(text: &str) -> Result<Forward, String> {
     let forward = || {
         let [protocol, host, guest] =
             <[&str; 3]>::try_from(text.strip_prefix("forward=")?.split(':').collect::<Vec<_>>()).ok()?;
-        let protocol = match protocol {
-            "tcp" => Protocol::Tcp,
-            "udp" => Protocol::Udp,
-            _ => return None,
-        };
-        Some(Forward { protocol, host_port: host.parse().ok()?, guest_port: guest.parse().ok()? })
+        Some(Forward {
+            protocol: parse_protocol(protocol)?,
+            host_port: host.parse().ok()?,
+            guest_port: guest.parse().ok()?,
+        })
     };
     forward().ok_or_else(|| format!("'{text}' must be like forward=tcp:2222:22"))
 }
@@ -212,24 +235,36 @@ mod tests {
 
     #[test]
     fn a_card_prints_as_it_parses() {
-        for start in ["bridge=br0,vlan=7,mtu=9000,model=virtio", "user,forward=udp:53:53,model=e1000"] {
+        for start in
+            ["bridge=br0,vlan=7,mtu=9000,model=virtio", "user,forward=udp:53:53,allow=tcp:3142,model=e1000"]
+        {
             let text = format!("{start},mac=52:54:00:12:34:56");
             assert_eq!(parse_card(&text).unwrap().new_for(Os::Windows).to_string(), text);
         }
-        for bad in ["vlan=x", "mtu=70000", "mac=1", "model=ne2k", "forward=tcp:1:2", ""] {
+        for bad in ["vlan=x", "mtu=70000", "mac=1", "model=ne2k", "forward=tcp:1:2", "allow=tcp:1", ""] {
             assert!(parse_card(&format!("bridge=br0,{bad}")).is_err(), "{bad}");
         }
     }
 
     #[test]
     fn a_card_is_a_bridge_or_forwards_ports() {
-        let card = |link| Ok(CreateNet(Some(Card { link, mac: None, model: None, vlan: None, mtu: None })));
+        let card = |link| {
+            Ok(CreateNet(Some(Card {
+                link,
+                mac: None,
+                model: None,
+                vlan: None,
+                mtu: None,
+                allowed_ports: BTreeSet::new(),
+            })))
+        };
         assert_eq!(parse_net("bridge=br0"), card(Link::Bridge("br0".to_owned())));
         let forward = Forward { protocol: Protocol::Tcp, host_port: 2222, guest_port: 22 };
         assert_eq!(parse_net("user,forward=tcp:2222:22"), card(Link::User { forwards: vec![forward] }));
         assert_eq!(parse_net("user"), card(Link::User { forwards: vec![] }));
         assert_eq!(parse_net("none"), Ok(CreateNet(None)));
-        for bad in ["", "br0", "user,tcp:1:2", "user,forward=tcp:1", "user,forward=icmp:1:2"] {
+        for bad in ["", "br0", "user,tcp:1:2", "user,forward=tcp:1", "user,forward=icmp:1:2", "user,allow=80"]
+        {
             assert!(parse_net(bad).is_err(), "{bad}");
         }
     }

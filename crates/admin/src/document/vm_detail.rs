@@ -177,6 +177,8 @@ pub struct VmCard {
     pub mtu: Option<u16>,
     /// Forwarded ports, such as `tcp:2222:22`.
     pub forwards: Vec<String>,
+    /// Ports of the cluster's machines that it may reach from behind NAT, such as `tcp:3142`.
+    pub allowed_ports: Vec<String>,
     /// All of it, as the option `net` takes it.
     pub spec: String,
 }
@@ -293,6 +295,7 @@ impl VmHardware {
                 Link::User { forwards } => forwards.iter().map(ToString::to_string).collect(),
                 Link::Bridge(_) => Vec::new(),
             },
+            allowed_ports: net.allowed_ports.iter().map(ToString::to_string).collect(),
             spec: net.to_string(),
         };
         VmHardware {

@@ -85,7 +85,7 @@ async fn disk(origin: &Origin, size: Option<u64>, raw: bool) -> anyhow::Result<V
         Content::Foreign(disk) => {
             let (target, meter) = (tempfile::NamedTempFile::new()?, Meter::default());
             std::fs::write(&target, zeros)?;
-            disk.convert(target.path().to_str().unwrap(), &|step, done, all| {
+            disk.convert(Target::File(target.as_file()), &|step, done, all| {
                 _ = meter.send_replace((step, done, all))
             })
             .await?;

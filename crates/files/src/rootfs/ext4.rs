@@ -1,7 +1,7 @@
 //! Makes ext4 file systems in temporary files, with e2fsprogs. That needs neither root nor a mount.
 
-use crate::foreign::path_of;
 use anyhow::{Context, bail, ensure};
+use cairn_sandbox::{Access, Identity, Sandbox, path_of};
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::path::{Path, PathBuf};
@@ -19,10 +19,19 @@ pub fn program(name: &str, package: &str) -> anyhow::Result<PathBuf> {
     found.with_context(|| format!("containers need {name}: apt install {package}"))
 }
 
-fn run(name: &str, options: &[&str], disk: &File, input: Stdio) -> anyhow::Result<Output> {
-    let mut command = Command::new(program(name, "e2fsprogs")?);
-    command.args(options).arg(path_of(disk)?).env("LC_ALL", "C").stdin(input).stdout(Stdio::null());
-    command.output().with_context(|| format!("cannot run {name}"))
+/// Runs a program in a sandbox: names and contents come from an archive that anybody may have written.
+fn run(name: &str, options: &[&str], disk: &File, staged: &[File], input: Stdio) -> anyhow::Result<Output> {
+    let program = program(name, "e2fsprogs")?;
+    let run = || {
+        let identity = Identity::reserve()?;
+        let mut sandbox = Sandbox::new(&identity, &program)?;
+        sandbox.allow_open_file(disk, Access::Write)?;
+        staged.iter().try_for_each(|file| sandbox.allow_open_file(file, Access::Read))?;
+        sandbox.command().args(options).arg(path_of(disk));
+        sandbox.command().stdin(input).stdout(Stdio::null()).stderr(Stdio::piped());
+        sandbox.spawn()?.wait_with_output()
+    };
+    run().with_context(|| format!("cannot run {name}"))
 }
 
 fn temporary(dir: &Path) -> anyhow::Result<File> {
@@ -36,7 +45,9 @@ pub fn create(dir: &Path, size: u64, more: &[&str]) -> anyhow::Result<File> {
     disk.set_len(size)
         .with_context(|| format!("cannot make a sparse file of {size} bytes in {}", dir.display()))?;
     let options = ["-qF", "-b", "4096", "-I", "256", "-m", "0", "-O", FEATURES, "-E", "root_owner=0:0"];
-    let ended = run("mke2fs", &[&options, more].concat(), &disk, Stdio::null())?;
+    let mut command = Command::new(program("mke2fs", "e2fsprogs")?);
+    command.args(options).args(more).arg("/dev/stdin").env("LC_ALL", "C").stdin(disk.try_clone()?);
+    let ended = command.output().context("cannot run mke2fs")?;
     ensure!(
         ended.status.success(),
         "mke2fs has failed: {}",
@@ -45,12 +56,12 @@ pub fn create(dir: &Path, size: u64, more: &[&str]) -> anyhow::Result<File> {
     Ok(disk)
 }
 
-/// Runs commands of debugfs.
-pub fn edit(dir: &Path, disk: &File, commands: &[u8]) -> anyhow::Result<()> {
+/// Runs commands of debugfs, which may read the files `staged`.
+pub fn edit(dir: &Path, disk: &File, commands: &[u8], staged: &[File]) -> anyhow::Result<()> {
     let mut input = temporary(dir)?;
     input.write_all(commands)?;
     input.rewind()?;
-    let ended = run("debugfs", &["-w", "-f", "-"], disk, input.into())?;
+    let ended = run("debugfs", &["-w", "-f", "-"], disk, staged, input.into())?;
     // It prints its version, and exits with 0 after most errors.
     match String::from_utf8_lossy(&ended.stderr).lines().find(|line| !line.starts_with("debugfs 1.")) {
         Some(error) if error.contains("Could not allocate") => bail!("{}", super::TOO_SMALL),
@@ -61,7 +72,7 @@ pub fn edit(dir: &Path, disk: &File, commands: &[u8]) -> anyhow::Result<()> {
 }
 
 pub fn check(disk: &File) -> anyhow::Result<()> {
-    let status = run("e2fsck", &["-fn"], disk, Stdio::null())?.status;
+    let status = run("e2fsck", &["-fn"], disk, &[], Stdio::null())?.status;
     ensure!(status.success(), "e2fsck rejects the file system that was made from it ({status})");
     Ok(())
 }

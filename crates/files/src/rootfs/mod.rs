@@ -10,11 +10,11 @@ mod tree;
 use crate::archive::{HEADERS_LEN_MAX, Limited};
 use crate::data::{Data, Meter};
 use crate::decompress;
-use crate::foreign::path_of;
 use crate::format::Format;
 use crate::sparse::Sparse;
 use crate::spool::Spool;
 use anyhow::{Context, bail, ensure};
+use cairn_sandbox::path_of;
 use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, Read};
@@ -57,20 +57,21 @@ pub fn build(mut data: Data, role: Role, size: u64, mut spool: Spool, meter: &Me
     );
     let dir = spool.dir.clone();
     let disk = ext4::create(&dir, size, &[])?;
-    translate(&mut data.into_reader(meter)?, role, size, &mut spool, |commands| {
-        ext4::edit(&dir, &disk, commands)
+    translate(&mut data.into_reader(meter)?, role, size, &mut spool, |commands, staged| {
+        ext4::edit(&dir, &disk, commands, staged)
     })?;
     ext4::check(&disk)?;
     Ok(disk)
 }
 
-/// Reads an archive with at most `size` bytes of content, and passes the commands for it on in batches.
+/// Reads an archive with at most `size` bytes of content, and passes the commands for it on in batches, with the files
+/// that they name.
 pub fn translate(
     reader: &mut dyn Read,
     role: Role,
     size: u64,
     spool: &mut Spool,
-    mut run: impl FnMut(&[u8]) -> anyhow::Result<()>,
+    mut run: impl FnMut(&[u8], &[File]) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     // The library quotes the bytes of a bad header.
     let damaged = |error: io::Error| {
@@ -105,7 +106,7 @@ pub fn translate(
             || len - flushed_len >= BATCH_LEN
             || tree.commands.len() >= BATCH_COMMANDS_LEN
         {
-            run(&std::mem::take(&mut tree.commands))?;
+            run(&std::mem::take(&mut tree.commands), &staged)?;
             staged.clear();
             flushed_len = len;
         }
@@ -118,11 +119,11 @@ pub fn translate(
         has_init,
         "it has no /sbin/init; a template is the root file system of a whole system, not a Docker image"
     );
-    run(&tree.commands)
+    run(&tree.commands, &staged)
 }
 
 /// Keeps a temporary file open until debugfs has read it, and returns its path.
-fn stage(staged: &mut Vec<File>, file: File) -> anyhow::Result<String> {
+fn stage(staged: &mut Vec<File>, file: File) -> String {
     let path = path_of(&file);
     staged.push(file);
     path
@@ -156,7 +157,7 @@ fn add(
                 }
                 None => spool.save(entry, Some(len))?,
             };
-            content = stage(staged, file)?;
+            content = stage(staged, file);
             Kind::File(&content)
         }
         kind => bail!("it has the unknown type {:#04x}", kind.as_byte()),
@@ -170,7 +171,7 @@ fn add(
                 attributes.extended.len() < ATTRIBUTES_MAX && len <= ATTRIBUTE_LEN_MAX,
                 "its extended attributes are too large"
             );
-            attributes.extended.push((name.to_vec(), stage(staged, spool.save(&mut value, None)?)?));
+            attributes.extended.push((name.to_vec(), stage(staged, spool.save(&mut value, None)?)));
         }
     }
     tree.add(&path, &kind, &attributes)

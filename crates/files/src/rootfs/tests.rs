@@ -37,7 +37,8 @@ fn disk(archive: Vec<u8>) -> anyhow::Result<File> {
 
 fn ask(disk: &File, command: &str) -> String {
     let mut debugfs = Command::new(ext4::program("debugfs", "e2fsprogs").unwrap());
-    let output = debugfs.args(["-R", command, &path_of(disk).unwrap()]).output().unwrap();
+    let output =
+        debugfs.args(["-R", command, "/dev/stdin"]).stdin(disk.try_clone().unwrap()).output().unwrap();
     String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 

@@ -1,15 +1,17 @@
 //! QEMU's command line.
 //!
-//! QEMU runs in the directory of the VM, so all paths there are relative. PCI addresses are fixed: guests name
+//! The sandbox finds relative paths in the directory of the VM. PCI addresses are fixed: guests name
 //! their network cards after them, and another disk must not change these names.
 
 use super::devices;
 use crate::guest::{BALLOON, SEED, has_seed};
 use crate::run_dir::Start;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::{Bus, CpuModel, Disk, DiskTransport, Firmware, Os};
+use cairn_mon_api::hardware::{Bus, CpuModel, Disk, DiskTransport, Firmware, Link, Os};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::os::fd::RawFd;
 use std::path::Path;
 
 /// The program.
@@ -23,8 +25,6 @@ pub const QMP: &str = "qmp";
 pub const SERIAL: &str = "serial";
 /// Socket of the screen, by the VNC protocol.
 pub const VNC: &str = "vnc";
-/// Socket at which a process of cairn 0.1.0 serves all disks. Now each has one, with its [`disk_name`].
-pub const DISKS: &str = "disks";
 /// Socket of the channel to the guest agent.
 pub const GUEST_AGENT: &str = "agent";
 /// Socket at which this process passes commands on to the TPM.
@@ -107,9 +107,14 @@ pub fn disk_name(index: usize) -> String {
 }
 
 /// Returns the arguments for a VM. Its processors do not run before the command `cont`. `is_incoming` says that the
-/// guest comes from another machine.
-pub fn arguments(start: &Start, accelerator: Accelerator, is_incoming: bool) -> Vec<String> {
-    arguments_with(start, accelerator, is_incoming, has_vhost_net(&start.hardware, accelerator))
+/// guest comes from another machine. `taps` has the descriptor for each card on a bridge, by its slot.
+pub fn arguments(
+    start: &Start,
+    accelerator: Accelerator,
+    is_incoming: bool,
+    taps: &BTreeMap<u8, RawFd>,
+) -> Vec<String> {
+    arguments_with(start, accelerator, is_incoming, taps, has_vhost_net(&start.hardware, accelerator))
 }
 
 pub(crate) fn has_vhost_net(hardware: &Hardware, accelerator: Accelerator) -> bool {
@@ -120,6 +125,7 @@ fn arguments_with(
     start: &Start,
     accelerator: Accelerator,
     is_incoming: bool,
+    taps: &BTreeMap<u8, RawFd>,
     has_vhost_net: bool,
 ) -> Vec<String> {
     let Start { vm, hardware, .. } = start;
@@ -186,7 +192,11 @@ fn arguments_with(
     add_optional_devices(&mut line, hardware);
     add_disks(&mut line, &hardware.pinned());
     for (slot, net) in hardware.net_slots() {
-        line.add("-netdev", devices::netdev(start.incarnation, slot, net, has_vhost_net));
+        let netdev = match &net.link {
+            Link::Bridge(_) => devices::tap(slot, net, &taps[&slot].to_string(), has_vhost_net),
+            Link::User { forwards } => devices::nat(slot, forwards),
+        };
+        line.add("-netdev", netdev);
         line.add("-device", devices::card(hardware, slot, net));
     }
     if let Some(kernel) = &hardware.kernel {
@@ -318,8 +328,12 @@ pub(crate) fn uefi_files(has_secure_boot: bool) -> [&'static str; 2] {
 mod tests {
     use super::*;
     use cairn_ha::Incarnation;
-    use cairn_mon_api::hardware::{DiskKind, Forward, ImageId, Kernel, Link, Mac, Net, Protocol};
+    use cairn_mon_api::hardware::{DiskKind, Forward, ImageId, Kernel, Mac, Net, Protocol};
     use cairn_types::PoolId;
+
+    fn taps() -> BTreeMap<u8, RawFd> {
+        [(0, 7)].into()
+    }
 
     fn whole(firmware: Firmware) -> Start {
         let image = |name: &str| ImageId { pool: PoolId(1), name: name.to_owned(), id: None };
@@ -361,15 +375,15 @@ mod tests {
 
     #[test]
     fn each_part_of_the_hardware_is_on_the_command_line() {
-        let arguments = arguments(&whole(Firmware::Bios), Accelerator::Tcg, true);
+        let arguments = arguments(&whole(Firmware::Bios), Accelerator::Tcg, true, &taps());
         let has = |option: &str, value: &str| {
             let is_there = arguments.windows(2).any(|pair| pair[0] == option && pair[1].contains(value));
             assert!(is_there, "{option} {value}: {arguments:?}");
         };
         has("-uuid", "12345678-9abc-def0-1122-334455667788");
         has("-machine", "pc-q35-7.2,accel=tcg");
-        has("-netdev", "ifname=cvm42n0,script=no");
-        has("-netdev", "hostfwd=tcp::2222-:22");
+        has("-netdev", r#""fd":"7""#);
+        has("-netdev", "tcp::2222-:22");
         has("-device", r#""mac":"02:00:00:00:00:01""#);
         has("-device", r#""bus":"ide.0","drive":"disk1""#);
         has("-append", "console=ttyS0, quiet");
@@ -377,7 +391,7 @@ mod tests {
         assert!(!arguments.contains(&"pvpanic".to_owned()), "an existing VM keeps its hardware");
         assert!(arguments.contains(&"-S".to_owned()));
         has("-device", r#""physical_block_size":512"#);
-        assert!(!["vhost", "memfd", "queue_reset"].iter().any(|new| arguments.concat().contains(new)));
+        assert!(!["vhost-user", "memfd", "queue_reset"].iter().any(|new| arguments.concat().contains(new)));
     }
 
     #[test]
@@ -386,7 +400,7 @@ mod tests {
         start.hardware.remove_disk(0);
         start.hardware.remove_disk(1);
         start.hardware.set_net(0, None);
-        let line = arguments(&start, Accelerator::Tcg, false);
+        let line = arguments(&start, Accelerator::Tcg, false, &taps());
         let device = |id: &str| {
             line.iter()
                 .filter_map(|it| it.parse::<serde_json::Value>().ok())
@@ -401,7 +415,8 @@ mod tests {
     fn windows_is_enlightened_only_by_kvm() {
         let mut start = whole(Firmware::Bios);
         start.hardware.os = Os::Windows;
-        let has = |accelerator| arguments(&start, accelerator, false).concat().contains(",hv-time=on");
+        let has =
+            |accelerator| arguments(&start, accelerator, false, &taps()).concat().contains(",hv-time=on");
         assert_eq!([Accelerator::Kvm, Accelerator::Tcg].map(has), [true, false]);
     }
 
@@ -409,11 +424,15 @@ mod tests {
     fn vhost_serves_disks_and_bridged_cards() {
         let mut start = whole(Firmware::Bios);
         (start.hardware.disk_transport, start.hardware.has_vhost_net) = (DiskTransport::VhostUser, true);
-        let line = arguments_with(&start, Accelerator::Kvm, false, true).concat();
-        let counts =
-            ["vhost-user-blk-pci", "ide-cd", "share=on", "vhost=on"].map(|it| line.matches(it).count());
+        let line = arguments_with(&start, Accelerator::Kvm, false, &taps(), true).concat();
+        let counts = ["vhost-user-blk-pci", "ide-cd", "share=on", r#""vhost":true"#]
+            .map(|it| line.matches(it).count());
         assert_eq!(counts, [2, 1, 1, 1], "{line}");
-        let without = arguments_with(&start, Accelerator::Kvm, false, false).concat();
-        assert_eq!(line.replace(",vhost=on", ""), without, "the guest has the same devices on each machine");
+        let without = arguments_with(&start, Accelerator::Kvm, false, &taps(), false).concat();
+        assert_eq!(
+            line.replace(r#""vhost":true"#, r#""vhost":false"#),
+            without,
+            "the guest has the same devices on each machine"
+        );
     }
 }

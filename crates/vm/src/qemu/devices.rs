@@ -2,10 +2,8 @@
 //! that got a device in one way to one that gets it in the other. Disks must state their SATA ports.
 
 use super::command::{QUEUE_LEN, disk_name, is_vhost};
-use super::network::port;
-use cairn_ha::Incarnation;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::{Disk, DiskKind, Forward, Link, Net, NetModel};
+use cairn_mon_api::hardware::{Disk, DiskKind, Forward, Net, NetModel};
 use serde_json::{Value, json};
 
 /// The PCI bridge of a VM with hotplug.
@@ -115,20 +113,17 @@ pub fn card_id(slot: u8) -> String {
     format!("net{slot}-device")
 }
 
-/// The machine's end of a card.
-pub fn netdev(incarnation: Incarnation, slot: u8, net: &Net, has_vhost_net: bool) -> String {
-    let id = netdev_id(slot);
-    match &net.link {
-        Link::Bridge(_) => {
-            let vhost = if has_vhost_net && net.model == NetModel::Virtio { ",vhost=on" } else { "" };
-            format!("tap,id={id},ifname={},script=no,downscript=no{vhost}", port(incarnation, slot.into()))
-        }
-        Link::User { forwards } => {
-            let forward =
-                |it: &Forward| format!(",hostfwd={}::{}-:{}", it.protocol, it.host_port, it.guest_port);
-            format!("user,id={id}{}", forwards.iter().map(forward).collect::<String>())
-        }
-    }
+/// The machine's end of a card on a bridge. `tap` is the number or the name of a descriptor that QEMU has.
+pub fn tap(slot: u8, net: &Net, tap: &str, has_vhost_net: bool) -> Value {
+    let vhost = has_vhost_net && net.model == NetModel::Virtio;
+    json!({"type": "tap", "id": netdev_id(slot), "fd": tap, "vhost": vhost})
+}
+
+/// The same for a card behind NAT.
+pub fn nat(slot: u8, forwards: &[Forward]) -> Value {
+    let forward =
+        |it: &Forward| json!({"str": format!("{}::{}-:{}", it.protocol, it.host_port, it.guest_port)});
+    json!({"type": "user", "id": netdev_id(slot), "hostfwd": forwards.iter().map(forward).collect::<Value>()})
 }
 
 pub fn card(hardware: &Hardware, slot: u8, net: &Net) -> Value {

@@ -109,15 +109,9 @@ pub async fn set_boot_order(qmp: &Qmp, hardware: &Hardware) -> Result<(), QmpErr
     Ok(())
 }
 
-/// Creates the machine's end of a card. This command takes the words of the command line, and prints only errors.
-pub async fn add_netdev(qmp: &Qmp, options: &str) -> Result<(), QmpError> {
-    let said = qmp
-        .execute("human-monitor-command", json!({"command-line": format!("netdev_add {options}")}))
-        .await?;
-    match said.as_str().filter(|said| !said.is_empty()) {
-        Some(why) => Err(QmpError::Rejected { command: "netdev_add".into(), why: why.trim().into() }),
-        None => Ok(()),
-    }
+/// Creates the machine's end of a card.
+pub async fn add_netdev(qmp: &Qmp, netdev: Value) -> Result<(), QmpError> {
+    qmp.execute("netdev_add", netdev).await.map(drop)
 }
 
 pub async fn remove_netdev(qmp: &Qmp, slot: u8) -> Result<(), QmpError> {

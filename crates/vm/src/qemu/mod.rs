@@ -10,4 +10,5 @@ pub(crate) mod messages;
 pub(crate) mod netlink;
 pub mod network;
 pub mod qmp;
+pub(crate) mod sandbox;
 pub(crate) mod taps;

@@ -4,14 +4,16 @@
 //! typed: each version of QEMU adds members, events and commands, and none of them may end the connection.
 
 use crate::lines::Lines;
+use cairn_sandbox::descriptor;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -91,19 +93,33 @@ impl Qmp {
 
     /// Executes a command. QEMU does not answer while it waits for a disk: the caller needs a timeout.
     pub async fn execute(&self, command: &str, arguments: Value) -> Result<Value, QmpError> {
-        self.call("execute", command, arguments).await
+        self.call(command, arguments, None).await
     }
 
-    async fn call(&self, how: &str, command: &str, arguments: Value) -> Result<Value, QmpError> {
+    /// Gives QEMU a descriptor, which a later command takes by this name.
+    pub async fn give(&self, name: &str, file: &OwnedFd) -> Result<(), QmpError> {
+        self.call("getfd", json!({"fdname": name}), Some(file)).await.map(drop)
+    }
+
+    async fn send(&self, line: &[u8], file: Option<&OwnedFd>) -> io::Result<()> {
+        let mut write = self.write.lock().await;
+        let mut sent = 0;
+        if let Some(file) = file {
+            let socket: &UnixStream = write.as_ref();
+            sent = socket.async_io(Interest::WRITABLE, || descriptor::send(socket, line, file)).await?;
+        }
+        write.write_all(&line[sent..]).await
+    }
+
+    async fn call(&self, command: &str, arguments: Value, file: Option<&OwnedFd>) -> Result<Value, QmpError> {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         match self.waiting.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
             Some(waiting) => drop(waiting.insert(id, answer)),
             None => return Err(QmpError::Ended),
         }
-        let line = format!("{}\n", json!({how: command, "arguments": arguments, "id": id}));
-        let sent = self.write.lock().await.write_all(line.as_bytes()).await;
-        sent.map_err(|_| QmpError::Ended)?;
+        let line = format!("{}\n", json!({"execute": command, "arguments": arguments, "id": id}));
+        self.send(line.as_bytes(), file).await.map_err(|_| QmpError::Ended)?;
         let rejected = |why| QmpError::Rejected { command: command.to_owned(), why };
         answered.await.map_err(|_| QmpError::Ended)?.map_err(rejected)
     }

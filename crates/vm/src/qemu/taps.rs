@@ -1,8 +1,9 @@
-//! Restores the tap of a running guest after somebody has deleted it.
+//! Creates the taps of a guest, which QEMU may not do itself, and restores one after somebody has deleted it.
 //!
 //! QEMU cannot give a network card another tap. But its open file outlives the device, and a new device can be created
 //! through a copy of the descriptor. The node agent then puts that into its bridge, behind the fence.
 
+use crate::error::StartError;
 use crate::firewall::Firewall;
 use cairn_conf::Held;
 use libc::{Ioctl, c_int, c_short, ifreq};
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 /// Shorter than the time after which the agent reports a missing port.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const DEVICE: &str = "/dev/net/tun";
 
 struct Tap {
     file: OwnedFd,
@@ -33,6 +35,22 @@ unsafe fn control<T>(file: &OwnedFd, request: Ioctl, value: &mut T) -> io::Resul
         0.. => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+/// Creates a tap as QEMU would. It lasts until the last copy of the descriptor is closed.
+pub(crate) fn create(name: &str) -> Result<OwnedFd, StartError> {
+    let create = || {
+        let file = std::fs::File::options().read(true).write(true).open(DEVICE)?.into();
+        // SAFETY: zeros are a valid `ifreq`.
+        let mut device: ifreq = unsafe { std::mem::zeroed() };
+        for (to, byte) in device.ifr_name.iter_mut().zip(name.bytes()) {
+            *to = byte as libc::c_char;
+        }
+        device.ifr_ifru.ifru_flags = (libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR) as c_short;
+        // SAFETY: that is the type of the request.
+        unsafe { control(&file, libc::TUNSETIFF, &mut device) }.map(|()| file)
+    };
+    create().map_err(|source| StartError::Tap { name: name.to_owned(), source })
 }
 
 impl Tap {
@@ -78,7 +96,7 @@ unsafe impl Send for Tap {}
 fn taps_of(qemu: &Held) -> io::Result<Vec<Tap>> {
     let (process, mut taps) = (qemu.handle()?, Vec::new());
     for entry in std::fs::read_dir(format!("/proc/{}/fd", qemu.pid))?.flatten() {
-        if entry.path().read_link().is_ok_and(|file| file == Path::new("/dev/net/tun"))
+        if entry.path().read_link().is_ok_and(|file| file == Path::new(DEVICE))
             && let Ok(number) = entry.file_name().to_string_lossy().parse()
         {
             taps.push(Tap::new(pidfd_getfd(&process, number, PidfdGetfdFlags::empty())?)?);

@@ -8,20 +8,26 @@ mod relay;
 pub mod state;
 
 use crate::error::StartError;
-use crate::program::{ProgramError, describe_end, end_with_parent};
+use crate::program::{ProgramError, describe_end};
 use crate::qemu::command::TPM;
 use crate::run_dir::RunDir;
 use cairn_gateway::BlockDevice;
 use cairn_gateway::nbd::UnixSocket;
+use cairn_mon_api::hardware::TPM_STATE_LEN;
+use cairn_sandbox::{Access, Identity, Sandbox, find};
 use std::io;
-use std::path::PathBuf;
-use std::process::Command;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::process::Child;
 use std::sync::{Arc, OnceLock};
-use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use tokio::fs::File;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
 pub const PROGRAM: &str = "swtpm";
+/// swtpm's directory in that of the VM.
+const DIRECTORY: &str = "swtpm";
 /// swtpm's name for the permanent state.
 const STATE: &str = "tpm2-00.permall";
 
@@ -29,6 +35,34 @@ pub struct Tpm {
     /// The state in the image, empty if unknown; `None` while another machine has the image. Each command locks it.
     saved: Mutex<Option<Vec<u8>>>,
     failure: OnceLock<String>,
+}
+
+/// Creates the only directory in which swtpm may write.
+fn prepare(dir: &Path, state: &[u8], identity: &Identity) -> io::Result<()> {
+    std::fs::create_dir(dir)?;
+    if !state.is_empty() {
+        std::fs::write(dir.join(STATE), state)?;
+        identity.own(&dir.join(STATE))?;
+    }
+    identity.own(dir)
+}
+
+fn spawn(dir: &Path, identity: &Identity, control: OwnedFd) -> io::Result<Child> {
+    let mut sandbox = Sandbox::new(identity, &find(PROGRAM)?)?;
+    sandbox.allow_directory(dir, Access::Write);
+    sandbox.command().args(["socket", "--tpm2", "--tpmstate", "dir=.,mode=0600"]);
+    sandbox.command().args(["--ctrl", "type=unixio,clientfd=0"]).current_dir(dir).stdin(control);
+    sandbox.end_with_thread();
+    sandbox.spawn()
+}
+
+/// swtpm could put a link to a secret there, a pipe, or a file of any size.
+async fn read_state(path: &Path) -> io::Result<Vec<u8>> {
+    let file =
+        File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path).await?;
+    let mut state = Vec::new();
+    file.take(TPM_STATE_LEN).read_to_end(&mut state).await?;
+    Ok(state)
 }
 
 impl Tpm {
@@ -39,30 +73,22 @@ impl Tpm {
         is_released: bool,
         image: impl BlockDevice,
     ) -> Result<Arc<Tpm>, StartError> {
-        let path = run.file(STATE);
-        if !state.is_empty() {
-            std::fs::write(&path, state).map_err(|source| StartError::File { path: path.clone(), source })?;
-        }
         let failed = |source| ProgramError::from_start(PROGRAM, "swtpm", source);
+        let (identity, dir) = (Identity::reserve().map_err(failed)?, run.file(DIRECTORY));
+        prepare(&dir, state, &identity).map_err(|source| StartError::File { path: dir.clone(), source })?;
         let (socket, (control, other)) = (UnixSocket::bind(&run.file(TPM))?, relay::pair().map_err(failed)?);
-        let mut command = Command::new(PROGRAM);
-        command.args([
-            "socket",
-            "--tpm2",
-            "--tpmstate",
-            "dir=.,mode=0600",
-            "--ctrl",
-            "type=unixio,clientfd=0",
-        ]);
-        end_with_parent(command.current_dir(run.path()).stdin(other));
-        let mut child = command.spawn().map_err(failed)?;
+        let mut child = spawn(&dir, &identity, other).map_err(failed)?;
+        let path = dir.join(STATE);
         let tpm =
             Arc::new(Tpm { saved: (!is_released).then(|| state.to_vec()).into(), failure: OnceLock::new() });
         let (watched, served) = (tpm.clone(), tpm.clone());
-        let watch = move || match child.wait() {
-            // QEMU ends it.
-            Ok(status) if status.success() => {}
-            status => drop(watched.failure.set(format!("swtpm {}", describe_end(status)))),
+        let watch = move || {
+            match child.wait() {
+                // QEMU ends it.
+                Ok(status) if status.success() => {}
+                status => drop(watched.failure.set(format!("swtpm {}", describe_end(status)))),
+            }
+            drop(identity);
         };
         std::thread::Builder::new().name(PROGRAM.to_owned()).spawn(watch).map_err(failed)?;
         tokio::spawn(async move {
@@ -91,7 +117,7 @@ impl Tpm {
             let save = async {
                 // QEMU sends a guest only after this answer. The other machine then saves the state.
                 let Some(saved) = &mut *saved else { return Ok(()) };
-                let now = match tokio::fs::read(&path).await {
+                let now = match read_state(&path).await {
                     // QEMU probes a new TPM before it switches it on.
                     Err(error) if error.kind() == io::ErrorKind::NotFound && saved.is_empty() => {
                         return Ok(());

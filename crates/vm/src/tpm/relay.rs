@@ -1,12 +1,8 @@
 //! The two connections between QEMU and swtpm. QEMU sends the socket for commands through the one for control.
 
-use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
-    SendFlags, recvmsg, sendmsg,
-};
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, OwnedFd};
+use cairn_sandbox::descriptor::{self, send};
+use std::io;
+use std::os::fd::OwnedFd;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
@@ -28,24 +24,10 @@ pub fn pair() -> io::Result<(UnixStream, OwnedFd)> {
 }
 
 fn receive(socket: &UnixStream) -> io::Result<(Vec<u8>, Option<OwnedFd>)> {
-    let (mut bytes, mut space) =
-        (vec![0; MESSAGE_LEN_MAX], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
-    let mut control = RecvAncillaryBuffer::new(&mut space);
-    let len =
-        recvmsg(socket, &mut [IoSliceMut::new(&mut bytes)], &mut control, RecvFlags::CMSG_CLOEXEC)?.bytes;
+    let mut bytes = vec![0; MESSAGE_LEN_MAX];
+    let (len, file) = descriptor::receive(socket, &mut bytes)?;
     bytes.truncate(len);
-    let file = control.drain().find_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut files) => files.next(),
-        _ => None,
-    });
     Ok((bytes, file))
-}
-
-fn send(socket: &UnixStream, bytes: &[u8], file: &OwnedFd) -> io::Result<usize> {
-    let (files, mut space) = ([file.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
-    let mut control = SendAncillaryBuffer::new(&mut space);
-    control.push(SendAncillaryMessage::ScmRights(&files));
-    Ok(sendmsg(socket, &[IoSlice::new(bytes)], &mut control, SendFlags::NOSIGNAL)?)
 }
 
 /// Passes control messages on until the socket for commands comes, and gives swtpm another one. Returns the connections
@@ -63,7 +45,7 @@ pub async fn intercept(
             }
             (bytes, Some(file)) => {
                 let (own, other) = pair()?;
-                swtpm.async_io(Interest::WRITABLE, || send(swtpm, &bytes, &other)).await?;
+                swtpm.async_io(Interest::WRITABLE, || send(&*swtpm, &bytes, &other)).await?;
                 return Ok((stream(file)?, own));
             }
         }

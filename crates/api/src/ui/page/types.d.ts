@@ -46,7 +46,7 @@ interface Disk {
   id: string; image: string; kind: string; bus: string; size: number | null; iops: number | null; bandwidth: number | null;
   moves_to: string | null;
 }
-interface Card { id: string; mac: string; model: string; bridge: string | null; vlan: number | null; mtu: number | null; forwards: string[]; spec: string }
+interface Card { id: string; mac: string; model: string; bridge: string | null; vlan: number | null; mtu: number | null; forwards: string[]; allowed_ports: string[]; spec: string }
 interface Guest { name: string; agent: boolean; os: string | null; addresses: string[]; cpu_percent: number; memory_used_bytes: number }
 interface Rule { rule: number; kind: string; vms: string[]; nodes: Record<string, number> | null; strict: boolean | null; failback: boolean | null }
 

@@ -4,6 +4,7 @@ use super::relocation::Relocation;
 use crate::disks::{Drives, Sizes};
 use crate::error::StartError;
 use crate::firewall::Firewall;
+use crate::nat::Nat;
 use crate::process::{Driver, Input};
 use crate::program::ProgramError;
 use crate::qemu::command::Accelerator;
@@ -52,6 +53,7 @@ pub struct Live {
     pub(super) qmp: Arc<Qmp>,
     pub(super) drives: Arc<Drives>,
     pub(super) firewall: Arc<Firewall>,
+    pub(super) nat: Arc<Nat>,
     pub(super) relocation: Option<Relocation>,
     inputs: mpsc::UnboundedSender<Input>,
     due: Instant,
@@ -65,6 +67,7 @@ impl Live {
             qmp: driver.qmp.clone()?,
             drives: driver.disks.as_ref()?.drives.clone(),
             firewall: driver.firewall.clone()?,
+            nat: driver.nat.clone(),
             relocation: None,
             inputs: driver.inputs.clone(),
             due: Instant::now(),
@@ -79,6 +82,7 @@ impl Live {
         tracing::info!("done: {change}");
         self.start.hardware.apply(change);
         self.drives.set_limits(Some(&self.start.hardware));
+        self.nat.set_cards(&self.start.hardware.nets);
         let _ = self.inputs.send(Input::Hardware(Box::new(self.start.hardware.clone())));
     }
 
@@ -93,6 +97,7 @@ impl Live {
 
     pub(super) async fn round(&mut self) {
         self.drives.set_limits(Some(&self.start.hardware));
+        self.nat.set_cards(&self.start.hardware.nets);
         if let Err(error) = self.follow_monitors().await {
             tracing::warn!("cannot follow changes of the hardware: {error}");
         }

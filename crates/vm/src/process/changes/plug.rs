@@ -3,14 +3,14 @@
 use super::live::{ChangeError, Live};
 use crate::host::devices::Devices;
 use crate::qemu::command::{Accelerator, has_vhost_net};
-use crate::qemu::devices::{card, card_id, disk_id, netdev};
-use crate::qemu::hotplug;
+use crate::qemu::devices::{self, card, card_id, disk_id};
 use crate::qemu::network::{Port, connect, detach, port};
 use crate::qemu::qmp::QmpError;
+use crate::qemu::{hotplug, taps};
 use cairn_client::Pool;
 use cairn_client::image::Image;
 use cairn_mon_api::Hardware;
-use cairn_mon_api::hardware::{Change, Disk, DiskKind, ImageId, Net};
+use cairn_mon_api::hardware::{Change, Disk, DiskKind, ImageId, Link, Net};
 use serde_json::json;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -109,13 +109,18 @@ impl Live {
                 sleep(TAP_TIMEOUT / 100).await;
             }
         };
-        // If it stays, QEMU says so.
+        // If it stays, the new one cannot be created.
         let _ = timeout(TAP_TIMEOUT, former_is_gone).await;
-        hotplug::add_netdev(
-            &self.qmp,
-            &netdev(incarnation, slot, net, has_vhost_net(hardware, Accelerator::select())),
-        )
-        .await?;
+        self.nat.set_cards(hardware.nets.iter().chain([net]));
+        let netdev = match &net.link {
+            Link::Bridge(_) => {
+                let name = port(incarnation, slot.into());
+                self.qmp.give(&name, &taps::create(&name)?).await?;
+                devices::tap(slot, net, &name, has_vhost_net(hardware, Accelerator::select()))
+            }
+            Link::User { forwards } => devices::nat(slot, forwards),
+        };
+        hotplug::add_netdev(&self.qmp, netdev).await?;
         let add = async {
             let port = Port::of(incarnation, slot, net);
             self.firewall.cover(port.as_slice()).await.map_err(crate::StartError::Firewall)?;

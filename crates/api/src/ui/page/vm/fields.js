@@ -98,9 +98,12 @@ export function linkFields(me, { link = '' }, card) {
   const forwards = card?.spec.match(/(?<=forward=)[^,]+/g)?.join(' ');
   return [
     { name: 'link', label: 'Network', value, options: [...options], hint: isNat ? 'Only forwarded ports can be reached. A server needs a bridge.' : undefined },
-    isNat
-      ? { name: 'forwards', label: 'Port forwards', optional: true, placeholder: 'such as tcp:2222:22', value: forwards }
-      : { name: 'vlan', label: 'VLAN tag', type: 'number', min: 1, max: 4094, optional: true, placeholder: 'none', value: card?.vlan },
+    ...isNat
+      ? [
+        { name: 'forwards', label: 'Port forwards', optional: true, placeholder: 'such as tcp:2222:22', value: forwards },
+        { name: 'allowed', label: 'Allowed host ports', optional: true, placeholder: 'such as tcp:3142', value: card?.allowed_ports.join(' '), hint: 'The guest reaches no other port of the cluster\'s machines.' },
+      ]
+      : [{ name: 'vlan', label: 'VLAN tag', type: 'number', min: 1, max: 4094, optional: true, placeholder: 'none', value: card?.vlan }],
   ];
 }
 
@@ -111,8 +114,8 @@ export const SAME_ADDRESS = { name: 'force', label: 'Accept an address that anot
  * The value of `--net`.
  * @param {Values} values
  */
-export const netOption = ({ link, forwards, vlan, mac, mtu, model }) => [
-  link, ...listOf(forwards).map((forward) => `forward=${forward}`),
+export const netOption = ({ link, forwards, allowed, vlan, mac, mtu, model }) => [
+  link, ...listOf(forwards).map((forward) => `forward=${forward}`), ...listOf(allowed).map((port) => `allow=${port}`),
   ...Object.entries({ vlan, mac, mtu, model }).filter(([, value]) => value).map(([name, value]) => `${name}=${value}`),
 ].join(',');
 

@@ -52,7 +52,7 @@ export function hardware(vm, { me }) {
       }), isMine && button('Edit', () => editInit(vm, guest), 'keys and addresses'))),
     disks(name, next, me),
     table('Network devices', ['Device', 'Network', '>VLAN tag', 'MAC address', 'Model', '>MTU', ''], next.nets.map((net) => [
-      net.id, net.bridge ?? ['NAT', ...net.forwards].join(', '), net.vlan, net.mac, MODELS[net.model], net.mtu,
+      net.id, net.bridge ?? ['NAT', ...net.forwards, ...net.allowed_ports.map((port) => `may reach ${port}`)].join(', '), net.vlan, net.mac, MODELS[net.model], net.mtu,
       isMine && [button('Edit', () => editCard(name, me, net), net.id), button('Remove', () => confirm({
         title: `Remove ${net.id} from ${name}`, verb: 'Remove', isDangerous: true, note: `The guest loses the device with the address ${net.mac}.`,
         call: () => ['vm net rm', { name, card: net.id }], done: 'The network device is removed',
