@@ -3,9 +3,10 @@
 use super::output::columns;
 use super::session::block_on;
 use super::{Context, Format, act, print, print_json};
-use crate::local::unlock::{RecoveryArg, unlock_all};
+use crate::local::opener::RecoveryArg;
+use crate::local::unlock::unlock_all;
 use crate::local::{self, DEFAULT_DIR};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use cairn_admin::Call;
 use cairn_admin::actions::encryption::{Convert, KeyProtection, NEEDS_MACHINES, Protect, Unprotect};
 use cairn_mon_api::NodeInfo;
@@ -33,7 +34,7 @@ pub enum Command {
 ///
 /// It needs no other machine and no quorum. An OSD keeps its key until its process ends.
 #[derive(clap::Args)]
-#[command(mut_arg("recovery_key", |arg| arg.required(true)))]
+#[command(mut_arg("recovery_key", |arg| arg.required_unless_present("unlock_with")))]
 pub struct UnlockArgs {
     #[command(flatten)]
     recovery: RecoveryArg,
@@ -55,12 +56,16 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<()> {
 }
 
 /// An OSD's state for programs, and its meaning.
-fn describe(keys: &KeyMap, state: Option<KeyState>) -> (&'static str, &'static str) {
+fn describe(keys: &KeyMap, osd: OsdId, state: Option<KeyState>) -> (&'static str, &'static str) {
+    let is_beside_key = keys.osds.get(&osd).is_some_and(|record| record.is_beside_key);
     match state {
         None => ("plain", "not encrypted; `cairn encryption convert` encrypts it"),
         Some(KeyState::Unknown) => ("starting", "encrypted; it has not reported yet"),
         Some(KeyState::Locked) => ("locked", "encrypted; it waits for its key"),
         Some(KeyState::Open(_)) => ("open", "encrypted, but its disk has the key"),
+        Some(_) if is_beside_key => {
+            ("open", "encrypted, but it is a file on the system disk, which has the key")
+        }
         Some(state) if keys.is_current(state) => ("protected", "encrypted, and the key is sealed"),
         Some(_) => ("outdated", "encrypted; it needs former keys until it has run with the new ones"),
     }
@@ -73,10 +78,10 @@ async fn read(session: &super::session::Session) -> anyhow::Result<(KeyMap, OsdM
 async fn status(context: &Context) -> anyhow::Result<()> {
     let session = context.session().await?;
     let (keys, map) = read(&session).await?;
-    let KeyProtection { protection, recovery_key_id, .. } = KeyProtection::of(keys.policy.protection);
+    let KeyProtection { protection, recovery_key_id, .. } = KeyProtection::of(&keys.policy);
     let holders: Vec<String> =
         keys.policy.recipients().into_iter().flat_map(|to| to.holders.into_keys()).collect();
-    let osds = keys.states(&map).map(|(osd, state)| (osd, describe(&keys, state)));
+    let osds = keys.states(&map).map(|(osd, state)| (osd, describe(&keys, osd, state)));
     if context.format == Format::Json {
         let osds: Vec<_> = osds.map(|(osd, (state, _))| json!({"id": osd.0, "state": state})).collect();
         return print_json(&json!({
@@ -92,15 +97,24 @@ async fn status(context: &Context) -> anyhow::Result<()> {
                 holders.join(", ")
             )
         }
+        Protection::Off if keys.policy.is_sealed() => format!(
+            "Basic protection is on: any system disk unlocks the OSDs, and so do the data disks of two machines together, or \
+             recovery key {id}. `cairn encryption protect` also protects against the theft of a whole machine.\n"
+        ),
+        Protection::Off if keys.policy.basic.is_some() => format!(
+            "Each disk has its key. Basic protection begins when the cluster has two machines, all machines run, and each \
+             that has OSDs runs an encrypted one. The recovery key is {id}.\n"
+        ),
         Protection::Unset if session.mon.nodes().await?.nodes.values().all(NodeInfo::is_local) => {
             format!("Key protection is off: {NEEDS_MACHINES}.\n")
         }
         Protection::Unset | Protection::Off => {
-            "Key protection is off: `cairn encryption protect` turns it on.\n".to_owned()
+            "Key protection is off: `cairn encryption protect` turns it on, with or without --basic.\n"
+                .to_owned()
         }
         _ => format!("Key protection is on: only recovery key {id} unlocks the OSDs.\n"),
     };
-    if keys.states(&map).any(|(_, state)| matches!(describe(&keys, state).0, "outdated" | "locked")) {
+    if keys.states(&map).any(|(osd, state)| matches!(describe(&keys, osd, state).0, "outdated" | "locked")) {
         text += "An OSD that has not run since a change of the recovery key still needs the former one.\n";
     }
     if let Some(osd) = keys.converting {
@@ -124,7 +138,7 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
         let Some((osd, _)) = behind.iter().find(|(osd, state)| state.is_some() && map.is_up(*osd)) else {
             for (osd, state) in behind {
                 let why = match state {
-                    None => describe(&keys, state).1,
+                    None => describe(&keys, osd, state).1,
                     Some(KeyState::Open(_)) => "down, and follows when it runs",
                     Some(_) => {
                         "down or locked, and follows when it runs: keep the former recovery key until then"
@@ -141,9 +155,9 @@ async fn wait_for_osds(context: &Context) -> anyhow::Result<()> {
 
 async fn unlock(context: &Context, args: &UnlockArgs) -> anyhow::Result<()> {
     let layout = local::open(&context.dir(&args.dir)?)?;
-    let recovery = args.recovery.read()?.context("name the recovery key with --recovery-key FILE")?;
+    let opener = args.recovery.read()?;
     let (mut unlocked, mut failures) = (Vec::new(), Vec::new());
-    for (osd, outcome) in unlock_all(&layout, &recovery).await? {
+    for (osd, outcome) in unlock_all(&layout, &opener).await? {
         match outcome {
             Ok(()) => unlocked.push(osd),
             Err(error) => failures.push(format!("{osd} stays locked: {error:#}")),

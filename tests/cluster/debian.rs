@@ -17,6 +17,7 @@ const CHECKS: [&str; 2] = ["cairn health", "cairn status"];
 
 /// What the document has in place of the test's own values.
 const FSID: &str = "3f2a6c1e-8b1d-4a57-9c0e-5d2f7b8a9c10";
+const RECOVERY_KEY: &str = "This is recovery key 5c81d0e7:\n\n    7f3a-…\n\n";
 const TOKEN: &str = "cairn-join-1/…";
 const NETWORKS: [(&str, &str); 2] = [("10.10.0.", "10.77.0."), ("10.20.0.", "10.78.0.")];
 
@@ -76,6 +77,9 @@ impl Reader<'_> {
     fn shown(&self, said: &str) -> String {
         let fsid = self.machines[0].ok("sed -n 's/^fsid = \"\\(.*\\)\"/\\1/p' /etc/cairn/cairn.toml");
         let mut said = said.replace(fsid.trim(), FSID);
+        if let Some((_, rest)) = said.split_once("It is not shown again.") {
+            said = format!("{RECOVERY_KEY}It is not shown again.{rest}");
+        }
         if !self.token.is_empty() {
             said = said.replace(&self.token, TOKEN);
         }

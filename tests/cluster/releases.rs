@@ -60,6 +60,13 @@ fn upgrade(mut clusters: Released) {
         assert_eq!(clusters.json(&format!("versions {conf}"))["level"], level(&clusters).0);
         assert_eq!(clusters.json(&format!("upgrade finish {conf}"))["level"], Level::NEWEST.0);
     }
+    if level(&clusters) >= Level(3) {
+        // Earlier releases have not encrypted their OSDs.
+        soon("the keys are sealed", || clusters.json("encryption status")["protection"] == "basic");
+        soon("no disk has its key", || {
+            !String::from_utf8(clusters.ok("encryption status")).unwrap().contains("its disk has the key")
+        });
+    }
     // A scrub needs all OSDs, so they have the new map when they are killed.
     scrubs_find_nothing(&clusters);
     clusters.kill();

@@ -257,7 +257,8 @@ fn the_previous_release_is_upgraded_taken_back_and_upgraded_again() {
     let fio = Fio::start(&served);
     all.iter().for_each(|host| install(host, &programs.new));
     upgrade_with_kills(n3);
-    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": NEWEST, "raised": true}));
+    let finished = n1.json(&["upgrade", "finish"]);
+    assert_eq!([&finished["level"], &finished["raised"]], [&json!(NEWEST), &json!(true)]);
     // The old gateway needs new maps of a cluster that has the new level.
     n1.ok(&["node", "restart", "n2"]);
     goes_on(all, guest);
@@ -328,7 +329,8 @@ fn the_power_fails_while_the_level_rises() {
             break;
         }
     }
-    assert_eq!(n1.json(&["upgrade", "finish"]), json!({"level": NEWEST, "raised": false}));
+    let finished = n1.json(&["upgrade", "finish"]);
+    assert_eq!([&finished["level"], &finished["raised"]], [&json!(NEWEST), &json!(false)]);
     assert!(n1.run(&["image", "export", "vms/disk", "-"]).stdout == [7; 1 << 20]);
 
     // The old program does not serve that data any more, and spoils none of it.

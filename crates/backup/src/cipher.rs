@@ -37,6 +37,16 @@ impl Key {
         key.map(Key).context("a backup key has 64 hexadecimal digits")
     }
 
+    /// The key with these bytes.
+    pub fn from_bytes(bytes: [u8; 32]) -> Key {
+        Key(bytes)
+    }
+
+    /// The secret.
+    pub fn as_bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+
     /// The secret, in hexadecimal digits.
     pub fn reveal(&self) -> String {
         HEXLOWER.encode(&self.0)

@@ -13,6 +13,10 @@ const MARKER: &str = "cairn-backups";
 /// With a copy, the loss of one small file does not end all backups.
 const MARKERS: [&str; 2] = [MARKER, "cairn-backups.copy"];
 
+/// The key of the backups, sealed to the recovery key of the cluster that has drawn it.
+const SEALED_KEY: &str = "cairn-backups.key";
+const SEALED_KEY_LEN_MAX: u64 = 4096;
+
 /// The content of a marker.
 #[derive(Clone, PartialEq)]
 struct Marker {
@@ -48,7 +52,9 @@ impl Target {
             MARKERS.iter().filter_map(|name| Some(self.marker(name).ok()??.key_id)).collect();
         match (wanted.first().filter(|_| !wanted.contains(&given)), &given) {
             (Some(Some(_)), None) => {
-                bail!("the backups in {path} are encrypted: give their key with --key-file")
+                bail!(
+                    "the backups in {path} are encrypted: give their key, or their cluster's recovery key, with --key-file"
+                )
             }
             (Some(Some(wanted)), Some(given)) if !self.folders()?.is_empty() => {
                 bail!("wrong key: the backups in {path} have key {wanted}, and this is key {given}")
@@ -121,6 +127,23 @@ impl Target {
         }
         let id = known.map_or(new, |marker| marker.id);
         self.write_markers(&Marker { id, key_id: self.key.as_ref().map(Key::id) }).map(|()| id)
+    }
+
+    /// Whether it has never been a target, and has no backups.
+    pub fn is_new(&self) -> anyhow::Result<bool> {
+        Ok(MARKERS.iter().all(|name| matches!(self.marker(name), Ok(None))) && self.folders()?.is_empty())
+    }
+
+    /// Reads its sealed key, if it has one.
+    pub fn sealed_key(&self) -> anyhow::Result<Option<Vec<u8>>> {
+        let path = self.path.join(SEALED_KEY);
+        let exists = path.try_exists().with_context(|| file::cannot_read(&path))?;
+        exists.then(|| file::read(&path, SEALED_KEY_LEN_MAX)).transpose()
+    }
+
+    /// Replaces its sealed key.
+    pub fn set_sealed_key(&self, sealed: &[u8]) -> anyhow::Result<()> {
+        file::write(&self.path, SEALED_KEY, sealed)
     }
 
     /// Free space in bytes, if the file system tells it.

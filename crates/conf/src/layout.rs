@@ -88,6 +88,11 @@ impl Layout {
         self.dir.join("ca/ca.key")
     }
 
+    /// The keys that open all disks with basic protection.
+    pub fn cluster_keys(&self) -> PathBuf {
+        self.dir.join("cluster.key")
+    }
+
     /// Path of the copy of what only the monitors have. The node agent keeps it.
     pub fn mon_backup(&self) -> PathBuf {
         self.dir.join("mon.backup")

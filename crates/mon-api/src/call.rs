@@ -168,6 +168,9 @@ pub enum Query {
     /// The snapshot ids whose release waits until no image uses them.
     #[serde(with = "UnitSince::<4>")]
     DeferredSnaps,
+    /// The secret keys of basic protection.
+    #[serde(with = "UnitSince::<4>")]
+    ClusterKeys,
 }
 
 /// The result of a query.
@@ -220,6 +223,8 @@ pub enum Reading {
     TagRules(crate::firewall::TagRules),
     #[serde(with = "VariantSince::<4>")]
     DeferredSnaps(Vec<(cairn_types::PoolId, cairn_types::SnapId)>),
+    #[serde(with = "VariantSince::<4>")]
+    ClusterKeys(Vec<crate::keys::ClusterKey>),
 }
 
 /// Notifications from daemons. They get no answer. The driver has verified the sender.

@@ -1,13 +1,19 @@
-//! How the keys of encrypted OSDs are protected, and how far each OSD follows that. Nothing here is secret.
+//! How the keys of encrypted OSDs are protected, and how far each OSD follows that. Only a [`ClusterKey`] is secret.
 //!
 //! `docs/decisions/disk-keys.md` has the protocol.
 
-use cairn_types::{HostName, KeyRecipients, OsdId, OsdMap, OsdUuid, SharedMap, Timestamp};
+use cairn_types::{
+    BasicRecipients, HostName, KeyRecipients, Level, OsdId, OsdMap, OsdUuid, SharedMap, Since, Timestamp,
+    VariantSince,
+};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 /// Fewest holders with which OSDs still start while one is down.
 pub const HOLDERS_MIN: usize = 3;
+/// The level that has basic protection, and the task that erases keys.
+pub const BASIC_LEVEL: Level = Level(4);
 
 /// What opens the disks. The values are the public part of the recovery key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -15,7 +21,7 @@ pub enum Protection {
     /// Nobody has chosen, or the monitors were rebuilt without the choice. OSDs keep what they have.
     #[default]
     Unset,
-    /// Each disk has its key in the open.
+    /// Each disk has its key in the open, unless the policy has [`Basic`] protection.
     Off,
     /// Any two holders, or the recovery key.
     Machines([u8; 32]),
@@ -42,6 +48,45 @@ pub struct Holder {
     pub is_outdated: bool,
 }
 
+/// The default protection: one system disk opens the disks, and so do the disks of two machines together.
+///
+/// It is no variant of [`Protection`], so that clients of level 3 can still read the list of machines.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Basic {
+    /// The public part of the recovery key.
+    pub recovery: [u8; 32],
+    /// The public parts of the cluster keys: one, or one and its successor.
+    pub keys: Vec<[u8; 32]>,
+    /// If not, each disk also has its key in the open, as on one machine.
+    pub is_sealed: bool,
+}
+
+/// An X25519 key that opens all disks with basic protection.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterKey {
+    /// The public part.
+    pub public: [u8; 32],
+    /// The secret.
+    pub private: [u8; 32],
+}
+
+impl fmt::Debug for ClusterKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClusterKey").field("public", &self.public).finish_non_exhaustive()
+    }
+}
+
+/// The cluster keys of basic protection, and who has them.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ClusterKeys {
+    /// Those that the policy names. Only [`crate::Query::ClusterKeys`] returns them.
+    pub secrets: Vec<ClusterKey>,
+    /// The machines that have stored them.
+    pub stored_by: BTreeSet<HostName>,
+    /// Whether a machine or a disk has left the cluster with the newest one, or with a share of it.
+    pub is_outdated: bool,
+}
+
 /// What OSDs seal their keys to.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct KeyPolicy {
@@ -53,20 +98,43 @@ pub struct KeyPolicy {
     pub protection: Protection,
     /// The holders. They register also while protection is off.
     pub holders: BTreeMap<HostName, Holder>,
+    /// Basic protection. With it, `protection` is off.
+    #[serde(default, with = "Since::<4>")]
+    pub basic: Option<Basic>,
 }
 
 impl KeyPolicy {
-    /// The recipients for a new disk; `None` if its key lies in the open.
+    /// The recovery key of any kind of protection.
+    pub fn recovery(&self) -> Option<[u8; 32]> {
+        self.protection.recovery().or(self.basic.as_ref().map(|basic| basic.recovery))
+    }
+
+    /// Whether disks are to have no key in the open.
+    pub fn is_sealed(&self) -> bool {
+        self.protection.recovery().is_some() || self.basic.as_ref().is_some_and(|basic| basic.is_sealed)
+    }
+
+    /// The recipients for a disk of this machine; `None` if it has only the open key.
+    pub fn recipients_on(&self, machine: &str) -> Option<KeyRecipients> {
+        let Some(Basic { recovery, keys, is_sealed }) = self.basic.clone() else { return self.recipients() };
+        Some(KeyRecipients::basic(recovery, BasicRecipients { keys, machine: machine.to_owned(), is_sealed }))
+    }
+
+    /// The recipients that [`Protection`] names.
     pub fn recipients(&self) -> Option<KeyRecipients> {
         let holders = self.holders.iter().filter(|_| matches!(self.protection, Protection::Machines(_)));
         let holders = holders.map(|(name, holder)| (name.to_string(), holder.key)).collect();
         Some(KeyRecipients::new(self.protection.recovery()?, holders))
     }
 
-    /// The next step of an OSD whose disk is sealed to `has`, and of which the monitors have `recorded`.
-    pub fn follow(&self, has: Option<&KeyRecipients>, recorded: Option<KeyState>) -> Follow {
-        let wanted = self.recipients();
-        let state = if has.is_some() { KeyState::Sealed(self.version) } else { KeyState::Open(self.version) };
+    /// The next step of an OSD on `machine` whose disk has slots for `has`, and of which the monitors have `recorded`.
+    pub fn follow(&self, machine: &str, has: Option<&KeyRecipients>, recorded: Option<KeyState>) -> Follow {
+        let wanted = self.recipients_on(machine);
+        let state = if has.is_some_and(KeyRecipients::is_sealed) {
+            KeyState::Sealed(self.version)
+        } else {
+            KeyState::Open(self.version)
+        };
         match recorded {
             // Without a record, a holder could delete the key that this policy names.
             None => Follow::Report(KeyState::Unknown),
@@ -108,6 +176,21 @@ pub struct OsdKey {
     pub uuid: OsdUuid,
     /// Its last report.
     pub state: KeyState,
+    /// Whether the store has basic protection, but lies on the system disk, beside the cluster key.
+    #[serde(default, with = "Since::<4>")]
+    pub is_beside_key: bool,
+}
+
+impl OsdKey {
+    /// The record of a store on a disk of its own.
+    pub fn new(uuid: OsdUuid, state: KeyState) -> Self {
+        OsdKey { uuid, state, is_beside_key: false }
+    }
+
+    /// Whether this is still the store of that OSD.
+    pub fn is_present(&self, map: &OsdMap, osd: OsdId) -> bool {
+        map.osds.get(&osd).is_some_and(|info| info.uuid == Some(self.uuid))
+    }
 }
 
 /// The monitors' state.
@@ -119,13 +202,15 @@ pub struct KeyMap {
     pub osds: SharedMap<OsdId, OsdKey>,
     /// The OSD whose conversion has begun.
     pub converting: Option<OsdId>,
+    /// The keys of basic protection.
+    #[serde(default, with = "Since::<4>")]
+    pub cluster_keys: ClusterKeys,
 }
 
 impl KeyMap {
     /// The last report of an OSD's present store; `None` if that is not encrypted.
     pub fn state(&self, map: &OsdMap, osd: OsdId) -> Option<KeyState> {
-        let uuid = map.osds.get(&osd)?.uuid?;
-        self.osds.get(&osd).filter(|record| record.uuid == uuid).map(|record| record.state)
+        self.osds.get(&osd).filter(|record| record.is_present(map, osd)).map(|record| record.state)
     }
 
     /// The same for all OSDs that are not destroyed.
@@ -145,6 +230,37 @@ impl KeyMap {
     pub fn is_current(&self, state: KeyState) -> bool {
         matches!(state, KeyState::Open(version) | KeyState::Sealed(version) if version == self.policy.version)
     }
+
+    /// Whether each of these machines has stored the cluster keys.
+    pub fn all_store<'a>(&self, mut machines: impl Iterator<Item = &'a HostName>) -> bool {
+        machines.all(|machine| self.cluster_keys.stored_by.contains(machine))
+    }
+
+    /// Whether any OSD has last reported a key that is not in the open.
+    pub fn has_sealed_disk(&self, map: &OsdMap) -> bool {
+        self.states(map).any(|(_, state)| matches!(state, Some(KeyState::Sealed(_) | KeyState::Locked)))
+    }
+
+    /// Whether no disk needs a former key, or can still be sealed to one.
+    pub fn all_follow(&self, map: &OsdMap) -> bool {
+        // Rebuilt monitors may lack the record of an encrypted OSD until it runs.
+        let follows =
+            |(osd, state): (_, Option<_>)| state.map_or(map.is_up(osd), |state| self.is_current(state));
+        self.policy.protection != Protection::Unset && self.states(map).all(follows)
+    }
+}
+
+/// The start of basic protection.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BeginBasic {
+    /// The recovery key that the sender has seen.
+    pub from: Option<[u8; 32]>,
+    /// The public part of the new one.
+    pub recovery: [u8; 32],
+    /// The first cluster key. Several are those of disks that are sealed already.
+    pub keys: Vec<ClusterKey>,
+    /// Whether the disks have these keys already, so that they stay sealed.
+    pub is_continued: bool,
 }
 
 /// A change to the [`KeyMap`].
@@ -165,4 +281,13 @@ pub enum KeyCommand {
     Report(OsdId, OsdKey),
     /// Begins or ends the conversion of an OSD.
     Converting(Option<OsdId>),
+    /// Begins basic protection. If that is on, only the recovery key changes.
+    #[serde(with = "VariantSince::<4>")]
+    BeginBasic(BeginBasic),
+    /// A machine has stored the cluster keys, of which this is the newest. The monitors then take any step that is due.
+    #[serde(with = "VariantSince::<4>")]
+    Stored((HostName, [u8; 32])),
+    /// Offers the successor of an outdated cluster key.
+    #[serde(with = "VariantSince::<4>")]
+    Rotate(ClusterKey),
 }

@@ -2,6 +2,7 @@
 
 use crate::activity::ActivityCommand;
 use crate::ceph::CephCommand;
+use crate::keys::KeyCommand;
 use crate::provider::ProviderCommand;
 use crate::users::UserCommand;
 use crate::{
@@ -76,7 +77,7 @@ impl Request {
                         | PgCommand::UseShards(_)
                 )
             }
-            Request::Node(NodeCommand::Keys(crate::keys::KeyCommand::Report(..))) => true,
+            Request::Node(NodeCommand::Keys(KeyCommand::Report(..) | KeyCommand::Stored(_))) => true,
             Request::Session | Request::Leader(_) | Request::Ceph(CephCommand::UsualPort(_)) => true,
             _ => false,
         }

@@ -94,6 +94,9 @@ pub enum Work {
     /// As `ReplaceOsds`, also for one OSD. It fails rather than give up a working OSD whose data has no other place.
     #[serde(with = "VariantSince::<4>")]
     DrainAndReplace((Vec<OsdId>, Option<NewDisk>)),
+    /// Erases the key on the disk of this destroyed OSD, or of each that the machine has.
+    #[serde(with = "VariantSince::<4>")]
+    EraseKeys(Option<OsdId>),
 }
 
 /// A disk that somebody looks for.
@@ -245,6 +248,7 @@ impl Work {
                 Some(name.clone())
             }
             Work::RemoveOsd(osd) | Work::EncryptOsd(osd) => Some((*osd).into()),
+            Work::EraseKeys(osd) => osd.map(EntityName::from),
             Work::ActOnVm { .. }
             | Work::RestartNode(_)
             | Work::ReplaceOsd { .. }
@@ -300,7 +304,7 @@ impl Work {
             Work::ChangeBridge(change) => change.is_valid(),
             Work::EditNetwork(edit) => edit.check().is_ok(),
             Work::Power(job) => job.is_valid(),
-            Work::EncryptOsd(_) | Work::EncryptOsds(_) | Work::Shutdown(_) => true,
+            Work::EncryptOsd(_) | Work::EncryptOsds(_) | Work::EraseKeys(_) | Work::Shutdown(_) => true,
             Work::AdoptOsd(path) => is_disk(path, None),
             Work::ReplaceOsds((osds, disk)) => {
                 (2..=SharedDisk::COUNT_MAX.into()).contains(&osds.len()) && disk.iter().all(NewDisk::is_valid)
@@ -368,6 +372,8 @@ impl fmt::Display for Work {
             Work::Shutdown(_) => f.write_str("shut down"),
             Work::EncryptOsd(osd) => write!(f, "erase the disk of {osd} and encrypt it"),
             Work::EncryptOsds(_) => f.write_str("encrypt all OSDs"),
+            Work::EraseKeys(Some(osd)) => write!(f, "erase the key of {osd}"),
+            Work::EraseKeys(None) => f.write_str("erase the keys of removed OSDs"),
             Work::AdoptOsd(path) => write!(f, "adopt the OSD on {path}"),
             Work::ReplaceOsds((osds, _)) | Work::DrainAndReplace((osds, _)) => write!(
                 f,

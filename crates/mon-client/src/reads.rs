@@ -5,7 +5,7 @@ use cairn_ha::{NoPlace, VmName};
 use cairn_mon_api::activity::ActivityLog;
 use cairn_mon_api::hardware::ImageId;
 use cairn_mon_api::history::{Record, Subject};
-use cairn_mon_api::keys::{KeyPolicy, OsdKey};
+use cairn_mon_api::keys::{ClusterKey, KeyPolicy, OsdKey};
 use cairn_mon_api::provider::ProviderMap;
 use cairn_mon_api::users::UserMap;
 use cairn_mon_api::{
@@ -75,6 +75,11 @@ impl MonClient {
     /// Reads the policy for disk keys, and the record of an OSD.
     pub async fn key_policy(&self, osd: OsdId) -> Result<(KeyPolicy, Option<OsdKey>), CallError> {
         read!(self, Query::KeyPolicy(osd), Reading::KeyPolicy)
+    }
+
+    /// Reads the secret keys of basic protection. That needs level 4, and the rights of an operator.
+    pub async fn cluster_keys(&self) -> Result<Vec<ClusterKey>, CallError> {
+        read!(self, Query::ClusterKeys, Reading::ClusterKeys)
     }
 
     /// Reads the newest reports of all machines.

@@ -45,7 +45,7 @@ pub use health::{
     Health, HealthCheck, HealthCode, HealthStatus, ParseHealthCodeError, Severity, UnknownCode,
 };
 pub use ids::{Epoch, MonId, OsdId, ParsePgIdError, PgId, PoolId, ShardId, SnapId};
-pub use key_recipients::KeyRecipients;
+pub use key_recipients::{BasicRecipients, KeyRecipients};
 pub use level::{Level, Since, UnitSince, VariantSince};
 pub use mgr_map::{MgrInfo, MgrMap};
 pub use mon_map::{MonChange, MonInfo, MonMap, MonStep};

@@ -1,10 +1,10 @@
 //! Runs an OSD.
 
 use cairn_admin::local::{locate, unlock};
-use cairn_conf::{DaemonConf, Layout, OsdConf};
+use cairn_conf::{DaemonConf, Layout, NodeConf, OsdConf};
 use cairn_net::Identity;
 use cairn_osd::core::StopReason;
-use cairn_osd::daemon::{self, OsdError, OsdOptions};
+use cairn_osd::daemon::{self, Machine, OsdError, OsdOptions};
 use std::future::Future;
 
 /// Runs an OSD until `stop` completes.
@@ -15,7 +15,11 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
     locate::before_start(conf).await?;
+    let path = std::path::absolute(&conf.path)?;
+    let layout = Layout::new(path.ancestors().nth(2).unwrap_or(&path));
+    let name = NodeConf::load(&layout)?.map(|node| node.name).unwrap_or_default();
     let mut options = OsdOptions {
+        machine: Machine { name, cluster_keys: layout.cluster_keys() },
         public: conf.at(conf.listen),
         cluster: conf.at(own.cluster_listen),
         ..OsdOptions::new(identity, &own.store, super::monitors(conf))
@@ -31,10 +35,9 @@ pub async fn run(
     let mut stop = std::pin::pin!(stop);
     let mut ended = daemon::run(options.clone(), &mut stop).await;
     if let Err(OsdError::Store { source, .. }) = &ended
-        && let Some((locked, dir)) = source.locked().zip(std::path::absolute(&conf.path)?.ancestors().nth(2))
+        && let Some(locked) = source.locked()
         && Some(locked.osd) == conf.name.osd_id()
     {
-        let layout = Layout::new(dir);
         let key = tokio::select! {
             key = unlock::wait_for_key(&layout, locked) => key,
             () = &mut stop => return Ok(()),

@@ -4,18 +4,20 @@ use super::{MachineArgs, begin, check, guess, is_usual, option};
 use crate::cmd::Context;
 use crate::cmd::session::block_on;
 use crate::local::device::random_uuid;
-use crate::local::genesis::found_monitors;
+use crate::local::genesis::found_protected;
 use crate::local::machine::Machine;
 use cairn_admin::local::revive::Revival;
 use cairn_conf::{DaemonPlan, Layout, NodeConf, NodePlan, create_node};
 use cairn_net::{ClusterCa, Validity};
+use cairn_store::keys::RecoveryKey;
 use cairn_types::{EntityKind, Fsid, ShellWord};
 use std::time::SystemTime;
 
 /// Create a cluster, with this machine as the first
 ///
-/// The machine gets a monitor, a mgr and the key that signs certificates. `cairn node invite` then adds
-/// other machines. With --adopt it continues a cluster that has lost all system disks, from its OSDs.
+/// The machine gets a monitor, a mgr and the key that signs certificates. The command prints the recovery key
+/// of the disks. `cairn node invite` then adds other machines.
+/// With --adopt it continues a cluster that has lost all system disks, from its OSDs.
 #[derive(clap::Args)]
 pub struct Args {
     /// Create the pool `vms` at once, with a single replica. Without this it is created when three machines
@@ -33,7 +35,7 @@ pub struct Args {
 }
 
 pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Args) -> anyhow::Result<()> {
-    check(args)?;
+    let mut opener = check(args)?;
     let (name, address) = (guess::name(args.name.as_deref())?, guess::address(args.addresses.address)?);
     let (cluster_address, bind) = (args.addresses.cluster_address.unwrap_or(address), args.addresses.bind);
     let machine = Machine { address, cluster_address, bind, name: Some(name.clone()), is_witness: false };
@@ -42,7 +44,7 @@ pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Ar
     let node = NodeConf { name, address, cluster_address, bind, authority: ports[0], witness: false };
 
     let revival = (!args.adopt.is_empty())
-        .then(|| Revival::read(&args.adopt, without, maps, args.recovered.get()))
+        .then(|| Revival::read(&args.adopt, without, maps, &mut opener))
         .transpose()?;
     let (fsid, now) =
         (revival.as_ref().map_or_else(|| Fsid(random_uuid()), Revival::fsid), SystemTime::now());
@@ -63,9 +65,10 @@ pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Ar
     let client = ca.issue(&node.client(), Validity::from_now(now))?;
     let plan = NodePlan { node, fsid, monitors, ca_key_pem: Some(ca.key_pem()), client, daemons };
     let layout = Layout::new(&args.dir);
+    let recovery_key = RecoveryKey::generate();
     create_node(&layout, &plan, |staged| match revival {
         Some(revival) => revival.found(staged),
-        None => found_monitors(staged, fsid),
+        None => found_protected(staged, fsid, &recovery_key),
     })?;
     let option = option(&args.dir);
     let conf = match is_usual(&args.dir) {
@@ -90,5 +93,13 @@ pub fn run(context: &Context, Args { single, without, maps, machine: args }: &Ar
         false => format!("To add another machine: `cairn node invite{option}`\n"),
     };
     let next = format!("{add}To see the cluster in a browser: `cairn ui{conf}`\n");
-    block_on(begin(context, args, &layout, *single, &next))
+    block_on(begin(
+        context,
+        args,
+        &layout,
+        &opener,
+        args.adopt.is_empty().then_some(&recovery_key),
+        *single,
+        &next,
+    ))
 }

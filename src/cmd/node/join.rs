@@ -38,7 +38,7 @@ pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> 
     // Parsed here, since the error of a wrong argument would repeat the secret.
     let token: JoinToken = token.concat().parse()?;
     refuse_removed(&args.dir)?;
-    check(args)?;
+    let opener = check(args)?;
     let (name, address) = (guess::name(args.name.as_deref())?, guess::address(args.addresses.address)?);
     let (cluster_address, bind) = (args.addresses.cluster_address.unwrap_or(address), args.addresses.bind);
     let machine = Machine { address, cluster_address, bind, name: Some(name.clone()), is_witness: *witness };
@@ -85,7 +85,7 @@ pub fn run(context: &Context, Args { token, witness, machine: args }: &Args) -> 
             }
             false => "",
         };
-        begin(context, args, &layout, false, next).await
+        begin(context, args, &layout, &opener, None, false, next).await
     })
 }
 

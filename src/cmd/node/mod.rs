@@ -36,9 +36,10 @@ use crate::local::store::Disk;
 use crate::local::{NODE_DIR, dir_option, is_service, start_command};
 use anyhow::{Context as _, bail};
 use cairn_admin::Call;
+use cairn_admin::actions::encryption::present;
 use cairn_admin::actions::{network::MigrationNetwork, node, node_check, power};
 use cairn_admin::local::adopt::{adopt, identify};
-use cairn_admin::local::unlock::RecoveryArg;
+use cairn_admin::local::opener::{Opener, RecoveryArg};
 use cairn_conf::{ClientConf, Layout, NodeConf, SYSTEM_CONF};
 use cairn_mon_api::history::Subject;
 use cairn_node::systemd;
@@ -48,7 +49,6 @@ use serde_json::json;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -154,9 +154,6 @@ struct MachineArgs {
     adopt: Vec<PathBuf>,
     #[command(flatten)]
     recovery: RecoveryArg,
-    /// The key from that option, once it is read.
-    #[arg(skip)]
-    recovered: OnceLock<RecoveryKey>,
     /// Data directory of this machine
     #[arg(long, default_value = NODE_DIR)]
     dir: PathBuf,
@@ -192,8 +189,8 @@ fn is_usual(dir: &Path) -> bool {
     dir == Path::new(NODE_DIR)
 }
 
-/// Checks what this machine is given before anything is asked of a cluster.
-fn check(args: &MachineArgs) -> anyhow::Result<()> {
+/// Checks what this machine is given before anything is asked of a cluster. Returns what opens its disks.
+fn check(args: &MachineArgs) -> anyhow::Result<Opener> {
     let dir = &args.dir;
     if Layout::new(dir).exists() {
         let command = start_command(&Layout::new(dir));
@@ -215,13 +212,13 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
     if !args.adopt.is_empty() && !args.returns() {
         bail!("--adopt needs --detach, since systemd does not run the daemons here");
     }
-    let recovery = args.recovery.read()?.map(|key| args.recovered.get_or_init(|| key));
-    if recovery.is_some() && args.adopt.is_empty() {
-        bail!("--recovery-key is only for the disks of --adopt");
+    let opener = args.recovery.read()?;
+    if args.recovery.is_given() && args.adopt.is_empty() {
+        bail!("--recovery-key and --unlock-with are only for the disks of --adopt");
     }
     for device in &args.adopt {
-        if let (Some(locked), Some(recovery)) = (identify(device)?.locked(), recovery) {
-            locked.recover(recovery).with_context(|| device.display().to_string())?;
+        if let Some(locked) = identify(device)?.locked() {
+            opener.open(&locked).with_context(|| device.display().to_string())?;
         }
     }
     if let Some(device) = &args.device {
@@ -233,7 +230,7 @@ fn check(args: &MachineArgs) -> anyhow::Result<()> {
         }
         Disk::open(device, false)?;
     }
-    Ok(())
+    Ok(opener)
 }
 
 /// Whether commands without options find the cluster of this directory.
@@ -255,23 +252,29 @@ fn publish(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Starts the node agent, in the background or here, and creates the first OSD. `next` says what to do then. With
-/// `has_pool`, there is a pool at once.
+/// `has_pool`, there is a pool at once. `recovery_key` is that of a new cluster.
 async fn begin(
     context: &Context,
     args: &MachineArgs,
     layout: &Layout,
+    opener: &Opener,
+    recovery_key: Option<&RecoveryKey>,
     has_pool: bool,
     next: &str,
 ) -> anyhow::Result<()> {
     let (conf, node) = (ClientConf::load(&layout.client_conf())?, NodeConf::load(layout)?);
     let Some(node) = node else { bail!("{} has no node.toml", layout.dir().display()) };
+    if let Some(key) = recovery_key.filter(|_| context.format == Format::Text) {
+        // The cluster exists, even if a later step fails.
+        print(&format!("{}\n", present(key)))?;
+    }
     publish(&args.dir)?;
     let mut osds = Vec::new();
     if args.returns() {
         let session = start(layout, &conf).await?;
         wait_until_listed(&session, layout, &node.name.parse()?).await?;
         for device in &args.adopt {
-            let taken = adopt(&session, layout, device, None, args.recovered.get()).await;
+            let taken = adopt(&session, layout, device, None, opener).await;
             osds.push(
                 taken.context(
                     "this machine has joined, but a disk is not adopted; `cairn osd adopt` retries",
@@ -297,6 +300,7 @@ async fn begin(
             "address": node.address,
             "cluster_address": node.cluster_address,
             "osd": osds.first(),
+            "recovery_key": recovery_key.map(RecoveryKey::text),
         })),
         Format::Text => {
             let line = describe_node(&node, conf.fsid);

@@ -3,11 +3,13 @@
 mod create;
 mod dump;
 mod export_maps;
+mod export_share;
 mod fsck;
 mod info;
 
 use crate::local::device::{about, open};
-use crate::local::unlock::{self, RecoveryArg};
+use crate::local::opener::RecoveryArg;
+use crate::local::unlock;
 
 use super::{Context, Format, ignore_broken_pipe, print, print_json, table, text};
 use cairn_store::keys::DiskKey;
@@ -22,6 +24,7 @@ pub enum Command {
     Fsck(fsck::Args),
     Dump(dump::Args),
     ExportMaps(export_maps::Args),
+    ExportShare(export_share::Args),
     Bench(cairn_bench::store::Args),
 }
 
@@ -33,6 +36,7 @@ pub fn run(context: &Context, command: Command) -> anyhow::Result<ExitCode> {
         Command::Fsck(args) => return fsck::run(context, &args),
         Command::Dump(args) => dump::run(context, &args),
         Command::ExportMaps(args) => export_maps::run(context, &args),
+        Command::ExportShare(args) => export_share::run(context, &args),
         Command::Bench(args) => match context.format {
             Format::Text => cairn_bench::store::run(&args, &print).map(drop),
             Format::Json => print_json(&cairn_bench::store::run(&args, &|_| Ok(()))?),

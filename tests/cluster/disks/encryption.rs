@@ -20,7 +20,7 @@ fn contains(disk: impl AsRef<Path>, text: &str) -> bool {
     found.status.success()
 }
 
-fn states(host: &Host) -> Vec<String> {
+pub(super) fn states(host: &Host) -> Vec<String> {
     let status = host.json(&["encryption", "status"]);
     status["osds"].as_array().unwrap().iter().map(|osd| osd["state"].as_str().unwrap().to_owned()).collect()
 }

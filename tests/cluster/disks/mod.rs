@@ -1,6 +1,7 @@
 //! Disks that rot, fill, die, or move to another machine.
 
 mod adoption;
+mod basic_protection;
 mod encryption;
 mod health;
 mod loss;

@@ -53,7 +53,7 @@ impl Action for Create {
         let name = &self.name;
         let vm = Subject::read(admin, name).await?;
         let (target, known) = targets::named(admin.mon(), self.target.as_deref()).await?;
-        let folder = targets::open(&target, &known)?.folder_for(name, vm.uuid())?;
+        let folder = targets::open_to_write(admin, &target, &known).await?.folder_for(name, vm.uuid())?;
         let note = self.note.as_deref().unwrap_or_default();
         let options =
             Options { target: known.id, note, is_full: self.full, schedule: None, freezes: !self.no_freeze };

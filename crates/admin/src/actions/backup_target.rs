@@ -1,7 +1,7 @@
 //! The directories that take backups.
 
 use super::prelude::*;
-use crate::vm::{nfs, targets};
+use crate::vm::{backup_key, nfs, targets};
 use cairn_backup::{Key, Target};
 use cairn_mon_api::notices::Secret;
 use cairn_mon_api::vm_schedules::{BackupTarget, NfsExport, VmScheduleCommand, parse_target_name};
@@ -14,14 +14,20 @@ use std::path::{Path, PathBuf};
 const MOUNTS: &str = "/mnt/cairn";
 
 outputs! {
-    /// A directory for backups.
-    AddedTarget { name: String, path: String }
+    /// A directory for backups. Its key is shown only if the cluster has just drawn it.
+    AddedTarget {
+        name: String,
+        path: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
+    }
 }
 
 /// Add a backup target: an NFS export, or a directory
 ///
 /// Each machine mounts an NFS export when it needs it. Mount anything else first, at the same path on all machines. It gets a
-/// marker file, so that no backup is ever written to an empty mount point. Backups that it has stay.
+/// marker file, so that no backup is ever written to an empty mount point. Backups that it has stay. In a cluster with key
+/// protection, a new directory is encrypted.
 #[derive(clap::Args)]
 pub struct Add {
     /// A name for it, such as nas
@@ -36,12 +42,15 @@ pub struct Add {
     /// NFS version [default: the newest that the server has]
     #[arg(long, value_name = "VERSION", value_parser = NfsExport::VERSIONS, requires = "nfs")]
     nfs_version: Option<String>,
-    /// Encrypt its backups with the key in this file
+    /// Encrypt its backups with the key in this file; for backups that exist, their cluster's recovery key may do
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// Make a new key, and save it to --key-file, which must not exist
     #[arg(long, requires = "key_file")]
     new_key: bool,
+    /// Store the backups in the clear, although the cluster protects its disks
+    #[arg(long, conflicts_with = "key_file")]
+    no_encryption: bool,
     /// Give a target that exists another directory or export; its backups are no longer listed
     #[arg(long)]
     replace: bool,
@@ -51,6 +60,24 @@ fn save(key: &Key, path: &Path) -> std::io::Result<()> {
     let mut file = std::fs::File::options().write(true).create_new(true).mode(0o600).open(path)?;
     writeln!(file, "{}", key.reveal())?;
     file.sync_all()
+}
+
+impl Add {
+    /// The key that the options give, or that the target has.
+    fn key(&self, target: &Target, known: Option<&BackupTarget>) -> anyhow::Result<Option<Key>> {
+        Ok(match &self.key_file {
+            Some(file) if self.new_key && file.exists() => {
+                bail!("{} exists, and backups may need it: leave out --new-key to use it", file.display())
+            }
+            Some(_) if self.new_key => Some(Key::generate()?),
+            Some(file) if !file.exists() => {
+                bail!("there is no file {}: --new-key would make a key", file.display())
+            }
+            Some(file) => Some(backup_key::read(file, target)?),
+            None if self.no_encryption => None,
+            None => known.and_then(targets::key_of),
+        })
+    }
 }
 
 impl Action for Add {
@@ -74,21 +101,15 @@ impl Action for Add {
             is_level_3 || self.key_file.is_none(),
             "encrypted backups need cluster level 3: run `cairn upgrade finish` first"
         );
-        let key = match &self.key_file {
-            Some(file) if self.new_key && file.exists() => {
-                bail!("{} exists, and backups may need it: leave out --new-key to use it", file.display())
-            }
-            Some(_) if self.new_key => Some(Key::generate()?),
-            Some(file) => Some(targets::read_key(file).context("--new-key would make a key")?),
-            None => known.as_ref().and_then(targets::key_of),
-        };
         let nfs = self.nfs.clone().map(|source| NfsExport { source, version: self.nfs_version.clone() });
         let nfs = nfs.or(known.as_ref().filter(|_| self.path.is_none()).and_then(|it| it.nfs.clone()));
         let source = |nfs: &Option<NfsExport>| nfs.as_ref().map(|export| export.source.clone());
         // A directory that was moved still has the target's marker, and its backups.
-        let is_moved = |id| Target::open(path.as_ref()).and_then(|it| it.marked(id, key.clone())).is_ok();
+        let is_moved = |known: &BackupTarget| {
+            Target::open(path.as_ref()).and_then(|it| it.marked(known.id, targets::key_of(known))).is_ok()
+        };
         if let Some(known) = known.as_ref().filter(|_| !self.replace)
-            && ((Path::new(&known.path) != Path::new(&path) && !is_moved(known.id))
+            && ((Path::new(&known.path) != Path::new(&path) && !is_moved(known))
                 || source(&known.nfs) != source(&nfs))
         {
             bail!(
@@ -103,7 +124,22 @@ impl Action for Add {
             admin.require_level_3("an NFS target").await?;
             nfs::mount(export, &path)?;
         }
-        let target = Target::open(path.as_ref())?.with_key(key.clone())?;
+        let target = Target::open(path.as_ref())?;
+        let mut key = self.key(&target, known.as_ref())?;
+        let nodes = admin.mon().nodes().await?;
+        let policy = &nodes.keys.policy;
+        // Basic protection begins some seconds after the second machine has joined.
+        let is_protected = policy.is_sealed() || nodes.nodes.len() > 1;
+        let mut drawn = None;
+        if let Some(recovery) = policy.recovery().filter(|_| is_protected && !self.no_encryption)
+            && key.is_none()
+            && target.is_new()?
+        {
+            let new = key.insert(Key::generate()?);
+            backup_key::seal(&target, new, recovery)?;
+            drawn = Some(new.reveal());
+        }
+        let target = target.with_key(key.clone())?;
         let mut remark =
             key.as_ref().map(|key| format!(" It is encrypted with key {}.", key.id())).unwrap_or_default();
         if let Some((file, key)) = self.key_file.as_ref().zip(key.as_ref()).filter(|_| self.new_key) {
@@ -133,9 +169,12 @@ impl Action for Add {
             }
             false => "Schedules and the web UI need it at this path on every machine.",
         };
+        let shown = drawn.iter().map(|key| {
+            format!("\nA new cluster restores only with this cluster's recovery key, or with this backup key:\n\n    {key}")
+        });
         done(
-            format!("Backup target {name} is {path}.{remark} {advice}"),
-            AddedTarget { name: name.clone(), path },
+            format!("Backup target {name} is {path}.{remark} {advice}{}", shown.collect::<String>()),
+            AddedTarget { name: name.clone(), path, key: drawn },
         )
     }
 }
@@ -161,7 +200,7 @@ impl Action for Remove {
         let known = targets::all(admin.mon()).await?.get(name).cloned();
         if known.as_ref().is_some_and(|it| it.key.is_some()) && !self.force {
             bail!(
-                "the cluster would forget the key of {name}: make sure that you have the key file, and add --force"
+                "the cluster would forget the key of {name}: make sure that you have it, or the recovery key if cairn has drawn it, and add --force"
             );
         }
         admin.change(VmScheduleCommand::RemoveTarget(name.clone()).into()).await?;

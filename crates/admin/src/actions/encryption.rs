@@ -3,14 +3,23 @@
 use super::node::job_on;
 use super::prelude::*;
 use crate::job;
-use cairn_mon_api::keys::{HOLDERS_MIN, KeyCommand, KeyPolicy, Protection};
+use crate::local::adopt::machine_of;
+use cairn_mon_api::keys::{
+    BASIC_LEVEL, BeginBasic, HOLDERS_MIN, KeyCommand, KeyMap, KeyPolicy, KeyState, Protection,
+};
 use cairn_mon_api::{NodeInfo, Work};
+use cairn_node::authority::cluster_key;
 use cairn_node::plan::EncryptOsds;
-use cairn_store::keys::{RecoveryKey, key_id};
-use cairn_types::Level;
+use cairn_store::keys::{HolderKey, RecoveryKey, key_id};
+use cairn_types::{Level, OsdId, OsdMap};
 
 /// Longest wait for machines that have just joined to get their monitor and their key.
 const HOLDERS_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Longest wait for a machine to erase the key on a disk, which may hang.
+const ERASE_TIMEOUT: Duration = Duration::from_secs(20);
+/// A machine that has not reported for so long gets no such task.
+const SILENT_MAX_MS: u64 = 30_000;
 
 /// Why a cluster whose nodes are all local has no key protection.
 pub const NEEDS_MACHINES: &str = "key protection needs a cluster of `cairn node init`, not one of `cairn up`";
@@ -28,14 +37,75 @@ outputs! {
 
 impl KeyProtection {
     /// Describes a protection, without its secret.
-    pub fn of(protection: Protection) -> Self {
-        let name = match protection {
-            Protection::Unset | Protection::Off => "off",
+    pub fn of(policy: &KeyPolicy) -> Self {
+        let name = match policy.protection {
             Protection::Machines(_) => "machines",
             Protection::Manual(_) => "manual",
+            _ if policy.is_sealed() => "basic",
+            _ => "off",
         };
-        let recovery_key_id = protection.recovery().as_ref().map(key_id);
+        let recovery_key_id = policy.recovery().as_ref().map(key_id);
         KeyProtection { protection: name.to_owned(), recovery_key: None, recovery_key_id }
+    }
+}
+
+/// The text that hands a new recovery key to the operator.
+pub fn present(key: &RecoveryKey) -> String {
+    format!(
+        "This is recovery key {}:\n\n    {}\n\nIt is not shown again. Keep it outside the cluster: it opens every disk, and \
+         may be the last way to the data.",
+        key_id(&key.public()),
+        key.text()
+    )
+}
+
+/// Begins basic protection, or gives it another recovery key.
+async fn begin_basic(admin: &Admin, keys: &KeyMap, recovery: [u8; 32]) -> anyhow::Result<()> {
+    let is_continued = keys.has_sealed_disk(&admin.mon().osd_map().await?);
+    let (from, keys) = (keys.policy.recovery(), vec![cluster_key(&HolderKey::generate())]);
+    admin.change(KeyCommand::BeginBasic(BeginBasic { from, recovery, keys, is_continued }).into()).await?;
+    Ok(())
+}
+
+/// Gives a cluster basic protection, unless somebody has chosen another one or none. Returns its recovery key.
+pub(super) async fn protect_by_default(admin: &Admin) -> anyhow::Result<Option<RecoveryKey>> {
+    let (nodes, map) = (admin.mon().nodes().await?, admin.mon().osd_map().await?);
+    let has_machines = !nodes.nodes.is_empty() && !nodes.nodes.values().any(NodeInfo::is_local);
+    let has_chosen = nodes.keys.policy.protection != Protection::Unset || nodes.keys.has_sealed_disk(&map);
+    if !has_machines || has_chosen {
+        return Ok(None);
+    }
+    if admin.require(USERS, None).is_err() {
+        progress::note("The disks keep their keys until an admin runs `cairn encryption protect --basic`.");
+        return Ok(None);
+    }
+    let key = RecoveryKey::generate();
+    begin_basic(admin, &nodes.keys, key.public()).await.map(|()| Some(key))
+}
+
+/// Erases the key of an OSD that was just destroyed, and returns a sentence on the outcome. `keys` and `map` are from before.
+pub(super) async fn erase_key(admin: &Admin, osd: OsdId, keys: &KeyMap, map: &OsdMap) -> String {
+    let Some(state) = keys.state(map, osd) else { return String::new() };
+    let erase = async {
+        if let Some(layout) = admin.layout_of_up() {
+            return crate::local::erase::key(&admin.session, &layout, osd).await;
+        }
+        let node = machine_of(map, osd).context("its machine is not known")?;
+        anyhow::ensure!(map.levels.cluster >= BASIC_LEVEL, "that needs `cairn upgrade finish`");
+        let reports = admin.mon().node_reports().await?;
+        let is_heard = |it: &cairn_mon_api::NodeStatus| it.name == *node && it.silent_ms < SILENT_MAX_MS;
+        anyhow::ensure!(reports.iter().any(is_heard), "{node} does not answer");
+        let task =
+            crate::task::create(&admin.session, node, Work::EraseKeys(Some(osd)), admin.command()).await?;
+        let erased = tokio::time::timeout(ERASE_TIMEOUT, crate::task::wait(&admin.session, task)).await;
+        erased.with_context(|| format!("task {task} of {node} has not ended yet"))?.map(drop)
+    };
+    match (erase.await, state) {
+        (Ok(()), _) => " The key on its disk is erased.".to_owned(),
+        (Err(why), KeyState::Sealed(_) | KeyState::Locked) => {
+            format!(" Its disk does not open by itself, but its key is not erased: {why:#}.")
+        }
+        (Err(why), _) => format!(" Anybody can read its disk, since its key is not erased: {why:#}."),
     }
 }
 
@@ -48,27 +118,30 @@ async fn check_level(admin: &Admin) -> anyhow::Result<()> {
 
 /// Protect the keys of encrypted OSDs, and print a recovery key
 ///
-/// Until then each disk has its own key, so a thief can read it. Afterwards neither disks nor one whole machine reveal
-/// data. Any two machines with a monitor unlock the OSDs unattended, and so does the recovery key.
+/// Afterwards neither any number of disks nor one whole machine reveal data. Any two machines with a monitor unlock the
+/// OSDs unattended, and so does the recovery key. It replaces the key of the basic protection that a cluster begins with.
 #[derive(clap::Args)]
 pub struct Protect {
     /// Let only the recovery key unlock OSDs: `cairn encryption unlock` is then needed after each start of one
     #[arg(long)]
     manual_unlock: bool,
+    /// Return to basic protection: any system disk unlocks the OSDs, and so do the data disks of two machines
+    #[arg(long, conflicts_with = "manual_unlock")]
+    basic: bool,
     /// Replace the recovery key, if it is lost or may be stolen
     #[arg(long)]
     new_recovery_key: bool,
 }
 
 impl Protect {
-    async fn policy(&self, admin: &Admin) -> anyhow::Result<KeyPolicy> {
+    async fn wait_for_holders(admin: &Admin) -> anyhow::Result<()> {
         let until = Instant::now() + HOLDERS_TIMEOUT;
         loop {
             let nodes = admin.mon().nodes().await?;
             let policy = nodes.keys.policy;
             let is_ready = policy.holders.len() >= HOLDERS_MIN || policy.protection.recovery().is_some();
-            if is_ready || self.manual_unlock || nodes.nodes.len() < HOLDERS_MIN || Instant::now() > until {
-                return Ok(policy);
+            if is_ready || nodes.nodes.len() < HOLDERS_MIN || Instant::now() > until {
+                return Ok(());
             }
             sleep(Duration::from_millis(300)).await;
         }
@@ -83,37 +156,64 @@ impl Action for Protect {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         // Before the level: nobody should finish an upgrade for a command that then refuses.
-        if admin.mon().nodes().await?.nodes.values().all(NodeInfo::is_local) {
+        let nodes = admin.mon().nodes().await?;
+        if nodes.nodes.values().all(NodeInfo::is_local) {
             return Err(invalid(NEEDS_MACHINES));
         }
         check_level(admin).await?;
-        let from = self.policy(admin).await?.protection;
-        let (public, new) = match from.recovery().filter(|_| !self.new_recovery_key) {
+        let (policy, from) = (&nodes.keys.policy, nodes.keys.policy.protection);
+        // A new key alone does not change the kind of protection.
+        let keeps_kind = self.new_recovery_key && !self.basic && !self.manual_unlock;
+        let is_basic = self.basic || keeps_kind && policy.basic.is_some();
+        let is_manual = self.manual_unlock || keeps_kind && matches!(from, Protection::Manual(_));
+        // A stronger protection depends on the key, and that of `node init` may never have been saved.
+        let former = if is_basic { policy.recovery() } else { from.recovery() };
+        let (public, new) = match former.filter(|_| !self.new_recovery_key) {
             Some(public) => (public, None),
             None => {
                 let key = RecoveryKey::generate();
                 (key.public(), Some(key))
             }
         };
-        // A new key alone must not weaken the protection.
-        let is_manual = self.manual_unlock || self.new_recovery_key && matches!(from, Protection::Manual(_));
-        let to = if is_manual { Protection::Manual(public) } else { Protection::Machines(public) };
-        admin.change(KeyCommand::Protect { from, to }.into()).await?;
-        let how = match is_manual {
-            true => "After each start, an OSD waits for `cairn encryption unlock`.",
-            false => "Any two machines with a monitor unlock the OSDs.",
+        let how = if is_basic {
+            if admin.mon().osd_map().await?.levels.cluster < BASIC_LEVEL {
+                return Err(invalid("basic protection needs level 4: run `cairn upgrade finish` first"));
+            }
+            begin_basic(admin, &nodes.keys, public).await?;
+            "Basic protection is chosen. From two machines on, the data disks of one machine do not open by themselves."
+        } else if is_manual {
+            admin.change(KeyCommand::Protect { from, to: Protection::Manual(public) }.into()).await?;
+            "Key protection is on. After each start, an OSD waits for `cairn encryption unlock`."
+        } else {
+            Protect::wait_for_holders(admin).await?;
+            admin.change(KeyCommand::Protect { from, to: Protection::Machines(public) }.into()).await?;
+            "Key protection is on. Any two machines with a monitor unlock the OSDs."
         };
-        let (id, recovery_key) = (key_id(&public), new.map(|key| key.text()));
-        let key = match &recovery_key {
-            Some(text) => format!(
-                "This is recovery key {id}:\n\n    {text}\n\nIt is not shown again. Keep it outside the cluster: it opens \
-                 every disk, and may be the last way to the data."
+        let of_key = match (&new, policy.recovery()) {
+            (Some(key), Some(former)) => format!(
+                "{} Keep key {} until each OSD has run, and each backup target has had its next backup.",
+                present(key),
+                key_id(&former)
             ),
-            None => format!("Recovery key {id} stays valid; if it is lost, add --new-recovery-key."),
+            (Some(key), None) => present(key),
+            (None, _) => {
+                format!(
+                    "Recovery key {} stays valid; if it is lost, add --new-recovery-key.",
+                    key_id(&public)
+                )
+            }
         };
+        // No further call may fail before the key is shown.
+        let protection = match (is_basic, is_manual) {
+            (true, _) if !policy.is_sealed() && nodes.nodes.len() < 2 => "off",
+            (true, _) => "basic",
+            (false, true) => "manual",
+            (false, false) => "machines",
+        };
+        let (recovery_key, recovery_key_id) = (new.map(|key| key.text()), Some(key_id(&public)));
         done(
-            format!("Key protection is on. {how}\n{key}"),
-            KeyProtection { recovery_key, ..KeyProtection::of(to) },
+            format!("{how}\n{of_key}"),
+            KeyProtection { protection: protection.to_owned(), recovery_key, recovery_key_id },
         )
     }
 }
@@ -142,7 +242,7 @@ impl Action for Unprotect {
         check_level(admin).await?;
         let from = admin.mon().nodes().await?.keys.policy.protection;
         admin.change(KeyCommand::Protect { from, to: Protection::Off }.into()).await?;
-        done("Key protection is off.", KeyProtection::of(Protection::Off))
+        done("Key protection is off.", KeyProtection::of(&KeyPolicy::default()))
     }
 }
 
@@ -184,9 +284,9 @@ impl Action for Convert {
                 return done(format!("Task {task} converts the OSDs."), Converted { osds, task: Some(task) });
             }
         }
-        let next = match nodes.keys.policy.protection.recovery() {
-            Some(_) => "",
-            None => " Their disks have the keys until you run `cairn encryption protect`.",
+        let next = match nodes.keys.policy.is_sealed() {
+            true => "",
+            false => " `cairn encryption status` shows whether their disks have the keys.",
         };
         done(format!("All OSDs are encrypted.{next}"), Converted { osds, task: None })
     }

@@ -110,7 +110,7 @@ impl Action for Down {
 
 /// Destroy an OSD permanently; its id and CRUSH position are kept for a replacement
 ///
-/// The OSD must be stopped. Data without another replica is lost.
+/// The OSD must be stopped. Data without another replica is lost. The key on an encrypted disk is erased.
 #[derive(clap::Args)]
 pub struct Destroy {
     /// OSD id, such as 3 or osd.3
@@ -140,8 +140,10 @@ impl Action for Destroy {
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let osd = self.osd;
         let last = crate::last_replicas::check_final(admin, &[osd], self.force).await?;
+        let (keys, map) = (admin.mon().nodes().await?.keys, admin.mon().osd_map().await?);
         let marked = mark(admin, &[osd], "destroyed", OsdCommand::Destroy { osd, confirmed: true }).await?;
-        done(format!("{osd} is destroyed; its number waits for a new store.{last}"), marked.output)
+        let of_key = super::encryption::erase_key(admin, osd, &keys, &map).await;
+        done(format!("{osd} is destroyed; its number waits for a new store.{of_key}{last}"), marked.output)
     }
 }
 

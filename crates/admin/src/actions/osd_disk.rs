@@ -343,10 +343,10 @@ pub struct Adopt {
     #[arg(long, value_name = "PATH")]
     device: String,
     /// Machine that has the disk now, in a cluster of several [default: this one]
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["dir", "recovery_key"])]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["dir", "recovery_key", "unlock_with"])]
     node: Option<HostName>,
     #[command(flatten)]
-    recovery: crate::local::unlock::RecoveryArg,
+    recovery: crate::local::opener::RecoveryArg,
     /// Directory of the cluster
     #[arg(long, default_value = DEFAULT_DIR)]
     dir: PathBuf,
@@ -372,16 +372,10 @@ impl Action for Adopt {
         let Some(node) = &self.node else {
             // Only a local caller gets a layout, and so has a file read.
             let layout = admin.layout()?;
-            let recovery = self.recovery.read()?;
+            let opener = self.recovery.read()?;
             return adopted(
-                crate::local::adopt::adopt(
-                    &admin.session,
-                    &layout,
-                    self.device.as_ref(),
-                    None,
-                    recovery.as_ref(),
-                )
-                .await?,
+                crate::local::adopt::adopt(&admin.session, &layout, self.device.as_ref(), None, &opener)
+                    .await?,
             );
         };
         if !self.device.starts_with('/') {

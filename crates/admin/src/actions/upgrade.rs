@@ -1,5 +1,6 @@
 //! Raises the levels of a cluster.
 
+use super::encryption::{present, protect_by_default};
 use super::prelude::*;
 use crate::session::Session;
 use crate::versions;
@@ -12,8 +13,13 @@ const UNKNOWN_MAX: Duration = Duration::from_secs(15);
 const INTERVAL: Duration = Duration::from_secs(1);
 
 outputs! {
-    /// The level of the cluster.
-    Raised { level: u8, raised: bool }
+    /// The level of the cluster, and the recovery key of the basic protection that it has just got.
+    Raised {
+        level: u8,
+        raised: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        recovery_key: Option<String>,
+    }
     /// The level that clients need, and those that lack it.
     Required { client_level: u8, shut_out: Vec<String> }
 }
@@ -37,7 +43,8 @@ async fn raise(session: &Session, levels: Levels) -> anyhow::Result<()> {
 
 /// Finish an upgrade: raise the cluster's level to enable new features; this cannot be undone
 ///
-/// It names the daemons that are still too old. Old clients, gateways and VM processes keep working.
+/// It names the daemons that are still too old. Old clients, gateways and VM processes keep working. A cluster of machines
+/// without key protection gets the basic one, and the command prints its recovery key.
 #[derive(clap::Args)]
 pub struct Finish {}
 
@@ -48,18 +55,27 @@ impl Action for Finish {
 
     async fn run(&self, admin: &Admin) -> Outcome<Self> {
         let listing = versions::read(&admin.session).await?;
-        let (levels, level) = (listing.versions.levels, Level::NEWEST);
-        if levels.cluster >= level {
-            let level = levels.cluster.0;
-            return done(format!("The cluster has level {level} already."), Raised { level, raised: false });
+        let levels = listing.versions.levels;
+        let (level, raised) = (levels.cluster.max(Level::NEWEST), levels.cluster < Level::NEWEST);
+        let mut text = format!("The cluster has level {level} already.");
+        if raised {
+            // The leader checks this too, but an old one could not even read the request.
+            let old = below(&listing.versions, level, Process::is_daemon_or_agent);
+            if !old.is_empty() {
+                bail!("level {level} is too new for {}: first {}", old.join(", "), listing.how_to_restart());
+            }
+            raise(&admin.session, Levels { cluster: level, ..levels }).await?;
+            text = format!("The cluster now has level {level}.");
         }
-        // The leader checks this too, but an old one could not even read the request.
-        let old = below(&listing.versions, level, Process::is_daemon_or_agent);
-        if !old.is_empty() {
-            bail!("level {level} is too new for {}: first {}", old.join(", "), listing.how_to_restart());
+        let key = protect_by_default(admin).await;
+        let key = key.with_context(|| {
+            format!("the cluster has level {level}, but no key protection; repeat the command")
+        })?;
+        if let Some(key) = &key {
+            text += " From two machines on, the data disks of one machine no longer open by themselves.\n";
+            text += &present(key);
         }
-        raise(&admin.session, Levels { cluster: level, ..levels }).await?;
-        done(format!("The cluster now has level {level}."), Raised { level: level.0, raised: true })
+        done(text, Raised { level: level.0, raised, recovery_key: key.map(|key| key.text()) })
     }
 }
 

@@ -3,18 +3,20 @@
 use super::device::about;
 use super::disks::stores;
 use super::machine::Machine;
+use super::opener::Opener;
 use super::osd::{NewOsd, plan};
 use super::{store, unlock};
 use crate::session::Session;
 use anyhow::{Context, bail};
 use cairn_conf::{DaemonConf, Layout, create_daemon};
+use cairn_mon_api::keys::BASIC_LEVEL;
 use cairn_mon_api::{Adoption, OsdCommand, Request, Work};
 use cairn_node::authority::credentials;
 use cairn_osd::persist::{Host, load_host};
 use cairn_store::device::file::{Access, FileDevice, FileMedium};
 use cairn_store::engine::runner::Inline;
 use cairn_store::format::superblock::Superblock;
-use cairn_store::keys::{DiskKey, RecoveryKey};
+use cairn_store::keys::{DiskKey, HolderKey};
 use cairn_store::{Engine, OpenOptions, StoreError};
 use cairn_types::{EntityName, Fsid, HostName, OsdId, OsdMap, Rights};
 use std::path::Path;
@@ -42,7 +44,7 @@ pub(super) fn load(device: &Path, key: Option<&DiskKey>) -> anyhow::Result<Host>
 }
 
 /// The machine that has the certificate of an OSD.
-pub(super) fn machine_of(map: &OsdMap, osd: OsdId) -> Option<&HostName> {
+pub(crate) fn machine_of(map: &OsdMap, osd: OsdId) -> Option<&HostName> {
     match &map.auth.get(&osd.into())?.rights {
         Rights::Daemon { machine } => machine.as_ref(),
         _ => None,
@@ -65,13 +67,13 @@ pub(super) fn check_wanted(map: &OsdMap, device: &Path, found: &Superblock) -> a
 }
 
 /// Makes the OSD on a disk one of this machine, and starts it. After an interruption it can be repeated. `host` is its
-/// place in CRUSH, by default this machine. Without a recovery key, the holders unlock a protected disk.
+/// place in CRUSH, by default this machine. Unless `opener` does, the machines unlock a protected disk.
 pub async fn adopt(
     session: &Session,
     layout: &Layout,
     device: &Path,
     host: Option<String>,
-    recovery: Option<&RecoveryKey>,
+    opener: &Opener,
 ) -> anyhow::Result<OsdId> {
     let device = &device.canonicalize().with_context(|| format!("cannot find {}", device.display()))?;
     let (map, own) = (session.mon.osd_map().await?, Machine::of(layout)?.name);
@@ -88,7 +90,10 @@ pub async fn adopt(
         // A machine that has just joined knows only one of them.
         cairn_node::authority::remember_signers(layout, &session.mon.nodes().await?)?;
     }
-    let key = unlock::key_of(device, &found, recovery, Some(layout)).await?;
+    let key = match by_cluster_key(session, &map, &found).await? {
+        Some(key) => Some(key),
+        None => unlock::key_of(device, &found, opener, Some(layout)).await?,
+    };
     let (osd, stored) = (OsdId(found.osd), load(device, key.as_ref())?.superblock);
     let (name, host) = (EntityName::from(osd), host.or(own.clone()));
     let location = host
@@ -123,6 +128,17 @@ pub async fn adopt(
         unlock::hand_over(session, layout, osd, &key).await?;
     }
     Ok(osd)
+}
+
+/// Opens a disk with the monitors' cluster keys. A machine that has just joined has not stored them yet.
+async fn by_cluster_key(
+    session: &Session,
+    map: &OsdMap,
+    found: &Superblock,
+) -> anyhow::Result<Option<DiskKey>> {
+    let Some(locked) = found.locked().filter(|_| map.levels.cluster >= BASIC_LEVEL) else { return Ok(None) };
+    let secrets = session.mon.cluster_keys().await?;
+    Ok(locked.open_with(&secrets.iter().map(|key| HolderKey::from_bytes(key.private)).collect::<Vec<_>>()))
 }
 
 fn link(store: &Path, device: &Path) -> anyhow::Result<()> {

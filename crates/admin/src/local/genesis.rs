@@ -5,6 +5,9 @@ use cairn_conf::{ClientConf, DaemonConf, Layout, NodeConf, Role};
 use cairn_mon::daemon::{self, Seed};
 use cairn_mon::service::{ClusterState, Genesis};
 use cairn_mon_api::AuthList;
+use cairn_mon_api::keys::BeginBasic;
+use cairn_node::authority::cluster_key;
+use cairn_store::keys::{HolderKey, RecoveryKey};
 use cairn_types::{AuthEntity, EntityAddr, EntityKind, Fsid, Level, Rights, Timestamp};
 use std::collections::BTreeMap;
 
@@ -16,6 +19,16 @@ pub fn found_monitors(layout: &Layout, fsid: Fsid) -> anyhow::Result<()> {
 /// Like [`found_monitors`], at a level of choice.
 pub fn found_at(layout: &Layout, fsid: Fsid, level: Level) -> anyhow::Result<()> {
     found_with(layout, fsid, |genesis| Ok(ClusterState::at_level(genesis, level)))
+}
+
+/// Like [`found_monitors`], for a cluster of machines. Its disks get basic protection with this recovery key.
+pub fn found_protected(layout: &Layout, fsid: Fsid, recovery: &RecoveryKey) -> anyhow::Result<()> {
+    let keys = vec![cluster_key(&HolderKey::generate())];
+    let begin = BeginBasic { from: None, recovery: recovery.public(), keys, is_continued: false };
+    found_with(layout, fsid, |genesis| {
+        let now = genesis.now;
+        Ok(ClusterState::at_level(genesis, Level::NEWEST).with_basic_protection(&begin, now)?)
+    })
 }
 
 pub(super) fn found_with(

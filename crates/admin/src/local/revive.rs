@@ -3,11 +3,15 @@
 use super::adopt::{check_wanted, identify, load};
 use super::exported::Exported;
 use super::genesis::found_with;
+use super::opener::Opener;
 use crate::session::block_on;
 use anyhow::{Context, bail};
 use cairn_conf::Layout;
 use cairn_mon::service::{ClusterState, Heir, Remains};
-use cairn_store::keys::RecoveryKey;
+use cairn_mon_api::keys::BeginBasic;
+use cairn_node::authority::cluster_key;
+use cairn_store::format::superblock::Superblock;
+use cairn_store::keys::HolderKey;
 use cairn_types::{Fsid, OsdId, OsdMap, OsdMapIncremental, Rights};
 use std::path::PathBuf;
 
@@ -18,6 +22,21 @@ pub struct Revival {
     increments: Vec<OsdMapIncremental>,
     newest: OsdMap,
     without: Vec<OsdId>,
+    basic: Option<BeginBasic>,
+}
+
+/// Continues the basic protection of disks, with their recovery key. With their cluster keys too, if those are known: the
+/// disks of the other machines then open by themselves.
+fn continue_basic(stores: &[Superblock], opener: &Opener) -> Option<BeginBasic> {
+    let areas = || stores.iter().filter_map(Superblock::key_area);
+    let area = areas().find(|area| area.basic().is_some())?;
+    let mut keys = opener.cluster_keys_of(area);
+    if keys.is_empty() {
+        keys.push(HolderKey::generate());
+    }
+    let is_continued = areas().any(|area| area.open_key().is_none());
+    let (recovery, keys) = (area.recipients()?.recovery, keys.iter().map(cluster_key).collect());
+    Some(BeginBasic { from: None, recovery, keys, is_continued })
 }
 
 impl Revival {
@@ -27,7 +46,7 @@ impl Revival {
         devices: &[PathBuf],
         without: &[OsdId],
         exported: &[PathBuf],
-        recovery: Option<&RecoveryKey>,
+        opener: &mut Opener,
     ) -> anyhow::Result<Revival> {
         let stores = devices.iter().map(|device| identify(device)).collect::<anyhow::Result<Vec<_>>>()?;
         if let Some(other) = stores.iter().position(|store| store.cluster != stores[0].cluster) {
@@ -37,13 +56,16 @@ impl Revival {
                 devices[other].display()
             );
         }
-        let mut all = Vec::new();
+        stores.iter().for_each(|store| opener.add_share(store.key_area()));
+        let (mut all, basic) = (Vec::new(), continue_basic(&stores, opener));
         for (device, store) in devices.iter().zip(&stores) {
-            let key = block_on(super::unlock::key_of(device, store, recovery, None))?;
+            let key = block_on(super::unlock::key_of(device, store, opener, None));
+            let key = key
+                .context("if its cluster still runs, use `cairn node join TOKEN --adopt DISK`. Otherwise")?;
             let Some((first, increments)) = load(device, key.as_ref())?.maps else { continue };
             let mut newest = first.clone();
             increments.iter().try_for_each(|change| newest.follow(change))?;
-            all.push(Revival { first, increments, newest, without: without.to_vec() });
+            all.push(Revival { first, increments, newest, without: without.to_vec(), basic: basic.clone() });
         }
         let files = Exported::read_all(exported)?;
         // The check below names a file of another cluster.
@@ -55,6 +77,7 @@ impl Revival {
                 increments: maps.increments,
                 newest,
                 without: without.to_vec(),
+                basic: basic.clone(),
             });
         }
         let best = all.into_iter().max_by_key(|it| (it.newest.epoch, std::cmp::Reverse(it.first.epoch)));
@@ -97,7 +120,7 @@ impl Revival {
 
     /// Creates the monitor of a new machine. The old certificates are worthless without their CA, so their entries go.
     pub fn found(self, layout: &Layout) -> anyhow::Result<()> {
-        let Revival { first, mut increments, newest, without } = self;
+        let Revival { first, mut increments, newest, without, basic } = self;
         found_with(layout, newest.fsid, |genesis| {
             let epoch = newest.epoch.next();
             let mut next = OsdMap { epoch, auth: genesis.auth, ceph_since: None, ..newest.clone() };
@@ -109,12 +132,16 @@ impl Revival {
             increments.push(newest.diff(&next));
             let (name, addrs) = genesis.mons.into_iter().next().context("the machine has no monitor")?;
             let remains = Remains { first, increments, unknown: without, backup: None };
-            Ok(ClusterState::rebuild(
+            let state = ClusterState::rebuild(
                 remains,
                 Heir { name, addrs, new_key: None },
                 genesis.now,
                 cairn_net::random_u64(),
-            )?)
+            )?;
+            match &basic {
+                Some(begin) => Ok(state.with_basic_protection(begin, genesis.now)?),
+                None => Ok(state),
+            }
         })
     }
 }

@@ -133,7 +133,10 @@ pub async fn make(
         linked.with_context(|| format!("cannot create {}", half.display()))?;
     }
     let key = (map.levels.cluster >= Level(3) && !wanted.is_plain).then(DiskKey::generate);
-    create_with_key(new, key.as_ref()).await.with_context(|| format!("cannot create {osd}"))?;
+    let machine = super::machine::Machine::of(layout)?.name.unwrap_or_default();
+    create_with_key(new, key.as_ref().zip(Some(machine.as_str())))
+        .await
+        .with_context(|| format!("cannot create {osd}"))?;
     let renamed = std::fs::rename(&half, &own.store).and_then(|()| sync_name(&own.store));
     renamed.with_context(|| format!("cannot create {}", own.store.display()))?;
     Ok(key)

@@ -1,7 +1,7 @@
-//! Gets the key of an encrypted store: from the key holders, or by the recovery key. No key is written to a file.
+//! Gets the key of an encrypted store: from the machines, or by what an operator gives. It is written to no file.
 
 use super::device::about;
-use crate::error::invalid;
+use super::opener::{Opener, RecoveryArg};
 use crate::session::Session;
 use anyhow::{Context, bail, ensure};
 use cairn_conf::{ClientConf, Layout};
@@ -9,19 +9,17 @@ use cairn_mon_api::keys::{KeyCommand, KeyState, OsdKey};
 use cairn_node::authority::disk_key;
 use cairn_store::device::file::{Access, FileMedium};
 use cairn_store::format::superblock::Superblock;
-use cairn_store::keys::{DiskKey, Locked, RecoveryKey};
+use cairn_store::keys::{DiskKey, Locked};
 use cairn_types::{OsdId, OsdUuid};
 use cairn_wire::ErrorCode;
 use rustix::fs::{CWD, Mode};
-use std::io::{self, BufRead, IsTerminal, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::pipe;
 use tokio::time::sleep;
 
-/// Longest file with a recovery key.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 /// Pause between two rounds of requests to the holders.
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time after which a waiting OSD tells the monitors. After a power cut, machines start some seconds apart.
@@ -29,72 +27,32 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// Longest time for a new process of an OSD to take its key.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The option of commands that open stores.
-#[derive(clap::Args, Clone, Debug, Default)]
-pub struct RecoveryArg {
-    /// File with the recovery key of encrypted disks, or - to type it
-    #[arg(long, value_name = "FILE")]
-    pub recovery_key: Option<PathBuf>,
-}
-
-impl RecoveryArg {
-    /// Refuses the key itself in place of a file, before an error or the audit log repeats it.
-    pub fn check(&self) -> anyhow::Result<()> {
-        let digits = |path: &Path| path.to_string_lossy().bytes().filter(u8::is_ascii_hexdigit).count();
-        match &self.recovery_key {
-            Some(path) if digits(path) >= 40 && path.components().count() == 1 && !path.exists() => {
-                Err(invalid(
-                    "--recovery-key takes a file, or - to type the key: remove this command from the shell's history",
-                ))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    /// Reads the key. Call it once, since it may come from the standard input.
-    pub fn read(&self) -> anyhow::Result<Option<RecoveryKey>> {
-        self.check()?;
-        let Some(path) = &self.recovery_key else { return Ok(None) };
-        let (mut bytes, is_standard) = (Vec::new(), path == Path::new("-"));
-        let read = match is_standard {
-            true if io::stdin().is_terminal() => {
-                eprint!("Recovery key: ");
-                io::stdin().lock().read_until(b'\n', &mut bytes)
-            }
-            true => io::stdin().take(FILE_BYTES_MAX).read_to_end(&mut bytes),
-            false => {
-                std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes))
-            }
-        };
-        let name = if is_standard { "standard input".to_owned() } else { path.display().to_string() };
-        read.with_context(|| format!("cannot read {name}"))?;
-        Ok(Some(RecoveryKey::find(&bytes).context(name)?))
-    }
-}
-
-/// Returns the key of the store on a device, if that is sealed. Without a recovery key, it asks the holders as the
-/// machine of `layout`.
+/// Returns the key of the store on a device, if that is sealed. Unless `opener` has it, it asks as the machine of
+/// `layout`.
 pub async fn key_of(
     device: &Path,
     superblock: &Superblock,
-    recovery: Option<&RecoveryKey>,
+    opener: &Opener,
     layout: Option<&Layout>,
 ) -> anyhow::Result<Option<DiskKey>> {
     let Some(locked) = superblock.locked() else { return Ok(None) };
-    let why = match (recovery, layout) {
-        (Some(recovery), _) => {
-            return Ok(Some(locked.recover(recovery).context(device.display().to_string())?));
-        }
-        (None, Some(layout)) => match disk_key(layout, &locked).await {
+    let path = device.display();
+    ensure!(!locked.area.is_erased(), "nothing opens {path}: its key was erased when its OSD was destroyed");
+    if let Some(key) = opener.open(&locked).context(path.to_string())? {
+        return Ok(Some(key));
+    }
+    let why = match layout {
+        Some(layout) => match disk_key(layout, &locked).await {
             Ok(key) => return Ok(Some(key)),
             Err(error) => error.to_string(),
         },
-        (None, None) => format!("it needs {}", locked.needs()),
+        None => format!("it needs {}", locked.needs()),
     };
-    bail!(
-        "{} is encrypted and locked: {why}. Give the recovery key with --recovery-key FILE",
-        device.display()
-    )
+    let other = match locked.area.basic() {
+        Some(_) => "another machine's disk, share or cluster.key with --unlock-with PATH, or ",
+        None => "",
+    };
+    bail!("{path} is encrypted and locked: {why}. Give {other}the recovery key with --recovery-key FILE")
 }
 
 /// As [`key_of`], for an offline tool. It asks as the machine whose directory has the store, or else as that of `dir`.
@@ -103,7 +61,7 @@ pub fn key_for_tool(
     device: &Path,
     recovery: &RecoveryArg,
 ) -> anyhow::Result<Option<DiskKey>> {
-    let recovery = recovery.read()?;
+    let opener = recovery.read()?;
     let superblock =
         Superblock::read(&*super::device::open(device, Access::ReadOnly)?).map_err(about(device))?;
     if superblock.locked().is_none() {
@@ -115,7 +73,7 @@ pub fn key_for_tool(
         ClientConf::load(&layout.client_conf()).is_ok_and(|conf| conf.fsid.0 == superblock.cluster)
     };
     let layout = dirs.map(Layout::new).find(is_of_store);
-    crate::session::block_on(key_of(device, &superblock, recovery.as_ref(), layout.as_ref()))
+    crate::session::block_on(key_of(device, &superblock, &opener, layout.as_ref()))
 }
 
 /// The named pipe at which a locked OSD takes its key.
@@ -179,7 +137,7 @@ async fn ask_holders(layout: &Layout, locked: &Locked) -> DiskKey {
 async fn report(layout: &Layout, locked: &Locked) {
     sleep(REPORT_AFTER).await;
     let (_, session) = Session::until_started(&layout.client_conf()).await;
-    let record = OsdKey { uuid: OsdUuid(locked.store), state: KeyState::Locked };
+    let record = OsdKey::new(OsdUuid(locked.store), KeyState::Locked);
     loop {
         // The monitors may be away, or be rebuilt meanwhile.
         match session.mon.change(KeyCommand::Report(locked.osd, record).into()).await {
@@ -226,7 +184,7 @@ pub(super) async fn hand_over(
 /// Unlocks each OSD of this machine that waits for its key, and returns the outcomes. It needs no monitors.
 pub async fn unlock_all(
     layout: &Layout,
-    recovery: &RecoveryKey,
+    opener: &Opener,
 ) -> anyhow::Result<Vec<(OsdId, anyhow::Result<()>)>> {
     let unlock = async |osd: OsdId| {
         let Some(mut pipe) = waiting(layout, osd)? else { return Ok(false) };
@@ -234,7 +192,8 @@ pub async fn unlock_all(
         let superblock =
             Superblock::read(&*FileMedium::open(&store, Access::ReadOnly)?).map_err(about(&store))?;
         let Some(locked) = superblock.locked() else { return Ok(false) };
-        pipe.write_all(locked.recover(recovery)?.as_bytes()).await.context("it has stopped")?;
+        let key = opener.open(&locked)?.context("no key was given")?;
+        pipe.write_all(key.as_bytes()).await.context("it has stopped")?;
         anyhow::Ok(true)
     };
     let mut outcomes = Vec::new();

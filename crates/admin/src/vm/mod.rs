@@ -15,6 +15,7 @@
 //! | one run of a schedule | [`scheduled`] |
 
 pub(crate) mod backup;
+pub(crate) mod backup_key;
 mod canary;
 pub(crate) mod clone;
 pub(crate) mod copies;

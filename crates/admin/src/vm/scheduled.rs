@@ -51,7 +51,8 @@ pub async fn run(
         _ if vm.hold() == Some(&Hold::Mirror) => Ok(Ok(())),
         Some(name) => {
             let (_, target) = targets::named(admin.mon(), Some(name)).await?;
-            let folder = targets::open(name, &target)?.folder_for(&vm.name, vm.uuid())?;
+            let folder =
+                targets::open_to_write(admin, name, &target).await?.folder_for(&vm.name, vm.uuid())?;
             let known = schedules(admin.mon(), Query::Schedules).await?.backups;
             let have_vanished = known.get(&job.without_job()).is_some_and(|it| it.newest.is_some())
                 && folder.contents()?.backups.is_empty();

@@ -1,5 +1,6 @@
 //! Finds backup targets, and the backups in them. Only the command line can name a path.
 
+use super::backup_key;
 use super::subject::name_of;
 use crate::dependants::{if_allowed, schedules};
 use crate::error::{Fault, invalid, missing};
@@ -12,7 +13,7 @@ use cairn_mon_api::vm_schedules::{BackupState, BackupTarget, VmJob, VmScheduleCo
 use cairn_mon_api::{Query, Reading};
 use cairn_mon_client::MonClient;
 use cairn_types::{Level, SharedMap, Timestamp};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 // A doc comment would replace the help of the commands that have these options.
 #[allow(missing_docs)]
@@ -24,20 +25,17 @@ pub struct Place {
     /// A directory with backups that need not be a target
     #[arg(long, value_name = "DIR", conflicts_with = "target")]
     pub path: Option<PathBuf>,
-    /// File with the key of the backups in --path
+    /// File with the key of the backups in --path, or with the recovery key of their cluster
     #[arg(long, value_name = "FILE", requires = "path")]
     pub key_file: Option<PathBuf>,
-}
-
-pub(crate) fn read_key(file: &Path) -> anyhow::Result<Key> {
-    Key::parse(&cairn_files::text::read(file)?).with_context(|| format!("{} has no key", file.display()))
 }
 
 impl Place {
     /// Opens the directory of `--path`, if that was given.
     pub fn directory(&self) -> anyhow::Result<Option<Target>> {
-        let key = self.key_file.as_deref().map(read_key).transpose()?;
-        self.path.as_ref().map(|path| Target::open(path)?.with_key(key)).transpose()
+        let Some(target) = self.path.as_deref().map(Target::open).transpose()? else { return Ok(None) };
+        let key = self.key_file.as_ref().map(|file| backup_key::read(file, &target)).transpose()?;
+        target.with_key(key).map(Some)
     }
 
     /// Opens that directory, or else the target.
@@ -161,6 +159,17 @@ pub(crate) fn open(name: &str, target: &BackupTarget) -> anyhow::Result<Target> 
                 .unwrap_or_else(|_| "this machine".to_owned());
             Fault(format!("cannot use backup target {name} on {}", host.trim()))
         })
+}
+
+/// Like [`open`], for a new backup.
+pub(crate) async fn open_to_write(
+    admin: &Admin,
+    name: &str,
+    target: &BackupTarget,
+) -> anyhow::Result<Target> {
+    let opened = open(name, target)?;
+    backup_key::reseal(admin, &opened, key_of(target).as_ref()).await;
+    Ok(opened)
 }
 
 /// Selects backups. The default selects all.

@@ -6,10 +6,11 @@ use super::vms::Act;
 use anyhow::Context;
 use cairn_admin::job;
 use cairn_admin::local::bring_up::create_first_pool;
-use cairn_admin::local::check_known;
 use cairn_admin::local::mon::{add, remove};
+use cairn_admin::local::opener::Opener;
 use cairn_admin::local::osd::{self, NewOsd};
 use cairn_admin::local::shared_disk;
+use cairn_admin::local::{check_known, erase};
 use cairn_admin::session::Session;
 use cairn_conf::{Layout, NodeConf};
 use cairn_mon_api::{MonCommand, NewDisk, Output, Request, VmAction, Work};
@@ -80,15 +81,23 @@ impl Machine {
             }
             Work::AdoptOsd(path) => {
                 let host = Some(self.node.name.clone());
-                return cairn_admin::local::adopt::adopt(session, layout, path.as_ref(), host, None)
-                    .await
-                    .map(Output::Osd);
+                return cairn_admin::local::adopt::adopt(
+                    session,
+                    layout,
+                    path.as_ref(),
+                    host,
+                    &Opener::default(),
+                )
+                .await
+                .map(Output::Osd);
             }
             Work::EncryptOsd(osd) => cairn_admin::local::encrypt::encrypt(session, layout, osd, told).await?,
             Work::EncryptOsds(allows_degraded) => {
                 job::steps(session, &mut EncryptOsds::new(allows_degraded), command, told).await?;
             }
             Work::RemoveOsd(osd) => osd::remove(session, layout, osd).await?,
+            Work::EraseKeys(Some(osd)) => erase::key(session, layout, osd).await?,
+            Work::EraseKeys(None) => erase::all_keys(session, layout).await?,
             Work::ActOnVm { vm, action } => {
                 let action = match action {
                     VmAction::Reset => Action::Reset,

@@ -30,6 +30,7 @@ mod alone;
 mod canary;
 mod client;
 mod clocks;
+mod cluster_keys;
 mod commands;
 mod entities;
 mod env;
@@ -48,6 +49,7 @@ mod tests;
 
 pub use alone::keep_renewed_here;
 pub use client::{Extended, Joined};
+pub use cluster_keys::cluster_key;
 pub use commands::{
     credentials, extend, invitation, invite, join, left_behind, publish_ca, recover, recover_from, renew,
     renew_here, report_arrival,

@@ -141,7 +141,8 @@ pub(super) fn check_listed(request: &Request, map: &OsdMap) -> Result<(), String
     }
 }
 
-/// Checks that a hypervisor, or a gateway with an operator's key, asks only for its own name and key. A key that was rotated is left to expire.
+/// Checks that a hypervisor, or a gateway with an operator's key, asks only for its own name and key. A key that was
+/// rotated is left to expire.
 pub(super) fn check_hypervisor(request: &Request, peer: &PeerId, map: &OsdMap) -> Result<(), String> {
     let entity = map
         .auth

@@ -2,7 +2,7 @@
 
 use super::env::Env;
 use super::talk::Who;
-use super::{Request, System, Want, own, signers};
+use super::{Request, System, Want, cluster_keys, own, signers};
 use crate::NodeError;
 use crate::core::holder::{Holder, Step};
 use cairn_conf::{Layout, NodeConf, replace_file};
@@ -13,14 +13,15 @@ use cairn_store::keys::{DiskKey, HolderKey, Locked, Share, ShareRequest};
 use cairn_types::{EntityKind, EntityName, HostName, KeyHash, Level, OsdMap, Rights};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// Time between two looks at the policy.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// The same after the start, when the machine may be about to join. It doubles each time.
+const FIRST_INTERVAL: Duration = Duration::from_millis(100);
 /// Longest wait for the monitors before a signer goes by what it remembers.
 pub(super) const MAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait for one signer.
@@ -30,21 +31,16 @@ fn keys_path(layout: &Layout) -> PathBuf {
     layout.dir().join("ca/holder.key")
 }
 
-/// This machine's keys, the newest last. A damaged one is merely another key.
-fn load_keys(layout: &Layout) -> Result<Vec<HolderKey>, NodeError> {
-    match std::fs::read(keys_path(layout)) {
-        Ok(bytes) => Ok(bytes.as_chunks().0.iter().map(|key| HolderKey::from_bytes(*key)).collect()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        Err(source) => Err(NodeError::Log { path: keys_path(layout), source }),
-    }
+pub(super) fn load_keys(path: &Path) -> Result<Vec<HolderKey>, NodeError> {
+    HolderKey::load_all(path).map_err(|source| NodeError::Log { path: path.to_owned(), source })
 }
 
 fn store(path: PathBuf, bytes: &[u8]) -> Result<(), NodeError> {
     replace_file(&path, bytes, 0o600).map_err(|source| NodeError::File { path, source })
 }
 
-fn store_keys(layout: &Layout, keys: &[HolderKey]) -> Result<(), NodeError> {
-    store(keys_path(layout), &keys.iter().flat_map(|key| *key.as_bytes()).collect::<Vec<_>>())
+pub(super) fn store_keys(path: &Path, keys: &[HolderKey]) -> Result<(), NodeError> {
+    store(path.to_owned(), &keys.iter().flat_map(|key| *key.as_bytes()).collect::<Vec<_>>())
 }
 
 /// Who may ask, and for which stores. A signer remembers it for times without a quorum.
@@ -79,7 +75,8 @@ impl Allowed {
 }
 
 fn own_shares(layout: &Layout, request: &ShareRequest) -> Result<Vec<Share>, NodeError> {
-    Ok(load_keys(layout)?.iter().filter_map(|key| key.share(request)).collect())
+    let keys = [load_keys(&keys_path(layout))?, load_keys(&layout.cluster_keys())?].concat();
+    Ok(keys.iter().filter_map(|key| key.share(request)).collect())
 }
 
 /// A signer's answer. `map` is the newest one, if the monitors have answered.
@@ -105,8 +102,11 @@ pub fn remember_signers(layout: &Layout, nodes: &NodeMap) -> Result<(), NodeErro
     signers::remember(layout, &signers::listed(nodes))
 }
 
-/// Asks all signers once for the key of a locked store. The error says what is missing.
+/// Opens a locked store with this machine's cluster key, or else asks all signers once. The error says what is missing.
 pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeError> {
+    if let Some(key) = locked.open_with(&load_keys(&layout.cluster_keys()).unwrap_or_default()) {
+        return Ok(key);
+    }
     let lacking =
         |why: String| NodeError::Unavailable(format!("{} needs {}{why}", locked.osd, locked.needs()));
     let (Some(request), Some(node)) = (locked.request(), NodeConf::load(layout)?) else {
@@ -130,9 +130,7 @@ pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeE
     }
     // Its agent need not run. If its file is unreadable, two others can still answer.
     let (mut shares, mut failures) = (own_shares(layout, &request).unwrap_or_default(), BTreeSet::new());
-    let is_needed = |share: &Share| {
-        locked.area.recipients().is_some_and(|to| to.holders.values().any(|key| *key == share.holder))
-    };
+    let is_needed = |share: &Share| locked.takes(share);
     while let Some(answer) = asked.join_next().await {
         match answer.unwrap_or_else(|error| Err(format!("; {error}"))) {
             Ok((_, more)) if more.iter().any(is_needed) => {
@@ -150,14 +148,15 @@ pub async fn disk_key(layout: &Layout, locked: &Locked) -> Result<DiskKey, NodeE
 
 /// Keeps this machine's keys as the cluster's policy needs them, for as long as the future is polled.
 pub async fn hold_keys(layout: Layout, node: HostName, mon: MonClient) {
-    let mut logged = None;
+    let (mut logged, mut pause) = (None, FIRST_INTERVAL);
     loop {
         let stepped = step(&layout, &node, &mon).await.map_err(|error| error.to_string());
         if let Some(why) = stepped.as_ref().err().filter(|why| Some(*why) != logged.as_ref()) {
             tracing::info!("cannot keep the keys for encrypted disks current: {why}");
         }
         if stepped != Ok(true) {
-            sleep(INTERVAL).await;
+            sleep(pause).await;
+            pause = INTERVAL.min(2 * pause);
         }
         logged = stepped.err();
     }
@@ -166,16 +165,27 @@ pub async fn hold_keys(layout: Layout, node: HostName, mon: MonClient) {
 /// Returns whether it has changed anything.
 async fn step(layout: &Layout, node: &HostName, mon: &MonClient) -> Result<bool, NodeError> {
     let failed = |error: CallError| NodeError::Unavailable(error.to_string());
-    if !layout.ca_key().exists() {
-        return Ok(false);
-    }
     let (nodes, map) = (mon.nodes().await.map_err(failed)?, mon.osd_map().await.map_err(failed)?);
     if map.levels.cluster < Level(3) || !nodes.nodes.contains_key(node) {
         return Ok(false);
     }
+    // A failure of the one must not hold up the other.
+    let basic = cluster_keys::step(layout, node, mon, &nodes, &map).await;
+    let holder = layout.ca_key().exists() && holder_step(layout, node, mon, &nodes, &map).await?;
+    Ok(basic? || holder)
+}
+
+async fn holder_step(
+    layout: &Layout,
+    node: &HostName,
+    mon: &MonClient,
+    nodes: &NodeMap,
+    map: &OsdMap,
+) -> Result<bool, NodeError> {
+    let failed = |error: CallError| NodeError::Unavailable(error.to_string());
     // A full disk must not hold up the steps that need no file.
-    let remembered = Allowed::of(&map).remember(layout);
-    let mut keys = load_keys(layout)?;
+    let remembered = Allowed::of(map).remember(layout);
+    let mut keys = load_keys(&keys_path(layout))?;
     let has_monitor = layout.daemons()?.iter().any(|daemon| daemon.kind() == EntityKind::Mon);
     let public: Vec<_> = keys.iter().map(HolderKey::public).collect();
     let listed = nodes.keys.policy.holders.get(node);
@@ -185,14 +195,14 @@ async fn step(layout: &Layout, node: &HostName, mon: &MonClient) -> Result<bool,
             keys_path(layout).display()
         );
     }
-    match (Holder { node, keys: &public, has_monitor }).next(&nodes.keys, &map) {
+    match (Holder { node, keys: &public, has_monitor }).next(&nodes.keys, map) {
         None => return remembered.map(|()| false),
         Some(Step::AddKey) => {
             keys.push(HolderKey::generate());
-            store_keys(layout, &keys)?;
+            store_keys(&keys_path(layout), &keys)?;
         }
         Some(Step::Change(command)) => _ = mon.change(command.into()).await.map_err(failed)?,
-        Some(Step::DeleteOldKeys) => store_keys(layout, &keys[keys.len() - 1..])?,
+        Some(Step::DeleteOldKeys) => store_keys(&keys_path(layout), &keys[keys.len() - 1..])?,
     }
     Ok(true)
 }

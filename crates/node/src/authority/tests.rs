@@ -1,5 +1,6 @@
 //! Machines that join over loopback.
 
+mod basic;
 mod holders;
 mod several;
 mod simulation;

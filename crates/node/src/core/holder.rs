@@ -1,6 +1,6 @@
 //! What a machine does with its keys for encrypted disks (`docs/decisions/disk-keys.md`).
 
-use cairn_mon_api::keys::{HOLDERS_MIN, KeyCommand, KeyMap, Protection};
+use cairn_mon_api::keys::{HOLDERS_MIN, KeyCommand, KeyMap};
 use cairn_types::{HostName, OsdMap};
 
 /// A machine that signs certificates, and so can answer requests for shares.
@@ -41,14 +41,7 @@ impl Holder<'_> {
             }
             Some(listed) if listed.key != newest => Some(Step::Change(KeyCommand::Hold(node, newest))),
             Some(listed) if listed.is_outdated => Some(Step::AddKey),
-            _ => (self.keys.len() > 1 && all_follow(keys, map)).then_some(Step::DeleteOldKeys),
+            _ => (self.keys.len() > 1 && keys.all_follow(map)).then_some(Step::DeleteOldKeys),
         }
     }
-}
-
-/// Whether no disk needs a former key, or can still be sealed to one.
-fn all_follow(keys: &KeyMap, map: &OsdMap) -> bool {
-    // Rebuilt monitors may lack the record of an encrypted OSD until it runs.
-    let follows = |(osd, state): (_, Option<_>)| state.map_or(map.is_up(osd), |state| keys.is_current(state));
-    keys.policy.protection != Protection::Unset && keys.states(map).all(follows)
 }

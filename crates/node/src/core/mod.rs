@@ -2,6 +2,7 @@
 //!
 //! It is a core (`docs/cores.md`): the driver starts, signals and watches the processes.
 
+pub mod cluster_keys;
 pub mod holder;
 pub mod member;
 #[cfg(test)]

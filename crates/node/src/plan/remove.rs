@@ -1,6 +1,7 @@
 //! Removes a machine: its data moves to the others first, then its daemons and its entries go.
 
 use super::{Plan, Seen, Step};
+use cairn_mon_api::keys::BASIC_LEVEL;
 use cairn_mon_api::{AuthCommand, MonCommand, NodeCommand, OsdCommand, Request, Work};
 use cairn_types::{EntityKind, EntityName, HostName, OsdId};
 
@@ -15,6 +16,8 @@ pub struct RemoveNode {
     /// The OSDs that this job has marked out.
     marked_out: Vec<OsdId>,
     has_begun_maintenance: bool,
+    /// Whether this job has purged OSDs whose disks still have their keys.
+    has_keys_to_erase: bool,
     down_osds: DownOsds,
 }
 
@@ -38,6 +41,7 @@ impl RemoveNode {
             has_removed_mon: false,
             marked_out: Vec::new(),
             has_begun_maintenance: false,
+            has_keys_to_erase: false,
             down_osds: DownOsds::Spare,
         }
     }
@@ -177,8 +181,15 @@ impl Plan for RemoveNode {
             return step;
         }
         if !osds.is_empty() {
+            self.has_keys_to_erase |= osds.iter().any(|osd| seen.nodes.keys.osds.contains_key(osd));
             let purge = |osd: &OsdId| Request::Osd(OsdCommand::Purge { osd: *osd, confirmed: true });
             return self.missing_data(seen).unwrap_or_else(|| Step::Change(osds.iter().map(purge).collect()));
+        }
+        if std::mem::take(&mut self.has_keys_to_erase)
+            && seen.has_mgr(node.as_str())
+            && seen.osd_map.levels.cluster >= BASIC_LEVEL
+        {
+            return Step::Work(node, Work::EraseKeys(None));
         }
         // Its agent would add a monitor again as long as its mgr runs.
         if seen.has_mgr(node.as_str()) {

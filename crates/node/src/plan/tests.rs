@@ -195,7 +195,7 @@ fn work(seen: &mut Seen, node: &HostName, work: &Work) -> String {
         }
         Work::EncryptOsd(osd) => {
             osds.insert(*osd, info(7));
-            seen.nodes.keys.osds.insert(*osd, OsdKey { uuid: OsdUuid([7; 16]), state: KeyState::Unknown });
+            seen.nodes.keys.osds.insert(*osd, OsdKey::new(OsdUuid([7; 16]), KeyState::Unknown));
         }
         Work::CreateOsd { id: Some(osd), disk, .. } => {
             osds.insert(*osd, OsdInfo { lost_at: Epoch(5), ..info(7) });

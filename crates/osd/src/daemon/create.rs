@@ -9,7 +9,7 @@ use cairn_mon_client::{CallError, MonClient};
 use cairn_net::{BindError, Endpoint, Identity};
 use cairn_store::device::BlockingDevice;
 use cairn_store::device::file::{Access, FileDevice, FileMedium, OpenError, QueueKind};
-use cairn_store::keys::DiskKey;
+use cairn_store::keys::{DiskKey, HolderKey, KeyArea};
 use cairn_store::{CreateOptions, Engine, OpenOptions, Store, StoreError, TransactionError};
 use cairn_types::{KeyRecipients, OsdId, OsdUuid, Weight};
 use std::net::SocketAddr;
@@ -94,11 +94,12 @@ pub async fn create(new: NewOsd) -> Result<OsdId, CreateError> {
     create_with_key(new, None).await
 }
 
-/// As [`create()`]. With a key, the store is encrypted, and protected as the cluster's policy says. That needs level 3.
+/// As [`create()`]. With a key, the store is encrypted, and protected as the cluster's policy says for a disk of the machine
+/// with this name. That needs level 3.
 ///
 /// # Errors
 /// As [`create()`].
-pub async fn create_with_key(new: NewOsd, key: Option<&DiskKey>) -> Result<OsdId, CreateError> {
+pub async fn create_with_key(new: NewOsd, encrypted: Option<(&DiskKey, &str)>) -> Result<OsdId, CreateError> {
     let NewOsd { identity, monitors, store: path, len_bytes, options, id, class, weight, location } = new;
     let medium = match len_bytes {
         Some(len) => FileMedium::create(&path, len)?,
@@ -117,13 +118,15 @@ pub async fn create_with_key(new: NewOsd, key: Option<&DiskKey>) -> Result<OsdId
     let (updates, _none) = mpsc::channel(1);
     let mon = MonClient::start(endpoint.clone(), monitors, updates);
     let command = OsdCommand::Create { uuid, id, class, weight, location };
-    let answer = register(&mon, command, key.map(|_| uuid)).await;
+    let answer = register(&mon, command, encrypted.map(|(_, machine)| (uuid, machine))).await;
     endpoint.close().await;
-    let (osd, recipients) = answer?;
+    let Registered { osd, recipients, cluster_keys } = answer?;
     let store_error = |source| CreateError::Store { path: path.clone(), source };
     let options = CreateOptions { cluster: fsid.0, osd: osd.0, store: uuid.0, ..options };
-    Engine::<FileDevice>::create_with_key(device, &options, key.map(|key| (key, recipients.as_ref())))
-        .map_err(store_error)?;
+    let key = encrypted.map(|(key, _)| key);
+    let area = key.map(|key| KeyArea::new(key, uuid.0, recipients.as_ref(), &cluster_keys)).transpose();
+    let area = area.map_err(|error| store_error(error.into()))?;
+    Engine::<FileDevice>::create_with_key(device, &options, key.zip(area.as_ref())).map_err(store_error)?;
     let store =
         Store::open_with_key(&path, key, &OpenOptions::default(), QueueKind::Auto).map_err(store_error)?;
     let superblock = Superblock::new(fsid, uuid, osd);
@@ -132,19 +135,31 @@ pub async fn create_with_key(new: NewOsd, key: Option<&DiskKey>) -> Result<OsdId
     Ok(osd)
 }
 
-/// Returns the OSD's number and, for an encrypted store, what its key is sealed to.
+struct Registered {
+    osd: OsdId,
+    /// What the key of an encrypted store is sealed to.
+    recipients: Option<KeyRecipients>,
+    cluster_keys: Vec<HolderKey>,
+}
+
+/// `encrypted` has the id and the machine of an encrypted store.
 async fn register(
     mon: &MonClient,
     command: OsdCommand,
-    encrypted: Option<OsdUuid>,
-) -> Result<(OsdId, Option<KeyRecipients>), CreateError> {
+    encrypted: Option<(OsdUuid, &str)>,
+) -> Result<Registered, CreateError> {
     let Reply::Osd { osd } = mon.change(Request::Osd(command)).await? else {
         return Err(CreateError::Answer);
     };
-    let Some(uuid) = encrypted else { return Ok((osd, None)) };
-    // The record comes first, so that the holders keep the keys that the policy then names.
-    mon.change(KeyCommand::Report(osd, OsdKey { uuid, state: KeyState::Unknown }).into()).await?;
-    Ok((osd, mon.key_policy(osd).await?.0.recipients()))
+    let Some((uuid, machine)) = encrypted else {
+        return Ok(Registered { osd, recipients: None, cluster_keys: Vec::new() });
+    };
+    // The record comes first, so that the machines keep the keys that the policy then names.
+    mon.change(KeyCommand::Report(osd, OsdKey::new(uuid, KeyState::Unknown)).into()).await?;
+    let (policy, _) = mon.key_policy(osd).await?;
+    let secrets = if policy.basic.is_some() { mon.cluster_keys().await? } else { Vec::new() };
+    let cluster_keys = secrets.iter().map(|key| HolderKey::from_bytes(key.private)).collect();
+    Ok(Registered { osd, recipients: policy.recipients_on(machine), cluster_keys })
 }
 
 /// Size in TiB as a 16.16 fixed-point number, at least the smallest positive weight.

@@ -30,6 +30,7 @@ mod probe;
 mod reporter;
 
 pub use create::{CreateError, NewOsd, create, create_with_key};
+pub use keys::Machine;
 pub use memory::Memory;
 
 use crate::core::{Config, LOG_BYTES_MIN, Setup, StopReason};
@@ -75,6 +76,8 @@ pub struct OsdOptions {
     pub monitors: Monitors,
     /// Time-outs and limits of the core.
     pub config: Config,
+    /// Its machine. An OSD of `cairn up` has none.
+    pub machine: Machine,
 }
 
 impl OsdOptions {
@@ -95,6 +98,7 @@ impl OsdOptions {
             cluster: any,
             monitors: monitors.into(),
             config: Config::default(),
+            machine: Machine::default(),
         }
     }
 }
@@ -195,7 +199,7 @@ pub async fn run_with_key(
     key: Option<&DiskKey>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), OsdError> {
-    let OsdOptions { identity, store: path, mut open, public, cluster, monitors, config } = options;
+    let OsdOptions { identity, store: path, mut open, public, cluster, monitors, config, machine } = options;
     let name = identity.name().clone();
     let whoami = name.osd_id().ok_or_else(|| OsdError::NotAnOsd { name: name.clone() })?;
     open.cluster = Some(identity.fsid().0);
@@ -260,8 +264,10 @@ pub async fn run_with_key(
     mon.subscribe(wants);
     let (ended, end) = oneshot::channel();
     let handle = store.handle().clone();
-    let sealing =
-        keys::Sealer::run(keys::Sealer::new(whoami, store.engine().superblock(), key, handle), mon.clone());
+    let sealing = keys::Sealer::run(
+        keys::Sealer::new(whoami, store.engine().superblock(), key, handle, &path, machine),
+        mon.clone(),
+    );
     let parts = Parts {
         whoami,
         store,

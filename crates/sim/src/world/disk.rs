@@ -105,7 +105,7 @@ impl Disk {
         Engine::<SimDevice>::create_with_key(
             medium.blocking(),
             &create,
-            shape.encrypts.then_some((&key, None)),
+            shape.encrypts.then_some((&key, &cairn_store::keys::KeyArea::open(&key))),
         )
         .map_err(|error| error.to_string())?;
         let mut engine = open(device).map_err(|error| error.to_string())?;

@@ -17,12 +17,11 @@ use crate::format::mutation::Mutation;
 use crate::format::superblock::{Reserved, SUPERBLOCK_BYTES, Superblock, log_lengths, second_places};
 use crate::format::values::Checkpoint;
 use crate::index::Index;
-use crate::keys::{DiskKey, KeyArea};
+use crate::keys::{DiskKey, KeyArea, KeyError};
 use crate::limits::BLOCK_BYTES;
 use crate::regions;
 use crate::state::{Misfit, State};
 use bytes::Bytes;
-use cairn_types::KeyRecipients;
 use slab::Slab;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -140,14 +139,14 @@ impl<D: Device> Engine<D> {
         Self::create_with_key(device, options, None)
     }
 
-    /// As [`Self::create`]. With a key, the store is encrypted, and has the key sealed to the recipients or in the open.
+    /// As [`Self::create`]. With a key, the store is encrypted, and has this key area.
     ///
     /// # Errors
-    /// As [`Self::create`], and for invalid recipients.
+    /// As [`Self::create`], and if the area has another key.
     pub fn create_with_key(
         device: Arc<dyn BlockingDevice>,
         options: &CreateOptions,
-        key: Option<(&DiskKey, Option<&KeyRecipients>)>,
+        key: Option<(&DiskKey, &KeyArea)>,
     ) -> Result<Superblock, StoreError> {
         match Superblock::read(&*device) {
             Err(StoreError::NotAStore) => {}
@@ -158,8 +157,11 @@ impl<D: Device> Engine<D> {
         }
         let flush_failed = |source| StoreError::Flush(Arc::new(source));
         let mut superblock = layout(&*device, options)?;
-        if let Some((key, recipients)) = key {
-            superblock.set_key_area(KeyArea::new(key, superblock.store, recipients)?);
+        if let Some((key, area)) = key {
+            if !area.has(key) {
+                return Err(KeyError::WrongKey.into());
+            }
+            superblock.set_key_area(area.clone());
         }
         let failed =
             |action, offset| move |source| StoreError::Device { action, offset, source: Arc::new(source) };

@@ -27,11 +27,18 @@ impl Features {
     /// The `incompat` bit of a store that is encrypted with AES-256-XTS. It is set at creation, or never.
     pub const ENCRYPTED: u64 = 1 << 32;
 
+    /// The `incompat` bit of a store whose key area may have slots for cluster keys.
+    pub const CLUSTER_KEYS: u64 = 1 << 33;
+
     /// The features that this version knows.
     pub const KNOWN: Features = Features {
         compat: 0,
         ro_compat: 0,
-        incompat: Features::LEVEL_2 | Features::LEVEL_3 | Features::LEVEL_4 | Features::ENCRYPTED,
+        incompat: Features::LEVEL_2
+            | Features::LEVEL_3
+            | Features::LEVEL_4
+            | Features::ENCRYPTED
+            | Features::CLUSTER_KEYS,
     };
 
     /// Unknown features that prevent reading the store.

@@ -100,7 +100,23 @@ impl Superblock {
 
     pub(crate) fn set_key_area(&mut self, area: KeyArea) {
         self.features.incompat |= Features::ENCRYPTED;
+        if area.basic().is_some() {
+            self.features.incompat |= Features::CLUSTER_KEYS;
+        }
         self.reserved.1 = Some(Arc::new(area));
+    }
+
+    /// Overwrites the key area in both copies, so that nothing opens the store any more. It still tells whose it was.
+    ///
+    /// # Errors
+    /// If a copy cannot be written. The other one is overwritten all the same.
+    pub fn erase_key(mut self, device: &dyn BlockingDevice) -> Result<(), StoreError> {
+        if self.key_area().is_none() {
+            return Ok(());
+        }
+        self.set_key_area(KeyArea::erased());
+        let [first, second] = self.places();
+        self.write_copy(device, second).and(self.write_copy(device, first))
     }
 
     /// The sealed key, unless the store opens without one.
@@ -139,16 +155,14 @@ impl Superblock {
 
     /// Writes both copies durably. The first one counts, so it comes last.
     pub(crate) fn write(&self, device: &dyn BlockingDevice) -> Result<(), StoreError> {
-        for offset in self.places().into_iter().rev() {
-            let failed = |source| StoreError::Device {
-                action: "write the superblock",
-                offset,
-                source: Arc::new(source),
-            };
-            device.write_at(offset, &self.encode()).map_err(failed)?;
-            device.sync().map_err(|source| StoreError::Flush(Arc::new(source)))?;
-        }
-        Ok(())
+        self.places().into_iter().rev().try_for_each(|offset| self.write_copy(device, offset))
+    }
+
+    fn write_copy(&self, device: &dyn BlockingDevice, offset: u64) -> Result<(), StoreError> {
+        let failed =
+            |source| StoreError::Device { action: "write the superblock", offset, source: Arc::new(source) };
+        device.write_at(offset, &self.encode()).map_err(failed)?;
+        device.sync().map_err(|source| StoreError::Flush(Arc::new(source)))
     }
 
     /// Whether the second copy is another valid superblock of this store, which an unfinished [`Self::write`] left.

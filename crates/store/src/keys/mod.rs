@@ -2,10 +2,12 @@
 //!
 //! A store has one [`DiskKey`] for its whole life. Its [`KeyArea`] has that key in the open, or sealed to public keys.
 //! The owner of a [`HolderKey`] can compute one [`Share`]. Two holders' shares open the area, and so does the
-//! [`RecoveryKey`].
+//! [`RecoveryKey`]. With basic protection, the one share of a cluster key opens it, and the disks of two machines
+//! together give that key.
 
 mod area;
 mod recovery;
+mod split;
 
 pub use area::{KEY_AREA_BYTES, KeyArea};
 pub use recovery::RecoveryKey;
@@ -13,7 +15,8 @@ pub use recovery::RecoveryKey;
 use aws_lc_rs::{agreement, hkdf};
 use cairn_types::OsdId;
 use serde::{Deserialize, Serialize};
-use std::fmt;
+use std::path::Path;
+use std::{fmt, io};
 use zeroize::Zeroizing;
 
 /// A public X25519 key.
@@ -63,7 +66,16 @@ impl Locked {
     /// What opens the store, for messages.
     pub fn needs(&self) -> String {
         let Some(recipients) = self.area.recipients() else { return "no key".to_owned() };
+        if self.area.is_erased() {
+            return "the key that was erased when its OSD was destroyed".to_owned();
+        }
         let recovery = format!("recovery key {}", key_id(&recipients.recovery));
+        if let Some(basic) = &recipients.basic {
+            let own = basic.machine.escape_debug();
+            return format!(
+                "a system disk of its cluster, a disk of another machine than {own}, or {recovery}"
+            );
+        }
         let names: Vec<_> = recipients.holders.keys().map(|name| name.escape_debug().to_string()).collect();
         match names.len() {
             0 | 1 => recovery,
@@ -144,7 +156,7 @@ impl DiskKey {
     }
 }
 
-/// A private X25519 key.
+/// A private X25519 key: that of a holder, or a cluster key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HolderKey(Secret);
 
@@ -162,6 +174,18 @@ impl HolderKey {
     /// The secret itself.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0.0
+    }
+
+    /// Reads a file of keys, the newest last. A missing file has none, and a damaged key is merely another one.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn load_all(path: &Path) -> io::Result<Vec<HolderKey>> {
+        match std::fs::read(path).map(Zeroizing::new) {
+            Ok(bytes) => Ok(bytes.as_chunks().0.iter().map(|key| HolderKey::from_bytes(*key)).collect()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
     }
 
     fn private(&self) -> agreement::PrivateKey {

@@ -62,7 +62,7 @@ impl RecoveryKey {
         Err(KeyError::Malformed(match is_mistyped {
             true => "its checksum does not match; look for a mistyped digit",
             false => {
-                "it must be 11 groups of 4 hexadecimal digits, as `cairn encryption protect` printed them"
+                "it must be 11 groups of 4 hexadecimal digits, as `cairn node init` or `cairn encryption protect` printed them"
             }
         }))
     }

@@ -25,7 +25,7 @@ fn filled(key: Option<&DiskKey>) -> Image {
     Engine::<SimDevice>::create_with_key(
         medium.blocking(),
         &sim_store::options(),
-        key.map(|key| (key, None)),
+        key.zip(key.map(KeyArea::open).as_ref()),
     )
     .unwrap();
     let mut store = Sim::on(medium.image());
@@ -56,7 +56,7 @@ fn recipients(recovery: &RecoveryKey) -> KeyRecipients {
 }
 
 fn seal(engine: &mut Engine<SimDevice>, key: &DiskKey, to: Option<&KeyRecipients>) {
-    assert!(engine.set_key_area(KeyArea::new(key, engine.superblock().store, to).unwrap()).unwrap());
+    assert!(engine.set_key_area(KeyArea::new(key, engine.superblock().store, to, &[]).unwrap()).unwrap());
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn a_missing_or_wrong_key_changes_nothing() {
     let device = device(filled(Some(&key)));
     let medium = device.handle();
     let mut engine = open(device, None).unwrap();
-    assert!(engine.set_key_area(KeyArea::new(&other, engine.superblock().store, None).unwrap()).is_err());
+    assert!(engine.set_key_area(KeyArea::open(&other)).is_err());
     seal(&mut engine, &key, Some(&recipients(&RecoveryKey::generate())));
     drop(engine);
     let (before, options) = (medium.event_count(), FsckOptions { deep: true, repair: true });

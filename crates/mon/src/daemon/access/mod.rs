@@ -191,7 +191,9 @@ fn required<'a>(who: &EntityName, request: &'a Request) -> Required<'a> {
         )) => Required::SessionOf(node, *session),
         Request::Node(cairn_mon_api::NodeCommand::Crashed(crash)) => Required::Machine(&crash.node),
         Request::Node(cairn_mon_api::NodeCommand::Keys(command)) => match command {
-            KeyCommand::Hold(node, _) | KeyCommand::Release(node) => Required::Machine(node),
+            KeyCommand::Hold(node, _) | KeyCommand::Release(node) | KeyCommand::Stored((node, _)) => {
+                Required::Machine(node)
+            }
             KeyCommand::Report(osd, _) if who.kind() == EntityKind::Osd => Required::Osd(*osd),
             _ => Required::Operator,
         },
@@ -218,9 +220,11 @@ fn required_to_read(query: &Query) -> Required<'_> {
         Query::Users => Required::Operator,
         Query::NoticesToSend(mgr) => Required::Mgr(mgr),
         // They have secrets.
-        Query::Backup | Query::SchedulesToRun | Query::UsersToCheck(_) | Query::ProviderToAsk => {
-            Required::Operator
-        }
+        Query::Backup
+        | Query::ClusterKeys
+        | Query::SchedulesToRun
+        | Query::UsersToCheck(_)
+        | Query::ProviderToAsk => Required::Operator,
         _ => Required::Reading,
     }
 }

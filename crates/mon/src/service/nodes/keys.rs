@@ -1,11 +1,14 @@
 //! The protection of disk keys: its policy, the holders, and what encrypted OSDs report.
 
+use super::basic;
 use crate::service::Refusal;
 use crate::service::health::{View, add, count_of};
 use crate::service::transaction::{changes, set};
 use cairn_mon_api::NodeMap;
-use cairn_mon_api::keys::{HOLDERS_MIN, Holder, KeyCommand, KeyMap, KeyPolicy, KeyState, OsdKey, Protection};
-use cairn_types::{Health, HealthCode, HostName, KeyRecipients, OsdId, OsdMap, Severity, Timestamp};
+use cairn_mon_api::keys::{
+    ClusterKeys, HOLDERS_MIN, Holder, KeyCommand, KeyMap, KeyPolicy, KeyState, OsdKey, Protection,
+};
+use cairn_types::{Health, HealthCode, HostName, KeyRecipients, OsdId, OsdMap, Severity, Since, Timestamp};
 use cairn_wire::ErrorCode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,31 +22,44 @@ pub(super) struct KeysChange {
     policy: KeyPolicy,
     osds: BTreeMap<OsdId, Option<OsdKey>>,
     converting: Option<OsdId>,
+    /// The cluster keys, if they have changed.
+    #[serde(default, with = "Since::<4>")]
+    cluster_keys: Option<ClusterKeys>,
 }
 
 impl KeysChange {
     pub fn between(before: &KeyMap, after: KeyMap) -> Option<Self> {
         let osds = changes(&before.osds, &after.osds);
-        let KeyMap { policy, converting, .. } = after;
-        (policy != before.policy || converting != before.converting || !osds.is_empty())
-            .then_some(KeysChange { policy, osds, converting })
+        let KeyMap { policy, converting, cluster_keys, .. } = after;
+        let cluster_keys = Some(cluster_keys).filter(|keys| *keys != before.cluster_keys);
+        (policy != before.policy
+            || converting != before.converting
+            || !osds.is_empty()
+            || cluster_keys.is_some())
+        .then_some(KeysChange { policy, osds, converting, cluster_keys })
     }
 
     pub fn apply(&self, keys: &mut KeyMap) {
         (keys.policy, keys.converting) = (self.policy.clone(), self.converting);
         set(&mut keys.osds, &self.osds);
+        self.cluster_keys.iter().for_each(|changed| keys.cluster_keys.clone_from(changed));
     }
 }
 
-fn refused(code: ErrorCode, why: impl ToString) -> Refusal {
+pub(super) fn refused(code: ErrorCode, why: impl ToString) -> Refusal {
     Refusal::OfService { code, why: why.to_string() }
 }
 
+pub(super) fn changed_meanwhile() -> Refusal {
+    refused(ErrorCode::BUSY, "key protection was changed by another command; retry")
+}
+
 /// Changes the policy, and raises its version if OSDs have to follow.
-fn change_policy(policy: &mut KeyPolicy, now: Timestamp, change: impl FnOnce(&mut KeyPolicy)) {
-    let before = (policy.protection, policy.recipients());
+pub(super) fn change_policy(policy: &mut KeyPolicy, now: Timestamp, change: impl FnOnce(&mut KeyPolicy)) {
+    let binding = |policy: &KeyPolicy| (policy.protection, policy.recipients(), policy.basic.clone());
+    let before = binding(policy);
     change(policy);
-    if before != (policy.protection, policy.recipients()) {
+    if before != binding(policy) {
         (policy.version, policy.changed) = (policy.version + 1, now);
     }
 }
@@ -59,7 +75,7 @@ pub(super) fn run(
     match command {
         KeyCommand::Protect { from, to } => {
             if *from != keys.policy.protection || *to == Protection::Unset {
-                return Err(refused(ErrorCode::BUSY, "key protection was changed by another command; retry"));
+                return Err(changed_meanwhile());
             }
             let begins = matches!(to, Protection::Machines(_)) && !matches!(from, Protection::Machines(_));
             if begins && holders.len() < HOLDERS_MIN {
@@ -70,7 +86,8 @@ pub(super) fn run(
                 );
                 return Err(refused(ErrorCode::INVAL, why));
             }
-            change_policy(&mut keys.policy, now, |policy| policy.protection = *to);
+            change_policy(&mut keys.policy, now, |policy| (policy.protection, policy.basic) = (*to, None));
+            keys.cluster_keys = ClusterKeys::default();
         }
         KeyCommand::Hold(node, key) => {
             if !nodes.nodes.contains_key(node) {
@@ -98,28 +115,36 @@ pub(super) fn run(
         }
         KeyCommand::Release(_) => {}
         KeyCommand::Report(osd, record) => {
-            let is_present = |osd: &OsdId, record: &OsdKey| {
-                map.osds.get(osd).is_some_and(|info| info.uuid == Some(record.uuid))
-            };
-            if !is_present(osd, record) {
+            if !record.is_present(map, *osd) {
                 return Err(refused(
                     ErrorCode::NOENT,
                     format!("this is not the store of {osd}, or it was destroyed"),
                 ));
             }
-            let gone = keys.osds.iter().filter(|(osd, record)| !is_present(osd, record));
-            for osd in gone.map(|(osd, _)| *osd).collect::<Vec<_>>() {
-                keys.osds.remove(&osd);
-            }
+            forget_destroyed(keys, map);
             keys.osds.insert(*osd, *record);
         }
         KeyCommand::Converting(osd) => keys.converting = *osd,
+        KeyCommand::BeginBasic(begin) => basic::begin(keys, begin, now)?,
+        KeyCommand::Stored((node, newest)) => basic::stored(nodes, node, *newest),
+        KeyCommand::Rotate(successor) => basic::rotate(keys, successor, now),
     }
     Ok(())
 }
 
-/// A removed machine may be in other hands, with its key and its disks. So all holders replace theirs.
+/// A dead disk keeps its share. It must not fit that of a disk which another machine gives away later.
+pub(super) fn forget_destroyed(keys: &mut KeyMap, map: &OsdMap) {
+    let gone = keys.osds.iter().filter(|(osd, record)| !record.is_present(map, **osd));
+    for osd in gone.map(|(osd, _)| *osd).collect::<Vec<_>>() {
+        keys.osds.remove(&osd);
+        keys.cluster_keys.is_outdated |= keys.policy.basic.is_some();
+    }
+}
+
+/// A removed machine may be in other hands, with its key and its disks. So all keys are replaced.
 pub(super) fn forget_node(keys: &mut KeyMap, node: &HostName, now: Timestamp) {
+    keys.cluster_keys.stored_by.remove(node);
+    keys.cluster_keys.is_outdated |= keys.policy.basic.is_some();
     change_policy(&mut keys.policy, now, |policy| {
         policy.holders.remove(node);
         let was_used = policy.protection != Protection::Unset;
@@ -137,6 +162,9 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         Protection::Machines(_) if holders > 1 => {
             "start the machines that the OSD's log names, or run `cairn encryption unlock --recovery-key FILE` on its machine"
         }
+        _ if keys.policy.basic.is_some() => {
+            "start the node agent of the OSD's machine, or run `cairn encryption unlock --recovery-key FILE` there"
+        }
         _ => "run `cairn encryption unlock --recovery-key FILE` on the OSD's machine",
     };
     add(health, HealthCode::OsdLocked, Severity::Warning, summary, detail, step);
@@ -148,12 +176,15 @@ pub(super) fn check(view: View<'_>, health: &mut Health) {
         let problem = match state.filter(|_| has_run) {
             None if is_on && has_run => "is not encrypted: `cairn encryption convert`",
             Some(KeyState::Sealed(_)) if protection == Protection::Unset => {
-                "is protected, but new OSDs would not be: `cairn encryption protect`"
+                "is protected, but new OSDs would not be: `cairn encryption protect`, with or without --basic"
             }
-            Some(KeyState::Open(_)) if is_on && is_late => {
+            Some(KeyState::Open(_)) if keys.policy.is_sealed() && is_late => {
                 "still has its key on its disk: start or destroy it"
             }
-            Some(state @ KeyState::Sealed(_)) if is_late && !keys.is_current(state) => {
+            // The cluster key changes with each destroyed OSD, and one that is down then is no worse off than before.
+            Some(state @ KeyState::Sealed(_))
+                if is_late && !keys.is_current(state) && keys.policy.basic.is_none() =>
+            {
                 "still opens with former keys: start or destroy it"
             }
             _ => return None,

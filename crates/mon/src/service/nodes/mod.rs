@@ -1,5 +1,6 @@
 //! The service for the machines of the cluster. `reports` has what they tell of themselves.
 
+mod basic;
 pub(crate) mod clocks;
 pub(super) mod crashes;
 pub(crate) mod disks;
@@ -118,7 +119,12 @@ impl Service for NodeMap {
 
     fn read(&self, query: Query) -> Option<Result<Reading, Refusal>> {
         Some(Ok(match query {
-            Query::Nodes => Reading::Nodes(self.clone()),
+            Query::Nodes => {
+                let mut nodes = self.clone();
+                nodes.keys.cluster_keys.secrets.clear();
+                Reading::Nodes(nodes)
+            }
+            Query::ClusterKeys => Reading::ClusterKeys(self.keys.cluster_keys.secrets.clone()),
             Query::KeyPolicy(osd) => {
                 Reading::KeyPolicy((self.keys.policy.clone(), self.keys.osds.get(&osd).copied()))
             }
@@ -159,11 +165,14 @@ impl Command<NodeMap> for NodeCommand {
             NodeCommand::ArchiveCrashes(ids) => crashes::archive(&mut map.crashes, ids).map(|()| Reply::Done),
             NodeCommand::Keys(command) => {
                 *draft.work += map.keys.osds.len();
-                keys::run(map, command, draft.base.osd_map(), draft.now).map(|()| Reply::Done)
+                keys::run(map, command, draft.base.osd_map(), draft.now)?;
+                basic::advance(map, draft.base.osd_map(), draft.now);
+                Ok(Reply::Done)
             }
             NodeCommand::Remove { name } => {
                 map.nodes.remove(name).ok_or_else(|| Rejected::NoNode { name: name.clone() })?;
                 keys::forget_node(&mut map.keys, name, draft.now);
+                basic::advance(map, draft.base.osd_map(), draft.now);
                 Ok(Reply::Done)
             }
         }

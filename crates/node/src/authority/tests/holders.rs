@@ -98,10 +98,9 @@ impl World {
         };
         assert!(
             self.ask(Request::Osd(create))
-                && self.ask(KeyCommand::Report(osd, OsdKey { uuid, state: KeyState::Unknown }))
+                && self.ask(KeyCommand::Report(osd, OsdKey::new(uuid, KeyState::Unknown)))
         );
-        let (disk, next) =
-            (KeyArea::new(&key, uuid.0, None).unwrap(), Follow::Seal(self.keys().policy.recipients()));
+        let (disk, next) = (KeyArea::open(&key), Follow::Seal(self.keys().policy.recipients()));
         self.osds.push(Osd {
             key,
             disk: Locked { osd, store: uuid.0, area: disk },
@@ -139,14 +138,16 @@ impl World {
     fn step_osd(&mut self, at: usize) {
         let keys = self.keys().clone();
         let Osd { key, disk, next, is_away: false } = &mut self.osds[at] else { return };
-        let report = |state| KeyCommand::Report(disk.osd, OsdKey { uuid: OsdUuid(disk.store), state });
+        let report = |state| KeyCommand::Report(disk.osd, OsdKey::new(OsdUuid(disk.store), state));
         match next.take() {
             Some(Follow::Report(state)) => self.reports.push(report(state)),
-            Some(Follow::Seal(to)) => disk.area = KeyArea::new(key, disk.store, to.as_ref()).unwrap(),
+            Some(Follow::Seal(to)) => disk.area = KeyArea::new(key, disk.store, to.as_ref(), &[]).unwrap(),
             Some(Follow::Nothing) | None => {
-                *next = Some(
-                    keys.policy.follow(disk.area.recipients(), keys.state(self.state.osd_map(), disk.osd)),
-                );
+                *next = Some(keys.policy.follow(
+                    "any",
+                    disk.area.recipients(),
+                    keys.state(self.state.osd_map(), disk.osd),
+                ));
                 if self.canary == Some(Canary::EarlyReport) {
                     self.reports.push(report(KeyState::Sealed(keys.policy.version)));
                 }

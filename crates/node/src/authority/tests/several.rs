@@ -166,7 +166,7 @@ fn a_hypervisor_renews_only_its_newest_key() {
 
         let key = Identity::try_from(&credentials(&layout, &east).await.unwrap()).unwrap().key();
         cluster.change(AuthCommand::AddKey { name: east, key }).await.unwrap();
-        for other in [old, listed(&layout, &cluster, name("client.anna"), Rights::Operator, 2).await] {
+        for other in [old, listed(&layout, &cluster, name("client.anna"), Rights::Monitoring, 2).await] {
             assert!(extended(&other).await.unwrap_err().to_string().contains("may not renew"));
         }
     });

@@ -8,7 +8,7 @@ use cairn_store::device::sim::SimDevice;
 use cairn_store::device::{BlockingDevice, Wait};
 use cairn_store::engine::runner::Late;
 use cairn_store::fsck::{self, FsckOptions};
-use cairn_store::keys::DiskKey;
+use cairn_store::keys::{DiskKey, KeyArea};
 use cairn_store::{Canary, CreateOptions, Edit, Engine, Event, Op, OpenOptions, ReadRequest, Transaction};
 use cairn_types::{Level, PgId};
 
@@ -134,9 +134,13 @@ impl Subject for Store {
             ..CreateOptions::default()
         };
         let key = DiskKey::from_bytes([5; 32]);
-        Engine::<SimDevice>::create_with_key(device, &options, self.is_encrypted.then_some((&key, None)))
-            .map(drop)
-            .map_err(|error| error.to_string())
+        Engine::<SimDevice>::create_with_key(
+            device,
+            &options,
+            self.is_encrypted.then_some((&key, &KeyArea::open(&key))),
+        )
+        .map(drop)
+        .map_err(|error| error.to_string())
     }
 
     /// Moves the log's head near the end of the ring, so that workloads wrap around it.

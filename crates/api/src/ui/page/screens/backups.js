@@ -234,9 +234,10 @@ function addTarget() {
   confirm({
     title: 'Add a backup target',
     verb: 'Add',
-    note: 'Each machine mounts an NFS export when it needs it. Mount any other storage at `/mnt/cairn/NAME` on every machine first. For another directory, use the command with `--path`.',
-    fields: [{ name: 'name', label: 'Name' }, { name: 'nfs', label: 'NFS export', optional: true, placeholder: 'nas:/volume1/backups' }],
-    call: ({ name, nfs }) => ['backup target add', { name }, { nfs }],
+    note: 'Each machine mounts an NFS export when it needs it. Mount any other storage at `/mnt/cairn/NAME` on every machine first. For another directory, use the command with `--path`. With key protection, a new directory is encrypted, and a new cluster needs the recovery key to restore from it.',
+    fields: [{ name: 'name', label: 'Name' }, { name: 'nfs', label: 'NFS export', optional: true, placeholder: 'nas:/volume1/backups' },
+      { name: 'plain', label: 'Do not encrypt the backups', type: 'checkbox' }],
+    call: ({ name, nfs, plain }) => ['backup target add', { name }, { nfs, no_encryption: plain }],
     done: 'The target is added',
   });
 }
