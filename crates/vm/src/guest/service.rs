@@ -99,10 +99,8 @@ impl Service {
     /// Commands to a port that the guest has not opened would pile up.
     async fn is_port_open(&self) -> bool {
         let devices = self.qmp.execute("query-chardev", json!({})).await.unwrap_or_default();
-        let socket = format!("unix:{GUEST_AGENT},");
-        let mut open =
-            devices.as_array().into_iter().flatten().filter(|device| device["frontend-open"] == true);
-        open.any(|device| device["filename"].as_str().is_some_and(|name| name.contains(&socket)))
+        let mut all = devices.as_array().into_iter().flatten();
+        all.any(|device| device["label"] == GUEST_AGENT && device["frontend-open"] == true)
     }
 
     /// Connects at the first use: a freeze may come before the first poll.

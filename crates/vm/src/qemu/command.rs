@@ -25,7 +25,7 @@ pub const QMP: &str = "qmp";
 pub const SERIAL: &str = "serial";
 /// Socket of the screen, by the VNC protocol.
 pub const VNC: &str = "vnc";
-/// Socket of the channel to the guest agent.
+/// Socket of the channel to the guest agent, and QEMU's id of that channel.
 pub const GUEST_AGENT: &str = "agent";
 /// Socket at which this process passes commands on to the TPM.
 pub(crate) const TPM: &str = "tpm";
@@ -232,9 +232,12 @@ fn add_optional_devices(line: &mut Line, hardware: &Hardware) {
         );
     }
     if hardware.has_guest_agent {
-        line.add("-chardev", format!("socket,id=agent,path={GUEST_AGENT},server=on,wait=off"));
+        line.add("-chardev", format!("socket,id={GUEST_AGENT},path={GUEST_AGENT},server=on,wait=off"));
         line.add("-device", "virtio-serial-pci,addr=0x19,max_ports=2");
-        line.add("-device", "virtserialport,id=agent-port,chardev=agent,name=org.qemu.guest_agent.0");
+        line.add(
+            "-device",
+            format!("virtserialport,id=agent-port,chardev={GUEST_AGENT},name=org.qemu.guest_agent.0"),
+        );
         line.add("-device", format!("virtio-balloon-pci,id={BALLOON},addr=0x1d"));
     }
     if has_seed(hardware) {
