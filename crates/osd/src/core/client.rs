@@ -288,7 +288,7 @@ impl Osd {
         let (pgid, is_for_replica) =
             (request.pg, request.flags.contains(OpFlags::REPLICA_READ) && request.is_plain_read());
         let op = self.register_as((Some(kind), known), Some(conn), request, payload, sender);
-        if self.start_plain(pgid, &op, is_for_replica).is_none() {
+        if !self.start_plain(pgid, &op, is_for_replica) {
             self.tell(pgid, if is_for_replica { PgEvent::ReplicaRead(op) } else { PgEvent::Op(op) });
         }
     }

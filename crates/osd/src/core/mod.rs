@@ -83,7 +83,7 @@ pub use credit::Credit;
 pub use effect::{Effect, KEEP_MAPS_STEP, Query, StopReason};
 pub use event::{Event, Growth, MonitorAnswer, QueryAnswer, Setup, Space, Usage};
 pub use message::{Durable, Durables, Lease, PeerMessage, Received, ShelfMessage, ShelfTag};
-pub use plain::{Inline, LoggedWrite, PathCounts, WriteHeader};
+pub use plain::{Declined, DeclinedCounts, Inline, LoggedWrite, PathCounts, WriteHeader};
 pub(crate) use room::IMAGE_HEADER_PREFIX;
 pub use scrub::ScrubPlace;
 pub use superblock::{Incarnations, Superblock};

@@ -181,8 +181,16 @@ impl Driver {
         let conns = std::mem::take(&mut self.shared.inner.lock().conns);
         conns.values().for_each(|outlet| outlet.connection.close(cairn_wire::GoodbyeReason::Shutdown));
         let mut inner = self.shared.inner.lock();
-        let crate::core::PathCounts { reads, short_reads, writes, short_writes } = inner.osd.path_counts();
-        tracing::info!(reads, short_reads, writes, short_writes, "operations since the start");
+        let crate::core::PathCounts { reads, short_reads, writes, short_writes, declined_writes } =
+            inner.osd.path_counts();
+        tracing::info!(
+            reads,
+            short_reads,
+            writes,
+            short_writes,
+            ?declined_writes,
+            "operations since the start"
+        );
         inner.disk.take().map(|disk| disk.store)
     }
 }

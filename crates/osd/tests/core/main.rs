@@ -14,6 +14,7 @@ mod pace;
 mod refill;
 mod reserve;
 mod scrub;
+mod short_path;
 mod slots;
 mod snapshots;
 mod storm;

@@ -3,10 +3,12 @@
 //! It has the same effects as the general path, in the same order, and the simulator compares them. Each step may
 //! decline. The general path then goes on from there, and it alone reports errors.
 
+mod declined;
 mod header;
 mod read;
 mod write;
 
+pub use declined::{Declined, DeclinedCounts};
 pub use header::{Inline, LoggedWrite, WriteHeader};
 
 use super::Osd;
@@ -25,6 +27,8 @@ pub struct PathCounts {
     pub writes: u64,
     /// Writes that began on the short path.
     pub short_writes: u64,
+    /// Why the other writes did not.
+    pub declined_writes: DeclinedCounts,
 }
 
 impl Osd {
@@ -43,23 +47,27 @@ impl Osd {
         self.has_short_path && self.todo.is_empty()
     }
 
-    /// Starts an operation that was just registered, if it is plain.
-    pub(super) fn start_plain(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> Option<()> {
+    /// Starts an operation that was just registered, if it is plain. Returns whether it has.
+    pub(super) fn start_plain(&mut self, pgid: PgId, op: &ClientOp, is_for_replica: bool) -> bool {
         use cairn_wire::op::OpKind::{Read, SparseRead, Write, WriteFull};
 
-        match self.ops.get(&op.id)?.request.ops.last()?.kind {
-            Read { .. } | SparseRead { .. } => {
+        match self.ops.get(&op.id).and_then(|op| op.request.ops.last()).map(|last| &last.kind) {
+            Some(Read { .. } | SparseRead { .. }) => {
+                let has_started = self.start_plain_read(pgid, op, is_for_replica).is_some();
                 self.path_counts.reads += 1;
-                self.start_plain_read(pgid, op, is_for_replica)?;
-                self.path_counts.short_reads += 1;
+                self.path_counts.short_reads += u64::from(has_started);
+                has_started
             }
-            Write { .. } | WriteFull { .. } => {
+            Some(Write { .. } | WriteFull { .. }) => {
+                let started = self.start_plain_write(pgid, op);
                 self.path_counts.writes += 1;
-                self.start_plain_write(pgid, op)?;
-                self.path_counts.short_writes += 1;
+                match started {
+                    Ok(()) => self.path_counts.short_writes += 1,
+                    Err(reason) => self.path_counts.declined_writes.add(reason),
+                }
+                started.is_ok()
             }
-            _ => return None,
+            _ => false,
         }
-        Some(())
     }
 }

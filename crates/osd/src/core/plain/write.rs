@@ -1,5 +1,6 @@
 //! A plain write: one range of an object that no snapshot needs as it is.
 
+use super::Declined;
 use super::header::{Inline, LEVEL, LoggedWrite, WriteHeader};
 use crate::core::Durable;
 use crate::core::client::{Answer, Op, Remembered};
@@ -8,8 +9,9 @@ use crate::core::peers::Incoming;
 use crate::core::room::is_marked_full;
 use crate::core::{Effect, Osd, PeerMessage};
 use crate::object::{Info, ObjectState, merged_by_write};
+use bytes::Bytes;
 use cairn_coding::Coded;
-use cairn_pg::{Canary, ClientOp, LogEntry, PersistToken};
+use cairn_pg::{Canary, ClientOp, LogEntry, OpId, PersistToken};
 use cairn_pg::{Stored, Version};
 use cairn_types::Epoch;
 use cairn_types::{OsdId, PgId};
@@ -17,28 +19,52 @@ use cairn_wire::op::{OpFlags, OpKind, OpOutput, OpResult};
 use cairn_wire::{ErrorCode, Payload, Segment};
 use std::sync::Arc;
 
-/// Executes a request: its offset and data, the object's info afterwards, and the answer. The write may follow a hint,
-/// which librbd sends, and a check that the object exists, which a clone needs.
-fn execute<'a>(
-    op: &'a Op,
-    state: &ObjectState,
-    next_version: u64,
-) -> Option<(u64, &'a Segment, Info, Remembered)> {
-    let (request, before) = (&op.request, *state.info());
-    let ([segment], (last, others)) = (op.payload.segments(), request.ops.split_last()?) else { return None };
-    let OpKind::Write { offset, len } = last.kind else { return None };
-    let is_plain = len == segment.data().len() as u64
-        && state.exists()
-        && state.lost().is_empty()
-        && [offset, offset.saturating_add(len)]
-            .iter()
-            .all(|edge| merged_by_write(*edge, state.size()).is_none())
-        && request.snaps.ids.first().is_none_or(|newest| newest.0 <= before.snap_seq)
-        && !request.flags.contains(OpFlags::FULL_TRY)
-        && !request.flags.contains(OpFlags::BULK)
-        && !op.follows_refused;
-    is_plain.then_some(())?;
+/// A write that has passed all checks. Nothing has changed yet.
+struct Prepared {
+    header: WriteHeader,
+    data: Segment,
+    /// The object's coded sectors afterwards.
+    coded: Option<Arc<Coded>>,
+    /// The answer, and its form for the log.
+    remembered: Remembered,
+    result: Bytes,
+}
 
+/// The offset and the data of a request that only overwrites whole blocks of an object.
+fn range<'a>(op: &'a Op, state: &ObjectState) -> Result<(u64, &'a Segment), Declined> {
+    let request = &op.request;
+    let ([data], Some(&OpKind::Write { offset, len })) =
+        (op.payload.segments(), request.ops.last().map(|last| &last.kind))
+    else {
+        return Err(Declined::Compound);
+    };
+    if len != data.data().len() as u64
+        || request.flags.contains(OpFlags::FULL_TRY)
+        || request.flags.contains(OpFlags::BULK)
+    {
+        return Err(Declined::Compound);
+    }
+    if op.follows_refused {
+        return Err(Declined::NoRoom);
+    }
+    if !state.exists() || !state.lost().is_empty() {
+        return Err(Declined::NoObject);
+    }
+    if [offset, offset.saturating_add(len)].iter().any(|edge| merged_by_write(*edge, state.size()).is_some())
+    {
+        return Err(Declined::PartialBlock);
+    }
+    if request.snaps.ids.first().is_some_and(|newest| newest.0 > state.info().snap_seq) {
+        return Err(Declined::NeedsClone);
+    }
+    Ok((offset, data))
+}
+
+/// Returns the object's info after a write, and the answer. The write may follow a hint, which librbd sends, and a check
+/// that the object exists, which a clone needs.
+fn execute(op: &Op, state: &ObjectState, next_version: u64) -> Result<(Info, Remembered), Declined> {
+    let (request, before) = (&op.request, *state.info());
+    let (_, others) = request.ops.split_last().ok_or(Declined::Compound)?;
     let (code, user_version) = (ErrorCode::OK, next_version.max(before.user_version.saturating_add(1)));
     let mut info = Info {
         user_version,
@@ -54,12 +80,12 @@ fn execute<'a>(
                 (info.expected_object_len, info.expected_write_len) = (object_len, write_len);
                 OpOutput::None
             }
-            _ => return None,
+            _ => return Err(Declined::Compound),
         };
         results.push(OpResult { code, output });
     }
     results.push(OpResult { code, output: OpOutput::None });
-    Some((offset, segment, info, Remembered { code, user_version, results: results.into() }))
+    Ok((info, Remembered { code, user_version, results: results.into() }))
 }
 
 /// The coded sectors after a write; `None` if that begins or ends inside one of them.
@@ -71,16 +97,32 @@ fn coded_after(before: &Coded, offset: u64, data: &Segment) -> Option<Arc<Coded>
 }
 
 impl Osd {
-    /// On the primary: orders, executes, sends and stores a write.
-    pub(super) fn start_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Option<()> {
-        let map =
-            self.maps.current().filter(|map| map.levels.cluster >= LEVEL && self.may_take_short_path())?;
-        let (op, group) = (self.ops.get_mut(&ordered.id)?, self.groups.get_mut(&pgid)?);
-        let state = self.cache.get(pgid, &op.object)?;
-        let order = group.pg.order_plain_write(self.now, ordered, state.stored_version())?;
-        let (offset, data, info, remembered) = execute(op, state, order.version.version)?;
+    /// On the primary: starts a write, or leaves everything as it is.
+    pub(super) fn start_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<(), Declined> {
+        let write = self.prepare_plain_write(pgid, ordered)?;
+        let price = write.header.price(&write.data, write.coded.as_deref());
+        if !self.has_room_for_plain_write(pgid, price) {
+            return Err(Declined::NoRoom);
+        }
+        self.submit_plain_write(ordered.id, write, price);
+        Ok(())
+    }
+
+    /// Orders and executes a write.
+    #[inline]
+    fn prepare_plain_write(&mut self, pgid: PgId, ordered: &ClientOp) -> Result<Prepared, Declined> {
+        if !self.may_take_short_path() || self.maps.current().is_none_or(|map| map.levels.cluster < LEVEL) {
+            return Err(Declined::Off);
+        }
+        let (op, group) =
+            self.ops.get(&ordered.id).zip(self.groups.get_mut(&pgid)).ok_or(Declined::NotNext)?;
+        let state = self.cache.get(pgid, &op.object).ok_or(Declined::NotCached)?;
+        let order =
+            group.pg.order_plain_write(self.now, ordered, state.stored_version()).ok_or(Declined::NotNext)?;
+        let (offset, data) = range(op, state)?;
+        let (info, remembered) = execute(op, state, order.version.version)?;
         let coded = match state.coded() {
-            Some(before) => Some(coded_after(before, offset, data)?),
+            Some(before) => Some(coded_after(before, offset, data).ok_or(Declined::PartialBlock)?),
             None => None,
         };
         let (result, ()) = group.results.encode(|out| remembered.encode_into(out));
@@ -93,35 +135,52 @@ impl Osd {
             size_before: state.size(),
             info,
             hash: op.object.hash,
-            namespace: Inline::of(op.object.namespace.as_bytes())?,
-            name: Inline::of(op.object.name.as_bytes()).filter(|_| op.object.key.is_empty())?,
-            result: Inline::of(&result)?,
+            namespace: Inline::of(op.object.namespace.as_bytes()).ok_or(Declined::TooLarge)?,
+            name: Inline::of(op.object.name.as_bytes()).ok_or(Declined::TooLarge)?,
+            result: Inline::of(&result).ok_or(Declined::TooLarge)?,
         };
-        let price =
-            header.fits(data, self.config.record_bytes_max).then(|| header.price(data, coded.as_deref()))?;
+        // The header has no place for a locator key.
+        if !op.object.key.is_empty() || !header.fits(data, self.config.record_bytes_max) {
+            return Err(Declined::TooLarge);
+        }
+        Ok(Prepared { header, data: data.clone(), coded, remembered, result })
+    }
+
+    #[inline]
+    fn has_room_for_plain_write(&mut self, pgid: PgId, price: Price) -> bool {
+        let Some((map, group)) = self.maps.current().zip(self.groups.get(&pgid)) else { return false };
         let (takes, before) = (price.counted.plus(price.surcharge), self.admission.reserved);
         let fits_beside =
             |promised| self.fullness.has_ample_room(takes, before.plus(promised), self.config.failsafe_full);
-        let has_room = !is_marked_full(map, pgid)
+        // The exact sum of the credit that peers have is costly, so its upper bound is tried first.
+        !is_marked_full(map, pgid)
             && self.peers.have_room_for(group.pg.replicas(), takes, before)
-            && (fits_beside(self.peers.promised_at_most()) || fits_beside(self.peers.promised()));
-        has_room.then_some(())?;
+            && (fits_beside(self.peers.promised_at_most()) || fits_beside(self.peers.promised()))
+    }
 
-        // Nothing declines from here on.
-        let (mut entry, data) = (header.entry(op.object.clone(), result, data), data.clone());
+    /// Logs a write, sends it to the replicas, and hands it to the store.
+    #[inline]
+    fn submit_plain_write(&mut self, id: OpId, write: Prepared, price: Price) {
+        const PREPARED: &str = "the write has just been prepared with it";
+        let Prepared { header, data, coded, remembered, result } = write;
+        let (map, op) = (self.maps.current().expect(PREPARED), self.ops.get_mut(&id).expect(PREPARED));
+        let group = self.groups.get_mut(&header.pgid).expect(PREPARED);
+        let mut entry = header.entry(op.object.clone(), result, &data);
         group.pg.fit_to_level(&mut entry);
-        let token = group.pg.log_plain_write(ordered.id, &entry);
+        let token = group.pg.log_plain_write(id, &entry);
         for osd in group.pg.replicas() {
             let message = PeerMessage::Write { seq: 0, header, data: data.clone(), coded: coded.clone() };
             self.peers.send_numbered(self.now.steady, osd, (message, price), map, &mut self.out);
         }
+        // The next write of the object goes by the cache, and need not wait for this one.
         if !self.config.pg.canary(Canary::StaleHandle) {
-            (state.version, state.size, state.info) = (order.version, header.size_after(&data), info);
+            let state = self.cache.get(header.pgid, &op.object).expect(PREPARED);
+            (state.version, state.size, state.info) =
+                (header.order.version, header.size_after(&data), header.info);
             state.coded.clone_from(&coded);
         }
         op.answer = Some(Answer { remembered, data: Payload::none() });
         self.store_plain_write(&header, (data, coded, price), entry, token);
-        Some(())
     }
 
     /// On a replica: stores a write of the primary.
