@@ -407,3 +407,11 @@ fn shards_that_fill_disks_expand_or_need_a_room_are_found() {
         run(seed, None, &mut Tally::default()).unwrap();
     }
 }
+
+/// Unfolding has left no room for the way back, or an object with both its shards and its blocks.
+#[test]
+fn seeds_that_once_failed_pass() {
+    for seed in [610_617, 610_743, 610_989] {
+        assert_eq!(run(seed, None, &mut Tally::default()), Ok(()), "seed {seed}");
+    }
+}
